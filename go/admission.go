@@ -14,7 +14,7 @@ import (
 
 const (
 	// A store stops reading from a connection that has 1,024 calls in flight.
-	plainCallsMax   = 512
+	pointCallsMax   = 512
 	atomicWritesMax = 128
 	watchCallsMax   = 256
 	// A store takes 1,024 open transactions from a connection.
@@ -39,10 +39,10 @@ func (g gate) leave() {
 }
 
 type admission struct {
-	plain, atomicWrites, watches, transactions gate
+	point, atomicWrites, watches, transactions gate
 
-	ofTransactions places
-	holdings       holdings
+	ofTransactions concurrencyLimit
+	memoryBudget   memoryBudget
 	// Only these gates let late waiters give way. The calls of the others wait by their nature.
 	paces   map[gate]*pace
 	stalls  map[gate]*stall
@@ -55,16 +55,16 @@ type admission struct {
 
 func newAdmission(closed <-chan struct{}) *admission {
 	a := &admission{
-		plain:        make(gate, plainCallsMax),
+		point:        make(gate, pointCallsMax),
 		atomicWrites: make(gate, atomicWritesMax),
 		watches:      make(gate, watchCallsMax),
 		transactions: make(gate, transactionsMax),
-		holdings:     holdings{stallTime: stallTimeMax},
+		memoryBudget: memoryBudget{stallTime: stallTimeMax},
 		seed:         maphash.MakeSeed(),
 		closed:       closed,
 	}
 	a.ofTransactions.gate = a.transactions
-	a.paces = map[gate]*pace{a.plain: {}, a.atomicWrites: {}, a.transactions: {}}
+	a.paces = map[gate]*pace{a.point: {}, a.atomicWrites: {}, a.transactions: {}}
 	for i := range a.retries {
 		a.retries[i] = make(gate, retriesOfGateMax)
 	}
@@ -75,17 +75,17 @@ func newAdmission(closed <-chan struct{}) *admission {
 func (a *admission) watchForStalls(stores *stores) {
 	relieve := func(isStalled func() bool) bool { return stores.relieve(&a.limit, isStalled) }
 	// A retry keeps the link of its transaction.
-	hasRoom := func(func() bool) bool { return true }
+	hasCapacity := func(func() bool) bool { return true }
 	a.stalls = map[gate]*stall{}
-	add := func(g gate, patience time.Duration, makeRoom func(func() bool) bool) {
-		a.stalls[g] = &stall{gate: g, patience: patience, limit: &a.limit, makeRoom: makeRoom}
+	add := func(g gate, patience time.Duration, addCapacity func(func() bool) bool) {
+		a.stalls[g] = &stall{gate: g, patience: patience, limit: &a.limit, addCapacity: addCapacity}
 	}
-	add(a.plain, stallPatience, relieve)
+	add(a.point, stallPatience, relieve)
 	add(a.atomicWrites, stallPatience, relieve)
 	add(a.transactions, stallPatience, relieve)
 	add(a.watches, longStallPatience, relieve)
 	for _, g := range a.retries {
-		add(g, longStallPatience, hasRoom)
+		add(g, longStallPatience, hasCapacity)
 	}
 }
 
@@ -95,13 +95,13 @@ func (a *admission) retriesOf(key string) gate {
 
 // All waiters share these errors, because there may be millions of them.
 var (
-	errLateInLine     = ended(context.DeadlineExceeded, "behind the client's other calls")
-	errCanceledInLine = ended(context.Canceled, "behind the client's other calls")
-	errLateCommit     = ended(context.DeadlineExceeded, "before the commit to an overloaded store")
-	errClientClosed   = newError(ErrClosed, "the client is closed")
+	errLateInQueue     = ended(context.DeadlineExceeded, "behind the client's other calls")
+	errCanceledInQueue = ended(context.Canceled, "behind the client's other calls")
+	errLateCommit      = ended(context.DeadlineExceeded, "before the commit to an overloaded store")
+	errClientClosed    = newError(ErrClosed, "the client is closed")
 )
 
-// enter waits for a gate. Unless it fails, the caller must leave the budget's place, or else the
+// enter waits for a gate. Unless it fails, the caller must leave the budget's permit, or else the
 // gate if that has no stall.
 func (a *admission) enter(g gate, b *budget) *Error {
 	if g == nil {
@@ -116,19 +116,19 @@ func (a *admission) enter(g gate, b *budget) *Error {
 		}
 	}
 	if s != nil {
-		b.place = s.take()
+		b.permit = s.take()
 	}
 	return nil
 }
 
 // rejoin makes a caller that was set aside wait again, before it uses the current link.
 func (a *admission) rejoin(b *budget) *Error {
-	if !b.place.isAside() {
+	if !b.permit.isAside() {
 		return nil
 	}
-	g := b.place.stall.gate
+	g := b.permit.stall.gate
 	// The deadline 0 keeps this from counting as progress.
-	b.place.leave(0)
+	b.permit.leave(0)
 	return a.enter(g, b)
 }
 
@@ -159,12 +159,12 @@ func (a *admission) wait(g gate, s *stall, b *budget) *Error {
 	case <-a.alarms.of(b):
 	case <-b.ctx.Done():
 		if b.ctx.Err() == context.Canceled {
-			return errCanceledInLine
+			return errCanceledInQueue
 		}
 	case <-a.closed:
 		return errClientClosed
 	}
-	return a.limit.lateInLine()
+	return a.limit.lateInQueue()
 }
 
 // alarms gives the callers whose deadlines are close together one timer.

@@ -92,7 +92,7 @@ func (c *Client) writeWhole(
 	ctx context.Context, method wire.Method, params wire.Value, timeoutMs *uint32, complete func(),
 ) error {
 	b := newBudget(ctx, c.timeout)
-	if err := c.admission.enter(c.admission.plain, &b); err != nil {
+	if err := c.admission.enter(c.admission.point, &b); err != nil {
 		return err
 	}
 	defer b.leave()
@@ -104,7 +104,7 @@ func (c *Client) writeWhole(
 // batch repeats only the operations that were refused.
 func (c *Client) batch(ctx context.Context, count int, op func(int) Op) ([]Result, error) {
 	b := newBudget(ctx, c.timeout)
-	if err := c.admission.enter(c.admission.plain, &b); err != nil {
+	if err := c.admission.enter(c.admission.point, &b); err != nil {
 		return nil, err
 	}
 	defer b.leave()

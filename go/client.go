@@ -39,13 +39,13 @@ const (
 
 // A Client is a client of one cluster. It is safe for concurrent use.
 type Client struct {
-	timeout   time.Duration
-	family    generated.CommonFamily
-	stores    *stores
-	admission *admission
-	renewals  *renewals
-	lines     *lines
-	notices   *notices
+	timeout    time.Duration
+	family     generated.CommonFamily
+	stores     *stores
+	admission  *admission
+	renewals   *renewals
+	waitQueues *waitQueues
+	notices    *notices
 	// The number of calls of Watcher.Next that are under way.
 	polls atomic.Int64
 	// Ends when the client is closed.
@@ -192,12 +192,12 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 		notices:    c.notices,
 		order:      order{salt: maphash.MakeSeed(), given: addresses},
 		membership: membership{wanted: wanted, patience: c.timeout},
-		upkeep:     upkeep{discovers: s.discovers, returnPeriod: returnPeriodMin},
+		failback:   failback{discovers: s.discovers, returnPeriod: returnPeriodMin},
 		links:      map[*link]struct{}{},
 	}
 	c.admission.watchForStalls(c.stores)
 	c.renewals = newRenewals(c)
-	c.lines = &lines{client: c, byName: map[string]*line{}}
+	c.waitQueues = &waitQueues{client: c, byName: map[string]*waitQueue{}}
 	return c, nil
 }
 
@@ -247,7 +247,7 @@ func (c *Client) call(b *budget, g gate, r *request) *Error {
 			return c.notices.noteResult(err)
 		}
 		// The first try may have met a connection that had just ended.
-		if isFirst && !l.isUsable() && r.effect == reads && !b.place.isAside() {
+		if isFirst && !l.isUsable() && r.effect == reads && !b.permit.isAside() {
 			continue
 		}
 		if err = c.awaitRetry(b, err); err != nil {

@@ -153,7 +153,7 @@ func (s *stores) raceToFollow(failures []failure, took time.Duration) *race {
 	if id == 0 {
 		return nil
 	}
-	given, _ := s.order.givenLane(endpoint{})
+	given, _ := s.order.givenCandidates(endpoint{})
 	r := s.newRace(given)
 	r.wanted = wantedCluster{id: id}
 	return r
@@ -169,7 +169,7 @@ func (s *stores) follow(l *link) {
 		old.conn.Close(newError(ErrUnavailable, "%s", change))
 	}
 	s.order.learned = nil
-	s.upkeep.discoveryDue = 0
+	s.failback.discoveryDue = 0
 }
 
 // enter notes that a link is about to be the current one. It needs the mutex.

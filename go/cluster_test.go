@@ -99,9 +99,9 @@ func TestNothingCrossesIntoAnotherCluster(t *testing.T) {
 	waited := make(chan error, 1)
 	go func() { waited <- errorOf(client.Lock(background, f.key("lock"), lasting)) }()
 	f.eventually(func() bool {
-		client.lines.mu.Lock()
-		defer client.lines.mu.Unlock()
-		return len(client.lines.byName) > 0
+		client.waitQueues.mu.Lock()
+		defer client.waitQueues.mu.Unlock()
+		return len(client.waitQueues.byName) > 0
 	})
 
 	runs := 0

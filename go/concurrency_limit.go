@@ -1,7 +1,7 @@
 package pinion
 
 // An overloaded store refuses transactions, and each refusal costs it a part of a commit. So the
-// client then lets fewer transactions begin, and the excess fails in its own line.
+// client then lets fewer transactions begin, and the excess fails in its own queue.
 
 import (
 	"sync"
@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	placesMin = 16
-	// A refusal takes its own place, and one part in so many of the free ones.
+	slotsMin = 16
+	// A refusal takes its own slot, and one part in so many of the free ones.
 	freePart = 8
-	// So many prompt transactions give one place back.
-	endsForPlace = 2
-	// All places come back after this time without a refusal or a late answer.
+	// So many prompt transactions give one slot back.
+	endsForSlot = 2
+	// All slots come back after this time without a refusal or a late answer.
 	withheldFor = 2 * time.Second
 	// Late answers have other causes too, such as locks. They count only so long after a refusal.
 	refusalHoldsFor = time.Minute
@@ -35,11 +35,11 @@ const (
 	refused
 )
 
-// places lowers the bound of a gate, by keeping some of its places occupied.
-type places struct {
+// A concurrencyLimit lowers the bound of a gate, by keeping some of its slots occupied.
+type concurrencyLimit struct {
 	gate     gate
 	withheld atomic.Int64
-	// How long commits have lately taken, while places were withheld.
+	// How long commits have lately taken, while slots were withheld.
 	commitTime atomic.Int64
 
 	mu        sync.Mutex
@@ -49,7 +49,7 @@ type places struct {
 }
 
 // leave ends a caller's stay in the gate. Only after a refusal is a late answer a sign of overload.
-func (p *places) leave(answer welcome) {
+func (p *concurrencyLimit) leave(answer welcome) {
 	if answer == refused || answer == late && p.withheld.Load() > 0 {
 		p.withhold(answer == refused)
 		return
@@ -61,13 +61,13 @@ func (p *places) leave(answer welcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.ends++
-	if p.ends%endsForPlace == 0 {
+	if p.ends%endsForSlot == 0 {
 		p.giveBack(1)
 	}
 }
 
-// withhold keeps the caller's place, and a part of the free ones.
-func (p *places) withhold(isRefusal bool) {
+// withhold keeps the caller's slot, and a part of the free ones.
+func (p *concurrencyLimit) withhold(isRefusal bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.timer == nil {
@@ -79,12 +79,12 @@ func (p *places) withhold(isRefusal bool) {
 	if time.Since(p.refusedAt) < refusalHoldsFor {
 		p.timer.Reset(withheldFor)
 	}
-	if p.bound() <= placesMin {
+	if p.bound() <= slotsMin {
 		p.gate.leave()
 		return
 	}
 	p.withheld.Add(1)
-	for more := (cap(p.gate) - len(p.gate)) / freePart; more > 0 && p.bound() > placesMin; more-- {
+	for more := (cap(p.gate) - len(p.gate)) / freePart; more > 0 && p.bound() > slotsMin; more-- {
 		select {
 		case p.gate <- struct{}{}:
 			p.withheld.Add(1)
@@ -96,13 +96,13 @@ func (p *places) withhold(isRefusal bool) {
 
 // admitsCommit reports whether a commit should be sent, with so much left of the transaction's
 // timeout. On an overloaded store it would otherwise end late, and with an unknown outcome.
-func (p *places) admitsCommit(left, timeout time.Duration) bool {
+func (p *concurrencyLimit) admitsCommit(left, timeout time.Duration) bool {
 	took := time.Duration(p.commitTime.Load())
 	return p.withheld.Load() == 0 || left >= clamp(took*3/2, 0, timeout/2)
 }
 
 // noteCommit may lose a concurrent note, which an average can spare.
-func (p *places) noteCommit(took time.Duration) {
+func (p *concurrencyLimit) noteCommit(took time.Duration) {
 	if p.withheld.Load() > 0 {
 		average := p.commitTime.Load()
 		// One commit that has waited for a key must not hold back the others.
@@ -112,16 +112,16 @@ func (p *places) noteCommit(took time.Duration) {
 }
 
 // bound returns how many callers the gate admits now.
-func (p *places) bound() int { return cap(p.gate) - int(p.withheld.Load()) }
+func (p *concurrencyLimit) bound() int { return cap(p.gate) - int(p.withheld.Load()) }
 
-func (p *places) giveAllBack() {
+func (p *concurrencyLimit) giveAllBack() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.giveBack(cap(p.gate))
 	p.commitTime.Store(0)
 }
 
-func (p *places) giveBack(count int) {
+func (p *concurrencyLimit) giveBack(count int) {
 	for ; count > 0 && p.withheld.Load() > 0; count-- {
 		p.withheld.Add(-1)
 		p.gate.leave()

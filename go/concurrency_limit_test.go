@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-func TestRefusalsLowerTheBoundUntilAllPlacesComeBack(t *testing.T) {
-	p := places{gate: make(gate, 100)}
+func TestRefusalsLowerTheBoundUntilAllSlotsComeBack(t *testing.T) {
+	p := concurrencyLimit{gate: make(gate, 100)}
 	enter := func(count int) {
 		for i := 0; i < count; i++ {
 			p.gate <- struct{}{}
@@ -23,14 +23,14 @@ func TestRefusalsLowerTheBoundUntilAllPlacesComeBack(t *testing.T) {
 	expectBound(100)
 	p.leave(refused)
 	expectBound(98)
-	for i := 0; i < endsForPlace; i++ {
+	for i := 0; i < endsForSlot; i++ {
 		p.leave(prompt)
 	}
 	expectBound(99)
-	for i := endsForPlace; i < 91; i++ {
+	for i := endsForSlot; i < 91; i++ {
 		p.leave(late)
 	}
-	expectBound(placesMin)
+	expectBound(slotsMin)
 	p.giveAllBack()
 	if len(p.gate) != 0 {
 		t.Fatalf("%d places are lost", len(p.gate))
@@ -39,7 +39,7 @@ func TestRefusalsLowerTheBoundUntilAllPlacesComeBack(t *testing.T) {
 
 func TestALateCommitIsHeldBackOnlyAfterARefusal(t *testing.T) {
 	const timeout = time.Second
-	p := places{gate: make(gate, 100)}
+	p := concurrencyLimit{gate: make(gate, 100)}
 	expect := func(left time.Duration, isAdmitted bool) {
 		t.Helper()
 		if p.admitsCommit(left, timeout) != isAdmitted {

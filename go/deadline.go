@@ -30,7 +30,7 @@ type budget struct {
 	deadline time.Duration
 	pause    time.Duration
 	// Where the call has entered last.
-	place place
+	permit permit
 	// The cluster that has served a call of the budget, or nil. Later calls go to no other.
 	cluster *cluster
 	// The caller asks for the outcome of a lost commit, so it need not wait on a silent link.
@@ -61,8 +61,8 @@ func (b budget) in(c *cluster) budget {
 	return b
 }
 
-// leave gives up the call's place, if it has one.
-func (b *budget) leave() { b.place.leave(b.deadline) }
+// leave gives up the call's permit, if it has one.
+func (b *budget) leave() { b.permit.leave(b.deadline) }
 
 func (b *budget) left() time.Duration { return b.deadline - rpc.Now() }
 

@@ -130,11 +130,11 @@ func (e *Election) read(b *budget, at Timestamp) (*Leader, Timestamp, *Error) {
 	c := e.client
 	keys := []string{e.name, fenceRecords + e.name}
 	params := &generated.TxnGetRequest{Keys: keys, ReadTs: uint64(at)}
-	results, err := c.readVersions(b, c.admission.plain, params)
+	results, err := c.readVersions(b, c.admission.point, params)
 	if err.isAny(ErrTooLarge) {
 		// A long name has no fence record.
 		params.Keys = keys[:1]
-		results, err = c.readVersions(b, c.admission.plain, params)
+		results, err = c.readVersions(b, c.admission.point, params)
 	}
 	if err != nil || valueOf(&results.Results[0]) == nil {
 		return nil, Timestamp(results.ReadTs), err

@@ -38,8 +38,8 @@ type candidate struct {
 	isLast bool
 }
 
-// A lane has candidates in the order of their preference.
-type lane []candidate
+// candidates is a list in the order of preference.
+type candidates []candidate
 
 // A learnedStore is a store that the cluster has named.
 type learnedStore struct {
@@ -85,8 +85,8 @@ func (o *order) learn(stores []learnedStore) {
 	o.learned = stores
 }
 
-// givenLane returns the given addresses, and the index of an endpoint's address or else -1.
-func (o *order) givenLane(of endpoint) (all lane, index int) {
+// givenCandidates returns the given addresses, and the index of an endpoint's address or else -1.
+func (o *order) givenCandidates(of endpoint) (all candidates, index int) {
 	index = -1
 	for i, address := range o.given {
 		all = append(all, candidate{endpoint: endpoint{address: address}})
@@ -97,8 +97,8 @@ func (o *order) givenLane(of endpoint) (all lane, index int) {
 	return all, index
 }
 
-// learnedLane returns the learned addresses, and the index of a store or else -1.
-func (o *order) learnedLane(storeID uint64) (all lane, index int) {
+// learnedCandidates returns the learned addresses, and the index of a store or else -1.
+func (o *order) learnedCandidates(storeID uint64) (all candidates, index int) {
 	index = -1
 	for i, store := range o.learned {
 		all = append(all, candidate{endpoint: endpoint{address: store.address, isLearned: true}})
@@ -109,26 +109,26 @@ func (o *order) learnedLane(storeID uint64) (all lane, index int) {
 	return all, index
 }
 
-// after returns the learned and the given lane for a failover. Each begins after the endpoint that
+// after returns the learned and the given list for a failover. Each begins after the endpoint that
 // has failed, which is the zero value for a first connection.
-func (o *order) after(failed endpoint, storeID uint64) []lane {
-	learned, index := o.learnedLane(storeID)
+func (o *order) after(failed endpoint, storeID uint64) []candidates {
+	learned, index := o.learnedCandidates(storeID)
 	if index >= 0 {
 		learned[index].isLast = true
 		learned = learned.rotated(index + 1)
 	}
-	given, index := o.givenLane(failed)
+	given, index := o.givenCandidates(failed)
 	if index >= 0 {
 		rest := given[index]
 		rest.after = failed.socket
-		given = append(lane{rest}, given.rotated(index+1)...)
+		given = append(candidates{rest}, given.rotated(index+1)...)
 	}
-	return []lane{learned, given}
+	return []candidates{learned, given}
 }
 
 // before returns the candidates that the client prefers to an endpoint of a store.
-func (o *order) before(used endpoint, storeID uint64) lane {
-	learned, index := o.learnedLane(storeID)
+func (o *order) before(used endpoint, storeID uint64) candidates {
+	learned, index := o.learnedCandidates(storeID)
 	if index >= 0 {
 		address := learned[index].address
 		if used.isLearned || address == used.address || address == used.socket {
@@ -137,7 +137,7 @@ func (o *order) before(used endpoint, storeID uint64) lane {
 		// If the store's own learned address serves, no given one is better.
 		learned = learned[:index+1]
 	}
-	given, index := o.givenLane(used)
+	given, index := o.givenCandidates(used)
 	if index >= 0 {
 		given[index].before = used.socket
 		given = given[:index+1]
@@ -145,10 +145,12 @@ func (o *order) before(used endpoint, storeID uint64) lane {
 	return append(learned, given...)
 }
 
-func (l lane) rotated(first int) lane { return append(append(lane{}, l[first:]...), l[:first]...) }
+func (l candidates) rotated(first int) candidates {
+	return append(append(candidates{}, l[first:]...), l[:first]...)
+}
 
 // resolve returns the endpoints that a candidate stands for.
-func (o *order) resolve(ctx context.Context, d *dialer, c candidate) (lane, *Error) {
+func (o *order) resolve(ctx context.Context, d *dialer, c candidate) (candidates, *Error) {
 	sockets, err := d.lookUp(ctx, c.address)
 	if err != nil {
 		return nil, err
@@ -157,7 +159,7 @@ func (o *order) resolve(ctx context.Context, d *dialer, c candidate) (lane, *Err
 }
 
 // ranked takes the sockets of an address in the resolver's order.
-func (o *order) ranked(c candidate, sockets []string) (ranked lane) {
+func (o *order) ranked(c candidate, sockets []string) (ranked candidates) {
 	precedes := func(a, b string) bool {
 		isIPv6 := endpoint{socket: a}.isIPv6()
 		if isIPv6 != (endpoint{socket: b}).isIPv6() {

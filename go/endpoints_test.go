@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func addressesOf(l lane) string {
+func addressesOf(l candidates) string {
 	var all []string
 	for _, c := range l {
 		all = append(all, c.address)

@@ -30,7 +30,7 @@ func (c *Client) Estimate(ctx context.Context, keys Range) (Usage, error) {
 	params := &generated.AdminUsageRequest{Ranges: ranges}
 	var results generated.AdminUsageAnswer
 	r := request{adminService, reads, generated.MethodAdminUsage, params, &results, nil}
-	if err := c.do(ctx, c.admission.plain, &r); err != nil {
+	if err := c.do(ctx, c.admission.point, &r); err != nil {
 		return Usage{}, err
 	}
 	if err := wrongCount(len(results.Estimate.Ranges), 1, reads); err != nil {

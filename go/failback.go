@@ -19,8 +19,8 @@ const (
 	discoveryPeriod = 20 * time.Second
 )
 
-// upkeep is the schedule of the background work. The mutex of the stores guards it.
-type upkeep struct {
+// failback is the schedule of the background work. The mutex of the stores guards it.
+type failback struct {
 	// This never changes, and needs no mutex.
 	discovers bool
 	isRunning bool
@@ -35,7 +35,7 @@ type upkeep struct {
 }
 
 // noteFailover takes the link that has failed, or nil for the first connection.
-func (u *upkeep) noteFailover(failed *link) {
+func (u *failback) noteFailover(failed *link) {
 	now := rpc.Now()
 	if failed != nil && failed.socket == u.returnedTo {
 		if now-u.returnedAt < shortStayMax {
@@ -57,7 +57,7 @@ func (s *stores) tend(l *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.spare.retireIfIdle()
-	u := &s.upkeep
+	u := &s.failback
 	if u.isRunning || s.current.Load() != l || !l.isUsable() {
 		return
 	}
@@ -102,10 +102,10 @@ func (s *stores) discover(l *link) {
 	switch {
 	case l.cluster.isLeft.Load():
 	case failure != nil || len(learned) == 0:
-		s.upkeep.discoveryDue = rpc.Now() + about(returnPeriodMin)
+		s.failback.discoveryDue = rpc.Now() + about(returnPeriodMin)
 	default:
 		s.order.learn(learned)
-		s.upkeep.discoveryDue = rpc.Now() + about(discoveryPeriod)
+		s.failback.discoveryDue = rpc.Now() + about(discoveryPeriod)
 	}
 }
 
@@ -135,7 +135,7 @@ func (s *stores) reconnect(ended *link) {
 
 // returnFrom moves to the first endpoint that serves, among those before the current link's.
 func (s *stores) returnFrom(old *link) {
-	u := &s.upkeep
+	u := &s.failback
 	s.mu.Lock()
 	used := old.endpoint
 	if u.alias.socket != "" {

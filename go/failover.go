@@ -35,7 +35,7 @@ type stores struct {
 	mu         sync.Mutex
 	order      order
 	membership membership
-	upkeep     upkeep
+	failback   failback
 	spare      spare
 	attempt    *attempt
 	// The pause after a failed attempt.
@@ -126,9 +126,9 @@ func (s *stores) join(left time.Duration) *attempt {
 }
 
 // newRace needs the mutex.
-func (s *stores) newRace(lanes ...lane) *race {
+func (s *stores) newRace(lists ...candidates) *race {
 	return &race{
-		dialer: &s.dialer, order: s.order, lanes: lanes, wanted: s.membership.wanted,
+		dialer: &s.dialer, order: s.order, lists: lists, wanted: s.membership.wanted,
 		headStart: s.dialer.failover / headStartShare,
 	}
 }
@@ -194,7 +194,7 @@ func (s *stores) failOver(l *link) {
 		s.rest = clamp(2*s.rest, pauseMin, restMax)
 	}
 	s.paceLeaving(old, l)
-	s.upkeep.noteFailover(old)
+	s.failback.noteFailover(old)
 	if s.membership.wanted.check(l) != nil {
 		s.follow(l)
 	} else if old != nil {

@@ -53,7 +53,7 @@ func TestAReturnEndsNothingAndKeepsTheOrderOfCommits(t *testing.T) {
 
 func TestAShortStayDoublesThePeriodOfReturns(t *testing.T) {
 	f := fixture{t: t}
-	u := upkeep{returnPeriod: returnPeriodMin}
+	u := failback{returnPeriod: returnPeriodMin}
 	failed := &link{endpoint: endpoint{socket: "127.0.0.1:1"}}
 	for _, seconds := range []time.Duration{10, 20, 40, 60, 60} {
 		u.returnedTo = failed.socket
@@ -151,7 +151,7 @@ func TestAnIdleClientKeepsLearning(t *testing.T) {
 		f.eventually(func() bool { return len(f.learned()) > 0 })
 		f.stores.mu.Lock()
 		f.stores.order.learned = nil
-		f.stores.upkeep.discoveryDue = 0
+		f.stores.failback.discoveryDue = 0
 		f.stores.current.Load().isUsed.Store(false)
 		f.stores.mu.Unlock()
 		f.eventually(func() bool { return len(f.learned()) > 0 })

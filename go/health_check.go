@@ -39,7 +39,7 @@ func (s *stores) supervise(l *link) {
 	for {
 		select {
 		case <-l.conn.Done():
-			if s.upkeep.discovers {
+			if s.failback.discovers {
 				go s.reconnect(l)
 			}
 			return

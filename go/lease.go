@@ -38,7 +38,7 @@ func (c *Client) HoldLease(ctx context.Context, ttl time.Duration) (*Lease, erro
 }
 
 func (c *Client) hold(b *budget, ttl time.Duration) (*Lease, *Error) {
-	if err := c.admission.enter(c.admission.plain, b); err != nil {
+	if err := c.admission.enter(c.admission.point, b); err != nil {
 		return nil, err
 	}
 	defer b.leave()

@@ -38,14 +38,14 @@ type LeaseInfo struct {
 // [Client.HoldLease] does that in the background.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) {
 	b := newBudget(ctx, c.timeout)
-	id, err := c.grant(&b, c.admission.plain, ttl)
+	id, err := c.grant(&b, c.admission.point, ttl)
 	return id, err.public()
 }
 
 // KeepAliveOnce gives a lease its time to live again, counted from when the call began.
 func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	b := newBudget(ctx, c.timeout)
-	info, err := c.askLease(&b, c.admission.plain, keepAliveRequest(uint64(id)))
+	info, err := c.askLease(&b, c.admission.point, keepAliveRequest(uint64(id)))
 	return info, err.public()
 }
 
@@ -60,7 +60,7 @@ func (c *Client) Revoke(ctx context.Context, id LeaseID) error {
 // DescribeLease returns a lease with its keys.
 func (c *Client) DescribeLease(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	b := newBudget(ctx, c.timeout)
-	info, err := c.describe(&b, c.admission.plain, id)
+	info, err := c.describe(&b, c.admission.point, id)
 	return info, err.public()
 }
 
@@ -70,7 +70,7 @@ func (c *Client) Leases(ctx context.Context) ([]LeaseInfo, error) {
 	params := &generated.TxnLeaseRequest{Which: generated.TxnLeaseRequestIsListAfter}
 	var all []LeaseInfo
 	for {
-		page, _, err := c.askLeases(&b, c.admission.plain, params)
+		page, _, err := c.askLeases(&b, c.admission.point, params)
 		if err != nil {
 			return nil, err
 		}

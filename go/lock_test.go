@@ -12,10 +12,10 @@ import (
 var lasting = WithTTL(time.Hour)
 
 func (f fixture) waiters(name string) int {
-	f.lines.mu.Lock()
-	defer f.lines.mu.Unlock()
-	if line := f.lines.byName[name]; line != nil {
-		return len(line.tickets)
+	f.waitQueues.mu.Lock()
+	defer f.waitQueues.mu.Unlock()
+	if queue := f.waitQueues.byName[name]; queue != nil {
+		return len(queue.tickets)
 	}
 	return 0
 }
@@ -104,7 +104,7 @@ func TestAWaiterGetsNoLockThatIsAlreadyLost(t *testing.T) {
 
 func TestWaitersGetALockInTheOrderOfTheirArrival(t *testing.T) {
 	f := newFixture(t)
-	const waiters = lineNamedMax + 4
+	const waiters = queueNamedMax + 4
 	held, order := must(f.Lock(background, f.prefix, lasting)), make(chan int)
 	for i := 0; i < waiters; i++ {
 		go func(i int) {

@@ -27,26 +27,26 @@ func (f fixture) hold(name string, countMiB int) *Txn {
 
 // keepWaiters lets no waiter go on because the holders are idle, or the machine is slow.
 func (f fixture) keepWaiters() {
-	hs := &f.admission.holdings
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	hs.stallTime = 10 * patience
+	m := &f.admission.memoryBudget
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stallTime = 10 * patience
 }
 
-func (f fixture) awaitHoldings(members, waiters int) {
+func (f fixture) awaitHolders(members, waiters int) {
 	f.t.Helper()
-	hs := &f.admission.holdings
+	m := &f.admission.memoryBudget
 	f.eventually(func() bool {
-		hs.mu.Lock()
-		defer hs.mu.Unlock()
+		m.mu.Lock()
+		defer m.mu.Unlock()
 		waiting, held := 0, 0
-		for _, h := range hs.members {
+		for _, h := range m.members {
 			held += h.heldBytes
 			if h.wantedBytes > 0 {
 				waiting++
 			}
 		}
-		return len(hs.members) == members && waiting == waiters && hs.bytes == held
+		return len(m.members) == members && waiting == waiters && m.bytes == held
 	})
 }
 
@@ -82,7 +82,7 @@ func TestLargeTransactionsTakeTurns(t *testing.T) {
 			}))
 		})
 		f.equal(tries.Load(), int64(count))
-		f.awaitHoldings(0, 0)
+		f.awaitHolders(0, 0)
 	}
 }
 
@@ -92,11 +92,11 @@ func TestANestedTransactionPassesThoseThatWaitForItsParent(t *testing.T) {
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
 	other := f.writeInBackground(ctx, "other", 8)
-	f.awaitHoldings(2, 1)
+	f.awaitHolders(2, 1)
 	f.ok(<-f.writeInBackground(background, "nested", 1))
 	must(parent.Commit())
 	f.ok(<-other)
-	f.awaitHoldings(0, 0)
+	f.awaitHolders(0, 0)
 }
 
 func TestATransactionDoesNotWaitForAnIdleHolderForEver(t *testing.T) {
@@ -107,7 +107,7 @@ func TestATransactionDoesNotWaitForAnIdleHolderForEver(t *testing.T) {
 	must(idle.Get(f.key("idle")))
 	f.ok(<-f.writeInBackground(background, "other", 1))
 	idle.Rollback()
-	f.awaitHoldings(0, 0)
+	f.awaitHolders(0, 0)
 }
 
 func TestSmallTransactionsAndTheOldestHolderPassTheWaiters(t *testing.T) {
@@ -115,10 +115,10 @@ func TestSmallTransactionsAndTheOldestHolderPassTheWaiters(t *testing.T) {
 	oldest := f.hold("oldest", 8)
 	f.keepWaiters()
 	waiter := f.writeInBackground(background, "waiter", 8)
-	f.awaitHoldings(2, 1)
+	f.awaitHolders(2, 1)
 	func() {
-		f.admission.holdings.mu.Lock()
-		defer f.admission.holdings.mu.Unlock()
+		f.admission.memoryBudget.mu.Lock()
+		defer f.admission.memoryBudget.mu.Unlock()
 		must(f.Transact(background, func(tx *Txn) error {
 			tx.Put(f.key("small"), nil)
 			return nil
@@ -137,7 +137,7 @@ func TestTheOwnerOfALockPassesTheWaiters(t *testing.T) {
 	locked := inBackground(func() error { return errorOf(rival.Lock(f.key("lock"))) })
 	f.keepWaiters()
 	waiter := f.writeInBackground(background, "waiter", 8)
-	f.awaitHoldings(2, 1)
+	f.awaitHolders(2, 1)
 	f.putMiB(owner, "owner", 1)
 	must(owner.Commit())
 	<-locked
@@ -150,13 +150,13 @@ func TestATransactionOverTheLimitIsTooLargeAmongOthers(t *testing.T) {
 	holder := f.hold("holder", 4)
 	f.keepWaiters()
 	huge := f.writeInBackground(background, "huge", 17)
-	f.awaitHoldings(2, 1)
+	f.awaitHolders(2, 1)
 	holder.Rollback()
 	f.fails(<-huge, ErrTooLarge)
-	f.awaitHoldings(0, 0)
+	f.awaitHolders(0, 0)
 }
 
-func TestAWaitForRoomEndsWithItsContextOrTheClient(t *testing.T) {
+func TestAWaitForMemoryEndsWithItsContextOrTheClient(t *testing.T) {
 	f := alone(t)
 	f.hold("holder", 12)
 	f.keepWaiters()
@@ -165,30 +165,30 @@ func TestAWaitForRoomEndsWithItsContextOrTheClient(t *testing.T) {
 	ctx, cancel := context.WithCancel(background)
 	canceled := f.writeInBackground(ctx, "canceled", 4)
 	closed := f.writeInBackground(background, "closed", 4)
-	f.awaitHoldings(3, 2)
+	f.awaitHolders(3, 2)
 	cancel()
 	f.fails(<-canceled, context.Canceled)
 	f.Close()
 	f.fails(<-closed, ErrClosed)
-	f.awaitHoldings(0, 0)
+	f.awaitHolders(0, 0)
 }
 
-func TestRoomComesBackAfterAnErrorAPanicAndAConflict(t *testing.T) {
+func TestMemoryComesBackAfterAnErrorAPanicAndAConflict(t *testing.T) {
 	f := alone(t)
 	own := errors.New("own")
 	run := func(last func() error) (err error) {
-		defer f.awaitHoldings(0, 0)
+		defer f.awaitHolders(0, 0)
 		defer func() {
 			if recover() == own {
 				err = own
 			}
 		}()
 		return errorOf(f.Transact(background, func(tx *Txn) error {
-			f.awaitHoldings(0, 0)
+			f.awaitHolders(0, 0)
 			must(tx.Get(f.key("a/0")))
 			f.putMiB(tx, "a", 1)
 			must(tx.Get(f.key("a")))
-			f.awaitHoldings(1, 0)
+			f.awaitHolders(1, 0)
 			return last()
 		}))
 	}

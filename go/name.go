@@ -46,7 +46,7 @@ func (c *Client) Outcome(ctx context.Context, name TxnName) (Timestamp, error) {
 		return 0, invalid("a transaction's name needs a timestamp and a key")
 	}
 	b := newBudget(ctx, c.timeout)
-	committed, err := c.outcome(&b, c.admission.plain, name)
+	committed, err := c.outcome(&b, c.admission.point, name)
 	return committed, err.public()
 }
 

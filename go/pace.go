@@ -1,7 +1,7 @@
 package pinion
 
-// When more callers arrive than the store can serve, the first in line has little time left. It
-// gives way to newer callers, or all calls would end just after their deadlines.
+// When more callers arrive than the store can serve, the first in the queue has little time left.
+// It gives way to newer callers, or all calls would end just after their deadlines.
 
 import (
 	"sync"
@@ -11,13 +11,13 @@ import (
 // A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
 const lapMemory = time.Second
 
-// A pace measures how long callers keep their places at a gate while others wait. That is the time
-// of a lap, in which as many callers pass as there are places.
+// A pace measures how long callers keep their slots at a gate while others wait. That is the time
+// of a lap, in which as many callers pass as there are slots.
 type pace struct {
 	mu              sync.Mutex
 	waiters, passed int
 	lapStart        time.Duration
-	// The two longest recent laps. After one slow lap, the line may move quickly again.
+	// The two longest recent laps. After one slow lap, the queue may move quickly again.
 	longest, took  time.Duration
 	newestDeadline time.Duration
 }
@@ -42,14 +42,14 @@ func (p *pace) leave() {
 
 // pass reports whether a waiter whose turn has come should take it. In a burst the newest waiter
 // has no more time than the first, so all pass.
-func (p *pace) pass(now, deadline time.Duration, places int) bool {
+func (p *pace) pass(now, deadline time.Duration, slots int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if deadline-now < clamp((p.newestDeadline-now)/2, 0, p.took*3/2) {
 		return false
 	}
 	p.passed++
-	if p.passed >= places {
+	if p.passed >= slots {
 		lap := now - p.lapStart
 		p.took = longer(clamp(lap, 0, p.longest), faded(p.took, lap))
 		p.longest = longer(lap, faded(p.longest, lap))

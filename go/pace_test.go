@@ -7,7 +7,7 @@ import (
 
 const ms = time.Millisecond
 
-// paceAfter returns the pace of a gate with one place after laps of these times, and the time then.
+// paceAfter returns the pace of a gate with one slot after laps of these times, and the time then.
 func paceAfter(laps ...time.Duration) (*pace, time.Duration) {
 	p, now := new(pace), time.Duration(0)
 	p.join(now, time.Hour)

@@ -1,7 +1,7 @@
 package pinion
 
 // A race opens the first of several endpoints at which a store of the cluster answers, as in
-// RFC 8305. It tries the next endpoint of a lane after each failure or head start.
+// RFC 8305. It tries the next endpoint of a list after each failure or head start.
 
 import (
 	"context"
@@ -16,8 +16,8 @@ const headStartShare = 12
 type race struct {
 	dialer *dialer
 	order  order
-	// The lanes run side by side.
-	lanes []lane
+	// The lists run side by side.
+	lists []candidates
 	// This socket is tried last.
 	failed    string
 	headStart time.Duration
@@ -32,8 +32,8 @@ type race struct {
 	// That begins only after the failed socket has had its turn.
 	shunsFailed bool
 
-	// What is tried when the lanes are empty.
-	last    lane
+	// What is tried when the lists are empty.
+	last    candidates
 	seen    map[endpoint]bool
 	pending int
 	// Those of the pending candidates that are not learned.
@@ -53,9 +53,9 @@ type failure struct {
 
 // A raceOutcome has a link, or the endpoints of a name, or a failure.
 type raceOutcome struct {
-	lane     int
+	list     int
 	link     *link
-	resolved lane
+	resolved candidates
 	failure  failure
 }
 
@@ -93,17 +93,17 @@ func (r *race) run(ctx context.Context) (*link, []failure) {
 					r.onFailure(outcome.failure)
 				}
 			}
-			r.enqueue(outcome.lane, outcome.resolved)
-			r.advance(ctx, outcome.lane)
+			r.enqueue(outcome.list, outcome.resolved)
+			r.advance(ctx, outcome.list)
 		}
 		impatience = time.After(r.headStart)
 	}
 	return nil, failures
 }
 
-// enqueue puts the endpoints of a name at the front of their lane.
-func (r *race) enqueue(index int, resolved lane) {
-	var next lane
+// enqueue puts the endpoints of a name at the front of their list.
+func (r *race) enqueue(index int, resolved candidates) {
+	var next candidates
 	for _, c := range resolved {
 		switch {
 		case r.seen[c.endpoint]:
@@ -114,22 +114,22 @@ func (r *race) enqueue(index int, resolved lane) {
 		}
 		r.seen[c.endpoint] = true
 	}
-	r.lanes[index] = append(next, r.lanes[index]...)
+	r.lists[index] = append(next, r.lists[index]...)
 }
 
-// advanceAll reports whether any lane had a candidate left.
+// advanceAll reports whether any list had a candidate left.
 func (r *race) advanceAll(ctx context.Context) bool {
 	before := r.pending
-	for index := range r.lanes {
+	for index := range r.lists {
 		r.advance(ctx, index)
 	}
 	return r.pending > before
 }
 
 func (r *race) advance(ctx context.Context, index int) {
-	if len(r.lanes[index]) > 0 {
-		r.start(ctx, index, r.lanes[index][0])
-		r.lanes[index] = r.lanes[index][1:]
+	if len(r.lists[index]) > 0 {
+		r.start(ctx, index, r.lists[index][0])
+		r.lists[index] = r.lists[index][1:]
 	}
 }
 
@@ -148,7 +148,7 @@ func (r *race) start(ctx context.Context, index int, c candidate) {
 		r.pendingGiven++
 	}
 	go func() {
-		outcome := raceOutcome{lane: index, failure: failure{endpoint: c.endpoint}}
+		outcome := raceOutcome{list: index, failure: failure{endpoint: c.endpoint}}
 		if c.socket == "" {
 			outcome.resolved, outcome.failure.err = r.order.resolve(ctx, r.dialer, c)
 		} else {
@@ -180,9 +180,9 @@ func (r *race) hasGivenLast() bool {
 // repeatGiven races the given addresses until the context ends. It reports only a winner.
 func (r *race) repeatGiven(ctx context.Context) {
 	for pause := pauseMin; sleep(ctx, jitter(pause)); pause = clamp(2*pause, 0, pauseMax) {
-		given, _ := r.order.givenLane(endpoint{})
+		given, _ := r.order.givenCandidates(endpoint{})
 		again := race{
-			dialer: r.dialer, order: r.order, lanes: []lane{given}, wanted: r.wanted,
+			dialer: r.dialer, order: r.order, lists: []candidates{given}, wanted: r.wanted,
 			failed: r.failed, headStart: r.headStart,
 		}
 		l, failures := again.run(ctx)

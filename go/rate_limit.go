@@ -21,23 +21,23 @@ type recentLimit struct {
 type limitRefusal struct {
 	at time.Duration
 	// All waiters share this error.
-	lateInLine *Error
+	lateInQueue *Error
 }
 
 func (r *recentLimit) note(err *Error) {
 	if err.Code == rateLimited && err.Kind != "" {
-		late := *errLateInLine
+		late := *errLateInQueue
 		late.message, late.Code = late.message+": "+err.message, rateLimited
 		r.last.Store(&limitRefusal{rpc.Now(), &late})
 	}
 }
 
-func (r *recentLimit) isRecent() bool { return r.lateInLine() != errLateInLine }
+func (r *recentLimit) isRecent() bool { return r.lateInQueue() != errLateInQueue }
 
-// lateInLine returns the error of a call whose time has run out at a gate.
-func (r *recentLimit) lateInLine() *Error {
+// lateInQueue returns the error of a call whose time has run out at a gate.
+func (r *recentLimit) lateInQueue() *Error {
 	if last := r.last.Load(); last != nil && rpc.Now()-last.at < limitRecentFor {
-		return last.lateInLine
+		return last.lateInQueue
 	}
-	return errLateInLine
+	return errLateInQueue
 }

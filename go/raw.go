@@ -34,7 +34,7 @@ var (
 // Get returns the value of a raw key, or nil if it is absent.
 func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
 	b := newBudget(ctx, c.timeout)
-	if err := c.admission.enter(c.admission.plain, &b); err != nil {
+	if err := c.admission.enter(c.admission.point, &b); err != nil {
 		return nil, err
 	}
 	return c.get(&b, key)
@@ -62,7 +62,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...Opti
 		return err
 	}
 	b := newBudget(ctx, c.timeout)
-	if err := c.admission.enter(c.admission.plain, &b); err != nil {
+	if err := c.admission.enter(c.admission.point, &b); err != nil {
 		return err
 	}
 	return c.put(&b, key, value, o.ttlMs()).public()
@@ -153,7 +153,7 @@ func (c *Client) Scan(ctx context.Context, keys Range, opts ...Option) *Iterator
 		var results generated.RawScanAnswer
 		method := generated.MethodRawScan
 		r := request{rawService, reads, method, params, &results, &params.TimeoutMs}
-		err := c.doPage(ctx, c.admission.plain, &r, &origin).public()
+		err := c.doPage(ctx, c.admission.point, &r, &origin).public()
 		pairs := make([]scanned, len(results.Page.Pairs))
 		for i, pair := range results.Page.Pairs {
 			pairs[i].KeyValue = KeyValue(pair)
@@ -167,7 +167,7 @@ func (c *Client) raw(
 	params wire.Value, timeoutMs *uint32, results answer,
 ) error {
 	r := request{rawService, effect, method, params, results, timeoutMs}
-	return c.do(ctx, c.admission.plain, &r).public()
+	return c.do(ctx, c.admission.point, &r).public()
 }
 
 func done() answer { return new(generated.RawDoneAnswer) }

@@ -168,7 +168,7 @@ func TestAnEndedContextSendsNothing(t *testing.T) {
 
 func TestCallersThatGiveUpDisturbNoOthers(t *testing.T) {
 	f := alone(t)
-	f.crowd(2*plainCallsMax, func(i int) error {
+	f.crowd(2*pointCallsMax, func(i int) error {
 		key, value := f.key(i), []byte(fmt.Sprint(i))
 		err := f.Put(background, key, value)
 		for round := 0; round < 10 && err == nil; round++ {

@@ -30,7 +30,7 @@ func (s *stores) relieve(limit *recentLimit, isStalled func() bool) bool {
 		return false
 	}
 	s.mu.Lock()
-	r := s.newRace(lane{{endpoint: old.endpoint}})
+	r := s.newRace(candidates{{endpoint: old.endpoint}})
 	s.mu.Unlock()
 	l, _ := r.run(s.ctx)
 	s.mu.Lock()

@@ -34,9 +34,9 @@ type session struct {
 	// The store may still work on a call that was given up.
 	hasAbandonedCall bool
 	welcome          welcome
-	// Its place at a gate of retries. The budget has its place among the client's transactions.
-	retrying place
-	// The room for the writes of the present attempt.
+	// Its permit at a gate of retries. The budget has its permit among the client's transactions.
+	retrying permit
+	// The memory for the writes of the present attempt.
 	holding      holding
 	mayHoldLocks bool
 	// The client asks for the outcome of a lost commit.
@@ -119,7 +119,8 @@ func (s *session) timeout() time.Duration {
 	return time.Duration(s.begin.TimeoutMs) * time.Millisecond
 }
 
-// judgeFirstAnswer finds a refusal if the store has had no room in all of the transaction's time.
+// judgeFirstAnswer finds a refusal if the store has had no capacity in all of the transaction's
+// time.
 func (s *session) judgeFirstAnswer(method wire.Method, err *Error) welcome {
 	timeout := s.timeout()
 	isBusy := err != nil && err.Kind == "serverBusy" && err.Code != rateLimited
@@ -138,7 +139,7 @@ func (s *session) judgeFirstAnswer(method wire.Method, err *Error) welcome {
 // release drops the store's transaction, which is rolled back unless its commit has arrived.
 func (s *session) release() {
 	// The store must hear of the release before it gets the writes of the next transaction.
-	defer s.client.admission.holdings.leave(&s.holding)
+	defer s.client.admission.memoryBudget.leave(&s.holding)
 	if s.link == nil {
 		return
 	}
@@ -152,11 +153,11 @@ func (s *session) release() {
 
 func (s *session) close() {
 	s.release()
-	if stall := s.budget.place.stall; s.budget.place.vacate(s.budget.deadline) {
-		places := &s.client.admission.ofTransactions
-		places.leave(s.welcome)
+	if stall := s.budget.permit.stall; s.budget.permit.vacate(s.budget.deadline) {
+		limit := &s.client.admission.ofTransactions
+		limit.leave(s.welcome)
 		// While the bound falls, transactions end and no waiter passes. That is no stall.
-		if places.withheld.Load() > 0 {
+		if limit.withheld.Load() > 0 {
 			stall.hasPassed.Store(true)
 		}
 	}
@@ -168,7 +169,7 @@ func (s *session) prepareRetry(after *Error) *Error {
 	s.client.admission.limit.note(after)
 	if after.Is(ErrConflict) {
 		// The store has dropped the writes, although it keeps the transaction for a restart.
-		s.client.admission.holdings.leave(&s.holding)
+		s.client.admission.memoryBudget.leave(&s.holding)
 	}
 	if after.Is(ErrConflict) && s.retrying.stall == nil {
 		retries := s.client.admission.retriesOf(after.Key)
@@ -178,7 +179,7 @@ func (s *session) prepareRetry(after *Error) *Error {
 		} else if err != nil {
 			return err
 		}
-		s.retrying = b.place
+		s.retrying = b.permit
 	}
 	// The wait for the keys may fail.
 	if s.link != nil && after.Is(ErrConflict) && !s.budget.isNear() && s.restart() == nil {
@@ -191,7 +192,8 @@ func (s *session) prepareRetry(after *Error) *Error {
 	return s.budget.backOff(after)
 }
 
-// restart asks again after giving way in line, because the store still has the keys and the age.
+// restart asks again after giving way in the queue, because the store still has the keys and the
+// age.
 func (s *session) restart() *Error {
 	for {
 		err := s.call(generated.MethodTransactionRestart, reads, nil, new(generated.TxnDoneAnswer))
@@ -210,7 +212,7 @@ type attemptState struct {
 	unsent  []generated.TxnMutation
 	name    TxnName
 	scans   openScans
-	// What the store will count for the mutations that have no room yet.
+	// What the store will count for the mutations that have no memory yet.
 	unreservedBytes int
 	// The timestamp of the snapshot, once a read has returned it.
 	readTs     uint64
@@ -234,11 +236,11 @@ func (a *attemptState) buffer(mutation generated.TxnMutation) {
 	}
 }
 
-// reserve waits until the connection has room for the buffered mutations.
+// reserve waits until the connection has memory for the buffered mutations.
 func (a *attemptState) reserve() *Error {
 	bytes := a.unreservedBytes
 	a.unreservedBytes = 0
-	return a.session.client.admission.holdings.reserve(a.session, bytes)
+	return a.session.client.admission.memoryBudget.reserve(a.session, bytes)
 }
 
 func (a *attemptState) get(keys []string, locks bool) ([]generated.TxnFound, *Error) {
@@ -303,16 +305,16 @@ func (a *attemptState) commit() (Timestamp, *Error) {
 		return 0, err
 	}
 	s := a.session
-	places := &s.client.admission.ofTransactions
+	limit := &s.client.admission.ofTransactions
 	left := s.budget.left()
-	if effect == commits && !places.admitsCommit(left, s.timeout()) {
+	if effect == commits && !limit.admitsCommit(left, s.timeout()) {
 		return 0, errLateCommit
 	}
 	var results generated.TxnCommitAnswer
 	params := &generated.TransactionCommitParams{}
 	s.budget.asksOutcome = s.asksOutcome && a.name.isKnown()
 	err := a.call(generated.MethodTransactionCommit, effect, params, &results)
-	places.noteCommit(left - s.budget.left())
+	limit.noteCommit(left - s.budget.left())
 	if err == nil {
 		return Timestamp(results.CommittedTs), nil
 	}
@@ -386,7 +388,7 @@ func (a *attemptState) write() *Error {
 	}
 	a.scans.noteSent(params.Mutations)
 	a.unsent, a.hasWritten = a.unsent[count:], true
-	a.session.client.admission.holdings.noteWrite(&a.session.holding)
+	a.session.client.admission.memoryBudget.noteWrite(&a.session.holding)
 	return nil
 }
 

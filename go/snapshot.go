@@ -63,7 +63,7 @@ func (s *Snapshot) getter(b *budget) partGetter {
 		err = s.read(b, func(at uint64, ageMaxMs uint32) (uint64, *Error) {
 			params := &generated.TxnGetRequest{Keys: part, ReadTs: at, AgeMaxMs: ageMaxMs}
 			params.FromReplica = s.options.has(replicasOption)
-			results, err := s.client.readVersions(b, s.client.admission.plain, params)
+			results, err := s.client.readVersions(b, s.client.admission.point, params)
 			found = results.Results
 			return results.ReadTs, err
 		})
@@ -81,7 +81,7 @@ func (s *Snapshot) Scan(ctx context.Context, keys Range, opts ...Option) *Iterat
 			params.ReadTs, params.AgeMaxMs = at, ageMaxMs
 			params.FromReplica = s.options.has(replicasOption)
 			r := txnRequest(generated.MethodTxnScan, reads, params, &params.Header, &results)
-			err := s.client.call(&b, s.client.admission.plain, r)
+			err := s.client.call(&b, s.client.admission.point, r)
 			return results.ReadTs, err
 		})
 		return pairsOf(&results), results.Page.ResumeKey, err.public()

@@ -1,6 +1,6 @@
 package pinion
 
-// The holders of all places at a gate may wait for a lost range, for a lock, or for a transaction
+// The holders of all slots at a gate may wait for a lost range, for a lock, or for a transaction
 // that is nested in them and waits at the same gate. The gate is then stalled: callers wait, and
 // none has passed for a while. Its holders are set aside: they go on, but no longer count.
 //
@@ -31,7 +31,7 @@ type stall struct {
 	patience time.Duration
 	limit    *recentLimit
 	// Prepares for the next holders while the gate is still stalled, and reports whether it has.
-	makeRoom func(isStalled func() bool) bool
+	addCapacity func(isStalled func() bool) bool
 
 	// The generation, and below it the number of its holders. Earlier generations are set aside.
 	holders    atomic.Uint64
@@ -44,28 +44,28 @@ type stall struct {
 	isWatched bool
 }
 
-// A place is a caller's stay in a gate. The zero value is none.
-type place struct {
+// A permit is a caller's slot at a gate. The zero value is none.
+type permit struct {
 	stall      *stall
 	generation uint64
 }
 
 // take counts a caller that has entered the gate.
-func (s *stall) take() place { return place{s, s.holders.Add(1) >> generationShift} }
+func (s *stall) take() permit { return permit{s, s.holders.Add(1) >> generationShift} }
 
-func (p *place) isAside() bool {
+func (p *permit) isAside() bool {
 	return p.stall != nil && p.stall.holders.Load()>>generationShift != p.generation
 }
 
 // leave ends the stay of a caller with this deadline. It may be repeated.
-func (p *place) leave(deadline time.Duration) {
+func (p *permit) leave(deadline time.Duration) {
 	if s := p.stall; p.vacate(deadline) {
 		s.gate.leave()
 	}
 }
 
 // vacate ends the stay, and reports whether the caller must still leave the gate.
-func (p *place) vacate(deadline time.Duration) bool {
+func (p *permit) vacate(deadline time.Duration) bool {
 	s := p.stall
 	if s == nil {
 		return false
@@ -113,7 +113,7 @@ func (s *stall) staysWatched() bool {
 }
 
 // watch runs while callers wait. As long as the holders that were set aside stay stuck, the next
-// ones get only a tick, so that a long line of stuck calls passes quickly.
+// ones get only a tick, so that a long queue of stuck calls passes quickly.
 func (s *stall) watch() {
 	var still time.Duration
 	for time.Sleep(stallTick); s.staysWatched(); time.Sleep(stallTick) {
@@ -126,7 +126,7 @@ func (s *stall) watch() {
 		if hasPassed || !s.isStalled(still) {
 			continue
 		}
-		if s.makeRoom(func() bool { return s.isStalled(still) }) {
+		if s.addCapacity(func() bool { return s.isStalled(still) }) {
 			s.setAside()
 		} else {
 			still = 0

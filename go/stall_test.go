@@ -29,7 +29,7 @@ func TestOpenTransactionsDoNotKeepOthersOut(t *testing.T) {
 	f.equal(f.admission.stalls[f.admission.transactions].asideCount.Load(), int64(0))
 }
 
-// The store has room for a transaction only on the connection for which it has waited.
+// The store has capacity for a transaction only on the connection for which it has waited.
 func TestATransactionThatWasSetAsideWaitsAgainBeforeItBegins(t *testing.T) {
 	f := alone(t)
 	open := make([]*Txn, transactionsMax+100)

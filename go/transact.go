@@ -15,7 +15,7 @@ const outcomeTimeMin = 2 * time.Second
 // timestamp. An error of the function rolls the transaction back, and is returned as it is.
 //
 // The function runs again after a conflict or the loss of a store, so it should have no other
-// effects. After a conflict the store first waits in line for the keys that were used. If a commit
+// effects. After a conflict the store first waits for the keys that were used. If a commit
 // gets no answer, the client asks for its outcome, and returns [ErrUndetermined] only if no store
 // can tell in time.
 //

@@ -79,7 +79,7 @@ func (tx *Txn) Get(key string) ([]byte, error) { return first(tx.BatchGet(key)) 
 // BatchGet returns the values of keys in their order, with one round trip for 256 keys.
 func (tx *Txn) BatchGet(keys ...string) ([][]byte, error) { return tx.get(keys, false) }
 
-// Lock waits in line for keys, and returns their newest values in their order.
+// Lock waits in a queue for keys, and returns their newest values in their order.
 func (tx *Txn) Lock(keys ...string) ([][]byte, error) {
 	// In key order, so that two such calls cannot deadlock.
 	ordered := append([]string{}, keys...)

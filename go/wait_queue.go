@@ -1,7 +1,7 @@
 package pinion
 
-// A client's part of the lines for locks. One goroutine asks the stores for all waiters of a lock.
-// It names only the earliest ones, so the cost of a call does not grow with the crowd.
+// A client's part of the wait queues of locks. One goroutine asks the stores for all waiters of a
+// lock. It names only the earliest ones, so the cost of a call does not grow with the crowd.
 
 import (
 	"context"
@@ -14,84 +14,84 @@ import (
 
 const (
 	// The store's limits.
-	lineNamedMax  = 16
-	lineWaitMsMax = 750
+	queueNamedMax  = 16
+	queueWaitMsMax = 750
 	// The wait of a call that needs its answer at once. With 0 the call would be a try.
-	lineWaitMsMin = 1
+	queueWaitMsMin = 1
 	// The time for a call that waits. Each try gets a quarter, and then goes to the next store.
-	lineCallTime = 6 * time.Second
-	// Calls that wait at most. Further lines pause between their calls.
-	lineWaitingCallsMax = 128
+	queueCallTime = 6 * time.Second
+	// Calls that wait at most. Further queues pause between their calls.
+	queueWaitingCallsMax = 128
 )
 
-// lines has the locks for which a client has waiters.
-type lines struct {
+// waitQueues has the locks for which a client has waiters.
+type waitQueues struct {
 	client *Client
 
-	// The mutex also guards the lines and their tickets.
+	// The mutex also guards the queues and their tickets.
 	mu           sync.Mutex
-	byName       map[string]*line
+	byName       map[string]*waitQueue
 	waitingCalls int
 }
 
-type line struct {
+type waitQueue struct {
 	// In the order of their leases.
 	tickets []*ticket
 	// Ends the current wait, because the earliest waiters are others than those of the last call.
 	change context.CancelFunc
 }
 
-// A turn says whether a waiter is first, or why a call could not tell.
-type turn struct {
+// A waiterStatus says whether a waiter is first, or why a call could not tell.
+type waiterStatus struct {
 	isFirst bool
 	err     *Error
 }
 
-// A ticket is a lease's position in a line.
+// A ticket is a lease's position in a queue.
 type ticket struct {
-	lines *lines
-	line  *line
-	lease uint64
-	// Gets a value whenever the turn is told.
+	queues *waitQueues
+	queue  *waitQueue
+	lease  uint64
+	// Gets a value whenever the status is told.
 	news   chan struct{}
-	turn   turn
+	status waiterStatus
 	isTold bool
 }
 
-// enter lets a lease stand in line until its ticket leaves.
-func (ls *lines) enter(name string, lease LeaseID) *ticket {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	l := ls.byName[name]
-	if l == nil {
-		l = &line{change: func() {}}
-		ls.byName[name] = l
-		go ls.run(name, l)
+// enter lets a lease wait in the queue until its ticket leaves.
+func (qs *waitQueues) enter(name string, lease LeaseID) *ticket {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	q := qs.byName[name]
+	if q == nil {
+		q = &waitQueue{change: func() {}}
+		qs.byName[name] = q
+		go qs.run(name, q)
 	}
-	t := &ticket{lines: ls, line: l, lease: uint64(lease), news: make(chan struct{}, 1)}
-	index := l.changeAt(t.lease)
-	l.tickets = append(l.tickets, nil)
-	copy(l.tickets[index+1:], l.tickets[index:])
-	l.tickets[index] = t
+	t := &ticket{queues: qs, queue: q, lease: uint64(lease), news: make(chan struct{}, 1)}
+	index := q.changeAt(t.lease)
+	q.tickets = append(q.tickets, nil)
+	copy(q.tickets[index+1:], q.tickets[index:])
+	q.tickets[index] = t
 	t.isTold = index > 0
 	return t
 }
 
 func (t *ticket) leave() {
-	t.lines.mu.Lock()
-	defer t.lines.mu.Unlock()
-	index := t.line.changeAt(t.lease)
-	t.line.tickets = append(t.line.tickets[:index], t.line.tickets[index+1:]...)
+	t.queues.mu.Lock()
+	defer t.queues.mu.Unlock()
+	index := t.queue.changeAt(t.lease)
+	t.queue.tickets = append(t.queue.tickets[:index], t.queue.tickets[index+1:]...)
 }
 
-func (l *line) find(lease uint64) int {
-	return sort.Search(len(l.tickets), func(i int) bool { return l.tickets[i].lease >= lease })
+func (q *waitQueue) find(lease uint64) int {
+	return sort.Search(len(q.tickets), func(i int) bool { return q.tickets[i].lease >= lease })
 }
 
-func (l *line) changeAt(lease uint64) int {
-	index := l.find(lease)
-	if index < lineNamedMax {
-		l.change()
+func (q *waitQueue) changeAt(lease uint64) int {
+	index := q.find(lease)
+	if index < queueNamedMax {
+		q.change()
 	}
 	return index
 }
@@ -101,11 +101,11 @@ func (t *ticket) await(ctx context.Context, patience time.Duration) (isFirst boo
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	for isLate := false; ; {
-		t.lines.mu.Lock()
-		turn, isTold := t.turn, t.isTold
-		t.lines.mu.Unlock()
-		if turn.isFirst || turn.err != nil && !turn.err.isTransient() || isTold && isLate {
-			return turn.isFirst, turn.err
+		t.queues.mu.Lock()
+		status, isTold := t.status, t.isTold
+		t.queues.mu.Unlock()
+		if status.isFirst || status.err != nil && !status.err.isTransient() || isTold && isLate {
+			return status.isFirst, status.err
 		}
 		select {
 		case <-t.news:
@@ -113,18 +113,18 @@ func (t *ticket) await(ctx context.Context, patience time.Duration) (isFirst boo
 			isLate = true
 		case <-ctx.Done():
 			return false, ended(ctx.Err(), "during the wait for a lock")
-		case <-t.lines.client.ctx.Done():
+		case <-t.queues.client.ctx.Done():
 			return false, errClientClosed
 		}
 	}
 }
 
-// run asks for the turns of a line's waiters until none is left.
-func (ls *lines) run(name string, l *line) {
+// run asks for the statuses of a queue's waiters until none is left.
+func (qs *waitQueues) run(name string, q *waitQueue) {
 	var before []uint64
 	for mayWait := false; ; {
-		unchanged, change := context.WithCancel(ls.client.ctx)
-		request := ls.nextRequest(name, l, before, change)
+		unchanged, change := context.WithCancel(qs.client.ctx)
+		request := qs.nextRequest(name, q, before, change)
 		if request == nil {
 			change()
 			return
@@ -132,33 +132,33 @@ func (ls *lines) run(name string, l *line) {
 		// A call with news neither waits nor is given up, so constant changes starve nobody.
 		isSame := len(request.Leaving) == 0 && len(request.Waiting) == len(before)
 		before = request.Waiting
-		var turns []turn
+		var statuses []waiterStatus
 		if mayWait && isSame {
-			turns = ls.askAndWait(unchanged, request)
+			statuses = qs.askAndWait(unchanged, request)
 		} else {
-			b := budgetWithin(ls.client.ctx, ls.client.timeout)
-			turns = ls.ask(&b, nil, request)
+			b := budgetWithin(qs.client.ctx, qs.client.timeout)
+			statuses = qs.ask(&b, nil, request)
 		}
-		if mayWait = turns != nil && ls.tell(l, before, turns); !mayWait && len(before) > 0 {
-			sleep(unchanged, lineWaitMsMax*time.Millisecond)
+		if mayWait = statuses != nil && qs.tell(q, before, statuses); !mayWait && len(before) > 0 {
+			sleep(unchanged, queueWaitMsMax*time.Millisecond)
 		}
 		change()
 	}
 }
 
-// nextRequest returns nil, and removes the line, if there is nothing left to say about it.
-func (ls *lines) nextRequest(
-	name string, l *line, before []uint64, change context.CancelFunc,
+// nextRequest returns nil, and removes the queue, if there is nothing left to say about it.
+func (qs *waitQueues) nextRequest(
+	name string, q *waitQueue, before []uint64, change context.CancelFunc,
 ) *generated.TxnLineRequest {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	if len(l.tickets) == 0 && len(before) == 0 || ls.client.ctx.Err() != nil {
-		delete(ls.byName, name)
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	if len(q.tickets) == 0 && len(before) == 0 || qs.client.ctx.Err() != nil {
+		delete(qs.byName, name)
 		return nil
 	}
-	l.change = change
-	request := &generated.TxnLineRequest{Key: name, WaitMs: lineWaitMsMin}
-	for _, t := range l.tickets[:clamp(len(l.tickets), 0, lineNamedMax)] {
+	q.change = change
+	request := &generated.TxnLineRequest{Key: name, WaitMs: queueWaitMsMin}
+	for _, t := range q.tickets[:clamp(len(q.tickets), 0, queueNamedMax)] {
 		request.Waiting = append(request.Waiting, t.lease)
 	}
 	for _, lease := range before {
@@ -170,32 +170,34 @@ func (ls *lines) nextRequest(
 }
 
 // askAndWait lets the store hold its answer until a waiter is first. It returns nil after a change.
-func (ls *lines) askAndWait(unchanged context.Context, request *generated.TxnLineRequest) []turn {
+func (qs *waitQueues) askAndWait(
+	unchanged context.Context, request *generated.TxnLineRequest,
+) []waiterStatus {
 	count := func(calls int) {
-		ls.mu.Lock()
-		defer ls.mu.Unlock()
-		ls.waitingCalls += calls
+		qs.mu.Lock()
+		defer qs.mu.Unlock()
+		qs.waitingCalls += calls
 	}
 	count(1)
 	defer count(-1)
-	request.WaitMs = lineWaitMsMax
-	b := budgetWithin(unchanged, lineCallTime)
-	if turns := ls.ask(&b, nil, request); unchanged.Err() == nil {
-		return turns
+	request.WaitMs = queueWaitMsMax
+	b := budgetWithin(unchanged, queueCallTime)
+	if statuses := qs.ask(&b, nil, request); unchanged.Err() == nil {
+		return statuses
 	}
 	return nil
 }
 
-// tell gives the waiters their turns, and reports whether the next call may wait.
-func (ls *lines) tell(l *line, leases []uint64, turns []turn) (mayWait bool) {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	mayWait = ls.waitingCalls < lineWaitingCallsMax
+// tell gives the waiters their statuses, and reports whether the next call may wait.
+func (qs *waitQueues) tell(q *waitQueue, leases []uint64, statuses []waiterStatus) (mayWait bool) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	mayWait = qs.waitingCalls < queueWaitingCallsMax
 	for i, lease := range leases {
-		mayWait = mayWait && turns[i] == turn{}
-		if index := l.find(lease); index < len(l.tickets) && l.tickets[index].lease == lease {
-			t := l.tickets[index]
-			t.turn, t.isTold = turns[i], true
+		mayWait = mayWait && statuses[i] == waiterStatus{}
+		if index := q.find(lease); index < len(q.tickets) && q.tickets[index].lease == lease {
+			t := q.tickets[index]
+			t.status, t.isTold = statuses[i], true
 			select {
 			case t.news <- struct{}{}:
 			default:
@@ -205,24 +207,24 @@ func (ls *lines) tell(l *line, leases []uint64, turns []turn) (mayWait bool) {
 	return mayWait
 }
 
-// ask returns a turn for each of the request's waiters.
-func (ls *lines) ask(b *budget, g gate, request *generated.TxnLineRequest) []turn {
-	leases, _, err := ls.client.askLeases(b, g, &generated.TxnLeaseRequest{Line: request})
+// ask returns a status for each of the request's waiters.
+func (qs *waitQueues) ask(b *budget, g gate, request *generated.TxnLineRequest) []waiterStatus {
+	leases, _, err := qs.client.askLeases(b, g, &generated.TxnLeaseRequest{Line: request})
 	if err == nil && len(leases) > 0 {
 		err = wrongCount(len(leases), len(request.Waiting), reads)
 	}
-	turns := make([]turn, len(request.Waiting))
-	for i := range turns {
+	statuses := make([]waiterStatus, len(request.Waiting))
+	for i := range statuses {
 		switch {
 		case err != nil:
-			turns[i].err = err
+			statuses[i].err = err
 		case len(leases) == 0:
-			// If the stores keep no line, the earliest waiter of each client tries.
-			turns[i].isFirst = i == 0
+			// If the stores keep no queue, the earliest waiter of each client tries.
+			statuses[i].isFirst = i == 0
 		default:
-			_, turns[i].err = infoOf(&leases[i])
-			turns[i].isFirst = leases[i].Alive.First
+			_, statuses[i].err = infoOf(&leases[i])
+			statuses[i].isFirst = leases[i].Alive.First
 		}
 	}
-	return turns
+	return statuses
 }

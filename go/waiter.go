@@ -1,7 +1,7 @@
 package pinion
 
-// Taking a lock. The first waiter in line watches the key, and puts it when it is absent. A waiter
-// whose time is over makes a last try, which passes dead waiters.
+// Taking a lock. The first waiter in the queue watches the key, and puts it when it is absent. A
+// waiter whose time is over makes a last try, which passes dead waiters.
 
 import (
 	"context"
@@ -74,8 +74,8 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 			return nil, 0, err
 		}
 		w.cluster = lease.cluster
-		ticket := w.client.lines.enter(w.name, lease.id)
-		fence, err := w.standInLine(ticket, lease)
+		ticket := w.client.waitQueues.enter(w.name, lease.id)
+		fence, err := w.waitInQueue(ticket, lease)
 		ticket.leave()
 		if err == nil && lease.isLost() {
 			err = leaseEnded(lease.id, "was lost while it took a lock")
@@ -84,7 +84,7 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 			return lease, fence, nil
 		}
 		if err.Is(ErrLockHeld) {
-			// The caller's next try must not find this lease in line.
+			// The caller's next try must not find this lease in the queue.
 			lease.end(w.ctx, false)
 			return nil, 0, err
 		}
@@ -123,8 +123,8 @@ func (w *waiter) grant(retries bool) (*Lease, *Error) {
 	}
 }
 
-// standInLine returns the fencing number. It keeps the lease after errors that have put nothing.
-func (w *waiter) standInLine(ticket *ticket, lease *Lease) (Timestamp, *Error) {
+// waitInQueue returns the fencing number. It keeps the lease after errors that have put nothing.
+func (w *waiter) waitInQueue(ticket *ticket, lease *Lease) (Timestamp, *Error) {
 	for {
 		fence, err := w.step(ticket, lease)
 		if fence != 0 || err != nil && (!err.isTransient() || w.left() <= 0 || lease.isLost()) {
@@ -173,7 +173,7 @@ func (w *waiter) held(why string) *Error {
 func (w *waiter) lastTry(lease LeaseID) (Timestamp, *Error) {
 	c := w.client
 	params := &generated.TxnGetRequest{Keys: []string{w.name}}
-	results, err := c.readVersions(w.budget(), c.admission.plain, params)
+	results, err := c.readVersions(w.budget(), c.admission.point, params)
 	if err != nil {
 		return 0, err
 	}
@@ -181,9 +181,9 @@ func (w *waiter) lastTry(lease LeaseID) (Timestamp, *Error) {
 		return 0, w.held("has another holder")
 	}
 	try := &generated.TxnLineRequest{Key: w.name, Waiting: []uint64{uint64(lease)}}
-	if turn := c.lines.ask(w.budget(), c.admission.plain, try)[0]; turn.err != nil {
-		return 0, turn.err
-	} else if !turn.isFirst {
+	if status := c.waitQueues.ask(w.budget(), c.admission.point, try)[0]; status.err != nil {
+		return 0, status.err
+	} else if !status.isFirst {
 		return 0, w.held("is free, but others wait for it")
 	}
 	fence, err := w.take(lease)

@@ -103,7 +103,7 @@ func (c *Client) watch(
 		w.params.Which, w.params.AfterTs = generated.WatchNextRequestIsAfterTs, uint64(o.timestamp)
 	}
 	var err *Error
-	if w.early, err = w.poll(b, c.admission.plain, 0); err != nil {
+	if w.early, err = w.poll(b, c.admission.point, 0); err != nil {
 		return nil, err
 	}
 	return w, nil

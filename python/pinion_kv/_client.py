@@ -15,7 +15,7 @@ from ._calls.drivers import Drivers
 from ._calls.idempotent import ask_outcome
 from ._calls.retry import Effect
 from ._calls.stores import Stores
-from ._cluster.endpoints import Routes
+from ._cluster.endpoints import EndpointOrder
 from ._cluster.identity import Cluster, cluster_of
 from ._cluster.search import Connector
 from ._errors import (
@@ -55,7 +55,7 @@ from ._leases.lease import AsyncLease, hold
 from ._leases.lease_calls import LeaseInfo
 from ._leases.lock import TTL_SECONDS, AsyncLock
 from ._leases.renewals import Renewals
-from ._leases.wait_queue import Lines
+from ._leases.wait_queue import WaitQueues
 from ._leases.waiter import Waiter
 from ._rpc.wire import Struct
 from ._runtime.notices import notify_if_undetermined
@@ -131,15 +131,15 @@ class AsyncClient:
         credentials = Credentials(certs, token, name, low_priority)
         if not isinstance(discover, bool):
             raise TypeError(f"discover must be bool, not {type(discover).__name__}")
-        routes = Routes(addresses)
+        order = EndpointOrder(addresses)
         positive_seconds("failover_after", failover_after)
         cluster = Cluster.parse(cluster_id, follow_replaced_cluster)
-        connector = Connector(routes, failover_after, credentials, cluster)
+        connector = Connector(order, failover_after, credentials, cluster)
         self._timeout = positive_seconds("timeout", timeout)
         self._stores = Stores(connector, self._timeout, discover)
         self._family = to_family(family)
         self._renewals = Renewals(self._stores)
-        self._lines = Lines(self._stores, self._timeout)
+        self._wait_queues = WaitQueues(self._stores, self._timeout)
         self._drivers = Drivers(self._stores)
         self._run: Runner = run_async
 
@@ -170,7 +170,8 @@ class AsyncClient:
         key = to_bytes(key)
         end = self._end(timeout)
         driver = self._drivers.current()
-        # Unlike `_call`, this builds no request before its turn, which saves memory in a burst.
+        # Unlike `_call`, this builds no request before it may pass the gate, which saves memory in
+        # a burst.
         if driver.gate.is_full:
             await driver.gate.wait(0, end)
         request = {"key": key, "family": self._family}
@@ -540,9 +541,9 @@ class AsyncClient:
     async def _watch(self, keys: Struct, begin: Struct, timeout: float | None) -> AsyncWatch:
         polls = Polls()
 
-        async def ask(place: Struct) -> Struct:
+        async def ask(position: Struct) -> Struct:
             deadline = self._deadline(timeout)
-            request = {**keys, **place, "waitMs": min(deadline.timeout_ms() // 2, _WAIT_MS_MAX)}
+            request = {**keys, **position, "waitMs": min(deadline.timeout_ms() // 2, _WAIT_MS_MAX)}
             call = functools.partial(
                 self._stores.call, "watch", "next", request, Effect.READ, deadline
             )
@@ -586,7 +587,7 @@ class AsyncClient:
         """Runs `function` in a transaction, commits, and returns the function's result.
 
         The function runs again after a conflict or the loss of a store, so it should have no other
-        effects. After a conflict the store first waits in line for the keys that were used. If a
+        effects. After a conflict the store first waits for the keys that were used. If a
         commit gets no answer, the client asks for its outcome. It raises `UndeterminedError` only
         if no store can tell in time.
 
@@ -623,7 +624,7 @@ class AsyncClient:
                     session = following
         finally:
             session.close_soon()
-            driver.places.note(first_session.welcome)
+            driver.concurrency_limit.note(first_session.welcome)
             gate.leave(0, generation, session.deadline.end)
 
     async def outcome(

@@ -118,7 +118,7 @@ def test_waiters_and_observers_outlast_an_outage_beside_another_cluster(
         observing = pool.submit(next, leaders)
         waiting = pool.submit(client.lock, keys[0], ttl=600, wait=patience)
         try:
-            wait_until(lambda: client._inner._lines._lines)
+            wait_until(lambda: client._inner._wait_queues._queues)
             interrupt(proxy, client)
             held.release()
             won = other.election(keys[1]).campaign("leader", ttl=600)
@@ -135,7 +135,7 @@ def test_a_user_learns_the_id_and_the_stores(secure, certs: str) -> None:
     with kv.Client(secure.addresses[0], certs=secure / certs, discover=True, **PATIENT) as client:
         client.get("app/k")
         connector = client._inner._stores.connector
-        wait_until(lambda: connector.routes.count() == 4)
+        wait_until(lambda: connector.order.count() == 4)
         assert connector.cluster.id
 
 
@@ -247,7 +247,7 @@ def test_the_wait_for_a_lock_ends(
         ThreadPoolExecutor() as pool,
     ):
         waiting = pool.submit(client.lock, keys[0], ttl=600, wait=PATIENT["timeout"])
-        wait_until(lambda: client._inner._lines._lines)
+        wait_until(lambda: client._inner._wait_queues._queues)
         replace()
         assert isinstance(waiting.exception(), kv.LeaseEndedError)
     assert client.txn_get(keys[:1]) == [None]

@@ -16,7 +16,7 @@ import pinion_kv as kv
 import pytest
 from cluster import PATIENT, Cluster, wait_until
 from pinion_kv._cluster import failback
-from pinion_kv._cluster.endpoints import Leg, Routes
+from pinion_kv._cluster.endpoints import Candidate, EndpointOrder
 from pinion_kv._runtime import thread
 from pinion_kv._transport.network import Endpoint
 from proxy import Proxy
@@ -133,7 +133,7 @@ def test_a_client_that_is_idle_or_closed_does_nothing(first: Balancer, second: B
         return first.accepted == before
 
     wait_until(is_quiet)
-    tasks = client._inner._stores.choice._homing._tasks
+    tasks = client._inner._stores.failover._failback._tasks
     client.close()
     wait_until(lambda: not thread._threads[-1].tasks.intersection(tasks))
     wait_until(lambda: not second.open_count())
@@ -156,7 +156,7 @@ def test_a_forked_child_returns_by_itself(first: Balancer, second: Balancer) -> 
 
 def test_learned_stores_outlast_the_given_address(second: Balancer) -> None:
     with kv.Client(second.address, discover=True, **PATIENT) as client:
-        use_until(client, lambda: client._inner._stores.connector.routes.count() == 4)
+        use_until(client, lambda: client._inner._stores.connector.order.count() == 4)
         second.is_down = True
         second.cut()
         assert client.get("k") is None
@@ -164,7 +164,7 @@ def test_learned_stores_outlast_the_given_address(second: Balancer) -> None:
 
 def learn(client: kv.Client, store: int, address: str) -> None:
     record = {"id": store, "removed": False, "addresses": [address]}
-    client._inner._stores.connector.routes.learn([record])
+    client._inner._stores.connector.order.learn([record])
 
 
 def test_a_silent_learned_address_does_not_hold_up_a_given_store_that_restarts(
@@ -181,7 +181,7 @@ def test_a_silent_learned_address_does_not_hold_up_a_given_store_that_restarts(
         learn(client, 1, first.address)
         second.is_down = True
         accepted = second.accepted
-        client._inner._stores.standing().retire("a test")
+        client._inner._stores.store_state().retire("a test")
         value = pool.submit(client.get, "k")
         wait_until(lambda: second.accepted > accepted and second.open_count() <= accepted)
         second.is_down = False
@@ -205,9 +205,9 @@ def test_a_client_returns_to_its_first_address_if_learned_ones_are_out_of_reach(
 
 
 def test_a_learned_address_that_is_also_given_keeps_its_rank() -> None:
-    routes = Routes("a:1,b:1")
-    routes.learn([{"id": 2, "removed": False, "addresses": ["b:1"]}])
-    assert routes.before(Endpoint("b", 1, socket.AF_INET, ("b", 1)), 2) == []
+    order = EndpointOrder("a:1,b:1")
+    order.learn([{"id": 2, "removed": False, "addresses": ["b:1"]}])
+    assert order.before(Endpoint("b", 1, socket.AF_INET, ("b", 1)), 2) == []
 
 
 def test_an_idle_client_learns_the_stores_also_after_its_connection_has_ended(
@@ -215,16 +215,16 @@ def test_an_idle_client_learns_the_stores_also_after_its_connection_has_ended(
 ) -> None:
     with kv.Client(second.address, discover=True, **PATIENT) as client:
         client.get("k")
-        routes = client._inner._stores.connector.routes
+        order = client._inner._stores.connector.order
         for is_cut in False, False, False, True, False:
-            wait_until(lambda: routes.count() == 4)
+            wait_until(lambda: order.count() == 4)
             if is_cut:
                 second.cut()
-            asyncio.run(thread.run_async(forget_stores(routes)))
+            asyncio.run(thread.run_async(forget_stores(order)))
 
 
-async def forget_stores(routes: Routes) -> None:
-    routes.learn([])
+async def forget_stores(order: EndpointOrder) -> None:
+    order.learn([])
 
 
 def test_a_thread_leaves_a_forgotten_connection_and_its_write_waits(
@@ -319,7 +319,7 @@ def test_a_handler_may_block_fail_and_use_the_client(second: Balancer, notices: 
         try:
             for _ in range(2):
                 client.get("k")
-                client._inner._stores.standing().retire("a test")
+                client._inner._stores.store_state().retire("a test")
             client.get("k")
         finally:
             released.set()
@@ -344,11 +344,11 @@ def test_the_endpoints_of_a_name_are_ranked_and_a_failed_one_is_last() -> None:
     resolved = [Endpoint("a", 1, it, (str(index), 1)) for index, it in enumerate(families)]
     firsts = set()
     for _ in range(200):
-        routes = Routes("a:1")
-        ranked = routes.select(Leg(("a", 1)), resolved)
+        order = EndpointOrder("a:1")
+        ranked = order.select(Candidate(("a", 1)), resolved)
         assert [each.family for each in ranked] == families
         firsts.add(ranked[0])
-        legs = routes.given_after(ranked[2])
-        tried = [each for leg in legs for each in routes.select(leg, resolved)]
+        candidates = order.given_after(ranked[2])
+        tried = [each for candidate in candidates for each in order.select(candidate, resolved)]
         assert tried == ranked[3:] + ranked[:3]
     assert firsts == set(resolved[:4])

@@ -505,7 +505,7 @@ def test_a_refused_first_read_lowers_the_bound_and_keeps_the_store(address, keys
         with pytest.raises(kv.UnavailableError):
             await client.transact(lambda each: each.get(keys[0]), timeout=1)
         assert client._drivers.current().transactions.calls_max < drivers._TRANSACTIONS_MAX
-        assert not client._stores.standing().is_retired
+        assert not client._stores.store_state().is_retired
 
     asyncio.run(test())
 
@@ -528,7 +528,7 @@ def test_a_try_runs_again_if_the_client_has_changed_its_store(client, keys, end)
     def function(transaction):
         runs.append(increment(transaction, keys[:1]))
         if len(runs) == 1:
-            client._inner._stores.standing().is_retired = True
+            client._inner._stores.store_state().is_retired = True
         if end == "scan":
             list(transaction.scan(prefix=keys[1]))
 

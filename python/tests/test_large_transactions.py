@@ -1,4 +1,4 @@
-"""Large transactions of the package pinion_kv take turns at the memory of their connection."""
+"""Large transactions of the package pinion_kv share the memory of their connection."""
 
 import asyncio
 import contextlib
@@ -32,8 +32,8 @@ async def hold(client, prefix, mibs):
 
 
 async def waiters(client, count):
-    room = client._stores._current.room
-    await asyncio.to_thread(wait_until, lambda: len(room._waiters) == count)
+    memory_budget = client._stores._current.memory_budget
+    await asyncio.to_thread(wait_until, lambda: len(memory_budget._waiters) == count)
 
 
 @pytest.mark.parametrize("reads", ["never", "first", "between"])
@@ -52,7 +52,7 @@ def test_each_of_many_commits_in_one_try(address, keys, no_stall, reads):
         async with kv.AsyncClient(address, **PATIENT) as client:
             prefixes = [b"%s/%d" % (keys[0], number) for number in range(count)]
             await asyncio.gather(*(client.transact(lambda t, p=it: write(t, p)) for it in prefixes))
-            assert not client._stores._current.room._held
+            assert not client._stores._current.memory_budget._held
 
     asyncio.run(test())
     assert len(tries) == count

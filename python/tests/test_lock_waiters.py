@@ -16,7 +16,9 @@ LONG = 600
 
 
 def wait_for_waiters(client, count):
-    wait_until(lambda: sum(len(it.leases) for it in list(client._lines._lines.values())) == count)
+    wait_until(
+        lambda: sum(len(it.leases) for it in list(client._wait_queues._queues.values())) == count
+    )
 
 
 def test_tasks_are_served_in_order_and_cancelled_ones_leave(address):
@@ -34,7 +36,7 @@ def test_tasks_are_served_in_order_and_cancelled_ones_leave(address):
                 await asyncio.to_thread(wait_for_waiters, client, 20)
             turns = await asyncio.gather(turn(client), *tasks[1::2])
             assert [lease for _, lease in sorted(turns)] == sorted(lease for _, lease in turns)
-            await asyncio.to_thread(wait_until, lambda: not client._lines._lines)
+            await asyncio.to_thread(wait_until, lambda: not client._wait_queues._queues)
 
     asyncio.run(asyncio.wait_for(test(), PATIENCE_SECONDS))
 
@@ -46,7 +48,7 @@ def test_nobody_passes_the_waiter_of_another_client(address):
         kv.Client(address, **PATIENT) as late,
         early.hold_lease(LONG) as lease,
     ):
-        with early._inner._lines.enter(b"line/free", lease.id) as ticket:
+        with early._inner._wait_queues.enter(b"line/free", lease.id) as ticket:
             assert asyncio.run(run_async(ticket.is_first(0)))
             waiter = threads.submit(late.lock, "line/free", ttl=LONG)
             for wait in 0, 0.1:
@@ -62,7 +64,7 @@ def test_a_try_passes_silent_waiters_which_keep_their_positions(address):
         with client.lock(key, ttl=LONG):
             silent = [client.grant_lease(LONG) for _ in range(3)]
             for lease in silent:
-                asyncio.run(run_async(client._inner._lines.is_first_for_try(key, lease)))
+                asyncio.run(run_async(client._inner._wait_queues.is_first_for_try(key, lease)))
             with pytest.raises(kv.LockHeldError, match="has another holder"):
                 client.lock(key, wait=0)
         # This lease ends when the keeper has counted two seconds.
@@ -70,7 +72,7 @@ def test_a_try_passes_silent_waiters_which_keep_their_positions(address):
         wait_until(lambda: timer not in [lease.id for lease in client.leases()])
         for wait in 0, 0.1:
             client.lock(key, wait=wait).release()
-        with client._inner._lines.enter(key, silent[0]) as ticket:
+        with client._inner._wait_queues.enter(key, silent[0]) as ticket:
             assert asyncio.run(run_async(ticket.is_first(0)))
             later = threads.submit(client.lock, key)
             wait_for_waiters(client._inner, 2)

@@ -1,10 +1,10 @@
-"""The line of the package pinion_kv when more calls arrive than a store can serve."""
+"""The queue of the package pinion_kv when more calls arrive than a store can serve."""
 
 import asyncio
 import time
 
 import pytest
-from pinion_kv._backpressure.concurrency_limit import Places, Welcome
+from pinion_kv._backpressure.concurrency_limit import ConcurrencyLimit, Welcome
 from pinion_kv._backpressure.gate import Gate
 from pinion_kv._backpressure.pace import Pace
 from pinion_kv._backpressure.rate_limit import RecentLimit
@@ -45,20 +45,20 @@ def test_only_a_pause_of_the_whole_timeout_is_a_refusal(pause, code, left, welco
     assert Welcome.of(error, 60, Deadline(left)) is welcome
 
 
-def test_refusals_lower_the_bound_until_all_places_come_back():
+def test_refusals_lower_the_bound_until_all_slots_come_back():
     async def play():
         loop = asyncio.get_running_loop()
         gate = Gate(loop, 100, RecentLimit())
-        places = Places(loop, gate)
+        limit = ConcurrencyLimit(loop, gate)
         for _ in range(92):
             gate.enter(0)
         bounds = []
         for welcome in [Welcome.LATE, Welcome.REFUSED, Welcome.PROMPT, Welcome.PROMPT]:
-            places.note(welcome)
+            limit.note(welcome)
             bounds.append(gate.calls_max)
         assert bounds == [100, 98, 98.5, 99]
         for _ in range(100):
-            places.note(Welcome.LATE)
+            limit.note(Welcome.LATE)
         assert (gate.calls_max, gate.is_full) == (16, True)
         await gate.wait(0, time.monotonic() + 60)
         assert gate.calls_max == 100

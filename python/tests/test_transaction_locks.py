@@ -154,4 +154,4 @@ def test_a_burst_waits_in_the_client_and_delays_no_owner(address, keys, monkeypa
 
     asyncio.run(test())
     [admission] = client._stores._admissions.values()
-    assert (admission._lines, admission._in_flight) == ({}, 0)
+    assert (admission._queues, admission._in_flight) == ({}, 0)

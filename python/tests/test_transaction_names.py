@@ -36,7 +36,7 @@ def witness(cluster):
 def wait_for_spare(client, monkeypatch):
     monkeypatch.setattr(spare_timestamps, "_AGE_SECONDS_MAX", 600)
     client.txn_get(["k"])
-    wait_until(lambda: client._inner._stores._current.spares._ready)
+    wait_until(lambda: client._inner._stores._current.spare_timestamps._ready)
 
 
 CHANGES = {

@@ -1,4 +1,4 @@
-"""In the package pinion_kv, calls that wait leave room for others. See also tests/clients."""
+"""In the package pinion_kv, calls that wait leave slots for others. See also tests/clients."""
 
 import asyncio
 import functools

@@ -18,7 +18,7 @@ import { leftError } from "./transport/cluster";
 import { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
 import { MUTATION_OVERHEAD_BYTES } from "./transport/memory-budget";
-import type { Hosted } from "./transport/server-txn";
+import type { ServerTxn } from "./transport/server-txn";
 
 /** The store's limit for one `get` or `lock`. */
 const GET_KEYS_MAX = 256;
@@ -40,7 +40,7 @@ const BEGIN_SCAN = plan(codec.transactionBeginScan, "read", () => undefined);
 const END_SCAN = plan(codec.transactionEndScan, "read", () => undefined);
 const COMMIT = plan(codec.transactionCommit, "commit", (answer) => answer.committedTs);
 const RESTART = plan(codec.transactionRestart, "read", () => undefined);
-const PLAIN_READS = new Set<unknown>([GET, SCAN]);
+const SNAPSHOT_READS = new Set<unknown>([GET, SCAN]);
 
 /** What the answers to all reads have. */
 interface Read {
@@ -65,7 +65,7 @@ export class Attempt {
 
   constructor(
     private readonly dispatcher: Dispatcher,
-    private readonly hosted: Hosted,
+    private readonly serverTxn: ServerTxn,
   ) {}
 
   buffer(mutations: readonly Mutation[]): void {
@@ -117,7 +117,7 @@ export class Attempt {
     if (!name) {
       throw new errors.StoreError("the store is too old for this call: it names no transaction");
     }
-    this.hosted.deadline.cluster?.remember(this.startTs ?? 0n);
+    this.serverTxn.deadline.cluster?.remember(this.startTs ?? 0n);
     return name;
   }
 
@@ -130,8 +130,9 @@ export class Attempt {
     }
     if (!this.hasWritten && this.unsent.length === 0) {
       // What was read is from one snapshot, however the transaction has fared since.
-      if (this.hosted.lane.failure instanceof errors.AbortError) throw this.hosted.lane.failure;
-      const { cluster } = this.hosted.deadline;
+      const { failure } = this.serverTxn.queue;
+      if (failure instanceof errors.AbortError) throw failure;
+      const { cluster } = this.serverTxn.deadline;
       if (cluster?.isLeft) throw leftError(cluster);
       this.commitTs = this.readTs;
       return this.commitTs;
@@ -141,7 +142,7 @@ export class Attempt {
       this.commitTs = await this.call(COMMIT, {});
     } catch (error) {
       if (!(error instanceof UndeterminedError)) throw error;
-      this.hosted.release();
+      this.serverTxn.release();
       this.commitTs = await this.settle(error);
     }
     return this.commitTs;
@@ -159,26 +160,26 @@ export class Attempt {
     this.state = "ended";
   }
 
-  /** Begins the next try at the store, which first waits in line for the keys of this one. */
+  /** Begins the next try at the store, which first waits for the keys of this one. */
   async restart(): Promise<void> {
-    const { dispatcher, hosted } = this;
-    hosted.endTry();
+    const { dispatcher, serverTxn } = this;
+    serverTxn.endTry();
     for (;;) {
       try {
-        await call(dispatcher, hosted.lane, RESTART, {}, hosted.deadline);
-        hosted.noteAnswer(true);
+        await call(dispatcher, serverTxn.queue, RESTART, {}, serverTxn.deadline);
+        serverTxn.noteAnswer(true);
         return;
       } catch (error) {
-        // The transaction has given way in line. The store still has its keys and its age.
+        // The transaction has given way in the queue. The store still has its keys and its age.
         const hasGivenWay = error instanceof ConflictError && error.kind === "locked";
-        if (!hasGivenWay || !(await dispatcher.backOff(hosted.deadline))) throw error;
+        if (!hasGivenWay || !(await dispatcher.backOff(serverTxn.deadline))) throw error;
       }
     }
   }
 
   /** Returns the timestamp of the commit in doubt, if it has succeeded. */
   private async settle(doubt: UndeterminedError): Promise<bigint> {
-    const { deadline } = this.hosted;
+    const { deadline } = this.serverTxn;
     // A transaction that changes nothing can run again in any case.
     if (this.changedKey) {
       const name = this.knownName();
@@ -207,7 +208,7 @@ export class Attempt {
     if (this.state === "committing") {
       // This stops the commit, unless it was sent.
       const why = "the transaction was used after its function had returned: await each read";
-      this.hosted.lane.close(new errors.InvalidArgumentError(why));
+      this.serverTxn.queue.close(new errors.InvalidArgumentError(why));
     }
     throw new errors.ClosedError("the transaction has ended");
   }
@@ -231,16 +232,16 @@ export class Attempt {
     plan: Plan<Params, Results, Value>,
     params: NoInfer<Params>,
   ): Promise<Value> {
-    const { dispatcher, hosted } = this;
-    const isPlainRead = PLAIN_READS.has(plan);
+    const { dispatcher, serverTxn } = this;
+    const isSnapshotRead = SNAPSHOT_READS.has(plan);
     this.flush();
     try {
-      const value = await call(dispatcher, hosted.lane, plan, params, hosted.deadline);
-      hosted.noteEnd(isPlainRead);
-      hosted.noteAnswer(Object.is(plan, LOCK));
+      const value = await call(dispatcher, serverTxn.queue, plan, params, serverTxn.deadline);
+      serverTxn.noteEnd(isSnapshotRead);
+      serverTxn.noteAnswer(Object.is(plan, LOCK));
       return value;
     } catch (error) {
-      hosted.noteEnd(isPlainRead, error);
+      serverTxn.noteEnd(isSnapshotRead, error);
       if (error instanceof ConflictError) this.hasConflict = true;
       // Only the answer to a denied write says why the later calls are refused.
       throw this.denial && error instanceof errors.InvalidArgumentError ? this.denial : error;
@@ -249,7 +250,7 @@ export class Attempt {
 
   /** Begins the store's transaction, and sends the buffered writes. */
   private flush(): void {
-    this.hosted.begin();
+    this.serverTxn.begin();
     if (this.unsent.length === 0) return;
     for (const id of this.scans.takeEnded()) this.send(END_SCAN, { id }, () => undefined);
     let mutations: Mutation[] = [];
@@ -273,7 +274,7 @@ export class Attempt {
     this.write(mutations);
     this.scans.noteSent(this.unsent.length);
     this.unsent = [];
-    this.hosted.reserve(heldBytes);
+    this.serverTxn.reserve(heldBytes);
   }
 
   private announce(scan: OpenScan): void {
@@ -286,20 +287,20 @@ export class Attempt {
     params: NoInfer<Params>,
     onError: (error: PinionError) => void,
   ): void {
-    const { lane, deadline } = this.hosted;
-    new Call(this.dispatcher, lane, plan, params, deadline, () => undefined, onError).start();
+    const { queue, deadline } = this.serverTxn;
+    new Call(this.dispatcher, queue, plan, params, deadline, () => undefined, onError).start();
   }
 
   /** If the store refuses the write, it also refuses the commit. */
   private write(mutations: Mutation[]): void {
-    const { lane, deadline } = this.hosted;
+    const { queue, deadline } = this.serverTxn;
     const onError = (error: PinionError): void => {
       // The store knows nothing of this write, so no commit may follow it.
-      if (!write.wasSent) lane.close(error);
+      if (!write.wasSent) queue.close(error);
       if (error instanceof errors.PermissionDeniedError) this.denial ??= error;
     };
-    const onDone = (): void => this.hosted.noteWrite();
-    const write = new Call(this.dispatcher, lane, WRITE, { mutations }, deadline, onDone, onError);
+    const onDone = (): void => this.serverTxn.noteWrite();
+    const write = new Call(this.dispatcher, queue, WRITE, { mutations }, deadline, onDone, onError);
     this.hasWritten = true;
     write.start();
   }

@@ -326,8 +326,8 @@ export class Client {
     const { dispatcher } = this.#context;
     const mutations = toArray("changes", changes).map((change) => toMutation(change, checkData));
     const deadline = this.#context.deadline(options);
-    const lane = dispatcher.lanes.atomicWrites;
-    return call(dispatcher, lane, txn.atomicWrite, { mutations }, deadline);
+    const queue = dispatcher.queues.atomicWrites;
+    return call(dispatcher, queue, txn.atomicWrite, { mutations }, deadline);
   }
 
   /** Reads up to 256 transactional keys from one snapshot. */

@@ -22,12 +22,12 @@ export class Context {
     return options.at === undefined ? deadline : deadline.bind(this.dispatcher.stores.cluster);
   }
 
-  /** Makes a call in the lane of ordinary calls. */
+  /** Makes a call in the queue of ordinary calls. */
   call<Params extends object, Results extends Answer, Value>(
     plan: Plan<Params, Results, Value>,
     params: NoInfer<Params>,
     deadline: Deadline,
   ): Promise<Value> {
-    return call(this.dispatcher, this.dispatcher.lanes.calls, plan, params, deadline);
+    return call(this.dispatcher, this.dispatcher.queues.calls, plan, params, deadline);
   }
 }

@@ -6,7 +6,7 @@ import { ClosedError } from "./errors";
 import type { Notices } from "./notices";
 import { refuseOptions } from "./options";
 import { toBeginRequest, Transaction, type TransactionOptions } from "./transaction";
-import { Hosted } from "./transport/server-txn";
+import { ServerTxn } from "./transport/server-txn";
 
 /**
  * A transaction from `Client.begin`. End it with `commit` or `rollback`, also after an error. Its
@@ -14,18 +14,18 @@ import { Hosted } from "./transport/server-txn";
  */
 export class ExplicitTransaction extends Transaction {
   readonly #attempt: Attempt;
-  readonly #hosted: Hosted;
+  readonly #serverTxn: ServerTxn;
   readonly #notices: Notices;
   #hasEnded = false;
 
   /** @internal */
   constructor(context: Context, options: TransactionOptions) {
     const deadline = context.deadline(options);
-    const hosted = new Hosted(context.dispatcher, toBeginRequest(options), deadline);
-    const attempt = new Attempt(context.dispatcher, hosted);
+    const serverTxn = new ServerTxn(context.dispatcher, toBeginRequest(options), deadline);
+    const attempt = new Attempt(context.dispatcher, serverTxn);
     super(attempt);
     this.#attempt = attempt;
-    this.#hosted = hosted;
+    this.#serverTxn = serverTxn;
     this.#notices = context.dispatcher.notices;
   }
 
@@ -57,6 +57,6 @@ export class ExplicitTransaction extends Transaction {
 
   #release(): void {
     this.#attempt.end();
-    this.#hosted.release();
+    this.#serverTxn.release();
   }
 }

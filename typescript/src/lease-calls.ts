@@ -8,7 +8,7 @@ import { Question } from "./question";
 import { type Plan, plan, type Success } from "./transport/call";
 import type { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
-import type { Lane } from "./transport/call-queue";
+import type { CallQueue } from "./transport/call-queue";
 import type { Init } from "./wire/writer";
 
 /** The store's limits. */
@@ -71,10 +71,10 @@ export function keepAlive(
   dispatcher: Dispatcher,
   ids: bigint[],
   deadline: Deadline,
-  lane: Lane = dispatcher.lanes.renewals,
+  queue: CallQueue = dispatcher.queues.renewals,
 ): Promise<Renewal> {
   const request = { which: "keepAlive", keepAlive: ids } as const;
-  return new Question(dispatcher, KEEP_ALIVE, request, lane).ask(deadline);
+  return new Question(dispatcher, KEEP_ALIVE, request, queue).ask(deadline);
 }
 
 /** @internal */

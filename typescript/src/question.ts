@@ -7,7 +7,7 @@ import { type Answer, Call, type Plan, plan } from "./transport/call";
 import { mismatchError } from "./transport/cluster";
 import type { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
-import type { Lane } from "./transport/call-queue";
+import type { CallQueue } from "./transport/call-queue";
 import type { Init } from "./wire/writer";
 
 /** A try gets only a part of the time, because a store that hangs uses all that it gets. */
@@ -30,7 +30,7 @@ export class Question<Params extends object, Results extends Answer, Value> {
     private readonly dispatcher: Dispatcher,
     private readonly plan: Plan<Params, Results, Value>,
     private readonly params: NoInfer<Params>,
-    private readonly lane: Lane = dispatcher.lanes.questions,
+    private readonly queue: CallQueue = dispatcher.queues.questions,
   ) {}
 
   async ask(deadline: Deadline): Promise<Value> {
@@ -53,9 +53,9 @@ export class Question<Params extends object, Results extends Answer, Value> {
           if (call.wasSent) this.tries++;
           settle(result);
         };
-      const { dispatcher, lane, plan, params } = this;
+      const { dispatcher, queue, plan, params } = this;
       const onValue = counted<Value>(resolve);
-      const call = new Call(dispatcher, lane, plan, params, deadline, onValue, counted(reject));
+      const call = new Call(dispatcher, queue, plan, params, deadline, onValue, counted(reject));
       call.start(tryMs);
     });
   }

@@ -16,13 +16,13 @@ export async function deleteTransactional(
   options: CallOptions | undefined,
 ): Promise<number> {
   const { dispatcher } = context;
-  const lane = dispatcher.lanes.atomicWrites;
+  const queue = dispatcher.queues.atomicWrites;
   const bounds = toBoundsToDelete(range);
   let deadline = context.deadline(options);
   let count = 0;
   try {
     while (bounds) {
-      const page = await call(dispatcher, lane, DELETE_PAGE, { ...bounds }, deadline);
+      const page = await call(dispatcher, queue, DELETE_PAGE, { ...bounds }, deadline);
       count += Number(page.deleted);
       if (page.resumeKey.length === 0) break;
       if (page.deleted === 0n && page.resumeKey.compare(bounds.start) <= 0) {

@@ -63,7 +63,7 @@ export async function runBatch(
     try {
       if (results.length > 0 && !(await context.dispatcher.backOff(deadline))) break;
       const answers = await context.call(batch, { operations: sent }, deadline);
-      pending.forEach((index, place) => (results[index] = answers[place]));
+      pending.forEach((index, position) => (results[index] = answers[position]));
     } catch (error) {
       if (results.length === 0 || !(error instanceof PinionError)) throw error;
       for (const index of pending) results[index] = error;

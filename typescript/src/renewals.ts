@@ -8,7 +8,7 @@ import type { Renewal } from "./lease-calls";
 import type { Cluster } from "./transport/cluster";
 import { Deadline, now } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
-import type { Lane } from "./transport/call-queue";
+import type { CallQueue } from "./transport/call-queue";
 import { clearTimeout, setTimeout, type Timer } from "./transport/timers";
 
 /** A lease is due after a third of its time to live. After a sixth it joins the call of others. */
@@ -174,18 +174,18 @@ export class Renewals {
     const { dispatcher } = this;
     const ids = batch.map((held) => held.id);
     const controller = new AbortController();
-    const send = (lane: Lane, timeoutMs: number): Promise<Renewal> => {
+    const send = (queue: CallQueue, timeoutMs: number): Promise<Renewal> => {
       const deadline = new Deadline(Math.max(timeoutMs, CALL_MS_MIN), controller.signal, true);
-      return keepAlive(dispatcher, ids, deadline.bind(batch[0].cluster), lane);
+      return keepAlive(dispatcher, ids, deadline.bind(batch[0].cluster), queue);
     };
     dispatcher.spare.trim();
     let timer: Timer | undefined;
     try {
       return await new Promise((resolve, reject) => {
-        send(dispatcher.lanes.renewals, leftMs).then(resolve, reject);
+        send(dispatcher.queues.renewals, leftMs).then(resolve, reject);
         const sendAgain = (): void => {
           const restMs = leftMs * (1 - SPARE_SHARE);
-          send(dispatcher.lanes.spareRenewals, restMs).then(resolve, () => undefined);
+          send(dispatcher.queues.spareRenewals, restMs).then(resolve, () => undefined);
         };
         timer = setTimeout(sendAgain, Math.max(leftMs * SPARE_SHARE, 1)).unref();
       });

@@ -12,7 +12,7 @@ import { type Page, type PageRequest, type Pair, type Range, type ScanOptions } 
 import { scanPages, toPair, toVersionedPair, type VersionedPair } from "./range";
 import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
 import type { Deadline } from "./transport/deadline";
-import { Hosted } from "./transport/server-txn";
+import { ServerTxn } from "./transport/server-txn";
 import { abortError } from "./transport/schedule";
 import type { Init } from "./wire/writer";
 
@@ -68,7 +68,7 @@ export class Transaction {
     return quietly(this.#get(keys, toVersionedValue));
   }
 
-  /** Waits in line for keys, and returns their newest values. An error ends the try. */
+  /** Waits in a queue for keys, and returns their newest values. An error ends the try. */
   lock(keys: Iterable<Data>): Promise<(Buffer | null)[]>;
   lock(keys: Iterable<Data>, misplaced?: unknown): Promise<(Buffer | null)[]> {
     refuseOptions("Transaction.lock", misplaced);
@@ -168,10 +168,10 @@ export async function transact<T>(
   const deadline = sharedDeadline ?? context.deadline(options);
   if (deadline.signal?.aborted) throw abortError(deadline.signal);
   const request = toBeginRequest(options);
-  let hosted = new Hosted(dispatcher, request, deadline);
+  let serverTxn = new ServerTxn(dispatcher, request, deadline);
   try {
     for (;;) {
-      const attempt = new Attempt(dispatcher, hosted);
+      const attempt = new Attempt(dispatcher, serverTxn);
       try {
         const result = await run(new Transaction(attempt));
         if (isGenerator(result)) throw wrong("a transaction", "no generator", result);
@@ -180,10 +180,10 @@ export async function transact<T>(
       } catch (error) {
         attempt.end();
         if (!(error instanceof PinionError && error.retryable)) throw error;
-        if (await restart(attempt, hosted)) continue;
-        hosted.release();
+        if (await restart(attempt, serverTxn)) continue;
+        serverTxn.release();
         if (!(await dispatcher.backOff(deadline, error))) throw error;
-        hosted = new Hosted(dispatcher, request, deadline);
+        serverTxn = new ServerTxn(dispatcher, request, deadline);
       }
     }
   } catch (error) {
@@ -191,7 +191,7 @@ export async function transact<T>(
     if (!sharedDeadline) dispatcher.notices.noteFailure(error);
     throw error;
   } finally {
-    hosted.release();
+    serverTxn.release();
   }
 }
 
@@ -202,8 +202,8 @@ export function toBeginRequest(options: TransactionOptions): Init<TxnBeginReques
 }
 
 /** Returns false if the next try needs a new transaction. */
-async function restart(attempt: Attempt, hosted: Hosted): Promise<boolean> {
-  if (!attempt.hasConflict || !hosted.isOpen || hosted.deadline.isNear()) return false;
+async function restart(attempt: Attempt, serverTxn: ServerTxn): Promise<boolean> {
+  if (!attempt.hasConflict || !serverTxn.isOpen || serverTxn.deadline.isNear()) return false;
   // The wait for the keys may fail.
   return attempt.restart().then(
     () => true,

@@ -64,7 +64,7 @@ interface Loop {
 
 /**
  * @internal A client's watches. If they outnumber its polls in flight, each waits less, and those
- * that are new or have just had changes get places of their own.
+ * that are new or have just had changes get slots of their own.
  */
 export class Watches {
   private readonly pollCounts = { polls: 0, activePolls: 0 };
@@ -106,13 +106,13 @@ export class Watches {
     const { dispatcher } = this.context;
     const passes = isActive && this.isFull("polls") && !this.isFull("activePolls");
     const name = passes ? "activePolls" : "polls";
-    const lane = dispatcher.lanes[name];
-    const share = Math.min(lane.callsInFlightMax / ++this.pollCounts[name], 1);
+    const queue = dispatcher.queues[name];
+    const share = Math.min(queue.callsInFlightMax / ++this.pollCounts[name], 1);
     const waitMs = Math.ceil(Math.min(deadline.leftMs() / 2, WAIT_MS_MAX) * share);
     try {
       const answer = await new Promise<Success<codec.WatchNextAnswer>>((resolve, reject) => {
         const params = { waitMs: Math.max(waitMs, 1), ...request };
-        const call = new Call(dispatcher, lane, NEXT, params, deadline, resolve, reject);
+        const call = new Call(dispatcher, queue, NEXT, params, deadline, resolve, reject);
         call.start();
         onStart?.((error) => call.stop(error));
       });
@@ -129,7 +129,7 @@ export class Watches {
   }
 
   private isFull(name: "polls" | "activePolls"): boolean {
-    return this.pollCounts[name] >= this.context.dispatcher.lanes[name].callsInFlightMax;
+    return this.pollCounts[name] >= this.context.dispatcher.queues[name].callsInFlightMax;
   }
 
   private async begin(request: Request, deadline: Deadline): Promise<Watch> {
@@ -159,7 +159,7 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
   /** The loop whose poll is pending. */
   #polling: Loop | undefined;
   /** The polls since its beginning or its latest change. */
-  #quietPollCount = 0;
+  #emptyPollCount = 0;
   #isClosed = false;
 
   /** @internal */
@@ -228,10 +228,10 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
     deadline.bind(this.#cluster);
     this.#polling = loop;
     try {
-      const isActive = this.#quietPollCount++ < ACTIVE_POLLS;
+      const isActive = this.#emptyPollCount++ < ACTIVE_POLLS;
       const batch = await watches.poll(request, deadline, isActive, (it) => (loop.stopPoll = it));
       this.#cluster = deadline.cluster;
-      if (batch.events.length > 0) this.#quietPollCount = 0;
+      if (batch.events.length > 0) this.#emptyPollCount = 0;
       return loop.isLeft ? [] : this.#accept(batch);
     } catch (error) {
       const mayPass = error instanceof TimedOutError || (error as PinionError).retryable;

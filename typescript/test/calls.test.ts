@@ -294,7 +294,7 @@ test("a turn does not visit the transactions that wait for their own", async () 
   };
   const sizes = await Promise.all(Array.from({ length: 600 }, () => transact(context, read, {})));
   dispatcher.close();
-  assert.ok(Math.max(...sizes) <= dispatcher.lanes.transactions.callsInFlightMax + 1);
+  assert.ok(Math.max(...sizes) <= dispatcher.queues.transactions.callsInFlightMax + 1);
 });
 
 test("more transactions than a connection may hold each count once", async () => {

@@ -5,8 +5,8 @@ import { after, before, test, type TestContext } from "node:test";
 
 import * as kv from "pinion-kv";
 
-import { Holdings } from "#internal/transport/memory-budget";
-import { Lane } from "#internal/transport/call-queue";
+import { MemoryBudget } from "#internal/transport/memory-budget";
+import { CallQueue } from "#internal/transport/call-queue";
 
 import { PATIENT, Store, until } from "./support";
 
@@ -25,9 +25,9 @@ function connect(t: TestContext): kv.Client {
 
 /** Lets no waiter go on because the holders are idle, or the machine is slow. */
 function keepWaiters(t: TestContext): void {
-  const usual = Holdings.stallMsMax;
-  Holdings.stallMsMax = PATIENT.timeoutMs;
-  t.after(() => (Holdings.stallMsMax = usual));
+  const usual = MemoryBudget.stallMsMax;
+  MemoryBudget.stallMsMax = PATIENT.timeoutMs;
+  t.after(() => (MemoryBudget.stallMsMax = usual));
 }
 
 function putMiB(transaction: kv.Transaction, name: string, count: number): void {
@@ -77,7 +77,7 @@ test("a transaction over the limit is too large among others", async (t) => {
   await Promise.all([earlier, huge, write("later", 4)]);
 });
 
-test("a wait for room ends with its deadline, its signal or the client", async (t) => {
+test("a wait for memory ends with its deadline, its signal or the client", async (t) => {
   const client = connect(t);
   keepWaiters(t);
   const write = (options: kv.TransactionOptions): Promise<void> =>
@@ -96,10 +96,10 @@ test("a wait for room ends with its deadline, its signal or the client", async (
   await assert.rejects(holder, kv.ClosedError);
 });
 
-test("room comes back after an error and after a conflict", async (t) => {
+test("memory comes back after an error and after a conflict", async (t) => {
   const client = connect(t);
-  const reserve = t.mock.method(Holdings.prototype, "reserve");
-  const heldBytes = (): unknown => Reflect.get(reserve.mock.calls[0].this as Holdings, "bytes");
+  const reserve = t.mock.method(MemoryBudget.prototype, "reserve");
+  const heldBytes = (): unknown => Reflect.get(reserve.mock.calls[0].this as MemoryBudget, "bytes");
   const own = new Error("own");
   const failing = client.transact(async (transaction) => {
     await hold(transaction, "back", 1);
@@ -119,30 +119,30 @@ test("room comes back after an error and after a conflict", async (t) => {
 
 test("the oldest holder and the owner of a lock pass, and the others keep their order", (t) => {
   keepWaiters(t);
-  const holdings = new Holdings(() => undefined);
-  const lanes = [new Lane(1), new Lane(1), new Lane(1), new Lane(1)];
-  const [oldest, first, second, owner] = lanes;
-  const paused = (): boolean[] => lanes.map((lane) => lane.isPaused);
-  holdings.reserve(oldest, 10 * MIB, false, false);
-  holdings.reserve(first, 8 * MIB, false, false);
-  holdings.reserve(second, MIB, false, false);
-  holdings.reserve(owner, MIB, true, false);
-  holdings.reserve(oldest, 16 * MIB, false, false);
+  const memoryBudget = new MemoryBudget(() => undefined);
+  const queues = [new CallQueue(1), new CallQueue(1), new CallQueue(1), new CallQueue(1)];
+  const [oldest, first, second, owner] = queues;
+  const paused = (): boolean[] => queues.map((queue) => queue.isPaused);
+  memoryBudget.reserve(oldest, 10 * MIB, false, false);
+  memoryBudget.reserve(first, 8 * MIB, false, false);
+  memoryBudget.reserve(second, MIB, false, false);
+  memoryBudget.reserve(owner, MIB, true, false);
+  memoryBudget.reserve(oldest, 16 * MIB, false, false);
   assert.deepEqual(paused(), [false, true, true, false]);
-  holdings.leave(oldest);
+  memoryBudget.leave(oldest);
   assert.deepEqual(paused(), [false, false, false, false]);
 });
 
 test("a waiter goes on if only later transactions make progress", async () => {
-  const holdings = new Holdings(() => undefined);
-  const [idle, waiter, later] = [new Lane(1), new Lane(1), new Lane(1)];
-  holdings.limit(4 * MIB);
-  holdings.reserve(idle, 2 * MIB, false, false);
-  holdings.reserve(waiter, 2 * MIB, false, false);
-  holdings.reserve(later, MIB, true, false);
+  const memoryBudget = new MemoryBudget(() => undefined);
+  const [idle, waiter, later] = [new CallQueue(1), new CallQueue(1), new CallQueue(1)];
+  memoryBudget.limit(4 * MIB);
+  memoryBudget.reserve(idle, 2 * MIB, false, false);
+  memoryBudget.reserve(waiter, 2 * MIB, false, false);
+  memoryBudget.reserve(later, MIB, true, false);
   assert.ok(waiter.isPaused);
   await until(() => {
-    holdings.noteWrite(later);
+    memoryBudget.noteWrite(later);
     return !waiter.isPaused;
   });
 });

@@ -3,7 +3,7 @@ import { test } from "node:test";
 
 import { Pace } from "#internal/transport/pace";
 
-/** Whether a call passes at a lane with one place, after laps of these times. */
+/** Whether a call passes at a queue with one slot, after laps of these times. */
 function passes(lapsMs: number[], leftMs: number, newestLeftMs: number): boolean {
   const pace = new Pace();
   let time = 0;
@@ -14,7 +14,7 @@ function passes(lapsMs: number[], leftMs: number, newestLeftMs: number): boolean
   return pace.pass(time, time + leftMs, time + newestLeftMs, 1);
 }
 
-test("a late call gives way only to newer ones in a slow lane", () => {
+test("a late call gives way only to newer ones in a slow queue", () => {
   assert.equal(passes([200, 200], 250, 1000), false);
   assert.equal(passes([200, 200], 350, 1000), true, "it is in time");
   assert.equal(passes([200, 200], 250, 250), true, "it is part of a burst");

@@ -1,4 +1,4 @@
-/** Calls that wait, beyond the bounds of their lanes, leave places to the others. */
+/** Calls that wait, beyond the bounds of their queues, leave slots to the others. */
 
 import assert from "node:assert/strict";
 import { after, before, test, type TestContext } from "node:test";
@@ -109,8 +109,8 @@ test("an active watch does not wait for the turns of quiet ones", async (t) => {
   t.after(() => dispatcher.close());
   const watches = new Watches(new Context(dispatcher, PATIENCE_MS, 0));
   const quiet = await Promise.all(times(256, (index) => watches.raw({ key: `q/${index}` }, {})));
-  // No turn comes in this lane.
-  dispatcher.lanes.polls.isPaused = true;
+  // This queue sends nothing.
+  dispatcher.queues.polls.isPaused = true;
   for (const watch of quiet) {
     watch[Symbol.asyncIterator]().next().catch(() => undefined);
   }

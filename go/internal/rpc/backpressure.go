@@ -9,17 +9,18 @@ import (
 // A call waits, and is not encoded, while so many bytes wait for the socket.
 const unsentBytesMax = 1 << 20
 
-// A roomLine has the callers that wait for room in the outbox, in the order of their arrival. Each
-// element is a channel that tells its caller to look again. The connection's mutex guards the line.
-type roomLine struct{ callers list.List }
+// A sendQueue has the callers that wait for space in the outbox, in the order of their arrival.
+// Each element is a channel that tells its caller to look again. The connection's mutex guards the
+// queue.
+type sendQueue struct{ callers list.List }
 
-func (l *roomLine) wakeFirst() {
+func (l *sendQueue) wakeFirst() {
 	if first := l.callers.Front(); first != nil {
 		signal(first.Value.(chan struct{}))
 	}
 }
 
-func (l *roomLine) wakeAll() {
+func (l *sendQueue) wakeAll() {
 	for each := l.callers.Front(); each != nil; each = each.Next() {
 		signal(each.Value.(chan struct{}))
 	}
@@ -32,14 +33,15 @@ func signal(channel chan struct{}) {
 	}
 }
 
-func (c *Conn) hasRoom() bool { return len(c.outbox.Bytes) < unsentBytesMax }
+func (c *Conn) hasCapacity() bool { return len(c.outbox.Bytes) < unsentBytesMax }
 
-// waitForRoom unlocks the connection until the caller is first in line and the outbox has room.
-func (c *Conn) waitForRoom(ctx context.Context, deadline time.Duration) error {
+// waitForCapacity unlocks the connection until the caller is first in the queue and the outbox has
+// space.
+func (c *Conn) waitForCapacity(ctx context.Context, deadline time.Duration) error {
 	wake := make(chan struct{}, 1)
-	place := c.roomLine.callers.PushBack(wake)
-	defer c.roomLine.wakeFirst()
-	defer c.roomLine.callers.Remove(place)
+	entry := c.sendQueue.callers.PushBack(wake)
+	defer c.sendQueue.wakeFirst()
+	defer c.sendQueue.callers.Remove(entry)
 	for c.err == nil {
 		if c.recalled != nil {
 			return c.recalled
@@ -50,7 +52,7 @@ func (c *Conn) waitForRoom(ctx context.Context, deadline time.Duration) error {
 		if Now() >= deadline {
 			return context.DeadlineExceeded
 		}
-		if c.hasRoom() && c.roomLine.callers.Front() == place {
+		if c.hasCapacity() && c.sendQueue.callers.Front() == entry {
 			return nil
 		}
 		c.armTimer(deadline)

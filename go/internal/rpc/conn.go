@@ -41,7 +41,7 @@ type Call struct {
 	// Import, if it is not nil, gets the capability that the method returns.
 	Import   *Target
 	Deadline time.Duration
-	// IsUrgent lets a small call pass those that wait for room in the buffer.
+	// IsUrgent lets a small call pass those that wait for space in the buffer.
 	IsUrgent bool
 	// Wait is how long the call asks the store to hold its answer. It does not count for Age.
 	Wait time.Duration
@@ -66,7 +66,7 @@ type Conn struct {
 	err             error
 	questions       questions
 	outbox          outbox
-	roomLine        roomLine
+	sendQueue       sendQueue
 	messageBytesMax int
 	timer           *time.Timer
 	timerDue        time.Duration
@@ -197,7 +197,7 @@ func (c *Conn) Recall(cause error) {
 			c.wake(waiter, c.abandon(uint32(id), cause))
 		}
 	}
-	c.roomLine.wakeAll()
+	c.sendQueue.wakeAll()
 }
 
 // Done returns a channel that is closed when the connection has ended.
@@ -233,15 +233,15 @@ func (c *Conn) closeLocked(cause error) {
 	}
 	c.questions = questions{}
 	c.outbox = outbox{}
-	// TLS first writes an alert, for which a store that does not read leaves no room.
+	// TLS first writes an alert, for which a store that does not read leaves no space.
 	go c.socket.Close()
 }
 
-// start encodes a call as soon as the buffer has room.
+// start encodes a call as soon as the buffer has space.
 func (c *Conn) start(ctx context.Context, call *Call, q question) (uint32, *Failure) {
 	c.mu.Lock()
-	if !call.IsUrgent && (!c.hasRoom() || c.roomLine.callers.Len() > 0) {
-		if err := c.waitForRoom(ctx, call.Deadline); err != nil {
+	if !call.IsUrgent && (!c.hasCapacity() || c.sendQueue.callers.Len() > 0) {
+		if err := c.waitForCapacity(ctx, call.Deadline); err != nil {
 			c.mu.Unlock()
 			return 0, &Failure{Cause: err}
 		}

@@ -251,13 +251,13 @@ func (p *peer) fill() string {
 	return key
 }
 
-func TestCallsGetRoomInTheirOrderAndUrgentOnesAtOnce(t *testing.T) {
+func TestCallsAreSentInTheirOrderAndUrgentOnesAtOnce(t *testing.T) {
 	p := newPeer(t)
 	large := p.fill()
 	const waiters = 8
 	for i := 0; i < waiters; i++ {
 		get(background, p.conn, large+strconv.Itoa(i), time.Minute)
-		p.awaitOutbox(func(*outbox) bool { return p.conn.roomLine.callers.Len() > i })
+		p.awaitOutbox(func(*outbox) bool { return p.conn.sendQueue.callers.Len() > i })
 	}
 	urgent := &Call{Params: &generated.RawGetRequest{Key: "urgent"}, IsUrgent: true}
 	if failure := p.conn.Send(background, urgent, nil); failure != nil {

@@ -136,6 +136,6 @@ func (c *Conn) expire() {
 	}
 	c.timerDue = never
 	c.armTimer(next)
-	// Those who wait for room check their own deadlines.
-	c.roomLine.wakeAll()
+	// Those who wait for space check their own deadlines.
+	c.sendQueue.wakeAll()
 }

@@ -109,7 +109,7 @@ func (c *Conn) takeWrite(spare []byte) []byte {
 	if c.resuming.Load() != 0 && len(c.outbox.Bytes) < writeBytesMin {
 		return spare[:0]
 	}
-	c.roomLine.wakeFirst()
+	c.sendQueue.wakeFirst()
 	return c.outbox.take(spare)
 }
 

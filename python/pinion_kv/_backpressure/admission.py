@@ -27,30 +27,30 @@ _KEYS_OF_CALL_MAX = 16
 _TRY_SECONDS_MIN = 0.1
 
 
-class _Line:
+class _Queue:
     def __init__(self) -> None:
-        # All callers with this key, also those who wait in the line of another key.
+        # All callers with this key, also those who wait in the queue of another key.
         self.users = 0
         self.in_flight = 0
         self.waiters: deque[tuple[asyncio.Future[None], int]] = deque()
 
 
 class Admission:
-    """The lines of one client."""
+    """The queues of one client."""
 
     def __init__(self) -> None:
-        self._lines: dict[bytes, _Line] = {}
+        self._queues: dict[bytes, _Queue] = {}
         self._in_flight = 0
         self._process = os.getpid()
 
-    async def turn(self, keys: Iterable[bytes], size: int, deadline: Deadline) -> ExitStack:
-        """Waits until a call of `size` bytes may be sent. Closing the result ends the turn."""
+    async def acquire(self, keys: Iterable[bytes], size: int, deadline: Deadline) -> ExitStack:
+        """Waits until a call of `size` bytes may be sent. Closing the result returns the permit."""
         named = itertools.islice(keys, _KEYS_OF_CALL_MAX)
-        lines = {key: self._lines.get(key) or _Line() for key in named}
-        self._lines.update(lines)
-        for line in lines.values():
-            line.users += 1
-        busiest = max(lines.values(), key=lambda line: line.users) if lines else _Line()
+        queues = {key: self._queues.get(key) or _Queue() for key in named}
+        self._queues.update(queues)
+        for queue in queues.values():
+            queue.users += 1
+        busiest = max(queues.values(), key=lambda queue: queue.users) if queues else _Queue()
         admitted, weight = asyncio.get_running_loop().create_future(), 1 + size // _CALL_BYTES
 
         def leave() -> None:
@@ -61,27 +61,27 @@ class Admission:
                 self._in_flight -= weight
                 busiest.in_flight -= weight
                 self._admit(busiest)
-            for key, line in lines.items():
-                line.users -= 1
-                if not line.users:
-                    del self._lines[key]
+            for key, queue in queues.items():
+                queue.users -= 1
+                if not queue.users:
+                    del self._queues[key]
 
-        with ExitStack() as turn:
-            turn.callback(leave)
+        with ExitStack() as permit:
+            permit.callback(leave)
             busiest.waiters.append((admitted, weight))
             self._admit(busiest)
             if not admitted.done():
                 await asyncio.wait([admitted], timeout=deadline.seconds_left() - _TRY_SECONDS_MIN)
                 if not admitted.done() or deadline.seconds_left() < _TRY_SECONDS_MIN:
                     raise TimedOutError("the time ran out behind the client's other calls")
-            return turn.pop_all()
+            return permit.pop_all()
 
-    def _admit(self, line: _Line) -> None:
-        while line.waiters and (
-            self._in_flight < _IN_FLIGHT_MAX or line.in_flight < _IN_FLIGHT_OF_KEY_MAX
+    def _admit(self, queue: _Queue) -> None:
+        while queue.waiters and (
+            self._in_flight < _IN_FLIGHT_MAX or queue.in_flight < _IN_FLIGHT_OF_KEY_MAX
         ):
-            waiter, weight = line.waiters.popleft()
+            waiter, weight = queue.waiters.popleft()
             if not waiter.cancelled():
                 self._in_flight += weight
-                line.in_flight += weight
+                queue.in_flight += weight
                 waiter.set_result(None)

@@ -1,6 +1,6 @@
 """Lowers the bound on a loop's transactions while the store is overloaded.
 
-Each refusal costs the store a part of a commit. So the excess should fail in the client's own line.
+Each refusal costs the store a part of a commit. So the excess should fail in the client's queue.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from .._calls.retry import is_shed
 from .._errors import PinionError
 from .gate import Gate
 
-_PLACES_MIN = 16
-# A refusal takes its own place, and this share of the free ones.
+_SLOTS_MIN = 16
+# A refusal takes its own slot, and this share of the free ones.
 _FREE_SHARE = 1 / 8
-# The places that a prompt transaction gives back.
-_PLACES_FOR_END = 1 / 2
-# All places come back after this time without a refusal or a late answer.
+# The slots that a prompt transaction gives back.
+_SLOTS_FOR_END = 1 / 2
+# All slots come back after this time without a refusal or a late answer.
 _WITHHELD_SECONDS = 2.0
 # Late answers have other causes too, such as locks. They count only so long after a refusal.
 _REFUSAL_HOLDS_SECONDS = 60.0
@@ -43,7 +43,7 @@ class Welcome(enum.Enum):
         return cls.LATE if deadline.seconds_left() < seconds * (1 - _LATE_SHARE) else cls.PROMPT
 
 
-class Places:
+class ConcurrencyLimit:
     """Sets the bound of a gate."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, gate: Gate) -> None:
@@ -59,14 +59,14 @@ class Places:
         if gate.calls_max == self._bound_max and welcome is not Welcome.REFUSED:
             return
         if welcome is Welcome.PROMPT:
-            gate.set_bound(min(gate.calls_max + _PLACES_FOR_END, self._bound_max))
+            gate.set_bound(min(gate.calls_max + _SLOTS_FOR_END, self._bound_max))
         # The garbage collector ends the calls of a closed loop.
         elif welcome and not self._loop.is_closed():
             self._withhold(welcome)
 
     def _withhold(self, welcome: Welcome) -> None:
         gate = self._gate
-        gate.set_bound(max(gate.calls_max - 1 - gate.room() * _FREE_SHARE, _PLACES_MIN))
+        gate.set_bound(max(gate.calls_max - 1 - gate.free_slots() * _FREE_SHARE, _SLOTS_MIN))
         now = time.monotonic()
         if welcome is Welcome.REFUSED:
             self._refused_at = now

@@ -54,18 +54,18 @@ class Gate:
         self._timer_at = math.inf
 
     def wait(self, size: int, end: float) -> asyncio.Future[None]:
-        """Returns a future that ends when it is the caller's turn, or with a `TimedOutError`."""
-        turn = self._loop.create_future()
+        """Returns a future that ends when the caller may pass, or with a `TimedOutError`."""
+        permit = self._loop.create_future()
         if not self._waiters:
             self._pace = Pace(time.monotonic())
-        self._waiters.append((turn, size, end))
+        self._waiters.append((permit, size, end))
         if end < self._timer_at:
             self._expire_at(end)
             if self._paused_until:
                 self.pause(self._paused_until - time.monotonic())
         self._admit_soon()
         self.stall.watch()
-        return turn
+        return permit
 
     def enter(self, size: int) -> int:
         """Returns the generation for `leave`."""
@@ -85,7 +85,7 @@ class Gate:
             self.stall.has_moved = True
             self._admit_soon()
 
-    def room(self) -> float:
+    def free_slots(self) -> float:
         """Returns how many more calls may enter."""
         return max(self.calls_max - self._calls, 0)
 
@@ -137,11 +137,11 @@ class Gate:
         if self._waiters:
             too_late = max(too_late, now + self._pace.needed_seconds(self._waiters[-1][2] - now))
         while self._waiters and calls < self.calls_max and size < _BYTES_MAX:
-            turn, more, end = self._waiters.popleft()
+            permit, more, end = self._waiters.popleft()
             if end < too_late:
-                self._expire(turn)
-            elif not turn.done():
-                turn.set_result(None)
+                self._expire(permit)
+            elif not permit.done():
+                permit.set_result(None)
                 calls += 1
                 size += more
         self._is_crowded = calls >= self.calls_max or size >= _BYTES_MAX
@@ -161,9 +161,9 @@ class Gate:
     def _expire_waiters(self) -> None:
         self._timer_at = math.inf
         now = time.monotonic()
-        for turn, _, end in self._waiters:
+        for permit, _, end in self._waiters:
             if end <= now:
-                self._expire(turn)
+                self._expire(permit)
         self._waiters = deque(waiter for waiter in self._waiters if not waiter[0].done())
         if self._waiters:
             lateness = _LATENESS_SECONDS_MIN + _LATENESS_SECONDS_FOR_WAITER * len(self._waiters)
@@ -174,6 +174,6 @@ class Gate:
             self._admission = None
         self._admit_soon()
 
-    def _expire(self, turn: asyncio.Future[None]) -> None:
-        if not turn.done():
-            turn.set_exception(self._limit.late_in_line())
+    def _expire(self, permit: asyncio.Future[None]) -> None:
+        if not permit.done():
+            permit.set_exception(self._limit.late_in_queue())

@@ -1,8 +1,8 @@
-"""Lets large transactions take turns at the memory that a store gives to their connection.
+"""Lets large transactions share the memory that a store gives to their connection.
 
 The store refuses a write beyond that memory, and the whole transaction is then sent again. So a
 large transaction waits here before it sends its writes, and the oldest goes first. A holder may be
-idle, or may itself wait for a transaction in this line. So holders count only while one of them
+idle, or may itself wait for a transaction in this queue. So holders count only while one of them
 makes progress. All but `Share.count` runs on the I/O thread.
 """
 
@@ -37,7 +37,7 @@ class Share:
         self.began = began
         # What the store will hold once it has all buffered writes.
         self.bytes = 0
-        self.room: Room | None = None
+        self.budget: MemoryBudget | None = None
         self._of_keys: dict[bytes, int] = {}
 
     def count(self, mutation: Struct) -> int:
@@ -52,24 +52,24 @@ class Share:
 
     def note_progress(self) -> None:
         """Notes that the store has answered a call of the try."""
-        if self.room:
-            self.room.note_progress(self)
+        if self.budget:
+            self.budget.note_progress(self)
 
     def leave(self) -> None:
         """Gives the bytes back, and ends the try's waits."""
-        room, self.room = self.room, None
-        if room:
-            room.remove(self)
+        budget, self.budget = self.budget, None
+        if budget:
+            budget.remove(self)
 
 
 class _Waiter(NamedTuple):
-    # Holders come first, because their ends free the room. The oldest of each kind comes first.
+    # Holders come first, because their ends free the memory. The oldest of each kind comes first.
     rank: tuple[bool, float]
     share: Share
-    turn: asyncio.Future[None]
+    grant: asyncio.Future[None]
 
 
-class Room:
+class MemoryBudget:
     """The large transactions of one connection."""
 
     def __init__(self) -> None:
@@ -88,22 +88,22 @@ class Room:
 
     async def wait(self, share: Share, deadline: Deadline) -> None:
         """Waits until a try may send its buffered writes, or has left."""
-        if share.bytes <= _SMALL_BYTES_MAX and not share.room:
+        if share.bytes <= _SMALL_BYTES_MAX and not share.budget:
             return
-        share.room = self
+        share.budget = self
         rank = (share not in self._held, share.began)
         waiter = _Waiter(rank, share, asyncio.get_running_loop().create_future())
         bisect.insort(self._waiters, waiter, key=lambda each: each.rank)
         self._admit()
-        if waiter.turn.done():
+        if waiter.grant.done():
             return
         try:
-            await asyncio.wait([waiter.turn], timeout=deadline.seconds_left() - _TRY_SECONDS_MIN)
+            await asyncio.wait([waiter.grant], timeout=deadline.seconds_left() - _TRY_SECONDS_MIN)
         finally:
-            if waiter.turn.cancel():
+            if waiter.grant.cancel():
                 self._waiters.remove(waiter)
                 self._admit()
-        if waiter.turn.cancelled():
+        if waiter.grant.cancelled():
             raise TimedOutError("the time ran out behind the client's other large transactions")
 
     def note_progress(self, share: Share) -> None:
@@ -116,15 +116,15 @@ class Room:
         self._held.pop(share, None)
         for waiter in [each for each in self._waiters if each.share is share]:
             self._waiters.remove(waiter)
-            waiter.turn.set_result(None)
+            waiter.grant.set_result(None)
         self._admit()
 
     def _admit(self) -> None:
         while self._waiters and self._fits(self._waiters[0].share):
-            _, share, turn = self._waiters.pop(0)
+            _, share, grant = self._waiters.pop(0)
             self._held[share] = share.bytes
             self.note_progress(share)
-            turn.set_result(None)
+            grant.set_result(None)
         if self._waiters and not self._timer:
             seconds = self._progress_at + _STALL_SECONDS - time.monotonic()
             self._timer = asyncio.get_running_loop().call_later(seconds, self._look_for_stall)
@@ -136,7 +136,7 @@ class Room:
         is_oldest = all(share.began <= each.began for each in others)
         if total <= self._bytes_max * (1 if is_oldest else _COMMON_SHARE):
             return True
-        # No room becomes free while all holders wait here.
+        # No memory becomes free while all holders wait here.
         return {waiter.share for waiter in self._waiters}.issuperset(others)
 
     def _look_for_stall(self) -> None:

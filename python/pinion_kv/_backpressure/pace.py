@@ -1,7 +1,7 @@
 """Lets a late waiter give way to newer ones.
 
-When more calls arrive than the store can serve, the first in line has little time left. If it took
-its turn, all calls would end just after their deadlines.
+When more calls arrive than the store can serve, the first in the queue has little time left. If it
+went ahead, all calls would end just after their deadlines.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ class Pace:
         self._passed = 0
         self._lap_start = now
         self._longest_lap = 0.0
-        # The second longest recent lap. After one slow lap, the line may move quickly again.
+        # The second longest recent lap. After one slow lap, the queue may move quickly again.
         self._took = 0.0
 
     def needed_seconds(self, newest_left: float) -> float:
         """Returns the time that a waiter must have left. All waiters of a burst have that much."""
         return min(1.5 * self._took, newest_left / 2)
 
-    def count(self, now: float, passed: int, places: int) -> None:
+    def count(self, now: float, passed: int, slots: int) -> None:
         """Notes that so many waiters have passed, and that there are so many calls in flight."""
         self._passed += passed
-        if passed and self._passed >= places:
+        if passed and self._passed >= slots:
             lap = now - self._lap_start
             kept = 1 - lap / _MEMORY_SECONDS
             self._took = max(min(lap, self._longest_lap), self._took * kept)

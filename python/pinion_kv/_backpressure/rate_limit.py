@@ -26,7 +26,7 @@ class RecentLimit:
         last = self._last
         return last is not None and time.monotonic() - last[0] < _RECENT_SECONDS
 
-    def late_in_line(self, text: str = _LATE) -> TimedOutError:
+    def late_in_queue(self, text: str = _LATE) -> TimedOutError:
         """Returns the error of a call whose time has run out in the client."""
         last = self._last
         if not last or time.monotonic() - last[0] >= _RECENT_SECONDS:

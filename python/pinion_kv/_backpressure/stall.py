@@ -73,7 +73,7 @@ class Stall:
             return
         self._timer = self._loop.call_later(_TICK_SECONDS, self._tick)
         # While those that were set aside stay stuck, the next holders get only a tick. So a long
-        # line of stuck calls passes quickly.
+        # queue of stuck calls passes quickly.
         if self._has_aside_ended or (self.has_moved and not self.aside_count):
             self._still_seconds = 0.0
         else:

@@ -22,10 +22,10 @@ import time
 import weakref
 from collections.abc import Callable
 
-from .._backpressure.concurrency_limit import Places, Welcome
+from .._backpressure.concurrency_limit import ConcurrencyLimit, Welcome
 from .._backpressure.gate import Gate
 from .._backpressure.stall import to_identity
-from .._cluster.store_state import Standing
+from .._cluster.store_state import StoreState
 from .._errors import PinionError, TimedOutError, UnavailableError
 from .._rpc.questions import NEVER, Call, Waiter
 from .._rpc.wire import Struct
@@ -45,7 +45,7 @@ _CALLS_MAX = 1000
 _TRANSACTIONS_MAX = 16_384
 # Transactions that have begun wait behind at most so many that begin.
 _FIRST_READS_MAX = 500
-# With so many calls in flight, those that may wait for a lock should leave room for others.
+# With so many calls in flight, those that may wait for a lock should leave slots for others.
 _BUSY_CALLS = 256
 _READ = Effect.READ
 
@@ -58,7 +58,7 @@ class LoopDriver:
         self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
         self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
         self.first_reads = Gate(loop, _FIRST_READS_MAX, stores.limit, self._probe)
-        self.places = Places(loop, self.transactions)
+        self.concurrency_limit = ConcurrencyLimit(loop, self.transactions)
         self._stores = stores
         self.loop = loop
         self._pump: Pump | None = None
@@ -106,7 +106,7 @@ class LoopDriver:
         effect: Effect,
         end: float,
         size: int = 0,
-        home: Standing | None = None,
+        home: StoreState | None = None,
     ) -> Struct | None:
         """Waits at the gate, and sends a call of `Txn`. Returns None if there is no channel."""
         gate = self.gate
@@ -130,7 +130,7 @@ class LoopDriver:
             gate.leave(size, generation, end)
 
     def is_busy(self) -> bool:
-        return self.gate.calls_max - self.gate.room() >= _BUSY_CALLS
+        return self.gate.calls_max - self.gate.free_slots() >= _BUSY_CALLS
 
     def give_back(self) -> None:
         """Returns the channel of a closed loop to the pool."""
@@ -180,12 +180,17 @@ class LoopDriver:
         try:
             return _timed_call(waiter, target, request, effect, end)
         except TimedOutError as late:
-            raise self._stores.limit.late_in_line(str(late)) from None
+            raise self._stores.limit.late_in_queue(str(late)) from None
 
     def _replace_pump(self) -> Pump | None:
         # After a move from a healthy store, the calls keep their order.
         old = self._pump.channel if self._pump else None
-        if old and old.standing.former and old.has_raw_calls() and not self.gate.stall.aside_count:
+        if (
+            old
+            and old.store_state.former
+            and old.has_raw_calls()
+            and not self.gate.stall.aside_count
+        ):
             self._relay.drain_channel(old)
             return self._pump
         # A retired channel closes itself after its last answer.
@@ -225,7 +230,7 @@ class _OpenGate:
 class ThreadDriver:
     """The driver of all blocking callers. Its coroutines never suspend."""
 
-    gate = transactions = atomic_writes = first_reads = places = _OpenGate()
+    gate = transactions = atomic_writes = first_reads = concurrency_limit = _OpenGate()
 
     def __init__(self, stores: Stores) -> None:
         self._stores = stores
@@ -259,7 +264,7 @@ class ThreadDriver:
         effect: Effect,
         end: float,
         size: int = 0,
-        home: Standing | None = None,
+        home: StoreState | None = None,
     ) -> Struct | None:
         check_caller()
         answer: Struct | PinionError | None = None

@@ -93,7 +93,7 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
 
 
 def is_shed(error: errors.PinionError, seconds: float) -> bool:
-    """Returns whether a store has had no room for a transaction in all of its `seconds`."""
+    """Returns whether a store has had no capacity for a transaction in all of its `seconds`."""
     is_busy = error.kind == "serverBusy" and error.code != codes.RATE_LIMITED
     return is_busy and error._retry_after >= max(seconds, _SHED_SECONDS_MIN)
 

@@ -10,11 +10,11 @@ from contextlib import ExitStack
 from .._backpressure.admission import Admission
 from .._backpressure.rate_limit import RecentLimit
 from .._backpressure.stall import to_identity
-from .._cluster.failover import Choice
+from .._cluster.failover import Failover
 from .._cluster.identity import cluster_of
 from .._cluster.search import Connector
-from .._cluster.spare import Standby
-from .._cluster.store_state import Standing
+from .._cluster.spare import SpareConnection
+from .._cluster.store_state import StoreState
 from .._errors import PinionError, TimedOutError, UnavailableError
 from .._kv.operations import size_of
 from .._rpc.wire import Struct
@@ -28,23 +28,23 @@ _CONNECTION_CALLS_MAX = 1024
 
 
 class Stores:
-    """Sends calls to the store of its `Choice`."""
+    """Sends calls to the store of its `Failover`."""
 
     def __init__(self, connector: Connector, timeout: float, discovers: bool) -> None:
         self.connector = connector
         self.pool = Pool()
         self.limit = RecentLimit()
-        self.choice = Choice(connector, self.pool, self.limit, timeout, discovers)
-        self.standby = Standby(self.choice, connector, self.limit)
-        self.connection = self.choice.connection
-        self.standing = self.choice.standing
-        self.close = self.choice.close
+        self.failover = Failover(connector, self.pool, self.limit, timeout, discovers)
+        self.standby = SpareConnection(self.failover, connector, self.limit)
+        self.connection = self.failover.connection
+        self.store_state = self.failover.store_state
+        self.close = self.failover.close
         # By process: a forked child must not wait behind its parent's calls.
         self._admissions: defaultdict[int, Admission] = defaultdict(Admission)
 
     @property
     def _current(self) -> Connection | None:
-        return self.choice.current
+        return self.failover.current
 
     async def call(
         self,
@@ -62,7 +62,9 @@ class Stores:
             timed = request.copy()
             set_timeout(target, timed, deadline.seconds_left())
             if effect is Effect.COMMIT:
-                timed["header"]["observedTs"] = connection.channel.standing.cluster.latest_commit_ts
+                timed["header"]["observedTs"] = (
+                    connection.channel.store_state.cluster.latest_commit_ts
+                )
             try:
                 return await connection.call(target, method, timed, effect, deadline)
             except PinionError as error:
@@ -93,7 +95,7 @@ class Stores:
         """Returns the result of a `Probe` of the main connection."""
         try:
             # The callers in flight may be transactions that have made no call yet.
-            main = await self.choice.main(Deadline(self.connector.failover_after))
+            main = await self.failover.main(Deadline(self.connector.failover_after))
         except PinionError:
             return None
         if len(main.channel.questions.calls) >= _CONNECTION_CALLS_MAX:
@@ -108,13 +110,13 @@ class Stores:
         set_timeout("txn", request, deadline.seconds_left())
         return await connection.call("txn", method, request, effect, deadline)
 
-    async def connection_at(self, home: Standing | None, deadline: Deadline) -> Connection:
+    async def connection_at(self, home: StoreState | None, deadline: Deadline) -> Connection:
         """Returns a connection to the store of a reservation, unless that has failed."""
         former = home.former if home else None
         return (former and await former.connection(deadline)) or await self.connection(deadline)
 
     async def connection_for(
-        self, request: Struct, deadline: Deadline, home: Standing | None = None
+        self, request: Struct, deadline: Deadline, home: StoreState | None = None
     ) -> Connection:
         """Returns the connection for a call of a first try. Its commit needs its `home`."""
         if home and home.former:
@@ -124,18 +126,18 @@ class Stores:
             if current.is_usable():
                 self.pool.grow(current)
             # The next connection may lead to a store that does not know the reservation.
-            elif not ("reserve" in request or channel.standing.is_retired):
+            elif not ("reserve" in request or channel.store_state.is_retired):
                 raise UnavailableError(f"{channel.name}: {channel.end_reason}")
         return await self.connection(deadline)
 
-    async def turn(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
+    async def acquire(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
         """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
         keys = (mutation["key"] for mutation in mutations if "key" in mutation)
         size = sum(map(size_of, mutations))
         try:
-            return await self._admissions[os.getpid()].turn(keys, size, deadline)
+            return await self._admissions[os.getpid()].acquire(keys, size, deadline)
         except TimedOutError:
-            raise self.limit.late_in_line() from None
+            raise self.limit.late_in_queue() from None
 
     def may_have_limit(self) -> bool:
         """Only users have limits. Any thread may call this."""
@@ -148,6 +150,6 @@ class Stores:
 
     async def atomic_write(self, mutations: list[Struct], deadline: Deadline) -> int:
         request = {"mutations": mutations}
-        with await self.turn(mutations, deadline):
+        with await self.acquire(mutations, deadline):
             answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
         return cluster_of(answer).note_commit(answer["committedTs"])

@@ -20,7 +20,7 @@ from .._transport.network import Endpoint
 Address = tuple[str, int]
 
 
-class Leg(NamedTuple):
+class Candidate(NamedTuple):
     """The endpoints of an address, or those whose rank has a relation to that of `pivot`."""
 
     address: Address
@@ -28,11 +28,13 @@ class Leg(NamedTuple):
     relation: Callable[[Any, Any], bool] = operator.eq
 
     @classmethod
-    def of(cls, endpoint: Endpoint, relation: Callable[[Any, Any], bool] = operator.eq) -> Leg:
+    def of(
+        cls, endpoint: Endpoint, relation: Callable[[Any, Any], bool] = operator.eq
+    ) -> Candidate:
         return cls((endpoint.host, endpoint.port), endpoint, relation)
 
 
-class Routes:
+class EndpointOrder:
     """The given addresses, and the stores that the client has learned."""
 
     def __init__(self, addresses: str | Iterable[str]) -> None:
@@ -58,51 +60,51 @@ class Routes:
                 with contextlib.suppress(InvalidArgumentError):
                     self._learned[store["id"]] = parse(store["addresses"][0])
 
-    def given_after(self, failed: Endpoint | None) -> list[Leg]:
+    def given_after(self, failed: Endpoint | None) -> list[Candidate]:
         """Returns all given endpoints: those after the failed one first, and that one last."""
         if not failed or (failed.host, failed.port) not in self._given:
-            return list(map(Leg, self._given))
+            return list(map(Candidate, self._given))
         index = self._given.index((failed.host, failed.port))
-        others = map(Leg, self._given[index + 1 :] + self._given[:index])
-        return [Leg.of(failed, operator.gt), *others, Leg.of(failed, operator.le)]
+        others = map(Candidate, self._given[index + 1 :] + self._given[:index])
+        return [Candidate.of(failed, operator.gt), *others, Candidate.of(failed, operator.le)]
 
-    def learned_after(self, failed_store: int) -> list[Leg]:
+    def learned_after(self, failed_store: int) -> list[Candidate]:
         """Returns all learned stores: those after the failed one first, and that one last."""
-        legs = list(map(Leg, self._learned.values()))
+        candidates = list(map(Candidate, self._learned.values()))
         if failed_store not in self._learned:
-            return legs
+            return candidates
         start = list(self._learned).index(failed_store) + 1
-        return legs[start:] + legs[:start]
+        return candidates[start:] + candidates[:start]
 
-    def before(self, endpoint: Endpoint, store: int) -> list[Leg]:
+    def before(self, endpoint: Endpoint, store: int) -> list[Candidate]:
         """Returns the endpoints that the client prefers to the one that it uses."""
-        legs: list[Leg] = []
+        candidates: list[Candidate] = []
         used = (endpoint.host, endpoint.port)
         for learned_store, address in self._learned.items():
             if learned_store == store and (address == used or used not in self._given):
-                return legs
+                return candidates
             # The client stays with its store if the learned address of that can be reached.
-            legs.append(Leg(address))
+            candidates.append(Candidate(address))
             if learned_store == store:
                 break
         for address in self._given:
             if address == used:
-                return [*legs, Leg.of(endpoint, operator.lt)]
-            legs.append(Leg(address))
-        return legs
+                return [*candidates, Candidate.of(endpoint, operator.lt)]
+            candidates.append(Candidate(address))
+        return candidates
 
-    def select(self, leg: Leg, resolved: list[Endpoint]) -> list[Endpoint]:
-        """Returns a leg's part of its address's endpoints, in the order of their ranks."""
+    def select(self, candidate: Candidate, resolved: list[Endpoint]) -> list[Endpoint]:
+        """Returns a candidate's part of its address's endpoints, in the order of their ranks."""
 
         def rank(endpoint: Endpoint) -> tuple[bool, bytes]:
             return endpoint.family != resolved[0].family, self._rank(endpoint.address[:2])
 
-        if leg.address in self._counts:
-            self._counts[leg.address] = len(resolved)
+        if candidate.address in self._counts:
+            self._counts[candidate.address] = len(resolved)
         ranked = sorted(resolved, key=rank)
-        if not (pivot := leg.pivot):
+        if not (pivot := candidate.pivot):
             return ranked
-        return [each for each in ranked if leg.relation(rank(each), rank(pivot))]
+        return [each for each in ranked if candidate.relation(rank(each), rank(pivot))]
 
     def _rank(self, name: object) -> bytes:
         # The workers that a server forks share the salt, and must spread too.

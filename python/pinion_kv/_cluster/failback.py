@@ -19,7 +19,7 @@ from .._transport.network import Endpoint
 from .search import Connector, Search
 
 if TYPE_CHECKING:
-    from .failover import Choice
+    from .failover import Failover
 
 _RETURN_SECONDS_MIN = 5.0
 _RETURN_SECONDS_MAX = 60.0
@@ -30,9 +30,9 @@ _DISCOVER_SECONDS = 20.0
 _JITTER_SHARE = 0.2
 
 
-class Homing:
-    def __init__(self, choice: Choice, connector: Connector, discovers: bool) -> None:
-        self._choice = choice
+class Failback:
+    def __init__(self, failover: Failover, connector: Connector, discovers: bool) -> None:
+        self._failover = failover
         self._connector = connector
         self._discovers = discovers
         self._return_seconds = _RETURN_SECONDS_MIN
@@ -73,34 +73,38 @@ class Homing:
         seen = 0.0
         while True:
             await _sleep_about(self._return_seconds)
-            standing = self._choice.standing()
-            if standing and not standing.is_retired and standing.last_deadline not in (0, seen):
-                seen = standing.last_deadline
+            store_state = self._failover.store_state()
+            if (
+                store_state
+                and not store_state.is_retired
+                and store_state.last_deadline not in (0, seen)
+            ):
+                seen = store_state.last_deadline
                 await self._return()
 
     async def _discover(self) -> None:
         with contextlib.suppress(PinionError):
-            connection = await self._choice.main(Deadline(self._connector.failover_after))
+            connection = await self._failover.main(Deadline(self._connector.failover_after))
             # A call without a deadline is no use of the client, and retires no store.
             answer = await connection.send("admin", "stores", {}, Effect.READ)
-            is_own = connection.channel.standing.cluster is self._connector.cluster
+            is_own = connection.channel.store_state.cluster is self._connector.cluster
             if is_own and isinstance(answer, dict) and answer.get("stores"):
-                self._connector.routes.learn(answer["stores"])
+                self._connector.order.learn(answer["stores"])
 
     async def _return(self) -> None:
-        current = self._choice.current
+        current = self._failover.current
         assert current
-        legs = self._connector.routes.before(self._alias or current.endpoint, current.store_id)
-        if not (found := await Search(self._connector, needs_probe=True).among(legs)):
+        candidates = self._connector.order.before(self._alias or current.endpoint, current.store_id)
+        if not (found := await Search(self._connector, needs_probe=True).among(candidates)):
             return
         try:
             if found.store_id and found.store_id == current.store_id:
                 self._alias = found.endpoint
-            elif await self._choice.move(current, found):
+            elif await self._failover.move(current, found):
                 self._returned_at = time.monotonic()
                 self._alias = None
         finally:
-            if self._choice.current is not found:
+            if self._failover.current is not found:
                 found.close()
 
 

@@ -1,6 +1,6 @@
 """The store that a client uses, as "Choosing a store" in docs/clients/your-own.md says.
 
-The methods run on the I/O thread. All connections to the present store share one `Standing`. So
+The methods run on the I/O thread. All connections to the present store share one `StoreState`. So
 when the client leaves the store, the pool's channels and the overflow connections follow.
 """
 
@@ -19,13 +19,13 @@ from .._transport.connection import Connection
 from .._transport.overflow import Overflow
 from .._transport.pool import Pool
 from .attempt import Attempt
-from .endpoints import Leg
-from .failback import Homing
-from .former_store import Former
+from .endpoints import Candidate
+from .failback import Failback
+from .former_store import FormerStore
 from .identity import ClusterAwayError
 from .rescue import Rescue
 from .search import Connector, Search
-from .store_state import Standing
+from .store_state import StoreState
 
 _CLOSED = "the client is closed"
 # After a short stay at each endpoint, the client stays for a while despite `notLeader`.
@@ -39,7 +39,7 @@ _DRAIN_CHECK_SECONDS = 0.002
 _SEARCH_GAP_SECONDS_MAX = 1.0
 
 
-class Choice:
+class Failover:
     """`timeout` is how long the client's cluster may be away before it may follow another."""
 
     def __init__(
@@ -54,7 +54,7 @@ class Choice:
         self._timeout = timeout
         self._overflow = Overflow()
         self._rescue = Rescue(self, connector, limit)
-        self._homing = Homing(self, connector, discovers)
+        self._failback = Failback(self, connector, discovers)
         self._connecting: Attempt | None = None
         self._search: Search | None = None
         # The latest search before that one in which an endpoint has failed.
@@ -70,14 +70,14 @@ class Choice:
     def close(self) -> None:
         """Refuses new calls, and has the connections closed. Any thread may call this."""
         self._connector.is_closed = True
-        if standing := self.standing():
-            standing.retire(_CLOSED)
+        if store_state := self.store_state():
+            store_state.retire(_CLOSED)
         call_soon(lambda: self._close_connections(_CLOSED))
 
-    def standing(self) -> Standing | None:
+    def store_state(self) -> StoreState | None:
         """Returns what is known of the present store. Any thread may call this."""
         current = self.current
-        return current.channel.standing if current else None
+        return current.channel.store_state if current else None
 
     async def main(self, deadline: Deadline) -> Connection:
         """Returns the first connection to the present store, even if it is crowded."""
@@ -98,7 +98,7 @@ class Choice:
                 if chosen := main if in_order else self._overflow.find(main):
                     return chosen
                 if deadline.seconds_left() <= 0:
-                    raise self._limit.late_in_line()
+                    raise self._limit.late_in_queue()
                 await self._overflow.grow(main, self._connector.new_connection, deadline)
                 is_retry = False
                 continue
@@ -118,7 +118,7 @@ class Choice:
             connection.close()
             return
         previous = self.current
-        if previous and self._keeps_standing(previous, connection):
+        if previous and self._keeps_store_state(previous, connection):
             self._set_current(connection)
             return
         if previous:
@@ -140,10 +140,10 @@ class Choice:
         change = f"from cluster {connector.cluster.id:016x} to {cluster_id:016x}"
         reason = f"the client has changed {change}"
         connector.cluster = connector.cluster.successor(cluster_id)
-        connector.routes.learn([])
+        connector.order.learn([])
         self._away_seconds = 0.0
-        if standing := self.standing():
-            standing.retire(reason)
+        if store_state := self.store_state():
+            store_state.retire(reason)
         self._close_connections(reason)
         notify("cluster_changed", reason)
         self.on_follow()
@@ -177,14 +177,14 @@ class Choice:
             return
 
     async def _find(self, search: Search, previous: Connection | None) -> Connection | None:
-        if not previous or previous.channel.standing.cluster is not self._connector.cluster:
+        if not previous or previous.channel.store_state.cluster is not self._connector.cluster:
             return await search.anywhere()
-        if previous.channel.standing.is_retired:
+        if previous.channel.store_state.is_retired:
             return await search.anywhere(after=previous)
         # A store closes this thread's connection when it is idle. If a loop then had to change
         # its channel, new calls could overtake those in flight. A first try can be handed over
         # only at the store of its reservation.
-        return await search.anywhere(first=Leg.of(previous.endpoint), after=previous)
+        return await search.anywhere(first=Candidate.of(previous.endpoint), after=previous)
 
     def _count_away(self, search: Search) -> float:
         """Returns for how long the client has tried to reach its cluster."""
@@ -208,11 +208,11 @@ class Choice:
         while channel.has_raw_calls() and time.monotonic() < self._drain_until:
             await asyncio.sleep(_DRAIN_CHECK_SECONDS)
         self._drain_until = 0.0
-        standing = channel.standing
-        is_unchanged = self.current is previous and not standing.is_retired
+        store_state = channel.store_state
+        is_unchanged = self.current is previous and not store_state.is_retired
         if is_unchanged and self._may_use(connection) and not channel.has_raw_calls():
-            standing.former = Former(self._connector, previous)
-            standing.is_retired = True
+            store_state.former = FormerStore(self._connector, previous)
+            store_state.is_retired = True
             self._short_stays = 0
             self._arrive(connection)
             text = f"moved from {previous.label} to {connection.label}, which the client prefers"
@@ -220,33 +220,33 @@ class Choice:
 
     def _may_use(self, connection: Connection) -> bool:
         cluster = self._connector.cluster
-        is_own = connection.channel.standing.cluster is cluster
+        is_own = connection.channel.store_state.cluster is cluster
         is_usable = connection.is_usable() and not self._connector.is_closed
         return is_own and is_usable and cluster.admits(connection.cluster_id)
 
-    def _keeps_standing(self, previous: Connection, connection: Connection) -> bool:
-        is_healthy = not previous.channel.standing.is_retired
-        return is_healthy and self._pool.serves_a_loop() and connection.inherit_standing(previous)
+    def _keeps_store_state(self, previous: Connection, connection: Connection) -> bool:
+        is_healthy = not previous.channel.store_state.is_retired
+        return is_healthy and self._pool.serves_a_loop() and connection.inherit_state(previous)
 
     def _leave(self, previous: Connection, connection: Connection) -> None:
-        standing = previous.channel.standing
-        has_failed = standing.is_retired or previous.endpoint != connection.endpoint
-        standing.retire(previous.channel.end_reason)
-        if not has_failed or standing.cluster is not self._connector.cluster:
+        store_state = previous.channel.store_state
+        has_failed = store_state.is_retired or previous.endpoint != connection.endpoint
+        store_state.retire(previous.channel.end_reason)
+        if not has_failed or store_state.cluster is not self._connector.cluster:
             return
         now = time.monotonic()
         is_short = now - self._arrived_at < _SHORT_STAY_SECONDS
         self._short_stays = self._short_stays + 1 if is_short else 0
-        if self._short_stays >= self._connector.routes.count():
-            connection.channel.standing.stays_until = now + _STAY_SECONDS_MIN
-        self._homing.note_failover()
-        text = f"failed over from {previous.label} to {connection.label}: {standing.failure}"
+        if self._short_stays >= self._connector.order.count():
+            connection.channel.store_state.stays_until = now + _STAY_SECONDS_MIN
+        self._failback.note_failover()
+        text = f"failed over from {previous.label} to {connection.label}: {store_state.failure}"
         notify("failover", text, connection.label)
 
     def _arrive(self, connection: Connection) -> None:
-        standing = connection.channel.standing
-        standing.rescue = self._rescue.plead
-        standing.cluster.id = standing.cluster.id or connection.cluster_id
+        store_state = connection.channel.store_state
+        store_state.rescue = self._rescue.request
+        store_state.cluster.id = store_state.cluster.id or connection.cluster_id
         self._arrived_at = time.monotonic()
         self._set_current(connection)
         self._pool.close_retired()
@@ -257,11 +257,11 @@ class Choice:
         self._earlier_search = None
         self._away_seconds = 0.0
         self._drain_until = 0.0
-        connection.spares.order()
-        self._homing.start()
+        connection.spare_timestamps.order()
+        self._failback.start()
 
     def _close_connections(self, reason: str) -> None:
-        self._homing.stop()
+        self._failback.stop()
         for connection in list(self._connector.connections):
             connection.close(reason)
         self._pool.close(reason)

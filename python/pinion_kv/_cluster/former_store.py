@@ -16,7 +16,7 @@ from .._transport.connection import Connection
 from .search import Connector
 
 
-class Former:
+class FormerStore:
     def __init__(self, connector: Connector, connection: Connection) -> None:
         self._connector = connector
         self._connection = connection
@@ -32,13 +32,13 @@ class Former:
 
     async def _open(self) -> None:
         previous = self._connection
-        standing = previous.channel.standing
+        store_state = previous.channel.store_state
         connection = self._connector.new_connection(previous.endpoint)
         with contextlib.suppress(PinionError):
             await connection.open()
-        is_own = standing.cluster is self._connector.cluster and not self._connector.is_closed
-        if is_own and connection.is_usable() and connection.inherit_standing(previous):
+        is_own = store_state.cluster is self._connector.cluster and not self._connector.is_closed
+        if is_own and connection.is_usable() and connection.inherit_state(previous):
             self._connection = connection
         else:
             connection.close()
-            standing.retire("the store cannot be reached")
+            store_state.retire("the store cannot be reached")

@@ -1,7 +1,7 @@
 """Tells a dead connection from calls that wait, as "Failover" in docs/clients/your-own.md says.
 
-A call that is unanswered for half of `failover_after` raises a doubt, and the channel sends a
-probe. If both stay unanswered, the channel pleads for a rescue. All this runs on its driver.
+A call that is unanswered for half of `failover_after` makes the channel send a probe. If both stay
+unanswered, the channel asks for a rescue. All this runs on its driver.
 """
 
 from __future__ import annotations
@@ -15,26 +15,26 @@ from .._calls.retry import Effect
 from .._errors import PinionError
 from .._rpc.questions import NEVER, Call
 from .._rpc.wire import Struct
-from .store_state import Standing
+from .store_state import StoreState
 
 if TYPE_CHECKING:
     from .._transport.channel import Channel
 
 TICK_SHARE = 1 / 4
 # Ticks are counted, so that a pause of this process is not blamed on the store.
-_TICKS_BEFORE_PLEA = 2
+_TICKS_BEFORE_RESCUE = 2
 _TICKS_BEFORE_CLOSE = 3
-# A store that is cut off may answer a probe at its timeout, which must not end the doubt early.
+# A store that is cut off may answer a probe at its timeout, which must not end the check early.
 _PROBE_TIMEOUT_SHARE = 4
 _PROBE_TIMEOUT_SECONDS_MIN = 10.0
 _REFUSING_KINDS = ("notLeader", "shuttingDown")
 
 
-class Plea:
+class RescueRequest:
     """A channel's request for a connection that serves. The I/O thread sets `is_granted`."""
 
-    def __init__(self, standing: Standing, call: Call) -> None:
-        self.standing = standing
+    def __init__(self, store_state: StoreState, call: Call) -> None:
+        self.store_state = store_state
         self.is_granted: bool | None = None
         self.is_withdrawn = False
         self._call = call
@@ -44,8 +44,8 @@ class Plea:
         return not self.is_withdrawn and self._call.question >= 0
 
 
-class Doubt:
-    """The doubt about one channel. It is also the waiter of the channel's probe."""
+class HealthCheck:
+    """The health check of one channel. It is also the waiter of the channel's probe."""
 
     def __init__(self, failover_after: float) -> None:
         # A store refuses the probe's capability for good if it is asked for before the login.
@@ -58,7 +58,7 @@ class Doubt:
         self._is_probing = False
         # The kind of error with which the store has refused the probe.
         self._refusal = ""
-        self._plea: Plea | None = None
+        self._request: RescueRequest | None = None
 
     def tick(self, channel: Channel, now: float) -> float:
         """Returns the time of the next tick."""
@@ -72,12 +72,12 @@ class Doubt:
         if not call or silent_seconds < self._failover_after / 2:
             self._end()
             return now + min(tick_seconds, self._failover_after / 2 - silent_seconds)
-        if self._plea:
-            self._follow_plea(channel, self._plea)
+        if self._request:
+            self._follow_rescue(channel, self._request)
         else:
             self._escalate(channel, call, silent_seconds)
         # No other thread can wake the driver, so it looks for the rescue at short intervals.
-        return now if self._plea else now + tick_seconds
+        return now if self._request else now + tick_seconds
 
     def done(self) -> bool:
         return False
@@ -104,16 +104,16 @@ class Doubt:
         return found, earliest
 
     def _escalate(self, channel: Channel, call: Call, silent_seconds: float) -> None:
-        standing = channel.standing
+        store_state = channel.store_state
         if self._refusal:
-            standing.retire(f"the store has answered {self._refusal}")
+            store_state.retire(f"the store has answered {self._refusal}")
         is_overdue = silent_seconds >= self._failover_after
-        if not standing.rescue:
+        if not store_state.rescue:
             if is_overdue and self._ticks >= _TICKS_BEFORE_CLOSE:
                 self._close(channel)
-        elif self._refusal or (is_overdue and self._ticks >= _TICKS_BEFORE_PLEA):
-            self._plea = Plea(standing, call)
-            standing.rescue(self._plea)
+        elif self._refusal or (is_overdue and self._ticks >= _TICKS_BEFORE_RESCUE):
+            self._request = RescueRequest(store_state, call)
+            store_state.rescue(self._request)
         self._ticks += 1
         if self.may_probe and channel.is_open and not self._is_probing:
             self._probe(channel)
@@ -127,27 +127,27 @@ class Doubt:
         if refusal := channel.start(Call(self, Effect.READ, 0, NEVER), "txn", "reserve", request):
             self.set_result(refusal)
 
-    def _follow_plea(self, channel: Channel, plea: Plea) -> None:
-        if plea.is_granted is None:
+    def _follow_rescue(self, channel: Channel, request: RescueRequest) -> None:
+        if request.is_granted is None:
             return
-        self._plea = None
-        if plea.is_granted:
+        self._request = None
+        if request.is_granted:
             channel.abandon(silence(self._failover_after))
         # A client that is not in use does not search on.
-        elif plea.is_open() and not channel.is_needed():
+        elif request.is_open() and not channel.is_needed():
             self._close(channel)
 
     def _close(self, channel: Channel) -> None:
         reason = silence(self._failover_after)
-        channel.standing.retire(reason)
+        channel.store_state.retire(reason)
         channel.close(reason)
 
     def _end(self) -> None:
         self._ticks = 0
         self._refusal = ""
-        if plea := self._plea:
-            plea.is_withdrawn = True
-            self._plea = None
+        if request := self._request:
+            request.is_withdrawn = True
+            self._request = None
 
 
 def silence(failover_after: float) -> str:

@@ -124,7 +124,7 @@ def lost_lease(lease: int) -> LeaseEndedError:
 
 def cluster_of(answer: Struct) -> Cluster:
     """Returns the cluster that has given an answer."""
-    cluster: Cluster = answer["standing"].cluster
+    cluster: Cluster = answer["store_state"].cluster
     return cluster
 
 

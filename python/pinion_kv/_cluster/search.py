@@ -13,7 +13,7 @@ from .._errors import PermissionDeniedError, PinionError, TlsError, UnavailableE
 from .._transport.connection import Connection
 from .._transport.credentials import Credentials
 from .._transport.network import Endpoint, resolve
-from .endpoints import Address, Leg, Routes
+from .endpoints import Address, Candidate, EndpointOrder
 from .identity import NOT_MATCH, Cluster, not_match
 from .race import Try, race
 
@@ -30,9 +30,13 @@ class Connector:
     """What all connections of a client have in common."""
 
     def __init__(
-        self, routes: Routes, failover_after: float, credentials: Credentials, cluster: Cluster
+        self,
+        order: EndpointOrder,
+        failover_after: float,
+        credentials: Credentials,
+        cluster: Cluster,
     ) -> None:
-        self.routes = routes
+        self.order = order
         self.failover_after = failover_after
         self.credentials = credentials
         self.cluster = cluster
@@ -57,8 +61,8 @@ class Search:
         self._connector = connector
         self._needs_probe = needs_probe
         # Even the last endpoint gets more than half of the caller's time.
-        turn = seconds / (2 * connector.routes.count() + 1)
-        self._head_start = min(connector.failover_after * _HEAD_START_SHARE, turn)
+        share = seconds / (2 * connector.order.count() + 1)
+        self._head_start = min(connector.failover_after * _HEAD_START_SHARE, share)
         self._given_failures: _Failures = {}
         self._other_failures: _Failures = {}
         self._held_back_store = 0
@@ -66,12 +70,12 @@ class Search:
         self._is_over = False
 
     async def anywhere(
-        self, first: Leg | None = None, after: Connection | None = None
+        self, first: Candidate | None = None, after: Connection | None = None
     ) -> Connection | None:
         """Tries `first`, and then all endpoints from the one that follows `after`."""
-        routes = self._connector.routes
-        given = routes.given_after(after.endpoint if after else None)
-        learned = routes.learned_after(after.store_id if after else 0)
+        order = self._connector.order
+        given = order.given_after(after.endpoint if after else None)
+        learned = order.learned_after(after.store_id if after else 0)
         if after and len(learned) > 1 and not first:
             self._held_back_store = after.store_id
         tries: list[Try] = [functools.partial(self._race_both, given, learned)]
@@ -79,8 +83,8 @@ class Search:
             tries.insert(0, functools.partial(self._resolve, first, self._other_failures))
         return await self._run(tries)
 
-    async def among(self, legs: list[Leg]) -> Connection | None:
-        return await self._run([functools.partial(self._race, legs, self._other_failures)])
+    async def among(self, candidates: list[Candidate]) -> Connection | None:
+        return await self._run([functools.partial(self._race, candidates, self._other_failures)])
 
     def failures(self) -> str:
         """Returns the texts of the failures so far."""
@@ -133,11 +137,13 @@ class Search:
         self._has_failed = not found
         return found
 
-    async def _race(self, legs: list[Leg], failures: _Failures) -> Connection | None:
-        tries = [functools.partial(self._resolve, leg, failures) for leg in legs]
+    async def _race(self, candidates: list[Candidate], failures: _Failures) -> Connection | None:
+        tries = [functools.partial(self._resolve, candidate, failures) for candidate in candidates]
         return await race(tries, self._head_start)
 
-    async def _race_both(self, given: list[Leg], learned: list[Leg]) -> Connection | None:
+    async def _race_both(
+        self, given: list[Candidate], learned: list[Candidate]
+    ) -> Connection | None:
         if not learned:
             return await self._race(given, self._given_failures)
         has_learned_ended = asyncio.Event()
@@ -161,21 +167,21 @@ class Search:
 
         return await race([race_given, race_learned], 0)
 
-    def _is_down(self, leg: Leg) -> bool:
-        failures = self._given_failures.get(leg.address, [])
+    def _is_down(self, candidate: Candidate) -> bool:
+        failures = self._given_failures.get(candidate.address, [])
         return all(isinstance(failure, UnavailableError) for failure in failures)
 
-    async def _resolve(self, leg: Leg, failures: _Failures) -> list[Try] | None:
+    async def _resolve(self, candidate: Candidate, failures: _Failures) -> list[Try] | None:
         if self._is_over:
             return None
-        host, port = leg.address
+        host, port = candidate.address
         try:
             resolved = await asyncio.wait_for(resolve(host, port), self._connector.failover_after)
         except (OSError, UnicodeError, asyncio.TimeoutError) as error:
             text = f"{host}:{port}: {str(error) or 'no answer from the resolver'}"
-            failures.setdefault(leg.address, []).append(UnavailableError(text))
+            failures.setdefault(candidate.address, []).append(UnavailableError(text))
             return None
-        endpoints = self._connector.routes.select(leg, resolved)
+        endpoints = self._connector.order.select(candidate, resolved)
         return [functools.partial(self._open, each, failures) for each in endpoints]
 
     async def _open(self, endpoint: Endpoint, failures: _Failures) -> Connection | None:

@@ -15,9 +15,9 @@ from .._calls.deadline import Deadline
 from .._errors import ClosedError, UnavailableError
 from .._runtime.thread import is_running, spawn
 from .._transport.connection import Connection
-from .failover import Choice
+from .failover import Failover
 from .search import Connector, Search
-from .store_state import Standing
+from .store_state import StoreState
 
 T = TypeVar("T")
 Connect = Callable[[Deadline], Awaitable[Connection]]
@@ -27,16 +27,16 @@ _IDLE_CHECK_SECONDS = 10.0
 _PAUSE_SECONDS = 0.25
 
 
-class Standby:
+class SpareConnection:
     """It leads to another endpoint than the main connection, if there is one."""
 
-    def __init__(self, choice: Choice, connector: Connector, limit: RecentLimit) -> None:
-        self._choice = choice
+    def __init__(self, failover: Failover, connector: Connector, limit: RecentLimit) -> None:
+        self._failover = failover
         self._connector = connector
         self._limit = limit
         self._connection: Connection | None = None
-        # The standing of the main connection when the spare one was opened.
-        self._beside: Standing | None = None
+        # The store state of the main connection when the spare one was opened.
+        self._beside: StoreState | None = None
         self._opening: asyncio.Task[None] | None = None
 
     async def hedge(
@@ -49,11 +49,11 @@ class Standby:
 
         Only the errors of the first run count. With `keeps_second`, the second one always goes on.
         """
-        first = _spawn_quietly(ask(self._choice.connection))
+        first = _spawn_quietly(ask(self._failover.connection))
         second: asyncio.Task[T] | None = None
         try:
             await asyncio.wait([first], timeout=patience)
-            if not first.done() and self._choice.current and not self._limit.is_recent():
+            if not first.done() and self._failover.current and not self._limit.is_recent():
                 second = _spawn_quietly(ask(self._connect))
                 await asyncio.wait([first, second], return_when=asyncio.FIRST_COMPLETED)
                 if second.done() and not first.done() and not second.exception():
@@ -69,8 +69,8 @@ class Standby:
     async def _connect(self, deadline: Deadline) -> Connection:
         if self._connector.is_closed:
             raise ClosedError("the client is closed")
-        if self._connection and self._beside is not self._choice.standing():
-            self._connection.channel.standing.retire("the client has moved")
+        if self._connection and self._beside is not self._failover.store_state():
+            self._connection.channel.store_state.retire("the client has moved")
             self._connection = None
         if not (self._connection and self._connection.is_usable()):
             if not (self._opening and is_running(self._opening)):
@@ -81,9 +81,9 @@ class Standby:
         raise UnavailableError("cannot open a spare connection")
 
     async def _open(self, deadline: Deadline) -> None:
-        beside = self._choice.standing()
-        after = self._choice.current
-        if self._connection and self._connection.channel.standing.failure:
+        beside = self._failover.store_state()
+        after = self._failover.current
+        if self._connection and self._connection.channel.store_state.failure:
             after = self._connection
             await asyncio.sleep(_PAUSE_SECONDS)
         if found := await Search(self._connector, deadline.seconds_left()).anywhere(after=after):
@@ -104,7 +104,7 @@ def _spawn_quietly(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
 async def _close_when_idle(connection: Connection) -> None:
     channel = connection.channel
     seen = None
-    while channel.is_open and (channel.is_needed() or seen != channel.standing.last_deadline):
-        seen = channel.standing.last_deadline
+    while channel.is_open and (channel.is_needed() or seen != channel.store_state.last_deadline):
+        seen = channel.store_state.last_deadline
         await asyncio.sleep(_IDLE_CHECK_SECONDS)
     connection.close()

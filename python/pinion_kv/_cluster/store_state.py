@@ -9,24 +9,24 @@ from typing import TYPE_CHECKING
 from .identity import Cluster
 
 if TYPE_CHECKING:
-    from .former_store import Former
-    from .health_check import Plea
+    from .former_store import FormerStore
+    from .health_check import RescueRequest
 
 
-class Standing:
+class StoreState:
     """Whether new calls should go to another store, and why."""
 
     is_retired = False
     # The first failure, in words for a notice.
     failure = ""
     # Set while the client has left a healthy store, where earlier work may go on.
-    former: Former | None = None
+    former: FormerStore | None = None
     # The deadline of the latest call. It changes only while the client is in use.
     last_deadline = 0.0
     # Until this time `notLeader` does not retire the store, because the others have said it too.
     stays_until = 0.0
     # Looks for a connection that serves. Without it, a silent channel closes.
-    rescue: Callable[[Plea], None] | None = None
+    rescue: Callable[[RescueRequest], None] | None = None
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster

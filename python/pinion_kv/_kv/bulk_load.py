@@ -128,7 +128,7 @@ class _Load:
             connection = await self._stores.connection(deadline)
             refusal = await connection.probe(_PROBE_SECONDS)
             if refusal and refusal.code == CUT_OFF:
-                connection.channel.standing.note_no_leader()
+                connection.channel.store_state.note_no_leader()
             elif connection.is_usable():
                 return connection
             if not await deadline.back_off():

@@ -97,7 +97,7 @@ class Renewals:
         self._read_timer: asyncio.TimerHandle | None = None
         self._checks = asyncio.Semaphore(_REVOCATIONS_MAX)
         self._revocations = asyncio.Semaphore(_REVOCATIONS_MAX)
-        stores.choice.on_follow = self._lose_all
+        stores.failover.on_follow = self._lose_all
 
     def is_inherited(self) -> bool:
         """Returns whether this process is a forked child of the one that holds the leases."""

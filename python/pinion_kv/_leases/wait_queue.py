@@ -1,4 +1,4 @@
-"""A client's part of the lines for locks. All but `Lines.enter` runs on the I/O thread.
+"""A client's part of the wait queues of locks. All but `WaitQueues.enter` runs on the I/O thread.
 
 One task asks the stores for all waiters of a lock. It names only the earliest ones, so the cost of
 a call does not grow with the crowd.
@@ -33,15 +33,15 @@ _WAIT_MS_MAX = 750
 _WAIT_MS_MIN = 1
 # The time for a call that waits. After a quarter of it, a second store is asked too.
 _WAITING_CALL_SECONDS = 6.0
-# Calls that wait at most: a quarter of a connection's. Further lines pause between their calls.
+# Calls that wait at most: a quarter of a connection's. Further queues pause between their calls.
 _WAITING_CALLS_MAX = 256
 
 
 class Ticket:
-    """A lease's position in a line."""
+    """A lease's position in a queue."""
 
     def __init__(self) -> None:
-        self._turn: bool | PinionError = False
+        self._status: bool | PinionError = False
         self._is_told = asyncio.Event()
         self._is_due = asyncio.Event()
 
@@ -51,20 +51,20 @@ class Ticket:
             with contextlib.suppress(asyncio.TimeoutError):
                 await asyncio.wait_for(self._is_due.wait(), seconds)
         await self._is_told.wait()
-        if isinstance(self._turn, PinionError):
-            raise copy.copy(self._turn)
-        return self._turn
+        if isinstance(self._status, PinionError):
+            raise copy.copy(self._status)
+        return self._status
 
-    def tell(self, turn: bool | PinionError) -> None:
-        self._turn = turn
+    def tell(self, status: bool | PinionError) -> None:
+        self._status = status
         self._is_told.set()
-        if turn is False or isinstance(turn, KEEPS_LEASE):
+        if status is False or isinstance(status, KEEPS_LEASE):
             self._is_due.clear()
         else:
             self._is_due.set()
 
 
-class _Line:
+class _Queue:
     def __init__(self) -> None:
         self.tickets: dict[int, Ticket] = {}
         self.leases: list[int] = []
@@ -88,65 +88,65 @@ class _Line:
         return index
 
 
-class Lines:
+class WaitQueues:
     """The locks for which a client has waiters."""
 
     def __init__(self, stores: Stores, timeout: float) -> None:
         self._stores, self._timeout = stores, timeout
         # By process: a forked child has neither the waiters nor the tasks of its parent.
-        self._lines: dict[tuple[int, bytes], _Line] = {}
+        self._queues: dict[tuple[int, bytes], _Queue] = {}
         self._waiting_calls = 0
 
     @contextlib.contextmanager
     def enter(self, key: bytes, lease: int) -> Iterator[Ticket]:
-        """Lets a lease stand in line until the end of the block."""
+        """Lets a lease wait in the queue until the end of the block."""
         ticket = Ticket()
         try:
-            call_soon(lambda: self._line(key).add(lease, ticket))
+            call_soon(lambda: self._queue(key).add(lease, ticket))
             yield ticket
         finally:
-            call_soon(lambda: self._line(key).remove(lease))
+            call_soon(lambda: self._queue(key).remove(lease))
 
     async def is_first_for_try(self, key: bytes, lease: int) -> bool:
         """Asks whether a lease is first among the waiters that have asked lately."""
-        [turn] = await self._ask({"key": key, "waiting": [lease]}, self._timeout)
-        if isinstance(turn, PinionError):
-            raise turn
-        return turn is True
+        [status] = await self._ask({"key": key, "waiting": [lease]}, self._timeout)
+        if isinstance(status, PinionError):
+            raise status
+        return status is True
 
-    def _line(self, key: bytes) -> _Line:
-        if not (line := self._lines.get((os.getpid(), key))):
-            line = self._lines[os.getpid(), key] = _Line()
-            spawn(self._run(key, line))
-        return line
+    def _queue(self, key: bytes) -> _Queue:
+        if not (queue := self._queues.get((os.getpid(), key))):
+            queue = self._queues[os.getpid(), key] = _Queue()
+            spawn(self._run(key, queue))
+        return queue
 
-    async def _run(self, key: bytes, line: _Line) -> None:
+    async def _run(self, key: bytes, queue: _Queue) -> None:
         named: list[int] = []
         may_wait = False
-        while named or line.leases:
-            before, named, line.changed = named, line.leases[:_NAMED_MAX], asyncio.Future()
+        while named or queue.leases:
+            before, named, queue.changed = named, queue.leases[:_NAMED_MAX], asyncio.Future()
             leaving = [lease for lease in before if lease not in named]
             request = {"key": key, "waiting": named, "leaving": leaving}
             # A call with news neither waits nor is given up, so constant changes starve nobody.
             if may_wait and named == before:
                 call = spawn(self._ask({**request, "waitMs": _WAIT_MS_MAX}, _WAITING_CALL_SECONDS))
                 self._waiting_calls += 1
-                ends: list[asyncio.Future[Any]] = [call, line.changed]
+                ends: list[asyncio.Future[Any]] = [call, queue.changed]
                 await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
                 self._waiting_calls -= 1
                 if call.cancel():
                     may_wait = False
                     continue
-                turns = call.result()
+                statuses = call.result()
             else:
-                turns = await self._ask({**request, "waitMs": _WAIT_MS_MIN}, self._timeout)
-            for lease, turn in zip(named, turns, strict=False):
-                if ticket := line.tickets.get(lease):
-                    ticket.tell(turn)
-            may_wait = not any(turns) and self._waiting_calls < _WAITING_CALLS_MAX
+                statuses = await self._ask({**request, "waitMs": _WAIT_MS_MIN}, self._timeout)
+            for lease, status in zip(named, statuses, strict=False):
+                if ticket := queue.tickets.get(lease):
+                    ticket.tell(status)
+            may_wait = not any(statuses) and self._waiting_calls < _WAITING_CALLS_MAX
             if not may_wait:
-                await asyncio.wait([line.changed], timeout=_WAIT_MS_MAX / 1000)
-        del self._lines[os.getpid(), key]
+                await asyncio.wait([queue.changed], timeout=_WAIT_MS_MAX / 1000)
+        del self._queues[os.getpid(), key]
 
     async def _ask(self, request: Struct, seconds: float) -> list[bool | PinionError]:
         """Returns for each waiter whether it is first, or why the call could not tell."""
@@ -155,10 +155,10 @@ class Lines:
             answer = await Question(self._stores, "lease", {"line": request}).ask(Deadline(seconds))
         except PinionError as error:
             return [copy.copy(error) for _ in indexes]
-        # If the stores keep no line, the earliest waiter of each client tries.
-        return list(map(_turn, answer.get("leases", []))) or [index == 0 for index in indexes]
+        # If the stores keep no queue, the earliest waiter of each client tries.
+        return list(map(_status, answer.get("leases", []))) or [index == 0 for index in indexes]
 
 
-def _turn(lease: Struct) -> bool | PinionError:
+def _status(lease: Struct) -> bool | PinionError:
     state = _state(lease)
     return state if isinstance(state, LeaseError) else bool(lease["alive"]["first"])

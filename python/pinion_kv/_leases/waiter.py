@@ -1,4 +1,4 @@
-"""Taking a lock. The first waiter in line watches the key, and puts it when it is absent.
+"""Taking a lock. The first waiter in the queue watches the key, and puts it when it is absent.
 
 A waiter whose time is over makes a last try, which passes dead waiters.
 """
@@ -56,8 +56,8 @@ class Waiter:
                 # The wait does not go on in another cluster.
                 if cluster is not self._client._stores.connector.cluster:
                     raise lost_lease(first_lease)
-                with self._client._lines.enter(self._name, lease.id) as ticket:
-                    tried = await self._stand_in_line(ticket, lease, value)
+                with self._client._wait_queues.enter(self._name, lease.id) as ticket:
+                    tried = await self._wait_in_queue(ticket, lease, value)
                 if not isinstance(tried, _Obstacle):
                     return AsyncLock(lease, tried, self._name)
                 break
@@ -99,7 +99,7 @@ class Waiter:
             await pause(self._client)
             timeout = min(timeout, max(self._seconds_left(), _GRANT_SECONDS_MIN))
 
-    async def _stand_in_line(
+    async def _wait_in_queue(
         self, ticket: Ticket, lease: AsyncLease, value: bytes
     ) -> int | _Obstacle:
         """Returns the fencing number, or the obstacle when the wait is over."""
@@ -128,7 +128,7 @@ class Waiter:
         client = self._client
         if await client.txn_get([self._name]) != [None]:
             return _Obstacle.HOLDER
-        ask = client._lines.is_first_for_try(self._name, lease)
+        ask = client._wait_queues.is_first_for_try(self._name, lease)
         if not await client._run(ask, Deadline(client._timeout)):
             return _Obstacle.WAITERS
         return await self._take(value, lease) or _Obstacle.HOLDER

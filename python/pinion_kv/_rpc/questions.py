@@ -67,18 +67,18 @@ class Capability:
         self.export: int | None = None
         self.failure: rpc.Failure | None = None
         self.is_released = False
-        self.routes: dict[str, tuple[Method, bytes]] = {}
+        self.order: dict[str, tuple[Method, bytes]] = {}
         self._target = target
 
     def resolve(self, export: int) -> None:
         self.export = export
         self._target = rpc.imported(export)
-        self.routes.clear()
+        self.order.clear()
 
     def add_route(self, name: str) -> tuple[Method, bytes]:
         method = METHODS[f"{self.interface}.{name}"]
-        self.routes[name] = method, rpc.route(self._target, method)
-        return self.routes[name]
+        self.order[name] = method, rpc.route(self._target, method)
+        return self.order[name]
 
 
 class Questions:
@@ -105,7 +105,7 @@ class Questions:
             return ClosedError("the transaction has ended")
         if capability.failure:
             return capability.failure
-        method, route = capability.routes.get(name) or capability.add_route(name)
+        method, route = capability.order.get(name) or capability.add_route(name)
         try:
             params = method.params.write((request,))
         except _ENCODING_ERRORS as error:

@@ -13,9 +13,9 @@ from collections.abc import Callable
 
 from .._calls.codes import RATE_LIMITED, REMOTE, of_exception
 from .._calls.retry import Effect, from_error, from_exception, is_shed, unanswered
-from .._cluster.health_check import TICK_SHARE, Doubt
+from .._cluster.health_check import TICK_SHARE, HealthCheck
 from .._cluster.identity import Cluster
-from .._cluster.store_state import Standing
+from .._cluster.store_state import StoreState
 from .._errors import PinionError, TimedOutError, UnavailableError, UndeterminedError
 from .._rpc.messages import AbortedError, Failure
 from .._rpc.questions import NEVER, Call, Questions
@@ -56,8 +56,8 @@ class Channel:
         self.stream = stream
         self.name = name
         self.questions = Questions()
-        self.standing = Standing(cluster)
-        self.doubt = Doubt(failover_after)
+        self.store_state = StoreState(cluster)
+        self.health_check = HealthCheck(failover_after)
         # The open transactions and loads, which keep a retired channel open.
         self.holders = 0
         # When `tick` is due.
@@ -76,7 +76,7 @@ class Channel:
 
     def is_usable(self) -> bool:
         """Returns whether new calls and transactions should use this channel."""
-        return self.is_open and not self.standing.is_retired
+        return self.is_open and not self.store_state.is_retired
 
     def is_needed(self) -> bool:
         """Returns whether a caller waits for an answer, or has a transaction or a load open."""
@@ -97,14 +97,14 @@ class Channel:
 
     def start(self, call: Call, target: str, method: str, request: Struct) -> PinionError | None:
         """Queues a call for `flush`, or returns why nothing will be sent."""
-        standing = self.standing
-        if standing.cluster.is_successor and (foreign := standing.cluster.refusal(request)):
+        store_state = self.store_state
+        if store_state.cluster.is_successor and (foreign := store_state.cluster.refusal(request)):
             return foreign
         refusal = self.questions.ask(call, target, method, request)
         if isinstance(refusal, Failure):
             return self._explain(refusal, Effect.READ, self.name)
         if (end := call.end) < NEVER:
-            standing.last_deadline = end
+            store_state.last_deadline = end
             if end < self.wake_at:  # noqa: PLR1730, a call of `min` costs more.
                 self.wake_at = end
         return refusal
@@ -160,13 +160,13 @@ class Channel:
     def interrupt(self, reason: str) -> None:
         """Makes the driver close the channel. Any thread may call this."""
         if self.is_open:
-            self.standing.retire(reason)
+            self.store_state.retire(reason)
             self.end_reason = self.end_reason or reason
             self.stream.shut_down()
 
     def abandon(self, reason: str) -> None:
         """Ends the calls that can go on at another store. Writes wait for their answers."""
-        self.standing.retire(reason)
+        self.store_state.retire(reason)
         self.is_abandoned = True
         for call in self.questions.calls.values():
             if not call.waiter or call.waiter.done():
@@ -202,7 +202,7 @@ class Channel:
     def _give_up(self, reason: str, remote: str = "") -> None:
         # A store also closes idle connections, which says nothing about its others.
         if self._has_callers():
-            self.standing.retire(_LOST)
+            self.store_state.retire(_LOST)
         self.close(reason, remote)
 
     def _has_callers(self) -> bool:
@@ -221,7 +221,7 @@ class Channel:
             self._judge(call, result)
         else:
             result = answer
-            answer["standing"] = self.standing
+            answer["store_state"] = self.store_state
             for each in answer.get("results", ()):
                 if "error" in each:
                     self._judge(call, from_error(each["error"], Effect.READ))
@@ -231,7 +231,7 @@ class Channel:
     def _explain(self, failure: Failure, effect: Effect, store: str) -> PinionError:
         reason = REMOTE + failure.reason
         if failure.kind == "DISCONNECTED" or of_exception(failure.kind, reason) == "rightsChanged":
-            self.standing.retire("the store ends the connection")
+            self.store_state.retire("the store ends the connection")
         words = _LOST if failure.kind == "DISCONNECTED" else reason
         return from_exception(failure.kind, reason, f"{store}: {words}", effect)
 
@@ -243,7 +243,7 @@ class Channel:
         if is_shed(error, call.shed_seconds):
             return
         if error.kind == "notLeader":
-            self.standing.note_no_leader()
+            self.store_state.note_no_leader()
             return
         now = time.monotonic()
         is_late = call.end - now < call.margin or now - call.began > self._failover_after
@@ -253,25 +253,25 @@ class Channel:
             or isinstance(error, UndeterminedError)
             or (is_late and isinstance(error, UnavailableError) and error.code != RATE_LIMITED)
         ):
-            self.standing.retire(f"the store has answered {error.kind or 'with an exception'}")
+            self.store_state.retire(f"the store has answered {error.kind or 'with an exception'}")
 
     def _wait_longer(self, call: Call, now: float) -> None:
         call.grace_steps += 1
         call.end = now + _GRACE_STEP_SECONDS
         if call.waiter and call.grace_steps > _GRACE_STEPS:
-            self.standing.retire("a call was not answered in time")
+            self.store_state.retire("a call was not answered in time")
             late = TimedOutError(f"{self.name} did not answer in time")
             call.waiter.set_result(unanswered(late, call.effect))
 
     def _watch(self, now: float) -> None:
-        """Closes the connection when it is retired and unused, and doubts it when it is silent."""
-        standing = self.standing
+        """Closes the connection when it is retired and unused, and probes it when it is silent."""
+        store_state = self.store_state
         # After a move, later calls must not overtake even a write whose caller has gone.
-        keeps_order = standing.former and self.has_raw_calls()
-        if standing.is_retired and not (self.is_needed() or keeps_order):
+        keeps_order = store_state.former and self.has_raw_calls()
+        if store_state.is_retired and not (self.is_needed() or keeps_order):
             self.close()
         elif not self.is_abandoned:
-            self._next_tick = self.doubt.tick(self, now)
+            self._next_tick = self.health_check.tick(self, now)
 
 
 def _disown_channels() -> None:

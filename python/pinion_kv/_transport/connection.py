@@ -9,7 +9,7 @@ import time
 from collections import deque
 from pathlib import Path
 
-from .._backpressure.memory_budget import Room
+from .._backpressure.memory_budget import MemoryBudget
 from .._calls.deadline import Deadline, set_timeout
 from .._calls.retry import GET_SECONDS_MAX, Effect
 from .._cluster.identity import Cluster
@@ -23,7 +23,7 @@ from .._errors import (
 from .._rpc.questions import NEVER, Call
 from .._rpc.wire import Struct
 from .._runtime.thread import spawn
-from .._txn.spare_timestamps import Spares
+from .._txn.spare_timestamps import SpareTimestamps
 from .channel import Channel
 from .credentials import Credentials
 from .network import Endpoint
@@ -34,7 +34,7 @@ SCHEMA_DIR = Path(__file__).parents[1] / "schema"
 """The folder of Pinion's schemas. Their import path is its subfolder `include`."""
 
 # A store frees the locks of a connection that has sent nothing for 3 s.
-_SIGN_OF_LIFE_SECONDS = 0.5
+_HEARTBEAT_SECONDS = 0.5
 _RESERVE_TIMEOUT_MS = 2000
 # The time for a probe's way to the store and back.
 _PROBE_GRACE_SECONDS = 0.5
@@ -53,8 +53,8 @@ class Connection:
         # The ids that the store has named, or 0.
         self.store_id = 0
         self.cluster_id = 0
-        self.spares = Spares(self._reserve)
-        self.room = Room()
+        self.spare_timestamps = SpareTimestamps(self._reserve)
+        self.memory_budget = MemoryBudget()
         self.another = functools.partial(Connection, endpoint, failover_after, credentials, cluster)
         self._cluster = cluster
         self._credentials = credentials
@@ -69,7 +69,7 @@ class Connection:
         # The open transactions and loads, each with the reads that may still be unanswered.
         self._held: dict[str, deque[Call]] = {}
         self._numbers = itertools.count()
-        self._shows_life = False
+        self._sends_heartbeats = False
 
     async def open(self) -> None:
         """Connects, and waits for the store's first answer. Must not be cancelled."""
@@ -94,7 +94,7 @@ class Connection:
                 raise PermissionDeniedError(f"{self._name}: {limits}{advice}")
             raise dialer.explain_loss(str(limits), stream.failure)
         self.channel.questions.message_bytes_max = limits["messageBytesMax"]
-        self.room.lower_bound(limits["messageBytesMax"])
+        self.memory_budget.lower_bound(limits["messageBytesMax"])
         if login:
             self._check_accepted(await login)
         self._check_cluster(await (info or self._ask_info()))
@@ -102,7 +102,7 @@ class Connection:
         if name or low_priority:
             description = {"name": name, "lowPriority": low_priority}
             self._check_accepted(await self.send("pinion", "describe", description, Effect.READ))
-        self.channel.doubt.may_probe = True
+        self.channel.health_check.may_probe = True
 
     async def serves(self) -> bool:
         """Returns whether the store reaches its cluster."""
@@ -140,25 +140,25 @@ class Connection:
         """Returns the calls in flight or the open transactions, whichever are more."""
         return max(len(self.channel.questions.calls), self.channel.holders)
 
-    def inherit_standing(self, previous: Connection) -> bool:
-        """Shares the standing of a connection to the same store. Returns False for another one."""
+    def inherit_state(self, previous: Connection) -> bool:
+        """Shares the state of a connection to the same store. Returns False for another one."""
         is_same_store = (self.endpoint, self.store_id) == (previous.endpoint, previous.store_id)
         if is_same_store:
-            self.channel.standing = previous.channel.standing
+            self.channel.store_state = previous.channel.store_state
         return is_same_store
 
     def close(self, reason: str = "the connection is closed") -> None:
         """Closes the connection, which fails its calls and rolls back its transactions."""
-        self.spares.stop()
+        self.spare_timestamps.stop()
         if self._pump:
             self.channel.close(reason)
 
     def begin(self, request: Struct) -> str:
         """Begins a transaction without waiting for the store. Returns its capability's name."""
         name = self.hold("Transaction", "txn", "begin", {**request, "signsOfLife": True})
-        if not self._shows_life:
-            self._shows_life = True
-            spawn(self._show_life())
+        if not self._sends_heartbeats:
+            self._sends_heartbeats = True
+            spawn(self._send_heartbeats())
         return name
 
     def hold(self, interface: str, target: str, method: str, request: Struct) -> str:
@@ -241,7 +241,7 @@ class Connection:
     def _start(self, call: Call, target: str, method: str, request: Struct) -> None:
         # Unlike a transaction, a load cannot begin again at another store.
         if self.channel.is_abandoned and not target.startswith("BulkLoader"):
-            raise UnavailableError(f"{self._name}: {self.channel.standing.failure}")
+            raise UnavailableError(f"{self._name}: {self.channel.store_state.failure}")
         if refusal := self._open_pump().send(call, target, method, request):
             raise refusal
 
@@ -285,11 +285,11 @@ class Connection:
             return 0
         return 0 if isinstance(answer, PinionError) else int(answer["startTs"])
 
-    async def _show_life(self) -> None:
+    async def _send_heartbeats(self) -> None:
         """Pings the store while transactions are open, so that they keep their locks."""
-        await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
+        await asyncio.sleep(_HEARTBEAT_SECONDS)
         while self._held and self._pump and self.channel.is_open:
             self.channel.ping()
             self._pump.flush_soon()
-            await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
-        self._shows_life = False
+            await asyncio.sleep(_HEARTBEAT_SECONDS)
+        self._sends_heartbeats = False

@@ -18,7 +18,7 @@ from .._runtime.thread import spawn
 from .connection import Connection
 from .network import Endpoint
 
-# Half of what a store takes. Transactions that have begun need room for their calls.
+# Half of what a store takes. Transactions that have begun need capacity for their calls.
 _LOAD_MAX = 512
 _CONNECTIONS_MAX = 32
 # A store may refuse more connections, or the process may lack descriptors.
@@ -29,7 +29,7 @@ _Factory = Callable[[Endpoint], Connection]
 
 
 class Overflow:
-    """The connections share the standing of the main one, and so are retired with it."""
+    """The connections share the store state of the main one, and so are retired with it."""
 
     def __init__(self) -> None:
         self._connections: list[Connection] = []
@@ -73,7 +73,7 @@ class Overflow:
             connection.close()
             self._paused_until = time.monotonic() + _PAUSE_SECONDS_AFTER_FAILURE
             return
-        connection.inherit_standing(main)
+        connection.inherit_state(main)
         self._connections.append(connection)
         spawn(_close_when_idle(connection))
 

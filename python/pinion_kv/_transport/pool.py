@@ -105,6 +105,6 @@ class Pool:
             await asyncio.sleep(_PAUSE_SECONDS_AFTER_FAILURE)
             return
         channel = connection.detach()
-        channel.standing = beside.channel.standing
+        channel.store_state = beside.channel.store_state
         self._channels.add(channel)
         self.put_back(channel)

@@ -143,7 +143,7 @@ class FirstTry:
     async def _send_commit(self, request: Struct, size: int) -> Struct:
         session = self._session
         driver = self._drivers.current()
-        # A commit waits in line for the keys that it has not read. The I/O thread queues a burst
+        # A commit waits for the keys that it has not read. The I/O thread queues a burst
         # of such commits by their keys, so that they do not take all calls of the loop.
         if not driver.is_busy() or self._changes.keys() <= self._reservation.reads.keys():
             # The size counts twice, so that the gate's bound stays below that of the store.
@@ -159,9 +159,9 @@ class FirstTry:
         reservation = self._reservation
         driver = self._drivers.current()
         while driver in self._followers and isinstance(driver, LoopDriver):
-            turn = driver.loop.create_future()
-            self._followers[driver].append(turn)
-            await turn
+            waiter = driver.loop.create_future()
+            self._followers[driver].append(waiter)
+            await waiter
         if reservation.is_closed or len(reservation.reads) + len(keys) > _READ_KEYS_MAX:
             return None
         request: Struct = {"keys": keys, "fromReplica": self._session.options["fromReplica"]}
@@ -197,10 +197,10 @@ class FirstTry:
             finally:
                 gate.leave(0, generation, self._session.deadline.end)
         finally:
-            for turn in self._followers.pop(driver, ()):
+            for waiter in self._followers.pop(driver, ()):
                 # The garbage collector ends the calls of a closed loop.
-                if not (turn.done() or turn.get_loop().is_closed()):
-                    turn.set_result(None)
+                if not (waiter.done() or waiter.get_loop().is_closed()):
+                    waiter.set_result(None)
 
     async def _send_first_read(self, driver: Driver, request: Struct) -> Struct | None:
         request["reserve"] = True

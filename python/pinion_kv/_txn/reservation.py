@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from .._cluster.store_state import Standing
+from .._cluster.store_state import StoreState
 from .._rpc.wire import Struct
 
 # The values of one repeated read. A store bounds the size of an answer.
@@ -27,7 +27,7 @@ class Reservation:
         self.reads: dict[bytes, int] = {}
         # Concurrent first reads each bring a timestamp with its proof and its store. The first
         # one counts.
-        self._offers: list[tuple[int, bytes, Standing]] = []
+        self._offers: list[tuple[int, bytes, StoreState]] = []
 
     def start_ts(self) -> int:
         """Returns the timestamp, or 0 before the first answer."""
@@ -37,14 +37,14 @@ class Reservation:
         """Returns the bytes with which the store has reserved the timestamp."""
         return self._offers[0][1]
 
-    def home(self) -> Standing | None:
-        """Returns the standing of the store that has reserved the timestamp."""
+    def home(self) -> StoreState | None:
+        """Returns the state of the store that has reserved the timestamp."""
         return self._offers[0][2] if self._offers else None
 
     def accept(self, keys: list[bytes], answer: Struct) -> bool:
         """Notes a read. Returns False if its caller must not use the values."""
         if proof := answer.get("reservation"):
-            self._offers.append((answer["readTs"], proof, answer["standing"]))
+            self._offers.append((answer["readTs"], proof, answer["store_state"]))
         if answer["readTs"] != self.start_ts():
             return False
         for key, found in zip(keys, answer["results"], strict=True):

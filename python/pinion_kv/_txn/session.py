@@ -82,7 +82,7 @@ class Session:
         self._has_written = False
         self._is_released = False
         self._denial = ""
-        self._retry_turn: contextlib.ExitStack | None = None
+        self._retry_permit: contextlib.ExitStack | None = None
         self._share = Share(deadline.began)
         # The task that repeats the reads of a `FirstTry`.
         self._repeating: asyncio.Task[PinionError | None] | None = None
@@ -130,7 +130,7 @@ class Session:
         """Returns a `Found` of txn.capnp for each key."""
         results: list[Struct] = []
         locked = keys if method == "lock" or self.is_pessimistic else []
-        with await self._turn([{"key": key} for key in locked]):
+        with await self._acquire([{"key": key} for key in locked]):
             for first in range(0, len(keys), _GET_KEYS_MAX):
                 answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
                 results += answer["results"]
@@ -147,7 +147,7 @@ class Session:
         effect = Effect.COMMIT if self._has_written or self.unsent else Effect.READ
         if effect is Effect.READ and self._read_ts:
             return self._end_committed(self._read_ts)
-        with await self._turn(self.unsent):
+        with await self._acquire(self.unsent):
             if self.changed_key:
                 await self._learn_start()
             self.may_be_committed = True
@@ -163,10 +163,10 @@ class Session:
         assert self.reservation
         home = self.reservation.home()
         unread = [each for each in self.unsent if each.get("key") not in self.reservation.reads]
-        with await self._turn(unread):
+        with await self._acquire(unread):
             connection = await self._stores.connection_for(request, self.deadline, home)
             try:
-                await self._wait_for_room(connection)
+                await self._wait_for_memory(connection)
                 set_timeout("txn", request, self.deadline.seconds_left())
                 return await connection.call("txn", "commit", request, Effect.COMMIT, self.deadline)
             finally:
@@ -201,9 +201,9 @@ class Session:
         """Makes the store drop the transaction and free its locks."""
         self._is_released = True
         self._share.leave()
-        if self._retry_turn:
-            self._retry_turn.close()
-            self._retry_turn = None
+        if self._retry_permit:
+            self._retry_permit.close()
+            self._retry_permit = None
         if self._connection:
             self._connection.release(self._target)
             self._connection = None
@@ -253,7 +253,7 @@ class Session:
         return connection
 
     async def _restart(self, connection: Connection) -> None:
-        """Restarts again after giving way in line: the store still has the keys and the age."""
+        """Restarts again after giving way in a queue: the store still has the keys and the age."""
         while True:
             try:
                 await connection.call(self._target, "restart", {}, Effect.READ, self.deadline)
@@ -264,19 +264,21 @@ class Session:
                 return
 
     async def _admit_retry(self, following: Session, after: PinionError) -> None:
-        """Takes a turn for a whole try. Retries after errors without a key share one line."""
-        if not self._retry_turn:
-            self._retry_turn = await self._stores.turn([{"key": after.key or b""}], self.deadline)
-        following._retry_turn = self._retry_turn
+        """Takes a permit for a whole try. Retries after errors without a key share one queue."""
+        if not self._retry_permit:
+            self._retry_permit = await self._stores.acquire(
+                [{"key": after.key or b""}], self.deadline
+            )
+        following._retry_permit = self._retry_permit
 
-    async def _turn(self, mutations: Collection[Struct]) -> contextlib.ExitStack:
+    async def _acquire(self, mutations: Collection[Struct]) -> contextlib.ExitStack:
         """Admits a call that may wait for keys. A transaction that has begun may own them."""
-        if not mutations or self._connection or self._retry_turn:
+        if not mutations or self._connection or self._retry_permit:
             return contextlib.ExitStack()
-        return await self._stores.turn(mutations, self.deadline)
+        return await self._stores.acquire(mutations, self.deadline)
 
     async def _commit(self, effect: Effect) -> int:
-        cluster = (await self._begin()).channel.standing.cluster
+        cluster = (await self._begin()).channel.store_state.cluster
         request = {"observedTs": cluster.latest_commit_ts}
         try:
             return cluster.note_commit((await self._call("commit", request, effect))["committedTs"])
@@ -291,7 +293,7 @@ class Session:
 
     def _stay_in_cluster(self) -> None:
         if self._connection:
-            self.origin = self._connection.channel.standing.cluster.id
+            self.origin = self._connection.channel.store_state.cluster.id
 
     async def _learn_start(self) -> None:
         """Takes a round trip if no read has brought the start, and there is no spare one."""
@@ -311,7 +313,7 @@ class Session:
             self.start_ts = start_ts
             self._open(connection, {"startTs": start_ts, "reservation": reservation.proof()})
             self._repeating = spawn(self._repeat_reads(connection, reservation))
-        elif with_spare and (spare := connection.spares.take()):
+        elif with_spare and (spare := connection.spare_timestamps.take()):
             self.start_ts = spare
             self._open(connection, {"startTs": spare})
         else:
@@ -319,7 +321,7 @@ class Session:
         return connection
 
     def _open(self, connection: Connection, start: Struct) -> None:
-        if refusal := connection.channel.standing.cluster.refusal({"origin": self.origin}):
+        if refusal := connection.channel.store_state.cluster.refusal({"origin": self.origin}):
             raise refusal
         timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
         self._timeout_seconds = timeout_ms / 1000
@@ -342,11 +344,11 @@ class Session:
             return error
         return None
 
-    async def _wait_for_room(self, connection: Connection) -> None:
+    async def _wait_for_memory(self, connection: Connection) -> None:
         try:
-            await connection.room.wait(self._share, self.deadline)
+            await connection.memory_budget.wait(self._share, self.deadline)
         except TimedOutError:
-            raise self._stores.limit.late_in_line() from None
+            raise self._stores.limit.late_in_queue() from None
         self._check_open()
 
     async def _call(
@@ -359,7 +361,7 @@ class Session:
                 raise copy.copy(failure)
             self._check_open()
         if self.unsent:
-            await self._wait_for_room(connection)
+            await self._wait_for_memory(connection)
         while self.unsent:
             self._write(connection)
         if scan:

@@ -9,7 +9,7 @@ import math
 from .._calls.deadline import Deadline, positive_seconds
 from .._calls.retry import Effect
 from .._calls.stores import Stores
-from .._cluster.endpoints import Leg, parse
+from .._cluster.endpoints import Candidate, parse
 from .._cluster.identity import cluster_of
 from .._cluster.search import Search
 from .._errors import InvalidArgumentError, PinionError, UnavailableError
@@ -40,11 +40,11 @@ async def timestamp_ago(stores: Stores, seconds: float, deadline: Deadline) -> i
     asked: Connection | None = None
     while True:
         # The main connection decides which cluster the client is in.
-        main = await stores.choice.main(deadline)
+        main = await stores.failover.main(deadline)
         # A store may know no leader, or name an address that this client cannot reach.
-        first = Leg(parse(leader)) if leader else None
+        first = Candidate(parse(leader)) if leader else None
         if not asked:
-            first = Leg.of(main.endpoint)
+            first = Candidate.of(main.endpoint)
         try:
             asked = await _open(stores, first, asked or main, deadline)
             answer = await asked.call("txnKv", "timestampAgo", request, Effect.READ, deadline)
@@ -59,7 +59,7 @@ async def timestamp_ago(stores: Stores, seconds: float, deadline: Deadline) -> i
 
 
 async def _open(
-    stores: Stores, first: Leg | None, after: Connection, deadline: Deadline
+    stores: Stores, first: Candidate | None, after: Connection, deadline: Deadline
 ) -> Connection:
     seconds = deadline.seconds_left()
     search = Search(stores.connector, seconds)

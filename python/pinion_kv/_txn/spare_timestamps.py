@@ -20,7 +20,7 @@ _REFRESH_FOR_SECONDS = 60.0
 _SPARES_MAX = 256
 
 
-class Spares:
+class SpareTimestamps:
     """`reserve` returns a new timestamp, or 0 after any failure."""
 
     def __init__(self, reserve: Callable[[], Awaitable[int]]) -> None:

@@ -117,8 +117,8 @@ class AsyncTransaction:
 
     @opens_step
     async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
-        """Waits in line for keys, and returns their newest values. An error ends the try."""
-        return await self._wait_for_locks(self._hosted().lock(to_keys(keys)))
+        """Waits in a queue for keys, and returns their newest values. An error ends the try."""
+        return await self._wait_for_locks(self._server_txn().lock(to_keys(keys)))
 
     @opens_step
     async def lock_free(
@@ -126,9 +126,9 @@ class AsyncTransaction:
     ) -> list[tuple[bytes, bytes]]:
         """Locks the first `limit` keys of a range that nobody has locked, and returns the pairs.
 
-        It does not wait in line, so there may be fewer or none. An error ends the try.
+        It does not queue, so there may be fewer or none. An error ends the try.
         """
-        session = self._hosted()
+        session = self._server_txn()
         if not 1 <= limit <= _LOCK_FREE_MAX:
             raise InvalidArgumentError(f"limit must be from 1 to {_LOCK_FREE_MAX}, not {limit}")
         if (bounds := to_bounds(start, end, prefix)) is None:
@@ -209,7 +209,7 @@ class AsyncTransaction:
         self._active()
         if self._first_try and (name := await self._first_try.name()):
             return name
-        return await self._run(self._hosted().name(), self._session.deadline)
+        return await self._run(self._server_txn().name(), self._session.deadline)
 
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
@@ -298,16 +298,16 @@ class AsyncTransaction:
         first_try = self._first_try
         if first_try and (results := await self._step(first_try.find(wanted))) is not None:
             return results
-        read = self._hosted().find(wanted)
+        read = self._server_txn().find(wanted)
         if self._session.is_pessimistic:
             return await self._wait_for_locks(read)
         return await self._step(self._run(read, self._session.deadline))
 
     async def _page(self, scan: OpenScan, request: Struct) -> Struct:
-        read = self._hosted().page(scan, request)
+        read = self._server_txn().page(scan, request)
         return await self._step(self._run(read, self._session.deadline))
 
-    def _hosted(self) -> Session:
+    def _server_txn(self) -> Session:
         """Returns the session for a call that needs a store to keep the transaction."""
         session = self._active()
         if self._first_try:

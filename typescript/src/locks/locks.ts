@@ -4,13 +4,13 @@ import { InvalidArgumentError } from "../errors";
 import type { Renewals } from "../renewals";
 import type { Watches } from "../watch";
 import { Claims } from "./claims";
-import { Lines } from "./wait-queue";
+import { WaitQueues } from "./wait-queue";
 import { Lock, type LockOptions } from "./lock";
 import { Waiter } from "./waiter";
 
 /** What the locks and elections of one client share. */
 export class Locks {
-  readonly lines: Lines;
+  readonly waitQueues: WaitQueues;
   readonly claims: Claims;
 
   constructor(
@@ -18,7 +18,7 @@ export class Locks {
     readonly renewals: Renewals,
     readonly watches: Watches,
   ) {
-    this.lines = new Lines(context);
+    this.waitQueues = new WaitQueues(context);
     this.claims = new Claims(context, renewals);
   }
 

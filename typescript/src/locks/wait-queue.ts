@@ -1,6 +1,6 @@
 /**
- * A client's part of the lines for locks. One loop asks the stores for all waiters of a lock. It
- * names only the earliest ones, so the cost of a call does not grow with their number.
+ * A client's part of the wait queues of locks. One loop asks the stores for all waiters of a lock.
+ * It names only the earliest ones, so the cost of a call does not grow with their number.
  */
 
 import type { Context } from "../context";
@@ -20,18 +20,18 @@ const WAIT_MS_MAX = 750;
 const WAIT_MS_MIN = 1;
 /** The time for a call that waits. */
 const WAITING_CALL_MS = 2000;
-/** The share of their lane that waiting calls may take. Further lines pause between their calls. */
+/** The share of the slots that waiting calls may take. Further locks pause between their calls. */
 const WAITING_SHARE = 3 / 4;
 
 /** Whether a waiter is first, or why a call could not tell. */
-type Turn = boolean | PinionError;
+type Status = boolean | PinionError;
 
-const TURNS = plan(
+const STATUSES = plan(
   txnLease,
   "read",
-  ({ leases }, { line }): Turn[] => {
+  ({ leases }, { line }): Status[] => {
     const waiting = line?.waiting ?? [];
-    // If the stores keep no line, the earliest waiter of each client tries.
+    // If the stores keep no queue, the earliest waiter of each client tries.
     if (leases.length === 0) return waiting.map((_, index) => index === 0);
     if (leases.length !== waiting.length) throw new ProtocolError("an answer lacks leases");
     return leases.map((lease) => {
@@ -41,60 +41,61 @@ const TURNS = plan(
   },
   true,
 );
-const LINE = { ...TURNS, refuseForeign: refuseForeignRequest };
+const ASK_QUEUE = { ...STATUSES, refuseForeign: refuseForeignRequest };
 
 /** The locks for which a client has waiters. */
-export class Lines {
-  private readonly byName = new Map<string, Line>();
+export class WaitQueues {
+  private readonly byName = new Map<string, WaitQueue>();
   private waitingCallCount = 0;
 
   constructor(readonly context: Context) {}
 
-  /** Lets a lease stand in line until its ticket leaves. */
+  /** Lets a lease wait in the queue until its ticket leaves. */
   enter(name: Buffer, lease: bigint): Ticket {
     const text = name.toString("latin1");
     const known = this.byName.get(text);
     if (known) return known.enter(lease);
-    const line = new Line(this, name, () => this.byName.delete(text));
-    this.byName.set(text, line);
-    const ticket = line.enter(lease);
+    const waitQueue = new WaitQueue(this, name, () => this.byName.delete(text));
+    this.byName.set(text, waitQueue);
+    const ticket = waitQueue.enter(lease);
     // The loop fails only when the client is closed, which the waiters notice by themselves.
-    line.run().catch(() => undefined);
+    waitQueue.run().catch(() => undefined);
     return ticket;
   }
 
   /** Returns whether a lease is first among the waiters that have asked lately. */
   async tryToPass(name: Buffer, lease: bigint, deadline: Deadline): Promise<boolean> {
-    const [turn] = await this.ask(toRequest(name, [lease], [], 0), deadline);
-    if (turn instanceof PinionError) throw turn;
-    return turn;
+    const [status] = await this.ask(toRequest(name, [lease], [], 0), deadline);
+    if (status instanceof PinionError) throw status;
+    return status;
   }
 
-  ask(request: Init<TxnLeaseRequest>, deadline: Deadline): Promise<Turn[]> {
+  ask(request: Init<TxnLeaseRequest>, deadline: Deadline): Promise<Status[]> {
     const { dispatcher } = this.context;
-    return new Question(dispatcher, LINE, request, dispatcher.lanes.lines).ask(deadline);
+    return new Question(dispatcher, ASK_QUEUE, request, dispatcher.queues.lockWaits).ask(deadline);
   }
 
   /**
    * Lets the store hold its answer until a waiter is first. Returns nothing if too many calls wait.
    * The call is not repeated, because its waiters may have left by then.
    */
-  askAndWait(name: Buffer, waiting: bigint[]): Promise<Turn[] | undefined> | undefined {
+  askAndWait(name: Buffer, waiting: bigint[]): Promise<Status[] | undefined> | undefined {
     const { dispatcher } = this.context;
-    const lane = dispatcher.lanes.lines;
-    if (this.waitingCallCount >= lane.callsInFlightMax * WAITING_SHARE) return undefined;
+    const queue = dispatcher.queues.lockWaits;
+    if (this.waitingCallCount >= queue.callsInFlightMax * WAITING_SHARE) return undefined;
     this.waitingCallCount++;
     const request = toRequest(name, waiting, [], WAIT_MS_MAX);
-    return call(dispatcher, lane, LINE, request, new Deadline(WAITING_CALL_MS, undefined, true))
+    const deadline = new Deadline(WAITING_CALL_MS, undefined, true);
+    return call(dispatcher, queue, ASK_QUEUE, request, deadline)
       .catch(() => undefined)
       .finally(() => this.waitingCallCount--);
   }
 }
 
-/** A lease's position in a line. */
+/** A lease's position in a queue. */
 export class Ticket {
   /** It is undefined until a call has told. */
-  private turn: Turn | undefined;
+  private status: Status | undefined;
   private onNews: (() => void) | undefined;
 
   constructor(
@@ -106,37 +107,37 @@ export class Ticket {
   /** Waits until the deadline to be first, and in any case for one answer. */
   async isFirst(deadline: Deadline): Promise<boolean> {
     for (;;) {
-      const { turn } = this;
+      const { status } = this;
       const leftMs = deadline.leftMs();
       const isLate = leftMs <= 0;
-      if (turn instanceof PinionError && (isLate || !isTransient(turn))) throw turn;
-      if (turn === true || (turn === false && isLate)) return turn;
+      if (status instanceof PinionError && (isLate || !isTransient(status))) throw status;
+      if (status === true || (status === false && isLate)) return status;
       const pauseMs = isLate ? WAIT_MS_MAX : leftMs;
       await this.context.dispatcher.pause(pauseMs, deadline, (end) => (this.onNews = end));
     }
   }
 
-  tell(turn: Turn): void {
-    this.turn = turn;
+  tell(status: Status): void {
+    this.status = status;
     this.onNews?.();
   }
 }
 
 /** The client's waiters for one lock. */
-class Line {
+class WaitQueue {
   /** In the order of their leases. */
   private readonly tickets: Ticket[] = [];
   /** Ends the present wait, because the earliest waiters are not those of the last call. */
   private onChange: (() => void) | undefined;
 
   constructor(
-    private readonly lines: Lines,
+    private readonly waitQueues: WaitQueues,
     private readonly name: Buffer,
     private readonly onEnd: () => void,
   ) {}
 
   enter(lease: bigint): Ticket {
-    const ticket: Ticket = new Ticket(this.lines.context, lease, () => this.leave(ticket));
+    const ticket: Ticket = new Ticket(this.waitQueues.context, lease, () => this.leave(ticket));
     let index = this.tickets.length;
     while (index > 0 && this.tickets[index - 1].lease > lease) index--;
     this.tickets.splice(index, 0, ticket);
@@ -145,20 +146,20 @@ class Line {
     return ticket;
   }
 
-  /** Asks for the turns of the waiters until none is left. */
+  /** Asks for the statuses of the waiters until none is left. */
   async run(): Promise<void> {
     let named: Ticket[] = [];
-    let turns: Turn[] | undefined;
+    let statuses: Status[] | undefined;
     try {
       while (this.tickets.length > 0 || named.length > 0) {
-        if (turns && this.areEarliest(named)) {
-          turns = await this.wait(named, turns);
+        if (statuses && this.areEarliest(named)) {
+          statuses = await this.wait(named, statuses);
         } else {
           const earlier = named;
           named = this.tickets.slice(0, NAMED_MAX);
-          turns = await this.announce(named, earlier);
+          statuses = await this.announce(named, earlier);
         }
-        turns?.forEach((turn, index) => named[index].tell(turn));
+        statuses?.forEach((status, index) => named[index].tell(status));
       }
     } finally {
       this.onEnd();
@@ -177,18 +178,19 @@ class Line {
   }
 
   /** This call neither waits nor is given up, so constant changes starve no waiter. */
-  private announce(named: Ticket[], earlier: Ticket[]): Promise<Turn[]> {
+  private announce(named: Ticket[], earlier: Ticket[]): Promise<Status[]> {
     const leaving = earlier.filter((ticket) => !named.includes(ticket));
     const request = toRequest(this.name, leasesOf(named), leasesOf(leaving), WAIT_MS_MIN);
-    const deadline = new Deadline(this.lines.context.timeoutMs, undefined, true);
-    return this.lines.ask(request, deadline).catch((error: PinionError) => named.map(() => error));
+    const deadline = new Deadline(this.waitQueues.context.timeoutMs, undefined, true);
+    const asked = this.waitQueues.ask(request, deadline);
+    return asked.catch((error: PinionError) => named.map(() => error));
   }
 
-  /** Returns the next turns, or nothing if the waiters must be announced again. */
-  private async wait(named: Ticket[], turns: Turn[]): Promise<Turn[] | undefined> {
+  /** Returns the next statuses, or nothing if the waiters must be announced again. */
+  private async wait(named: Ticket[], statuses: Status[]): Promise<Status[] | undefined> {
     // The store answers at once if a waiter is first or has no lease.
-    const mayWait = turns.every((turn) => turn === false);
-    const answer = mayWait ? this.lines.askAndWait(this.name, leasesOf(named)) : undefined;
+    const mayWait = statuses.every((status) => status === false);
+    const answer = mayWait ? this.waitQueues.askAndWait(this.name, leasesOf(named)) : undefined;
     if (answer) {
       return new Promise((resolve) => {
         this.onChange = () => resolve(undefined);
@@ -196,7 +198,7 @@ class Line {
       });
     }
     const deadline = new Deadline(WAIT_MS_MAX, undefined, true);
-    const { dispatcher } = this.lines.context;
+    const { dispatcher } = this.waitQueues.context;
     await dispatcher.pause(WAIT_MS_MAX, deadline, (end) => (this.onChange = end));
     return undefined;
   }

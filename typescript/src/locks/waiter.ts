@@ -1,6 +1,6 @@
 /**
- * Taking a lock. The first waiter in line watches the key, and puts it when it is absent. A waiter
- * whose time is over makes a last try, which passes dead waiters.
+ * Taking a lock. The first waiter in the queue watches the key, and puts it when it is absent. A
+ * waiter whose time is over makes a last try, which passes dead waiters.
  */
 
 import { checkObject, wrong } from "../arguments";
@@ -75,18 +75,18 @@ export class Waiter {
   }
 
   private async acquireWithNewLease(timeoutMs: number): Promise<Claim> {
-    const { context, renewals, lines, claims } = this.locks;
+    const { context, renewals, waitQueues, claims } = this.locks;
     const deadline = context.deadline({ timeoutMs, signal: this.signal }).bind(this.cluster);
     const lease = await hold(context, renewals, this.ttlMs, deadline);
     this.cluster = deadline.cluster;
     this.isPatient = true;
-    const ticket = lines.enter(this.name, lease.id);
+    const ticket = waitQueues.enter(this.name, lease.id);
     try {
-      const fence = await this.standInLine(ticket, lease).finally(ticket.leave);
+      const fence = await this.waitInQueue(ticket, lease).finally(ticket.leave);
       if (lease.isLost()) throw leaseError(lease.id, "was lost while it took a lock");
       return new Claim(this.name, lease, fence);
     } catch (error) {
-      // The caller's next try must not find this lease in line.
+      // The caller's next try must not find this lease in the queue.
       await claims.abandon(lease);
       throw error;
     }
@@ -101,7 +101,7 @@ export class Waiter {
   }
 
   /** Returns the fencing number. It keeps the lease after errors that have put nothing. */
-  private async standInLine(ticket: Ticket, lease: Lease): Promise<bigint> {
+  private async waitInQueue(ticket: Ticket, lease: Lease): Promise<bigint> {
     for (;;) {
       try {
         const fence = await this.step(ticket, lease);
@@ -129,7 +129,7 @@ export class Waiter {
   private async lastTry(lease: Lease): Promise<bigint> {
     const [value] = await this.context.call(txn.get, { keys: [this.name] }, this.nextCall());
     if (value !== null) throw this.heldError(HELD);
-    if (!(await this.locks.lines.tryToPass(this.name, lease.id, this.nextCall()))) {
+    if (!(await this.locks.waitQueues.tryToPass(this.name, lease.id, this.nextCall()))) {
       throw this.heldError("is free, but others wait for it");
     }
     const { isTaken, timestamp } = await this.take(lease);

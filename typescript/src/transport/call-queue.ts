@@ -10,15 +10,15 @@ const LATE_MS = 250;
 /** The counts wrap around, and so stay small integers to V8. */
 const COUNT_MASK = 2 ** 30 - 1;
 
-/** What waits in a lane. */
+/** What waits in a queue. */
 export interface Queued {
-  /** These two belong to the lane. */
+  /** These two belong to the queue. */
   previous: Queued | undefined;
   next: Queued | undefined;
   readonly deadline: Deadline;
-  /** Encodes the call, or fails it. The lane has removed it. */
+  /** Encodes the call, or fails it. The queue has removed it. */
   send(connection: Connection, time: number): void;
-  /** Fails the call, and removes it from the lane. */
+  /** Fails the call, and removes it from the queue. */
   stop(error: PinionError): void;
 }
 
@@ -30,31 +30,31 @@ export interface Pin {
 
 /**
  * Calls that are sent in order, with a bound on those in flight. Each kind of call has its own
- * lane, so that calls which wait at the store do not hold up those that would end their wait.
+ * queue, so that calls which wait at the store do not hold up those that would end their wait.
  */
-export class Lane {
+export class CallQueue {
   first: Queued | undefined;
   last: Queued | undefined;
-  /** Once this is set, no call of the lane is sent. */
+  /** Once this is set, no call of the queue is sent. */
   failure: PinionError | undefined;
-  /** No call is sent while the writes of the lane's transaction wait for room. */
+  /** No call is sent while the writes of the queue's transaction wait for memory. */
   isPaused = false;
   callsInFlight = 0;
-  /** The calls that are in flight, but take no place. */
+  /** The calls that are in flight, but take no slot. */
   asideCount = 0;
-  /** How many calls have left their places, and how many of those aside have ended in time. */
+  /** How many calls have left their slots, and how many of those aside have ended in time. */
   endedCount = 0;
   asideEndedCount = 0;
   private bytesInFlight = 0;
 
-  /** The calls of a lane with a pin are never retried. With a pace, late calls give way. */
+  /** The calls of a queue with a pin are never retried. With a pace, late calls give way. */
   constructor(
     public callsInFlightMax: number,
     readonly pin?: Pin,
     private readonly pace?: Pace,
   ) {}
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     if (this.isPaused) return false;
     return this.callsInFlight < this.callsInFlightMax && this.bytesInFlight < BYTES_IN_FLIGHT_MAX;
   }
@@ -73,7 +73,7 @@ export class Lane {
     this.last = call;
   }
 
-  /** Does nothing if the call does not wait in the lane. */
+  /** Does nothing if the call does not wait in the queue. */
   remove(call: Queued): void {
     const { previous, next } = call;
     if (!previous && this.first !== call) return;
@@ -107,7 +107,7 @@ export class Lane {
     this.endedCount = (this.endedCount + 1) & COUNT_MASK;
   }
 
-  /** Frees the place of a call that stays in flight. `endAside` must follow. */
+  /** Frees the slot of a call that stays in flight. `endAside` must follow. */
   setAside(bytes: number): void {
     this.callsInFlight--;
     this.bytesInFlight -= bytes;

@@ -1,8 +1,8 @@
 /**
- * One call with all its tries. It waits in its lane, is in flight, or pauses before the next try.
+ * One call with all its tries. It waits in its queue, is in flight, or pauses before the next try.
  *
  * It is repeated only after an error that says that nothing was changed. It is encoded in the same
- * turn in which it is handed to the socket, so a call that is not in flight has done nothing.
+ * iteration in which it is handed to the socket, so a call that is not in flight has done nothing.
  */
 
 import { InvalidArgumentError, PinionError, TimedOutError } from "../errors";
@@ -16,7 +16,7 @@ import { type Deadline, now } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import * as failures from "./retry";
 import type { Effect } from "./retry";
-import type { Lane, Queued } from "./call-queue";
+import type { CallQueue, Queued } from "./call-queue";
 import { UNSENT } from "./rate-limit";
 import type { Waiter } from "./schedule";
 
@@ -85,7 +85,7 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   constructor(
     private readonly dispatcher: Dispatcher,
-    readonly lane: Lane,
+    readonly queue: CallQueue,
     private readonly plan: Plan<Params, Results, Value>,
     private readonly params: Params,
     readonly deadline: Deadline,
@@ -108,15 +108,15 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   /** A try gets at most `tryMs` from when it is sent. */
   start(tryMs = TRY_MS_MAX): void {
-    const { dispatcher, lane } = this;
+    const { dispatcher, queue } = this;
     this.tryMs = tryMs;
-    if (lane.failure) this.fail(lane.failure);
-    else if (dispatcher.schedule.add(this, this.deadline.end)) dispatcher.enqueue(lane, this);
+    if (queue.failure) this.fail(queue.failure);
+    else if (dispatcher.schedule.add(this, this.deadline.end)) dispatcher.enqueue(queue, this);
   }
 
   send(connection: Connection, time: number): void {
     const { method } = this.plan;
-    const target = this.lane.pin?.target ?? connection.capability(method.interfaceName);
+    const target = this.queue.pin?.target ?? connection.capability(method.interfaceName);
     const crossing = this.crossingError();
     if (time >= this.deadline.end || !target) {
       this.onDue(time);
@@ -152,7 +152,7 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   judge(error: PinionError): void {
     const { deadline } = this;
-    const isOfFirstTry = this.lane.pin && deadline.isFirstTry;
+    const isOfFirstTry = this.queue.pin && deadline.isFirstTry;
     if (isOfFirstTry && failures.isShed(error, deadline.end - this.sentAt)) return;
     const patienceMs = Math.min(this.dispatcher.stores.failoverAfterMs, this.tryMs / 2);
     const isSlow = now() - this.sentAt > patienceMs;
@@ -163,17 +163,17 @@ export class Call<Params extends object, Results extends Answer, Value>
     }
   }
 
-  setAside(lane?: Lane): void {
-    if (this.isAside || this.lane.pin || (lane && lane !== this.lane)) return;
+  setAside(queue?: CallQueue): void {
+    if (this.isAside || this.queue.pin || (queue && queue !== this.queue)) return;
     this.isAside = true;
-    this.lane.setAside(this.bytes);
+    this.queue.setAside(this.bytes);
   }
 
   /** The caller of a transaction's commit asks another store for the outcome. */
   evacuate(error: PinionError): void {
-    const { connection, lane } = this;
+    const { connection, queue } = this;
     if (!connection) return;
-    if (lane.pin) {
+    if (queue.pin) {
       this.stop(error);
     } else if (this.plan.effect === "read") {
       this.abandon(connection);
@@ -186,7 +186,7 @@ export class Call<Params extends object, Results extends Answer, Value>
     if (this.state === "pausing") {
       this.state = "waiting";
       dispatcher.schedule.move(this, Math.max(this.deadline.end, time + 1));
-      dispatcher.enqueue(this.lane, this);
+      dispatcher.enqueue(this.queue, this);
     } else if (this.state === "sent") {
       // The grace counts from now, so that a blocked loop first reads what has arrived.
       this.state = "overdue";
@@ -195,7 +195,7 @@ export class Call<Params extends object, Results extends Answer, Value>
       if (!this.plan.isPatient) connection.retire("a call has timed out");
       this.stop(new TimedOutError(`${connection.name} did not answer in time`));
     } else {
-      this.fail(this.refusal ?? unsentError(dispatcher, this.lane));
+      this.fail(this.refusal ?? unsentError(dispatcher, this.queue));
     }
   }
 
@@ -213,8 +213,8 @@ export class Call<Params extends object, Results extends Answer, Value>
   private abandon(connection: Connection): void {
     // Only a poll waits long at the store without doing any work.
     const mayCancel = this.plan.method.interfaceName === "Watch";
-    const { dispatcher, lane, bytes, sentAt, expectedAt, isAside } = this;
-    const heir = new Abandoned(dispatcher, lane, bytes, sentAt, expectedAt, isAside);
+    const { dispatcher, queue, bytes, sentAt, expectedAt, isAside } = this;
+    const heir = new Abandoned(dispatcher, queue, bytes, sentAt, expectedAt, isAside);
     connection.abandon(this.question, heir, mayCancel);
     connection.removeUser();
     this.connection = undefined;
@@ -268,7 +268,7 @@ export class Call<Params extends object, Results extends Answer, Value>
     this.sentAt = time;
     this.connection = connection;
     connection.addUser();
-    this.lane.occupy(this.bytes);
+    this.queue.occupy(this.bytes);
     if (timeoutMs >= this.tryMs) this.dispatcher.schedule.move(this, time + timeoutMs);
   }
 
@@ -282,15 +282,15 @@ export class Call<Params extends object, Results extends Answer, Value>
   private land(): void {
     this.connection?.removeUser();
     this.connection = undefined;
-    if (this.isAside) this.lane.endAside(this.deadline);
-    else this.dispatcher.vacate(this.lane, this.bytes);
+    if (this.isAside) this.queue.endAside(this.deadline);
+    else this.dispatcher.vacate(this.queue, this.bytes);
     this.isAside = false;
   }
 
   private retryOrFail(error: PinionError): void {
     // A store may give up before a long deadline.
     const mayPass = error.retryable || (error.kind === "timedOut" && this.plan.effect === "read");
-    const mayRetry = mayPass && !this.lane.pin && !this.plan.isOneTry;
+    const mayRetry = mayPass && !this.queue.pin && !this.plan.isOneTry;
     const pauseMs = mayRetry ? this.deadline.nextPauseMs(error.retryAfterMs) : undefined;
     if (pauseMs === undefined) {
       this.fail(error);
@@ -303,10 +303,10 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   private fail(error: PinionError): void {
     this.state = "ended";
-    this.lane.remove(this);
+    this.queue.remove(this);
     this.dispatcher.schedule.remove(this);
     // A transaction first asks for the outcome of its commit.
-    if (!this.lane.pin) this.dispatcher.notices.noteFailure(error);
+    if (!this.queue.pin) this.dispatcher.notices.noteFailure(error);
     this.reject(error);
   }
 }
@@ -314,13 +314,13 @@ export class Call<Params extends object, Results extends Answer, Value>
 /** Makes a call, and returns its value. */
 export function call<Params extends object, Results extends Answer, Value>(
   dispatcher: Dispatcher,
-  lane: Lane,
+  queue: CallQueue,
   plan: Plan<Params, Results, Value>,
   params: NoInfer<Params>,
   deadline: Deadline,
 ): Promise<Value> {
   return new Promise((resolve, reject) => {
-    new Call(dispatcher, lane, plan, params, deadline, resolve, reject).start();
+    new Call(dispatcher, queue, plan, params, deadline, resolve, reject).start();
   });
 }
 
@@ -334,8 +334,8 @@ export function plan<Params, Results, Value>(
 }
 
 /** Says why a call was not sent by its deadline. */
-export function unsentError(dispatcher: Dispatcher, lane: Lane): PinionError {
-  const unreachable = lane.pin?.connection ? undefined : dispatcher.stores.failure();
+export function unsentError(dispatcher: Dispatcher, queue: CallQueue): PinionError {
+  const unreachable = queue.pin?.connection ? undefined : dispatcher.stores.failure();
   return dispatcher.limit.unsentError() ?? unreachable ?? new TimedOutError(UNSENT);
 }
 
@@ -351,7 +351,7 @@ class Abandoned implements Asker, Occupant {
 
   constructor(
     private readonly dispatcher: Dispatcher,
-    private readonly lane: Lane,
+    private readonly queue: CallQueue,
     private readonly bytes: number,
     readonly sentAt: number,
     readonly expectedAt: number,
@@ -362,10 +362,10 @@ class Abandoned implements Asker, Occupant {
     return this;
   }
 
-  setAside(lane?: Lane): void {
-    if (this.isAside || this.lane.pin || (lane && lane !== this.lane)) return;
+  setAside(queue?: CallQueue): void {
+    if (this.isAside || this.queue.pin || (queue && queue !== this.queue)) return;
     this.isAside = true;
-    this.lane.setAside(this.bytes);
+    this.queue.setAside(this.bytes);
   }
 
   evacuate(): void {
@@ -373,8 +373,8 @@ class Abandoned implements Asker, Occupant {
   }
 
   onResults(): void {
-    if (this.isAside) this.lane.endAside(undefined);
-    else this.dispatcher.vacate(this.lane, this.bytes);
+    if (this.isAside) this.queue.endAside(undefined);
+    else this.dispatcher.vacate(this.queue, this.bytes);
   }
 
   onException(): void {

@@ -1,18 +1,18 @@
 /**
  * An overloaded store refuses transactions, and each refusal costs it a part of a commit. So the
- * client then lets fewer transactions begin, and the excess fails in its own line.
+ * client then lets fewer transactions begin, and the excess fails in its own queue.
  */
 
 import { now } from "./deadline";
-import type { Lane } from "./call-queue";
+import type { CallQueue } from "./call-queue";
 import { clearTimeout, setTimeout, type Timer } from "./timers";
 
-const PLACES_MIN = 16;
-/** A refusal takes its own place, and this share of the free ones. */
+const SLOTS_MIN = 16;
+/** A refusal takes its own slot, and this share of the free ones. */
 const FREE_SHARE = 1 / 8;
-/** The places that a prompt transaction gives back. */
-const PLACES_FOR_END = 1 / 2;
-/** All places come back after this time without a refusal or a late answer. */
+/** The slots that a prompt transaction gives back. */
+const SLOTS_FOR_END = 1 / 2;
+/** All slots come back after this time without a refusal or a late answer. */
 const WITHHELD_MS = 2000;
 /** Late answers have other causes too, such as locks. They count only so long after a refusal. */
 const REFUSAL_HOLDS_MS = 60_000;
@@ -20,30 +20,30 @@ const REFUSAL_HOLDS_MS = 60_000;
 /** How the store has answered the first call of a transaction. */
 export type Welcome = "prompt" | "late" | "refused";
 
-/** Sets the bound of the lane of a client's transactions. */
-export class Places {
+/** Sets the bound of the queue of a client's transactions. */
+export class ConcurrencyLimit {
   private readonly boundMax: number;
   private refusedAt = -Infinity;
   private timer: Timer | undefined;
 
   constructor(
-    private readonly lane: Lane,
-    private readonly onRoom: () => void,
+    private readonly queue: CallQueue,
+    private readonly onCapacity: () => void,
   ) {
-    this.boundMax = lane.callsInFlightMax;
+    this.boundMax = queue.callsInFlightMax;
   }
 
-  /** Notes the end of a transaction, before it leaves the lane. */
+  /** Notes the end of a transaction, before it leaves the queue. */
   note(welcome: Welcome): void {
-    const { lane } = this;
-    const bound = lane.callsInFlightMax;
+    const { queue } = this;
+    const bound = queue.callsInFlightMax;
     if (bound === this.boundMax && welcome !== "refused") return;
     if (welcome === "prompt") {
-      lane.callsInFlightMax = Math.min(bound + PLACES_FOR_END, this.boundMax);
+      queue.callsInFlightMax = Math.min(bound + SLOTS_FOR_END, this.boundMax);
       return;
     }
-    const free = Math.max(bound - lane.callsInFlight, 0);
-    lane.callsInFlightMax = Math.max(bound - 1 - free * FREE_SHARE, PLACES_MIN);
+    const free = Math.max(bound - queue.callsInFlight, 0);
+    queue.callsInFlightMax = Math.max(bound - 1 - free * FREE_SHARE, SLOTS_MIN);
     const time = now();
     if (welcome === "refused") this.refusedAt = time;
     if (time - this.refusedAt >= REFUSAL_HOLDS_MS) return;
@@ -52,7 +52,7 @@ export class Places {
   }
 
   private readonly giveAllBack = (): void => {
-    this.lane.callsInFlightMax = this.boundMax;
-    this.onRoom();
+    this.queue.callsInFlightMax = this.boundMax;
+    this.onCapacity();
   };
 }

@@ -16,10 +16,10 @@ import * as rpc from "../wire/rpc";
 import type { Exception, Target } from "../wire/rpc";
 import { Writer } from "../wire/writer";
 import type { Identity } from "./credentials";
-import { Doubt, TICKS } from "./health-check";
+import { HealthCheck, TICKS } from "./health-check";
 import { type Endpoint, nameOf } from "./endpoints";
-import { Holdings } from "./memory-budget";
-import type { Lane } from "./call-queue";
+import { MemoryBudget } from "./memory-budget";
+import type { CallQueue } from "./call-queue";
 import { openSocket } from "./socket";
 import { clearInterval, setImmediate, setInterval, setTimeout, type Timer } from "./timers";
 
@@ -31,10 +31,10 @@ const PINGS_MAX = 1024;
 /** After so long without a call, the connection's end may have arrived unseen. */
 const IDLE_MS_MAX = 10;
 
-/** A call or a transaction that takes a place in a lane. */
+/** A call or a transaction that takes a slot in a queue. */
 export interface Occupant {
-  /** Frees its place if that is in this lane, or without a lane in any case. */
-  setAside(lane?: Lane): void;
+  /** Frees its slot if that is in this queue, or without a queue in any case. */
+  setAside(queue?: CallQueue): void;
   /** Leaves the connection with this error, if that cannot repeat a write. */
   evacuate(error: PinionError): void;
 }
@@ -57,8 +57,8 @@ export interface ConnectionOwner {
   readonly failoverAfterMs: number;
   /** The connection takes calls again, or has messages to send, or has ended. */
   wake(): void;
-  /** It is called at each tick while the connection is in doubt. */
-  onDoubt(connection: Connection): void;
+  /** It is called at each tick while the connection is suspect. */
+  onSuspect(connection: Connection): void;
 }
 
 export class Connection implements rpc.Receiver {
@@ -67,10 +67,10 @@ export class Connection implements rpc.Receiver {
   readonly capabilities = new Map<string, Target | Exception>();
   /** By the ids of their unanswered questions. */
   readonly askers: (Asker | undefined)[] = [];
-  readonly holdings = new Holdings(() => this.owner.wake());
+  readonly memoryBudget = new MemoryBudget(() => this.owner.wake());
   /** The open transactions. */
   readonly transactions = new Set<Occupant>();
-  readonly doubt: Doubt;
+  readonly healthCheck: HealthCheck;
   /** What the store has said of itself, unless it has refused to. */
   clusterId: bigint | undefined;
   storeId: bigint | undefined;
@@ -118,7 +118,7 @@ export class Connection implements rpc.Receiver {
     identity: Identity | undefined,
   ) {
     this.name = nameOf(endpoint.address);
-    this.doubt = new Doubt(this, owner.failoverAfterMs);
+    this.healthCheck = new HealthCheck(this, owner.failoverAfterMs);
     const onReady = (): void => {
       this.isReady = true;
       this.flush();
@@ -156,8 +156,8 @@ export class Connection implements rpc.Receiver {
   }
 
   /**
-   * Returns true once after an idle time, in which the loop may have been blocked. The next turn
-   * sees the store's `Abort` or end of file, before a write would become undetermined by it.
+   * Returns true once after an idle time, in which the loop may have been blocked. The next
+   * iteration sees the store's `Abort` or end of file, which would make a write undetermined.
    */
   needsPoll(time: number): boolean {
     this.hasWaitedForPoll = !this.hasWaitedForPoll && time - this.usedAt > IDLE_MS_MAX;
@@ -168,7 +168,7 @@ export class Connection implements rpc.Receiver {
   /** A larger message would make the store close the connection. */
   limitMessages(bytesMax: number): void {
     this.writer.messageBytesMax = Math.min(this.writer.messageBytesMax, bytesMax);
-    this.holdings.limit(bytesMax);
+    this.memoryBudget.limit(bytesMax);
   }
 
   /** Node keeps the process alive while TCP connects, even for a socket without a reference. */
@@ -205,7 +205,7 @@ export class Connection implements rpc.Receiver {
     return size;
   }
 
-  /** Sends a call of the client's own at once, outside of all lanes. */
+  /** Sends a call of the client's own at once, outside of all queues. */
   request<Params, Results extends object>(
     method: Method<Params, Results>,
     params: NoInfer<Params>,
@@ -248,7 +248,7 @@ export class Connection implements rpc.Receiver {
   }
 
   removeUser(): void {
-    // The rest of this turn may still use the connection.
+    // The rest of this iteration may still use the connection.
     if (--this.userCount === 0 && this.isRetired) setImmediate(() => this.closeIfUnused());
   }
 
@@ -273,9 +273,9 @@ export class Connection implements rpc.Receiver {
     this.owner.wake();
   }
 
-  /** Frees the places that its calls and transactions take in a lane, or in all. */
-  setAside(lane?: Lane): void {
-    for (const occupant of this.occupants()) occupant.setAside(lane);
+  /** Frees the slots that its calls and transactions take in a queue, or in all. */
+  setAside(queue?: CallQueue): void {
+    for (const occupant of this.occupants()) occupant.setAside(queue);
   }
 
   /** Sends its reads again, and ends its transactions. Writes stay until their deadlines. */
@@ -369,7 +369,7 @@ export class Connection implements rpc.Receiver {
   private unregister(question: number, asker: Asker, needsFinish: boolean): void {
     this.askers[question] = undefined;
     this.unansweredCount--;
-    this.doubt.noteAnswer(asker);
+    this.healthCheck.noteAnswer(asker);
     if (asker.keepsQuestion) return;
     if (needsFinish) this.sendFinish(question);
     this.freeQuestions.push(question);
@@ -413,8 +413,8 @@ export class Connection implements rpc.Receiver {
     if (this.end || this.isEvacuated || this.unansweredCount === 0) return;
     const isReceiving = this.silentTicks++ === 0 && this.frames.isWithinMessage;
     if (this.isEstablished) {
-      this.doubt.tick(isReceiving);
-      if (this.doubt.isRaised) this.owner.onDoubt(this);
+      this.healthCheck.tick(isReceiving);
+      if (this.healthCheck.isSuspect) this.owner.onSuspect(this);
     } else if (this.silentTicks <= TICKS) {
       this.ping();
     } else {

@@ -1,6 +1,6 @@
 /**
- * Sends the calls of one client. At the end of each turn of the event loop it encodes those that
- * have room in their lanes, and gives each connection one write.
+ * Sends the calls of one client. At the end of each iteration of the event loop it encodes those
+ * that have capacity in their queues, and gives each connection one write.
  */
 
 import { type PinionError, TimedOutError, UnavailableError } from "../errors";
@@ -9,14 +9,14 @@ import type { Connection } from "./connection";
 import type { Credentials } from "./credentials";
 import { type Deadline, now } from "./deadline";
 import { Discovery } from "./discovery";
-import { Lane, type Queued } from "./call-queue";
+import { CallQueue, type Queued } from "./call-queue";
 import { RecentLimit, UNSENT } from "./rate-limit";
 import { Pace } from "./pace";
-import { Places } from "./concurrency-limit";
+import { ConcurrencyLimit } from "./concurrency-limit";
 import { Relief } from "./relief";
 import { Schedule, type Waiter } from "./schedule";
 import { Spare } from "./spare";
-import { Spreading } from "./failback";
+import { Failback } from "./failback";
 import { Stores, type StoresOwner } from "./failover";
 import { setImmediate } from "./timers";
 
@@ -28,12 +28,12 @@ const POLLS_MAX = 256;
 const ACTIVE_POLLS_MAX = 64;
 const QUESTIONS_MAX = 128;
 const RENEWALS_MAX = 32;
-const LINES_MAX = 128;
-/** All lanes together may have so many calls on a connection, which leaves room for probes. */
+const LOCK_WAITS_MAX = 128;
+/** All queues together may have so many calls on a connection, which leaves slots for probes. */
 const SHARED_CALLS_MAX = 784;
-/** A lane has so many places whatever the others take. */
+/** A queue has so many slots whatever the others take. */
 const OWN_CALLS_MIN = 16;
-/** How long a lane must stand still until it is stalled. Polls usually wait longer. */
+/** How long a queue must stand still until it is stalled. Polls usually wait longer. */
 const STALL_MS = 250;
 const POLL_STALL_MS = 2000;
 
@@ -52,27 +52,27 @@ export class Dispatcher implements StoresOwner {
   readonly notices: Notices;
   readonly stores: Stores;
   readonly spare: Spare;
-  readonly lanes = {
-    calls: new Lane(CALLS_MAX, undefined, new Pace()),
-    atomicWrites: new Lane(ATOMIC_WRITES_MAX, undefined, new Pace()),
-    transactions: new Lane(TRANSACTIONS_MAX, undefined, new Pace()),
-    polls: new Lane(POLLS_MAX),
-    activePolls: new Lane(ACTIVE_POLLS_MAX),
-    questions: new Lane(QUESTIONS_MAX),
-    renewals: new Lane(RENEWALS_MAX),
-    /** Only this lane uses the spare connection. */
-    spareRenewals: new Lane(RENEWALS_MAX),
-    lines: new Lane(LINES_MAX),
+  readonly queues = {
+    calls: new CallQueue(CALLS_MAX, undefined, new Pace()),
+    atomicWrites: new CallQueue(ATOMIC_WRITES_MAX, undefined, new Pace()),
+    transactions: new CallQueue(TRANSACTIONS_MAX, undefined, new Pace()),
+    polls: new CallQueue(POLLS_MAX),
+    activePolls: new CallQueue(ACTIVE_POLLS_MAX),
+    questions: new CallQueue(QUESTIONS_MAX),
+    renewals: new CallQueue(RENEWALS_MAX),
+    /** Only this queue uses the spare connection. */
+    spareRenewals: new CallQueue(RENEWALS_MAX),
+    lockWaits: new CallQueue(LOCK_WAITS_MAX),
   };
-  readonly places = new Places(this.lanes.transactions, () => this.wake());
+  readonly concurrencyLimit = new ConcurrencyLimit(this.queues.transactions, () => this.wake());
 
-  private readonly spreading: Spreading;
+  private readonly failback: Failback;
   private readonly discovery: Discovery | undefined;
   private readonly relief: Relief;
-  /** The lanes in which calls may be waiting. */
-  private readonly active = new Set<Lane>();
+  /** The queues in which calls may be waiting. */
+  private readonly active = new Set<CallQueue>();
   private isAwake = false;
-  /** Whether a lane waits for a place that another lane has. */
+  /** Whether a queue waits for a slot that another queue has. */
   private isCrowded = false;
 
   constructor(
@@ -85,32 +85,33 @@ export class Dispatcher implements StoresOwner {
     this.notices = new Notices(onNotice);
     this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs, choice);
     this.spare = new Spare(this.stores);
-    this.spreading = new Spreading(this.stores, this.notices);
-    if (discover) this.discovery = new Discovery(this.stores, () => this.spreading.onLearned());
-    this.relief = new Relief(this.stores, this.limit, this.lanes.transactions);
-    const { calls, atomicWrites, transactions, questions, polls, activePolls, lines } = this.lanes;
-    for (const lane of [calls, atomicWrites, transactions, questions]) {
-      this.relief.guard(lane, STALL_MS);
+    this.failback = new Failback(this.stores, this.notices);
+    if (discover) this.discovery = new Discovery(this.stores, () => this.failback.onLearned());
+    this.relief = new Relief(this.stores, this.limit, this.queues.transactions);
+    const { calls, atomicWrites, transactions, questions, polls, activePolls, lockWaits } =
+      this.queues;
+    for (const queue of [calls, atomicWrites, transactions, questions]) {
+      this.relief.guard(queue, STALL_MS);
     }
-    for (const lane of [polls, activePolls, lines]) this.relief.guard(lane, POLL_STALL_MS);
+    for (const queue of [polls, activePolls, lockWaits]) this.relief.guard(queue, POLL_STALL_MS);
   }
 
-  enqueue(lane: Lane, call: Queued): void {
-    if (!lane.first) this.active.add(lane);
-    lane.push(call);
+  enqueue(queue: CallQueue, call: Queued): void {
+    if (!queue.first) this.active.add(queue);
+    queue.push(call);
     this.wake();
   }
 
-  /** Serves a lane after all others. If a turn is under way, that turn still serves it. */
-  activate(lane: Lane): void {
-    this.active.delete(lane);
-    this.active.add(lane);
+  /** Serves a queue after all others. An iteration that is under way still serves it. */
+  activate(queue: CallQueue): void {
+    this.active.delete(queue);
+    this.active.add(queue);
   }
 
-  /** Tells the dispatcher that a call of the lane is in flight no more. */
-  vacate(lane: Lane, bytes: number): void {
-    lane.vacate(bytes);
-    if (lane.first || this.isCrowded) this.wake();
+  /** Tells the dispatcher that a call of the queue is in flight no more. */
+  vacate(queue: CallQueue, bytes: number): void {
+    queue.vacate(bytes);
+    if (queue.first || this.isCrowded) this.wake();
   }
 
   /** Pauses before the next try. Returns false if there is no time for one. */
@@ -142,11 +143,11 @@ export class Dispatcher implements StoresOwner {
   }
 
   refuse(error: PinionError): void {
-    for (const lane of Object.values(this.lanes)) lane.refuse(error);
+    for (const queue of Object.values(this.queues)) queue.refuse(error);
   }
 
   onFailover(left: Connection | undefined): void {
-    this.spreading.onFailover(left);
+    this.failback.onFailover(left);
     if (!left) this.discovery?.start();
   }
 
@@ -163,51 +164,51 @@ export class Dispatcher implements StoresOwner {
       this.wake();
       return;
     }
-    if (time >= this.spreading.dueAt && this.active.size > 0) void this.spreading.run();
+    if (time >= this.failback.dueAt && this.active.size > 0) void this.failback.run();
     this.isCrowded = false;
-    const served: Lane[] = [];
-    for (const lane of this.active) {
-      const { first } = lane;
-      if (first) this.send(lane, time);
-      // A transaction that still waits for its turn activates its lane when it begins.
-      if (!lane.first || (lane.pin && !lane.pin.connection)) this.active.delete(lane);
-      else if (lane.first !== first) served.push(lane);
+    const served: CallQueue[] = [];
+    for (const queue of this.active) {
+      const { first } = queue;
+      if (first) this.send(queue, time);
+      // A transaction that still waits for a slot activates its queue when it begins.
+      if (!queue.first || (queue.pin && !queue.pin.connection)) this.active.delete(queue);
+      else if (queue.first !== first) served.push(queue);
     }
-    // These lanes come last in the next turn, so that large writes cannot starve the others.
-    for (const lane of served) this.activate(lane);
+    // These queues come last in the next iteration, so that large writes cannot starve the others.
+    for (const queue of served) this.activate(queue);
     for (const connection of this.stores.connections) {
       if (connection.end) this.stores.connections.delete(connection);
       else connection.flush();
     }
   };
 
-  private send(lane: Lane, time: number): void {
-    const connection = this.connectionOf(lane);
+  private send(queue: CallQueue, time: number): void {
+    const connection = this.connectionOf(queue);
     if (!connection) return;
     if (connection.end) {
-      lane.close(new UnavailableError(`${connection.name}: ${connection.end.reason}`));
+      queue.close(new UnavailableError(`${connection.name}: ${connection.end.reason}`));
     }
-    for (let call = lane.first; call && lane.hasRoom; call = lane.first) {
+    for (let call = queue.first; call && queue.hasCapacity; call = queue.first) {
       if (connection.isCongested) return;
-      if (connection.unansweredCount >= SHARED_CALLS_MAX && !hasOwnPlace(lane)) {
+      if (connection.unansweredCount >= SHARED_CALLS_MAX && !hasOwnSlot(queue)) {
         this.isCrowded = true;
         break;
       }
-      const passes = time >= call.deadline.end || lane.passes(call, time);
-      lane.remove(call);
+      const passes = time >= call.deadline.end || queue.passes(call, time);
+      queue.remove(call);
       if (passes) call.send(connection, time);
       else call.stop(this.limit.unsentError() ?? new TimedOutError(UNSENT));
     }
-    if (lane.first && !lane.pin) this.relief.start();
+    if (queue.first && !queue.pin) this.relief.start();
   }
 
-  private connectionOf(lane: Lane): Connection | undefined {
-    if (lane.pin) return lane.pin.connection;
-    return lane === this.lanes.spareRenewals ? this.spare.current() : this.stores.current();
+  private connectionOf(queue: CallQueue): Connection | undefined {
+    if (queue.pin) return queue.pin.connection;
+    return queue === this.queues.spareRenewals ? this.spare.current() : this.stores.current();
   }
 }
 
-/** The calls of a transaction that has begun never wait for other lanes. */
-function hasOwnPlace(lane: Lane): boolean {
-  return lane.pin !== undefined || lane.callsInFlight < OWN_CALLS_MIN;
+/** The calls of a transaction that has begun never wait for other queues. */
+function hasOwnSlot(queue: CallQueue): boolean {
+  return queue.pin !== undefined || queue.callsInFlight < OWN_CALLS_MIN;
 }

@@ -17,7 +17,7 @@ const RETURN_PERIOD_MS_MAX = 60_000;
 /** A return has failed if the client must leave again within this time. */
 const SETTLED_MS = 60_000;
 
-export class Spreading {
+export class Failback {
   /** When `run` has work. */
   dueAt = Infinity;
   private returnAt = Infinity;

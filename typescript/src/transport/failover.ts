@@ -84,7 +84,7 @@ export class Stores implements SearchOwner {
     return undefined;
   }
 
-  /** Returns whether new calls should wait for the next turn of the event loop. */
+  /** Returns whether new calls should wait for the next iteration of the event loop. */
   needsPoll(time: number): boolean {
     return this.latest?.needsPoll(time) ?? false;
   }
@@ -128,8 +128,8 @@ export class Stores implements SearchOwner {
     this.owner.wake();
   }
 
-  onDoubt(connection: Connection): void {
-    const { refusal } = connection.doubt;
+  onSuspect(connection: Connection): void {
+    const { refusal } = connection.healthCheck;
     if (connection.isSpare) {
       connection.close({ type: "disconnected", reason: refusal ?? "no answer in time" });
     } else if (refusal && connection.isUsable) {
@@ -167,22 +167,23 @@ export class Stores implements SearchOwner {
     return (this.pauseMs * (1 + Math.random())) / 2;
   }
 
-  /** Moves the calls of a connection that is in doubt, if another one passes a probe first. */
-  private async rescue(doubted: Connection): Promise<void> {
+  /** Moves the calls of a connection that is suspect, if another one passes a probe first. */
+  private async rescue(suspect: Connection): Promise<void> {
     this.isRescuing = true;
-    const search = new Search(this, { needsProbe: true, isNeeded: () => doubted.doubt.isRaised });
-    const other = this.latest !== doubted && this.latest?.isUsable ? this.latest : undefined;
-    const found = await search.after(doubted, other);
+    const isNeeded = (): boolean => suspect.healthCheck.isSuspect;
+    const search = new Search(this, { needsProbe: true, isNeeded });
+    const other = this.latest !== suspect && this.latest?.isUsable ? this.latest : undefined;
+    const found = await search.after(suspect, other);
     if (found) await sleep(PROBE_LEAD_MS);
     const winner = search.isNeeded && found?.isUsable ? found : undefined;
     const successor = found || other ? undefined : this.successorIn(search, false);
     const isFruitless = search.isNeeded && !winner && !successor;
     search.end(winner ?? successor);
     if (winner) {
-      const why = doubted.doubt.refusal ?? `no answer for ${this.failoverAfterMs} ms`;
-      doubted.retire(why);
-      if (winner !== this.latest) this.failOver(winner, doubted);
-      doubted.evacuate(new UnavailableError(`${doubted.name}: ${why}`));
+      const why = suspect.healthCheck.refusal ?? `no answer for ${this.failoverAfterMs} ms`;
+      suspect.retire(why);
+      if (winner !== this.latest) this.failOver(winner, suspect);
+      suspect.evacuate(new UnavailableError(`${suspect.name}: ${why}`));
     } else if (successor) {
       this.follow(successor);
     } else if (isFruitless) {

@@ -2,7 +2,7 @@
  * Tells a connection that leads nowhere from one whose calls wait for a lock or a leader.
  *
  * A call is overdue after half of `failoverAfterMs`, and the connection then gets a probe. If that
- * is refused, or stays unanswered as long, the connection is in doubt. Ticks are counted, so that a
+ * is refused, or stays unanswered as long, the connection is suspect. Ticks are counted, so that a
  * pause of this process is not blamed on the store.
  */
 
@@ -15,7 +15,7 @@ export const TICKS = 6;
 
 const REFUSALS = ["notLeader", "shuttingDown"];
 
-export class Doubt {
+export class HealthCheck {
   /** The kind of error with which the store has refused the latest probe. */
   refusal: string | undefined;
   /** For how many ticks the probe is unanswered, if there is one. */
@@ -29,7 +29,7 @@ export class Doubt {
   ) {}
 
   /** Whether the connection's calls should go to another. */
-  get isRaised(): boolean {
+  get isSuspect(): boolean {
     const isSilent = (this.probeTicks ?? 0) >= TICKS / 2;
     return (isSilent || this.refusal !== undefined) && this.hasOverdueCall(now());
   }

@@ -1,13 +1,13 @@
 /**
  * A store bounds the bytes that the open transactions of a connection hold together, and refuses
- * writes beyond that. So the lane of a large transaction is paused until its writes have room.
+ * writes beyond that. So the queue of a large transaction is paused until its writes have memory.
  *
  * A transaction waits only while those that came before it make progress. They may be waiting for
  * it, because it is nested in one of them or has a lock that they need.
  */
 
 import { now } from "./deadline";
-import type { Lane } from "./call-queue";
+import type { CallQueue } from "./call-queue";
 import { clearTimeout, setTimeout, type Timer } from "./timers";
 
 /** The store counts so many bytes for a mutation besides its key and its values. */
@@ -19,70 +19,70 @@ const HELD_BYTES_MAX = 16 << 20;
 /** This share of the limit is left for reads and for small transactions. */
 const SPARE_SHARE = 1 / 32;
 
-/** The room of one try. */
+/** The memory of one try. */
 interface Holding {
-  readonly lane: Lane;
+  readonly queue: CallQueue;
   heldBytes: number;
   wantedBytes: number;
   mayHoldLocks: boolean;
-  /** It went on without room. It does not wait again, and nobody waits for its progress. */
+  /** It went on without memory. It does not wait again, and nobody waits for its progress. */
   isOverdue: boolean;
   /** When the wait ends, unless an earlier member makes progress. */
   dueAt: number;
   timer: Timer | undefined;
 }
 
-/** The large transactions of a connection, each known by its lane. */
-export class Holdings {
-  /** A waiter goes on without room after this time without progress. */
+/** The large transactions of a connection, each known by its queue. */
+export class MemoryBudget {
+  /** A waiter goes on without memory after this time without progress. */
   static stallMsMax = 1000;
 
-  /** Those that hold room or wait for it, in the order of their arrival. */
-  private readonly members = new Map<Lane, Holding>();
+  /** Those that hold memory or wait for it, in the order of their arrival. */
+  private readonly members = new Map<CallQueue, Holding>();
   private bytes = 0;
   private bytesMax = HELD_BYTES_MAX;
   private progressedAt = 0;
 
-  constructor(private readonly onRoom: () => void) {}
+  constructor(private readonly onCapacity: () => void) {}
 
   limit(messageBytesMax: number): void {
     this.bytesMax = Math.min(this.bytesMax, messageBytesMax);
   }
 
-  /** Pauses a lane until its try may hold so many bytes in all. `leave` must follow. */
-  reserve(lane: Lane, bytes: number, mayHoldLocks: boolean, isFirstTry: boolean): void {
-    const holding = this.members.get(lane) ?? this.join(lane);
+  /** Pauses a queue until its try may hold so many bytes in all. `leave` must follow. */
+  reserve(queue: CallQueue, bytes: number, mayHoldLocks: boolean, isFirstTry: boolean): void {
+    const holding = this.members.get(queue) ?? this.join(queue);
     holding.wantedBytes = bytes - holding.heldBytes;
     holding.mayHoldLocks = mayHoldLocks;
-    if (!lane.isPaused) {
+    if (!queue.isPaused) {
       // If the store has refused an earlier try, it would probably refuse this one now.
-      holding.dueAt = (isFirstTry ? this.progressedAt : now()) + Holdings.stallMsMax;
-      lane.isPaused = true;
+      holding.dueAt = (isFirstTry ? this.progressedAt : now()) + MemoryBudget.stallMsMax;
+      queue.isPaused = true;
     }
     this.admit();
     this.checkStall(holding);
   }
 
   /** Tells the later members that the store has taken a write. */
-  noteWrite(lane: Lane): void {
-    const holding = this.members.get(lane);
+  noteWrite(queue: CallQueue): void {
+    const holding = this.members.get(queue);
     if (holding) this.noteProgress(holding);
   }
 
-  /** Gives back all room of a try. It may be repeated. */
-  leave(lane: Lane): void {
-    const holding = this.members.get(lane);
+  /** Gives back all memory of a try. It may be repeated. */
+  leave(queue: CallQueue): void {
+    const holding = this.members.get(queue);
     if (!holding) return;
     this.noteProgress(holding);
-    this.members.delete(lane);
+    this.members.delete(queue);
     this.bytes -= holding.heldBytes;
     this.resume(holding);
     this.admit();
   }
 
-  private join(lane: Lane): Holding {
+  private join(queue: CallQueue): Holding {
     const holding = {
-      lane,
+      queue,
       heldBytes: 0,
       wantedBytes: 0,
       mayHoldLocks: false,
@@ -90,7 +90,7 @@ export class Holdings {
       dueAt: 0,
       timer: undefined,
     };
-    this.members.set(lane, holding);
+    this.members.set(queue, holding);
     return holding;
   }
 
@@ -100,7 +100,7 @@ export class Holdings {
     const leftMs = holding.dueAt - now();
     if (leftMs > 0 && !holding.isOverdue) {
       clearTimeout(holding.timer);
-      // The lane's calls keep the process alive, and end with their deadline or signal.
+      // The queue's calls keep the process alive, and end with their deadline or signal.
       holding.timer = setTimeout(() => this.checkStall(holding), leftMs).unref();
       return;
     }
@@ -109,7 +109,7 @@ export class Holdings {
     this.admit();
   }
 
-  /** Grants room to the oldest holder in any case, and then to the waiters in their order. */
+  /** Grants memory to the oldest holder in any case, and then to the waiters in their order. */
   private admit(): void {
     const members = [...this.members.values()];
     const oldest = members.find((holding) => holding.heldBytes > 0);
@@ -135,8 +135,8 @@ export class Holdings {
 
   private resume(holding: Holding): void {
     clearTimeout(holding.timer);
-    holding.lane.isPaused = false;
-    this.onRoom();
+    holding.queue.isPaused = false;
+    this.onCapacity();
   }
 
   private noteProgress(holding: Holding): void {
@@ -144,7 +144,7 @@ export class Holdings {
     this.progressedAt = now();
     let isLater = false;
     for (const member of this.members.values()) {
-      if (isLater) member.dueAt = this.progressedAt + Holdings.stallMsMax;
+      if (isLater) member.dueAt = this.progressedAt + MemoryBudget.stallMsMax;
       isLater ||= member === holding;
     }
   }

@@ -23,7 +23,7 @@ export class RecentLimit {
     return now() - this.at < RECENT_MS;
   }
 
-  /** Returns the error of a call whose time has run out in its lane, if the refusal is recent. */
+  /** Returns the error of a call whose time has run out in its queue, if the refusal is recent. */
   unsentError(): PinionError | undefined {
     if (!this.isRecent()) return undefined;
     const error = new TimedOutError(`${UNSENT}: ${this.message}`);

@@ -1,16 +1,16 @@
 /**
- * The calls in all places of a lane may wait for a lost range, for a lock, or for a transaction
- * that is nested in them and waits in the same lane. The lane is then stalled: callers wait, and
+ * The calls in all slots of a queue may wait for a lost range, for a lock, or for a transaction
+ * that is nested in them and waits in the same queue. The queue is then stalled: callers wait, and
  * nothing has ended for a while. Its calls are set aside: they go on, but do not count.
  *
  * A store bounds the calls and the transactions of each connection, so later ones get a new
- * connection to the same store. Only idle transactions, of which a connection takes several lanes
- * full, share theirs. An overloaded store still answers some calls, and stalls no lane.
+ * connection to the same store. Only idle transactions, of which a connection takes several queues
+ * full, share theirs. An overloaded store still answers some calls, and stalls no queue.
  */
 
 import { pinionIdentity } from "../generated/codec";
 import type { Connection } from "./connection";
-import type { Lane } from "./call-queue";
+import type { CallQueue } from "./call-queue";
 import { RECENT_MS, type RecentLimit } from "./rate-limit";
 import { Search } from "./search";
 import type { Stores } from "./failover";
@@ -22,38 +22,38 @@ const TICK_MS = 20;
 const CONNECTIONS_MAX = 64;
 /** A store reads no further call of a connection that has so many in flight. */
 const CONNECTION_CALLS_MAX = 1024;
-/** A connection within both bounds has room for a further lane of transactions. */
-const ROOMY_CALLS_MAX = 128;
-const ROOMY_TRANSACTIONS_MAX = 512;
+/** A connection within both bounds has capacity for a further queue of transactions. */
+const SHAREABLE_CALLS_MAX = 128;
+const SHAREABLE_TRANSACTIONS_MAX = 512;
 
-/** How long a lane has stood still. */
+/** How long a queue has stood still. */
 class Stall {
   stillMs = 0;
   private endedCount = 0;
   private asideEndedCount = 0;
 
   constructor(
-    readonly lane: Lane,
+    readonly queue: CallQueue,
     readonly patienceMs: number,
   ) {}
 
   /** Whether a call has ended since the last tick. */
   get hasMoved(): boolean {
-    const { lane } = this;
-    return lane.endedCount !== this.endedCount || lane.asideEndedCount !== this.asideEndedCount;
+    const { queue } = this;
+    return queue.endedCount !== this.endedCount || queue.asideEndedCount !== this.asideEndedCount;
   }
 
   /**
    * Returns whether callers wait, and nothing has ended in this tick. While the calls that were set
-   * aside stay stuck, the time goes on, so that a long line of stuck calls passes quickly.
+   * aside stay stuck, the time goes on, so that a long queue of stuck calls passes quickly.
    */
   tick(): boolean {
-    const { lane, hasMoved } = this;
-    const isStuck = lane.asideCount > 0 && lane.asideEndedCount === this.asideEndedCount;
-    this.endedCount = lane.endedCount;
-    this.asideEndedCount = lane.asideEndedCount;
-    const isBlocked = lane.first !== undefined && lane.callsInFlight > 0;
-    this.stillMs = lane.first && (isStuck || !hasMoved) ? this.stillMs + TICK_MS : 0;
+    const { queue, hasMoved } = this;
+    const isStuck = queue.asideCount > 0 && queue.asideEndedCount === this.asideEndedCount;
+    this.endedCount = queue.endedCount;
+    this.asideEndedCount = queue.asideEndedCount;
+    const isBlocked = queue.first !== undefined && queue.callsInFlight > 0;
+    this.stillMs = queue.first && (isStuck || !hasMoved) ? this.stillMs + TICK_MS : 0;
     return isBlocked && !hasMoved;
   }
 }
@@ -63,21 +63,21 @@ export class Relief {
   private timer: Timer | undefined;
   private isRelieving = false;
   private hasUserLimit = false;
-  /** The lanes that have stood still at each tick since the relief began. */
+  /** The queues that have stood still at each tick since the relief began. */
   private stalled: Stall[] = [];
 
   constructor(
     private readonly stores: Stores,
     private readonly limit: RecentLimit,
-    private readonly transactions: Lane,
+    private readonly transactions: CallQueue,
   ) {}
 
-  /** The lane is stalled after it has stood still for `patienceMs`. */
-  guard(lane: Lane, patienceMs: number): void {
-    this.stalls.push(new Stall(lane, patienceMs));
+  /** The queue is stalled after it has stood still for `patienceMs`. */
+  guard(queue: CallQueue, patienceMs: number): void {
+    this.stalls.push(new Stall(queue, patienceMs));
   }
 
-  /** Observes the lanes for as long as callers wait in them. */
+  /** Observes the queues for as long as callers wait in them. */
   start(): void {
     this.timer ??= setInterval(() => this.tick(), TICK_MS).unref();
   }
@@ -90,7 +90,7 @@ export class Relief {
       this.stalled = stalled;
       void this.relieve();
     }
-    if (this.stalls.some((stall) => stall.lane.first)) return;
+    if (this.stalls.some((stall) => stall.queue.first)) return;
     clearInterval(this.timer);
     this.timer = undefined;
   }
@@ -116,18 +116,20 @@ export class Relief {
   }
 
   private async setAside(old: Connection, stalled: Stall[]): Promise<void> {
-    const hasRoom = this.mayShare(old, stalled) || (await this.replace(old));
+    const hasCapacity = this.mayShare(old, stalled) || (await this.replace(old));
     for (const stall of stalled) {
-      if (hasRoom) this.stores.connections.forEach((each) => each.setAside(stall.lane));
+      if (hasCapacity) this.stores.connections.forEach((each) => each.setAside(stall.queue));
       else stall.stillMs = 0;
     }
     this.stores.wake();
   }
 
   private mayShare(connection: Connection, stalled: Stall[]): boolean {
-    if (!connection.isUsable || stalled.some((it) => it.lane !== this.transactions)) return false;
+    if (!connection.isUsable || stalled.some((it) => it.queue !== this.transactions)) return false;
     const { unansweredCount, transactions } = connection;
-    return unansweredCount <= ROOMY_CALLS_MAX && transactions.size <= ROOMY_TRANSACTIONS_MAX;
+    return (
+      unansweredCount <= SHAREABLE_CALLS_MAX && transactions.size <= SHAREABLE_TRANSACTIONS_MAX
+    );
   }
 
   /**

@@ -133,7 +133,7 @@ export function retires(error: PinionError, isLate: boolean): boolean {
   return isLate && error instanceof errors.UnavailableError && error.code !== RATE_LIMITED;
 }
 
-/** Returns whether a store has had no room for a transaction in all of the time that it had. */
+/** Returns whether a store has had no capacity for a transaction in all of the time that it had. */
 export function isShed(error: PinionError, timeMs: number): boolean {
   const isBusy = error.kind === "serverBusy" && error.code !== RATE_LIMITED;
   return isBusy && (error.retryAfterMs ?? 0) >= Math.max(timeMs, SHED_MS_MIN);

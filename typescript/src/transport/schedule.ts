@@ -11,7 +11,7 @@ import { clearTimeout, setTimeout, type Timer } from "./timers";
 
 /** Node fires a longer timer at once. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
-/** The event loop gets a turn after so many expiries. */
+/** The event loop gets an iteration after so many expiries. */
 const EXPIRIES_AT_ONCE_MAX = 4096;
 
 export interface Waiter {

@@ -1,5 +1,5 @@
 /**
- * The capability of a transaction that a store runs, from the wait for its turn until its release.
+ * The capability of a transaction that a store runs, from the wait for a slot until its release.
  *
  * Its calls are pipelined on `begin`, whose question stays in use until the release. The release
  * also comes with the transaction's deadline or signal, so a function that hangs keeps no locks.
@@ -15,7 +15,7 @@ import type { Deadline } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import { isShed } from "./retry";
 import { SMALL_BYTES_MAX } from "./memory-budget";
-import { Lane, type Pin, type Queued } from "./call-queue";
+import { CallQueue, type Pin, type Queued } from "./call-queue";
 import type { Welcome } from "./concurrency-limit";
 import type { Waiter } from "./schedule";
 
@@ -31,15 +31,15 @@ const IGNORE: Asker = {
   onException: () => undefined,
 };
 
-export class Hosted implements Waiter, Queued, Asker, Occupant {
+export class ServerTxn implements Waiter, Queued, Asker, Occupant {
   readonly keepsQuestion = true;
   dueAt = 0;
   heapIndex = -1;
   previous: Queued | undefined = undefined;
   next: Queued | undefined = undefined;
   private readonly pin: Pin = {};
-  /** The lane of all the transaction's calls. */
-  readonly lane = new Lane(CALLS_MAX, this.pin);
+  /** The queue of all the transaction's calls. */
+  readonly queue = new CallQueue(CALLS_MAX, this.pin);
   private mayHoldLocks = false;
   /** What the store counts for the writes of the present try. */
   private writtenBytes = 0;
@@ -57,7 +57,7 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
 
   /** Whether the store has the transaction. */
   get isOpen(): boolean {
-    return this.state === "begun" && this.pin.connection?.end === undefined && !this.lane.failure;
+    return this.state === "begun" && this.pin.connection?.end === undefined && !this.queue.failure;
   }
 
   /** Begins the transaction unless that was done. */
@@ -67,20 +67,21 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
     const { dispatcher } = this;
     // The transaction's calls get their own grace first.
     if (dispatcher.schedule.add(this, this.deadline.end + 2 * GRACE_MS)) {
-      dispatcher.enqueue(dispatcher.lanes.transactions, this);
+      dispatcher.enqueue(dispatcher.queues.transactions, this);
     }
   }
 
-  /** Holds back the lane's calls until the connection has room for so many more bytes. */
+  /** Holds back the queue's calls until the connection has so many more bytes free. */
   reserve(bytes: number): void {
     this.writtenBytes += bytes;
     if (this.writtenBytes <= SMALL_BYTES_MAX || this.state === "released") return;
-    const { lane, writtenBytes, mayHoldLocks, deadline } = this;
-    this.pin.connection?.holdings.reserve(lane, writtenBytes, mayHoldLocks, deadline.isFirstTry);
+    const { queue, writtenBytes, mayHoldLocks, deadline } = this;
+    const budget = this.pin.connection?.memoryBudget;
+    budget?.reserve(queue, writtenBytes, mayHoldLocks, deadline.isFirstTry);
   }
 
   noteWrite(): void {
-    this.pin.connection?.holdings.noteWrite(this.lane);
+    this.pin.connection?.memoryBudget.noteWrite(this.queue);
   }
 
   /** Notes that a call has succeeded. In a pessimistic transaction each read may have locked. */
@@ -88,19 +89,19 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
     if (hasLocked || this.request.pessimistic) this.mayHoldLocks = true;
   }
 
-  /** Gives back the room of a try that the store has ended. */
+  /** Gives back the memory of a try that the store has ended. */
   endTry(): void {
     this.writtenBytes = 0;
-    this.pin.connection?.holdings.leave(this.lane);
+    this.pin.connection?.memoryBudget.leave(this.queue);
   }
 
   /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
-  noteEnd(isPlainRead: boolean, error?: unknown): void {
+  noteEnd(isSnapshotRead: boolean, error?: unknown): void {
     if (this.welcome) return;
     const { deadline, timeoutMs } = this;
     if (error instanceof PinionError && deadline.isFirstTry && isShed(error, timeoutMs)) {
       this.welcome = "refused";
-    } else if (!isPlainRead || this.request.pessimistic) {
+    } else if (!isSnapshotRead || this.request.pessimistic) {
       // It may have waited for keys.
       this.welcome = "prompt";
     } else {
@@ -116,7 +117,7 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
   send(connection: Connection, time: number): void {
     const txn = connection.capabilities.get("Txn");
     if (time >= this.deadline.end || !txn) {
-      this.stop(unsentError(this.dispatcher, this.lane));
+      this.stop(unsentError(this.dispatcher, this.queue));
       return;
     }
     if (this.deadline.cluster?.isLeft) {
@@ -133,15 +134,15 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
     this.pin.target = { kind: "result", id: connection.nextQuestion };
     connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
     connection.addTransaction(this);
-    this.dispatcher.lanes.transactions.occupy(0);
+    this.dispatcher.queues.transactions.occupy(0);
     // The connection was not known when the first writes were queued.
     this.reserve(0);
-    this.dispatcher.activate(this.lane);
+    this.dispatcher.activate(this.queue);
   }
 
-  setAside(lane?: Lane): void {
-    const { transactions } = this.dispatcher.lanes;
-    if (this.isAside || (lane && lane !== transactions)) return;
+  setAside(queue?: CallQueue): void {
+    const { transactions } = this.dispatcher.queues;
+    if (this.isAside || (queue && queue !== transactions)) return;
     this.isAside = true;
     transactions.setAside(0);
   }
@@ -169,21 +170,21 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
     this.state = "released";
     const { dispatcher } = this;
     dispatcher.schedule.remove(this);
-    dispatcher.lanes.transactions.remove(this);
-    this.lane.close(error);
+    dispatcher.queues.transactions.remove(this);
+    this.queue.close(error);
     const { connection, target } = this.pin;
     if (!connection || !target) return;
     // Unanswered calls keep the transaction alive, and one may be waiting for a lock.
-    if (this.lane.callsInFlight > 0 && !connection.end) {
+    if (this.queue.callsInFlight > 0 && !connection.end) {
       connection.ask(IGNORE, target, transactionRollback, {});
       dispatcher.wake();
     }
     if (this.isAnswered) this.finish();
     this.endTry();
     connection.removeTransaction(this);
-    dispatcher.places.note(this.welcome ?? "late");
-    if (this.isAside) dispatcher.lanes.transactions.endAside(this.deadline);
-    else dispatcher.vacate(dispatcher.lanes.transactions, 0);
+    dispatcher.concurrencyLimit.note(this.welcome ?? "late");
+    if (this.isAside) dispatcher.queues.transactions.endAside(this.deadline);
+    else dispatcher.vacate(dispatcher.queues.transactions, 0);
   }
 
   private finish(): void {

@@ -28,7 +28,7 @@ inline constexpr uint32_t WAIT_MS_MAX = 1000;
 
 // What the dispatcher knows of a call.
 struct Plan {
-  Lane lane;
+  TrafficClass traffic;
   Effect effect;
   Deadline deadline;
   // The size of the request's keys and values.
@@ -47,7 +47,7 @@ struct Plan {
 // A request that the store has not answered. It counts as load even if its callers have gone.
 struct Flight {
   std::shared_ptr<Connection> connection;
-  Lane lane;
+  TrafficClass traffic;
   Effect effect;
   size_t bytes;
   kj::TimePoint sentAt;
@@ -56,7 +56,7 @@ struct Flight {
   std::vector<Call*> calls{};
   // The errors in the answer, each with the index of its call.
   std::vector<std::pair<size_t, Failure>> refusals{};
-  // Its lane has stalled, and later calls have got another connection.
+  // Its traffic class has stalled, and later calls have got another connection.
   bool isAside = false;
 };
 

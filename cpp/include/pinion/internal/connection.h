@@ -19,7 +19,7 @@ namespace pinion::internal {
 
 // Each sort of call has its own queue and its own bound, so that calls which wait long at the store
 // do not hold up the others.
-enum class Lane {
+enum class TrafficClass {
   // Gets that may go together in one batch.
   GETS,
   READS,
@@ -30,15 +30,16 @@ enum class Lane {
   TRANSACTION_CALLS,
 };
 
-inline constexpr std::array LANES = {
-    Lane::GETS,    Lane::READS,        Lane::WRITES,
-    Lane::WATCHES, Lane::TRANSACTIONS, Lane::TRANSACTION_CALLS};
+inline constexpr std::array TRAFFIC_CLASSES = {
+    TrafficClass::GETS,    TrafficClass::READS,        TrafficClass::WRITES,
+    TrafficClass::WATCHES, TrafficClass::TRANSACTIONS, TrafficClass::TRANSACTION_CALLS};
 
-// By lane. A store stops reading a connection with 1,024 requests in flight, and would then seem
-// silent. An open transaction is no request. There is room for a call of each, so that those which
-// wait for a lock leave room for the commit of its owner.
-inline constexpr std::array<size_t, LANES.size()> REQUESTS_MAX = {16, 256, 256, 256, 128, 160};
-// For each lane. A larger request goes alone.
+// By traffic class. A store stops reading a connection with 1,024 requests in flight, and would
+// then seem silent. An open transaction is no request. There is a slot for a call of each, so that
+// those which wait for a lock leave a slot for the commit of its owner.
+inline constexpr std::array<size_t, TRAFFIC_CLASSES.size()> REQUESTS_MAX = {
+    16, 256, 256, 256, 128, 160};
+// For each traffic class. A larger request goes alone.
 inline constexpr size_t REQUEST_BYTES_MAX = size_t{2} << 20;
 // Room for the fields of a request and of the RPC protocol.
 inline constexpr size_t ENVELOPE_BYTES = 1024;
@@ -54,7 +55,7 @@ struct Commits {
 
 class Connection {
  public:
-  // The requests in flight of one lane.
+  // The requests in flight of one traffic class.
   struct Load {
     size_t requests = 0;
     size_t bytes = 0;
@@ -115,7 +116,7 @@ class Connection {
   // The timestamp that the next commit must follow, or 0 if the store knows it.
   uint64_t observedTs() const { return commits->connectionCount > 1 ? commits->latest : 0; }
 
-  // The probe has no timeout, because the answer `timedOut` would count as a sign of life.
+  // The probe has no timeout, because the answer `timedOut` would count as a heartbeat.
   kj::Promise<Verdict> probe() {
     if (!isOpen()) return Verdict::REFUSES;
     return txn().reserveRequest(capnp::MessageSize{8, 0}).send().then(
@@ -184,11 +185,11 @@ class Connection {
   // The store would close the connection after a request with more bytes of keys and values.
   size_t payloadBytesMax() const { return messageBytesMax - ENVELOPE_BYTES; }
 
-  Load& load(Lane lane) { return loads.at(static_cast<size_t>(lane)); }
+  Load& load(TrafficClass traffic) { return loads.at(static_cast<size_t>(traffic)); }
 
-  bool hasRoom(Lane lane, size_t bytes) {
-    const Load& present = load(lane);
-    if (present.requests >= REQUESTS_MAX.at(static_cast<size_t>(lane))) return false;
+  bool hasCapacity(TrafficClass traffic, size_t bytes) {
+    const Load& present = load(traffic);
+    if (present.requests >= REQUESTS_MAX.at(static_cast<size_t>(traffic))) return false;
     return present.bytes == 0 || present.bytes + bytes <= REQUEST_BYTES_MAX;
   }
 
@@ -200,7 +201,7 @@ class Connection {
   // Whether the open transactions may go on.
   bool isAlive() const { return isOpen() && !isAbandoned; }
 
-  bool isFailing() const { return isAlive() && doubt.isFailing(); }
+  bool isFailing() const { return isAlive() && healthCheck.isFailing(); }
 
   // Lets the calls in flight and the open transactions finish, and takes no new ones.
   void retire(const char* reason) {
@@ -230,16 +231,16 @@ class Connection {
   void tick(bool hasLateCall) {
     if (!isAlive()) return;
     size_t bytes = 0;
-    for (const Load& lane : loads) bytes += lane.bytes;
-    if (!doubt.tick({hasLateCall, rpc->frames.takeProgress(), bytes})) return;
+    for (const Load& each : loads) bytes += each.bytes;
+    if (!healthCheck.tick({hasLateCall, rpc->frames.takeProgress(), bytes})) return;
     probedAt = now();
     auto judged = probe().catch_([](kj::Exception&& /*malformed*/) { return Verdict::ANSWERS; });
-    auto noted = judged.then([this](Verdict verdict) { doubt.noteAnswer(verdict); });
+    auto noted = judged.then([this](Verdict verdict) { healthCheck.noteAnswer(verdict); });
     rpc->probe = noted.eagerlyEvaluate(nullptr);
   }
 
   void noteAnswerTo(kj::TimePoint sentAt) {
-    if (sentAt <= probedAt) doubt.noteProgress();
+    if (sentAt <= probedAt) healthCheck.noteProgress();
   }
 
   static constexpr const char* ENDED = "the connection has ended";
@@ -268,12 +269,12 @@ class Connection {
   Endpoint remote;
   kj::Own<Rpc> rpc;
   std::shared_ptr<Commits> commits;
-  std::array<Load, LANES.size()> loads{};
+  std::array<Load, TRAFFIC_CLASSES.size()> loads{};
   size_t messageBytesMax = ENVELOPE_BYTES;
   uint64_t knownStoreId = 0;
   std::optional<uint64_t> knownClusterId;
   uint64_t clusterGeneration = 0;
-  Doubt doubt;
+  HealthCheck healthCheck;
   kj::TimePoint probedAt = kj::origin<kj::TimePoint>();
   const char* closeReason = nullptr;
   const char* retireReason = nullptr;

@@ -51,8 +51,9 @@ class Dialer {
   // Waits for the head start of one of so many endpoints. Even the last one gets more than half of
   // a call's time.
   kj::Promise<void> afterHeadStart(size_t count) {
-    auto turns = static_cast<int64_t>(2 * count + 1);
-    return after(std::min(options.failoverAfter / HEAD_STARTS_OF_FAILOVER, options.timeout / turns),
+    auto shares = static_cast<int64_t>(2 * count + 1);
+    kj::Duration share = options.timeout / shares;
+    return after(std::min(options.failoverAfter / HEAD_STARTS_OF_FAILOVER, share),
                  HEAD_START_SLICES);
   }
 

@@ -1,7 +1,7 @@
 // Sends a client's calls, repeats those that may be repeated, and ends them at their deadlines.
 //
-// All decisions are made in `turn`, which runs when the event loop has nothing else to do. So the
-// calls that were started together go out together, and no timer delays them. A client has one
+// All decisions are made in `iterate`, which runs when the event loop has nothing else to do. So
+// the calls that were started together go out together, and no timer delays them. A client has one
 // timer for all calls. A call is sent only on a connection that has already answered.
 #pragma once
 
@@ -27,7 +27,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     Error closed{ErrorKind::CLOSED, "the client was destroyed"};
     while (Call* call = firstOf(sent)) call->reject(unanswered(closed, call->plan.effect).error);
     while (Call* call = firstOf(paused)) call->reject(closed);
-    for (Lane lane : LANES) rejectWaiting(lane, closed);
+    for (TrafficClass traffic : TRAFFIC_CLASSES) rejectWaiting(traffic, closed);
     for (const Opened& open : stores.connections()) open->close("the client was destroyed");
   }
 
@@ -52,18 +52,19 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   // The generation of the client's cluster, for `checkGeneration`.
   uint64_t generation() const { return stores.generation(); }
 
-  size_t waitingCount(Lane lane) { return waitingIn(lane).size(); }
+  size_t waitingCount(TrafficClass traffic) { return waitingIn(traffic).size(); }
 
-  // The store has taken the flight's bytes, so they no longer hold up the calls of its lane.
+  // The store has taken the flight's bytes, so they no longer hold up the calls of its traffic
+  // class.
   void releaseBytes(Flight& flight) {
-    flight.connection->load(flight.lane).bytes -= std::exchange(flight.bytes, 0);
+    flight.connection->load(flight.traffic).bytes -= std::exchange(flight.bytes, 0);
     wake();
   }
 
  private:
   // The store answers at the deadline, and its answer may say that a write was not done.
   static constexpr kj::Duration GRACE = 250 * kj::MILLISECONDS;
-  // After this time without a look at the sockets, the loop takes one before the next turn.
+  // After this time without a look at the sockets, the loop takes one before the next iteration.
   static constexpr kj::Duration UNPOLLED_MAX = 10 * kj::MILLISECONDS;
   // A call that its user's limit holds back is refused again within this time.
   static constexpr kj::Duration LIMIT_RECENT_FOR = 2 * kj::SECONDS;
@@ -108,42 +109,44 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     return schedule.empty() || schedule.begin()->first > time ? nullptr : firstOf(schedule);
   }
 
-  Schedule& waitingIn(Lane lane) { return waiting.at(static_cast<size_t>(lane)); }
+  Schedule& waitingIn(TrafficClass traffic) { return waiting.at(static_cast<size_t>(traffic)); }
 
-  Pace& paceOf(Lane lane) { return paces.at(static_cast<size_t>(lane)); }
+  Pace& paceOf(TrafficClass traffic) { return paces.at(static_cast<size_t>(traffic)); }
 
   void enqueue(Call& call) {
-    if (waitingIn(call.plan.lane).empty()) paceOf(call.plan.lane) = {};
-    call.moveTo(waitingIn(call.plan.lane), call.plan.deadline.lastStart());
+    if (waitingIn(call.plan.traffic).empty()) paceOf(call.plan.traffic) = {};
+    call.moveTo(waitingIn(call.plan.traffic), call.plan.deadline.lastStart());
   }
 
-  void rejectWaiting(Lane lane, const Error& error) {
-    while (Call* call = firstOf(waitingIn(lane))) call->reject(error);
+  void rejectWaiting(TrafficClass traffic, const Error& error) {
+    while (Call* call = firstOf(waitingIn(traffic))) call->reject(error);
   }
 
   void wake() {
     if (std::exchange(isAwake, true)) return;
     // The latest `evalLast` runs first. The delay puts this one before the stream's flush of an
     // answer's `Finish`, so that the next call shares that system call.
-    tasks.add(kj::evalLater([this] { return kj::evalLast([this] { pollAndTurn(); }); }));
+    tasks.add(kj::evalLater([this] { return kj::evalLast([this] { pollAndIterate(); }); }));
   }
 
-  void pollAndTurn() {
-    if (now() - timer.now() <= UNPOLLED_MAX) return turn();
+  void pollAndIterate() {
+    if (now() - timer.now() <= UNPOLLED_MAX) return iterate();
     // The program was busy. Answers may have arrived, or the store may have closed the connection,
     // and a write that is sent there would be undetermined for no reason.
     auto polled = timer.atTime(timer.now());
-    tasks.add(polled.then([this] { return kj::evalLast([this] { turn(); }); }));
+    tasks.add(polled.then([this] { return kj::evalLast([this] { iterate(); }); }));
   }
 
-  void turn() {
+  void iterate() {
     isAwake = false;
     kj::TimePoint time = now();
     if (time >= nextTick) tick(time);
     expire(time);
-    for (Lane lane : LANES) relief.noteBlocked(lane, dispatch(lane, time));
+    for (TrafficClass traffic : TRAFFIC_CLASSES) {
+      relief.noteBlocked(traffic, dispatch(traffic, time));
+    }
     if (relief.tick(time)) relieve(time);
-    // Only calls cause turns, so an idle client does neither of these.
+    // Only calls cause iterations, so an idle client does neither of these.
     if (stores.isDiscoveryDue(time)) tasks.add(stores.discover());
     if (stores.isReturnDue(time)) tasks.add(stores.tryReturn().then([this] { wake(); }));
     setAlarm();
@@ -157,14 +160,14 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     tasks.add(relief.relieve(old).then([this](const std::shared_ptr<Connection>& fresh) {
       if (!fresh) return;
       for (Flight& flight : flights) {
-        if (!std::exchange(flight.isAside, true)) relief.stallOf(flight.lane).noteAside();
+        if (!std::exchange(flight.isAside, true)) relief.stallOf(flight.traffic).noteAside();
       }
       wake();
     }));
   }
 
   void tick(kj::TimePoint time) {
-    nextTick = time + failoverAfter / Doubt::TICKS_OF_FAILOVER;
+    nextTick = time + failoverAfter / HealthCheck::TICKS_OF_FAILOVER;
     checkConnections(time);
     // A store that limits the user's rate is healthy, however late it answers.
     if (stores.hasFailing() && !isLimited(time)) search();
@@ -178,10 +181,11 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     };
     std::map<const Connection*, Use> uses;
     for (const Flight& flight : flights) {
-      bool isTransaction = flight.lane == Lane::TRANSACTIONS;
+      bool isTransaction = flight.traffic == TrafficClass::TRANSACTIONS;
       // If the callers have gone, nothing else notices that the request is overdue.
       if (!isTransaction && time > flight.deadline + GRACE) flight.connection->retire(LATE);
-      kj::Duration wait = (flight.lane == Lane::WATCHES ? WAIT_MS_MAX : 0) * kj::MILLISECONDS;
+      kj::Duration wait =
+          (flight.traffic == TrafficClass::WATCHES ? WAIT_MS_MAX : 0) * kj::MILLISECONDS;
       Use& use = uses[flight.connection.get()];
       use.isInUse = use.isInUse || isTransaction || hasCaller(flight);
       use.hasLateCall = use.hasLateCall || time - flight.sentAt >= wait + failoverAfter / 2;
@@ -237,8 +241,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       Error late{ErrorKind::TIMED_OUT, call->connection().name() + " did not answer in time"};
       rejectSent(*call, unanswered(late, call->plan.effect).error);
     }
-    for (Lane lane : LANES) {
-      while (Call* call = firstDue(waitingIn(lane), time)) {
+    for (TrafficClass traffic : TRAFFIC_CLASSES) {
+      while (Call* call = firstDue(waitingIn(traffic), time)) {
         auto unreachable = call->plan.pinned ? std::nullopt : stores.whyUnreachable();
         call->reject(unreachable ? *unreachable : unsentError(time));
       }
@@ -270,9 +274,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     limitMessage = error.message;
   }
 
-  // Returns whether a call waits for room on the current connection.
-  bool dispatch(Lane lane, kj::TimePoint time) {
-    Schedule& queue = waitingIn(lane);
+  // Returns whether a call waits for a slot on the current connection.
+  bool dispatch(TrafficClass traffic, kj::TimePoint time) {
+    Schedule& queue = waitingIn(traffic);
     // The connections on which an earlier call waits. Its followers there must not pass it.
     std::vector<Connection*> full;
     auto lastKept = queue.end();
@@ -292,10 +296,10 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         auto message = kj::str("the call has ", plan.bytes, " bytes, and the store's limit is ",
                                connection->payloadBytesMax());
         call->reject({ErrorKind::TOO_LARGE, message.cStr()});
-      } else if (lane == Lane::GETS && !startsBatch(*connection)) {
-        call->plan.lane = Lane::READS;
+      } else if (traffic == TrafficClass::GETS && !startsBatch(*connection)) {
+        call->plan.traffic = TrafficClass::READS;
         enqueue(*call);
-      } else if (isAmong(full, *connection) || !connection->hasRoom(lane, plan.bytes)) {
+      } else if (isAmong(full, *connection) || !connection->hasCapacity(traffic, plan.bytes)) {
         if (!isAmong(full, *connection)) full.push_back(connection.get());
         // Only the calls of transactions wait for different connections.
         if (!plan.pinned || full.size() >= stores.connections().size()) break;
@@ -303,8 +307,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       } else if (givesWay(*call, time)) {
         call->reject(unsentError(time));
       } else {
-        paceOf(lane).count(time, connection->load(lane).requests);
-        flights.push_front({connection, lane, plan.effect, 0, time, plan.deadline.end()});
+        paceOf(traffic).count(time, connection->load(traffic).requests);
+        flights.push_front({connection, traffic, plan.effect, 0, time, plan.deadline.end()});
         fill(flights.front(), *call);
         launch(flights.begin());
       }
@@ -318,10 +322,12 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   // Polls wait by their nature, and the calls of a transaction go on with work that has begun.
   bool givesWay(const Call& call, kj::TimePoint time) {
-    Lane lane = call.plan.lane;
-    if (lane == Lane::WATCHES || lane == Lane::TRANSACTION_CALLS) return false;
-    kj::TimePoint newestEnd = waitingIn(lane).rbegin()->second->plan.deadline.end();
-    return paceOf(lane).givesWay(call.plan.deadline.end() - time, newestEnd - time);
+    TrafficClass traffic = call.plan.traffic;
+    if (traffic == TrafficClass::WATCHES || traffic == TrafficClass::TRANSACTION_CALLS) {
+      return false;
+    }
+    kj::TimePoint newestEnd = waitingIn(traffic).rbegin()->second->plan.deadline.end();
+    return paceOf(traffic).givesWay(call.plan.deadline.end() - time, newestEnd - time);
   }
 
   static size_t batchBytesMax(const Connection& connection) {
@@ -329,7 +335,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   }
 
   bool startsBatch(const Connection& connection) {
-    const Schedule& gets = waitingIn(Lane::GETS);
+    const Schedule& gets = waitingIn(TrafficClass::GETS);
     if (gets.size() < 2) return false;
     size_t bytes = firstOf(gets)->plan.bytes + std::next(gets.begin())->second->plan.bytes;
     return bytes <= batchBytesMax(connection);
@@ -337,8 +343,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   // Puts a call into the flight, and as many further gets as a batch takes.
   void fill(Flight& flight, Call& first) {
-    const Schedule& queue = waitingIn(flight.lane);
-    size_t callsMax = std::min(queue.size(), flight.lane == Lane::GETS ? BATCH_KEYS_MAX : 1);
+    const Schedule& queue = waitingIn(flight.traffic);
+    size_t callsMax =
+        std::min(queue.size(), flight.traffic == TrafficClass::GETS ? BATCH_KEYS_MAX : 1);
     size_t bytesMax = batchBytesMax(*flight.connection);
     flight.calls.reserve(callsMax);
     while (flight.calls.size() < callsMax) {
@@ -352,7 +359,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   }
 
   void launch(std::list<Flight>::iterator flight) {
-    Connection::Load& load = flight->connection->load(flight->lane);
+    Connection::Load& load = flight->connection->load(flight->traffic);
     load.requests++;
     load.bytes += flight->bytes;
     auto answered = kj::evalNow([&] { return flight->calls.front()->send(*flight); });
@@ -381,7 +388,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   void land(std::list<Flight>::iterator flight) {
     // An open transaction may end without an answer.
-    if (flight->lane != Lane::TRANSACTIONS) flight->connection->noteAnswerTo(flight->sentAt);
+    if (flight->traffic != TrafficClass::TRANSACTIONS) {
+      flight->connection->noteAnswerTo(flight->sentAt);
+    }
     for (const auto& [index, failure] : flight->refusals) {
       noteLimit(failure.error);
       Call* call = flight->calls[index];
@@ -400,11 +409,11 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       }
     }
     if (flight->isAside) {
-      relief.stallOf(flight->lane).noteAsideEnd(flight->deadline - now());
+      relief.stallOf(flight->traffic).noteAsideEnd(flight->deadline - now());
     } else {
-      relief.stallOf(flight->lane).noteEnd();
+      relief.stallOf(flight->traffic).noteEnd();
     }
-    flight->connection->load(flight->lane).requests--;
+    flight->connection->load(flight->traffic).requests--;
     releaseBytes(*flight);
     flights.erase(flight);
   }
@@ -430,7 +439,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   // The error of a batch may be another key's, or may come from the batch's short time.
   void sendAlone(Call& get, const Failure& failure) {
-    get.plan.lane = Lane::READS;
+    get.plan.traffic = TrafficClass::READS;
     if (failure.retryAfter > 0 * kj::SECONDS) return repeatLater(get, failure);
     enqueue(get);
   }
@@ -445,8 +454,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     if (std::exchange(isConnecting, true)) return;
     auto ended = stores.connect().then([this](const std::optional<Error>& refusal) {
       if (refusal) {
-        for (Lane lane : LANES) {
-          if (lane != Lane::TRANSACTION_CALLS) rejectWaiting(lane, *refusal);
+        for (TrafficClass traffic : TRAFFIC_CLASSES) {
+          if (traffic != TrafficClass::TRANSACTION_CALLS) rejectWaiting(traffic, *refusal);
         }
       } else if (stores.current()) {
         connectBackoff = {};
@@ -461,7 +470,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     }));
   }
 
-  // An alarm that comes too early costs one idle turn, so only an earlier time replaces it.
+  // An alarm that comes too early costs one idle iteration, so only an earlier time replaces it.
   void setAlarm() {
     std::optional<kj::TimePoint> earliest;
     auto consider = [&](kj::TimePoint time) { earliest = std::min(earliest.value_or(time), time); };
@@ -490,9 +499,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   Notices notifier;
   Stores stores;
   Relief relief{timer, stores};
-  // By lane: the calls that wait for a connection or for room, by their last start.
-  std::array<Schedule, LANES.size()> waiting;
-  std::array<Pace, LANES.size()> paces;
+  // By traffic class: the calls that wait for a connection or for a slot, by their last start.
+  std::array<Schedule, TRAFFIC_CLASSES.size()> waiting;
+  std::array<Pace, TRAFFIC_CLASSES.size()> paces;
   // The calls that wait for their next try, by its start.
   Schedule paused;
   // The calls in flight, by the end of their grace.

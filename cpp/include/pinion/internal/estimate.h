@@ -10,7 +10,7 @@ namespace pinion::internal {
 inline kj::Promise<Usage> estimate(Dispatcher& dispatcher, Deadline deadline, Range range) {
   checkOrder(range);
   if (isEmpty(range)) return Usage{};
-  Plan plan{Lane::READS, Effect::READ, deadline, range.start.size() + range.end.size()};
+  Plan plan{TrafficClass::READS, Effect::READ, deadline, range.start.size() + range.end.size()};
   auto send = [range = kj::mv(range)](Connection& to, const Plan& plan) {
     auto request = to.admin().usageRequest(plan.sizeHint());
     auto asked = request.initRanges(1)[0];

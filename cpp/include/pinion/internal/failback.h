@@ -7,7 +7,7 @@
 
 namespace pinion::internal {
 
-class Returns {
+class Failback {
  public:
   bool isDue(kj::TimePoint time) const { return time >= next; }
 

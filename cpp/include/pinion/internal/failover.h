@@ -84,7 +84,7 @@ class Stores {
   }
 
   bool isReturnDue(kj::TimePoint time) const {
-    return returns.isDue(time) && !isReturning && current();
+    return failback.isDue(time) && !isReturning && current();
   }
 
   // Moves to the first preferred endpoint that serves. Needs a current connection.
@@ -94,11 +94,11 @@ class Stores {
     auto ended = Race::run(dialer, cluster, {order.before(*latest)}, {true}, findings);
     return ended.then([this, findings] {
       isReturning = false;
-      returns.noteLook(now());
+      failback.noteLook(now());
       const Opened& fresh = findings->winner;
       if (!fresh || !fits(*fresh) || fresh->hasStoreOf(*latest)) return;
       moveTo(fresh);
-      returns.noteReturn(now());
+      failback.noteReturn(now());
     });
   }
 
@@ -205,7 +205,7 @@ class Stores {
     const std::string& to = fresh->endpoint().text;
     std::string way = " from " + old->endpoint().text + " to " + to;
     if (old->isUsable()) return notices.post({Notice::Kind::MOVED, "moved" + way, to});
-    returns.noteFailover(now());
+    failback.noteFailover(now());
     notices.post({Notice::Kind::FAILOVER, "failed over" + way + ": " + old->whyLeft(), to});
   }
 
@@ -227,7 +227,7 @@ class Stores {
   std::list<Opened> all;
   // Of the latest `connect` that has failed since the last connection, or else the one under way.
   std::shared_ptr<Findings> failure;
-  Returns returns;
+  Failback failback;
   bool isReturning = false;
   kj::TimePoint nextDiscovery = now();
   Backoff leaves;

@@ -1,8 +1,9 @@
 // Raw gets, alone and combined.
 //
-// The gets of one turn of the event loop go as one `Raw.batch`, which saves the library's work for
-// all but one. A get that the batch does not answer with a value or `notFound` is sent again alone.
-// So each get ends with its own error, and a key that is too large or forbidden harms no other.
+// The gets of one iteration of the event loop go as one `Raw.batch`, which saves the library's work
+// for all but one. A get that the batch does not answer with a value or `notFound` is sent again
+// alone. So each get ends with its own error, and a key that is too large or forbidden harms no
+// other.
 #pragma once
 
 #include "call.h"
@@ -19,7 +20,8 @@ inline constexpr size_t OPERATION_BYTES = 40;
 class Get : public CallFor<Value> {
  public:
   Get(kj::PromiseFulfiller<Value>& fulfiller, Deadline deadline, Bytes key)
-      : CallFor(fulfiller, {Lane::GETS, Effect::READ, deadline, key.size() + OPERATION_BYTES}),
+      : CallFor(fulfiller,
+                {TrafficClass::GETS, Effect::READ, deadline, key.size() + OPERATION_BYTES}),
         key(std::move(key)) {}
 
   // Sends all gets of the flight, of which this one has the earliest deadline.

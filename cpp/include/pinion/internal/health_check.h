@@ -17,7 +17,7 @@ enum class Verdict {
   REFUSES,
 };
 
-class Doubt {
+class HealthCheck {
  public:
   // The ticks in the option `failoverAfter`.
   static constexpr size_t TICKS_OF_FAILOVER = 8;

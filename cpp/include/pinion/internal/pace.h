@@ -1,5 +1,5 @@
-// When more calls arrive than the store can serve, the first in line has little time left. It gives
-// way to newer calls, or all would end just after their deadlines.
+// When more calls arrive than the store can serve, the first in the queue has little time left. It
+// gives way to newer calls, or all would end just after their deadlines.
 #pragma once
 
 #include <kj/time.h>
@@ -23,14 +23,14 @@ class Pace {
   void count(kj::TimePoint time, size_t inFlight) {
     kj::TimePoint start = lapStart.value_or(time);
     lapStart = start;
-    places = std::max(places, inFlight);
-    if (++passed < places || time == start) return;
+    slots = std::max(slots, inFlight);
+    if (++passed < slots || time == start) return;
     kj::Duration lap = time - start;
     took = std::max(std::min(lap, longestLap), faded(took, lap));
     longestLap = std::max(lap, faded(longestLap, lap));
     lapStart = time;
     passed = 0;
-    places = inFlight;
+    slots = inFlight;
   }
 
  private:
@@ -44,10 +44,10 @@ class Pace {
 
   size_t passed = 0;
   // The most requests in flight in this lap. Just after a batch of answers there are fewer.
-  size_t places = 0;
+  size_t slots = 0;
   std::optional<kj::TimePoint> lapStart;
   kj::Duration longestLap = 0 * kj::SECONDS;
-  // The second longest recent lap. After one slow lap, the line may move quickly again.
+  // The second longest recent lap. After one slow lap, the queue may move quickly again.
   kj::Duration took = 0 * kj::SECONDS;
 };
 

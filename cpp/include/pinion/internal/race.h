@@ -94,7 +94,7 @@ class Race {
     Candidates all;
     Candidates rest;
     // Counts the calls of `advance`. Only the latest attempt may begin the next one.
-    size_t turn = 0;
+    size_t step = 0;
     size_t dialed = 0;
     size_t pending = 0;
     // Every candidate has failed or has had its head start.
@@ -103,7 +103,7 @@ class Race {
 
   void advance(Track& track) {
     if (!end->isWaiting()) return;
-    size_t turn = ++track.turn;
+    size_t step = ++track.step;
     track.isOver = track.rest.empty();
     if (track.isOver) {
       if (&track == &tracks.back() && track.pending == 0) repeatLater(track);
@@ -118,15 +118,15 @@ class Race {
     auto judged = attempt.catch_([this, address = candidate.address](kj::Exception&& exception) {
       findings->losses.push_back({dialer.explain(exception, address), address.isGiven()});
     });
-    auto ended = judged.then([this, &track, turn] {
+    auto ended = judged.then([this, &track, step] {
       track.pending--;
       // A late resolver may have added candidates to a track that was over.
-      if (turn == track.turn || track.isOver) advance(track);
+      if (step == track.step || track.isOver) advance(track);
     });
     steps.add(ended.eagerlyEvaluate(nullptr));
     auto waited = dialer.afterHeadStart(track.dialed + track.rest.size());
-    auto passed = waited.then([this, &track, turn] {
-      if (turn == track.turn) advance(track);
+    auto passed = waited.then([this, &track, step] {
+      if (step == track.step) advance(track);
     });
     steps.add(passed.eagerlyEvaluate(nullptr));
   }

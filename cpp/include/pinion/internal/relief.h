@@ -1,4 +1,4 @@
-// Gives the calls behind a stalled lane a new connection to the same store.
+// Gives the calls behind a stalled traffic class a new connection to the same store.
 #pragma once
 
 #include "failover.h"
@@ -10,15 +10,15 @@ class Relief {
  public:
   Relief(kj::Timer& timer, Stores& stores) : timer(timer), stores(stores) {}
 
-  Stall& stallOf(Lane lane) { return stalls.at(static_cast<size_t>(lane)); }
+  Stall& stallOf(TrafficClass traffic) { return stalls.at(static_cast<size_t>(traffic)); }
 
-  // Notes whether the lane's first call waits for room on the current connection.
-  void noteBlocked(Lane lane, bool isBlocked) {
-    blocked.at(static_cast<size_t>(lane)) = isBlocked;
-    if (!isBlocked) stallOf(lane).reset();
+  // Notes whether the traffic class's first call waits for a slot on the current connection.
+  void noteBlocked(TrafficClass traffic, bool isBlocked) {
+    blocked.at(static_cast<size_t>(traffic)) = isBlocked;
+    if (!isBlocked) stallOf(traffic).reset();
   }
 
-  // When `tick` is due, if calls wait for room.
+  // When `tick` is due, if calls wait for a slot.
   std::optional<kj::TimePoint> dueAt() const {
     bool isAnyBlocked = std::find(blocked.begin(), blocked.end(), true) != blocked.end();
     return isAnyBlocked ? std::optional(nextTick) : std::nullopt;
@@ -29,11 +29,11 @@ class Relief {
     if (time < nextTick || !dueAt()) return false;
     nextTick = time + Stall::TICK;
     isStalled = false;
-    for (Lane lane : LANES) {
-      if (!blocked.at(static_cast<size_t>(lane))) continue;
-      bool isSlow = lane == Lane::WATCHES || hasLimit;
+    for (TrafficClass traffic : TRAFFIC_CLASSES) {
+      if (!blocked.at(static_cast<size_t>(traffic))) continue;
+      bool isSlow = traffic == TrafficClass::WATCHES || hasLimit;
       kj::Duration patience = isSlow ? Stall::LONG_PATIENCE : Stall::PATIENCE;
-      isStalled = stallOf(lane).tick(patience) || isStalled;
+      isStalled = stallOf(traffic).tick(patience) || isStalled;
     }
     return isStalled && !isRelieving;
   }
@@ -64,8 +64,8 @@ class Relief {
  private:
   kj::Timer& timer;
   Stores& stores;
-  std::array<Stall, LANES.size()> stalls;
-  std::array<bool, LANES.size()> blocked{};
+  std::array<Stall, TRAFFIC_CLASSES.size()> stalls;
+  std::array<bool, TRAFFIC_CLASSES.size()> blocked{};
   kj::TimePoint nextTick = now();
   // At the latest tick.
   bool isStalled = false;

@@ -50,7 +50,7 @@ inline Timestamp readCommit(pinion_txn::CommitAnswer::Reader answer) {
 
 template <typename Item>
 kj::Promise<std::vector<Item>> readSnapshot(Dispatcher& dispatcher, Deadline deadline, Keys keys) {
-  Plan plan{Lane::READS, Effect::READ, deadline, bytesOf(keys)};
+  Plan plan{TrafficClass::READS, Effect::READ, deadline, bytesOf(keys)};
   auto read = [count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
     return toItems<Item>(answer, count);
   };
@@ -68,7 +68,7 @@ inline kj::Promise<Timestamp> askOutcome(Dispatcher& dispatcher, kj::Duration ti
                                          uint64_t startTs, std::string key, uint64_t generation) {
   // A store that is cut off from the others uses all the time that it gets.
   kj::Duration tryMax = std::min(timeout / 4, 3 * kj::SECONDS);
-  Plan plan{Lane::READS, Effect::READ, Deadline(timeout), key.size(), tryMax};
+  Plan plan{TrafficClass::READS, Effect::READ, Deadline(timeout), key.size(), tryMax};
   auto send = [startTs, key = kj::mv(key), generation](Connection& to, const Plan& plan) {
     checkGeneration(generation, to, ErrorKind::FAILED);
     auto request = to.txn().outcomeRequest(plan.sizeHint());
@@ -159,7 +159,7 @@ class Session : public std::enable_shared_from_this<Session> {
                                            kj::mv(conditions));
   }
 
-  // Begins the next try, which first waits in line for the keys of the earlier ones.
+  // Begins the next try, which first waits for the keys of the earlier ones.
   kj::Promise<void> restart() {
     auto send = [self = shared_from_this()](Connection&, const Plan& plan) {
       return self->transaction().restartRequest(plan.sizeHint()).send().dropPipeline();
@@ -193,7 +193,7 @@ class Session : public std::enable_shared_from_this<Session> {
   class Admission : public CallFor<Permit> {
    public:
     Admission(kj::PromiseFulfiller<Permit>& fulfiller, Deadline deadline, uint64_t generation)
-        : CallFor(fulfiller, {Lane::TRANSACTIONS, Effect::READ, deadline, 0}),
+        : CallFor(fulfiller, {TrafficClass::TRANSACTIONS, Effect::READ, deadline, 0}),
           generation(generation) {}
 
     kj::Promise<void> send(Flight& flight) override {
@@ -228,7 +228,7 @@ class Session : public std::enable_shared_from_this<Session> {
       // If one of several parts is denied, the others must not be committed.
       std::optional<decltype(commit())> answer;
       if (parts.size() == 1) answer = commit();
-      // The commit may wait for a lock, whose owner needs room for its own calls.
+      // The commit may wait for a lock, whose owner needs slots for its own calls.
       auto committed = written.then([&dispatcher = *session->dispatcher, &flight,
                                      commit = kj::mv(commit), answer = kj::mv(answer)]() mutable {
         dispatcher.releaseBytes(flight);
@@ -256,7 +256,8 @@ class Session : public std::enable_shared_from_this<Session> {
   };
 
   Plan planFor(Effect effect, size_t bytes) const {
-    return {Lane::TRANSACTION_CALLS, effect, deadline, bytes, TIMEOUT_MAX, permit.connection};
+    return {TrafficClass::TRANSACTION_CALLS, effect, deadline, bytes, TIMEOUT_MAX,
+            permit.connection};
   }
 
   pinion_txn::Transaction::Client& transaction() {

@@ -27,7 +27,8 @@ class ScanSource final : public Source<Pair> {
       request.setTimeoutMs(plan.timeoutMs());
       return request.send().dropPipeline();
     };
-    Plan plan{Lane::READS, Effect::READ, Deadline(timeout), rest.start.size() + rest.end.size()};
+    Plan plan{TrafficClass::READS, Effect::READ, Deadline(timeout),
+              rest.start.size() + rest.end.size()};
     return dispatcher->call<void>(plan, send, [this](ScanAnswer::Reader answer) { read(answer); });
   }
 
@@ -103,7 +104,8 @@ class Polls {
       origin.fix();
     };
     size_t bytes = range.start.size() + range.end.size() + (position ? position->size() : 0);
-    Plan plan{position ? Lane::WATCHES : Lane::READS, Effect::READ, Deadline(timeout), bytes};
+    TrafficClass traffic = position ? TrafficClass::WATCHES : TrafficClass::READS;
+    Plan plan{traffic, Effect::READ, Deadline(timeout), bytes};
     return dispatcher->call<void>(plan, send, reader);
   }
 
@@ -112,11 +114,12 @@ class Polls {
       "the stores no longer have the changes after this position: begin a new watch, and scan the "
       "range again";
 
-  // Watches beyond the lane's bound take turns. Shorter waits keep a round within a second, and
-  // well within the timeout.
+  // Watches beyond the traffic class's bound take turns. Shorter waits keep a round within a
+  // second, and well within the timeout.
   uint32_t waitMs(Connection& to) const {
-    size_t polls = to.load(Lane::WATCHES).requests + dispatcher->waitingCount(Lane::WATCHES);
-    size_t pollsMax = REQUESTS_MAX.at(static_cast<size_t>(Lane::WATCHES));
+    size_t polls =
+        to.load(TrafficClass::WATCHES).requests + dispatcher->waitingCount(TrafficClass::WATCHES);
+    size_t pollsMax = REQUESTS_MAX.at(static_cast<size_t>(TrafficClass::WATCHES));
     if (polls <= pollsMax) return WAIT_MS_MAX;
     size_t roundMs = std::min<size_t>(timeout / 4 / kj::MILLISECONDS, WAIT_MS_MAX);
     return std::max<size_t>(roundMs * pollsMax / polls, 1);

@@ -1,8 +1,9 @@
-// Finds out when a lane is stalled: calls wait for room, and no request has ended for a while.
+// Finds out when a traffic class is stalled: calls wait for a slot, and no request has ended for a
+// while.
 //
 // The requests in flight may wait for a lost range or for a lock, and an open transaction for one
 // that is nested in it. They are then set aside: they keep their connection, and later calls get a
-// new one. An overloaded store still answers some calls, so it stalls no lane.
+// new one. An overloaded store still answers some calls, so it stalls no traffic class.
 #pragma once
 
 #include <kj/time.h>
@@ -16,7 +17,7 @@ class Stall {
  public:
   // Ticks are counted, so that a pause of this process is no stall.
   static constexpr kj::Duration TICK = 20 * kj::MILLISECONDS;
-  // How long a lane must stand still.
+  // How long a traffic class must stand still.
   static constexpr kj::Duration PATIENCE = 250 * kj::MILLISECONDS;
   // The same for polls, which wait up to a second by their nature, and for a user with a limit. If
   // that holds the calls back, it refuses one within this time.
@@ -30,8 +31,8 @@ class Stall {
     hasAsideEnded = hasAsideEnded || timeLeft > PATIENCE;
   }
 
-  // Returns whether the lane is stalled. While the requests that were set aside stay stuck, the
-  // next ones get only a tick, so that a long line of stuck calls passes quickly.
+  // Returns whether the traffic class is stalled. While the requests that were set aside stay
+  // stuck, the next ones get only a tick, so that a long queue of stuck calls passes quickly.
   bool tick(kj::Duration patience) {
     bool hadMoved = std::exchange(hasMoved, false);
     bool isProgress = std::exchange(hasAsideEnded, false) || (hadMoved && asideCount == 0);

@@ -38,7 +38,7 @@ class SnapshotScanSource final : public Source<VersionedPair> {
       hasEnded = query.pass(page);
       items = std::move(page.pairs);
     };
-    Plan plan{Lane::READS, Effect::READ, Deadline(timeout), query.bytes()};
+    Plan plan{TrafficClass::READS, Effect::READ, Deadline(timeout), query.bytes()};
     return dispatcher->call<void>(plan, send, read);
   }
 
