@@ -15,7 +15,7 @@ use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 
 /// The report's name in the destination.
-pub(crate) const FILE_NAME: &str = "salvage-report.jsonl";
+pub const FILE_NAME: &str = "salvage-report.jsonl";
 /// Findings of each kind that are printed as text at most, and the bytes of a key among them.
 const LINES_MAX: usize = 10;
 const KEY_BYTES_MAX: usize = 80;
