@@ -10,17 +10,17 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// How long a task of the latency lane may run before it should let others run. Such tasks are
+/// How long a task of the latency queue may run before it should let others run. Such tasks are
 /// short but for long scans and batches. Letting others run may cost a system call.
 pub(crate) const SLICE_LATENCY: Duration = Duration::from_micros(400);
-/// How long one of the throughput lane may while the latency lane has something to do, and while it
-/// has not. A call takes several iterations of the reactor and waits that long at each: with 100
+/// How long one of the throughput queue may while the latency queue has something to do, and while
+/// it has not. A call takes several iterations of the reactor and waits that long at each: with 100
 /// us, a flush beside 38,000 puts a second left no time to make up for a pause.
 const SLICE_BESIDE: Duration = Duration::from_micros(40);
 const SLICE_ALONE: Duration = Duration::from_micros(200);
-/// Its longest slice, however long the latency lane has run.
+/// Its longest slice, however long the latency queue has run.
 const SLICE_MAX: Duration = Duration::from_millis(5);
-/// While both lanes have work, the latency lane runs so many times as long as the other.
+/// While both queues have work, the latency queue runs so many times as long as the other.
 const LATENCY_WEIGHT: u32 = 5;
 /// A task is counted if it runs longer than these times without a pause. Each has its name.
 pub(crate) const LONG_TASKS: [(Duration, &str); 3] = [
@@ -29,8 +29,9 @@ pub(crate) const LONG_TASKS: [(Duration, &str); 3] = [
     (Duration::from_millis(100), "100ms"),
 ];
 
-/// The throughput lane's next slice, after the latency lane has run for so long. Work that writers
-/// wait for gets as much time as the calls: nobody slows the entries that a follower is sent.
+/// The throughput queue's next slice, after the latency queue has run for so long. Work that
+/// writers wait for gets as much time as the calls: nobody slows the entries that a follower is
+/// sent.
 pub(crate) fn throughput_slice(latency_took: Duration) -> Duration {
     match latency_took.is_zero() || crate::os::pacing::is_hurried() {
         true => latency_took.clamp(SLICE_ALONE, SLICE_MAX),
@@ -40,7 +41,7 @@ pub(crate) fn throughput_slice(latency_took: Duration) -> Duration {
 
 /// Which of the core's two task queues a task runs in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Lane {
+pub enum TaskQueue {
     /// Requests, Raft, the log: whoever waits for an answer waits for these.
     #[default]
     Latency,
@@ -132,23 +133,23 @@ impl<T> Future for JoinHandle<T> {
     }
 }
 
-/// Starts a task in the latency lane. It runs on whether or not the handle is kept, as long as its
+/// Starts a task in the latency queue. It runs on whether or not the handle is kept, as long as its
 /// core's main future runs.
 #[inline]
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
-    spawn_in(Lane::Latency, future)
+    spawn_in(TaskQueue::Latency, future)
 }
 
-/// Starts a task in `lane`. It runs on whether or not the handle is kept, as long as its core's
+/// Starts a task in `queue`. It runs on whether or not the handle is kept, as long as its core's
 /// main future runs.
 #[inline]
 pub fn spawn_in<T: 'static>(
-    lane: Lane,
+    queue: TaskQueue,
     future: impl Future<Output = T> + 'static,
 ) -> JoinHandle<T> {
     let (work, handle) = with_handle(future);
     dispatch! {
-        real => crate::event_loop::task::spawn_in(lane, work),
+        real => crate::event_loop::task::spawn_in(queue, work),
         // Virtual time knows no shares: any ready task may be next.
         simulated(here) => here.spawn(work),
     }

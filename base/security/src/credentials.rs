@@ -3,10 +3,10 @@
 //! The present state is an immutable value that all threads share. A reload replaces it without a
 //! lock, and open connections keep the one that they began with.
 
-use crate::discord::Discord;
 use crate::stream::{Layer, Reached};
 use crate::tls::records::Records;
 use crate::tls::{self, HANDSHAKE, ServerConnection, Tls};
+use crate::tls_mismatch::TlsMismatch;
 use crate::{Authority, Certificate, Digest, Error, Folder, Proof, Secret, Stream, Subject};
 use crate::{Kind, ShutOut, gate, simulated};
 use arc_swap::ArcSwap;
@@ -67,7 +67,7 @@ struct Shared {
     /// Only a store knows of any.
     shut_out: ArcSwap<ShutOut>,
     /// Only a store notes any.
-    discord: Discord,
+    tls_mismatch: TlsMismatch,
     /// It grows with each change of the state.
     generation: AtomicU64,
 }
@@ -143,7 +143,7 @@ impl Credentials {
     fn replace(&self, state: State) {
         self.shared.state.store(Arc::new(state));
         self.shared.generation.fetch_add(1, Ordering::Release);
-        self.shared.discord.forget();
+        self.shared.tls_mismatch.forget();
     }
 
     /// Reads the folder again, and returns whether it has changed. It blocks the thread. After an
@@ -194,14 +194,14 @@ impl Credentials {
                 self.note_refusal(&refusal.to_string())
             }
             Some(Error::Tls(why)) => {
-                self.shared.discord.note(why.clone(), false, pinion_runtime::now());
+                self.shared.tls_mismatch.note(why.clone(), false, pinion_runtime::now());
             }
             _ => {}
         }
     }
 
-    pub(crate) fn discord(&self) -> &Discord {
-        &self.shared.discord
+    pub(crate) fn tls_mismatch(&self) -> &TlsMismatch {
+        &self.shared.tls_mismatch
     }
 
     /// Fails unless the certificate is for this store. Later ones must be too.
@@ -402,7 +402,7 @@ impl Credentials {
     /// revoked one. A client's credentials ignore it.
     pub fn note_refusal(&self, why: &str) {
         if self.shared.is_store {
-            self.shared.discord.note(why.to_owned(), true, pinion_runtime::now());
+            self.shared.tls_mismatch.note(why.to_owned(), true, pinion_runtime::now());
         }
     }
 

@@ -150,7 +150,7 @@ impl Gate {
         }
         // If the system region takes this store, the fault is the other store's. So it is if this
         // store refuses the other, and has been taken since its start.
-        let failure = self.0.credentials.discord().lasting(now())?;
+        let failure = self.0.credentials.tls_mismatch().lasting(now())?;
         let was_taken = self.0.confirmed.load().is_some();
         (!self.is_confirmed() && (failure.is_refused || !was_taken)).then(|| {
             format!(
@@ -162,8 +162,8 @@ impl Gate {
 
     /// Why connections to another store keep failing, if certificates are the cause. The fault may
     /// be that store's.
-    pub fn discord(&self) -> Option<String> {
-        self.0.credentials.discord().lasting(now()).map(|failure| failure.why.clone())
+    pub fn tls_mismatch(&self) -> Option<String> {
+        self.0.credentials.tls_mismatch().lasting(now()).map(|failure| failure.why.clone())
     }
 
     /// The quotas under which the store refuses writes.

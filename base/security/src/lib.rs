@@ -19,7 +19,6 @@ mod certificate;
 mod credentials;
 mod der;
 mod digest;
-mod discord;
 mod error;
 mod exceeded;
 mod folder;
@@ -37,6 +36,7 @@ mod stream;
 mod subject;
 pub mod table;
 pub mod tls;
+mod tls_mismatch;
 
 pub use authority::{Authority, Key};
 pub use certificate::{Certificate, utc};

@@ -3,12 +3,12 @@
 //! All cores share a bucket without a lock. It counts in time: at 1,000 calls a second, a call
 //! costs 1 ms. This is the generic cell rate algorithm with a second word:
 //!
-//! - A connection takes a *place* at the end of the bucket's line. When the bucket's clock reaches
-//!   that place, the connection may spend one portion. So connections take turns.
+//! - A connection takes a *position* at the end of the bucket's queue. When the bucket's clock
+//!   reaches that position, the connection may spend one portion. So connections take turns.
 //! - What a connection spends beyond its portion sets the clock back, and what it leaves unused
 //!   sets it forward. So a debt delays all who wait, and keeps their order.
-//! - A connection that was refused may be absent when its place is due. If a later place is served
-//!   meanwhile, it passes when it comes back, whatever that one has spent.
+//! - A connection that was refused may be absent when its position is due. If a later position is
+//!   served meanwhile, it passes when it comes back, whatever that one has spent.
 //!
 //! All words wrap around. Only their differences have a meaning.
 
@@ -51,15 +51,15 @@ pub struct Bucket {
     price_ps: i64,
     /// By how many nanoseconds the bucket's clock is behind the store's.
     lag: AtomicU64,
-    /// The end of the line, by the bucket's clock.
+    /// The end of the queue, by the bucket's clock.
     tail: AtomicU64,
-    /// The latest place that was served.
+    /// The latest position that was served.
     served: AtomicU64,
 }
 
 /// The time by a bucket's clock at which a portion is due.
 #[derive(Clone, Copy, Debug)]
-pub struct Place(u64);
+pub struct QueuePosition(u64);
 
 impl Buckets {
     /// Lets a poll of a watch pass in spite of a debt, unless earlier ones have used up their share
@@ -101,38 +101,38 @@ impl Bucket {
         self.price_ps
     }
 
-    /// The time of the rate that a connection may spend when its place in line is due.
+    /// The time of the rate that a connection may spend when its position in the queue is due.
     pub fn portion_ns(&self) -> i64 {
         PORTION_NS.max(self.price_ps / PS_PER_NS)
     }
 
-    /// Joins the line. The place must be spent, or [refunded](Self::refund).
-    pub fn take_place(&self, now: Instant) -> Place {
-        self.extend_line(self.portion_ns(), now)
+    /// Joins the queue. The position must be spent, or [refunded](Self::refund).
+    pub fn enqueue(&self, now: Instant) -> QueuePosition {
+        self.extend_queue(self.portion_ns(), now)
     }
 
-    /// The time until a place is due, unless others spend more or less than their portions.
-    pub fn wait_for(&self, place: Place, now: Instant) -> Duration {
-        let ahead_ns = place.0.wrapping_sub(self.clock(now)).cast_signed();
+    /// The time until a position is due, unless others spend more or less than their portions.
+    pub fn wait_for(&self, position: QueuePosition, now: Instant) -> Duration {
+        let ahead_ns = position.0.wrapping_sub(self.clock(now)).cast_signed();
         Duration::from_nanos(ahead_ns.try_into().unwrap_or(0))
     }
 
-    /// Notes that a place has got its portion.
-    pub fn note_served(&self, place: Place) {
+    /// Notes that a position has got its portion.
+    pub fn note_served(&self, position: QueuePosition) {
         let advance =
-            |served: u64| (place.0.wrapping_sub(served).cast_signed() > 0).then_some(place.0);
+            |served: u64| (position.0.wrapping_sub(served).cast_signed() > 0).then_some(position.0);
         let _ = self.served.fetch_update(Relaxed, Relaxed, advance);
     }
 
-    /// Whether a later place has been served.
-    pub fn has_passed(&self, place: Place) -> bool {
-        self.served.load(Relaxed).wrapping_sub(place.0).cast_signed() > 0
+    /// Whether a later position has been served.
+    pub fn has_passed(&self, position: QueuePosition) -> bool {
+        self.served.load(Relaxed).wrapping_sub(position.0).cast_signed() > 0
     }
 
-    /// Counts what was spent without a place.
+    /// Counts what was spent without a position.
     pub fn charge(&self, cost_ns: u64, now: Instant) {
         // Time in which the bucket was full must not pay for it.
-        self.extend_line(0, now);
+        self.extend_queue(0, now);
         self.lag.fetch_add(cost_ns, Relaxed);
     }
 
@@ -145,8 +145,8 @@ impl Bucket {
         now.as_nanos().wrapping_sub(self.lag.load(Relaxed))
     }
 
-    /// Returns where the line has ended before.
-    fn extend_line(&self, length_ns: i64, now: Instant) -> Place {
+    /// Returns where the queue has ended before.
+    fn extend_queue(&self, length_ns: i64, now: Instant) -> QueuePosition {
         let earliest = self.clock(now).wrapping_add_signed(-BURST_NS);
         let start = |tail: u64| match tail.wrapping_sub(earliest).cast_signed() {
             ..0 => earliest,
@@ -154,7 +154,7 @@ impl Bucket {
         };
         let extend = |tail| Some(start(tail).wrapping_add_signed(length_ns));
         let (Ok(tail) | Err(tail)) = self.tail.fetch_update(Relaxed, Relaxed, extend);
-        Place(start(tail))
+        QueuePosition(start(tail))
     }
 }
 
@@ -196,15 +196,15 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn a_debt_delays_the_whole_line_and_a_refund_advances_it() {
+    fn a_debt_delays_the_whole_queue_and_a_refund_advances_it() {
         // The second bucket has seen so many refunds that its words wrap around.
         for lag in [0, 5_000_000_000_u64.wrapping_sub(u64::MAX)] {
             let now = Instant::from_nanos(5_000_000_000);
             let bucket = Bucket::new(Some(10), now);
             bucket.lag.store(lag, Relaxed);
             bucket.tail.fetch_sub(lag, Relaxed);
-            let places = [(); 4].map(|()| bucket.take_place(now));
-            let waits = || places.map(|place| bucket.wait_for(place, now).as_millis());
+            let positions = [(); 4].map(|()| bucket.enqueue(now));
+            let waits = || positions.map(|position| bucket.wait_for(position, now).as_millis());
             assert_eq!(waits(), [0, 0, 100, 200]);
             bucket.charge(1_000_000_000, now);
             assert_eq!(waits(), [900, 1000, 1100, 1200]);
@@ -218,7 +218,7 @@ mod tests {
         let bucket = Bucket::new(Some(1000), Instant::default());
         let now = Instant::default() + Duration::from_hours(1);
         bucket.charge(1_000_000_000, now);
-        assert_eq!(bucket.wait_for(bucket.take_place(now), now), 900 * MS);
+        assert_eq!(bucket.wait_for(bucket.enqueue(now), now), 900 * MS);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use crate::cache::BlockCache;
 use crate::table::{HiddenSearch, Predecessors, Refill};
 use crate::tree::{Levels, TableHandle};
-use pinion_runtime::{Lane, spawn_in};
+use pinion_runtime::{TaskQueue, spawn_in};
 use std::rc::Rc;
 
 /// The tables whose cached data a flush may overwrite.
@@ -16,7 +16,7 @@ pub(super) fn older(levels: &Levels) -> Predecessors {
 /// Evicts what the family's newer tables hide, and runs a flush's refill in that room.
 pub(super) fn start_after_flush(levels: &Levels, mut refill: Refill) {
     let tables: Vec<_> = levels.tables().map(|it| it.table.clone()).collect();
-    spawn_in(Lane::Throughput, async move {
+    spawn_in(TaskQueue::Throughput, async move {
         let freed = HiddenSearch::run(&tables, refill.first_key(), refill.bytes()).await;
         drop(tables);
         refill.truncate(freed);
@@ -45,7 +45,7 @@ pub(super) fn start<'a>(
         return;
     }
     let cache = cache.clone();
-    spawn_in(Lane::Throughput, async move {
+    spawn_in(TaskQueue::Throughput, async move {
         for (table, offsets) in parts {
             cache.evict_within(table, offsets).await;
         }

@@ -12,7 +12,7 @@ use crate::manifest::{TableRef, table_file_name};
 use crate::table::{Table, TableId};
 use bytes::Bytes;
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, File, OpenOptions};
-use pinion_runtime::{Instant, JoinHandle, Lane, compiled_once, spawn_in};
+use pinion_runtime::{Instant, JoinHandle, TaskQueue, compiled_once, spawn_in};
 use pinion_types::RegionId;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -426,7 +426,7 @@ impl IncomingSnapshot {
             }
             Ok(())
         };
-        receiving.verifying = Some(spawn_in(Lane::Throughput, verify));
+        receiving.verifying = Some(spawn_in(TaskQueue::Throughput, verify));
     }
 
     /// Whether it can be installed.

@@ -1,6 +1,6 @@
 //! Which tree to flush or to compact next.
 //!
-//! Three tasks of the throughput lane: one flushes, one compacts, and one removes the tables that
+//! Three tasks of the throughput queue: one flushes, one compacts, and one removes the tables that
 //! nobody reads any more. A tree is flushed when its memtable is full; when all memtables together
 //! are over their budget (the largest goes); when the log that a start would replay is over its
 //! bound (the tree that holds the oldest log goes). [`Compactions`] chooses the tree to compact.
@@ -22,7 +22,7 @@ use super::throttle::Throttle;
 use crate::Error;
 use crate::patience::WaitingStep;
 use futures_util::future::select;
-use pinion_runtime::{Instant, Lane, Notify, compiled_once, fs, now, spawn_in};
+use pinion_runtime::{Instant, Notify, TaskQueue, compiled_once, fs, now, spawn_in};
 use pinion_types::{LogIndex, RegionId};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -128,10 +128,10 @@ impl Engine {
         self.0.maintenance.begin_task();
         self.0.maintenance.begin_task();
         self.0.maintenance.begin_task();
-        spawn_in(Lane::Throughput, self.clone().flush_loop());
-        spawn_in(Lane::Throughput, Compactions::run(self.clone()));
-        spawn_in(Lane::Throughput, self.clone().purge_loop());
-        spawn_in(Lane::Throughput, self.clone().space_loop());
+        spawn_in(TaskQueue::Throughput, self.clone().flush_loop());
+        spawn_in(TaskQueue::Throughput, Compactions::run(self.clone()));
+        spawn_in(TaskQueue::Throughput, self.clone().purge_loop());
+        spawn_in(TaskQueue::Throughput, self.clone().space_loop());
     }
 
     /// Lets the tasks that flush, compact and remove end what they are at, and waits until they

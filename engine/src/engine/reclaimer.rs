@@ -20,7 +20,7 @@ use crate::Error;
 use crate::compaction::{CompactionStep, Reclaim};
 use crate::tree::{Occasion, Waste};
 use pinion_runtime::cold::join_all;
-use pinion_runtime::{Instant, Lane, compiled_once, now, spawn_in};
+use pinion_runtime::{Instant, TaskQueue, compiled_once, now, spawn_in};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ impl Reclaimer {
         }
         let round = ReclaimPass { engine: engine.clone() };
         engine.0.maintenance.begin_task();
-        spawn_in(Lane::Throughput, async move {
+        spawn_in(TaskQueue::Throughput, async move {
             round.run().await;
             let maintenance = &round.engine.0.maintenance;
             maintenance.reclaimer.next_round.set(now() + ROUND_PAUSE);

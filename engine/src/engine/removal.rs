@@ -12,7 +12,7 @@ use crate::Error;
 use crate::log::{Durability, Record};
 use crate::tree::Files;
 use bytes::Bytes;
-use pinion_runtime::{Lane, compiled_once, fs, spawn_in};
+use pinion_runtime::{TaskQueue, compiled_once, fs, spawn_in};
 use pinion_types::RegionId;
 use std::io::ErrorKind::{CrossesDevices, NotFound};
 use std::path::{Path, PathBuf};
@@ -99,7 +99,7 @@ impl Engine {
     pub(crate) fn clear_in_background(&self, files: Rc<Files>, directory: Option<PathBuf>) {
         let engine = self.clone();
         self.0.maintenance.begin_task();
-        spawn_in(Lane::Throughput, async move {
+        spawn_in(TaskQueue::Throughput, async move {
             if let Err(error) = engine.clear(&files, directory.as_deref()).await {
                 log::warn!(
                     "{}: what was removed will go with the next start: {error}",

@@ -18,7 +18,7 @@ use pinion_capnp::link::RegionMessage;
 use pinion_engine::log::LogEntry;
 use pinion_engine::{Scrubbed, TableScrub};
 use pinion_raft::{Entry, Message, MessageKind};
-use pinion_runtime::{Lane, spawn_in};
+use pinion_runtime::{TaskQueue, spawn_in};
 use pinion_types::{LogIndex, PeerId, PeerRole, StoreId};
 use std::num::NonZeroU64;
 use std::rc::Rc;
@@ -73,7 +73,7 @@ pub(super) fn receive(driver: &Driver, peer: &Rc<Peer>, received: RegionMessage)
             if is_unsound || peer.last_entry().1 < index || !copies.begin_check(peer.id()) {
                 return send(&driver, &peer, from.store, answer(true));
             }
-            spawn_in(Lane::Throughput, async move {
+            spawn_in(TaskQueue::Throughput, async move {
                 let is_sound = has_sound_tables(&driver.core, &peer).await;
                 driver.core.repair().copies().end_check(peer.id());
                 send(&driver, &peer, from.store, answer(!is_sound));

@@ -327,7 +327,7 @@ impl Early {
             }
         };
         let found = std::mem::take(&mut self.found);
-        self.positions = log_positions::begin_life(data_dir, found, sender.cores()).await?;
+        self.positions = log_positions::begin_incarnation(data_dir, found, sender.cores()).await?;
         self.doubts.clone_from(&self.positions.doubts);
         tell_others(sender, own, &StartMessage::Identity(identity.encode(), self.doubts.clone()));
         Ok(identity)

@@ -159,9 +159,9 @@ pub fn marks(shard: &Shard) -> Vec<PeerMark> {
 }
 
 /// Whether the store has learned from another one that its logs went back: it then begins the list
-/// of its lives anew. To be asked of core 0.
+/// of its incarnations anew. To be asked of core 0.
 pub fn went_back(shard: &Shard) -> bool {
-    shard.core.repair().positions().get().lives.first > 0
+    shard.core.repair().positions().get().incarnations.first > 0
 }
 
 /// The files that the store of these cores has set aside.

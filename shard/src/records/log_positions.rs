@@ -1,5 +1,5 @@
 //! What a store records of the positions of logs, its own and those of the other stores: see
-//! [`pinion_types::lives`].
+//! [`pinion_types::incarnation`].
 //!
 //! The file `positions`, little-endian:
 //!
@@ -8,16 +8,16 @@
 //! | 0 | 8 | magic `PINIPOSI` |
 //! | 8 | 4 | version, 1 |
 //! | 12 | 8 | peers with lower ids may be forgotten; 0: none |
-//! | 20 | 8 | number of the first life of the list |
-//! | 28 | 4 | number of lives; for each: id 8, positions |
-//! | .. | 4 | number of other stores; for each: store id 8, number of its life 8, id 8, positions |
+//! | 20 | 8 | number of the first incarnation of the list |
+//! | 28 | 4 | number of incarnations; for each: id 8, positions |
+//! | .. | 4 | number of other stores; for each: store id 8, number of its incarnation 8, id 8, positions |
 //! | .. | 4 | number of doubted peers; for each: region 8, peer 8 |
 //! | last 4 | 4 | crc32 of everything before |
 //!
 //! Positions are the number of cores (2), and for each core the last durable group of its log (8).
 
 use bytes::{Buf, BufMut};
-use pinion_types::lives::{Life, Lives, Told};
+use pinion_types::incarnation::{Incarnation, Incarnations, ReportedPosition};
 use pinion_types::{PeerId, RegionId, StoreId};
 
 const MAGIC: &[u8; 8] = b"PINIPOSI";
@@ -39,22 +39,22 @@ pub struct Doubts {
 /// The content of the file `positions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPositions {
-    /// The lives of this store.
-    pub lives: Lives,
+    /// The incarnations of this store.
+    pub incarnations: Incarnations,
     /// What the other stores have reported, in the order of their ids.
-    pub others: Vec<(StoreId, Told)>,
+    pub others: Vec<(StoreId, ReportedPosition)>,
     /// What this store may have forgotten.
     pub doubts: Doubts,
 }
 
 impl LogPositions {
     /// What another store has reported last.
-    pub fn of(&self, store: StoreId) -> Option<&Told> {
+    pub fn of(&self, store: StoreId) -> Option<&ReportedPosition> {
         self.others.iter().find(|(other, _)| *other == store).map(|(_, remembered)| remembered)
     }
 
     /// Records a report of another store. Returns `false` if it is not new.
-    pub fn remember(&mut self, store: StoreId, told: Told) -> bool {
+    pub fn remember(&mut self, store: StoreId, told: ReportedPosition) -> bool {
         match self.others.binary_search_by_key(&store, |(other, _)| *other) {
             Ok(place) if self.others[place].1 == told => return false,
             Ok(place) => self.others[place].1 = told,
@@ -68,16 +68,16 @@ impl LogPositions {
         let mut bytes = MAGIC.to_vec();
         bytes.put_u32_le(VERSION);
         bytes.put_u64_le(self.doubts.forgotten_below.0);
-        bytes.put_u64_le(self.lives.first);
-        put_count(&mut bytes, self.lives.list.len());
-        for life in &self.lives.list {
-            put_life(&mut bytes, life);
+        bytes.put_u64_le(self.incarnations.first);
+        put_count(&mut bytes, self.incarnations.list.len());
+        for incarnation in &self.incarnations.list {
+            put_incarnation(&mut bytes, incarnation);
         }
         put_count(&mut bytes, self.others.len());
         for (store, remembered) in &self.others {
             bytes.put_u64_le(store.0);
             bytes.put_u64_le(remembered.number);
-            put_life(&mut bytes, &remembered.life);
+            put_incarnation(&mut bytes, &remembered.incarnation);
         }
         put_count(&mut bytes, self.doubts.peers.len());
         for (region, peer) in &self.doubts.peers {
@@ -97,14 +97,17 @@ impl LogPositions {
         }
         let mut read = Self::default();
         read.doubts.forgotten_below = PeerId(rest.try_get_u64_le().ok()?);
-        read.lives.first = rest.try_get_u64_le().ok()?;
+        read.incarnations.first = rest.try_get_u64_le().ok()?;
         for _ in 0..rest.try_get_u32_le().ok()? {
-            read.lives.list.push(get_life(&mut rest)?);
+            read.incarnations.list.push(get_incarnation(&mut rest)?);
         }
         for _ in 0..rest.try_get_u32_le().ok()? {
             let store = StoreId(rest.try_get_u64_le().ok()?);
             let number = rest.try_get_u64_le().ok()?;
-            read.others.push((store, Told { number, life: get_life(&mut rest)? }));
+            read.others.push((
+                store,
+                ReportedPosition { number, incarnation: get_incarnation(&mut rest)? },
+            ));
         }
         for _ in 0..rest.try_get_u32_le().ok()? {
             let region = RegionId(rest.try_get_u64_le().ok()?);
@@ -118,41 +121,42 @@ fn put_count(bytes: &mut Vec<u8>, count: usize) {
     bytes.put_u32_le(u32::try_from(count).expect("a store has fewer regions and lives"));
 }
 
-fn put_life(bytes: &mut Vec<u8>, life: &Life) {
-    bytes.put_u64_le(life.id);
-    bytes.put_u16_le(u16::try_from(life.positions.len()).expect("cores are counted in u16"));
-    for position in &life.positions {
+fn put_incarnation(bytes: &mut Vec<u8>, incarnation: &Incarnation) {
+    bytes.put_u64_le(incarnation.id);
+    bytes.put_u16_le(u16::try_from(incarnation.positions.len()).expect("cores are counted in u16"));
+    for position in &incarnation.positions {
         bytes.put_u64_le(*position);
     }
 }
 
-fn get_life(bytes: &mut &[u8]) -> Option<Life> {
+fn get_incarnation(bytes: &mut &[u8]) -> Option<Incarnation> {
     let id = bytes.try_get_u64_le().ok()?;
     let cores = bytes.try_get_u16_le().ok()?;
     let positions = (0..cores).map(|_| bytes.try_get_u64_le().ok()).collect::<Option<_>>()?;
-    Some(Life { id, positions })
+    Some(Incarnation { id, positions })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lives(positions: [u64; 2]) -> Lives {
-        let mut lives = Lives::default();
-        lives.begin(70, vec![0, 0], 2);
-        lives.begin(71, positions.to_vec(), 2);
-        lives
+    fn incarnations(positions: [u64; 2]) -> Incarnations {
+        let mut incarnations = Incarnations::default();
+        incarnations.begin(70, vec![0, 0], 2);
+        incarnations.begin(71, positions.to_vec(), 2);
+        incarnations
     }
 
     #[test]
     fn the_file_reads_back_and_a_damaged_one_does_not() {
-        let mut kept = LogPositions { lives: lives([3, 4]), ..LogPositions::default() };
+        let mut kept =
+            LogPositions { incarnations: incarnations([3, 4]), ..LogPositions::default() };
         kept.doubts.peers.push((RegionId(5), PeerId(6)));
         kept.doubts.forgotten_below = PeerId(99);
-        assert!(kept.remember(StoreId(9), lives([1, 2]).present().unwrap()));
-        assert!(kept.remember(StoreId(2), Told::default()));
-        assert!(!kept.remember(StoreId(2), Told::default()));
-        assert_eq!(kept.of(StoreId(9)), lives([1, 2]).present().as_ref());
+        assert!(kept.remember(StoreId(9), incarnations([1, 2]).present().unwrap()));
+        assert!(kept.remember(StoreId(2), ReportedPosition::default()));
+        assert!(!kept.remember(StoreId(2), ReportedPosition::default()));
+        assert_eq!(kept.of(StoreId(9)), incarnations([1, 2]).present().as_ref());
         let bytes = kept.encode();
         assert_eq!(LogPositions::decode(&bytes), Some(kept));
         for len in 0..bytes.len() {

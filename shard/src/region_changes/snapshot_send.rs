@@ -19,7 +19,7 @@ use crate::replica::storage::Made;
 use pinion_capnp::link;
 use pinion_capnp::link::SnapshotOffer;
 use pinion_raft::{Message, Snapshot, SnapshotMetadata};
-use pinion_runtime::{Lane, SemaphorePermit, spawn_in};
+use pinion_runtime::{SemaphorePermit, TaskQueue, spawn_in};
 use pinion_types::{PeerId, Refusal};
 use std::rc::Rc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl RegionChanges {
     /// Makes the snapshot that Raft has asked for.
     pub(crate) fn make_snapshot(&self, peer: &Rc<Peer>) {
         let (changes, peer) = (self.clone(), peer.clone());
-        drop(spawn_in(Lane::Throughput, async move {
+        drop(spawn_in(TaskQueue::Throughput, async move {
             let made = changes.make_consistent(&peer).await;
             match made {
                 Ok(made) => peer.snapshots().set(made),
@@ -130,7 +130,7 @@ impl RegionChanges {
     /// Sends a snapshot to a peer and reports the result to Raft.
     pub(crate) fn send_snapshot(&self, peer: &Rc<Peer>, message: Message) {
         let (changes, peer) = (self.clone(), peer.clone());
-        drop(spawn_in(Lane::Throughput, async move {
+        drop(spawn_in(TaskQueue::Throughput, async move {
             let to = message.to;
             let sent = changes.stream_snapshot(&peer, message).await;
             if let Err(error) = &sent {

@@ -22,7 +22,7 @@ use crate::repair::state::PEERS_UNKNOWN;
 use crate::transport::Dialer;
 use pinion_capnp::admin::{Introduce, Introduced};
 use pinion_runtime::fs;
-use pinion_types::lives::{Lives, Told};
+use pinion_types::incarnation::{Incarnations, ReportedPosition};
 use pinion_types::{
     CoreId, PeerChange, PeerChangeKind, PeerId, PeerRole, Refusal, RegionId, StoreId,
 };
@@ -32,17 +32,18 @@ use std::time::Duration;
 
 /// How often progress is reported to the other stores.
 const TELL_EVERY: Duration = Duration::from_secs(1);
-/// How often the progress of the other stores' logs is saved. A new life of a store is saved at
-/// once. Each time costs two syncs, which delay the writes of all regions.
+/// How often the progress of the other stores' logs is saved. A new incarnation of a store is saved
+/// at once. Each time costs two syncs, which delay the writes of all regions.
 const KEEP_EVERY: Duration = Duration::from_secs(10);
 /// How long to wait before a store that did not answer is tried again: at first, and at most. Until
 /// it answers it is sent no messages.
 const TRY_AFTER: Duration = Duration::from_millis(20);
 const TRY_AFTER_MAX: Duration = Duration::from_millis(300);
 
-/// A store that has lost part of its log goes on with life numbers that are higher by this. Stores
-/// that remember a life that it has forgotten then do not mistake a later one for it.
-const FORGOTTEN_LIVES: u64 = 1 << 32;
+/// A store that has lost part of its log goes on with incarnation numbers that are higher by this.
+/// Stores that remember an incarnation that it has forgotten then do not mistake a later one for
+/// it.
+const FORGOTTEN_INCARNATIONS: u64 = 1 << 32;
 
 fn file(data_dir: &Path) -> PathBuf {
     data_dir.join("positions")
@@ -74,8 +75,8 @@ pub async fn recorded(data_dir: &Path) -> Result<Option<Vec<u64>>, pinion_engine
     let path = file(data_dir);
     match fs::read(&path).await {
         Ok(bytes) => {
-            let present = LogPositions::decode(&bytes).and_then(|kept| kept.lives.present());
-            Ok(present.map(|told| told.life.positions))
+            let present = LogPositions::decode(&bytes).and_then(|kept| kept.incarnations.present());
+            Ok(present.map(|told| told.incarnation.positions))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(pinion_engine::Error::io(&path, source)),
@@ -106,9 +107,9 @@ pub(crate) async fn save_at_stop(repairer: &Repairer, within: Duration) {
     }
 }
 
-/// Begins a life of a store that has so many cores. `found` are the positions of its logs, as the
-/// start has found them. What is returned is durable.
-pub(crate) async fn begin_life(
+/// Begins an incarnation of a store that has so many cores. `found` are the positions of its logs,
+/// as the start has found them. What is returned is durable.
+pub(crate) async fn begin_incarnation(
     data_dir: &Path,
     found: Vec<u64>,
     cores: usize,
@@ -125,12 +126,16 @@ pub(crate) async fn begin_life(
         Err(source) => return Err(pinion_engine::Error::io(&path, source).into()),
     };
     let mut kept = before.clone();
-    kept.lives.begin(pinion_runtime::random_u64(), found, cores);
+    kept.incarnations.begin(pinion_runtime::random_u64(), found, cores);
     // A log that goes without a record would count as lost.
-    let keeps_logs = before.lives.list.last().is_some_and(|life| life.positions.len() <= cores);
+    let keeps_logs = before
+        .incarnations
+        .list
+        .last()
+        .is_some_and(|incarnation| incarnation.positions.len() <= cores);
     match write(data_dir, &kept).await {
         Ok(()) => Ok(kept),
-        // The positions of the life before only grow, so what was reported of it stays true.
+        // The positions of the incarnation before only grow, so what was reported of it stays true.
         Err(error) if error.is_disk_full() && keeps_logs => {
             log::warn!("this start is not recorded: {error}");
             Ok(before)
@@ -228,7 +233,7 @@ impl Repairer {
             cluster: self.core.cluster_id(),
             to,
             store: self.core.store(),
-            lives: positions.lives.clone(),
+            incarnations: positions.incarnations.clone(),
             doubted: self.core.repair().positions().peers_to_replace(),
         }
     }
@@ -258,7 +263,7 @@ impl Repairer {
         }
         self.core.repair().positions().set_peers_to_replace(to_replace);
         self.core.repair().positions().update(|kept| {
-            if let Some(present) = kept.lives.list.last_mut() {
+            if let Some(present) = kept.incarnations.list.last_mut() {
                 present.positions = positions;
             }
             std::mem::replace(&mut kept.doubts.peers, doubted) != kept.doubts.peers
@@ -324,8 +329,8 @@ impl Repairer {
     }
 
     /// Another store remembers more of this store's logs than there is.
-    async fn doubt_own_logs(&self, by: StoreId, remembered: &Told) {
-        if self.core.repair().positions().get().lives.hold(remembered) {
+    async fn doubt_own_logs(&self, by: StoreId, remembered: &ReportedPosition) {
+        if self.core.repair().positions().get().incarnations.hold(remembered) {
             // Another store has said so before.
             return;
         }
@@ -346,12 +351,12 @@ impl Repairer {
         self.core.tell_all(move |core: &Core| core.repair().doubts().set_doubts(all.clone()));
         self.core.repair().positions().update(|kept| {
             kept.doubts = doubts;
-            // The other stores' memory of earlier lives proves nothing any more, so the list starts
-            // again behind them.
-            let present = kept.lives.list.pop().unwrap_or_default();
-            let after = kept.lives.first + kept.lives.list.len() as u64;
-            let first = after.max(remembered.number + 1) + FORGOTTEN_LIVES;
-            kept.lives = Lives { first, list: vec![present] };
+            // The other stores' memory of earlier incarnations proves nothing any more, so the list
+            // starts again behind them.
+            let present = kept.incarnations.list.pop().unwrap_or_default();
+            let after = kept.incarnations.first + kept.incarnations.list.len() as u64;
+            let first = after.max(remembered.number + 1) + FORGOTTEN_INCARNATIONS;
+            kept.incarnations = Incarnations { first, list: vec![present] };
             true
         });
         self.keep_positions().await;
@@ -434,21 +439,22 @@ impl Repairer {
     }
 
     async fn hear_positions_here(&self, call: Introduce) -> Introduced {
-        let Introduce { store, lives, doubted, .. } = call;
+        let Introduce { store, incarnations, doubted, .. } = call;
         let remembered = self.core.repair().positions().get().of(store).cloned();
         if let Some(remembered) = &remembered
-            && !lives.hold(remembered)
+            && !incarnations.hold(remembered)
         {
             log::warn!("store {store} has lost part of its log, and is told so");
             return Introduced::WentBack(remembered.clone());
         }
-        let Some(told) = lives.present() else { return Introduced::Whole };
-        let is_new_life = remembered.is_none_or(|before| before.life.id != told.life.id);
+        let Some(told) = incarnations.present() else { return Introduced::Whole };
+        let is_new_incarnation =
+            remembered.is_none_or(|before| before.incarnation.id != told.incarnation.id);
         self.core.repair().positions().update(|kept| kept.remember(store, told));
-        if is_new_life {
+        if is_new_incarnation {
             self.core.repair().positions().note_restart(store);
         }
-        if is_new_life || self.core.repair().positions().is_saving() {
+        if is_new_incarnation || self.core.repair().positions().is_saving() {
             // This must be on disk before the other store serves, so that it is noticed if that
             // store goes back to an earlier state.
             self.keep_positions().await;
@@ -456,7 +462,7 @@ impl Repairer {
         self.core.tell_all(move |core: &Core| {
             core.repair().doubts().set_reported(store, doubted.clone());
             // In a rolling restart, regions soon need the restarted store for their quorum.
-            if is_new_life {
+            if is_new_incarnation {
                 core.transport().links().reset_backoff(store);
             }
         });
@@ -477,7 +483,7 @@ mod tests {
                 let data_dir = Path::new("/store");
                 fs::create_dir_all(data_dir).await.unwrap();
                 assert!(may_be_behind(data_dir, &[7]).await.unwrap());
-                begin_life(data_dir, vec![7], 1).await.unwrap();
+                begin_incarnation(data_dir, vec![7], 1).await.unwrap();
                 assert!(!may_be_behind(data_dir, &[7]).await.unwrap());
                 host.fail_io(Failing::From(host.io_count()), DiskError::Io);
                 assert!(may_be_behind(data_dir, &[7]).await.is_err());

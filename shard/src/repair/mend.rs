@@ -20,7 +20,7 @@ use pinion_capnp::admin::{Mend, MendStep, Mended, TableDamage};
 use pinion_engine::Mending;
 use pinion_engine::batch::WriteBatch;
 use pinion_engine::table::VALUE_LEN_MAX;
-use pinion_runtime::{Lane, compiled_once, now, random_u64, sleep, spawn_in};
+use pinion_runtime::{TaskQueue, compiled_once, now, random_u64, sleep, spawn_in};
 use pinion_txn::lease::record::Since;
 use pinion_types::key::Escaped;
 use pinion_types::{ColumnFamily, LogIndex, Refusal, Timestamp};
@@ -41,7 +41,7 @@ pub(crate) async fn serve(repairer: &Repairer, call: Mend) -> Result<Mended, Ref
     repairer.check_receiver(call.cluster, call.to)?;
     let core = repairer.core.core_of(call.region);
     let step =
-        async move |repairer: Repairer| spawn_in(Lane::Throughput, step(repairer, call)).await;
+        async move |repairer: Repairer| spawn_in(TaskQueue::Throughput, step(repairer, call)).await;
     repairer.core.call(core, step).await.map_err(NoAnswer::for_write)?
 }
 

@@ -12,7 +12,7 @@ use crate::repair::Repairer;
 use crate::repair::state::ScrubProgress;
 use pinion_engine::{Scrubbed, TableScrub};
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, Lane, fs, now, pause, sleep, spawn_in};
+use pinion_runtime::{Instant, TaskQueue, fs, now, pause, sleep, spawn_in};
 use pinion_types::Region;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
@@ -115,7 +115,7 @@ impl Scrub {
             }
             let (id, end, visit) = (region.id, region.end.clone(), pass.visit.clone());
             let ask = async move |core: Core| {
-                spawn_in(Lane::Throughput, check_next(core.clone(), region, visit)).await
+                spawn_in(TaskQueue::Throughput, check_next(core.clone(), region, visit)).await
             };
             let step = self.repairer.core.call(core, ask).await.unwrap_or(Step::NotHere);
             let mut is_done = matches!(step, Step::Done);
@@ -155,7 +155,7 @@ impl Scrub {
                     let rate = core.repair().scrub().rate()?;
                     while_rate_is(&core, rate, core.engine().log().scrub_archive(rate)).await
                 };
-                spawn_in(Lane::Throughput, check).await
+                spawn_in(TaskQueue::Throughput, check).await
             };
             let checked = self.repairer.core.call(core, check).await.unwrap_or(Some((0, 0)));
             let Some((read_bytes, damaged)) = checked else { return false };

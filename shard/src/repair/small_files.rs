@@ -78,7 +78,7 @@ async fn keep_file(
     let is_positions = path.ends_with(POSITIONS);
     if let Some(named) = named.filter(|named| named.len <= FILE_BYTES_MAX) {
         let bytes = fs::read(path).await?;
-        if has_checksum(&bytes) && (!is_positions || is_of_this_life(core, &bytes)) {
+        if has_checksum(&bytes) && (!is_positions || is_of_this_incarnation(core, &bytes)) {
             *seen = Some((named, bytes));
             return Ok(());
         }
@@ -98,8 +98,10 @@ fn has_checksum(bytes: &[u8]) -> bool {
     parts.is_some_and(|(body, sum)| crc32fast::hash(body) == u32::from_le_bytes(*sum))
 }
 
-fn is_of_this_life(core: &Core, bytes: &[u8]) -> bool {
-    let life = |positions: &LogPositions| positions.lives.list.last().map(|life| life.id);
+fn is_of_this_incarnation(core: &Core, bytes: &[u8]) -> bool {
+    let incarnation = |positions: &LogPositions| {
+        positions.incarnations.list.last().map(|incarnation| incarnation.id)
+    };
     LogPositions::decode(bytes)
-        .is_some_and(|it| life(&it) == life(&core.repair().positions().get()))
+        .is_some_and(|it| incarnation(&it) == incarnation(&core.repair().positions().get()))
 }

@@ -13,7 +13,7 @@ use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
 use pinion_shard::testing;
 use pinion_types::StoreId;
-use pinion_types::lives::Lives;
+use pinion_types::incarnation::Incarnations;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -245,13 +245,13 @@ fn a_report_is_saved_although_its_sender_has_gone() {
             let admin = testing::admin_service(&shard);
             let info = admin.info(Info).await.unwrap();
             let report = |id| {
-                let mut lives = Lives::default();
-                lives.begin(id, vec![1], 1);
+                let mut incarnations = Incarnations::default();
+                incarnations.begin(id, vec![1], 1);
                 admin.introduce(Introduce {
                     cluster: info.cluster,
                     to: info.store,
                     store: StoreId(id),
-                    lives,
+                    incarnations,
                     doubted: Vec::new(),
                 })
             };

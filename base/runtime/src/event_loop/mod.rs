@@ -5,7 +5,7 @@ pub(crate) mod task;
 pub(crate) mod time;
 
 use crate::Instant;
-use crate::task::{JoinHandle, Lane, SLICE_LATENCY, Work, throughput_slice, with_handle};
+use crate::task::{JoinHandle, SLICE_LATENCY, TaskQueue, Work, throughput_slice, with_handle};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::task::Waker;
@@ -51,22 +51,26 @@ impl EventLoop {
         let core = Rc::new(Core { tasks: Tasks::new(rouser), timers: Rc::default() });
         CORE.set(Some(core.clone()));
         let (work, main) = with_handle(main);
-        core.tasks.spawn(Lane::Latency, work);
+        core.tasks.spawn(TaskQueue::Latency, work);
         Self { core, main }
     }
 
-    /// Runs a slice of each lane. Returns `None` when the main task has ended.
+    /// Runs a slice of each queue. Returns `None` when the main task has ended.
     pub(crate) fn iterate(&self, before_task: fn()) -> Option<Next> {
         let Core { tasks, timers } = &*self.core;
         tasks.wake_up();
         timers.wake_due();
         tasks.begin_iteration();
-        let took = tasks.run(Lane::Latency, SLICE_LATENCY, before_task);
+        let took = tasks.run(TaskQueue::Latency, SLICE_LATENCY, before_task);
         if self.main.take().is_some() {
             return None;
         }
-        if tasks.has_ready(Lane::Throughput) {
-            tasks.run(Lane::Throughput, throughput_slice(took.unwrap_or_default()), before_task);
+        if tasks.has_ready(TaskQueue::Throughput) {
+            tasks.run(
+                TaskQueue::Throughput,
+                throughput_slice(took.unwrap_or_default()),
+                before_task,
+            );
         }
         Some(if tasks.try_sleep() { Next::Sleep(timers.next_deadline()) } else { Next::Look })
     }

@@ -1,11 +1,11 @@
-//! A core's tasks, and the queue of ready tasks of each lane.
+//! A core's tasks, and its two queues of ready tasks.
 //!
-//! A wake on the core's own thread goes straight into the lane's queue. A wake from another thread
+//! A wake on the core's own thread goes straight into the task's queue. A wake from another thread
 //! goes into the core's inbox, and makes a system call only if the core sleeps.
 
 use super::{core, try_core};
 use crate::os::time::cpu_time;
-use crate::task::{LONG_TASKS, Lane, Work};
+use crate::task::{LONG_TASKS, TaskQueue, Work};
 use crate::{Instant, now};
 use crossbeam_queue::SegQueue;
 use slab::Slab;
@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-/// Starts a task in `lane`.
-pub(crate) fn spawn_in(lane: Lane, work: Work) {
-    core().tasks.spawn(lane, work);
+/// Starts a task in `queue`.
+pub(crate) fn spawn_in(queue: TaskQueue, work: Work) {
+    core().tasks.spawn(queue, work);
 }
 
 /// Lets the other ready tasks of this core run, and those that become ready when the core next
@@ -38,7 +38,7 @@ pub(crate) async fn yield_now() {
     .await;
 }
 
-/// Whether the running task has used up the slice of its lane.
+/// Whether the running task has used up the slice of its queue.
 pub(crate) fn should_yield() -> bool {
     try_core().is_some_and(|core| now() >= core.tasks.slice_ends.get())
 }
@@ -58,7 +58,7 @@ pub(crate) fn long_polls() -> [u64; LONG_TASKS.len()] {
 pub(super) struct Tasks {
     /// A task's slot is empty while the task is polled.
     all: RefCell<Slab<Option<Task>>>,
-    /// The ready tasks of each lane. A task that ends may leave its key here. The next task with
+    /// The ready tasks of each queue. A task that ends may leave its key here. The next task with
     /// that key is then polled once without need.
     ready: [RefCell<VecDeque<usize>>; 2],
     /// They wait for the next iteration.
@@ -78,7 +78,7 @@ struct Task {
 /// What the wakers of a task share.
 struct WakeState {
     key: usize,
-    lane: Lane,
+    queue: TaskQueue,
     /// The task is in a queue or has ended, so a wake has nothing to do.
     is_woken: AtomicBool,
     inbox: Arc<RemoteWakes>,
@@ -86,7 +86,7 @@ struct WakeState {
 
 /// The tasks that other threads have woken.
 struct RemoteWakes {
-    woken: SegQueue<(Lane, usize)>,
+    woken: SegQueue<(TaskQueue, usize)>,
     is_asleep: AtomicBool,
     /// Ends the core's sleep.
     rouser: Waker,
@@ -107,18 +107,23 @@ impl Tasks {
         }
     }
 
-    pub(super) fn spawn(&self, lane: Lane, work: Work) {
+    pub(super) fn spawn(&self, queue: TaskQueue, work: Work) {
         let mut all = self.all.borrow_mut();
         let (key, inbox) = (all.vacant_key(), self.inbox.clone());
-        let state = Arc::new(WakeState { key, lane, is_woken: AtomicBool::new(true), inbox });
+        let state = Arc::new(WakeState { key, queue, is_woken: AtomicBool::new(true), inbox });
         all.insert(Some(Task { work, waker: state.clone().into(), state }));
-        self.push(lane, key);
+        self.push(queue, key);
     }
 
-    /// Runs the ready tasks of `lane` until none is left or `slice` is over. Returns how long that
+    /// Runs the ready tasks of `queue` until none is left or `slice` is over. Returns how long that
     /// took, or `None` if no task was ready.
-    pub(super) fn run(&self, lane: Lane, slice: Duration, before_task: fn()) -> Option<Duration> {
-        let mut key = self.pop(lane)?;
+    pub(super) fn run(
+        &self,
+        queue: TaskQueue,
+        slice: Duration,
+        before_task: fn(),
+    ) -> Option<Duration> {
+        let mut key = self.pop(queue)?;
         let begun = now();
         let mut polled = begun;
         loop {
@@ -128,10 +133,10 @@ impl Tasks {
             self.poll(key);
             let started = std::mem::replace(&mut polled, now());
             if polled > started + LONG_TASKS[0].0 {
-                self.note_long_poll(lane, polled.since(started), used);
+                self.note_long_poll(queue, polled.since(started), used);
             }
             let took = polled.since(begun);
-            match (took < slice).then(|| self.pop(lane)).flatten() {
+            match (took < slice).then(|| self.pop(queue)).flatten() {
                 Some(next) => key = next,
                 None => return Some(took),
             }
@@ -140,7 +145,7 @@ impl Tasks {
 
     /// `used` is the thread's processor time before the poll, if the poll is to be logged.
     #[cold]
-    fn note_long_poll(&self, lane: Lane, took: Duration, used: Option<Duration>) {
+    fn note_long_poll(&self, queue: TaskQueue, took: Duration, used: Option<Duration>) {
         let mut counts = self.long_polls.get();
         for (count, (length, _)) in counts.iter_mut().zip(LONG_TASKS) {
             *count += u64::from(took > length);
@@ -148,15 +153,15 @@ impl Tasks {
         self.long_polls.set(counts);
         if let Some(used) = used {
             log::debug!(
-                "a task of the lane {lane:?} ran for {} us, {} of them on the processor",
+                "a task of the queue {queue:?} ran for {} us, {} of them on the processor",
                 took.as_micros(),
                 cpu_time().saturating_sub(used).as_micros()
             );
         }
     }
 
-    pub(super) fn has_ready(&self, lane: Lane) -> bool {
-        !self.ready[lane as usize].borrow().is_empty()
+    pub(super) fn has_ready(&self, queue: TaskQueue) -> bool {
+        !self.ready[queue as usize].borrow().is_empty()
     }
 
     /// Whether the core may sleep. If so, other threads wake it until [`Self::wake_up`].
@@ -177,8 +182,8 @@ impl Tasks {
 
     /// Queues the tasks that other threads have woken, and behind them those that have yielded.
     pub(super) fn begin_iteration(&self) {
-        while let Some((lane, key)) = self.inbox.woken.pop() {
-            self.push(lane, key);
+        while let Some((queue, key)) = self.inbox.woken.pop() {
+            self.push(queue, key);
         }
         self.iteration.update(|iteration| iteration + 1);
         self.yielded.take().into_iter().for_each(Waker::wake);
@@ -205,12 +210,12 @@ impl Tasks {
         }
     }
 
-    fn push(&self, lane: Lane, key: usize) {
-        self.ready[lane as usize].borrow_mut().push_back(key);
+    fn push(&self, queue: TaskQueue, key: usize) {
+        self.ready[queue as usize].borrow_mut().push_back(key);
     }
 
-    fn pop(&self, lane: Lane) -> Option<usize> {
-        self.ready[lane as usize].borrow_mut().pop_front()
+    fn pop(&self, queue: TaskQueue) -> Option<usize> {
+        self.ready[queue as usize].borrow_mut().pop_front()
     }
 }
 
@@ -224,9 +229,9 @@ impl Wake for WakeState {
             return;
         }
         if let Some(core) = try_core().filter(|core| Arc::ptr_eq(&core.tasks.inbox, &self.inbox)) {
-            return core.tasks.push(self.lane, self.key);
+            return core.tasks.push(self.queue, self.key);
         }
-        self.inbox.woken.push((self.lane, self.key));
+        self.inbox.woken.push((self.queue, self.key));
         fence(Ordering::SeqCst);
         if self.inbox.is_asleep.swap(false, Ordering::Relaxed) {
             self.inbox.rouser.wake_by_ref();

@@ -1,5 +1,5 @@
-//! A core's loop. Each iteration runs the latency lane, then the throughput lane, and then looks at
-//! sockets, timers and other threads. It sleeps there if no task is ready.
+//! A core's loop. Each iteration runs the latency queue, then the throughput queue, and then looks
+//! at sockets, timers and other threads. It sleeps there if no task is ready.
 
 #[cfg(linux)]
 use super::file_threads::FileThreads;

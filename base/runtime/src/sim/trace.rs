@@ -53,16 +53,16 @@ impl Trace {
 /// A checksum of bytes for the trace: fast, and nothing more.
 pub(super) fn digest(bytes: &[u8]) -> u64 {
     const K: u64 = 0xd6e8_feb8_6659_fd93;
-    let mut lanes = [bytes.len() as u64, 1, 2, 3];
+    let mut hashes = [bytes.len() as u64, 1, 2, 3];
     let (chunks, rest) = bytes.as_chunks::<32>();
     for chunk in chunks {
         let (words, _) = chunk.as_chunks::<8>();
-        for (lane, word) in lanes.iter_mut().zip(words) {
-            *lane = (*lane ^ u64::from_le_bytes(*word)).wrapping_mul(K).rotate_left(29);
+        for (state, word) in hashes.iter_mut().zip(words) {
+            *state = (*state ^ u64::from_le_bytes(*word)).wrapping_mul(K).rotate_left(29);
         }
     }
     for &byte in rest {
-        lanes[0] = (lanes[0] ^ u64::from(byte)).wrapping_mul(K).rotate_left(29);
+        hashes[0] = (hashes[0] ^ u64::from(byte)).wrapping_mul(K).rotate_left(29);
     }
-    lanes.into_iter().fold(0, |hash, lane| mix(hash ^ lane))
+    hashes.into_iter().fold(0, |all, hash| mix(all ^ hash))
 }

@@ -27,7 +27,7 @@ mod tasks;
 
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, OpenOptions};
 use pinion_runtime::machine::{Io, MachineConfig};
-use pinion_runtime::{Lane, mailbox, spawn_in};
+use pinion_runtime::{TaskQueue, mailbox, spawn_in};
 use pinion_types::CoreId;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -131,7 +131,7 @@ fn cores_talk_by_mailbox(io: Io) {
     let sums = io
         .run(&MachineConfig::unpinned(2), move |core| async move {
             let (sender, mut receiver) = ports.lock().unwrap()[usize::from(core.0)].take().unwrap();
-            let sending = spawn_in(Lane::Throughput, async move {
+            let sending = spawn_in(TaskQueue::Throughput, async move {
                 for number in 0..100 {
                     while sender.try_send(CoreId(1 - core.0), number).is_err() {
                         pinion_runtime::sleep(Duration::from_micros(10)).await;
@@ -163,7 +163,7 @@ fn a_task_that_yields_lets_the_reactor_look(io: Io) {
         .block_on(async {
             let yields = Rc::new(Cell::new(0));
             let counted = yields.clone();
-            drop(spawn_in(Lane::Throughput, async move {
+            drop(spawn_in(TaskQueue::Throughput, async move {
                 loop {
                     pinion_runtime::yield_now().await;
                     counted.update(|count| count + 1);

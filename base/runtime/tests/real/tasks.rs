@@ -5,13 +5,13 @@ use futures_util::{AsyncReadExt, AsyncWriteExt};
 use pinion_runtime::machine::{self, Io, MachineConfig};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Lane, after_ready_tasks, now, should_yield, sleep, spawn, spawn_in};
+use pinion_runtime::{TaskQueue, after_ready_tasks, now, should_yield, sleep, spawn, spawn_in};
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
 on_both_machines! {
-    busy_tasks_of_both_lanes_let_others_go_on,
+    busy_tasks_of_both_queues_let_others_go_on,
     a_task_that_computes_is_told_to_yield,
     a_task_that_holds_its_core_is_counted,
     hurried_work_gets_long_slices_between_long_turns,
@@ -21,19 +21,19 @@ on_both_machines! {
     a_core_runs_on_its_processor,
 }
 
-fn busy_tasks_of_both_lanes_let_others_go_on(io: Io) {
+fn busy_tasks_of_both_queues_let_others_go_on(io: Io) {
     io.block_on(async {
-        for lane in [Lane::Latency, Lane::Throughput] {
-            spawn_in(lane, async {
+        for queue in [TaskQueue::Latency, TaskQueue::Throughput] {
+            spawn_in(queue, async {
                 loop {
                     after_ready_tasks().await;
                 }
             });
         }
         let (mut near, mut far) = connection().await;
-        for lane in [Lane::Latency, Lane::Throughput] {
+        for queue in [TaskQueue::Latency, TaskQueue::Throughput] {
             let mut byte = [0];
-            near.write_all(&[spawn_in(lane, async { 7 }).await]).await.unwrap();
+            near.write_all(&[spawn_in(queue, async { 7 }).await]).await.unwrap();
             sleep(Duration::from_millis(1)).await;
             far.read_exact(&mut byte).await.unwrap();
             assert_eq!(byte, [7]);
@@ -58,14 +58,14 @@ fn a_task_that_holds_its_core_is_counted(io: Io) {
 }
 
 fn a_task_that_computes_is_told_to_yield(io: Io) {
-    for lane in [Lane::Latency, Lane::Throughput] {
+    for queue in [TaskQueue::Latency, TaskQueue::Throughput] {
         let compute = async {
             let begun = now();
             while !should_yield() {
                 assert!(begun.elapsed() < Duration::from_mins(1), "its slice does not end");
             }
         };
-        io.block_on(async move { spawn_in(lane, compute).await }).unwrap();
+        io.block_on(async move { spawn_in(queue, compute).await }).unwrap();
     }
 }
 
@@ -82,7 +82,7 @@ fn hurried_work_gets_long_slices_between_long_turns(io: Io) {
                 pinion_runtime::yield_now().await;
             }
         });
-        let work = spawn_in(Lane::Throughput, async {
+        let work = spawn_in(TaskQueue::Throughput, async {
             let (_hurry, mut steps) = (pinion_runtime::fs::Hurry::begin(), 0);
             while steps < TURN_STEPS / 2 {
                 step();

@@ -7,11 +7,12 @@ use crate::convert::region::{read_region, write_region};
 use crate::convert::{DecodeError, check_length, list_length};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
-use pinion_types::lives::{Life, Lives, Told};
+use pinion_types::incarnation::{Incarnation, Incarnations, ReportedPosition};
 use pinion_types::{LogIndex, PeerId, Region, RegionId, StoreId, Term};
 
-/// Lives of a store in one call at most, and cores of one life: more than any store has.
-const LIVES_MAX: u32 = 1 << 12;
+/// Incarnations of a store in one call at most, and cores of one incarnation: more than any store
+/// has.
+const INCARNATIONS_MAX: u32 = 1 << 12;
 const CORES_MAX: u32 = 1 << 12;
 /// Regions of one question at most.
 const STANDINGS_MAX: u32 = 1 << 20;
@@ -25,8 +26,8 @@ pub struct Introduce {
     pub to: StoreId,
     /// The store.
     pub store: StoreId,
-    /// Its lives, and how far its logs were in each.
-    pub lives: Lives,
+    /// Its incarnations, and how far its logs were in each.
+    pub incarnations: Incarnations,
     /// Its peers that may have forgotten what they promised, and wait to be replaced.
     pub doubted: Vec<PeerId>,
 }
@@ -39,14 +40,14 @@ impl Call for Introduce {
         params.set_cluster_id(self.cluster);
         params.set_to_store_id(self.to.0);
         params.set_store_id(self.store.0);
-        params.set_first_life(self.lives.first);
+        params.set_first_life(self.incarnations.first);
         let mut doubted = params.reborrow().init_doubted_peers(list_length(self.doubted.len()));
         for (index, peer) in (0..).zip(&self.doubted) {
             doubted.set(index, peer.0);
         }
-        let mut lives = params.init_lives(list_length(self.lives.list.len()));
-        for (index, life) in (0..).zip(&self.lives.list) {
-            write_life(lives.reborrow().get(index), life);
+        let mut incarnations = params.init_lives(list_length(self.incarnations.list.len()));
+        for (index, incarnation) in (0..).zip(&self.incarnations.list) {
+            write_incarnation(incarnations.reborrow().get(index), incarnation);
         }
     }
 
@@ -54,36 +55,37 @@ impl Call for Introduce {
         params: schema::introduce_request::Reader<'_>,
         _: &RequestLimits,
     ) -> Result<Self, DecodeError> {
-        let (lives, doubted) = (params.get_lives()?, params.get_doubted_peers()?);
-        check_length("the number of a store's lives", lives.len(), LIVES_MAX)?;
-        let list = lives.iter().map(read_life).collect::<Result<_, _>>()?;
+        let (incarnations, doubted) = (params.get_lives()?, params.get_doubted_peers()?);
+        check_length("the number of a store's lives", incarnations.len(), INCARNATIONS_MAX)?;
+        let list = incarnations.iter().map(read_incarnation).collect::<Result<_, _>>()?;
         Ok(Self {
             cluster: params.get_cluster_id(),
             to: StoreId(params.get_to_store_id()),
             store: StoreId(params.get_store_id()),
-            lives: Lives { first: params.get_first_life(), list },
+            incarnations: Incarnations { first: params.get_first_life(), list },
             doubted: doubted.iter().map(PeerId).collect(),
         })
     }
 
     fn words(&self) -> usize {
-        let positions: usize = self.lives.list.iter().map(|life| life.positions.len() + 4).sum();
+        let positions: usize =
+            self.incarnations.list.iter().map(|incarnation| incarnation.positions.len() + 4).sum();
         positions + self.doubted.len()
     }
 }
 
-fn write_life(mut builder: schema::store_life::Builder<'_>, life: &Life) {
-    builder.set_id(life.id);
-    let mut positions = builder.init_positions(list_length(life.positions.len()));
-    for (index, position) in (0..).zip(&life.positions) {
+fn write_incarnation(mut builder: schema::store_life::Builder<'_>, incarnation: &Incarnation) {
+    builder.set_id(incarnation.id);
+    let mut positions = builder.init_positions(list_length(incarnation.positions.len()));
+    for (index, position) in (0..).zip(&incarnation.positions) {
         positions.set(index, *position);
     }
 }
 
-fn read_life(reader: schema::store_life::Reader<'_>) -> Result<Life, DecodeError> {
+fn read_incarnation(reader: schema::store_life::Reader<'_>) -> Result<Incarnation, DecodeError> {
     let positions = reader.get_positions()?;
     check_length("the number of a store's cores", positions.len(), CORES_MAX)?;
-    Ok(Life { id: reader.get_id(), positions: positions.iter().collect() })
+    Ok(Incarnation { id: reader.get_id(), positions: positions.iter().collect() })
 }
 
 /// What a store makes of how far another one's logs are.
@@ -92,7 +94,7 @@ pub enum Introduced {
     /// They hold all that the answering store has heard of.
     Whole,
     /// They do not: this is what it remembers.
-    WentBack(Told),
+    WentBack(ReportedPosition),
 }
 
 impl Answer for Introduced {
@@ -104,7 +106,7 @@ impl Answer for Introduced {
             Self::WentBack(told) => {
                 let mut went_back = results.init_went_back();
                 went_back.set_number(told.number);
-                write_life(went_back.init_life(), &told.life);
+                write_incarnation(went_back.init_life(), &told.incarnation);
             }
         }
     }
@@ -120,8 +122,8 @@ impl Answer for Introduced {
         match results.which()? {
             schema::introduce_answer::Whole(()) => Ok(Ok(Self::Whole)),
             schema::introduce_answer::WentBack(told) => {
-                let life = read_life(told.get_life()?)?;
-                Ok(Ok(Self::WentBack(Told { number: told.get_number(), life })))
+                let incarnation = read_incarnation(told.get_life()?)?;
+                Ok(Ok(Self::WentBack(ReportedPosition { number: told.get_number(), incarnation })))
             }
             schema::introduce_answer::Error(error) => Ok(Err(read_error(error?)?)),
         }

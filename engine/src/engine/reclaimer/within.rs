@@ -7,7 +7,7 @@ use crate::engine::Engine;
 use crate::engine::region::OpenRegion;
 use crate::tree::{Tree, Waste};
 use futures_util::future::LocalBoxFuture;
-use pinion_runtime::{Lane, spawn_in};
+use pinion_runtime::{TaskQueue, spawn_in};
 use pinion_types::RegionId;
 use std::ops::Range;
 
@@ -39,7 +39,7 @@ impl Engine {
         range: Range<Vec<u8>>,
     ) -> LocalBoxFuture<'static, Option<Reclaimed>> {
         let round = ReclaimPass { engine: self.clone() };
-        Box::pin(spawn_in(Lane::Throughput, async move {
+        Box::pin(spawn_in(TaskQueue::Throughput, async move {
             let region = round.engine.region(id)?;
             if round.should_stop(&region) || region.tree.is_damaged() {
                 return None;

@@ -14,7 +14,7 @@ use super::{Inner, Table};
 use crate::cache::BlockCache;
 use crate::table::footer::Properties;
 use crate::table::frame::Salt;
-use pinion_runtime::{Lane, sleep, spawn_in};
+use pinion_runtime::{TaskQueue, sleep, spawn_in};
 use pinion_types::cold_sort::ColdSort as _;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -120,7 +120,7 @@ pub(super) fn start_if_due(cache: &Rc<BlockCache>) {
         return;
     }
     let cache = cache.clone();
-    spawn_in(Lane::Throughput, async move {
+    spawn_in(TaskQueue::Throughput, async move {
         let tables = cache.tables();
         while tables.is_outdated.get() {
             sleep(PAUSE).await;

@@ -5,7 +5,7 @@ use crate::table::codec::{Codec, Stored};
 use crate::table::footer::{HEADER_LEN, PLAIN_VERSION, Section, VERSION, header};
 use crate::table::frame::{Salt, TRAILER_LEN, trailer};
 use pinion_runtime::fs::{ALIGNMENT, Buffer, File, OpenOptions};
-use pinion_runtime::{JoinHandle, Lane, spawn_in};
+use pinion_runtime::{JoinHandle, TaskQueue, spawn_in};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -138,7 +138,8 @@ impl FrameWriter {
 
     fn start(&mut self, chunk: Buffer, offset: u64) {
         let file = self.file.clone();
-        let write = spawn_in(Lane::Throughput, async move { file.write_at(chunk, offset).await });
+        let write =
+            spawn_in(TaskQueue::Throughput, async move { file.write_at(chunk, offset).await });
         self.writes.push_back(write);
     }
 

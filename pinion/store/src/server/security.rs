@@ -221,7 +221,7 @@ fn keep(gate: &Gate, data_dir: &Path, stopped: &flume::Receiver<()>) {
     const GATHER: Duration = Duration::from_millis(100);
     let (mut log, entries) = (AuditLog::new(data_dir), gate.audit().entries());
     let (mut reload_at, mut failure, mut kept) = (now(), None, ShutOut::default());
-    let (mut unfit, mut discord) = (None, None);
+    let (mut unfit, mut tls_mismatch) = (None, None);
     // The directory may be missing, or be the mount point of a volume that is gone.
     let identity = || data_dir.metadata().ok().map(|it| (it.dev(), it.ino()));
     let at_start = identity();
@@ -240,8 +240,10 @@ fn keep(gate: &Gate, data_dir: &Path, stopped: &flume::Receiver<()>) {
                 kept = ShutOut::default();
             }
             unfit = log_fitness(gate, unfit.as_deref());
-            let earlier = std::mem::replace(&mut discord, gate.discord());
-            if let Some(why) = discord.as_ref().filter(|_| discord != earlier && unfit.is_none()) {
+            let earlier = std::mem::replace(&mut tls_mismatch, gate.tls_mismatch());
+            if let Some(why) =
+                tls_mismatch.as_ref().filter(|_| tls_mismatch != earlier && unfit.is_none())
+            {
                 log::warn!("connections to another store fail: {why}");
             }
             if may_write() {

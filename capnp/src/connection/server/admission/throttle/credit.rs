@@ -7,7 +7,7 @@
 //! for an answer like the recent ones, and the real answer corrects that.
 
 use pinion_runtime::Instant;
-use pinion_security::rates::{BURST_NS, Bucket, Buckets, PS_PER_NS, Place};
+use pinion_security::rates::{BURST_NS, Bucket, Buckets, PS_PER_NS, QueuePosition};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -39,7 +39,7 @@ struct Account {
     price_ps: i64,
     /// Calls pass while this is positive. Without a limit it is always 1.
     balance_ps: i64,
-    place: Option<Place>,
+    place: Option<QueuePosition>,
     /// Whether a call was refused while the connection had this place.
     was_refused: bool,
 }
@@ -237,7 +237,7 @@ impl Account {
     fn line_up(&mut self, bucket: &Bucket, now: Instant) {
         if self.balance_ps <= 0 {
             self.settle(bucket, now);
-            self.place.get_or_insert_with(|| bucket.take_place(now));
+            self.place.get_or_insert_with(|| bucket.enqueue(now));
         }
     }
 

@@ -16,7 +16,7 @@ const RECENT: Duration = Duration::from_secs(15);
 
 /// One failure at a time, so that the log names it once.
 #[derive(Default)]
-pub(crate) struct Discord(ArcSwapOption<Failure>);
+pub(crate) struct TlsMismatch(ArcSwapOption<Failure>);
 
 pub(crate) struct Failure {
     pub(crate) why: String,
@@ -26,7 +26,7 @@ pub(crate) struct Failure {
     last: Instant,
 }
 
-impl Discord {
+impl TlsMismatch {
     pub(crate) fn note(&self, why: String, is_refused: bool, now: Instant) {
         let first = match self.recent(now) {
             Some(known) if known.why == why => known.first,
