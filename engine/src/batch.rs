@@ -52,7 +52,7 @@ impl WriteBatch {
     /// Bytes that an operation takes at most beside its key and its value.
     pub const OPERATION_OVERHEAD_MAX: usize = 12;
 
-    /// A batch without operations, with room for `bytes` bytes of them.
+    /// A batch without operations, with space for `bytes` bytes of them.
     pub fn with_capacity(bytes: usize) -> Self {
         let mut buffer = Vec::with_capacity(HEADER_LEN + bytes);
         buffer.push(VERSION);

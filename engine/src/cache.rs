@@ -13,7 +13,7 @@
 //! nothing (as pointer swizzling in LeanStore: Leis et al., ICDE 2018, §3).
 //!
 //! The same budget holds a cache of rows. Rows may displace blocks from an eighth of it. They may
-//! take up to half of it while blocks do not need the room.
+//! take up to half of it while blocks do not need the space.
 //!
 //! Invariants:
 //! - The bytes of all blocks and rows, of the cache's own bookkeeping, and of what is reserved for
@@ -133,7 +133,7 @@ impl BlockCache {
     /// next read from disk.
     pub fn set_budget(&self, budget_bytes: usize) {
         self.state.borrow_mut().set_budget(budget_bytes.max(BUDGET_MIN));
-        self.state_with_room(0).evict_excess();
+        self.state_with_space(0).evict_excess();
         self.tables.note_budget();
     }
 
@@ -156,12 +156,12 @@ impl BlockCache {
         !self.rows.borrow().is_empty()
     }
 
-    /// A mark behind all present rows.
+    /// A position behind all present rows.
     pub(crate) fn rows_end(&self) -> u64 {
         self.rows.borrow().chunk_numbers().end
     }
 
-    /// Whether rows from before that mark are left.
+    /// Whether rows from before that position are left.
     pub(crate) fn has_rows_before(&self, end: u64) -> bool {
         self.rows.borrow().chunk_numbers().start < end
     }
@@ -182,8 +182,8 @@ impl BlockCache {
         self.misses.update(|misses| misses + 1);
     }
 
-    /// The state, after rows beyond their own share have made room for `bytes`.
-    fn state_with_room(&self, bytes: usize) -> RefMut<'_, CacheState> {
+    /// The state, after rows beyond their own share have made space for `bytes`.
+    fn state_with_space(&self, bytes: usize) -> RefMut<'_, CacheState> {
         let mut state = self.state.borrow_mut();
         if let Ok(mut rows) = self.rows.try_borrow_mut() {
             state.shrink_rows(&mut rows, bytes);
@@ -283,12 +283,12 @@ impl BlockCache {
         self.state.borrow().takes(allocated(len))
     }
 
-    /// Takes a block that was read, if there is room or room can be made; `home` is its frame.
+    /// Takes a block that was read, if there is space or space can be made; `home` is its frame.
     pub(crate) fn insert(&self, key: BlockKey, block: &Block, home: Option<FrameRef<'_>>) {
-        self.state_with_room(block.byte_len()).insert(key, block, home);
+        self.state_with_space(block.byte_len()).insert(key, block, home);
     }
 
-    /// Whether there is room for a block, or it was missed not long ago. Notes this miss. Far
+    /// Whether there is space for a block, or it was missed not long ago. Notes this miss. Far
     /// beyond the cache's size, most blocks would only evict others and never be used.
     pub(crate) fn admits(&self, key: BlockKey, len: usize) -> bool {
         self.state.borrow_mut().admits(key, Block::bytes_for(len))
@@ -343,14 +343,14 @@ impl BlockCache {
         None
     }
 
-    /// Takes room from blocks and rows, as long as the reservation lives.
+    /// Takes space from blocks and rows, as long as the reservation lives.
     pub(crate) fn reserve(self: &Rc<Self>, purpose: Purpose, bytes: usize) -> Reservation {
-        self.state_with_room(bytes).reserve(bytes);
+        self.state_with_space(bytes).reserve(bytes);
         self.reserved_for(purpose).update(|reserved| reserved + bytes);
         Reservation { cache: self.clone(), purpose, bytes }
     }
 
-    /// Takes room for a window that is read before it is needed, unless such windows have enough.
+    /// Takes space for a window that is read before it is needed, unless such windows have enough.
     pub(crate) fn reserve_ahead(self: &Rc<Self>, bytes: usize) -> Option<Reservation> {
         let fits = self.ahead_bytes.get() + bytes <= self.stats().budget_bytes / AHEAD_SHARE;
         fits.then(|| self.reserve(Purpose::Ahead, bytes))

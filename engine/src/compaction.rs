@@ -7,7 +7,7 @@
 //! manifest exchanges them, so that a pass can be given up at any time.
 //!
 //! - [`levels`]: how large levels should be; [`tiers`]: when level 0 goes down;
-//! - [`pick`]: what to compact next; [`reclaim`]: what to compact only for its room;
+//! - [`pick`]: what to compact next; [`reclaim`]: what to compact only for its space;
 //! - [`merge`]: the pass, for flushes too;
 //! - [`survivors`]: what is dropped on the way;
 //! - [`output`]: the tables that come out; [`density`]: which of them get zstd;
@@ -59,9 +59,9 @@ pub(crate) enum CompactionStep {
 #[derive(Default)]
 pub(crate) struct Compactor {
     /// The free bytes of the disk, while it is full.
-    last_room: Cell<Option<u64>>,
+    last_space: Cell<Option<u64>>,
     /// The last compaction failed because its output did not fit.
-    pub(crate) found_no_room: Cell<bool>,
+    pub(crate) found_no_space: Cell<bool>,
     mutex: Rc<TaskMutex>,
     job: RefCell<Option<Box<CompactionJob>>>,
     /// Tables that wait to replace damaged ones. Like a job's output, they end with it.
@@ -126,7 +126,7 @@ impl Tree {
         self.compact_step_of_core(budget, false).await
     }
 
-    /// The same on a core whose upper levels may take too much room.
+    /// The same on a core whose upper levels may take too much space.
     pub(crate) async fn compact_step_of_core(
         &self,
         budget: u64,
@@ -153,10 +153,10 @@ impl Tree {
                 None => Ok(CompactionStep::Idle),
             },
         };
-        let found_no_room = &self.0.compactor.found_no_room;
+        let found_no_space = &self.0.compactor.found_no_space;
         match &step {
-            Ok(CompactionStep::Done(_)) => found_no_room.set(false),
-            Err(error) if error.is_disk_full() => found_no_room.set(true),
+            Ok(CompactionStep::Done(_)) => found_no_space.set(false),
+            Err(error) if error.is_disk_full() => found_no_space.set(true),
             _ => {}
         }
         // The cached debt may be older than a snapshot or this failure. With a stale debt, the
@@ -189,21 +189,21 @@ impl Tree {
 
     /// Notes how many bytes are left on a full disk; `None` if it is not full. On a full disk, any
     /// deletion makes a compaction due whose output fits.
-    pub(crate) fn set_last_room(&self, bytes: Option<u64>) {
-        self.0.compactor.last_room.set(bytes);
+    pub(crate) fn set_last_space(&self, bytes: Option<u64>) {
+        self.0.compactor.last_space.set(bytes);
         self.forget_debt();
     }
 
     fn conditions(&self) -> Conditions<'_> {
         let snapshots = self.snapshot_sequences();
-        let last_room = self.0.compactor.last_room.get();
-        let found_no_room = self.0.compactor.found_no_room.get();
+        let last_space = self.0.compactor.last_space.get();
+        let found_no_space = self.0.compactor.found_no_space.get();
         Conditions {
             options: &self.0.env.options,
             snapshots,
             filter: self.filter(),
-            last_room,
-            found_no_room,
+            last_space,
+            found_no_space,
             is_crowded: false,
         }
     }
@@ -273,7 +273,7 @@ impl Tree {
     /// The pass of a compaction.
     async fn merge_of(&self, plan: &CompactionPlan, version: &Version) -> Merge {
         let levels = version.family(plan.family);
-        // No pause between the two: later marks could remove what a later snapshot still sees.
+        // No pause between the two: later watermarks could remove what a later snapshot still sees.
         let (snapshots, filter) = (self.snapshot_sequences(), self.filter());
         let tombstones = TombstoneSet::collect(&Layer::of_tables(plan.inputs()), &snapshots).await;
         let is_read = |table: &&Rc<TableHandle>| !is_deleted_whole(table, &tombstones, &snapshots);
@@ -317,12 +317,12 @@ impl Tree {
         Merge::new(Merging::new(sources, &smallest, &largest), survivors, output)
     }
 
-    /// The filter, at the present marks.
+    /// The filter, at the present watermarks.
     fn filter(&self) -> Option<GarbageFilter> {
         let filter = self.0.env.filter.clone()?;
         Some(GarbageFilter {
             rules: filter,
-            marks: self.marks(),
+            watermarks: self.watermarks(),
             spares_snapshots: self.has_garbage_readers(),
         })
     }
@@ -397,7 +397,7 @@ impl FlushedFiles {
         self.0.keep();
     }
 
-    /// Lets the tables take the cached room of what they hide, now that they are among `levels`.
+    /// Lets the tables take the cached space of what they hide, now that they are among `levels`.
     pub(crate) fn hand_over(&mut self, levels: &Levels) {
         for refill in self.0.take_refills() {
             handover::start_after_flush(levels, refill);

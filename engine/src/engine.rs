@@ -5,7 +5,7 @@
 //! - [`maintenance`]: which tree to flush next; [`compactions`]: which to compact;
 //!   [`needs`]: the figures for that; [`throttle`]: slows writers while these are behind;
 //! - [`log_bound`]: the regions that keep the log from shrinking;
-//! - [`reclaimer`]: frees the room of deleted keys and replaced values where no writes do;
+//! - [`reclaimer`]: frees the space of deleted keys and replaced values where no writes do;
 //! - [`examine()`]: a stopped store as a start would find it;
 //! - [`file_watch`]: restores files that are removed while the core runs;
 //! - [`region`]: a region that is open, and who has it;
@@ -40,7 +40,6 @@ mod leftovers;
 mod log_bound;
 mod maintenance;
 mod manifest_file;
-mod mend;
 mod merge;
 mod needs;
 mod open;
@@ -49,6 +48,7 @@ mod purge_pace;
 mod reclaimer;
 mod region;
 mod removal;
+mod repair;
 pub(crate) mod salvage;
 mod scrub;
 mod set_aside;
@@ -63,13 +63,13 @@ pub use examine::{ExaminedRegion, ExaminedStore, examine};
 pub use file_watch::FileWatch;
 pub use incoming::IncomingSnapshot;
 pub use leftovers::{Evidence, Leftovers};
-pub use mend::Mending;
 pub use merge::StagedMerge;
 pub(crate) use open::flushed_by_edits;
 pub use open::{Opening, RecoveredRegion};
 pub use options::{EngineOptions, core_directory, cores_directory, regions_directory};
 pub use reclaimer::Reclaimed;
 pub(crate) use removal::entries;
+pub use repair::RepairGuard;
 pub use scrub::{Scrubbed, TableScrub};
 pub use set_aside::{SetAside, Unexplained};
 pub use snapshot::{RegionSnapshot, SnapshotDescription, SnapshotFile};
@@ -77,13 +77,13 @@ pub use statistics::Statistics;
 pub use stops::Stop;
 pub use structure::{NewTree, PackedRegion};
 pub use survey::{ReadEntry, RegionSurvey, Unflushed};
-pub use throttle::{Slowed, WriterPlace};
+pub use throttle::{QueuedWriter, Slowed};
 
 use crate::Error;
 use crate::cache::BlockCache;
 use crate::formats::Formats;
 use crate::log::Log;
-use crate::patience::Patience;
+use crate::patience::ShortageWaits;
 use crate::tree::{Files, Tree, TreeEnv};
 use bytes::Bytes;
 use maintenance::Maintenance;
@@ -107,7 +107,7 @@ pub(crate) struct Inner {
     needs: RefCell<needs::Needs>,
     pub(crate) maintenance: Maintenance,
     pub(crate) counters: statistics::Counters,
-    pub(crate) patience: Patience,
+    pub(crate) patience: ShortageWaits,
     /// Files of trees that a snapshot has replaced, while somebody still reads them.
     pub(crate) retired: RefCell<Vec<(RegionId, Weak<Files>)>>,
     /// The number of the next region snapshot.
@@ -152,15 +152,15 @@ impl Engine {
         self.0.options.region_directory(id)
     }
 
-    /// Whether writes may be proposed: the log has a segment ready, and flushes get room on the
+    /// Whether writes may be proposed: the log has a segment ready, and flushes get space on the
     /// disk.
     pub fn accepts_writes(&self) -> bool {
         // The check of the log tries to make a segment, which is of no use on a full disk.
         !self.0.maintenance.is_disk_full() && self.check_writes().is_ok()
     }
 
-    /// Whether writes are refused for lack of room, and not because files are lost.
-    pub fn lacks_room(&self) -> bool {
+    /// Whether writes are refused for lack of space, and not because files are lost.
+    pub fn lacks_space(&self) -> bool {
         self.0.maintenance.is_disk_full() || self.0.log.check_segments().is_err()
     }
 
@@ -177,7 +177,7 @@ impl Engine {
     }
 
     /// The core's steps that wait for something that is short.
-    pub fn patience(&self) -> &Patience {
+    pub fn patience(&self) -> &ShortageWaits {
         &self.0.patience
     }
 
@@ -188,7 +188,7 @@ impl Engine {
             self.0.maintenance.is_disk_full() || log.as_ref().is_some_and(Error::is_disk_full);
         let full = is_full.then(|| {
             let directory = self.0.options.data_dir.display();
-            let taken = match self.0.log.waits_for_room() {
+            let taken = match self.0.log.waits_for_space() {
                 true => "not even deletes are taken, as it needs room to overwrite the log",
                 false => "only deletes are taken",
             };
@@ -233,7 +233,7 @@ impl Engine {
     /// Stops flushing and compacting, and makes what was appended to the log durable. From then on
     /// the directory may be another's.
     pub async fn close(&self) -> Result<(), Error> {
-        self.0.log.stop_waiting_for_room();
+        self.0.log.stop_waiting_for_space();
         self.stop_maintenance().await;
         match self.0.log.close().await {
             // Nothing of that write was acknowledged.

@@ -85,7 +85,7 @@ pub enum Error {
         /// The first failure.
         cause: String,
     },
-    /// There is no prepared segment, and the file system has no room for another.
+    /// There is no prepared segment, and the file system has no space for another.
     #[error(
         "the log in {} has no room: a segment takes {segment_size_bytes} bytes; free some space",
         .directory.display()
@@ -307,11 +307,11 @@ impl Error {
         Self::Corrupt { file: file.to_owned(), offset, what }
     }
 
-    /// Whether there was no room on the disk.
+    /// Whether there was no space on the disk.
     pub fn is_disk_full(&self) -> bool {
         match self {
             Self::DiskFull { .. } => true,
-            Self::Io { source, .. } => is_no_room(source),
+            Self::Io { source, .. } => is_no_space(source),
             _ => false,
         }
     }
@@ -366,7 +366,7 @@ impl Error {
 }
 
 /// Whether the disk or the user's quota is full.
-pub(crate) fn is_no_room(error: &io::Error) -> bool {
+pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

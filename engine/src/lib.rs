@@ -23,12 +23,12 @@ pub mod volume;
 
 pub use engine::{
     Engine, EngineOptions, Evidence, ExaminedRegion, ExaminedStore, FileWatch, IncomingSnapshot,
-    Leftovers, Mending, NewTree, Opening, PackedRegion, ReadEntry, Reclaimed, RecoveredRegion,
-    RegionSnapshot, RegionSurvey, Scrubbed, SetAside, Slowed, SnapshotDescription, SnapshotFile,
-    StagedMerge, Statistics, Stop, TableScrub, Unexplained, Unflushed, WriterPlace, core_directory,
-    cores_directory, examine, regions_directory,
+    Leftovers, NewTree, Opening, PackedRegion, QueuedWriter, ReadEntry, Reclaimed, RecoveredRegion,
+    RegionSnapshot, RegionSurvey, RepairGuard, Scrubbed, SetAside, Slowed, SnapshotDescription,
+    SnapshotFile, StagedMerge, Statistics, Stop, TableScrub, Unexplained, Unflushed,
+    core_directory, cores_directory, examine, regions_directory,
 };
 pub use error::{Error, Result};
 pub use memtable::index_inserts;
-pub use patience::{Patience, WaitingStep};
-pub use presence::Look;
+pub use patience::{ShortageWaits, WaitingStep};
+pub use presence::Inspection;

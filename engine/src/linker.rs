@@ -35,8 +35,8 @@ impl Linker {
     }
 
     /// Gives `table`, which is at `from`, the name `to`. The first copy begins only if the disk has
-    /// room for all remaining tables. A step that waits for room would otherwise fill the disk with
-    /// each attempt.
+    /// space for all remaining tables. A step that waits for space would otherwise fill the disk
+    /// with each attempt.
     #[compiled_once(?Send)]
     pub(crate) async fn link(
         &mut self,

@@ -1,6 +1,6 @@
 //! Steps that fail because something is short are tried again until they succeed.
 //!
-//! A store can be without file descriptors, room on the disk or a directory for a moment. A step
+//! A store can be without file descriptors, space on the disk or a directory for a moment. A step
 //! that must be done all the same waits for that moment to pass. The caller sees to it that a step
 //! that has failed can be done again from its beginning.
 
@@ -21,14 +21,14 @@ const NAMED_FOR: Duration = Duration::from_secs(10);
 
 /// The steps of a core that wait for something that is short. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Patience(Rc<RefCell<Waiting>>);
+pub struct ShortageWaits(Rc<RefCell<Waiting>>);
 
 #[derive(Debug, Default)]
 struct Waiting {
     /// For each step, by its number: why it waits, and when this note expires, if it does.
     steps: SmallMap<u64, (String, Option<Instant>)>,
     next: u64,
-    /// The number of the last note of [`Patience::report`], for each kind of work.
+    /// The number of the last note of [`ShortageWaits::report`], for each kind of work.
     reported: SmallMap<&'static str, u64>,
 }
 
@@ -44,7 +44,7 @@ impl Waiting {
 /// A step that waits, until this is dropped.
 #[derive(Debug)]
 pub struct WaitingStep {
-    patience: Patience,
+    patience: ShortageWaits,
     number: u64,
 }
 
@@ -54,7 +54,7 @@ impl Drop for WaitingStep {
     }
 }
 
-impl Patience {
+impl ShortageWaits {
     /// Notes that a step waits, and why. The note expires after 10 s, unless the step fails again
     /// and the caller makes a new one: perhaps nobody needs the step any more, and so nobody would
     /// find out that it could succeed.
@@ -152,7 +152,9 @@ mod tests {
                 for error in errors.into_iter().chain([io::ErrorKind::InvalidInput.into()]) {
                     let mut error = Some(Error::io(Path::new("table"), error));
                     let step = async || Err::<(), _>(error.take().expect("one attempt"));
-                    assert!(Patience::default().wait_for("a step", || false, step).await.is_err());
+                    assert!(
+                        ShortageWaits::default().wait_for("a step", || false, step).await.is_err()
+                    );
                 }
             });
         });
@@ -162,7 +164,7 @@ mod tests {
     fn repeated_failures_of_one_work_are_named_once_and_expire() {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
-                let patience = Patience::default();
+                let patience = ShortageWaits::default();
                 for _ in 0..100 {
                     patience.report_failure("a removal", &no_descriptors());
                     pinion_runtime::sleep(NAMED_FOR / 2).await;
@@ -179,7 +181,7 @@ mod tests {
     fn a_shortage_is_waited_for_and_damage_is_not() {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
-                let (tries, patience) = (Cell::new(0), Patience::default());
+                let (tries, patience) = (Cell::new(0), ShortageWaits::default());
                 let step = async || {
                     tries.set(tries.get() + 1);
                     // Only the present failure is told, not each one before it.

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 /// Bytes of a file that are copied at a time.
 const COPY_BYTES_MAX: usize = 1 << 20;
 
-/// One look at a core's files.
+/// One inspection of a core's files.
 #[derive(Clone, Copy)]
-pub struct Look<'a> {
+pub struct Inspection<'a> {
     /// Whether all files are checked, and not only the next few.
     pub is_thorough: bool,
     /// Whether a log's folder that was moved away is waited for, and not made again.
@@ -20,7 +20,7 @@ pub struct Look<'a> {
     pub found: &'a dyn Fn(String),
 }
 
-impl Look<'_> {
+impl Inspection<'_> {
     /// Tells of a loss. `what` continues a sentence that begins with the path.
     pub fn report(&self, path: &Path, what: &str) {
         (self.found)(format!("{} {what}", path.display()));
@@ -100,7 +100,7 @@ pub(crate) async fn copy_back(
 ) -> io::Result<()> {
     let provisional = path.with_file_name(provisional);
     if let Err(error) = copy(file, &provisional, writable.is_some()).await {
-        // A part of a copy takes room. It may not exist; ignore the error.
+        // A part of a copy takes space. It may not exist; ignore the error.
         let _ = fs::remove_file(&provisional).await;
         return Err(error);
     }

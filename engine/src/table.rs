@@ -59,7 +59,7 @@ pub(crate) use self::reader::{
 };
 pub(crate) use self::writer::Encoding;
 
-/// The longest key that a table takes, in bytes: above the largest key setting, with room for what
+/// The longest key that a table takes, in bytes: above the largest key setting, with space for what
 /// stands before it.
 pub const KEY_LEN_MAX: usize = 32 << 10;
 /// The longest value that a table takes, in bytes.

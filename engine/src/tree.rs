@@ -30,12 +30,12 @@ mod invariants;
 mod iterator;
 mod lookup;
 mod many;
-mod mend;
 mod merge;
 mod merging;
 mod mutex;
 mod options;
 mod reads;
+mod repair;
 mod row_owners;
 mod run;
 mod snapshot;
@@ -48,21 +48,21 @@ mod waste;
 mod watch;
 
 pub use self::cold::{HeldBlocks, Miss, Probe, SmallRead};
-pub use self::garbage::{CompactionFilter, Marks, Verdict};
+pub use self::garbage::{CompactionFilter, Verdict, Watermarks};
 pub use self::iterator::{IterOptions, TreeIterator};
 pub use self::many::{Cached, Get, get_many, touch_gets};
-pub use self::mend::MendedView;
 pub use self::options::TreeOptions;
+pub use self::repair::RepairedView;
 pub use self::snapshot::TreeSnapshot;
 pub use self::space::TreeSize;
 pub use self::usage::{Amount, Samples};
 
 pub(crate) use self::files::Files;
 use self::gaps::{GapFinder, KeyGaps};
-pub(crate) use self::mend::Replacements;
 pub(crate) use self::merging::Merging;
 pub(crate) use self::mutex::TaskMutex;
 use self::reads::Reads;
+pub(crate) use self::repair::Replacements;
 use self::row_owners::RowOwners;
 pub(crate) use self::source::{Direction, Source, TablesSource};
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
@@ -133,8 +133,8 @@ pub(crate) struct Inner {
     /// These two repeat parts of the view, to spare a write the cache misses on the way there.
     active: RefCell<Rc<Memtable>>,
     next_garbage: Cell<u64>,
-    /// The owner's mark now.
-    mark: Cell<u64>,
+    /// The owner's watermark now.
+    watermark: Cell<u64>,
     pub(crate) estimated: waste::Estimated,
     pub(crate) row_owners: RowOwners,
     pub(crate) env: Rc<TreeEnv>,
@@ -152,8 +152,8 @@ pub(crate) struct Inner {
     committing: Rc<TaskMutex>,
     flushing: Rc<TaskMutex>,
     pub(crate) compactor: Compactor,
-    /// The owner's mark when what is flushed was applied.
-    pub(crate) flushed_mark: Cell<u64>,
+    /// The owner's watermark when what is flushed was applied.
+    pub(crate) flushed_watermark: Cell<u64>,
     /// Whether damage was found in a table.
     pub(crate) is_damaged: Cell<bool>,
     /// Whether it is unknown what the manifest says.
@@ -243,8 +243,8 @@ impl Tree {
             flushing: Rc::default(),
             compactor: Compactor::default(),
             estimated: waste::Estimated::default(),
-            mark: Cell::new(0),
-            flushed_mark: Cell::new(0),
+            watermark: Cell::new(0),
+            flushed_watermark: Cell::new(0),
             is_damaged: Cell::new(is_damaged),
             uncertain: Cell::new(false),
             retired: Cell::new(false),
@@ -274,7 +274,7 @@ impl Tree {
 
     /// An iterator over the keys of a family in `[start, end)`, stored keys, as they are now. An
     /// empty `end` is the family's end. It may leave out values that are
-    /// [absent](CompactionFilter::absent_from) at the present mark.
+    /// [absent](CompactionFilter::absent_from) at the present watermark.
     #[expect(clippy::iter_not_returning_iterator, reason = "its steps may wait")]
     pub fn iter(
         &self,
@@ -358,7 +358,7 @@ impl Tree {
         is_damaged
     }
 
-    /// Whether deletions wait to be flushed. Before that they free no room on the disk.
+    /// Whether deletions wait to be flushed. Before that they free no space on the disk.
     pub(crate) fn has_unflushed_deletions(&self) -> bool {
         self.view().memtables().any(|memtable| memtable.has_deletions())
     }

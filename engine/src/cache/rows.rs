@@ -132,7 +132,7 @@ impl Rows {
         }
     }
 
-    /// Caches a row, if there is room. `may_take` says whether the cache may have so many bytes.
+    /// Caches a row, if there is space. `may_take` says whether the cache may have so many bytes.
     pub(super) fn insert(
         &mut self,
         key: RowKey<'_>,

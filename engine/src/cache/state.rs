@@ -14,14 +14,14 @@ use std::rc::{Rc, Weak};
 
 /// Bytes that a block costs beside its own: slot, links and hash table, with their spare capacity.
 pub(super) const OVERHEAD: usize = 176;
-/// Part of the room for blocks that the small queue takes: one in so many.
+/// Part of the space for blocks that the small queue takes: one in so many.
 const SMALL_SHARE: usize = 10;
 /// Up to how many a block's uses are counted.
 pub(super) const USES_MAX: u8 = 3;
-/// Slots that one insertion looks at to make room. Past it, the block is not admitted: nobody waits
-/// for a long search.
+/// Slots that one insertion looks at to make space. Past it, the block is not admitted: nobody
+/// waits for a long search.
 const EVICTION_STEPS_MAX: usize = 512;
-/// Blocks of removed tables that one insertion frees, even if it needs no room.
+/// Blocks of removed tables that one insertion frees, even if it needs no space.
 const SWEEP_STEPS: usize = 8;
 /// A block is remembered for each so many bytes of the budget.
 const GHOST_BYTES: usize = 8 << 10;
@@ -159,7 +159,7 @@ impl CacheState {
     /// Counts `bytes` for rows from now on; `false` if they may not have so many.
     pub(super) fn grow_rows_to(&mut self, bytes: usize) -> bool {
         let steps = if bytes <= self.budget / ROWS_SHARE { EVICTION_STEPS_MAX } else { 0 };
-        let fits = bytes <= self.budget / 2 && self.make_room(bytes - self.row_bytes, steps);
+        let fits = bytes <= self.budget / 2 && self.make_space(bytes - self.row_bytes, steps);
         if fits {
             self.row_bytes = bytes;
         }
@@ -214,7 +214,7 @@ impl CacheState {
         }
         let queue = if self.ghost.take(key) { CacheQueue::Main } else { CacheQueue::Small };
         let bytes = block.byte_len();
-        if self.takes(bytes) && self.make_room(bytes + OVERHEAD, EVICTION_STEPS_MAX) {
+        if self.takes(bytes) && self.make_space(bytes + OVERHEAD, EVICTION_STEPS_MAX) {
             self.add(key, block, home, queue);
         }
     }
@@ -290,7 +290,7 @@ impl CacheState {
     }
 
     /// Evicts until `bytes` more fit, or `steps` slots were looked at.
-    fn make_room(&mut self, bytes: usize, steps: usize) -> bool {
+    fn make_space(&mut self, bytes: usize, steps: usize) -> bool {
         for _ in 0..steps {
             if self.used() + bytes <= self.budget {
                 return true;
@@ -389,9 +389,9 @@ impl CacheState {
         );
     }
 
-    /// Takes room from blocks, as much as there is.
+    /// Takes space from blocks, as much as there is.
     pub(super) fn reserve(&mut self, bytes: usize) {
-        self.make_room(bytes, self.steps_for_all());
+        self.make_space(bytes, self.steps_for_all());
         self.reserved += bytes;
     }
 
@@ -405,7 +405,7 @@ impl CacheState {
 
     /// Evicts the blocks that are over the budget.
     pub(super) fn evict_excess(&mut self) {
-        self.make_room(0, self.steps_for_all());
+        self.make_space(0, self.steps_for_all());
     }
 
     /// Steps in which every use of every slot is counted down.

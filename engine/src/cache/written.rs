@@ -1,5 +1,5 @@
 //! Blocks that a flush or a compaction has written, and the blocks that they replace (decision
-//! 0087). A written block takes only room that no other block needs.
+//! 0087). A written block takes only space that no other block needs.
 
 use super::state::OVERHEAD;
 use super::{BlockCache, BlockKey, allocated};
@@ -21,7 +21,7 @@ const BLOCKS_PER_LOOK: usize = 64;
 pub(crate) enum Heat {
     #[default]
     Absent,
-    /// It is cached, and will leave when its room is needed.
+    /// It is cached, and will leave when its space is needed.
     Cached,
     /// It is in the main queue, or will get there.
     Kept,
@@ -51,7 +51,7 @@ impl BlockCache {
     }
 
     /// Whether a block of this length fits while its table is written.
-    pub(crate) fn has_room_for_written(&self, len: usize) -> bool {
+    pub(crate) fn has_space_for_written(&self, len: usize) -> bool {
         let share = if len >= FRAMED_LEN_MIN { VALUE_MARGIN_SHARE } else { MARGIN_SHARE };
         let mut state = self.state.borrow_mut();
         state.free_bytes() >= Self::charge(len) + state.stats().budget_bytes / share
@@ -60,7 +60,7 @@ impl BlockCache {
     /// Takes a block that nobody has asked for, if that evicts no other. `heat` is that of the
     /// block which it replaces.
     pub(crate) fn insert_written(&self, key: BlockKey, block: &Block, heat: Heat) {
-        self.state_with_room(block.byte_len()).insert_written(key, block, heat);
+        self.state_with_space(block.byte_len()).insert_written(key, block, heat);
     }
 
     /// Evicts a block, unless a reader holds it. Returns its length if it has left.

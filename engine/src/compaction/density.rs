@@ -7,7 +7,7 @@ use crate::table::ZstdUse;
 use crate::tree::{LAST_LEVEL, Levels, TableHandle, TreeOptions};
 use std::rc::Rc;
 
-/// Upper tables without zstd hold at most one part in so many of a family's data. Too small: room.
+/// Upper tables without zstd hold at most one part in so many of a family's data. Too small: space.
 /// Too large: more bytes pass through zstd twice.
 const PLAIN_SHARE: u64 = 6;
 

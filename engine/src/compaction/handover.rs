@@ -1,5 +1,5 @@
-//! A finished flush or compaction hands the cache's room over from the data that it has replaced to
-//! its own tables (decision 0087).
+//! A finished flush or compaction hands the cache's space over from the data that it has replaced
+//! to its own tables (decision 0087).
 
 use crate::cache::BlockCache;
 use crate::table::{HiddenSearch, Predecessors, Refill};
@@ -13,7 +13,7 @@ pub(super) fn older(levels: &Levels) -> Predecessors {
     Predecessors::Older(tables.filter(|table| table.has_cached_blocks()).cloned().collect())
 }
 
-/// Evicts what the family's newer tables hide, and runs a flush's refill in that room.
+/// Evicts what the family's newer tables hide, and runs a flush's refill in that space.
 pub(super) fn start_after_flush(levels: &Levels, mut refill: Refill) {
     let tables: Vec<_> = levels.tables().map(|it| it.table.clone()).collect();
     spawn_in(TaskQueue::Throughput, async move {

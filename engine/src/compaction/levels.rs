@@ -11,7 +11,7 @@
 use crate::tree::{LAST_LEVEL, Levels, TreeOptions};
 
 /// Bytes of a level that one compaction may rewrite, however large tables are. Its output needs as
-/// much free room.
+/// much free space.
 const BASE_BYTES_MAX: u64 = 1 << 30;
 
 /// The sizes that a family's levels should have.

@@ -36,10 +36,10 @@ pub(super) struct Conditions<'a> {
     /// Knows what is garbage.
     pub(super) filter: Option<GarbageFilter>,
     /// The free bytes of the disk, while it is full.
-    pub(super) last_room: Option<u64>,
+    pub(super) last_space: Option<u64>,
     /// The last compaction failed because its output did not fit.
-    pub(super) found_no_room: bool,
-    /// The core's upper levels take too much room. That chooses among compactions, and is not
+    pub(super) found_no_space: bool,
+    /// The core's upper levels take too much space. That chooses among compactions, and is not
     /// part of the debt.
     pub(super) is_crowded: bool,
 }
@@ -48,7 +48,9 @@ impl Conditions<'_> {
     /// Whether about half of the table's garbage can go.
     fn has_due_garbage(&self, table: &TableHandle) -> bool {
         let Some(from) = table.table.garbage_from() else { return false };
-        self.filter.as_ref().is_some_and(|it| !it.spares_snapshots && from <= it.mark(&table.first))
+        self.filter
+            .as_ref()
+            .is_some_and(|it| !it.spares_snapshots && from <= it.watermark(&table.first))
     }
 }
 
@@ -126,9 +128,9 @@ fn most_urgent(
     if newest.is_some() {
         return newest;
     }
-    // Tombstones free room where the data is, so they go down as far as they can.
+    // Tombstones free space where the data is, so they go down as far as they can.
     let plan = plan_deletion(family, levels, conditions);
-    plan.or_else(|| plan_for_room(family, levels, conditions)).map(|plan| (1.0, plan))
+    plan.or_else(|| plan_for_space(family, levels, conditions)).map(|plan| (1.0, plan))
 }
 
 pub(super) fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> CompactionPlan {
@@ -266,12 +268,12 @@ fn plan_deletion(
 
 /// On a full disk: a compaction that brings tombstones nearer to what they delete, however few they
 /// are. Its output must fit on the disk.
-fn plan_for_room(
+fn plan_for_space(
     family: ColumnFamily,
     levels: &Levels,
     conditions: &Conditions<'_>,
 ) -> Option<CompactionPlan> {
-    let room = conditions.last_room.filter(|_| conditions.snapshots.is_empty())?;
+    let space = conditions.last_space.filter(|_| conditions.snapshots.is_empty())?;
     let has_tombstones = |table: &&Rc<TableHandle>| table.reference.meta.tombstones > 0;
     let newest = levels
         .level(0)
@@ -281,12 +283,12 @@ fn plan_for_room(
     let below = (1..LAST_LEVEL).flat_map(|level| levels.level(level).iter()).filter(has_tombstones);
     let below = below.map(|table| plan_table(family, levels, table, conditions.options));
     // Tombstones may delete less than it seems. After a failure, nothing counts as deleted.
-    let bytes = if conditions.found_no_room {
+    let bytes = if conditions.found_no_space {
         CompactionPlan::input_bytes
     } else {
         CompactionPlan::output_bytes
     };
-    newest.into_iter().chain(below).find(|plan| plan.is_move || bytes(plan) <= room)
+    newest.into_iter().chain(below).find(|plan| plan.is_move || bytes(plan) <= space)
 }
 
 /// Writes a table anew in its level.

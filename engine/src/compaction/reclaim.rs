@@ -1,4 +1,4 @@
-//! Compactions that only free room: of deleted keys, of replaced values, of the parts of shared
+//! Compactions that only free space: of deleted keys, of replaced values, of the parts of shared
 //! files that lie outside a tree's bounds, and of many tiny files.
 //!
 //! Each is chosen only if it frees one byte for every [`COST_OF_FREEING_MAX`] that it reads. A
@@ -23,7 +23,7 @@ const FILE_COST_SHARE: u64 = 1024;
 /// smaller share.
 const WITHIN_SHARE: u64 = 64;
 
-/// The flush and the compactions that free enough room in a tree to pay.
+/// The flush and the compactions that free enough space in a tree to pay.
 #[derive(Default)]
 pub(crate) struct Reclaim {
     /// The memtables have to be flushed first.
@@ -52,17 +52,17 @@ fn is_small(levels: &Levels, options: &TreeOptions) -> bool {
 }
 
 impl Reclaim {
-    /// Decides by the values that are replaced, and by the keys that are gone at `mark`.
-    pub(crate) fn of(tree: &Tree, waste: &Waste, mark: u64, occasion: Occasion) -> Self {
+    /// Decides by the values that are replaced, and by the keys that are gone at `watermark`.
+    pub(crate) fn of(tree: &Tree, waste: &Waste, watermark: u64, occasion: Occasion) -> Self {
         let (version, options) = (tree.version(), &tree.0.env.options);
-        let gone = waste.memtables.gone_bytes(mark);
+        let gone = waste.memtables.gone_bytes(watermark);
         let flushed = waste.memtables.bytes - gone;
-        // Memtables take no room on the disk, so most of them must be gone.
+        // Memtables take no space on the disk, so most of them must be gone.
         let is_spent = gone >= (ALIGNMENT as u64).max(flushed * COST_OF_FREEING_MAX);
         let needs_flush = occasion.has_ebbed && (is_spent || pays(waste.covered_bytes, flushed));
         let mut reclaim = Self { needs_flush, sequence: waste.sequence, ..Self::default() };
         for (family, sample) in &waste.families {
-            let (levels, gone) = (version.family(*family), sample.gone_bytes(mark));
+            let (levels, gone) = (version.family(*family), sample.gone_bytes(watermark));
             let idle_tables = || levels.tables().filter(|_| occasion.has_ebbed);
             let trimmed: u64 = idle_tables().map(|it| reclaim.trim(it, occasion.is_calm())).sum();
             let surplus = (idle_tables().count() as u64).saturating_sub(FEW_TABLES);
@@ -71,14 +71,15 @@ impl Reclaim {
             let pays_if_calm = pays(gone + sample.deleted_value_bytes(), sample.bytes + flushed);
             let pays_now =
                 pays(gone, sample.bytes + flushed) || (pays_if_calm && occasion.is_calm());
-            let replaced = waste.replaced(sample, levels, mark);
+            let replaced = waste.replaced(sample, levels, watermark);
             let paying = replaced.filter(|it| it.pays(occasion.is_resting()));
             if pays_now || paying.is_some() {
                 reclaim.needs_flush |= pays_now || paying.is_some_and(|it| it.needs_flush);
                 reclaim.drops_keys = true;
-                reclaim.files.extend(sample.wasteful_files(mark));
+                reclaim.files.extend(sample.wasteful_files(watermark));
                 reclaim.families.push(*family);
-                reclaim.output_bytes += paying.map_or(sample.live_bytes(mark), |it| it.left_bytes);
+                reclaim.output_bytes +=
+                    paying.map_or(sample.live_bytes(watermark), |it| it.left_bytes);
                 continue;
             }
             if pays_if_calm {
@@ -97,22 +98,27 @@ impl Reclaim {
         reclaim
     }
 
-    /// Whether enough of a range that must shrink is waste at `mark`.
-    pub(crate) fn pays_within(waste: &Waste, mark: u64) -> bool {
-        let (mut all, mut live) = (waste.memtables.bytes, waste.memtables.live_bytes(mark));
+    /// Whether enough of a range that must shrink is waste at `watermark`.
+    pub(crate) fn pays_within(waste: &Waste, watermark: u64) -> bool {
+        let (mut all, mut live) = (waste.memtables.bytes, waste.memtables.live_bytes(watermark));
         for (_, sample) in &waste.families {
             all += sample.bytes;
-            live += sample.live_bytes(mark);
+            live += sample.live_bytes(watermark);
         }
         all - live > all / WITHIN_SHARE
     }
 
     /// Rewrites all tables of such a range in the families that have waste, whatever that costs.
-    pub(crate) fn within(tree: &Tree, waste: &Waste, range: &Range<Vec<u8>>, mark: u64) -> Self {
+    pub(crate) fn within(
+        tree: &Tree,
+        waste: &Waste,
+        range: &Range<Vec<u8>>,
+        watermark: u64,
+    ) -> Self {
         let version = tree.version();
         let mut reclaim = Self { drops_keys: true, sequence: waste.sequence, ..Self::default() };
         for (family, sample) in &waste.families {
-            if sample.live_bytes(mark) == sample.bytes {
+            if sample.live_bytes(watermark) == sample.bytes {
                 continue;
             }
             reclaim.families.push(*family);
@@ -121,7 +127,8 @@ impl Reclaim {
                 reclaim.files.insert(part.handle.file());
                 bytes += part.handle.bytes;
             }
-            reclaim.output_bytes += bytes.saturating_sub(sample.bytes - sample.live_bytes(mark));
+            reclaim.output_bytes +=
+                bytes.saturating_sub(sample.bytes - sample.live_bytes(watermark));
         }
         reclaim
     }

@@ -7,23 +7,23 @@
 
 use crate::table::{EntryKind, EntryRef, RangeTombstone};
 use crate::tombstones::TombstoneSet;
-use crate::tree::{CompactionFilter, Marks, Tables, Verdict};
+use crate::tree::{CompactionFilter, Tables, Verdict, Watermarks};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// A compaction filter, with the marks by which it judges.
+/// A compaction filter, with the watermarks by which it judges.
 pub(super) struct GarbageFilter {
     pub(super) rules: Rc<dyn CompactionFilter>,
-    pub(super) marks: Marks,
+    pub(super) watermarks: Watermarks,
     /// Whether the versions that snapshots see are kept from it.
     pub(super) spares_snapshots: bool,
 }
 
 impl GarbageFilter {
-    /// The mark that counts for the entries around a tree key.
-    pub(super) fn mark(&self, key: &[u8]) -> u64 {
-        self.rules.mark(key.get(1..).unwrap_or_default(), self.marks)
+    /// The watermark that counts for the entries around a tree key.
+    pub(super) fn watermark(&self, key: &[u8]) -> u64 {
+        self.rules.watermark(key.get(1..).unwrap_or_default(), self.watermarks)
     }
 }
 
@@ -102,10 +102,10 @@ impl Survivors {
             return Verdict::Drop;
         }
         let verdict = match (entry.kind, &self.filter) {
-            (EntryKind::Put, Some(GarbageFilter { rules, marks, spares_snapshots }))
+            (EntryKind::Put, Some(GarbageFilter { rules, watermarks, spares_snapshots }))
                 if !spares_snapshots || stripe == self.snapshots.len() =>
             {
-                let verdict = rules.judge(self.family, &entry.key[1..], entry.value, *marks);
+                let verdict = rules.judge(self.family, &entry.key[1..], entry.value, *watermarks);
                 self.has_filtered |= verdict != Verdict::Keep;
                 verdict
             }

@@ -11,7 +11,7 @@ use pinion_types::ColumnFamily;
 use std::rc::Rc;
 
 /// Level 0 goes down when it has one byte for so many that this rewrites. Too small: old versions
-/// take more room. Too large: each byte is rewritten more often.
+/// take more space. Too large: each byte is rewritten more often.
 const DOWN_SHARE: u64 = 2;
 /// The same while the core's upper levels together exceed this part of its last ones. That is their
 /// mean if regions go down at different times, so it brings regions out of step.

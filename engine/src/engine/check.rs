@@ -115,7 +115,7 @@ pub(super) async fn check_guess(
 ) -> Result<Checked, Error> {
     let what = "the manifest cannot be corrected: put the file back, or run `pinion salvage`";
     let refusal = || Error::corrupt(&directory.join(FILE_NAME), 0, what);
-    let file = match ManifestFile::read_mended(directory).await {
+    let file = match ManifestFile::read_repaired(directory).await {
         Err(error) if error.damage().is_some() => return Err(refusal()),
         read => read?.0.ok_or_else(refusal)?,
     };
@@ -136,7 +136,7 @@ async fn is_complete(directory: &Path, checked: &Checked) -> Result<bool, Error>
 
 /// The description of a region whose manifest is damaged. It only says which keys have stopped.
 async fn guess_meta(directory: &Path, stream: &RecoveredStream) -> Option<Bytes> {
-    let file = ManifestFile::read_mended(directory).await.ok().and_then(|(file, _)| file);
+    let file = ManifestFile::read_repaired(directory).await.ok().and_then(|(file, _)| file);
     let of_generation = file.as_ref().filter(|file| file.generation == stream.generation);
     let through = of_generation.map_or(0, |file| file.edits_through);
     let mut later = stream.edits.iter().rev().filter(|(sequence, _)| *sequence > through);

@@ -13,7 +13,7 @@ use super::stops::Stop;
 use super::{Engine, regions_directory};
 use crate::Error;
 use crate::log::LogWatch;
-use crate::presence::{Look, Presence, make_folder, stat_all};
+use crate::presence::{Inspection, Presence, make_folder, stat_all};
 use crate::tree::Version;
 use pinion_runtime::fs::{self, Anchor, FileId, Stat};
 use pinion_runtime::time::timeout;
@@ -71,7 +71,7 @@ impl FileWatch {
     /// # Errors
     /// If the data directory cannot be found.
     #[compiled_once(?Send)]
-    pub async fn begin(engine: &Engine, look: &Look<'_>) -> Result<Self, Error> {
+    pub async fn begin(engine: &Engine, look: &Inspection<'_>) -> Result<Self, Error> {
         let data_dir = &engine.0.options.data_dir;
         let found = stat_all(vec![data_dir.clone(), regions_directory(data_dir)]).await?;
         let root = found[0].ok_or_else(|| report_root(engine, look))?.id;
@@ -94,7 +94,7 @@ impl FileWatch {
     /// # Errors
     /// If a loss cannot be repaired now. An error without a reported loss says nothing.
     #[compiled_once(?Send)]
-    pub async fn look(&mut self, look: &Look<'_>) -> Result<bool, Error> {
+    pub async fn look(&mut self, look: &Inspection<'_>) -> Result<bool, Error> {
         let engine = self.engine.clone();
         let data_dir = &engine.0.options.data_dir;
         let folders = self.next_folders(look.is_thorough);
@@ -194,7 +194,7 @@ impl FileWatch {
         &self,
         region: &Rc<OpenRegion>,
         with_tables: bool,
-        look: &Look<'_>,
+        look: &Inspection<'_>,
     ) -> Result<bool, Error> {
         if !self.engine.region(region.id).is_some_and(|there| Rc::ptr_eq(&there, region)) {
             return Ok(true);
@@ -261,7 +261,7 @@ pub(super) async fn check_names(region: &OpenRegion) -> Result<(), Error> {
     Ok(())
 }
 
-fn report_root(engine: &Engine, look: &Look<'_>) -> Error {
+fn report_root(engine: &Engine, look: &Inspection<'_>) -> Error {
     let path = engine.0.options.data_dir.display();
     let cause = format!("the data directory {path} was removed, unmounted or replaced");
     (look.found)(cause.clone());

@@ -140,22 +140,22 @@ impl Engine {
         })
     }
 
-    /// Whether the disk has no room for a snapshot, but would have without the tables that its
+    /// Whether the disk has no space for a snapshot, but would have without the tables that its
     /// region has now.
     ///
     /// # Errors
-    /// When the description cannot be decoded, or the disk does not tell its room.
+    /// When the description cannot be decoded, or the disk does not tell its space.
     pub async fn snapshot_fits_only_alone(&self, description: &[u8]) -> Result<bool, Error> {
         let decoded = SnapshotDescription::decode(description)?;
         let old = self.tree(decoded.region).map_or(0, |tree| tree.size().table_bytes);
-        Ok(old > 0 && (1..=old).contains(&self.room_lacking(&decoded, description.len()).await?))
+        Ok(old > 0 && (1..=old).contains(&self.space_lacking(&decoded, description.len()).await?))
     }
 
-    /// Whether the disk has no room for a snapshot. The errors are those of
+    /// Whether the disk has no space for a snapshot. The errors are those of
     /// [`snapshot_fits_only_alone`](Self::snapshot_fits_only_alone).
-    pub async fn snapshot_lacks_room(&self, description: &[u8]) -> Result<bool, Error> {
+    pub async fn snapshot_lacks_space(&self, description: &[u8]) -> Result<bool, Error> {
         let decoded = SnapshotDescription::decode(description)?;
-        Ok(self.room_lacking(&decoded, description.len()).await? > 0)
+        Ok(self.space_lacking(&decoded, description.len()).await? > 0)
     }
 
     /// Removes what earlier tries have received of a region's snapshot, unless one is under way.
@@ -171,7 +171,7 @@ impl Engine {
     }
 
     /// Bytes that the disk lacks for a snapshot.
-    async fn room_lacking(
+    async fn space_lacking(
         &self,
         decoded: &SnapshotDescription,
         description_bytes: usize,

@@ -29,8 +29,8 @@ impl Engine {
 
     /// Bytes that the log of one of so many cores may keep for other stores: its share of what is
     /// still free, less twice the reserve at which writes are refused. So they take at most half of
-    /// the room that there would be without them.
-    pub fn room_for_archive(&self, cores: usize) -> u64 {
+    /// the space that there would be without them.
+    pub fn space_for_archive(&self, cores: usize) -> u64 {
         (self.available_bytes() / cores as u64).saturating_sub(2 * self.reserve_bytes())
     }
 

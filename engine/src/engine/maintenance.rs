@@ -5,12 +5,12 @@
 //! are over their budget (the largest goes); when the log that a start would replay is over its
 //! bound (the tree that holds the oldest log goes). [`Compactions`] chooses the tree to compact.
 //!
-//! Writes are refused while the disk still has room for what the memtables hold: a flush that finds
-//! none would keep the log's segments from being freed, and room that somebody makes might not be
-//! enough to go on.
+//! Writes are refused while the disk still has space for what the memtables hold: a flush that
+//! finds none would keep the log's segments from being freed, and space that somebody makes might
+//! not be enough to go on.
 //!
 //! Writers feel debt as a delay that grows with it, long before anything would have to stop. What
-//! is committed already waits for room in the memtables.
+//! is committed already waits for space in the memtables.
 
 use super::Engine;
 use super::compactions::Compactions;
@@ -60,7 +60,7 @@ pub(crate) struct Maintenance {
     work: Notify,
     writes: Notify,
     disk_full: Cell<bool>,
-    /// The disk has room for little more than what is to be flushed.
+    /// The disk has space for little more than what is to be flushed.
     short_of_space: Cell<bool>,
     /// Free bytes on the disk, when the engine last looked.
     available: Cell<u64>,
@@ -103,16 +103,16 @@ impl Maintenance {
         self.running.update(|running| running - 1);
     }
 
-    /// Whether the last flush found no room on the disk, or the next might find none.
+    /// Whether the last flush found no space on the disk, or the next might find none.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.disk_full.get() || self.short_of_space.get()
     }
 }
 
 impl Engine {
-    /// Refuses a write of `bytes` that frees room only later, such as the deletion of a key whose
+    /// Refuses a write of `bytes` that frees space only later, such as the deletion of a key whose
     /// past is kept. It may use the disk's reserve until half a segment of the log is left. A write
-    /// of less than a block needs only room in the log, as a plain deletion does.
+    /// of less than a block needs only space in the log, as a plain deletion does.
     pub fn check_writes_from_reserve(&self, bytes: usize) -> Result<(), Error> {
         let maintenance = &self.0.maintenance;
         let kept = || (self.memtable_bytes() + bytes) as u64 + self.0.options.log.segment_bytes / 2;
@@ -180,9 +180,10 @@ impl Engine {
         bytes <= available.checked_sub(self.reserve_bytes()).unwrap_or(of_reserve)
     }
 
-    /// To be called after marks have risen ([`Tree::set_mark`](crate::tree::Tree::set_mark)):
-    /// tables may be mostly garbage now.
-    pub fn after_mark(&self) {
+    /// To be called after watermarks have risen
+    /// ([`Tree::set_watermark`](crate::tree::Tree::set_watermark)): tables may be mostly garbage
+    /// now.
+    pub fn after_watermark(&self) {
         self.0.maintenance.ring();
     }
 
@@ -206,20 +207,20 @@ impl Engine {
 
     /// Whether the memtables may take more of what is committed: they hold less than twice their
     /// budget, which is where writers are refused; less than one and a half times, of what another
-    /// store's writers wrote, so that it leaves this one's some room. A closing engine takes all,
+    /// store's writers wrote, so that it leaves this one's some space. A closing engine takes all,
     /// since nobody waits for it to flush.
-    pub fn has_room(&self, is_others: bool) -> bool {
+    pub fn has_memtable_space(&self, is_others: bool) -> bool {
         let limit = if is_others { OTHERS_PRESSURE_MAX } else { PRESSURE_MAX };
         self.0.closing.get()
             || ratio(self.memtable_bytes(), self.0.options.memtables_bytes_max) < limit
     }
 
-    /// Waits until [`has_room`](Self::has_room), or the engine closes.
-    pub async fn wait_for_room(&self, is_others: bool) {
+    /// Waits until [`has_memtable_space`](Self::has_memtable_space), or the engine closes.
+    pub async fn wait_for_memtable_space(&self, is_others: bool) {
         self.after_writes();
         loop {
             let more_work = self.0.maintenance.work.notified();
-            if self.has_room(is_others) {
+            if self.has_memtable_space(is_others) {
                 return;
             }
             let _hurry = fs::Hurry::begin();
@@ -227,8 +228,8 @@ impl Engine {
         }
     }
 
-    /// Waits until there is room in the memtables for more of what is replayed at a start.
-    pub async fn make_room(&self) -> Result<(), Error> {
+    /// Waits until there is space in the memtables for more of what is replayed at a start.
+    pub async fn make_memtable_space(&self) -> Result<(), Error> {
         while let Some(region) = self.flush_wanted() {
             self.flush(&region).await?;
         }
@@ -304,7 +305,7 @@ impl Engine {
         let _busy = self.occupy(region).await?;
         let flushed = self.flush_now(region).await;
         if flushed.is_err() {
-            // The failed flush left tables that nobody needs. Their removal frees room.
+            // The failed flush left tables that nobody needs. Their removal frees space.
             self.0.maintenance.ring();
         }
         flushed
@@ -315,7 +316,7 @@ impl Engine {
     pub(crate) async fn flush_now(&self, region: &OpenRegion) -> Result<(), Error> {
         // What the memtable holds is durable in the log before a table may hold it.
         region.tree.flush_behind(Some(&self.0.log)).await?;
-        // Whoever waits for room need not wait for what follows.
+        // Whoever waits for space need not wait for what follows.
         self.0.maintenance.ring();
         count(&self.0.counters.flushes);
         if region.manifest.wants_checkpoint() {
@@ -395,7 +396,7 @@ impl Engine {
                 if is_full {
                     self.flush_deletions().await;
                 }
-                self.tell_room(is_full.then(|| self.available_bytes()));
+                self.tell_space(is_full.then(|| self.available_bytes()));
                 (tidied, was_full) = (now(), is_full);
             }
             // A reader that ends may have been the last one of a table, and wakes no task. Nor
@@ -408,8 +409,8 @@ impl Engine {
                 let reserve = self.reserve_bytes();
                 let is_short = available < reserve;
                 self.0.maintenance.available.set(available);
-                // A snapshot may have replaced the memtable whose flush found no room. Then no
-                // flush follows that would notice the room.
+                // A snapshot may have replaced the memtable whose flush found no space. Then no
+                // flush follows that would notice the space.
                 if !is_short && self.0.maintenance.disk_full.get() && self.is_settled() {
                     self.0.maintenance.disk_full.set(false);
                 }
@@ -435,8 +436,8 @@ impl Engine {
         }
     }
 
-    /// Flushes what was deleted, so that compaction frees its room. Nobody may write meanwhile, and
-    /// nothing else would flush it.
+    /// Flushes what was deleted, so that compaction frees its space. Nobody may write meanwhile,
+    /// and nothing else would flush it.
     async fn flush_deletions(&self) {
         let regions: Vec<_> = self.0.regions.borrow().values().cloned().collect();
         self.0.maintenance.begin_task();
@@ -450,8 +451,8 @@ impl Engine {
     }
 
     /// Tells the trees how many bytes are left on a full disk, or that it is not full any more.
-    fn tell_room(&self, bytes: Option<u64>) {
-        self.0.regions.borrow().values().for_each(|region| region.tree.set_last_room(bytes));
+    fn tell_space(&self, bytes: Option<u64>) {
+        self.0.regions.borrow().values().for_each(|region| region.tree.set_last_space(bytes));
         self.0.maintenance.ring();
     }
 

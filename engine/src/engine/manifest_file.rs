@@ -32,7 +32,7 @@ const VERSION: u32 = 2;
 const HEADER_BYTES: usize = 40;
 /// Bytes of a file in which any damaged byte is corrected. At this length, other damage looks like
 /// one damaged byte in one case of 4,000.
-const MENDED_BYTES_MAX: usize = 4 << 10;
+const REPAIRED_BYTES_MAX: usize = 4 << 10;
 /// The file's name within the region's directory.
 pub(crate) const FILE_NAME: &str = "MANIFEST";
 
@@ -61,7 +61,7 @@ impl ManifestFile {
 
     /// The same, but if one byte alone is damaged, the checksum says what it was. Returns that
     /// damage too. This is a guess, so no region may serve from it unless an administrator says so.
-    pub(crate) async fn read_mended(
+    pub(crate) async fn read_repaired(
         directory: &Path,
     ) -> Result<(Option<Self>, Option<Error>), Error> {
         let error = match Self::read(directory).await {
@@ -70,11 +70,11 @@ impl ManifestFile {
         };
         let path = directory.join(FILE_NAME);
         let bytes = fs::read(&path).await.map_err(|source| Error::io(&path, source))?;
-        let Some(file) = Self::mend(&path, bytes) else { return Err(error) };
+        let Some(file) = Self::repair(&path, bytes) else { return Err(error) };
         Ok((Some(file), Some(error)))
     }
 
-    fn mend(path: &Path, mut bytes: Vec<u8>) -> Option<Self> {
+    fn repair(path: &Path, mut bytes: Vec<u8>) -> Option<Self> {
         let (magic, rest) =
             bytes.split_first_chunk_mut::<4>().filter(|(_, rest)| rest.len() >= 8)?;
         *magic = *MAGIC;
@@ -83,7 +83,7 @@ impl ManifestFile {
             // Another version is no damage. In a long file, some byte would explain any damage too
             // often, so only a single bit counts there.
             [(at @ 4.., was)]
-                if rest.len() <= MENDED_BYTES_MAX || (rest[at] ^ was).is_power_of_two() =>
+                if rest.len() <= REPAIRED_BYTES_MAX || (rest[at] ^ was).is_power_of_two() =>
             {
                 rest[at] = was;
             }
@@ -166,17 +166,17 @@ mod tests {
     fn one_damaged_byte_is_corrected_and_two_are_not() {
         let meta = Bytes::from_static(b"a region");
         let whole = ManifestFile { generation: 3, meta, ..ManifestFile::default() }.encode();
-        let mended = |offsets: &[usize]| {
+        let repaired = |offsets: &[usize]| {
             let mut bytes = whole.clone();
             for offset in offsets {
                 bytes[*offset] ^= 0x5a;
             }
-            ManifestFile::mend(Path::new(FILE_NAME), bytes).map(|file| file.encode())
+            ManifestFile::repair(Path::new(FILE_NAME), bytes).map(|file| file.encode())
         };
         for offset in 0..whole.len() {
             let is_version = (4..8).contains(&offset);
-            assert_eq!(mended(&[offset]), (!is_version).then(|| whole.clone()), "byte {offset}");
+            assert_eq!(repaired(&[offset]), (!is_version).then(|| whole.clone()), "byte {offset}");
         }
-        assert_eq!(mended(&[20, 44]), None);
+        assert_eq!(repaired(&[20, 44]), None);
     }
 }

@@ -87,7 +87,7 @@ impl Engine {
         }
         staged.remove(data_dir).await?;
         // Both steps copy the tables.
-        self.check_room_for_copies("a merge", 2 * file_bytes(&region.tree.state().tables))?;
+        self.check_space_for_copies("a merge", 2 * file_bytes(&region.tree.state().tables))?;
         fs::create_dir_durably(data_dir, staged.path()).await.map_err(failed)?;
         let state = region.tree.checkpoint(&directory).await?;
         let meta = region.manifest.meta();

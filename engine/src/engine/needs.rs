@@ -48,7 +48,7 @@ impl Needs {
         self.pressure.amounts.get(&id).map_or(0.0, |bits| f64::from_bits(*bits))
     }
 
-    /// Whether the tables above the last levels take more than their share of the core's room.
+    /// Whether the tables above the last levels take more than their share of the core's space.
     pub(super) fn is_crowded(&self) -> bool {
         self.upper_bytes.total * u128::from(CROWDED_SHARE) > self.last_bytes.total
     }

@@ -5,7 +5,7 @@
 //!    counts.
 //! 2. [`Opening::survey`] checks the regions that are this core's.
 //! 3. [`Opening::begin`] makes the log ready for appends. No file is changed before this step, so
-//!    an operator can mend a refused start by putting files back.
+//!    an operator can repair a refused start by putting files back.
 //! 4. [`Opening::finish`] opens the trees.
 
 use super::check::{Checked, check_region};
@@ -20,7 +20,7 @@ use crate::Error;
 use crate::cache::BlockCache;
 use crate::log::{AtGap, Durability, Log, PendingCleanup, Record, Recovered, RecoveredStream};
 use crate::manifest::{ManifestEdit, TreeState};
-use crate::patience::Patience;
+use crate::patience::ShortageWaits;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
@@ -196,7 +196,7 @@ impl Opening {
             needs: RefCell::default(),
             maintenance: Maintenance::default(),
             counters: Counters::default(),
-            patience: Patience::default(),
+            patience: ShortageWaits::default(),
             retired: RefCell::default(),
             snapshot_number: Cell::new(0),
             receiving: RefCell::default(),
@@ -258,7 +258,7 @@ impl Engine {
         if stop.is_some_and(|stop| stop != Stop::Entries)
             && self.0.log.checker().new_gap().is_some()
         {
-            stops::mark(&directory).await?;
+            stops::write_marker(&directory).await?;
         }
         if stop == Some(Stop::Manifest) {
             return self.open_without_manifest(id, &stream, meta, damaged).await;

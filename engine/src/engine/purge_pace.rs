@@ -7,7 +7,7 @@ use pinion_runtime::Instant;
 use std::time::Duration;
 
 /// How long files may wait without a break before they go at once. Too short: the inputs of a
-/// single compaction delay syncs. Too long: obsolete tables take more room than the data.
+/// single compaction delay syncs. Too long: obsolete tables take more space than the data.
 const BACKLOG_MAX: Duration = Duration::from_secs(3);
 
 /// The pace of a core's removals.

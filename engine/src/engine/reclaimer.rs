@@ -1,6 +1,6 @@
-//! When a core frees the room of deleted keys and of replaced values.
+//! When a core frees the space of deleted keys and of replaced values.
 //!
-//! Writes bring flushes and compactions, which free such room on their way. So a tree is examined
+//! Writes bring flushes and compactions, which free such space on their way. So a tree is examined
 //! after it has changed and its writes have ebbed. One whose writes go on is examined seldom, and
 //! only for replaced values. A tree that stays as it is costs nothing.
 
@@ -108,7 +108,7 @@ impl ReclaimPass {
             return;
         }
         let reclaimed = self.reclaim(&region, occasion).await.inspect_err(|error| {
-            log::warn!("region {}: the room of old data is freed later: {error}", region.id);
+            log::warn!("region {}: the space of old data is freed later: {error}", region.id);
         });
         if !reclaimed.unwrap_or(false) {
             tree.outdate_waste();
@@ -146,13 +146,13 @@ impl ReclaimPass {
         let tree = &region.tree;
         let waste = Waste::of(tree, occasion, &|| self.should_stop(region)).await?;
         Ok(waste.map(|waste| {
-            let at = |mark| Reclaim::of(tree, &waste, mark, occasion);
+            let at = |watermark| Reclaim::of(tree, &waste, watermark, occasion);
             if occasion.has_ebbed {
-                let marks = waste.marks_after(tree.mark());
-                let early = marks.partition_point(|mark| !at(*mark).needs_flush);
-                tree.0.estimated.until_mark.set(marks.get(early).copied());
+                let watermarks = waste.watermarks_after(tree.watermark());
+                let early = watermarks.partition_point(|watermark| !at(*watermark).needs_flush);
+                tree.0.estimated.until_watermark.set(watermarks.get(early).copied());
             }
-            at(tree.mark())
+            at(tree.watermark())
         }))
     }
 

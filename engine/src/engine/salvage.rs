@@ -68,7 +68,7 @@ pub(crate) fn meta_in(record: &Bytes) -> Option<Bytes> {
 /// Describes the region in `directory` by its manifest file and its log. Either may be missing.
 #[compiled_once(?Send)]
 pub async fn describe(directory: &Path, log: Option<&Ownership>) -> Description {
-    let (file, damage) = ManifestFile::read_mended(directory).await.unwrap_or_default();
+    let (file, damage) = ManifestFile::read_repaired(directory).await.unwrap_or_default();
     let mut known = Description { is_guessed: damage.is_some(), ..Description::default() };
     if let Some(ManifestFile { meta, state, .. }) = file.clone() {
         known.flushed = Some(Flush::of(&state));

@@ -1,7 +1,7 @@
 //! The folder `set-aside/`: files that a start could not explain. Only the operator removes them.
 //!
 //! Each start that sets files of a directory aside makes a new folder for them, such as
-//! `region-7.1` for `regions/7`. The files are renamed, so that needs no room for their content.
+//! `region-7.1` for `regions/7`. The files are renamed, so that needs no space for their content.
 
 use super::removal::{entries, move_directory};
 use crate::Error;

@@ -245,7 +245,7 @@ impl Engine {
         }
         self.flush_now(&region).await?;
         if self.copies_tables() {
-            self.check_room_for_copies("a snapshot", file_bytes(&region.tree.state().tables))?;
+            self.check_space_for_copies("a snapshot", file_bytes(&region.tree.state().tables))?;
         }
         let directory = self.make_snapshot_directory(id).await?;
         let (state, bytes) = match region.tree.checkpoint_counted(&directory).await {

@@ -40,7 +40,7 @@ pub(super) async fn is_marked(directory: &Path) -> Result<bool, Error> {
 }
 
 /// Records durably that a gap has stopped the region in `directory`.
-pub(super) async fn mark(directory: &Path) -> Result<(), Error> {
+pub(super) async fn write_marker(directory: &Path) -> Result<(), Error> {
     let path = directory.join(MARKER);
     fs::write_atomically(&path, &[]).await.map_err(|source| Error::io(&path, source))
 }

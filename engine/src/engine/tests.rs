@@ -257,7 +257,7 @@ fn cut_at_every_operation_with(
 }
 
 #[test]
-fn room_is_noticed_though_the_memtable_that_found_none_is_gone() {
+fn space_is_noticed_though_the_memtable_that_found_none_is_gone() {
     sim::run(sim::Config::new(1), |simulation| {
         let (host, second) = (simulation.driver(), std::time::Duration::from_secs(1));
         simulation.block_on(async {

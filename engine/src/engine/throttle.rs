@@ -54,8 +54,8 @@ pub(super) struct LeakyBucket {
     joined: Cell<f64>,
     passed: Cell<f64>,
     updated: Cell<Instant>,
-    /// The writers that have a [`WriterPlace`].
-    places: Cell<usize>,
+    /// The writers that have a [`QueuedWriter`].
+    writers: Cell<usize>,
 }
 
 impl LeakyBucket {
@@ -110,8 +110,8 @@ impl Throttle {
     }
 }
 
-/// A writer's place in a queue. The first or last that leaves before its turn costs others no time.
-pub struct WriterPlace {
+/// A writer in a queue. The first or last that leaves before its turn costs others no time.
+pub struct QueuedWriter {
     engine: Engine,
     cause: Slowed,
     queue: Rc<LeakyBucket>,
@@ -121,7 +121,7 @@ pub struct WriterPlace {
     waiting_bytes: f64,
 }
 
-impl WriterPlace {
+impl QueuedWriter {
     /// How long the writer has to wait at the present rate. `None` if its turn has come.
     pub fn delay(&mut self) -> Option<Duration> {
         let rate = self.engine.write_rate(self.cause);
@@ -141,10 +141,10 @@ impl WriterPlace {
     }
 }
 
-impl Drop for WriterPlace {
+impl Drop for QueuedWriter {
     fn drop(&mut self) {
         let queue = &self.queue;
-        queue.places.update(|places| places - 1);
+        queue.writers.update(|writers| writers - 1);
         if self.position <= queue.passed.get() {
             queue.pass(self.waiting_bytes);
         } else if self.position + self.waiting_bytes >= queue.joined.get() {
@@ -155,19 +155,19 @@ impl Drop for WriterPlace {
 
 impl Engine {
     /// Puts a write of `bytes` in the queue for this work. `None` if that work is not behind.
-    pub fn queue_writer(&self, cause: Slowed, bytes: usize) -> Option<WriterPlace> {
+    pub fn queue_writer(&self, cause: Slowed, bytes: usize) -> Option<QueuedWriter> {
         let (queue, rate) = self.limited_queue(cause)?;
         queue.advance(rate);
         let (position, waiting_bytes) = (queue.joined.get(), bytes as f64);
         queue.joined.set(position + waiting_bytes);
-        queue.places.update(|places| places + 1);
-        Some(WriterPlace { engine: self.clone(), cause, queue, position, waiting_bytes })
+        queue.writers.update(|writers| writers + 1);
+        Some(QueuedWriter { engine: self.clone(), cause, queue, position, waiting_bytes })
     }
 
     /// Whether a write to a region would have to wait, or would pass one that waits.
     pub fn delays_writer(&self, region: RegionId) -> bool {
         self.queues_of(region).any(|(queue, rate)| {
-            queue.places.get() > 0 || queue.delay(queue.joined.get(), rate).is_some()
+            queue.writers.get() > 0 || queue.delay(queue.joined.get(), rate).is_some()
         })
     }
 
@@ -191,7 +191,7 @@ impl Engine {
     }
 
     /// Whether a follower should apply nothing to this region until compaction has caught up. On a
-    /// full disk it cannot, and the entries may be the deletions that make room.
+    /// full disk it cannot, and the entries may be the deletions that make space.
     pub fn has_too_much_debt(&self, id: RegionId) -> bool {
         self.needs().pressure_of(id) >= PRESSURE_MAX
             && !self.0.closing.get()

@@ -432,7 +432,7 @@ pub(super) fn segment_number(name: &str) -> Option<u64> {
     (segment_name(number) == name).then_some(number)
 }
 
-/// Makes records, behind room for a header, group 3 of segment 2 in epoch 1.
+/// Makes records, behind space for a header, group 3 of segment 2 in epoch 1.
 #[cfg(test)]
 pub(super) fn seal(group: &mut [u8], records: u32) -> GroupHeader {
     let header = GroupHeader {

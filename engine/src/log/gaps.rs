@@ -165,7 +165,7 @@ pub(super) async fn read(
         let damage = (scanned.live[last].path.clone(), "it is damaged, and not needed".to_owned());
         scanned.useless.extend(scanned.live.drain(..=last).map(|segment| segment.path));
         reading = read_all(&scanned.live, &resumed, at_gap, look).await?;
-        reading.mended.push(damage);
+        reading.repaired.push(damage);
     }
     reading.check_oldest(directory, &scanned.live)?;
     let mut found = std::mem::take(&mut reading.gaps);
@@ -189,9 +189,9 @@ pub(super) async fn read(
             "it is damaged or missing from byte {offset} on: {lost} lost, and with that perhaps \
              the last entries of any region of this core"
         );
-        reading.mended.push((file.clone(), what));
+        reading.repaired.push((file.clone(), what));
     }
-    for (path, what) in &reading.mended {
+    for (path, what) in &reading.repaired {
         log::warn!("{}: {what}", path.display());
     }
     let gaps = LogGaps::new(found, &mut scanned);

@@ -16,7 +16,7 @@
 //!   before the segment is freed; replay orders by sequence. So a record that supersedes others
 //!   outlives all that it supersedes: what it supersedes is in an older segment, or was not needed
 //!   and not written again.
-//! - A failed write is final, unless it only [lacked room](overwrite): nothing is acknowledged any
+//! - A failed write is final, unless it only [lacked space](overwrite): nothing is acknowledged any
 //!   more.
 //!
 //! Segments are written once with zeros and then recycled under a new number; direct, synchronous
@@ -25,6 +25,7 @@
 //! There is one slot, or several if the disk is slow or the groups are large. Nothing waits for a
 //! timer but the marker that is written when the log falls idle.
 
+mod admission;
 mod archive;
 mod bounds;
 mod cache;
@@ -35,15 +36,14 @@ mod format;
 mod gaps;
 mod inspect;
 mod invariants;
-mod mend;
 mod overwrite;
 mod reading;
 mod reclaim;
 mod recover;
 pub(crate) mod remains;
+mod repair;
 mod replay;
 mod retention;
-mod room;
 mod segments;
 mod slots;
 mod small_flushes;
@@ -60,9 +60,9 @@ pub(crate) use damage::Checker;
 pub use format::{ReadBody, ReadRecord, Record};
 pub(crate) use gaps::{AtGap, is_new_gap};
 pub use inspect::{GroupSummary, SegmentSummary, inspect};
-pub(crate) use mend::damaged_bytes;
 pub use recover::{Examined, Recovered, RecoveredStream, examine};
 pub(crate) use recover::{PendingCleanup, ReadOnlyLog, open, read};
+pub(crate) use repair::damaged_bytes;
 pub use ticket::Ticket;
 pub(crate) use watch::LogWatch;
 
@@ -235,10 +235,10 @@ impl Log {
     /// Appends records, all in one group. The ticket is done when they are as durable as asked for;
     /// dropping it undoes nothing.
     ///
-    /// What nobody waits for is taken without room too, and written when there is some: its owner
+    /// What nobody waits for is taken without space too, and written when there is some: its owner
     /// goes on as if the log had it.
     pub fn append(&self, records: &[Record<'_>], durability: Durability) -> Ticket {
-        match self.check_size(records).and_then(|()| self.check_room(durability)) {
+        match self.check_size(records).and_then(|()| self.check_append(durability)) {
             Ok(()) => self.take(records, durability),
             Err(error) => Ticket::refused(error),
         }
@@ -247,7 +247,7 @@ impl Log {
     /// The same for records that other stores have accepted, and that this one must take. If one is
     /// larger than the segments here, it gets a segment of its size.
     pub fn append_accepted(&self, records: &[Record<'_>], durability: Durability) -> Ticket {
-        match self.check_room(durability) {
+        match self.check_append(durability) {
             Ok(()) => self.take(records, durability),
             Err(error) => Ticket::refused(error),
         }
@@ -291,7 +291,7 @@ impl Log {
         }
     }
 
-    /// Appends the commit indexes that were only noted, while the log has room.
+    /// Appends the commit indexes that were only noted, while the log has space.
     fn append_commits(&self) {
         if !self.takes_records() {
             return;

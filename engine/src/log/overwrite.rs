@@ -7,7 +7,7 @@
 
 use super::Log;
 use super::format::BLOCK;
-use crate::error::is_no_room;
+use crate::error::is_no_space;
 use pinion_runtime::fs::{Buffer, File};
 use std::cell::Cell;
 use std::io;
@@ -16,19 +16,19 @@ use std::time::Duration;
 /// The pause between two attempts. A stop waits so long at most.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The writes of a log that have found no room.
+/// The writes of a log that have found no space.
 #[derive(Default)]
 pub(super) struct Overwrites {
     /// How many wait now.
     waiting: Cell<usize>,
     is_closing: Cell<bool>,
     has_given_up: Cell<bool>,
-    /// The log calls this once, when a write first finds no room.
-    make_room: Cell<Option<Box<dyn FnOnce()>>>,
+    /// The log calls this once, when a write first finds no space.
+    make_space: Cell<Option<Box<dyn FnOnce()>>>,
 }
 
 impl Log {
-    /// Writes `bytes`, padded with zeros to whole blocks. Waits for room until the log closes.
+    /// Writes `bytes`, padded with zeros to whole blocks. Waits for space until the log closes.
     pub(super) async fn overwrite(&self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
         let (overwrites, mut waits) = (&self.0.overwrites, false);
         let written = loop {
@@ -53,15 +53,15 @@ impl Log {
     #[cold]
     fn waits_after(&self, error: &io::Error, waits: &mut bool) -> bool {
         let overwrites = &self.0.overwrites;
-        if !is_no_room(error) || self.failure().is_some() {
+        if !is_no_space(error) || self.failure().is_some() {
             return false;
         }
         if overwrites.is_closing.get() {
             overwrites.has_given_up.set(true);
             return false;
         }
-        if let Some(make_room) = overwrites.make_room.take() {
-            make_room();
+        if let Some(make_space) = overwrites.make_space.take() {
+            make_space();
         }
         if !std::mem::replace(waits, true) {
             overwrites.waiting.update(|count| count + 1);
@@ -70,18 +70,18 @@ impl Log {
         true
     }
 
-    /// Has `make_room` called once, when a write next finds no room. It must not block.
-    pub fn when_full(&self, make_room: Box<dyn FnOnce()>) {
-        self.0.overwrites.make_room.set(Some(make_room));
+    /// Has `make_space` called once, when a write next finds no space. It must not block.
+    pub fn when_full(&self, make_space: Box<dyn FnOnce()>) {
+        self.0.overwrites.make_space.set(Some(make_space));
     }
 
-    /// Whether a write waits for room.
-    pub(crate) fn waits_for_room(&self) -> bool {
+    /// Whether a write waits for space.
+    pub(crate) fn waits_for_space(&self) -> bool {
         self.0.overwrites.waiting.get() > 0
     }
 
-    /// From now on, a write that finds no room fails the log.
-    pub(crate) fn stop_waiting_for_room(&self) {
+    /// From now on, a write that finds no space fails the log.
+    pub(crate) fn stop_waiting_for_space(&self) {
         self.0.overwrites.is_closing.set(true);
     }
 

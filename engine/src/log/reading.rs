@@ -6,7 +6,7 @@ use super::format::{
     segment_name, segment_number,
 };
 use super::gaps::{AtGap, LogGap, is_note};
-use super::mend::{is_nearly_header, without_damaged_entries};
+use super::repair::{is_nearly_header, without_damaged_entries};
 use super::replay::Replay;
 use super::segments::PROVISIONAL;
 use super::window::SegmentWindow;
@@ -22,7 +22,7 @@ pub(super) struct FoundSegment {
     pub(super) path: PathBuf,
     pub(super) header: SegmentHeader,
     /// The header is damaged, and known all the same.
-    is_mended: bool,
+    is_repaired: bool,
     /// The length of the file.
     pub(super) len: u64,
 }
@@ -59,9 +59,9 @@ pub(super) async fn read_all(
     loop {
         let mut reading = LogReader::new(first, known_durable, at_gap);
         reading.resumed = resumed.to_vec();
-        for segment in live.iter().filter(|segment| segment.is_mended) {
+        for segment in live.iter().filter(|segment| segment.is_repaired) {
             let what = "the header is damaged, and follows from what is behind it";
-            reading.mended.push((segment.path.clone(), what.to_owned()));
+            reading.repaired.push((segment.path.clone(), what.to_owned()));
         }
         match reading.read_segments(live, look).await {
             Err(Error::LogDamaged { durable_through, .. }) if durable_through > known_durable => {
@@ -107,8 +107,8 @@ pub(super) async fn scan(
         notes.extend(is_note(&path).then(|| path.clone()));
         let Some(number) = segment_number(&entry.name) else { continue };
         match read_header(&path, number, core).await? {
-            Some((header, is_mended)) => {
-                found.push(FoundSegment { path, header, is_mended, len: entry.len });
+            Some((header, is_repaired)) => {
+                found.push(FoundSegment { path, header, is_repaired, len: entry.len });
             }
             None => free.push((number, path, entry.len)),
         }
@@ -252,7 +252,7 @@ pub(super) struct LogReader {
     /// Groups up to here were durable, and are used in part if they are damaged.
     pub(super) known_durable: u64,
     /// The damage that the reading has passed, with its file.
-    pub(super) mended: Vec<(PathBuf, String)>,
+    pub(super) repaired: Vec<(PathBuf, String)>,
 }
 
 impl LogReader {
@@ -270,7 +270,7 @@ impl LogReader {
             cut: 0,
             durable: 0,
             known_durable,
-            mended: Vec::new(),
+            repaired: Vec::new(),
         }
     }
 
@@ -410,7 +410,7 @@ impl LogReader {
                 return Ok(None);
             };
             let what = format!("entries are damaged from byte {offset} on");
-            self.mended.push((segment.path.clone(), what));
+            self.repaired.push((segment.path.clone(), what));
             (header, records)
         } else {
             return Ok(None);

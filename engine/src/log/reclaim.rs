@@ -212,9 +212,9 @@ impl Log {
         // It may have failed meanwhile: what it takes then nobody would write, and who syncs would
         // wait for it for ever.
         self.check_failure()?;
-        if !self.0.segments.borrow().has_any_room() {
+        if !self.0.segments.borrow().has_any_space() {
             self.prepare_spare();
-            return Err(self.no_room());
+            return Err(self.no_space());
         }
         let ticket = {
             let mut writer = self.0.writer.borrow_mut();

@@ -6,7 +6,7 @@
 //!    group it begins; what older segments hold from there on is void.
 //! 3. At the first group that is missing the log ends. If some group behind the hole says that the
 //!    missing one was durable, that is damage. All is read again, and what can be used of that
-//!    group is: see [`mend`](super::mend) and [`gaps`].
+//!    group is: see [`repair`](super::repair) and [`gaps`].
 //! 4. Records are taken in by stream and sequence, and then the runs of the archive.
 //! 5. A new segment with a higher epoch is begun before anything is appended; the last one, if no
 //!    group that counts is in it and it has no other name.
@@ -118,7 +118,7 @@ impl ReadOnlyLog {
         let (Scanned { live, .. }, reading, gaps) =
             gaps::read(directory, core, None, at_gap, &mut look).await?;
         let (segments, groups) = (live.len(), reading.groups.len());
-        let (cut, mut damage) = (reading.cut, reading.mended);
+        let (cut, mut damage) = (reading.cut, reading.repaired);
         let mut state = reading.replay.finish(gaps);
         damage.extend(archive::load(directory, &mut state).await?.1);
         for (id, stream) in &state.streams {

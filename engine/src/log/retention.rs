@@ -130,7 +130,7 @@ impl Log {
         let (bounds, live) = (*self.0.bounds.borrow(), self.live_bytes());
         let backlog = BACKLOG_SEGMENTS_MAX * self.0.config.segment_bytes;
         let is_too_much = match self.0.archive.borrow().is_allowed {
-            _ if !self.0.segments.borrow().has_room() => true,
+            _ if !self.0.segments.borrow().has_space() => true,
             Some(false) => live > bounds.replay_bytes_max || self.has_many_retained_slots(),
             _ => live.saturating_sub(backlog) / 2 > bounds.replay_bytes_max,
         };

@@ -24,7 +24,7 @@ use std::time::Duration;
 /// Bytes of zeros that are written at a time, in a hurry and otherwise.
 const FILL_BYTES: usize = 256 << 10;
 const SLOW_FILL_BYTES: usize = 64 << 10;
-/// The least pause between two such writes while the present segment has room: each of them delays
+/// The least pause between two such writes while the present segment has space: each of them delays
 /// the group that follows it.
 const FILL_PAUSE: Duration = Duration::from_millis(3);
 /// A log that has written no group for so long has no callers that the zeros could delay.
@@ -82,7 +82,7 @@ enum FillRate {
 /// Why there is no next segment.
 #[derive(Clone)]
 pub(super) enum Shortage {
-    /// The disk has no room for one.
+    /// The disk has no space for one.
     DiskFull,
     /// The system's error, such as too many open files or a missing directory.
     Other(String),
@@ -244,7 +244,7 @@ impl Segments {
 
     /// Whether writes from outside should be taken: a segment is ready, or half of the present one
     /// is left.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         self.shortage.is_none()
             || self.spare.is_some()
             || self.live.back().is_some_and(|segment| segment.end <= segment.size / 2)
@@ -258,7 +258,7 @@ impl Segments {
     }
 
     /// Whether anything at all can be taken: what is appended now will be written.
-    pub(super) fn has_any_room(&self) -> bool {
+    pub(super) fn has_any_space(&self) -> bool {
         self.shortage.is_none()
             || self.spare.is_some()
             || self.live.back().is_some_and(|segment| segment.end <= segment.size / 8 * 7)
@@ -432,12 +432,12 @@ impl Log {
         self.remove_surplus().await
     }
 
-    /// Makes a segment ready for a start. Where there is no room for a whole one, a smaller one has
-    /// to do: what is deleted then makes room.
+    /// Makes a segment ready for a start. Where there is no space for a whole one, a smaller one
+    /// has to do: what is deleted then makes space.
     pub(super) async fn make_first_spare(&self) -> Result<(), Error> {
         let mut bytes = self.0.segments.borrow().next_bytes();
         self.0.segments.borrow_mut().is_awaited = true;
-        // Take at most half of the free room: other cores and the first flush need room too.
+        // Take at most half of the free space: other cores and the first flush need space too.
         let available = fs::available_bytes(&self.0.directory).await.unwrap_or(u64::MAX);
         while bytes > available / 2 && bytes / 2 >= SEGMENT_BYTES_MIN {
             bytes = (bytes / 2).next_multiple_of(BLOCK as u64);
@@ -452,7 +452,7 @@ impl Log {
         }
     }
 
-    /// Makes the next segment ready. What fails for want of room can be tried again, from whatever
+    /// Makes the next segment ready. What fails for want of space can be tried again, from whatever
     /// step on: a dead segment is dead until all of it is done.
     #[compiled_once(?Send)]
     async fn make_spare(&self, bytes: u64) -> Result<(), Error> {
@@ -533,7 +533,7 @@ impl Log {
 
     /// Removes dead segments that are not needed to be written again; one after the other, oldest
     /// first: removals that became durable in another order would look like a file that was lost.
-    /// The room is given back in parts, under a name that a start removes whatever is left of the
+    /// The space is given back in parts, under a name that a start removes whatever is left of the
     /// file.
     async fn remove_surplus(&self) -> Result<(), Error> {
         loop {
@@ -567,7 +567,7 @@ impl Log {
     async fn fill(&self, path: &Path, bytes: u64) -> Result<(), Error> {
         let filled = self.write_zeros(path, bytes).await;
         if filled.is_err() {
-            // A partly filled file takes room that other files need. It may not exist; ignore the
+            // A partly filled file takes space that other files need. It may not exist; ignore the
             // error.
             let _ = fs::remove_file(path).await;
         }

@@ -1,7 +1,7 @@
 //! Archiving a segment instead of flushing the many small memtables that hold it.
 //!
 //! Each sync takes a block of the log, so with single puts a segment is mostly padding. In the
-//! archive the same entries leave room within the bound for many times as many.
+//! archive the same entries leave space within the bound for many times as many.
 
 use super::Log;
 use super::archive::ArchiveJob;

@@ -310,7 +310,7 @@ fn damage_below_what_was_durable_is_told_from_a_torn_tail() {
 
 #[test]
 fn a_damaged_payload_is_not_corrected_and_costs_only_its_entry() {
-    run("mended", async |directory| {
+    run("repaired", async |directory| {
         let (log, _) = Log::open(&directory, config()).await.unwrap();
         for index in 1..=10 {
             append(&log, index, format!("payload {index}").as_bytes()).await;

@@ -12,7 +12,7 @@ use super::Log;
 use super::format::{BLOCK, GroupHeader};
 use super::segments::PROVISIONAL;
 use crate::Error;
-use crate::presence::{Look, Presence, copy_back, make_folder, stat_all};
+use crate::presence::{Inspection, Presence, copy_back, make_folder, stat_all};
 use pinion_runtime::fs::File;
 use pinion_runtime::{Instant, compiled_once, now, sleep};
 use pinion_types::RegionId;
@@ -77,11 +77,12 @@ impl LogWatch {
         &mut self,
         log: &Log,
         data_dir: &Path,
-        look: &Look<'_>,
+        look: &Inspection<'_>,
     ) -> Result<bool, Error> {
         let durable = log.durable_through();
         let Survey { harmed, modified, .. } = self.survey(log).await?;
-        // A removed file frees its room only when it is closed, and the copies may need that room.
+        // A removed file frees its space only when it is closed, and the copies may need that
+        // space.
         let is_suspect = !harmed.is_empty();
         drop(harmed);
         // Before the first look, the start has read the segments and judged their damage.
@@ -139,7 +140,12 @@ impl LogWatch {
     }
 
     /// The log must be held.
-    async fn restore(&mut self, log: &Log, data_dir: &Path, look: &Look<'_>) -> Result<(), Error> {
+    async fn restore(
+        &mut self,
+        log: &Log,
+        data_dir: &Path,
+        look: &Inspection<'_>,
+    ) -> Result<(), Error> {
         let (Survey { harmed, is_moved, .. }, directory) =
             (self.survey(log).await?, &log.0.directory);
         if is_moved && look.is_patient {
@@ -176,7 +182,7 @@ impl LogWatch {
 }
 
 /// Waits until the log neither renames nor writes a file, and keeps it so. Does not wait for a
-/// write that lacks room.
+/// write that lacks space.
 async fn hold(log: &Log) {
     log.0.segments.borrow_mut().losses.holds_names = true;
     while log.0.segments.borrow().preparing {
@@ -184,7 +190,7 @@ async fn hold(log: &Log) {
         sleep(HOLD_WAIT).await;
     }
     log.0.segments.borrow_mut().losses.holds_groups = true;
-    while is_writing(log) && !log.waits_for_room() {
+    while is_writing(log) && !log.waits_for_space() {
         sleep(HOLD_WAIT).await;
     }
 }

@@ -48,7 +48,7 @@ struct InFlight {
 
 /// A group that is being filled.
 struct PendingGroup {
-    /// Its body, behind room for its header.
+    /// Its body, behind space for its header.
     body: Vec<u8>,
     records: u32,
     /// Whether somebody waits for it.
@@ -124,7 +124,7 @@ impl Writer {
         waiting.chain(self.in_flight.iter().map(|group| 2 * group.bytes)).sum()
     }
 
-    /// Makes room in the pending group for records of so many bytes; gives the group's number.
+    /// Makes space in the pending group for records of so many bytes; gives the group's number.
     pub(super) fn pending_group(&mut self, bytes: usize, group_bytes_max: usize) -> u64 {
         if self.pending.records > 0 && self.pending.body.len() + bytes > group_bytes_max {
             let mut full = std::mem::replace(&mut self.pending, PendingGroup::new(0));
@@ -280,17 +280,17 @@ impl Log {
 
     /// Waits until the next group could go to the disk at once, or the log has failed. Who collects
     /// what to append until then makes one append of it, and no group is later for it. Where there
-    /// is no room for a next segment, this waits until there is.
-    pub async fn wait_for_place(&self) {
+    /// is no space for a next segment, this waits until there is.
+    pub async fn wait_for_write_slot(&self) {
         std::future::poll_fn(|cx| {
-            let has_room = self.takes_records();
+            let has_space = self.takes_records();
             let writer = self.0.writer.borrow();
             let has_slot = writer.has_write_slot(&self.0.config);
-            if writer.failed || (has_slot && has_room) {
+            if writer.failed || (has_slot && has_space) {
                 return Poll::Ready(());
             }
             drop(writer);
-            if !has_room {
+            if !has_space {
                 self.prepare_spare();
             }
             self.0.waiting_for_write_slot.borrow_mut().push(cx.waker().clone());
@@ -546,13 +546,13 @@ impl Log {
             true => self.write_soon(),
             false => self.write_pending(),
         }
-        self.mark_when_idle();
+        self.write_marker_when_idle();
         self.prepare_spare();
     }
 
     /// Writes a marker when nothing was written for a while, so that a recovery knows that what is
     /// there was acknowledged.
-    fn mark_when_idle(&self) {
+    fn write_marker_when_idle(&self) {
         let last_group = {
             let mut writer = self.0.writer.borrow_mut();
             let untold = writer.durable_through > writer.told;
@@ -581,7 +581,7 @@ impl Log {
             }
             let is_marker = log.0.writer.borrow().next().records == 0;
             if !idle || !log.write_group() {
-                log.mark_when_idle();
+                log.write_marker_when_idle();
             } else if is_marker {
                 let mut writer = log.0.writer.borrow_mut();
                 // The marker itself needs no marker.

@@ -19,7 +19,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 const FIRST_CHUNK_BYTES: usize = 512;
 /// A smaller arena doubles.
 const DOUBLING_BYTES_MAX: usize = 2 << 10;
-/// A new chunk adds at most one part in so many to the arena. Its unused room counts against the
+/// A new chunk adds at most one part in so many to the arena. Its unused space counts against the
 /// budget of all memtables.
 const GROWTH_SHARE: usize = 16;
 const UNIT: usize = 8;
@@ -70,7 +70,7 @@ impl Arena {
 
     /// Bytes that fit without another chunk.
     #[inline]
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn free_bytes(&self) -> usize {
         self.open.capacity() - self.open.len()
     }
 
@@ -148,7 +148,7 @@ impl Arena {
     #[inline]
     pub(super) fn push(&mut self, first: u8, entry: EntryRef<'_>) {
         let len = Self::entry_len(1 + entry.key.len(), entry.value.len());
-        if self.room() < len {
+        if self.free_bytes() < len {
             self.add_chunk(len);
         }
         let end = self.open.len() + len;
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_growing_arena_copies_nothing_and_has_little_unused_room() {
+    fn a_growing_arena_copies_nothing_and_has_little_unused_space() {
         let mut arena = Arena::default();
         let first = push(&mut arena, entry(b"key", 1, &[1; 109]));
         let address = arena.key(first).0.as_ptr();

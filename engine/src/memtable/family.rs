@@ -82,14 +82,14 @@ impl Family {
     #[inline]
     pub(super) fn push(&mut self, family: u8, entry: EntryRef<'_>) -> bool {
         let len = Arena::entry_len(1 + entry.key.len(), entry.value.len());
-        let grows = self.arena.room() < len || self.entries == self.reserved;
+        let grows = self.arena.free_bytes() < len || self.entries == self.reserved;
         self.arena.push(family, entry);
         self.entries += 1;
         let work = work_of(1 + entry.key.len());
         self.tail_work += work;
         self.unsummarized_work += work;
         if grows {
-            self.reserved = self.entries + self.arena.room() / len;
+            self.reserved = self.entries + self.arena.free_bytes() / len;
         }
         let summarizes = self.unsummarized_work > SHORT_TAIL_MAX;
         if summarizes {

@@ -75,8 +75,8 @@ impl<T> Nodes<T> {
     fn push(&mut self, node: T) -> u32 {
         if self.count.trailing_zeros() >= NODES_PER_CHUNK_BITS {
             // A tree of one leaf is common and small.
-            let room = if self.count == 0 { 1 } else { 1 << NODES_PER_CHUNK_BITS };
-            self.chunks.push(Vec::with_capacity(room));
+            let capacity = if self.count == 0 { 1 } else { 1 << NODES_PER_CHUNK_BITS };
+            self.chunks.push(Vec::with_capacity(capacity));
         }
         let number = self.count;
         self.chunks.last_mut().expect("a chunk was added when the last was full").push(node);

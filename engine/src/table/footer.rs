@@ -17,7 +17,7 @@
 //! 16       8       length of the whole file
 //! 24       8       where the frame of the properties begins
 //! 32       4       length of that frame
-//! 36       8       the mark from which on the table is mostly garbage; 0 for never
+//! 36       8       the watermark from which on the table is mostly garbage; 0 for never
 //! 44       4       CRC-32 of the 44 bytes before
 //! ```
 //! In version 1 the bytes at 36 are 0. Only a table with zstd or framed values has version 3.
@@ -125,7 +125,7 @@ pub(super) struct Footer {
     pub(super) file_len: u64,
     /// The frame of the properties.
     pub(super) properties: Section,
-    /// The mark from which on the table is mostly garbage.
+    /// The watermark from which on the table is mostly garbage.
     pub(super) garbage_from: Option<u64>,
 }
 

@@ -183,7 +183,7 @@ impl Partition {
 
 impl Table {
     /// Opens the table at `path`: reads footer, properties, top index and range tombstones, and the
-    /// partitions of the index and the filter as far as the cache has room to keep them. `id` is
+    /// partitions of the index and the filter as far as the cache has space to keep them. `id` is
     /// for messages; several tables may have the same.
     ///
     /// # Errors
@@ -226,8 +226,8 @@ impl Table {
         &self.0.properties.meta
     }
 
-    /// The mark from which on more than half of the table's bytes or entries are garbage; `None`
-    /// if that never comes.
+    /// The watermark from which on more than half of the table's bytes or entries are garbage;
+    /// `None` if that never comes.
     pub fn garbage_from(&self) -> Option<u64> {
         self.0.garbage_from
     }

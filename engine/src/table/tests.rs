@@ -215,7 +215,7 @@ fn large_index_and_filter_give_way_when_the_cache_is_small() {
 }
 
 #[test]
-fn a_scan_crosses_partitions_of_the_index_while_the_cache_has_no_room() {
+fn a_scan_crosses_partitions_of_the_index_while_the_cache_has_no_space() {
     let scan = async || {
         let entries: Vec<_> =
             (0..400).map(|key| Entry::put(format!("{key:060}"), 1, [7; 200])).collect();
@@ -237,7 +237,7 @@ fn a_scan_crosses_partitions_of_the_index_while_the_cache_has_no_room() {
 }
 
 #[test]
-fn a_get_caches_undamaged_neighbours_only_while_the_cache_has_room() {
+fn a_get_caches_undamaged_neighbours_only_while_the_cache_has_space() {
     on_core(|directory| async move {
         let key = |number: u8| [b'k', number];
         // Each entry fills a block, and each block a page.

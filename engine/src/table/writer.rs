@@ -146,7 +146,7 @@ impl TableWriter {
     /// # Panics
     /// As [`add`](Self::add).
     pub fn push(&mut self, entry: EntryRef<'_>) -> bool {
-        let shape = self.make_room(&entry, entry.value.len());
+        let shape = self.make_space(&entry, entry.value.len());
         self.block.push(&entry, shape);
         self.count(&entry, entry.value.len());
         self.output.is_behind()
@@ -155,7 +155,7 @@ impl TableWriter {
     /// Checks the next entry, and begins a block if it needs one. Returns that block's next shape.
     #[expect(clippy::inline_always, reason = "a call for each small entry would copy the shape")]
     #[inline(always)]
-    fn make_room(&mut self, entry: &EntryRef<'_>, value_len: usize) -> BlockShape {
+    fn make_space(&mut self, entry: &EntryRef<'_>, value_len: usize) -> BlockShape {
         assert!(
             entry.key.len() <= KEY_LEN_MAX,
             "a key of {} bytes is too long for a table",
@@ -179,9 +179,9 @@ impl TableWriter {
         shape.expect("an empty block takes any entry")
     }
 
-    /// Notes that the entry that was added last becomes garbage, and from which mark on.
+    /// Notes that the entry that was added last becomes garbage, and from which watermark on.
     pub(crate) fn note_garbage(&mut self, from: u64) {
-        self.garbage.mark_last(from);
+        self.garbage.set_last(from);
     }
 
     /// Sends full chunks to the device; waits while too many are on their way.

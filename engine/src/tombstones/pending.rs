@@ -18,7 +18,7 @@ const TABLE_BYTES_MAX: u64 = 8 << 20;
 pub(crate) struct PendingTombstones {
     fragments: VecDeque<RangeTombstone>,
     bytes_max: u64,
-    /// The index of the first fragment for which the current table has no room.
+    /// The index of the first fragment for which the current table has no space.
     surplus: Option<usize>,
 }
 
@@ -50,7 +50,7 @@ impl PendingTombstones {
     }
 }
 
-/// Whether one table has room for the tombstones of all these.
+/// Whether one table has space for the tombstones of all these.
 pub(crate) fn fit_one_table(tables: &[Rc<TableHandle>], options: &TreeOptions) -> bool {
     tables.iter().map(|table| table.tombstones.encoded_len()).sum::<u64>() <= bytes_max(options)
 }

@@ -37,7 +37,7 @@ impl Tree {
     /// [`flushed`](Self::flushed) is at least what [`applied`](Self::applied) was.
     ///
     /// # Errors
-    /// When a table cannot be written, for want of room for instance, or when the manifest's edit
+    /// When a table cannot be written, for want of space for instance, or when the manifest's edit
     /// fails. The tree is then as it was, and in the first case the flush can be tried again.
     pub async fn flush(&self) -> Result<(), Error> {
         self.flush_behind(None).await
@@ -49,8 +49,8 @@ impl Tree {
         self.check_not_retired()?;
         // What comes from here on may not be durable in the log.
         self.rotate();
-        let (applied, last_sequence, mark) =
-            (self.applied(), self.last_sequence(), self.0.mark.get());
+        let (applied, last_sequence, watermark) =
+            (self.applied(), self.last_sequence(), self.0.watermark.get());
         if let Some(log) = log {
             log.sync().await?;
         }
@@ -65,8 +65,8 @@ impl Tree {
             false => self.flush_memtables(&Flushed { memtables, applied, last_sequence }).await,
         };
         if flushed.is_ok() {
-            self.0.flushed_mark.set(mark.max(self.0.flushed_mark.get()));
-            self.judge_garbage_at(mark);
+            self.0.flushed_watermark.set(watermark.max(self.0.flushed_watermark.get()));
+            self.judge_garbage_at(watermark);
         }
         drop(guard);
         self.purge_after_step().await;

@@ -2,9 +2,9 @@
 //! one search, whether its entries are in memtables or in tables. So the head of a queue is found
 //! equally fast after any number of deletions. See docs/decisions/0040-gaps.md.
 //!
-//! Invariant: every value that a key in a gap has now is absent from the gap's mark on. A put cuts
-//! its key out of a gap, and a structural step forgets all gaps. Flushes and compactions bring no
-//! key back.
+//! Invariant: every value that a key in a gap has now is absent from the gap's watermark on. A put
+//! cuts its key out of a gap, and a structural step forgets all gaps. Flushes and compactions bring
+//! no key back.
 //!
 //! Cost: nothing for the writes of a tree without gaps; otherwise a binary search for each put.
 
@@ -30,8 +30,8 @@ pub(crate) struct KeyGaps {
     has_any: Cell<bool>,
     /// An iterator keeps the lists that it began with, so a change may have to copy them.
     lists: RefCell<Rc<GapLists>>,
-    /// See [`Tree::take_awaited_mark`].
-    awaited_mark: Cell<Option<u64>>,
+    /// See [`Tree::take_awaited_watermark`].
+    awaited_watermark: Cell<Option<u64>>,
 }
 
 impl KeyGaps {
@@ -65,9 +65,9 @@ impl KeyGaps {
     }
 
     /// Adds a gap to the list with this index.
-    fn add(&self, list: usize, gap: &KeyGap, tree_mark: u64) {
+    fn add(&self, list: usize, gap: &KeyGap, tree_watermark: u64) {
         self.has_any.set(true);
-        Rc::make_mut(&mut self.lists.borrow_mut())[list].add(gap, tree_mark);
+        Rc::make_mut(&mut self.lists.borrow_mut())[list].add(gap, tree_watermark);
     }
 
     /// Takes a stored key out of the gaps that have it.
@@ -82,9 +82,9 @@ impl KeyGaps {
 }
 
 impl Tree {
-    /// The lowest mark from which on iterators could pass values that long scans have met since the
-    /// last call. The owner of an idle tree learns from it when to raise the mark.
-    pub fn take_awaited_mark(&self) -> Option<u64> {
-        self.0.gaps.awaited_mark.take().filter(|awaited| *awaited > self.mark())
+    /// The lowest watermark from which on iterators could pass values that long scans have met
+    /// since the last call. The owner of an idle tree learns from it when to raise the watermark.
+    pub fn take_awaited_watermark(&self) -> Option<u64> {
+        self.0.gaps.awaited_watermark.take().filter(|awaited| *awaited > self.watermark())
     }
 }

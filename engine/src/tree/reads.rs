@@ -20,7 +20,7 @@ pub(crate) struct Reads([FamilyReads; ColumnFamily::ALL.len()]);
 struct FamilyReads {
     /// Whether it was read since its last flush.
     is_recent: Cell<bool>,
-    /// If it was read before that, a mark in the row cache that none of its rows is behind.
+    /// If it was read before that, a position in the row cache that none of its rows is behind.
     rows_end: Cell<Option<u64>>,
 }
 

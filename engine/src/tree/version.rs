@@ -251,7 +251,7 @@ pub(crate) struct Version {
     pub(crate) debt: Cell<Option<u64>>,
     /// What would be left after compaction, once it was asked for.
     lasting: Cell<Option<CompactedSize>>,
-    /// The lowest mark from which on a table is mostly garbage; the highest number for never.
+    /// The lowest watermark from which on a table is mostly garbage; the highest number for never.
     pub(crate) next_garbage: u64,
 }
 

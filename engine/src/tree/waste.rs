@@ -25,7 +25,7 @@ use std::cell::Cell;
 /// A tree is examined soon when its owner has deleted one part in so many of its bytes.
 const DELETED_SHARE: u64 = 16;
 
-/// How much is written on a core, from most to least. A quieter core spends more on freeing room.
+/// How much is written on a core, from most to least. A quieter core spends more on freeing space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Activity {
     /// Writes cause flushes.
@@ -58,8 +58,8 @@ impl Occasion {
 #[derive(Default)]
 pub(crate) struct Estimated {
     pub(crate) is_current: Cell<bool>,
-    /// The mark at which enough more keys are gone to act on.
-    pub(crate) until_mark: Cell<Option<u64>>,
+    /// The watermark at which enough more keys are gone to act on.
+    pub(crate) until_watermark: Cell<Option<u64>>,
     /// The waste may have grown much, whatever was written.
     pub(crate) is_far_off: Cell<bool>,
     /// Bytes of the values that the owner has deleted since that was last set for them.
@@ -77,7 +77,7 @@ pub(crate) struct Waste {
     pub(crate) covered_bytes: u64,
     /// The tree's sequence when the samples were begun.
     pub(crate) sequence: u64,
-    /// The room of the tables' files, and the bytes of their keys and values before compression.
+    /// The space of the tables' files, and the bytes of their keys and values before compression.
     file_bytes: u64,
     plain_bytes: u64,
 }
@@ -103,14 +103,14 @@ impl Waste {
         }
         for family in ColumnFamily::ALL {
             let levels = view.version.family(family);
-            let bytes = levels.tables().map(|table| room_of(table)).sum();
+            let bytes = levels.tables().map(|table| space_of(table)).sum();
             let mut sample = WasteSample { bytes, ..WasteSample::default() };
             if finds_gone || bytes > FREED_BYTES_MIN {
                 drawing.fill(&mut sample, Some(family), FIRST_ENTRIES).await?;
                 if !is_plain(&sample, tree, levels, occasion) {
                     drawing.fill(&mut sample, Some(family), USUAL_ENTRIES).await?;
                 }
-                let replaced = waste.replaced(&sample, levels, tree.mark());
+                let replaced = waste.replaced(&sample, levels, tree.watermark());
                 if replaced.is_some_and(|it| it.is_in_doubt(occasion.is_resting())) {
                     drawing.fill(&mut sample, Some(family), ENTRIES_MAX).await?;
                 }
@@ -131,26 +131,27 @@ impl Waste {
         }
     }
 
-    /// What a compaction at a mark would leave of a family, if it has replaced values.
+    /// What a compaction at a watermark would leave of a family, if it has replaced values.
     pub(crate) fn replaced(
         &self,
         sample: &WasteSample,
         levels: &Levels,
-        mark: u64,
+        watermark: u64,
     ) -> Option<Replaced> {
         // The memtables probably compress as the tables do.
-        let live = u128::from(self.memtables.live_bytes(mark));
+        let live = u128::from(self.memtables.live_bytes(watermark));
         let flush_bytes = live * u128::from(self.file_bytes) / u128::from(self.plain_bytes.max(1));
-        Replaced::of(sample, levels, u64::try_from(flush_bytes).ok()?, mark)
+        Replaced::of(sample, levels, u64::try_from(flush_bytes).ok()?, watermark)
     }
 
-    /// The marks after `mark` at which more keys are gone, ascending.
-    pub(crate) fn marks_after(&self, mark: u64) -> Vec<u64> {
+    /// The watermarks after `watermark` at which more keys are gone, ascending.
+    pub(crate) fn watermarks_after(&self, watermark: u64) -> Vec<u64> {
         let samples = self.families.iter().map(|(_, sample)| sample).chain([&self.memtables]);
-        let marks = samples.flat_map(|sample| &sample.fates).map(|fate| fate.gone_from);
-        let mut marks: Vec<_> = marks.filter(|from| mark < *from && *from < NEVER).collect();
-        marks.sort_unstable();
-        marks
+        let watermarks = samples.flat_map(|sample| &sample.fates).map(|fate| fate.gone_from);
+        let mut watermarks: Vec<_> =
+            watermarks.filter(|from| watermark < *from && *from < NEVER).collect();
+        watermarks.sort_unstable();
+        watermarks
     }
 }
 
@@ -166,7 +167,7 @@ fn is_plain(sample: &WasteSample, tree: &Tree, levels: &Levels, occasion: Occasi
 }
 
 /// A table takes whole blocks of the disk.
-fn room_of(table: &TableHandle) -> u64 {
+fn space_of(table: &TableHandle) -> u64 {
     table.bytes.next_multiple_of(ALIGNMENT as u64)
 }
 

@@ -4,10 +4,10 @@
 //! 1. Each core refuses transactions that began before the txn safe point in the regions that it
 //!    leads, rolls back what such transactions have locked, and reports the regions that are clean.
 //! 2. When all regions are, the leader of the system region raises the GC safe point.
-//! 3. Each core sets it as the mark of its regions' trees, and compaction removes what ended
+//! 3. Each core sets it as the watermark of its regions' trees, and compaction removes what ended
 //!    before. Replicas do so at different times. This is safe because a leader refuses reads below
-//!    the GC safe point: one that leads already raises its clock before the mark, and a new one
-//!    hears the safe points from the oracle before it answers anything.
+//!    the GC safe point: one that leads already raises its clock before the watermark, and a new
+//!    one hears the safe points from the oracle before it answers anything.
 //! 4. Leaders delete the value records of those versions.
 
 mod values;
@@ -85,22 +85,22 @@ impl ClusterAgent {
             if is_transactional(&peer.region()) {
                 continue;
             }
-            let due = tree.next_garbage().filter(|due| tree.marks().flushed < *due);
-            let awaited = due.filter(|due| tree.mark() < *due).into_iter();
-            if let Some(awaited) = awaited.chain(tree.take_awaited_mark()).min()
+            let due = tree.next_garbage().filter(|due| tree.watermarks().flushed < *due);
+            let awaited = due.filter(|due| tree.watermark() < *due).into_iter();
+            if let Some(awaited) = awaited.chain(tree.take_awaited_watermark()).min()
                 && peer.serves()
                 && peer.stamp_ms() >= awaited
                 && let Err(refusal) = self.proposer.wait_for_entries(&peer).await
             {
                 log::debug!("region {}: expired values stay for now: {refusal}", peer.id());
             }
-            if due.is_some_and(|due| tree.mark() >= due)
+            if due.is_some_and(|due| tree.watermark() >= due)
                 && let Err(error) = self.core.engine().flush_region(peer.id()).await
             {
                 log::debug!("region {}: expired values stay for now: {error}", peer.id());
             }
         }
-        self.core.engine().after_mark();
+        self.core.engine().after_watermark();
     }
 
     /// One round with the safe points that are known. Returns the new ones.
@@ -121,7 +121,7 @@ impl ClusterAgent {
                     pinion_runtime::yield_now().await;
                 }
             }
-            self.core.engine().after_mark();
+            self.core.engine().after_watermark();
         }
         let ranges = united(round.clean);
         let mut reports: Vec<_> = ranges.chunks(CLEAN_RANGES_MAX).map(<[_]>::to_vec).collect();
@@ -152,7 +152,7 @@ impl ClusterAgent {
         quiet: &Confirmations,
     ) -> Result<Round, Refusal> {
         if !peer.is_leader() {
-            peer.tree().set_mark(points.gc.0);
+            peer.tree().set_watermark(points.gc.0);
             return Ok(Round::default());
         }
         if !peer.serves() {
@@ -167,7 +167,7 @@ impl ClusterAgent {
         }
         // Reads below the new GC safe point are refused before anything is removed.
         leadership.clock.borrow_mut().raise_safe_points(points.txn, points.gc);
-        peer.tree().set_mark(points.gc.0);
+        peer.tree().set_watermark(points.gc.0);
         let range = (peer.region().start.clone(), peer.region().end.clone());
         match leadership.latches.is_idle() {
             // Whoever leads later learns the txn safe point first.

@@ -64,7 +64,8 @@ async fn visit(
     range: &Range<Vec<u8>>,
     last: Option<Reclaimed>,
 ) -> Option<Reclaimed> {
-    let awaited = last.and_then(Reclaimed::next_mark).filter(|mark| peer.tree().mark() < *mark);
+    let awaited =
+        last.and_then(Reclaimed::next_watermark).filter(|mark| peer.tree().watermark() < *mark);
     // Values expire by the stamp of the last entry, and an idle region has none.
     if !is_transactional(&peer.region())
         && awaited.is_some_and(|mark| peer.serves() && peer.stamp_ms() >= mark)

@@ -89,7 +89,7 @@ impl Driver {
         }
         let mut applied = Ok(None);
         while matches!(applied, Ok(None)) && peer.can_apply() {
-            if !self.core.engine().has_room(!peer.is_leader()) {
+            if !self.core.engine().has_memtable_space(!peer.is_leader()) {
                 self.apply_later(peer);
                 break;
             }
@@ -136,7 +136,7 @@ impl Driver {
                 while waits_for_compaction(driver.core.engine(), &peer) {
                     pinion_runtime::sleep(DEBT_LOOK_EVERY).await;
                 }
-                driver.core.engine().wait_for_room(!peer.is_leader()).await;
+                driver.core.engine().wait_for_memtable_space(!peer.is_leader()).await;
                 peer.stop_waiting_for_room();
                 // If the core has stopped, the next start applies the entries from the log.
                 if !driver.core.shutdown().is_stopping() {

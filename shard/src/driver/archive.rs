@@ -12,7 +12,7 @@ pub(crate) async fn keep_within_limits(driver: Driver, limits: Retention) {
     let (engine, log) = (driver.core.engine(), driver.core.engine().log());
     loop {
         pinion_runtime::pause(ROUND_PAUSE).await;
-        let room = engine.room_for_archive(driver.core.cores());
+        let room = engine.space_for_archive(driver.core.cores());
         // The log keeps what it has until core 0 has recorded the archive's format.
         let has_format =
             driver.cluster.formats().adopted().contains(Format::ArchiveChecksums.into());

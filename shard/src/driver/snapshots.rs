@@ -39,7 +39,7 @@ impl Driver {
                 Ok(()) if peer.is_gone() => peer.finish_installing(),
                 Ok(()) => {
                     peer.finish_installing();
-                    driver.core.engine().log().wait_for_place().await;
+                    driver.core.engine().log().wait_for_write_slot().await;
                     driver.persist(vec![(peer.clone(), persist)], &[]);
                     driver.apply(&peer);
                     driver.core.enqueue(&peer);

@@ -21,7 +21,7 @@ pub(crate) async fn run_rounds(driver: Driver) {
     while !driver.core.has_failed() {
         rounds.until_due().await;
         // While the log cannot write, commands that arrive can still share entries.
-        log.wait_for_place().await;
+        log.wait_for_write_slot().await;
         rounds.gathering().wait().await;
         let round = rounds.begin(driver.core.turns().read_clock(), |peer| {
             peer.wake();
@@ -40,7 +40,7 @@ impl Driver {
         while !self.core.has_failed() {
             self.core.turns().until_asked().await;
             self.receive_messages(self.core.turns().take_redelivered());
-            self.core.engine().log().wait_for_place().await;
+            self.core.engine().log().wait_for_write_slot().await;
             self.turn(&Round::new(self.core.turns().read_clock()));
         }
     }

@@ -14,7 +14,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{AdminService, RawService};
 use pinion_engine::EngineOptions;
 use pinion_engine::batch::WriteBatch;
-use pinion_engine::tree::{CompactionFilter as _, IterOptions, Marks, Verdict};
+use pinion_engine::tree::{CompactionFilter as _, IterOptions, Verdict, Watermarks};
 use pinion_runtime::fs;
 use pinion_types::{
     ColumnFamily, CoreId, Epoch, LogIndex, PeerId, Refusal, Region, RegionId, Term,
@@ -341,7 +341,7 @@ async fn read_content(shard: &Shard, region: RegionId) -> Result<Content, ShardE
         iterator.seek_to_first().await?;
         while iterator.is_valid() {
             let (key, value) = (iterator.key(), iterator.value());
-            let some_day = Marks { applied: u64::MAX, flushed: u64::MAX };
+            let some_day = Watermarks { applied: u64::MAX, flushed: u64::MAX };
             if GarbageFilter.judge(family, key, value, some_day) == Verdict::Keep {
                 for part in [key, value] {
                     hasher.update(&(part.len() as u64).to_le_bytes());

@@ -229,7 +229,7 @@ impl Monitor {
 
         let available = usize::try_from(engine.available_bytes()).unwrap_or(usize::MAX);
         samples.level("disk_available_bytes", "Free space of the disk", available);
-        let is_full = usize::from(engine.lacks_room());
+        let is_full = usize::from(engine.lacks_space());
         samples.level("disk_full", "1 if writes are refused until there is room", is_full);
         let help = "Times that files were found removed, truncated or replaced";
         samples.count("file_losses_total", help, self.core.repair().files().losses());

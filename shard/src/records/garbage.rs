@@ -1,14 +1,14 @@
 //! What compaction removes: raw values that have expired, and versions of transactional keys that
 //! no snapshot can see any more.
 //!
-//! The mark of a region's tree says up to when. In a raw region it is the region's stamp: entries
-//! with conditions are applied again after a crash and must find the same values, so only the mark
-//! of what is flushed counts. In a transactional region it is the GC safe point. Its entries have
-//! no conditions, so the present mark counts. Scans are never applied again, so in both kinds of
-//! region they may pass what is gone at the present mark.
+//! The watermark of a region's tree says up to when. In a raw region it is the region's stamp:
+//! entries with conditions are applied again after a crash and must find the same values, so only
+//! the watermark of what is flushed counts. In a transactional region it is the GC safe point. Its
+//! entries have no conditions, so the present watermark counts. Scans are never applied again, so
+//! in both kinds of region they may pass what is gone at the present watermark.
 
 use super::value;
-use pinion_engine::tree::{CompactionFilter, Marks, Verdict};
+use pinion_engine::tree::{CompactionFilter, Verdict, Watermarks};
 use pinion_txn::garbage;
 use pinion_txn::record::Version;
 use pinion_txn::value::ValueRef;
@@ -19,9 +19,15 @@ use pinion_types::{ColumnFamily, Timestamp};
 pub struct GarbageFilter;
 
 impl CompactionFilter for GarbageFilter {
-    fn judge(&self, family: ColumnFamily, key: &[u8], value: &[u8], marks: Marks) -> Verdict {
+    fn judge(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        value: &[u8],
+        watermarks: Watermarks,
+    ) -> Verdict {
         if is_of(Zone::Transactional, key) {
-            return match garbage::judge(family, key, value, Timestamp(marks.applied)) {
+            return match garbage::judge(family, key, value, Timestamp(watermarks.applied)) {
                 garbage::Verdict::Keep => Verdict::Keep,
                 garbage::Verdict::Drop => Verdict::Drop,
                 garbage::Verdict::Delete => Verdict::Delete,
@@ -29,7 +35,7 @@ impl CompactionFilter for GarbageFilter {
         }
         // A value without a valid envelope is kept; the next read of it reports the damage.
         let has_expired = is_of(Zone::Raw, key)
-            && value::open(value).is_some_and(|opened| opened.is_expired(marks.flushed));
+            && value::open(value).is_some_and(|opened| opened.is_expired(watermarks.flushed));
         if has_expired { Verdict::Delete } else { Verdict::Keep }
     }
 
@@ -66,8 +72,8 @@ impl CompactionFilter for GarbageFilter {
         family == ColumnFamily::Default && ValueRef::split(key).is_some()
     }
 
-    fn mark(&self, key: &[u8], marks: Marks) -> u64 {
-        if is_of(Zone::Transactional, key) { marks.applied } else { marks.flushed }
+    fn watermark(&self, key: &[u8], watermarks: Watermarks) -> u64 {
+        if is_of(Zone::Transactional, key) { watermarks.applied } else { watermarks.flushed }
     }
 }
 

@@ -94,7 +94,7 @@ impl RegionChanges {
                 Box::pin(self.apply_slow(peer, slow)).await?;
             }
             log.applied(peer.id(), peer.applied().0);
-            match if can_flush { engine.make_room().await } else { Ok(()) } {
+            match if can_flush { engine.make_memtable_space().await } else { Ok(()) } {
                 // The log's bound limits the memtables. The engine flushes them after the shortage.
                 Err(error) if error.may_pass() => {
                     log::warn!("region {}: its log is replayed into memory: {error}", peer.id());

@@ -80,7 +80,7 @@ impl RegionChanges {
             return Err(busy);
         }
         // The next step reports a bad description or a failing disk.
-        if self.core.engine().snapshot_lacks_room(&description).await.unwrap_or(false) {
+        if self.core.engine().snapshot_lacks_space(&description).await.unwrap_or(false) {
             if self.core.engine().snapshot_fits_only_alone(&description).await.unwrap_or(false) {
                 self.snapshots.note_cramped(key);
             }

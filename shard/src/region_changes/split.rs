@@ -105,7 +105,7 @@ impl RegionChanges {
         }
         // The region may have changed meanwhile.
         let peer = splittable(&self.core, region, &keys)?;
-        let room = self.core.engine().check_room_for_split(region, &keys);
+        let room = self.core.engine().check_space_for_split(region, &keys);
         room.map_err(|error| ShardError::from(error).refusal())?;
         let basis = peer.basis();
         let peers = peer.region().peers.len() as u64;

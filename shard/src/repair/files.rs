@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::core::shutdown::Phase;
 use crate::repair::Repairer;
 use futures_util::future::select;
-use pinion_engine::{Error, FileWatch, Look};
+use pinion_engine::{Error, FileWatch, Inspection};
 use pinion_runtime::{compiled_once, now, pause, sleep};
 use pinion_types::CoreId;
 use pinion_types::health::Cause;
@@ -103,7 +103,7 @@ impl Watch<'_> {
             refuse_writes(&repairer.core);
         };
         let is_patient = !losses.is_stopping() && losses.age().is_none_or(|it| it < PATIENCE_MAX);
-        let look = Look { is_thorough, is_patient, found: &found };
+        let look = Inspection { is_thorough, is_patient, found: &found };
         let files = match &mut self.files {
             Some(files) => files,
             none => none.insert(FileWatch::begin(repairer.core.engine(), &look).await?),

@@ -17,7 +17,7 @@ use crate::repair::Repairer;
 use crate::replica::Peer;
 use crate::replica::locks::{is_transactional, read_locks};
 use pinion_capnp::admin::{Mend, MendStep, Mended, TableDamage};
-use pinion_engine::Mending;
+use pinion_engine::RepairGuard;
 use pinion_engine::batch::WriteBatch;
 use pinion_engine::table::VALUE_LEN_MAX;
 use pinion_runtime::{TaskQueue, compiled_once, now, random_u64, sleep, spawn_in};
@@ -95,8 +95,8 @@ impl Replica {
         Ok(())
     }
 
-    async fn view(&self) -> Result<Mending, Refusal> {
-        self.repairer.core.engine().mending(self.peer.id(), self.token).await.ok_or(OUTDATED)
+    async fn view(&self) -> Result<RepairGuard, Refusal> {
+        self.repairer.core.engine().begin_repair(self.peer.id(), self.token).await.ok_or(OUTDATED)
     }
 
     /// Whether entries beneath a hole count. Past versions and value records never change.
@@ -172,7 +172,7 @@ impl Replica {
     /// Writes the records of the system region whose absence would do harm, if they are lost.
     async fn replace_metadata(
         &self,
-        view: &Mending,
+        view: &RepairGuard,
         call: &Mend,
         keys: &Keys,
         batch: &mut WriteBatch,
@@ -231,10 +231,10 @@ impl Replica {
 
     /// Returns `false` if the batch must be made again from a new view.
     #[compiled_once(?Send)]
-    async fn apply(&self, view: Mending, batch: &WriteBatch) -> Result<bool, Refusal> {
+    async fn apply(&self, view: RepairGuard, batch: &WriteBatch) -> Result<bool, Refusal> {
         let is_written = batch.is_empty() || view.write(batch);
         drop(view);
-        self.repairer.core.engine().make_room().await.map_err(refusal)?;
+        self.repairer.core.engine().make_memtable_space().await.map_err(refusal)?;
         Ok(is_written)
     }
 

@@ -4,7 +4,7 @@
 
 use crate::core::Core;
 use crate::records::log_positions::LogPositions;
-use pinion_engine::{Error, Look};
+use pinion_engine::{Error, Inspection};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, DirLock, FileId, Stat};
 use std::io;
@@ -29,7 +29,7 @@ pub(super) struct SmallFiles {
 impl SmallFiles {
     /// Looks at the files, and writes those again that were there and are gone.
     #[compiled_once(?Send)]
-    pub(super) async fn look(&mut self, core: &Core, look: &Look<'_>) -> Result<(), Error> {
+    pub(super) async fn look(&mut self, core: &Core, look: &Inspection<'_>) -> Result<(), Error> {
         let data_dir = &core.engine().options().data_dir;
         let paths: Vec<_> = CHECKED.iter().chain([&LOCK]).map(|name| data_dir.join(name)).collect();
         let named = fs::stat_all(paths.clone()).await.map_err(|it| Error::io(data_dir, it))?;
@@ -48,7 +48,7 @@ impl SmallFiles {
         &mut self,
         path: &Path,
         named: Option<Stat>,
-        look: &Look<'_>,
+        look: &Inspection<'_>,
     ) -> io::Result<()> {
         let mut id = named.map(|named| named.id);
         if id.is_some_and(|id| self.locked.contains(&id)) {
@@ -70,7 +70,7 @@ async fn keep_file(
     path: &Path,
     named: Option<Stat>,
     seen: &mut Option<(Stat, Vec<u8>)>,
-    look: &Look<'_>,
+    look: &Inspection<'_>,
 ) -> io::Result<()> {
     if named == seen.as_ref().map(|(stat, _)| *stat) {
         return Ok(());

@@ -12,7 +12,7 @@ use crate::error::ShardError;
 use crate::records::command::{self, Body, Command, CompareAndSwap, Header, NewRegion};
 use crate::records::merge::MergeEntry;
 use bytes::Bytes;
-use pinion_engine::Patience;
+use pinion_engine::ShortageWaits;
 use pinion_engine::batch::WriteBatch;
 
 use pinion_raft::Entry;
@@ -166,7 +166,7 @@ impl Peer {
         self.stamp.raise(stamp_ms);
         // The mark of a transactional region is the GC safe point, which its core sets.
         if !is_transactional(&self.region()) {
-            self.tree.borrow().set_mark(stamp_ms);
+            self.tree.borrow().set_watermark(stamp_ms);
         }
     }
 
@@ -235,7 +235,7 @@ impl Peer {
         self: &Rc<Self>,
         applying: Applying,
         command: CompareAndSwap,
-        patience: &Patience,
+        patience: &ShortageWaits,
     ) -> Result<(), ShardError> {
         let read = async || self.tree().get(command.family, &command.key).await;
         let what = format_args!("region {}: reading the key of a condition", self.id);

@@ -157,7 +157,7 @@ impl Peer {
             if let Ok((header, _)) = command::decode(&entry.payload) {
                 self.stamp.raise(header.stamp_ms);
                 if !is_transactional(&self.region()) {
-                    self.tree.borrow().set_mark(header.stamp_ms);
+                    self.tree.borrow().set_watermark(header.stamp_ms);
                 }
             }
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A core is calm if writes have caused no flush for so long.
 const CALM_AFTER: Duration = Duration::from_secs(10);
 /// A calm core rests if its log gets at most so many bytes in so much time. Too short: the pauses
-/// of a writer bring compactions. Too long: room comes back later.
+/// of a writer bring compactions. Too long: space comes back later.
 const REST_AFTER: Duration = Duration::from_secs(30);
 const RESTING_BYTES_MAX: u64 = 4 << 20;
 

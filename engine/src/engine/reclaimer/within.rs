@@ -1,4 +1,4 @@
-//! Frees the room of one range of keys at once, for an owner that refuses writes because of it.
+//! Frees the space of one range of keys at once, for an owner that refuses writes because of it.
 
 use super::ReclaimPass;
 use crate::Error;
@@ -15,18 +15,19 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug)]
 pub struct Reclaimed {
     sequence: u64,
-    next_mark: Option<u64>,
+    next_watermark: Option<u64>,
 }
 
 impl Reclaimed {
-    /// The mark from which on there is more to free.
-    pub fn next_mark(self) -> Option<u64> {
-        self.next_mark
+    /// The watermark from which on there is more to free.
+    pub fn next_watermark(self) -> Option<u64> {
+        self.next_watermark
     }
 
     /// Whether that is still so.
     pub fn holds_for(self, tree: &Tree) -> bool {
-        tree.last_sequence() == self.sequence && self.next_mark.is_none_or(|it| tree.mark() < it)
+        tree.last_sequence() == self.sequence
+            && self.next_watermark.is_none_or(|it| tree.watermark() < it)
     }
 }
 
@@ -49,7 +50,7 @@ impl Engine {
             let reclaimed = round.reclaim_within(&region, &range).await;
             round.engine.0.maintenance.end_task();
             reclaimed.unwrap_or_else(|error| {
-                log::debug!("region {id}: the room of old data is freed later: {error}");
+                log::debug!("region {id}: the space of old data is freed later: {error}");
                 None
             })
         }))
@@ -65,16 +66,16 @@ impl ReclaimPass {
         let (tree, should_stop) = (&region.tree, || self.should_stop(region));
         let mut is_flushed = false;
         loop {
-            let mark = tree.mark();
+            let watermark = tree.watermark();
             let Some(waste) = Waste::within(tree, range, None, &should_stop).await? else {
                 return Ok(None);
             };
-            if !Reclaim::pays_within(&waste, mark) {
-                let mut marks = waste.marks_after(mark).into_iter();
-                let next_mark = marks.find(|later| Reclaim::pays_within(&waste, *later));
-                return Ok(Some(Reclaimed { sequence: waste.sequence, next_mark }));
+            if !Reclaim::pays_within(&waste, watermark) {
+                let mut watermarks = waste.watermarks_after(watermark).into_iter();
+                let next_watermark = watermarks.find(|later| Reclaim::pays_within(&waste, *later));
+                return Ok(Some(Reclaimed { sequence: waste.sequence, next_watermark }));
             }
-            let reclaim = Reclaim::within(tree, &waste, range, mark);
+            let reclaim = Reclaim::within(tree, &waste, range, watermark);
             if reclaim.is_held_up(tree) {
                 return Ok(None);
             }
@@ -82,7 +83,8 @@ impl ReclaimPass {
                 self.compact(region, &reclaim).await?;
                 return Ok(None);
             }
-            // A flush may free enough by itself. It also lets compactions use the present mark.
+            // A flush may free enough by itself. It also lets compactions use the present
+            // watermark.
             self.engine.flush_now(region).await?;
             is_flushed = true;
         }

@@ -97,13 +97,13 @@ fn each_refusal_of_a_link_leads_to_a_copy() {
 }
 
 #[test]
-fn a_split_without_room_for_its_copies_is_refused_and_writes_nothing() {
+fn a_split_without_space_for_its_copies_is_refused_and_writes_nothing() {
     with_large_table(EOPNOTSUPP, async |engine, host| {
         engine.expect_copies();
-        engine.check_room_for_split(FIRST, &[key(BORDER)]).unwrap();
+        engine.check_space_for_split(FIRST, &[key(BORDER)]).unwrap();
         host.set_disk_size(Some(host.disk_used() + (1 << 20)));
         pinion_runtime::sleep(Duration::from_secs(2)).await;
-        assert!(engine.check_room_for_split(FIRST, &[key(BORDER)]).unwrap_err().is_disk_full());
+        assert!(engine.check_space_for_split(FIRST, &[key(BORDER)]).unwrap_err().is_disk_full());
         assert!(engine.shortages()[0].contains("no hard links"), "{:?}", engine.shortages());
         assert!(engine.make_snapshot(FIRST).await.is_err_and(|error| error.is_disk_full()));
         // A follower has to apply it all the same.

@@ -23,14 +23,14 @@ pub(super) fn compact(engine: &Engine, id: RegionId) {
 }
 
 /// Options with which no memtable is ever full.
-pub(super) fn with_room(memtables_bytes_max: usize) -> EngineOptions {
+pub(super) fn with_space(memtables_bytes_max: usize) -> EngineOptions {
     EngineOptions { tree: TreeOptions::default(), memtables_bytes_max, ..options() }
 }
 
 #[test]
 fn many_small_entries_leave_the_index_within_its_bound() {
     let test = async || {
-        let options = EngineOptions { replay_bytes_max: u64::MAX, ..with_room(512 << 10) };
+        let options = EngineOptions { replay_bytes_max: u64::MAX, ..with_space(512 << 10) };
         let bound = options.log_index_bytes_max();
         let engine = with_regions(8, options).await;
         for round in 0..1000 {
@@ -51,7 +51,7 @@ fn single_puts_over_many_regions_are_flushed_by_their_bytes_and_not_by_their_syn
         let log = LogConfig { segment_bytes: 512 << 10, cache_bytes: 128 << 10, ..options().log };
         let bound = 3 << 19;
         let options =
-            EngineOptions { log, replay_bytes_max: bound, edits_max: 1, ..with_room(64 << 20) };
+            EngineOptions { log, replay_bytes_max: bound, edits_max: 1, ..with_space(64 << 20) };
         let engine = with_regions(REGIONS, options).await;
         engine.log().limit_archive(Some(true), u64::MAX);
         for key in 0..KEYS {
@@ -74,7 +74,7 @@ fn single_puts_over_many_regions_are_flushed_by_their_bytes_and_not_by_their_syn
 #[test]
 fn compacting_a_log_forces_no_flush() {
     simulated(1, async || {
-        let engine = with_regions(1, with_room(8 << 20)).await;
+        let engine = with_regions(1, with_space(8 << 20)).await;
         for round in 0..20 {
             retention::commit(&engine, FIRST, 10 * round..10 * round + 10).await;
             compact(&engine, FIRST);

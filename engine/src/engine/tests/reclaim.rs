@@ -1,4 +1,4 @@
-//! The room of deleted keys comes back without further writes.
+//! The space of deleted keys comes back without further writes.
 
 mod replaced;
 
@@ -66,7 +66,7 @@ fn table_bytes(host: &sim::Host) -> u64 {
     host.files().iter().filter(|(path, _)| path.contains(".sst")).map(|(_, bytes)| bytes).sum()
 }
 
-/// After a minute the region has so many keys and takes little more room. Then nothing happens.
+/// After a minute the region has so many keys and takes little more space. Then nothing happens.
 async fn demand_left(engine: &Engine, host: &sim::Host, keys: u64) {
     sleep(MINUTE).await;
     let tree = engine.tree(FIRST).unwrap();
@@ -77,7 +77,7 @@ async fn demand_left(engine: &Engine, host: &sim::Host, keys: u64) {
 }
 
 #[test]
-fn a_range_deletion_in_the_memtable_frees_its_room() {
+fn a_range_deletion_in_the_memtable_frees_its_space() {
     with_keys(async |engine, host| {
         change(&engine, FIRST, |batch| batch.delete_range(Values, &key(10), b"")).await;
         demand_left(&engine, host, 10).await;
@@ -85,7 +85,7 @@ fn a_range_deletion_in_the_memtable_frees_its_room() {
 }
 
 #[test]
-fn single_deletes_free_their_room() {
+fn single_deletes_free_their_space() {
     with_keys(async |engine, host| {
         delete(&engine, (0..KEYS).step_by(2)).await;
         demand_left(&engine, host, KEYS / 2).await;
@@ -95,7 +95,7 @@ fn single_deletes_free_their_room() {
 }
 
 #[test]
-fn deletions_from_before_a_restart_free_their_room() {
+fn deletions_from_before_a_restart_free_their_space() {
     for is_flushed in [false, true] {
         with_keys(async |engine, host| {
             delete(&engine, 10..KEYS).await;
@@ -109,7 +109,7 @@ fn deletions_from_before_a_restart_free_their_room() {
 }
 
 #[test]
-fn a_few_large_values_free_their_room_beside_a_trickle_of_writes() {
+fn a_few_large_values_free_their_space_beside_a_trickle_of_writes() {
     with_keys(async |engine, host| {
         write(&engine, FIRST, KEYS..KEYS + 10, &vec![1; 50_000]).await;
         engine.flush_region(FIRST).await.unwrap();

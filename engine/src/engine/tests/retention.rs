@@ -13,7 +13,7 @@ const VALUE: &[u8] = &[7; 300];
 async fn start_retaining(regions: u64) -> Result<Engine, Error> {
     fs::create_dir_durably("/", "store").await.unwrap();
     let log = LogConfig { cache_bytes: 64 << 10, ..options().log };
-    let options = EngineOptions { log, ..log_bounds::with_room(8 << 20) };
+    let options = EngineOptions { log, ..log_bounds::with_space(8 << 20) };
     let opening = Opening::open(options).await?;
     opening.begin_retaining();
     let (engine, found) = opening.finish(|_| true).await?;

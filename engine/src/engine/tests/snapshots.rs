@@ -123,7 +123,7 @@ fn a_snapshot_outlives_the_removal_of_its_region() {
 }
 
 #[test]
-fn a_snapshot_that_finds_no_room_leaves_nothing() {
+fn a_snapshot_that_finds_no_space_leaves_nothing() {
     sim::run(sim::Config::new(3), |simulation| {
         let host = simulation.driver();
         simulation.block_on(async {

@@ -38,9 +38,9 @@ fn a_writer_on_a_slow_disk_is_slowed_evenly_and_never_stopped() {
         for number in 0..8000 {
             let begun = now();
             for cause in [Slowed::Compaction(FIRST), Slowed::Flushes] {
-                let Some(mut place) = engine.queue_writer(cause, 1000) else { continue };
-                while let Some(delay) = place.delay() {
-                    place.wait(delay).await;
+                let Some(mut queued) = engine.queue_writer(cause, 1000) else { continue };
+                while let Some(delay) = queued.delay() {
+                    queued.wait(delay).await;
                 }
             }
             longest = longest.max(begun.elapsed());
@@ -64,15 +64,15 @@ fn the_debt_of_a_region_holds_back_its_own_writers_only() {
     with_two_regions(async |engine, _| {
         let held = engine.hold(&engine.region(FIRST).unwrap()).await.unwrap();
         pile_up(&engine, FIRST, 40, 1).await;
-        let mut place = engine.queue_writer(Slowed::Compaction(FIRST), 1).unwrap();
-        assert_eq!(place.delay(), Some(Duration::MAX));
+        let mut queued = engine.queue_writer(Slowed::Compaction(FIRST), 1).unwrap();
+        assert_eq!(queued.delay(), Some(Duration::MAX));
         assert!(engine.has_too_much_debt(FIRST) && !engine.has_too_much_debt(SECOND));
         for cause in [Slowed::Compaction(SECOND), Slowed::Flushes] {
             assert!(engine.queue_writer(cause, 1).is_none());
         }
         drop(held);
-        while let Some(delay) = place.delay() {
-            place.wait(delay).await;
+        while let Some(delay) = queued.delay() {
+            queued.wait(delay).await;
         }
         assert!(!engine.has_too_much_debt(FIRST));
     });
@@ -116,17 +116,17 @@ fn a_long_compaction_pauses_for_a_region_that_holds_writers_back() {
 }
 
 #[test]
-fn a_write_without_a_place_counts_and_passes_no_waiting_one() {
+fn a_write_outside_the_queue_counts_and_passes_no_waiting_one() {
     with_two_regions(async |engine, _| {
         let _held = engine.hold(&engine.region(FIRST).unwrap()).await.unwrap();
         pile_up(&engine, FIRST, 30, 1).await;
         assert!(!engine.delays_writer(FIRST));
         engine.count_writer(FIRST, 1 << 10);
         assert!(engine.delays_writer(FIRST) && !engine.delays_writer(SECOND));
-        let mut place = engine.queue_writer(Slowed::Compaction(FIRST), 0).unwrap();
-        sleep(2 * place.delay().unwrap()).await;
+        let mut queued = engine.queue_writer(Slowed::Compaction(FIRST), 0).unwrap();
+        sleep(2 * queued.delay().unwrap()).await;
         assert!(engine.delays_writer(FIRST), "the waiting writer has not run yet");
-        drop(place);
+        drop(queued);
         assert!(!engine.delays_writer(FIRST));
     });
 }

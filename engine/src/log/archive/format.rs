@@ -19,7 +19,7 @@
 
 use crate::log::LogEntry;
 use crate::log::format::{BLOCK, entry_crc};
-use crate::log::mend::{damaged_bytes, is_credible};
+use crate::log::repair::{damaged_bytes, is_credible};
 use bytes::{Buf, BufMut, Bytes};
 use pinion_types::{LogIndex, RegionId, Term};
 use std::ops::Range;
@@ -290,12 +290,12 @@ impl Decoder {
         }
         // The checksum does not cover the magic.
         let suspects = damaged_bytes(part, magic).into_iter().filter(|(at, _)| *at >= magic.len());
-        let mut mended = suspects.filter_map(|(at, was)| {
+        let mut repaired = suspects.filter_map(|(at, was)| {
             let mut part = part.to_vec();
             let change = std::mem::replace(part.get_mut(at)?, was) ^ was;
             decode(Bytes::from(part).split_off(SEAL_BYTES), Some((at, change)))
         });
-        mended.next().filter(|_| mended.next().is_none())
+        repaired.next().filter(|_| repaired.next().is_none())
     }
 }
 
@@ -395,7 +395,7 @@ mod tests {
         };
         assert_eq!(read(Decoder::default(), &[0x10]), entries[1..], "a start guesses nothing");
         assert_eq!(read(Decoder::guessing(), &[0x10]), entries);
-        assert_eq!(read(Decoder::guessing(), &crate::log::mend::DISGUISED), entries[1..]);
+        assert_eq!(read(Decoder::guessing(), &crate::log::repair::DISGUISED), entries[1..]);
     }
 
     #[test]

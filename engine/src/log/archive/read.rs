@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 /// Directories or runs that a start reads at the same time.
 const READS_AT_START: usize = 8;
-const MENDED: &str = "bytes are damaged, and no entry is lost";
+const REPAIRED: &str = "bytes are damaged, and no entry is lost";
 
 /// Gives the streams their runs. Returns the archive, and the damage that was found. A file without
 /// a readable directory has no runs: the engine finds out whether a tree lacks its entries.
@@ -40,12 +40,12 @@ pub(in crate::log) async fn load(
     let (mut archive, mut damage) = (Archive::default(), Vec::new());
     let mut reads = stream::iter(reads).cold_buffered(READS_AT_START);
     while let Some(read) = reads.next().await {
-        let (file, path, rows, has_mended) = read?;
+        let (file, path, rows, has_repaired) = read?;
         match rows {
             Some(rows) => {
                 state.add_runs(&rows, &file);
                 let what = "a directory of the file is damaged, and its content is still known";
-                damage.extend(has_mended.then(|| (path, what.to_owned())));
+                damage.extend(has_repaired.then(|| (path, what.to_owned())));
             }
             None => damage.push((path, "the directory of the file is damaged".to_owned())),
         }
@@ -158,7 +158,7 @@ impl Log {
             let (path, mut decoder) = (run.path(&self.0.directory), Decoder::default());
             let read = run.read(&path, id, &mut decoder).await?;
             if decoder.has_met_damage && read.len() as u64 == run.end().0 - run.first.0 {
-                log::warn!("{}: {MENDED}", path.display());
+                log::warn!("{}: {REPAIRED}", path.display());
             }
             Ok::<_, Error>((read, run, path))
         });

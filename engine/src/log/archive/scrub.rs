@@ -6,7 +6,7 @@ use super::runs::EntryRun;
 use super::{ArchiveFile, is_unused};
 use crate::Error;
 use crate::log::Log;
-use crate::presence::{Look, stat_all};
+use crate::presence::{Inspection, stat_all};
 use pinion_runtime::compiled_once;
 use std::num::NonZeroU64;
 use std::rc::Rc;
@@ -43,7 +43,7 @@ impl Log {
         &self,
         next: &mut u64,
         count: usize,
-        look: &Look<'_>,
+        look: &Inspection<'_>,
     ) -> Result<bool, Error> {
         // A file is not removed while it is held here.
         let files: Vec<_> = {

@@ -144,7 +144,7 @@ impl Log {
     }
 
     pub(in crate::log) fn may_archive(&self) -> bool {
-        self.0.archive.borrow().is_allowed == Some(true) && self.0.segments.borrow().has_room()
+        self.0.archive.borrow().is_allowed == Some(true) && self.0.segments.borrow().has_space()
     }
 
     #[compiled_once(?Send)]

@@ -6,7 +6,7 @@
 //!    group that has a value, with the numbers that a chain within the value would need.
 //! 3. A chain within a group whose length is still known is a part of that group.
 //! 4. If the epoch is no salt, a chain between two holes needs a proof. If it were in a value, the
-//!    log's own groups of its numbers would be in the holes. So it counts if they have no room for
+//!    log's own groups of its numbers would be in the holes. So it counts if they have no space for
 //!    these. The last chain is a guess unless the next segment continues it.
 
 use super::{Chain, GroupId, is_salted};
@@ -105,7 +105,7 @@ impl KnownHeaders<'_> {
             let stored = usize::try_from(stored).ok().filter(|it| *it < chain.offsets.len())?;
             chain.offsets.drain(..stored);
             chain.first = chain.first.after(stored);
-            if !has_room(hole.start..chain.start(), due..chain.first.number) {
+            if !has_space(hole.start..chain.start(), due..chain.first.number) {
                 return None;
             }
         }
@@ -144,7 +144,7 @@ fn consistent(fitting: &[Chain]) -> Vec<Chain> {
     let mut chains: Vec<&Chain> = Vec::new();
     for chain in fitting.iter().rev() {
         let leads_to = |later: &&Chain| {
-            has_room(chain.end..later.start(), chain.next().number..later.first.number)
+            has_space(chain.end..later.start(), chain.next().number..later.first.number)
         };
         if chains.last().is_none_or(leads_to) {
             chains.push(chain);
@@ -158,7 +158,7 @@ fn consistent(fitting: &[Chain]) -> Vec<Chain> {
 }
 
 /// Whether a hole can have held exactly these groups.
-fn has_room(hole: Range<usize>, groups: Range<u64>) -> bool {
+fn has_space(hole: Range<usize>, groups: Range<u64>) -> bool {
     !groups.is_empty() && groups.end - groups.start <= blocks(&hole)
 }
 

@@ -10,7 +10,7 @@ use crate::log::format::{
     BLOCK, BadHeader, ENTRY_HEADER, GROUP_HEADER, GroupHeader, RECORD_HEADER, ReadBody, ReadRecord,
     SegmentHeader, decode_records, group_bytes,
 };
-use crate::log::mend::{Mended, mend};
+use crate::log::repair::{RepairedGroup, repair};
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
 use std::ops::Range;
@@ -158,7 +158,7 @@ impl SegmentRemains {
         is_guessed: bool,
     ) -> usize {
         let bytes = &file[offset..];
-        if let Some(Mended { header, records, corrected }) = read_group(bytes, id) {
+        if let Some(RepairedGroup { header, records, corrected }) = read_group(bytes, id) {
             let correction = corrected.map(|(at, value)| (offset + at, value));
             let body_offset = offset + GROUP_HEADER;
             self.groups.push(Group { header, body_offset, records, correction, is_guessed });
@@ -237,19 +237,19 @@ impl Neighbours {
     }
 }
 
-/// The group at the start of `bytes`, if it is sound or can be mended.
-fn read_group(bytes: &[u8], id: GroupId) -> Option<Mended> {
+/// The group at the start of `bytes`, if it is sound or can be repaired.
+fn read_group(bytes: &[u8], id: GroupId) -> Option<RepairedGroup> {
     if let Some((header, body)) = GroupHeader::decode(bytes) {
         let records = decode_records(body).ok().filter(|_| GroupId::of(&header) == id)?;
-        return Some(Mended { header, records, corrected: None });
+        return Some(RepairedGroup { header, records, corrected: None });
     }
     // One damaged byte leaves the number or the epoch as it was.
     let header = GroupHeader::decode_unchecked(bytes)?;
     if header.number != id.number && header.epoch != id.epoch {
         return None;
     }
-    // Mending tries many lengths, so it gets only the bytes that the group can have.
+    // A repair tries many lengths, so it gets only the bytes that the group can have.
     let claimed = Some(group_bytes(header.body_len as usize)).filter(|len| *len <= bytes.len());
     let len = chains::before_next_group(bytes).len().max(claimed.unwrap_or(0));
-    mend(&bytes[..len], |header| GroupId::of(header) == id)
+    repair(&bytes[..len], |header| GroupId::of(header) == id)
 }

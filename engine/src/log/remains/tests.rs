@@ -269,5 +269,5 @@ fn a_corrected_entry_is_a_guess_and_a_long_one_is_not_corrected() {
     };
     assert_eq!(with(1000, &[0xff]), ["vvvvvv?", "sound"]);
     assert_eq!(with(20_000, &[0x10]), ["vvvvvv?", "sound"]);
-    assert_eq!(with(20_000, &crate::log::mend::DISGUISED), ["sound", "[vvvvvv]"]);
+    assert_eq!(with(20_000, &crate::log::repair::DISGUISED), ["sound", "[vvvvvv]"]);
 }

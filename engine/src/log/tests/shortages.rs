@@ -5,7 +5,7 @@ use pinion_runtime::sim;
 use std::time::Duration;
 
 #[test]
-fn a_start_without_room_for_a_segment_takes_a_smaller_one() {
+fn a_start_without_space_for_a_segment_takes_a_smaller_one() {
     sim::run(sim::Config::new(1), |simulation| {
         let host = simulation.driver();
         simulation.block_on(async {
@@ -72,7 +72,7 @@ fn a_log_whose_directory_is_gone_waits_for_it() {
         assert!(matches!(refused, Error::LogWaits { .. }), "{refused}");
         assert_eq!(log.failure(), None);
         std::fs::rename(&away, &directory).unwrap();
-        log.wait_for_place().await;
+        log.wait_for_write_slot().await;
         append(&log, index, b"goes on").await;
         log.close().await.unwrap();
         drop(log);
@@ -96,7 +96,7 @@ fn small_groups_overlap_only_on_a_slow_disk() {
                 let (payload, durable) = (Bytes::from(vec![7; bytes]), log.durable_through());
                 drop(log.append(&[entry(2, 1, &payload)], Durability::Sync));
                 pinion_runtime::sleep(write / 2).await;
-                log.wait_for_place().await;
+                log.wait_for_write_slot().await;
                 log.durable_through() == durable
             })
         })
@@ -107,7 +107,7 @@ fn small_groups_overlap_only_on_a_slow_disk() {
 }
 
 #[test]
-fn an_overwrite_without_room_waits_and_nothing_acknowledged_is_lost() {
+fn an_overwrite_without_space_waits_and_nothing_acknowledged_is_lost() {
     for seed in 0..8 {
         sim::run(sim::Config::new(seed), |simulation| {
             let host = simulation.add_host("store");

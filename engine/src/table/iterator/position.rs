@@ -56,7 +56,7 @@ impl BlockPosition {
 }
 
 /// Where the framed values are of the block that a scan uses after the one with `entry`. They fill
-/// the room between that block and the one before it. `None` if the scan ends within that block.
+/// the space between that block and the one before it. `None` if the scan ends within that block.
 pub(in crate::table) fn values_after(
     table: &Table,
     entry: Target<'_>,

@@ -36,7 +36,7 @@ pub(in crate::table) struct WindowRead {
     part: Section,
     bytes: LocalBoxFuture<'static, Result<ReadBuffer>>,
     #[expect(dead_code, reason = "held for what it takes from the cache's budget")]
-    room: Option<Reservation>,
+    reservation: Option<Reservation>,
 }
 
 impl WindowRead {
@@ -45,23 +45,28 @@ impl WindowRead {
         Self::new(table, part, ReadPurpose::Call.unless_bulk(options), None)
     }
 
-    /// Begins a read that is needed later, if the cache has room for it.
+    /// Begins a read that is needed later, if the cache has space for it.
     pub(in crate::table) fn begin_early(
         table: &Table,
         part: Section,
         options: ReadOptions,
     ) -> Option<Self> {
-        let room = table.reserve_ahead(part.len as usize)?;
-        Some(Self::new(table, part, ReadPurpose::Ahead.unless_bulk(options), Some(room)))
+        let reservation = table.reserve_ahead(part.len as usize)?;
+        Some(Self::new(table, part, ReadPurpose::Ahead.unless_bulk(options), Some(reservation)))
     }
 
-    fn new(table: &Table, part: Section, purpose: ReadPurpose, room: Option<Reservation>) -> Self {
+    fn new(
+        table: &Table,
+        part: Section,
+        purpose: ReadPurpose,
+        reservation: Option<Reservation>,
+    ) -> Self {
         let (start, table) = (table.block_key(part.offset), table.clone());
         let mut bytes = async move { table.read_for(part, purpose).await }.boxed_local();
         if let Some(result) = bytes.as_mut().now_or_never() {
             bytes = std::future::ready(result).boxed_local();
         }
-        Self { start, part, bytes, room }
+        Self { start, part, bytes, reservation }
     }
 
     pub(in crate::table) fn part(&self) -> Section {

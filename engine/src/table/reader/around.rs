@@ -1,4 +1,4 @@
-//! Read-around: while the cache has much unused room, a get also reads its block's neighbours.
+//! Read-around: while the cache has much unused space, a get also reads its block's neighbours.
 //!
 //! After a start, or a load that nobody read, none of a table's blocks is cached. A read costs
 //! nearly the same for eight blocks as for one, so the cache is warm after far fewer reads.

@@ -143,10 +143,10 @@ fn changes(cache: &BlockCache) -> Vec<(Weak<Inner>, Residency)> {
     let claims: Vec<_> = tables.iter().map(|table| table.claim()).collect();
     let present: usize = claims.iter().map(|claim| claim.sizes.bytes(claim.present)).sum();
     let fixed = stats.reserved_bytes.saturating_sub(present);
-    let room = |share: usize| (stats.budget_bytes / 16 * share).saturating_sub(fixed);
-    let room = MemoryBudget { all: room(PLANNED_SHARE), decoded: room(DECODED_SHARE) };
-    log_shortage(cache.tables(), &claims, room.all);
-    let all = tables.iter().zip(&claims).zip(plan::plan(&claims, room));
+    let budget = |share: usize| (stats.budget_bytes / 16 * share).saturating_sub(fixed);
+    let budget = MemoryBudget { all: budget(PLANNED_SHARE), decoded: budget(DECODED_SHARE) };
+    log_shortage(cache.tables(), &claims, budget.all);
+    let all = tables.iter().zip(&claims).zip(plan::plan(&claims, budget));
     let mut changes: Vec<_> = all.filter(|((_, claim), shape)| claim.present != *shape).collect();
     changes.cold_sort_by_key(|((_, Claim { sizes, present, .. }), shape)| {
         sizes.bytes(*shape).saturating_sub(sizes.bytes(*present))
@@ -155,16 +155,16 @@ fn changes(cache: &BlockCache) -> Vec<(Weak<Inner>, Residency)> {
 }
 
 /// Warns when memory is first short, and each time that the shortage has doubled.
-fn log_shortage(tables: &OpenTables, claims: &[Claim], room: usize) {
+fn log_shortage(tables: &OpenTables, claims: &[Claim], budget: usize) {
     let wanted: usize = claims.iter().map(|claim| claim.sizes.bytes(Residency::PACKED)).sum();
-    let missing = wanted.saturating_sub(room);
+    let missing = wanted.saturating_sub(budget);
     if missing > 2 * tables.logged_bytes.get() {
-        tables.logged_bytes.set(missing.max(room / 8));
+        tables.logged_bytes.set(missing.max(budget / 8));
         log::warn!(
             "the filters and indexes of a core need {} KiB and have {} KiB, so some gets read \
              more blocks from disk; more --memory avoids that",
             wanted >> 10,
-            room >> 10
+            budget >> 10
         );
     }
 }

@@ -16,7 +16,7 @@ const SAMPLE_KEYS: usize = 4;
 /// takes one step, and each key one more.
 const STEP_BYTES: usize = 128;
 
-/// A search for room in one family.
+/// A search for space in one family.
 pub(crate) struct HiddenSearch<'a> {
     /// The family's tables, the newest first.
     tables: &'a [Table],

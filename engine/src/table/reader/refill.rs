@@ -1,4 +1,4 @@
-//! Reads the parts of a new table that had no room in the cache while the data that they replace
+//! Reads the parts of a new table that had no space in the cache while the data that they replace
 //! was still there (decision 0087).
 //!
 //! It is an attempt, which ends at the first error. Cost: a read for every 256 KiB of parts that
@@ -49,7 +49,7 @@ impl Refill {
         (!parts.is_empty()).then(|| Self { table: table.clone(), parts })
     }
 
-    /// The room that all its parts need.
+    /// The space that all its parts need.
     pub(crate) fn bytes(&self) -> usize {
         self.parts.iter().map(|part| BlockCache::charge(part.len)).sum()
     }
@@ -59,17 +59,17 @@ impl Refill {
         &self.table.meta().smallest
     }
 
-    /// Keeps only the first parts, which need about so much room.
+    /// Keeps only the first parts, which need about so much space.
     pub(crate) fn truncate(&mut self, mut bytes: usize) {
         self.parts.retain(|part| {
-            let has_room = bytes > 0;
+            let has_space = bytes > 0;
             bytes = bytes.saturating_sub(BlockCache::charge(part.len));
-            has_room
+            has_space
         });
     }
 
     /// Reads the parts of all tables, as far as they fit. Those that readers have used get their
-    /// room first.
+    /// space first.
     #[compiled_once(?Send)]
     pub(crate) async fn run_all(all: Vec<Self>) {
         let is_kept = |part: &&Skipped| part.heat >= Heat::Kept;
@@ -84,7 +84,7 @@ impl Refill {
         }
     }
 
-    /// `promised` is the room that the kept parts from here on need.
+    /// `promised` is the space that the kept parts from here on need.
     async fn read_run(&self, run: &[Skipped], promised: &mut usize) -> Option<()> {
         let (cache, end) = (self.table.cache(), run.last()?.section.end());
         let mut window = ReadaheadWindow::default();

@@ -18,8 +18,8 @@ pub(super) struct Resident {
     filter: ResidentFilter,
     index: ResidentIndex,
     pub(super) shape: Residency,
-    filter_room: Option<Reservation>,
-    index_room: Option<Reservation>,
+    filter_reservation: Option<Reservation>,
+    index_reservation: Option<Reservation>,
 }
 
 enum ResidentFilter {
@@ -89,22 +89,23 @@ impl Inner {
     pub(super) async fn load(&self, source: &OpeningFile<'_>, shape: Residency) -> Result<()> {
         let (before, sizes) = (self.resident.borrow().shape, self.sizes.get());
         let has_filter = (before.words, before.is_decoded()) == (shape.words, shape.is_decoded());
-        // The room is taken before the first read, because several tables open at the same time.
-        let filter_room =
+        // The space is taken before the first read, because several tables open at the same time.
+        let filter_reservation =
             (!has_filter).then(|| self.cache.reserve(Purpose::Filter, sizes.filter_bytes(shape)));
-        let index_room = (before.index != shape.index)
+        let index_reservation = (before.index != shape.index)
             .then(|| self.cache.reserve(Purpose::Index, sizes.index_bytes(shape)));
         let filter = if has_filter { None } else { Some(self.read_filter(source, shape).await?) };
-        if let Some(estimated) = index_room {
+        if let Some(estimated) = index_reservation {
             let index = self.read_index(source, shape.index).await?;
             drop(estimated);
-            let room = self.cache.reserve(Purpose::Index, self.sizes.get().index_bytes(shape));
+            let reservation =
+                self.cache.reserve(Purpose::Index, self.sizes.get().index_bytes(shape));
             let mut resident = self.resident.borrow_mut();
-            (resident.index, resident.index_room) = (index, Some(room));
+            (resident.index, resident.index_reservation) = (index, Some(reservation));
         }
         let mut resident = self.resident.borrow_mut();
         if let Some(filter) = filter {
-            (resident.filter, resident.filter_room) = (filter, filter_room);
+            (resident.filter, resident.filter_reservation) = (filter, filter_reservation);
         }
         resident.shape = shape;
         Ok(())

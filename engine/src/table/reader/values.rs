@@ -234,10 +234,10 @@ impl PieceReader<'_> {
         let (value, table) = (self.value, self.value.table());
         let own = value.reference.section;
         let held = Some(part.with(own)).filter(|_| part.end() >= own.end())?;
-        let room = both.checked_sub(held.len as usize)?;
+        let space = both.checked_sub(held.len as usize)?;
         let next = match value.row(held, usize::MAX, is_backward) {
-            Some(_) => value.row(held, room.min(window), is_backward)?,
-            None => next_block.filter(|next| next.len as usize <= room)?,
+            Some(_) => value.row(held, space.min(window), is_backward)?,
+            None => next_block.filter(|next| next.len as usize <= space)?,
         };
         let is_cached = table.cache().peek(table.block_key(next.offset)).is_some();
         (!is_cached).then_some(next)

@@ -1,7 +1,7 @@
 //! Puts the blocks and framed values of a table into the cache while it is written (decision 0087).
 //!
-//! A part enters if the cache has free room. Otherwise it is noted, if it replaces cached data. A
-//! [`Refill`] reads it when that data has given up its room.
+//! A part enters if the cache has free space. Otherwise it is noted, if it replaces cached data. A
+//! [`Refill`] reads it when that data has given up its space.
 
 use super::refill::{Refill, Skipped};
 use super::{Table, open};
@@ -66,14 +66,14 @@ impl Warming {
 
     /// Offers a block that was written to `section`.
     pub(in crate::table) fn add_block(&self, section: Section, plain: &[u8], heat: Heat) {
-        if self.has_room(Skipped { section, len: plain.len(), heat, is_value: false }) {
+        if self.has_space(Skipped { section, len: plain.len(), heat, is_value: false }) {
             self.insert(section, &Block::new(shared_copy(plain)), heat);
         }
     }
 
     /// Offers a framed value that was written to `section`.
     pub(in crate::table) async fn add_value(&self, section: Section, value: &[u8], heat: Heat) {
-        if !self.has_room(Skipped { section, len: value.len(), heat, is_value: true }) {
+        if !self.has_space(Skipped { section, len: value.len(), heat, is_value: true }) {
             return;
         }
         // A value that two slots shared would seem to be held by a reader, and never be evicted.
@@ -104,15 +104,15 @@ impl Warming {
     }
 
     /// Whether a part fits now. Notes it for the refill if not.
-    fn has_room(&self, part: Skipped) -> bool {
+    fn has_space(&self, part: Skipped) -> bool {
         if !self.cache.takes(part.len) {
             return false;
         }
-        let has_room = self.cache.has_room_for_written(part.len);
-        if !has_room && part.heat != Heat::Absent {
+        let has_space = self.cache.has_space_for_written(part.len);
+        if !has_space && part.heat != Heat::Absent {
             self.skipped.borrow_mut().push(part);
         }
-        has_room
+        has_space
     }
 
     fn insert(&self, section: Section, block: &Block, heat: Heat) {

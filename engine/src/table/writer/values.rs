@@ -48,7 +48,7 @@ impl TableWriter {
             self.limit = 0;
         }
         let record = EntryRef { kind: EntryKind::Delete, value: &[0; REFERENCE_LEN], ..entry };
-        let shape = self.make_room(&record, value_len);
+        let shape = self.make_space(&record, value_len);
         let start = self.output.position();
         let cached = source.and_then(FramedValue::cached);
         let plain = match source {

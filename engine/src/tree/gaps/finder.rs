@@ -29,14 +29,14 @@ pub(in crate::tree) struct GapFinder {
     known: Option<Rc<GapLists>>,
     sequence: u64,
     memtable: Option<(Rc<Memtable>, WritePosition)>,
-    /// The tree's mark when the iterator began, or the reader's own if that is later.
-    mark: u64,
+    /// The tree's watermark when the iterator began, or the reader's own if that is later.
+    watermark: u64,
     run: DeletedRun,
     /// Values that pass before the filter is asked again.
     unasked: u32,
     /// Whether the filter was asked before.
     has_asked: bool,
-    awaited_mark: Option<u64>,
+    awaited_watermark: Option<u64>,
     found: Vec<Rc<KeyGap>>,
     found_steps: u64,
 }
@@ -47,7 +47,7 @@ struct DeletedRun {
     steps: u64,
     start: Vec<u8>,
     end: Vec<u8>,
-    /// The mark from which on all of its values are absent.
+    /// The watermark from which on all of its values are absent.
     from: u64,
 }
 
@@ -60,7 +60,7 @@ impl GapFinder {
         finder.tree = Rc::downgrade(&tree.0);
         finder.filter.clone_from(&tree.0.env.filter);
         finder.known = Some(tree.0.gaps.lists.borrow().clone());
-        (finder.mark, finder.sequence) = (tree.mark(), active.last_sequence());
+        (finder.watermark, finder.sequence) = (tree.watermark(), active.last_sequence());
         finder.memtable = Some((active, position));
         finder
     }
@@ -74,19 +74,19 @@ impl GapFinder {
             known: None,
             sequence: 0,
             memtable: None,
-            mark: 0,
+            watermark: 0,
             run: DeletedRun::default(),
             unasked: 0,
             has_asked: false,
-            awaited_mark: None,
+            awaited_watermark: None,
             found: Vec::new(),
             found_steps: 0,
         }
     }
 
-    /// Notes that the reader ignores the values that are absent at `mark`.
-    pub(in crate::tree) fn raise_mark(&mut self, mark: u64) {
-        self.mark = self.mark.max(mark);
+    /// Notes that the reader ignores the values that are absent at `watermark`.
+    pub(in crate::tree) fn raise_watermark(&mut self, watermark: u64) {
+        self.watermark = self.watermark.max(watermark);
     }
 
     /// Notes that the next key has a value. Returns the gap to pass instead of giving that value.
@@ -121,7 +121,7 @@ impl GapFinder {
     ) -> Option<Rc<KeyGap>> {
         let known = self.known.as_ref()?;
         let own = self.own_list(known);
-        let pass = |list: usize| known[list].pass(key, self.mark, direction);
+        let pass = |list: usize| known[list].pass(key, self.watermark, direction);
         let Some(gaps) = pass(own).or_else(|| pass(1 - own)) else {
             self.run.extend(key, [key, &[0]], direction, 1);
             return None;
@@ -134,7 +134,7 @@ impl GapFinder {
 
     /// The index of the list that gets this reader's gaps.
     fn own_list(&self, lists: &GapLists) -> usize {
-        usize::from(lists[0].is_ahead_of(self.mark))
+        usize::from(lists[0].is_ahead_of(self.watermark))
     }
 
     /// Notes that the next key does not follow the last one, or has a value.
@@ -147,20 +147,22 @@ impl GapFinder {
         }
     }
 
-    /// The mark from which on this value of a tree key is absent, if the reader has reached it.
+    /// The watermark from which on this value of a tree key is absent, if the reader has reached
+    /// it.
     fn absent_from(&mut self, key: &[u8], value: &[u8]) -> Option<u64> {
         let is_long = std::mem::replace(&mut self.has_asked, true);
         let from = self.filter.as_ref()?.absent_from(self.family, &key[1..], value)?;
-        if is_long && from > self.mark {
-            self.awaited_mark = Some(from.min(self.awaited_mark.unwrap_or(u64::MAX)));
+        if is_long && from > self.watermark {
+            self.awaited_watermark = Some(from.min(self.awaited_watermark.unwrap_or(u64::MAX)));
         }
-        (from <= self.mark).then_some(from)
+        (from <= self.watermark).then_some(from)
     }
 
     /// Gives the tree the gaps that were found, less the keys that were put since.
     fn report(&mut self, tree: &Inner) {
         let gaps = &tree.gaps;
-        gaps.awaited_mark.update(|mark| mark.into_iter().chain(self.awaited_mark).min());
+        gaps.awaited_watermark
+            .update(|watermark| watermark.into_iter().chain(self.awaited_watermark).min());
         let Some((memtable, position)) = &self.memtable else { return };
         let writes = memtable.last_sequence() - self.sequence;
         // Another memtable may have further writes, or come with other tables.
@@ -174,7 +176,7 @@ impl GapFinder {
         self.known = None;
         let list = self.own_list(&gaps.lists.borrow());
         for gap in self.found.drain(..) {
-            gaps.add(list, &gap, tree.mark.get());
+            gaps.add(list, &gap, tree.watermark.get());
         }
         memtable.puts_since(self.family, *position, |key| gaps.cut(key[0], &key[1..]));
     }
@@ -183,7 +185,7 @@ impl GapFinder {
 impl Drop for GapFinder {
     fn drop(&mut self) {
         self.end_run();
-        if (!self.found.is_empty() || self.awaited_mark.is_some())
+        if (!self.found.is_empty() || self.awaited_watermark.is_some())
             && let Some(tree) = self.tree.upgrade()
         {
             self.report(&tree);

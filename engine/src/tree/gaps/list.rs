@@ -1,7 +1,7 @@
 //! An ordered list of gaps, and the rules for uniting and forgetting them.
 //!
-//! A united gap has the later mark of its two parts, so readers between the two marks lose the
-//! other part. Neighbours therefore stay apart while one of them is among the latest gaps.
+//! A united gap has the later watermark of its two parts, so readers between the two watermarks
+//! lose the other part. Neighbours therefore stay apart while one of them is among the latest gaps.
 
 use crate::tree::source::Direction;
 use std::cell::Cell;
@@ -24,7 +24,7 @@ pub(super) struct GapList {
     bytes: usize,
     /// New gaps since the older ones were last united.
     added: usize,
-    /// Readers below this mark may have lost gaps that were united with later ones.
+    /// Readers below this watermark may have lost gaps that were united with later ones.
     united_through: u64,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct GapList {
 pub(in crate::tree) struct KeyGap {
     pub(in crate::tree) start: Vec<u8>,
     pub(in crate::tree) end: Vec<u8>,
-    /// The mark from which on all values in the range are absent.
+    /// The watermark from which on all values in the range are absent.
     pub(super) from: u64,
     /// Whether it was made or passed since the last flush.
     is_used: Cell<bool>,
@@ -43,19 +43,20 @@ impl GapList {
         self.gaps.len()
     }
 
-    /// Whether the list would unite the gaps of a reader at `mark` with gaps that it cannot pass.
-    pub(super) fn is_ahead_of(&self, mark: u64) -> bool {
-        self.united_through > mark
+    /// Whether the list would unite the gaps of a reader at `watermark` with gaps that it cannot
+    /// pass.
+    pub(super) fn is_ahead_of(&self, watermark: u64) -> bool {
+        self.united_through > watermark
     }
 
-    /// The touching gaps that a reader at `mark` can pass from a tree key on: at least one.
+    /// The touching gaps that a reader at `watermark` can pass from a tree key on: at least one.
     pub(super) fn pass(
         &self,
         key: &[u8],
-        mark: u64,
+        watermark: u64,
         direction: Direction,
     ) -> Option<&[Rc<KeyGap>]> {
-        let is_passable = |index: &usize| self.gaps[*index].from <= mark;
+        let is_passable = |index: &usize| self.gaps[*index].from <= watermark;
         let first = self.find(key[0], &key[1..]).filter(is_passable)?;
         let passed = match direction {
             Direction::Forward => {
@@ -81,9 +82,9 @@ impl GapList {
         self.gaps.get(index).is_some_and(|gap| is_reached(&gap.start)).then_some(index)
     }
 
-    /// Adds a gap. Where it overlaps another, the lower mark counts. No reader is below
-    /// `tree_mark`, so marks up to that one are equal.
-    pub(super) fn add(&mut self, new: &KeyGap, tree_mark: u64) {
+    /// Adds a gap. Where it overlaps another, the lower watermark counts. No reader is below
+    /// `tree_watermark`, so watermarks up to that one are equal.
+    pub(super) fn add(&mut self, new: &KeyGap, tree_watermark: u64) {
         let old = self.gaps.partition_point(|gap| gap.end < new.start)
             ..self.gaps.partition_point(|gap| gap.start <= new.end);
         let (mut parts, mut rest, mut after) = (Vec::new(), &new.start, None);
@@ -98,7 +99,7 @@ impl GapList {
             }
         }
         parts.extend(KeyGap::new(rest, &new.end, new.from).into_iter().chain(after));
-        unite(&mut parts, |one, other| one.max(tree_mark) == other.max(tree_mark));
+        unite(&mut parts, |one, other| one.max(tree_watermark) == other.max(tree_watermark));
         self.added += parts.len().saturating_sub(old.len());
         self.replace(old, parts);
         if self.added >= UNITE_EVERY {
@@ -139,14 +140,16 @@ impl GapList {
         }
     }
 
-    /// Unites the touching gaps with the lowest marks, and returns whether there were any. `kept`
-    /// gets the number of borders, and says how many may remain.
+    /// Unites the touching gaps with the lowest watermarks, and returns whether there were any.
+    /// `kept` gets the number of borders, and says how many may remain.
     fn unite_oldest(&mut self, kept: fn(usize) -> usize) -> bool {
         self.added = 0;
         let borders = self.gaps.windows(2).filter(|pair| pair[0].end == pair[1].start);
-        let mut marks: Vec<_> = borders.map(|pair| pair[0].from.max(pair[1].from)).collect();
-        let Some(last) = marks.len().checked_sub(kept(marks.len()) + 1) else { return false };
-        let through = *marks.select_nth_unstable(last).1;
+        let mut watermarks: Vec<_> = borders.map(|pair| pair[0].from.max(pair[1].from)).collect();
+        let Some(last) = watermarks.len().checked_sub(kept(watermarks.len()) + 1) else {
+            return false;
+        };
+        let through = *watermarks.select_nth_unstable(last).1;
         unite(&mut self.gaps, |one, other| one.max(other) <= through);
         self.united_through = self.united_through.max(through);
         self.bytes = bytes(&self.gaps);
@@ -162,7 +165,7 @@ impl KeyGap {
     }
 }
 
-/// Unites the touching gaps whose marks `may_unite` accepts.
+/// Unites the touching gaps whose watermarks `may_unite` accepts.
 fn unite(gaps: &mut Vec<Rc<KeyGap>>, may_unite: impl Fn(u64, u64) -> bool) {
     gaps.dedup_by(|next, gap| {
         let unites = may_unite(gap.from, next.from) && gap.end == next.start;
@@ -192,9 +195,9 @@ mod tests {
             ..ProptestConfig::default()
         })]
 
-        /// The model has the lowest mark that was reported for each key since its last put.
+        /// The model has the lowest watermark that was reported for each key since its last put.
         #[test]
-        fn a_key_is_passed_only_from_a_reported_mark_on(
+        fn a_key_is_passed_only_from_a_reported_watermark_on(
             steps in prop::collection::vec((0..8_u8, 0..32_u8, 1..8_u8, 0..16_u64), 1..32),
         ) {
             let (mut list, mut model) = (GapList::default(), [u64::MAX; 40]);
@@ -207,16 +210,16 @@ mod tests {
                     }
                     _ => {
                         list.add(&KeyGap::new(&[0, key], &[0, key + len], from).unwrap(), 0);
-                        for mark in &mut model[key.into()..usize::from(key + len)] {
-                            *mark = from.min(*mark);
+                        for watermark in &mut model[key.into()..usize::from(key + len)] {
+                            *watermark = from.min(*watermark);
                         }
                     }
                 }
                 prop_assert!(list.gaps.is_sorted_by(|gap, next| gap.end <= next.start));
                 prop_assert_eq!(list.bytes, bytes(&list.gaps));
-                for (key, mark) in (0..).zip(model) {
+                for (key, watermark) in (0..).zip(model) {
                     let from = list.find(0, &[key]).map_or(u64::MAX, |it| list.gaps[it].from);
-                    prop_assert!((mark..=mark.max(list.united_through)).contains(&from));
+                    prop_assert!((watermark..=watermark.max(list.united_through)).contains(&from));
                 }
             }
         }

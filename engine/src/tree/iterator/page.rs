@@ -69,9 +69,9 @@ impl TreeIterator {
     }
 
     /// From now on, the iterator may also leave out the values that are
-    /// [absent](crate::tree::CompactionFilter::absent_from) at `mark`.
-    pub fn skip_absent_at(&mut self, mark: u64) {
-        self.finder.raise_mark(mark);
+    /// [absent](crate::tree::CompactionFilter::absent_from) at `watermark`.
+    pub fn skip_absent_at(&mut self, watermark: u64) {
+        self.finder.raise_watermark(watermark);
     }
 
     /// Notes that the page has got a pair of so many bytes.

@@ -235,7 +235,7 @@ fn a_pass_over_whole_tables_keeps_a_window_of_each_in_flight() {
     on_host(async |host| {
         let state = load(&host, 4000, 2000, 2).await.tree.state();
         let mut times = Vec::new();
-        // The smaller cache has no room for an early read.
+        // The smaller cache has no space for an early read.
         for budget in [512 << 10, 32 << 20] {
             let fixture = open(&state, budget).await;
             let options = IterOptions { read: ReadOptions::Bulk, ..IterOptions::default() };

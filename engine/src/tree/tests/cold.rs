@@ -77,7 +77,7 @@ async fn reads(host: &Host, fixture: &Fixture) -> (u64, u64) {
 }
 
 #[test]
-fn a_cold_get_takes_about_one_read_and_filters_come_back_with_room() {
+fn a_cold_get_takes_about_one_read_and_filters_come_back_with_space() {
     on_host(async |host| {
         let mut fixture = open(TIGHT, TreeState::default()).await;
         add_run(&mut fixture, 0..KEYS).await;

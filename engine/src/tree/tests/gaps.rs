@@ -3,7 +3,7 @@
 mod recent;
 
 use super::*;
-use crate::tree::{CompactionFilter, Marks, Verdict};
+use crate::tree::{CompactionFilter, Verdict, Watermarks};
 use pinion_runtime::random_u64;
 use std::collections::BTreeSet;
 
@@ -11,13 +11,19 @@ const JOBS: u64 = 3000;
 /// Entries that a read of a queue's head may look at.
 const FEW: u64 = 100;
 
-/// A value of eight bytes is a deletion that scans ignore from the mark that it holds.
+/// A value of eight bytes is a deletion that scans ignore from the watermark that it holds.
 struct Deletions;
 
 impl CompactionFilter for Deletions {
-    fn judge(&self, family: ColumnFamily, key: &[u8], value: &[u8], marks: Marks) -> Verdict {
+    fn judge(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        value: &[u8],
+        watermarks: Watermarks,
+    ) -> Verdict {
         match self.absent_from(family, key, value) {
-            Some(from) if from <= marks.applied => Verdict::Delete,
+            Some(from) if from <= watermarks.applied => Verdict::Delete,
             _ => Verdict::Keep,
         }
     }
@@ -43,13 +49,13 @@ impl Fixture {
         Self::open(directory, Rc::new(env), TreeState::default()).await
     }
 
-    /// Removes a key in a way that counts from the present mark on.
+    /// Removes a key in a way that counts from the present watermark on.
     fn remove(&mut self, number: u64, removal: Removal) {
         let mut batch = WriteBatch::new();
         match removal {
             Removal::Tombstone => batch.delete(Values, &key(number)),
             Removal::Range => batch.delete_range(Values, &key(number), &key(number + 1)),
-            Removal::Put => batch.put(Values, &key(number), &self.tree.mark().to_le_bytes()),
+            Removal::Put => batch.put(Values, &key(number), &self.tree.watermark().to_le_bytes()),
         }
         self.write(&batch);
     }
@@ -101,16 +107,16 @@ fn the_head_of_a_queue_in_use_is_found_in_a_few_steps() {
 }
 
 #[test]
-fn deletions_by_put_are_passed_from_their_mark_on() {
+fn deletions_by_put_are_passed_from_their_watermark_on() {
     simulated(1, |directory| async move {
         let mut fixture = Fixture::with_deletions(directory, TreeOptions::default()).await;
         (0..JOBS).for_each(|number| fixture.put(&key(number), &7_u64.to_le_bytes()));
         fixture.put(&key(JOBS), b"job");
-        for mark in [6, 7] {
-            fixture.tree.set_mark(mark);
+        for watermark in [6, 7] {
+            fixture.tree.set_watermark(watermark);
             assert_eq!(fixture.head(false, None).await, Some(key(JOBS)));
-            assert_eq!(fixture.tree.take_awaited_mark(), (mark == 6).then_some(7));
-            assert_eq!(fixture.head(false, Some(FEW)).await, (mark == 7).then(|| key(JOBS)));
+            assert_eq!(fixture.tree.take_awaited_watermark(), (watermark == 6).then_some(7));
+            assert_eq!(fixture.head(false, Some(FEW)).await, (watermark == 7).then(|| key(JOBS)));
         }
     });
 }
@@ -132,7 +138,7 @@ fn a_reverse_scan_passes_the_versions_of_a_key_by_a_search() {
 }
 
 #[test]
-fn more_queues_than_have_room_are_still_read_right() {
+fn more_queues_than_have_space_are_still_read_right() {
     simulated(1, |directory| async move {
         let mut fixture = Fixture::new(directory, TreeOptions::default()).await;
         let long = |number| [key(number), vec![b'.'; 2000]].concat();

@@ -5,7 +5,7 @@ use super::*;
 use crate::formats::Format;
 use crate::table::tests::noise;
 use crate::table::{Compression, VALUE_HEAD_LEN};
-use crate::tree::{CompactionFilter, Marks, Verdict};
+use crate::tree::{CompactionFilter, Verdict, Watermarks};
 
 pub(super) const ALL: &[Format] = &Format::ALL;
 const LEN: usize = 20_000;
@@ -46,7 +46,7 @@ struct ByLastByte {
 }
 
 impl CompactionFilter for ByLastByte {
-    fn judge(&self, _: ColumnFamily, _: &[u8], value: &[u8], _: Marks) -> Verdict {
+    fn judge(&self, _: ColumnFamily, _: &[u8], value: &[u8], _: Watermarks) -> Verdict {
         if value.last() == Some(&0) { Verdict::Delete } else { Verdict::Keep }
     }
 

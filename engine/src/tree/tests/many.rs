@@ -1,7 +1,7 @@
 //! Lookups of many keys at once, and the row cache behind them.
 
 use super::*;
-use crate::tree::{CompactionFilter, Marks, Verdict};
+use crate::tree::{CompactionFilter, Verdict, Watermarks};
 
 /// The values of keys that need no read.
 fn values<'a>(gets: impl IntoIterator<Item = Get<'a>>) -> Vec<Option<Vec<u8>>> {
@@ -65,7 +65,7 @@ fn a_lookup_may_run_within_another() {
 fn rows_go_with_the_keys_that_a_split_or_a_filter_removes() {
     struct DeletesAll;
     impl CompactionFilter for DeletesAll {
-        fn judge(&self, _: ColumnFamily, _: &[u8], _: &[u8], _: Marks) -> Verdict {
+        fn judge(&self, _: ColumnFamily, _: &[u8], _: &[u8], _: Watermarks) -> Verdict {
             Verdict::Delete
         }
     }

@@ -1,7 +1,7 @@
 //! What a tree promises, one by one.
 
 use super::*;
-use crate::tree::{Marks, Verdict};
+use crate::tree::{Verdict, Watermarks};
 
 #[test]
 fn a_reader_sees_what_was_there_at_its_moment() {
@@ -222,7 +222,7 @@ fn ascending_keys_are_written_once() {
 struct NoZeros;
 
 impl crate::tree::CompactionFilter for NoZeros {
-    fn judge(&self, _: ColumnFamily, _: &[u8], value: &[u8], _: Marks) -> Verdict {
+    fn judge(&self, _: ColumnFamily, _: &[u8], value: &[u8], _: Watermarks) -> Verdict {
         if value.first() == Some(&0) { Verdict::Delete } else { Verdict::Keep }
     }
 }
@@ -488,21 +488,22 @@ fn writers_that_nearly_stop_do_not_wait_for_a_merge_with_the_last_level() {
     });
 }
 
-/// Keeps a value while the mark is below its first byte.
-struct UntilMark;
+/// Keeps a value while the watermark is below its first byte.
+struct UntilWatermark;
 
-impl crate::tree::CompactionFilter for UntilMark {
-    fn judge(&self, _: ColumnFamily, _: &[u8], value: &[u8], marks: Marks) -> Verdict {
-        if marks.flushed < u64::from(value[0]) { Verdict::Keep } else { Verdict::Delete }
+impl crate::tree::CompactionFilter for UntilWatermark {
+    fn judge(&self, _: ColumnFamily, _: &[u8], value: &[u8], watermarks: Watermarks) -> Verdict {
+        if watermarks.flushed < u64::from(value[0]) { Verdict::Keep } else { Verdict::Delete }
     }
 }
 
 #[test]
 fn the_filter_judges_by_what_is_flushed() {
     simulated(8, |directory| async move {
-        let env = TreeEnv::new(tiny(), BlockCache::new(1 << 20)).with_filter(Rc::new(UntilMark));
+        let env =
+            TreeEnv::new(tiny(), BlockCache::new(1 << 20)).with_filter(Rc::new(UntilWatermark));
         let mut fixture = Fixture::open(directory, Rc::new(env), TreeState::default()).await;
-        fixture.tree.set_mark(4);
+        fixture.tree.set_watermark(4);
         // Twice, so that there is something to merge.
         for _ in 0..2 {
             for number in 0..200 {
@@ -512,7 +513,7 @@ fn the_filter_judges_by_what_is_flushed() {
         }
         // Entries behind the flush are applied again after a crash, and must find what they found
         // before it.
-        fixture.tree.set_mark(5);
+        fixture.tree.set_watermark(5);
         for number in 0..200 {
             fixture.put(&key(number), &[5; 20]);
         }
@@ -527,12 +528,18 @@ fn the_filter_judges_by_what_is_flushed() {
     });
 }
 
-/// Drops values from the mark on that is their first byte.
+/// Drops values from the watermark on that is their first byte.
 struct OldVersions;
 
 impl crate::tree::CompactionFilter for OldVersions {
-    fn judge(&self, family: ColumnFamily, key: &[u8], value: &[u8], marks: Marks) -> Verdict {
-        match self.garbage_from(family, key, value) <= Some(marks.applied) {
+    fn judge(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        value: &[u8],
+        watermarks: Watermarks,
+    ) -> Verdict {
+        match self.garbage_from(family, key, value) <= Some(watermarks.applied) {
             true => Verdict::Drop,
             false => Verdict::Keep,
         }
@@ -559,15 +566,15 @@ fn garbage_gives_its_space_back_without_writes() {
         assert_eq!(fixture.content().await.len(), 400);
         // The tables know when most of what they have is garbage, also after a restart.
         let mut fixture = fixture.reopen().await;
-        fixture.tree.set_mark(9);
+        fixture.tree.set_watermark(9);
         assert_eq!(fixture.tree.compaction_debt(), 0);
         let snapshot = fixture.tree.snapshot();
-        fixture.tree.set_mark(100);
+        fixture.tree.set_watermark(100);
         assert_eq!(fixture.tree.compaction_debt(), 0, "a snapshot sees all of it");
         drop(snapshot);
         fixture.compact_all().await;
         assert_eq!(fixture.content().await.len(), 100);
-        fixture.tree.set_mark(200);
+        fixture.tree.set_watermark(200);
         fixture.compact_all().await;
         assert_eq!(fixture.tree.state().tables.len(), 0);
         fixture.put(&key(1), &[201; 20]);
@@ -617,8 +624,8 @@ fn on_a_full_disk_few_deletions_are_compacted_if_the_output_fits() {
         fixture.write(&batch);
         fixture.flush().await;
         let tree = fixture.tree.clone();
-        let is_due_with = |room| {
-            tree.set_last_room(room);
+        let is_due_with = |space| {
+            tree.set_last_space(space);
             tree.compaction_debt() > 0
         };
         assert_eq!([None, Some(1000), Some(50_000)].map(is_due_with), [false, false, true]);
@@ -627,7 +634,7 @@ fn on_a_full_disk_few_deletions_are_compacted_if_the_output_fits() {
         assert!(!tree.compact_once().await.unwrap());
         assert_eq!(tree.compaction_debt(), 0);
         drop(snapshot);
-        tree.0.compactor.found_no_room.set(true);
+        tree.0.compactor.found_no_space.set(true);
         assert_eq!([Some(50_000), Some(1 << 20)].map(is_due_with), [false, true]);
         fixture.compact_all().await;
         assert_eq!(tree.state().tables.iter().map(|table| table.meta.entries).sum::<u64>(), 10);

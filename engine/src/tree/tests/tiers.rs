@@ -21,7 +21,7 @@ async fn loaded(directory: PathBuf, compression_bottom: Compression) -> Fixture 
 }
 
 #[test]
-fn small_flushes_are_rewritten_few_times_and_take_bounded_room() {
+fn small_flushes_are_rewritten_few_times_and_take_bounded_space() {
     simulated(1, async |directory| {
         let mut fixture = loaded(directory, Compression::None).await;
         let (size, mut files) = (fixture.tree.size().table_bytes, BTreeMap::new());

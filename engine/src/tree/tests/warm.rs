@@ -278,7 +278,7 @@ fn values_that_are_too_large_for_the_cache_leave_the_others_in_it() {
 }
 
 #[test]
-fn overwritten_data_gives_its_room_to_a_flush_and_other_data_does_not() {
+fn overwritten_data_gives_its_space_to_a_flush_and_other_data_does_not() {
     for (len, step) in [(200, 1), (1000, 7919), (100_000, 7919)] {
         on_host(async move |host| {
             let core = Core::new(host, len);

@@ -1,7 +1,7 @@
 //! Draws entries from a tree, and looks up what has become of them.
 
-use super::room_of;
 use super::sample::{Fate, NEVER, WasteSample};
+use super::space_of;
 use crate::Error;
 use crate::table::{FRAMED_LEN_MIN, Found, Sampler, hash_key};
 use crate::tree::lookup::visible;
@@ -84,7 +84,7 @@ impl<'a> Drawing<'a> {
                 break;
             }
             let (entry, file) = if let Some(family) = family {
-                let tables = view.version.family(family).tables().map(|it| (it, room_of(it)));
+                let tables = view.version.family(family).tables().map(|it| (it, space_of(it)));
                 let (handle, offset) = locate(tables, position);
                 (self.draw(handle, offset).await?, handle.file())
             } else {
@@ -111,7 +111,7 @@ impl<'a> Drawing<'a> {
         let TableHandle { table, first, end, .. } = handle;
         // The index and the filter are shared out among the entries.
         let data_bytes = u128::from(table.approximate_size(first, Some(end)));
-        let offset = u128::from(offset) * data_bytes / u128::from(room_of(handle));
+        let offset = u128::from(offset) * data_bytes / u128::from(space_of(handle));
         self.sampler.draw(table, (first, end), u64::try_from(offset).unwrap_or(0)).await
     }
 

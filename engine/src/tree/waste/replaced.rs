@@ -11,7 +11,7 @@ use crate::tree::Levels;
 pub(super) const FREED_BYTES_MIN: u64 = 32 << 10;
 /// Data has shrunk if it is smaller than its largest sorted run by one part in so many.
 const SHRUNK_SHARE: u64 = 4;
-/// A core at rest frees one part in so many of a family. Too small: more room stays taken. Too
+/// A core at rest frees one part in so many of a family. Too small: more space stays taken. Too
 /// large: more bytes are written for each one that is freed.
 const RESTING_SHARE: u64 = 6;
 /// The usual sample may err by one part in so many of its bytes.
@@ -34,11 +34,11 @@ impl Replaced {
         sample: &WasteSample,
         levels: &Levels,
         flush_bytes: u64,
-        mark: u64,
+        watermark: u64,
     ) -> Option<Self> {
         sample.fates.iter().find(|fate| fate.is_replaced)?;
         let without_flush = sample.bytes - sample.bytes_of(|fate| fate.is_replaced_in_tables);
-        let with_flush = sample.live_bytes(mark) + flush_bytes;
+        let with_flush = sample.live_bytes(watermark) + flush_bytes;
         let newest = levels.level(0).iter().map(|table| table.bytes);
         let runs = newest.chain((1..levels.iter().count()).map(|level| levels.bytes(level)));
         Some(Self {

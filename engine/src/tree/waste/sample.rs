@@ -1,6 +1,6 @@
 //! Entries that stand for equal shares of some bytes, and what follows from their fates.
 
-/// The mark of a key that stays.
+/// The watermark of a key that stays.
 pub(super) const NEVER: u64 = u64::MAX;
 /// A sample grows to these sizes. The first is enough if its entries all have the same fate. The
 /// standard error of the second is at most 6 % of the bytes, and that of the third 3 %.
@@ -8,10 +8,10 @@ pub(super) const FIRST_ENTRIES: usize = 16;
 pub(super) const USUAL_ENTRIES: usize = 64;
 pub(super) const ENTRIES_MAX: usize = 256;
 
-/// What a newer write or a mark does to a drawn entry.
+/// What a newer write or a watermark does to a drawn entry.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Fate {
-    /// The mark from which on its key has no value.
+    /// The watermark from which on its key has no value.
     pub(super) gone_from: u64,
     /// Whether a newer value hides it, and whether one in a table does.
     pub(super) is_replaced: bool,
@@ -22,8 +22,8 @@ pub(super) struct Fate {
 }
 
 impl Fate {
-    fn is_waste(&self, mark: u64) -> bool {
-        self.is_replaced || self.gone_from <= mark
+    fn is_waste(&self, watermark: u64) -> bool {
+        self.is_replaced || self.gone_from <= watermark
     }
 }
 
@@ -35,9 +35,9 @@ pub(crate) struct WasteSample {
 }
 
 impl WasteSample {
-    /// The bytes of the keys that are gone at a mark.
-    pub(crate) fn gone_bytes(&self, mark: u64) -> u64 {
-        self.bytes_of(|fate| fate.gone_from <= mark)
+    /// The bytes of the keys that are gone at a watermark.
+    pub(crate) fn gone_bytes(&self, watermark: u64) -> u64 {
+        self.bytes_of(|fate| fate.gone_from <= watermark)
     }
 
     /// The bytes of the value records that are deleted.
@@ -45,14 +45,14 @@ impl WasteSample {
         self.bytes_of(|fate| fate.is_value_record && fate.gone_from == 0)
     }
 
-    /// The bytes that are neither replaced nor gone at a mark.
-    pub(crate) fn live_bytes(&self, mark: u64) -> u64 {
-        self.bytes - self.bytes_of(|fate| fate.is_waste(mark))
+    /// The bytes that are neither replaced nor gone at a watermark.
+    pub(crate) fn live_bytes(&self, watermark: u64) -> u64 {
+        self.bytes - self.bytes_of(|fate| fate.is_waste(watermark))
     }
 
-    /// The files of the entries that are replaced, or gone at a mark.
-    pub(crate) fn wasteful_files(&self, mark: u64) -> impl Iterator<Item = u64> {
-        self.fates.iter().filter(move |fate| fate.is_waste(mark)).map(|fate| fate.file)
+    /// The files of the entries that are replaced, or gone at a watermark.
+    pub(crate) fn wasteful_files(&self, watermark: u64) -> impl Iterator<Item = u64> {
+        self.fates.iter().filter(move |fate| fate.is_waste(watermark)).map(|fate| fate.file)
     }
 
     pub(super) fn bytes_of(&self, counts: impl Fn(&Fate) -> bool) -> u64 {

@@ -56,10 +56,10 @@ impl Tree {
     /// # Errors
     /// When a table cannot be read.
     pub async fn live_bytes(&self, range: &Range<Vec<u8>>, spacing: u64) -> Result<u64, Error> {
-        let mark = self.mark();
+        let watermark = self.watermark();
         let waste = Waste::within(self, range, Some(spacing), &|| false).await?.unwrap_or_default();
-        let in_tables: u64 = waste.families.iter().map(|(_, it)| it.live_bytes(mark)).sum();
-        Ok(waste.memtables.live_bytes(mark) + in_tables)
+        let in_tables: u64 = waste.families.iter().map(|(_, it)| it.live_bytes(watermark)).sum();
+        Ok(waste.memtables.live_bytes(watermark) + in_tables)
     }
 }
 

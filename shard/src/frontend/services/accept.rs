@@ -8,7 +8,7 @@ use crate::frontend::services::tunnel;
 use crate::places::{Place, Places};
 use futures_util::future::{Either, select};
 use pinion_capnp::server::Pool;
-use pinion_engine::{Patience, WaitingStep};
+use pinion_engine::{ShortageWaits, WaitingStep};
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::time::timeout;
 use std::io;
@@ -30,7 +30,7 @@ struct Door {
     in_a_row: u32,
     refused: u64,
     /// Lets `cluster status` name the shortage.
-    patience: Patience,
+    patience: ShortageWaits,
     waiting: Option<WaitingStep>,
 }
 

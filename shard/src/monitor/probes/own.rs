@@ -160,7 +160,7 @@ fn look(core: &Core) -> Look {
     }
     Look {
         log_hangs: log.write_time().is_some_and(|time| time >= HANGS_AFTER),
-        is_full: core.engine().lacks_room(),
+        is_full: core.engine().lacks_space(),
         loss: core.repair().files().fault(),
         durable: log.durable_through(),
         behind,

@@ -1,6 +1,6 @@
 //! The keys of a hole, and the records that must go with what it had.
 
-use pinion_engine::{Error, Mending};
+use pinion_engine::{Error, RepairGuard};
 use pinion_txn::Key;
 use pinion_txn::record::{Lock, Version};
 use pinion_txn::value::ValueRef;
@@ -68,7 +68,7 @@ impl Unwanted {
     /// Judges a record. What cannot be decoded stays.
     pub(super) async fn is(
         self,
-        view: &Mending,
+        view: &RepairGuard,
         family: ColumnFamily,
         stored: &[u8],
         record: &[u8],

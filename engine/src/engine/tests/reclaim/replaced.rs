@@ -1,4 +1,4 @@
-//! The room of replaced values comes back, and steady overwrites cause no more compactions.
+//! The space of replaced values comes back, and steady overwrites cause no more compactions.
 
 use super::*;
 use std::ops::Range;
@@ -11,7 +11,7 @@ async fn put_flushed(engine: &Engine, keys: Range<u64>, value: &[u8]) {
 }
 
 /// After a minute the tables take at most so many bytes. Then nothing is read or written.
-async fn demand_room(engine: &Engine, host: &sim::Host, bytes_max: u64) {
+async fn demand_space(engine: &Engine, host: &sim::Host, bytes_max: u64) {
     sleep(MINUTE).await;
     assert!(table_bytes(host) <= bytes_max, "{} bytes", table_bytes(host));
     sleep(MINUTE).await;
@@ -34,7 +34,7 @@ async fn write_steadily(engine: &Engine, id: RegionId, seconds: u32) {
 }
 
 #[test]
-fn values_that_shrank_free_their_room() {
+fn values_that_shrank_free_their_space() {
     for (is_flushed, restarts) in [(false, false), (true, false), (false, true), (true, true)] {
         with_keys(async |mut engine, host| {
             put(&engine, 0..KEYS, b"small").await;
@@ -45,14 +45,14 @@ fn values_that_shrank_free_their_room() {
                 engine.close().await.unwrap();
                 engine = start().await.engine;
             }
-            demand_room(&engine, host, KEYS * 100).await;
+            demand_space(&engine, host, KEYS * 100).await;
             assert_eq!(content(&engine.tree(FIRST).unwrap()).await, pairs(0..KEYS, b"small"));
         });
     }
 }
 
 #[test]
-fn a_few_large_values_that_shrank_free_their_room_among_many_small_ones() {
+fn a_few_large_values_that_shrank_free_their_space_among_many_small_ones() {
     with_keys(async |engine, host| {
         let large = || (0..KEYS).step_by(50);
         put(&engine, large(), &vec![1; 50_000]).await;
@@ -60,12 +60,12 @@ fn a_few_large_values_that_shrank_free_their_room_among_many_small_ones() {
         sleep(MINUTE).await;
         assert!(table_bytes(host) > KEYS * 1900);
         put(&engine, large(), &VALUE).await;
-        demand_room(&engine, host, KEYS * 1200).await;
+        demand_space(&engine, host, KEYS * 1200).await;
     });
 }
 
 #[test]
-fn values_that_shrank_free_their_room_several_levels_down() {
+fn values_that_shrank_free_their_space_several_levels_down() {
     sim::run(sim::Config::new(1), |simulation| {
         let host = simulation.driver();
         simulation.block_on(async {
@@ -75,22 +75,22 @@ fn values_that_shrank_free_their_room_several_levels_down() {
             let levels = engine.tree(FIRST).unwrap().bytes_by_level();
             assert!(levels[1..].iter().filter(|bytes| **bytes > 0).count() > 1, "{levels:?}");
             put(&engine, 0..2 * KEYS, b"small").await;
-            demand_room(&engine, host, KEYS * 400).await;
+            demand_space(&engine, host, KEYS * 400).await;
         });
     });
 }
 
 #[test]
-fn values_that_shrank_free_their_room_in_tables_that_a_split_shares() {
+fn values_that_shrank_free_their_space_in_tables_that_a_split_shares() {
     with_keys(async |engine, host| {
         put_flushed(&engine, 0..KEYS / 2, b"small").await;
         split_at(&engine, KEYS / 2).await;
-        demand_room(&engine, host, KEYS * 600).await;
+        demand_space(&engine, host, KEYS * 600).await;
     });
 }
 
 #[test]
-fn values_that_shrank_free_their_room_while_their_region_is_written() {
+fn values_that_shrank_free_their_space_while_their_region_is_written() {
     with_keys(async |engine, host| {
         put(&engine, 0..KEYS, b"small").await;
         write_steadily(&engine, FIRST, 45).await;
@@ -99,19 +99,19 @@ fn values_that_shrank_free_their_room_while_their_region_is_written() {
 }
 
 #[test]
-fn values_that_shrank_free_their_room_on_a_full_disk() {
+fn values_that_shrank_free_their_space_on_a_full_disk() {
     with_keys(async |engine, host| {
         put(&engine, 0..KEYS, b"small").await;
         host.set_disk_size(Some(host.disk_used() + 100_000));
         sleep(SECOND).await;
         assert!(!engine.accepts_writes());
-        demand_room(&engine, host, KEYS * 100).await;
+        demand_space(&engine, host, KEYS * 100).await;
         assert!(engine.accepts_writes());
     });
 }
 
 #[test]
-fn values_of_the_same_size_free_their_room_only_when_the_core_rests() {
+fn values_of_the_same_size_free_their_space_only_when_the_core_rests() {
     with_keys(async |engine, host| {
         let other = split_at(&engine, 1000).await;
         write_steadily(&engine, other, 30).await;
@@ -122,7 +122,7 @@ fn values_of_the_same_size_free_their_room_only_when_the_core_rests() {
         write_steadily(&engine, other, 30).await;
         assert_eq!(engine.tree(FIRST).unwrap().state().tables, tables);
         assert_eq!(host.bytes_read(), read, "a tree that waits is not examined again");
-        demand_room(&engine, host, KEYS * 1200).await;
+        demand_space(&engine, host, KEYS * 1200).await;
     });
 }
 
@@ -131,10 +131,10 @@ fn a_core_at_rest_frees_a_quarter_and_leaves_a_twentieth() {
     with_keys(async |engine, host| {
         put_flushed(&engine, 0..KEYS / 20, &VALUE).await;
         let before = engine.statistics();
-        demand_room(&engine, host, KEYS * 1200).await;
+        demand_space(&engine, host, KEYS * 1200).await;
         assert_eq!(engine.statistics().compactions, before.compactions);
         put_flushed(&engine, KEYS / 20..KEYS / 3, &VALUE).await;
-        demand_room(&engine, host, KEYS * 1200).await;
+        demand_space(&engine, host, KEYS * 1200).await;
     });
 }
 
@@ -150,12 +150,12 @@ fn nothing_is_rewritten_while_a_snapshot_needs_the_replaced_values() {
         // A later snapshot needs none of them.
         let _later = engine.tree(FIRST).unwrap().snapshot_without_garbage();
         drop(snapshot);
-        demand_room(&engine, host, KEYS * 100).await;
+        demand_space(&engine, host, KEYS * 100).await;
     });
 }
 
 #[test]
-fn replaced_values_that_a_snapshot_has_kept_in_the_last_level_free_their_room() {
+fn replaced_values_that_a_snapshot_has_kept_in_the_last_level_free_their_space() {
     with_keys(async |engine, host| {
         let tree = engine.tree(FIRST).unwrap();
         let snapshot = tree.snapshot();
@@ -166,7 +166,7 @@ fn replaced_values_that_a_snapshot_has_kept_in_the_last_level_free_their_room() 
         assert_eq!(tree.bytes_by_level()[0], 0);
         assert!(table_bytes(host) > KEYS * 1200);
         drop(snapshot);
-        demand_room(&engine, host, KEYS * 300).await;
+        demand_space(&engine, host, KEYS * 300).await;
     });
 }
 

@@ -17,7 +17,7 @@ const READ_RANKS: usize = 3;
 /// Smaller runs are not told apart: their filters come before all indexes.
 const SMALLNESS_MAX: usize = WORDS + READ_RANKS + 1;
 const RANKS: usize = WORDS + READ_RANKS + SMALLNESS_MAX;
-/// A table grows only if one part in so many of the room stays free. Otherwise each flush would
+/// A table grows only if one part in so many of the budget stays free. Otherwise each flush would
 /// make one table shrink, and each compaction make it grow again.
 const SLACK_SHARE: usize = 64;
 /// Until an index is loaded, it is taken to be so many times smaller when packed than on disk, and
@@ -86,12 +86,12 @@ impl Sizes {
     }
 
     /// The best shape that fits.
-    pub(super) fn shape_within(self, room: MemoryBudget) -> Residency {
-        if self.bytes(Residency::DECODED) <= room.decoded {
+    pub(super) fn shape_within(self, budget: MemoryBudget) -> Residency {
+        if self.bytes(Residency::DECODED) <= budget.decoded {
             return Residency::DECODED;
         }
         let mut shapes = (0..=WORDS).rev().map(|words| Residency { words, ..Residency::PACKED });
-        shapes.find(|shape| self.bytes(*shape) <= room.all).unwrap_or_default()
+        shapes.find(|shape| self.bytes(*shape) <= budget.all).unwrap_or_default()
     }
 }
 
@@ -122,12 +122,12 @@ impl Claim {
 }
 
 /// The shape that each table should have.
-pub(super) fn plan(claims: &[Claim], room: MemoryBudget) -> Vec<Residency> {
+pub(super) fn plan(claims: &[Claim], budget: MemoryBudget) -> Vec<Residency> {
     let total = |rank| claims.iter().map(|it| it.sizes.bytes(it.down_to(rank))).sum::<usize>();
-    let rank = (0..RANKS).find(|rank| total(*rank) <= room.all).unwrap_or(RANKS);
+    let rank = (0..RANKS).find(|rank| total(*rank) <= budget.all).unwrap_or(RANKS);
     let mut shapes: Vec<_> = claims.iter().map(|claim| claim.down_to(rank)).collect();
     // The rest is enough for the next rank of some tables. Those that have it already keep it.
-    let (mut used, limit) = (total(rank), if rank == 0 { room.decoded } else { room.all });
+    let (mut used, limit) = (total(rank), if rank == 0 { budget.decoded } else { budget.all });
     // Small runs have denser filters, whose last words save less than their rank says.
     let mut order: Vec<_> = claims.iter().zip(&mut shapes).collect();
     order.cold_sort_by_key(|(claim, _)| if rank == 0 { 0 } else { claim.smallness });

@@ -1,24 +1,25 @@
-//! Gaps of deletions that are later than the tree's mark, for readers with marks of their own.
+//! Gaps of deletions that are later than the tree's watermark, for readers with watermarks of their
+//! own.
 
 use super::*;
 use std::collections::BTreeMap;
 
 impl Fixture {
-    fn delete_at(&mut self, number: u64, mark: u64) {
-        self.put(&key(number), &mark.to_le_bytes());
+    fn delete_at(&mut self, number: u64, watermark: u64) {
+        self.put(&key(number), &watermark.to_le_bytes());
     }
 
-    fn reader(&self, start: u64, end: u64, mark: u64) -> TreeIterator {
+    fn reader(&self, start: u64, end: u64, watermark: u64) -> TreeIterator {
         let mut iterator = self.tree.iter(Values, &key(start), &key(end), IterOptions::default());
-        iterator.skip_absent_at(mark);
+        iterator.skip_absent_at(watermark);
         iterator
     }
 }
 
-/// The first keys that are not absent at `mark`, and how many absent ones the iterator gave.
+/// The first keys that are not absent at `watermark`, and how many absent ones the iterator gave.
 async fn read(
     mut iterator: TreeIterator,
-    mark: u64,
+    watermark: u64,
     is_reverse: bool,
     limit: usize,
 ) -> (Vec<Vec<u8>>, u64) {
@@ -29,7 +30,7 @@ async fn read(
     };
     while found.unwrap() && keys.len() < limit {
         match Deletions.absent_from(Values, iterator.key(), iterator.value()) {
-            Some(from) if from <= mark => steps += 1,
+            Some(from) if from <= watermark => steps += 1,
             _ => keys.push(iterator.key().to_vec()),
         }
         found = if is_reverse { iterator.prev().await } else { iterator.next().await };
@@ -52,11 +53,11 @@ fn readers_of_any_age_pass_the_jobs_behind_a_held_one() {
                     fixture.flush().await;
                 }
                 for age in [1, 50, 6000].into_iter().filter(|age| now % 16 == 0 && *age < now) {
-                    let mark = now - age;
-                    let reader = fixture.reader(0, END + 1, mark);
-                    let (keys, steps) = read(reader, mark, is_reverse, 2).await;
-                    assert_eq!(keys, [key(job(0)), key(job(mark + 1))]);
-                    assert!(steps < FEW, "{steps} steps at {mark} after {now} jobs");
+                    let watermark = now - age;
+                    let reader = fixture.reader(0, END + 1, watermark);
+                    let (keys, steps) = read(reader, watermark, is_reverse, 2).await;
+                    assert_eq!(keys, [key(job(0)), key(job(watermark + 1))]);
+                    assert!(steps < FEW, "{steps} steps at {watermark} after {now} jobs");
                 }
             }
             assert!(fixture.tree.0.gaps.count() <= 2 * (256 + 64), "old gaps are not united");
@@ -73,9 +74,10 @@ fn a_reader_that_is_a_little_behind_passes_jobs_that_were_done_in_any_order() {
         assert_eq!(read(fixture.reader(0, JOBS, 1), 1, false, 1).await, (vec![], JOBS));
         for now in 10..500 {
             fixture.delete_at(random_u64() % JOBS, now);
-            for mark in [now, now - 4] {
-                let (_, steps) = read(fixture.reader(0, JOBS, mark), mark, false, 5).await;
-                assert!(steps < FEW, "{steps} steps at {mark} after {now} jobs");
+            for watermark in [now, now - 4] {
+                let (_, steps) =
+                    read(fixture.reader(0, JOBS, watermark), watermark, false, 5).await;
+                assert!(steps < FEW, "{steps} steps at {watermark} after {now} jobs");
             }
         }
     });
@@ -89,31 +91,32 @@ fn many_queues_keep_their_gaps() {
     simulated(1, |directory| async move {
         let mut fixture = Fixture::with_deletions(directory, TreeOptions::default()).await;
         for turn in 0..QUEUES * LEN / AT_ONCE {
-            let (start, mark) = (turn % QUEUES * LEN, turn + 1);
+            let (start, watermark) = (turn % QUEUES * LEN, turn + 1);
             for number in 0..AT_ONCE {
-                fixture.delete_at(start + turn / QUEUES * AT_ONCE + number, mark);
+                fixture.delete_at(start + turn / QUEUES * AT_ONCE + number, watermark);
             }
-            let reader = fixture.reader(start, start + LEN, mark);
-            assert_eq!(read(reader, mark, false, 1).await, (vec![], AT_ONCE), "turn {turn}");
+            let reader = fixture.reader(start, start + LEN, watermark);
+            assert_eq!(read(reader, watermark, false, 1).await, (vec![], AT_ONCE), "turn {turn}");
         }
     });
 }
 
-/// Readers at any mark stay open while keys are put and deleted, also with marks out of order.
+/// Readers at any watermark stay open while keys are put and deleted, also with watermarks out of
+/// order.
 #[test]
-fn gaps_hide_nothing_from_a_reader_at_any_mark() {
+fn gaps_hide_nothing_from_a_reader_at_any_watermark() {
     let passed: u64 = (0..12).map(|seed| simulated(seed, |path| play(path, seed))).sum();
     assert!(passed > 10_000, "{passed} deletions were passed");
 }
 
-/// Returns how many deletions after the tree's mark the readers have passed at least.
+/// Returns how many deletions after the tree's watermark the readers have passed at least.
 async fn play(directory: PathBuf, seed: u64) -> u64 {
     const KEYS: u64 = 300;
     let mut fixture = Fixture::with_deletions(directory, tiny()).await;
     let (mut model, mut open, mut passed) = (BTreeMap::new(), Vec::new(), 0);
     for now in 100..400 {
         let number = random_u64() % KEYS;
-        let mark = now - random_u64() % (1 + random_u64() % 50);
+        let watermark = now - random_u64() % (1 + random_u64() % 50);
         match random_u64() % 64 {
             0..6 => {
                 fixture.put(&key(number), b"job");
@@ -121,27 +124,28 @@ async fn play(directory: PathBuf, seed: u64) -> u64 {
             }
             choice @ 6..16 => {
                 for number in number..number + if choice < 12 { 70 } else { 1 } {
-                    fixture.delete_at(number, mark);
-                    model.insert(number, mark);
+                    fixture.delete_at(number, watermark);
+                    model.insert(number, watermark);
                 }
             }
             16 => fixture.flush().await,
             17 => drop(fixture.tree.compact_once().await.unwrap()),
-            18 => fixture.tree.set_mark(now - 100),
+            18 => fixture.tree.set_watermark(now - 100),
             19..40 => {
                 let (start, end) = (number / 2, KEYS - random_u64() % 100);
-                let after = |mark| model.range(start..end).filter(move |(_, from)| **from > mark);
-                let keys: Vec<_> = after(mark).map(|(number, _)| key(*number)).collect();
-                let absent = (after(fixture.tree.mark()).count() - keys.len()) as u64;
-                open.push((fixture.reader(start, end, mark), mark, keys, absent));
+                let after =
+                    |watermark| model.range(start..end).filter(move |(_, from)| **from > watermark);
+                let keys: Vec<_> = after(watermark).map(|(number, _)| key(*number)).collect();
+                let absent = (after(fixture.tree.watermark()).count() - keys.len()) as u64;
+                open.push((fixture.reader(start, end, watermark), watermark, keys, absent));
             }
             _ => {
-                let Some((reader, mark, mut keys, absent)) = open.pop() else { continue };
+                let Some((reader, watermark, mut keys, absent)) = open.pop() else { continue };
                 let is_reverse = number.is_multiple_of(2);
                 if is_reverse {
                     keys.reverse();
                 }
-                let (found, steps) = read(reader, mark, is_reverse, usize::MAX).await;
+                let (found, steps) = read(reader, watermark, is_reverse, usize::MAX).await;
                 assert_eq!(found, keys, "seed {seed}");
                 passed += absent.saturating_sub(steps);
             }

@@ -115,7 +115,10 @@ impl<'a> Follower<'a> {
         let may_read = !is_unsettled
             && Rc::ptr_eq(closed, &peer.closed())
             && at <= closed.read_ts.get()
-            && closed.gc_safe_point.get().is_some_and(|gc| at.0 >= gc.0.max(peer.tree().mark()));
+            && closed
+                .gc_safe_point
+                .get()
+                .is_some_and(|gc| at.0 >= gc.0.max(peer.tree().watermark()));
         if may_read { Ok(()) } else { Err(peer.not_leader()) }
     }
 }

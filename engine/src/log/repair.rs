@@ -3,7 +3,7 @@
 //! - A start uses only [`without_damaged_entries`], which guesses nothing. Entries have checksums
 //!   of their own. If damaged payloads explain the group's checksum, everything else of the group
 //!   is as it was written. Otherwise the group is a [gap](super::gaps) in the log.
-//! - A salvage also uses [`mend`]. If one byte alone is damaged, the group's checksum says which,
+//! - A salvage also uses [`repair`]. If one byte alone is damaged, the group's checksum says which,
 //!   and what it was. That is a guess, because larger damage can look the same.
 
 use super::format::{
@@ -23,22 +23,22 @@ const BIT_CORRECTED_LEN_MAX: usize = 128 << 10;
 
 /// What of a group can be used.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Mended {
+pub(super) struct RepairedGroup {
     pub(super) header: GroupHeader,
     pub(super) records: Vec<ReadRecord>,
     /// The byte that was damaged, counted from the beginning of the group, and what it was.
     pub(super) corrected: Option<(usize, u8)>,
 }
 
-/// Mends the group that begins at the start of `bytes`, and may guess a byte. `is_due` recognises
+/// Repairs the group that begins at the start of `bytes`, and may guess a byte. `is_due` recognises
 /// the group that belongs there by its header.
-pub(super) fn mend(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mended> {
-    mend_body(bytes, &is_due).or_else(|| mend_length(bytes, &is_due))
+pub(super) fn repair(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<RepairedGroup> {
+    repair_body(bytes, &is_due).or_else(|| repair_length(bytes, &is_due))
 }
 
-/// Mends a group in whose length one byte is damaged. The checksum covers as many bytes as that
+/// Repairs a group in whose length one byte is damaged. The checksum covers as many bytes as that
 /// length says, so each possible length is tried.
-fn mend_length(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mended> {
+fn repair_length(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<RepairedGroup> {
     GroupHeader::decode_unchecked(bytes).filter(&is_due)?;
     let mut group = bytes.to_vec();
     for position in LENGTH {
@@ -47,7 +47,7 @@ fn mend_length(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Me
             let Some((header, body)) = GroupHeader::decode(&group) else { continue };
             let records = decode_records(body).ok()?;
             let is_whole = records.len() == header.records as usize;
-            return is_whole.then_some(Mended {
+            return is_whole.then_some(RepairedGroup {
                 header,
                 records,
                 corrected: Some((position, was)),
@@ -58,8 +58,8 @@ fn mend_length(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Me
     None
 }
 
-/// Mends a group whose length is undamaged.
-fn mend_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mended> {
+/// Repairs a group whose length is undamaged.
+fn repair_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<RepairedGroup> {
     let header = GroupHeader::decode_unchecked(bytes)?;
     let group = bytes.get(..GROUP_HEADER.checked_add(header.body_len as usize)?)?;
     let mut corrected =
@@ -72,16 +72,16 @@ fn mend_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mend
             let is_whole = records.len() == header.records as usize
                 && records.iter().all(|record| entry_difference(record, body) == 0)
                 && is_credible(payload_len_at(&records, position), bytes[position] ^ was);
-            is_whole.then_some(Mended { header, records, corrected: Some((position, was)) })
+            is_whole.then_some(RepairedGroup { header, records, corrected: Some((position, was)) })
         });
     match (corrected.next(), corrected.next()) {
-        (Some(mended), None) => return Some(mended),
+        (Some(repaired), None) => return Some(repaired),
         // Several bytes would explain the checksum.
         (Some(_), Some(_)) => return None,
         _ => {}
     }
     let (header, records) = without_damaged_entries(group, is_due)?;
-    Some(Mended { header, records, corrected: None })
+    Some(RepairedGroup { header, records, corrected: None })
 }
 
 /// The group at the start of `bytes`, if all its damage is in the payloads of entries. These
@@ -249,27 +249,27 @@ mod tests {
             for change in [1, 0x80, 0xff] {
                 let mut damaged = whole.clone();
                 damaged[position] ^= change;
-                let mended = mend(&damaged, is_due);
+                let repaired = repair(&damaged, is_due);
                 let corrected = Some((position, whole[position]));
-                let expected = Mended { header, records: records.clone(), corrected };
-                assert_eq!(mended, Some(expected), "byte {position}");
+                let expected = RepairedGroup { header, records: records.clone(), corrected };
+                assert_eq!(repaired, Some(expected), "byte {position}");
             }
         }
     }
 
     #[test]
     fn damage_in_a_long_payload_is_not_taken_for_one_wrong_byte() {
-        let mended = |len: usize, damage: &[u8]| {
+        let repaired = |len: usize, damage: &[u8]| {
             let mut damaged = group(len);
             damaged[200..].iter_mut().zip(damage).for_each(|(byte, change)| *byte ^= change);
-            let Mended { records, corrected, .. } = mend(&damaged, is_due).unwrap();
+            let RepairedGroup { records, corrected, .. } = repair(&damaged, is_due).unwrap();
             let is_lost = matches!(records[0].body, ReadBody::Entry { is_whole: false, .. });
             (corrected.is_some(), is_lost)
         };
-        assert_eq!(mended(4000, &[0xff]), (true, false));
-        assert_eq!(mended(20_000, &[0x10]), (true, false));
-        assert_eq!(mended(20_000, &DISGUISED), (false, true));
-        assert_eq!(mended(200_000, &[0x41, 0x06, 0x71, 0xdb, 0x01, 0x10]), (false, true));
+        assert_eq!(repaired(4000, &[0xff]), (true, false));
+        assert_eq!(repaired(20_000, &[0x10]), (true, false));
+        assert_eq!(repaired(20_000, &DISGUISED), (false, true));
+        assert_eq!(repaired(200_000, &[0x41, 0x06, 0x71, 0xdb, 0x01, 0x10]), (false, true));
     }
 
     #[test]
@@ -281,12 +281,12 @@ mod tests {
             for (from, len) in ranges {
                 damaged[*from..][..*len].fill(0xaa);
             }
-            let mended = mend(&damaged, is_due)?;
-            assert_eq!(mended.corrected, None);
+            let repaired = repair(&damaged, is_due)?;
+            assert_eq!(repaired.corrected, None);
             let is_lost = |record: &ReadRecord| {
                 matches!(record.body, ReadBody::Entry { is_whole: false, .. })
             };
-            Some(mended.records.iter().map(is_lost).collect::<Vec<_>>())
+            Some(repaired.records.iter().map(is_lost).collect::<Vec<_>>())
         };
         let first = GROUP_HEADER + 42;
         let state = first + 100 + 21;
@@ -298,6 +298,6 @@ mod tests {
         assert_eq!(damaged_at(&[one, (state, 1)]), None, "it is not the entry alone");
         assert_eq!(damaged_at(&[one, (first - 30, 1)]), None, "its sequence is damaged too");
         assert_eq!(damaged_at(&[(16, 8)]), None, "another group");
-        assert_eq!(mend(&whole[..whole.len() - 1], is_due), None);
+        assert_eq!(repair(&whole[..whole.len() - 1], is_due), None);
     }
 }

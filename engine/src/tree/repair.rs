@@ -38,11 +38,11 @@ pub(crate) struct Replacements {
 }
 
 /// A tree at one moment, as it would be with the replacements.
-pub struct MendedView {
+pub struct RepairedView {
     tree: Tree,
     replacements: Rc<Replacements>,
     present: Rc<View>,
-    mended: Rc<View>,
+    repaired: Rc<View>,
     at: u64,
 }
 
@@ -74,7 +74,7 @@ impl Tree {
     }
 
     /// `None` if the replacements are gone, or are no longer those of all damaged tables.
-    pub(crate) fn mended_view(&self, token: u64) -> Option<MendedView> {
+    pub(crate) fn repaired_view(&self, token: u64) -> Option<RepairedView> {
         let replacements = self.0.compactor.replacements.borrow().clone();
         let replacements = replacements.filter(|it| it.token == token)?;
         let present = self.view();
@@ -85,13 +85,13 @@ impl Tree {
             return None;
         }
         let (removed, added) = replacements.edit();
-        let mended = Rc::new(View {
+        let repaired = Rc::new(View {
             active: present.active.clone(),
             rotated: present.rotated.clone(),
             version: Rc::new(present.version.with(&removed, &added)),
         });
         let (tree, at) = (self.clone(), self.last_sequence());
-        Some(MendedView { tree, replacements, present, mended, at })
+        Some(RepairedView { tree, replacements, present, repaired, at })
     }
 }
 
@@ -102,7 +102,7 @@ impl Replacements {
     }
 }
 
-impl MendedView {
+impl RepairedView {
     /// The holes of all damaged tables.
     pub fn holes(&self) -> Vec<Hole> {
         self.replacements.tables.iter().flat_map(|it| it.holes.clone()).collect()
@@ -118,7 +118,7 @@ impl MendedView {
         end: &[u8],
     ) -> Result<TreeIterator, Error> {
         let options = IterOptions { read: ReadOptions::Scan, entries_max: None };
-        let (view, finder) = (self.mended.clone(), GapFinder::disabled(family));
+        let (view, finder) = (self.repaired.clone(), GapFinder::disabled(family));
         let mut keys = TreeIterator::new(view, family, start..end, self.at, options, finder);
         keys.defer_large_values();
         keys.seek_to_first().await?;

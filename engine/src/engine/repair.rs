@@ -4,23 +4,23 @@ use super::Engine;
 use super::region::BusyGuard;
 use crate::Error;
 use crate::table::Hole;
-use crate::tree::{MendedView, Replacements};
+use crate::tree::{RepairedView, Replacements};
 use pinion_runtime::compiled_once;
 use pinion_types::RegionId;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// A [`MendedView`] of a region that no structural step changes meanwhile.
-pub struct Mending {
-    view: MendedView,
+/// A [`RepairedView`] of a region that no structural step changes meanwhile.
+pub struct RepairGuard {
+    view: RepairedView,
     _busy: BusyGuard,
 }
 
-impl Deref for Mending {
-    type Target = MendedView;
+impl Deref for RepairGuard {
+    type Target = RepairedView;
 
-    fn deref(&self) -> &MendedView {
+    fn deref(&self) -> &RepairedView {
         &self.view
     }
 }
@@ -70,20 +70,20 @@ impl Engine {
 
     /// The region as it would be with the replacements. `None` if they are outdated.
     #[compiled_once(?Send)]
-    pub async fn mending(&self, id: RegionId, token: u64) -> Option<Mending> {
+    pub async fn begin_repair(&self, id: RegionId, token: u64) -> Option<RepairGuard> {
         let region = self.region(id)?;
         let busy = self.occupy(&region).await.ok()?;
-        Some(Mending { view: region.tree.mended_view(token)?, _busy: busy })
+        Some(RepairGuard { view: region.tree.repaired_view(token)?, _busy: busy })
     }
 
-    /// Makes the writes of the mending durable, and then puts the replacements in place. Returns
+    /// Makes the writes of the repair durable, and then puts the replacements in place. Returns
     /// `false` if they are outdated.
     #[compiled_once(?Send)]
     pub async fn replace_damaged(&self, id: RegionId, token: u64) -> Result<bool, Error> {
         let region = self.region(id).ok_or(Error::NoSuchRegion { region: id })?;
         let _held = self.hold(&region).await?;
         self.flush_now(&region).await?;
-        let Some(view) = region.tree.mended_view(token) else { return Ok(false) };
+        let Some(view) = region.tree.repaired_view(token) else { return Ok(false) };
         view.commit().await.map(|()| true)
     }
 }

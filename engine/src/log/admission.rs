@@ -1,4 +1,4 @@
-//! Whether the log takes an append: its size, the room on the disk, and the log's failure.
+//! Whether the log takes an append: its size, the space on the disk, and the log's failure.
 
 use super::segments::Shortage;
 use super::{Durability, Log, Record};
@@ -6,7 +6,7 @@ use crate::Error;
 use std::task::Poll;
 
 impl Log {
-    /// Whether there is room for writes: a segment is ready, or much of the present one is left.
+    /// Whether there is space for writes: a segment is ready, or much of the present one is left.
     /// Where there is none, tries to make some.
     ///
     /// # Errors
@@ -19,19 +19,19 @@ impl Log {
     /// The same for the log's own writes, which go on while files are lost.
     pub(crate) fn check_segments(&self) -> Result<(), Error> {
         self.check_failure()?;
-        if self.waits_for_room() {
+        if self.waits_for_space() {
             return Err(self.disk_full());
         }
-        if self.0.segments.borrow().has_room() {
+        if self.0.segments.borrow().has_space() {
             return Ok(());
         }
         self.prepare_spare();
-        Err(self.no_room())
+        Err(self.no_space())
     }
 
     /// Why a write waits, or the last attempt to make a segment ready has failed.
     pub(crate) fn shortage(&self) -> Option<Error> {
-        if self.waits_for_room() {
+        if self.waits_for_space() {
             return Some(self.disk_full());
         }
         let is_short = self.0.segments.borrow().shortage.is_some();
@@ -39,12 +39,12 @@ impl Log {
             // Without writes nobody else would find out that it is over.
             self.prepare_spare();
         }
-        is_short.then(|| self.no_room())
+        is_short.then(|| self.no_space())
     }
 
-    /// Whether an append would be taken now: the log has room, or has failed and says so.
+    /// Whether an append would be taken now: the log has space, or has failed and says so.
     pub fn takes_records(&self) -> bool {
-        self.0.segments.borrow().has_any_room() || self.0.failure.borrow().is_some()
+        self.0.segments.borrow().has_any_space() || self.0.failure.borrow().is_some()
     }
 
     /// Why the log takes nothing more, if it does not.
@@ -87,17 +87,17 @@ impl Log {
         Ok(())
     }
 
-    pub(super) fn check_room(&self, durability: Durability) -> Result<(), Error> {
+    pub(super) fn check_append(&self, durability: Durability) -> Result<(), Error> {
         self.check_failure()?;
-        if durability == Durability::Sync && !self.0.segments.borrow().has_any_room() {
+        if durability == Durability::Sync && !self.0.segments.borrow().has_any_space() {
             self.prepare_spare();
-            return Err(self.no_room());
+            return Err(self.no_space());
         }
         Ok(())
     }
 
     /// Why there is no next segment.
-    pub(super) fn no_room(&self) -> Error {
+    pub(super) fn no_space(&self) -> Error {
         match self.0.segments.borrow().shortage.clone() {
             Some(Shortage::Other(cause)) => {
                 Error::LogWaits { directory: self.0.directory.clone(), cause }
