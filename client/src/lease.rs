@@ -32,8 +32,8 @@ use pinion_capnp::interface::Method;
 use pinion_capnp::txn::hosted::{Reply, Single};
 use pinion_capnp::txn::{Leases, TxnKv};
 use pinion_runtime::compiled_once;
-use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::record::Since;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_txn::lease::{
     AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState, check_ttl,
 };
@@ -221,7 +221,7 @@ impl Cluster {
 
     /// Returns a state for each waiter, or none if the stores keep no line for the lock.
     #[compiled_once(?Send)]
-    pub async fn line_call(&self, call: LineCall) -> Result<Vec<LeaseState>, Error> {
+    pub async fn line_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
         let pool = if call.may_wait() { &self.known.lock_lines.pool } else { &self.pool };
         let cluster = Self { pool: pool.clone(), ..self.clone() };
         let hosted = |call| Single::Line(Box::new(call));

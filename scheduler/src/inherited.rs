@@ -3,7 +3,7 @@
 //! members and of schedulers that can be plugged in have nothing to test here.
 
 use crate::model::{GIB, Model};
-use crate::operator::Ending;
+use crate::operator::OperatorResult;
 use crate::placement::{Placement, StepKind};
 use crate::plan::Component;
 use crate::settings::Settings;
@@ -274,7 +274,10 @@ fn test_replica() {
     assert_eq!(steps[0].kind, StepKind::ChangePeers(vec![add(3)]));
     assert_eq!(model.view.steps_for(StoreId(2)), [], "it does not lead the region");
     model.execute();
-    assert_eq!((model.placement(1), model.last_ending()), ("1* 2 3".into(), Some(Ending::Done)));
+    assert_eq!(
+        (model.placement(1), model.last_result()),
+        ("1* 2 3".into(), Some(OperatorResult::Done))
+    );
 }
 
 /// A new replica that has not caught up is waited for, and no other one is made.
@@ -341,9 +344,9 @@ fn test_operator_status() {
     assert_eq!(operator.begun, model.now);
     let left = operator.deadline.saturating_sub(model.now).as_secs();
     model.pass(left - 1);
-    assert_eq!(model.last_ending(), None);
+    assert_eq!(model.last_result(), None);
     model.pass(2);
-    assert_eq!(model.last_ending(), Some(Ending::TimedOut));
+    assert_eq!(model.last_result(), Some(OperatorResult::TimedOut));
 }
 
 /// What matters more comes first, and the reason is a word.
@@ -373,7 +376,7 @@ fn test_dispatch_outdated_region() {
     let split = changed(&model, |there| there.region.epoch.version += 1);
     assert_ne!(step.epoch, split.region.epoch, "the leader refuses the step");
     model.view.report_region(split, model.now).unwrap();
-    assert_eq!(model.last_ending(), Some(Ending::RegionChanged));
+    assert_eq!(model.last_result(), Some(OperatorResult::RegionChanged));
     assert_eq!(model.view.steps_for(StoreId(1)), []);
 }
 
@@ -410,7 +413,7 @@ fn test_controller() {
     assert_eq!(model.plan(), Vec::<String>::new(), "it runs");
     assert!(model.view.cancel_operator(RegionId(1), model.now));
     assert!(!model.view.cancel_operator(RegionId(1), model.now));
-    assert_eq!(model.last_ending(), Some(Ending::Canceled));
+    assert_eq!(model.last_result(), Some(OperatorResult::Canceled));
 }
 
 fn oracle() -> TimestampOracle {

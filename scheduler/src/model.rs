@@ -1,6 +1,6 @@
 //! A small cluster for tests: stores that report, and leaders that do what they are told at once.
 
-use crate::operator::{Ending, Step};
+use crate::operator::{OperatorResult, Step};
 use crate::placement::{Placement, StepKind};
 use crate::settings::Settings;
 use crate::view::{
@@ -238,8 +238,8 @@ impl Model {
     }
 
     /// How the last operator has ended.
-    pub(crate) fn last_ending(&self) -> Option<Ending> {
-        self.view.ended_operators().next().map(|ended| ended.ending)
+    pub(crate) fn last_result(&self) -> Option<OperatorResult> {
+        self.view.ended_operators().next().map(|ended| ended.result)
     }
 }
 

@@ -52,7 +52,7 @@ pub struct Operator {
 
 /// How an operator ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum OperatorResult {
     /// The region is where it should be.
     Done,
     /// It took too long.
@@ -67,7 +67,7 @@ pub enum Ending {
     Canceled,
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for OperatorResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("done"),
@@ -86,7 +86,7 @@ pub struct EndedOperator {
     /// The operator.
     pub operator: Operator,
     /// How it ended.
-    pub ending: Ending,
+    pub result: OperatorResult,
     /// When.
     pub ended: Duration,
 }
@@ -216,7 +216,7 @@ impl ClusterView {
     /// Cancels the operator of a region. Returns whether there was one.
     pub fn cancel_operator(&mut self, region: RegionId, now: Duration) -> bool {
         let is_there = self.operators.get(region).is_some();
-        self.end_operator(region, Ending::Canceled, now);
+        self.end_operator(region, OperatorResult::Canceled, now);
         is_there
     }
 
@@ -263,14 +263,14 @@ impl ClusterView {
     }
 
     /// Ends the operator of a region, if it has one.
-    pub(crate) fn end_operator(&mut self, region: RegionId, ending: Ending, now: Duration) {
+    pub(crate) fn end_operator(&mut self, region: RegionId, result: OperatorResult, now: Duration) {
         let Some(operator) = self.operators.running.remove(&region) else { return };
         let newcomers: Vec<StoreId> = operator.newcomers().collect();
         for newcomer in newcomers.into_iter().filter(|_| operator.takes_slots()) {
             self.count_snapshot(operator.from.leader(), newcomer, false);
         }
         for store in operator.from.stores().chain(operator.newcomers()) {
-            self.settle_load(region, store, ending == Ending::Done);
+            self.settle_load(region, store, result == OperatorResult::Done);
         }
         let report = self.reported.get(region);
         if let Some(leader) = report.and_then(|report| report.leader) {
@@ -282,7 +282,7 @@ impl ClusterView {
         }
         // A region that is being scattered may move again at once: the group ends with a cooldown.
         let is_balance = operator.reason.is_balance() && operator.reason != Component::Scatter;
-        if is_balance || ending != Ending::Done {
+        if is_balance || result != OperatorResult::Done {
             self.cool_down(region, now);
         }
         self.examine(region);
@@ -294,7 +294,7 @@ impl ClusterView {
         {
             self.operators.purposes.remove(&(oldest.operator.region, oldest.operator.begun));
         }
-        self.operators.ended.push_back(EndedOperator { operator, ending, ended: now });
+        self.operators.ended.push_back(EndedOperator { operator, result, ended: now });
     }
 
     /// Leaves a region where it is for a while, unless something is wrong with it.
@@ -309,7 +309,7 @@ impl ClusterView {
         let late = self.operators.iter().filter(|operator| operator.deadline <= now);
         let late: Vec<RegionId> = late.map(|operator| operator.region).collect();
         for region in late {
-            self.end_operator(region, Ending::TimedOut, now);
+            self.end_operator(region, OperatorResult::TimedOut, now);
         }
     }
 

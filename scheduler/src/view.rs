@@ -22,7 +22,7 @@ pub use report::{Digest, Heard, Heartbeat, HeartbeatError, HeartbeatReply, Regio
 pub(crate) use store::{Backoff, Store, millionths};
 pub use store::{Condition, StoreConfig, StoreOverview, StoreState, StoreStatus};
 
-use crate::operator::{Ending, Operators};
+use crate::operator::{OperatorResult, Operators};
 use crate::placement::Placement;
 use crate::plan::{Defect, Groups, Search};
 use crate::rules::Rule;
@@ -197,7 +197,7 @@ impl ClusterView {
         let range = report.map(|there| (there.region.start.clone(), there.region.end.clone()));
         self.held.insert(region, Held { until, range });
         if self.operators.get(region).is_some() {
-            self.end_operator(region, Ending::Canceled, now);
+            self.end_operator(region, OperatorResult::Canceled, now);
         }
     }
 
@@ -246,7 +246,7 @@ impl ClusterView {
 
     /// Forgets a region, because others have its range now.
     fn displace(&mut self, region: RegionId, now: Duration) {
-        self.end_operator(region, Ending::RegionChanged, now);
+        self.end_operator(region, OperatorResult::RegionChanged, now);
         if let Some(old) = self.reported.remove(region) {
             self.edges ^= edges_of(&old.region);
             self.count_reported(&old, false);

@@ -2,15 +2,15 @@
 //!
 //! - `backlog`: the leases whose grants or keys the lease keeper has yet to delete;
 //! - `fence`: the record of a lock's fencing number;
-//! - `line`: the order of the waiters for locks;
+//! - [`wait_queue`]: the order of the waiters for locks;
 //! - [`record`]: the transactional keys in which leases are stored;
 //! - [`table`]: the time that each lease has left, in the memory of the lease keeper.
 
 pub mod backlog;
 pub mod fence;
-pub mod line;
 pub mod record;
 pub mod table;
+pub mod wait_queue;
 
 use pinion_types::Refusal;
 use std::fmt;
@@ -50,7 +50,7 @@ pub struct LeaseInfo {
     pub owner: String,
     /// Its keys, if the call lists them.
     pub keys: Vec<Vec<u8>>,
-    /// Whether it is first in the line that the call names.
+    /// Whether it is first in the queue that the call names.
     pub is_first: bool,
 }
 

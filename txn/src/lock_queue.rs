@@ -4,7 +4,7 @@
 //! next one is woken. A *writer* is a commit that has not asked for the lock. Between two owners,
 //! all writers that are waiting get a turn.
 //!
-//! A *holder* is a waiter that has other locks. Holders go first, because the lines of their keys
+//! A *holder* is a waiter that has other locks. Holders go first, because the queues of their keys
 //! stand still while they wait.
 //!
 //! The locks only prevent conflicts. Isolation rests on the check at prewrite, so a lock may be
@@ -27,14 +27,14 @@ use std::task::Waker;
 pub const PESSIMISTIC_TTL_MS: u64 = u64::MAX;
 /// How long a transaction keeps its locks without a sign of its client.
 pub const LOCK_MS: u64 = 3000;
-/// How long it keeps its place in a queue, or a lock of which it has not heard yet.
-pub const PLACE_MS: u64 = 500;
+/// How long it keeps its position in a queue, or a lock of which it has not heard yet.
+pub const POSITION_MS: u64 = 500;
 /// Holders that get a key in a row while others wait for it. Fewer: more deadlocks. More: the
 /// others get fewer turns.
 const PASSES_MAX: u8 = 8;
 /// Transactions whose end is remembered, for requests that arrive after it.
 const ENDED_MAX: usize = 256;
-/// What a lock or a place in a queue takes in memory besides two copies of its key, in bytes.
+/// What a lock or a position in a queue takes in memory besides two copies of its key, in bytes.
 const OVERHEAD_BYTES: usize = 250;
 
 /// The pessimistic locks of a region. Clones are the same locks.
@@ -57,7 +57,7 @@ struct QueueTable {
     queues: BTreeMap<Key, KeyQueue>,
     claimants: BTreeMap<Timestamp, Claimant>,
     ended: VecDeque<Timestamp>,
-    last_turn: u64,
+    last_ticket: u64,
     next_sweep_ms: u64,
     /// Bytes of the locks of all regions that share the count.
     total_bytes: Rc<Cell<usize>>,
@@ -82,13 +82,13 @@ struct Claimant {
     keys: BTreeSet<Key>,
     bytes: usize,
     ends_ms: u64,
-    /// The key that it has asked for and not been told of, and until when it keeps its place.
+    /// The key that it has asked for and not been told of, and until when it keeps its position.
     wanted: Option<(Key, u64, Waker)>,
 }
 
-/// A writer's place at a key. Once [admitted](LockQueues::obstacle), it holds up the next owner
+/// A writer's ticket for a key. Once [admitted](LockQueues::obstacle), it holds up the next owner
 /// until it is dropped.
-pub struct Turn {
+pub struct WriterTicket {
     queues: LockQueues,
     key: Key,
     number: u64,
@@ -112,7 +112,7 @@ impl LockQueues {
         self.0.borrow().claimants.get(&start_ts).map_or(0, |claimant| claimant.bytes)
     }
 
-    /// Gives a transaction a key, or keeps its place in the queue. `task` is woken when its turn
+    /// Gives a transaction a key, or keeps its position in the queue. `task` is woken when its turn
     /// comes. A transaction waits for one key at a time. `is_holder` says that it has other locks.
     pub fn acquire(
         &self,
@@ -170,7 +170,7 @@ impl LockQueues {
         table.ended.push_back(start_ts);
     }
 
-    /// Ends all locks and places that have expired.
+    /// Ends all locks and positions that have expired.
     pub fn sweep(&self, now_ms: u64) {
         self.0.borrow_mut().sweep(now_ms);
     }
@@ -192,14 +192,14 @@ impl LockQueues {
         &self,
         start_ts: Timestamp,
         mut keys: impl Iterator<Item = &'a Key>,
-        turn: Option<&Turn>,
+        ticket: Option<&WriterTicket>,
         now_ms: u64,
     ) -> Option<LockInfo> {
         let mut table = self.0.borrow_mut();
         keys.find_map(|key| {
             table.expire_owners(key, now_ms);
             let queue = table.queues.get(key)?;
-            let is_admitted = turn.is_some_and(|turn| queue.admitted.contains(&turn.number));
+            let is_admitted = ticket.is_some_and(|ticket| queue.admitted.contains(&ticket.number));
             let owner = queue.owner.or_else(|| queue.any_waiter())?;
             (owner != start_ts && !is_admitted).then(|| LockInfo {
                 key: key.caller_key(),
@@ -212,19 +212,19 @@ impl LockQueues {
         })
     }
 
-    /// Puts a writer in line for a key.
-    pub fn enter(&self, key: Key) -> Turn {
+    /// Puts a writer into the queue of a key.
+    pub fn enter(&self, key: Key) -> WriterTicket {
         let mut table = self.0.borrow_mut();
-        table.last_turn += 1;
-        let number = table.last_turn;
+        table.last_ticket += 1;
+        let number = table.last_ticket;
         if let Some(queue) = table.queues.get_mut(&key) {
             queue.writers.insert(number, Waker::noop().clone());
         }
-        Turn { queues: self.clone(), key, number }
+        WriterTicket { queues: self.clone(), key, number }
     }
 }
 
-impl Turn {
+impl WriterTicket {
     /// Whether the writer's turn has come. If not, `task` is woken when it does.
     pub fn has_come(&self, now_ms: u64, task: &Waker) -> bool {
         let mut table = self.queues.0.borrow_mut();
@@ -235,7 +235,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for WriterTicket {
     fn drop(&mut self) {
         let mut table = self.queues.0.borrow_mut();
         let Some(queue) = table.queues.get_mut(&self.key) else { return };
@@ -278,10 +278,10 @@ impl QueueTable {
             claimant.bytes += LockQueues::bytes_of_key(key);
             self.total_bytes.update(|bytes| bytes + LockQueues::bytes_of_key(key));
         } else if claimant.wanted.as_ref().is_none_or(|(wanted, ..)| wanted != key) {
-            // It has the key from an earlier call, and may be in line for a later key.
+            // It has the key from an earlier call, and may be queued for a later key.
             return;
         }
-        let before = claimant.wanted.replace((key.clone(), now_ms + PLACE_MS, task.clone()));
+        let before = claimant.wanted.replace((key.clone(), now_ms + POSITION_MS, task.clone()));
         if !is_new {
             return;
         }
@@ -296,7 +296,7 @@ impl QueueTable {
         }
     }
 
-    /// Takes a transaction's lock of a key away, or its place in the queue.
+    /// Takes a transaction's lock of a key away, or its position in the queue.
     fn release(&mut self, start_ts: Timestamp, key: &Key) {
         let Some(claimant) = self.claimants.get_mut(&start_ts) else { return };
         if !claimant.keys.remove(key) {

@@ -59,7 +59,7 @@ use crate::interface::interface;
 use crate::server::{AnswerRoom, Ticket};
 use pinion_txn::deadlock::Wait;
 use pinion_txn::lease::LeaseCall;
-use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_txn::{Key, Mutation, command};
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
@@ -164,7 +164,7 @@ interface! {
         /// Takes the pessimistic locks of free keys.
         @25 claim_keys(ClaimKeys);
         /// Asks the lease keeper, if the store leads the system region.
-        @26 lease(LeaseCall) or lock_line(LineCall) if lease::has_line;
+        @26 lease(LeaseCall) or lock_line(QueueCall) if lease::has_line;
     }
     and {
         /// Serves the interface `Txn` to the connection that has this room, if the store can.

@@ -4,7 +4,7 @@ use super::{BarrierRecord, SystemRecord, schema};
 use crate::convert::list_length;
 use pinion_scheduler::spans::{Span, Spans};
 use pinion_scheduler::timekeeper::{Jump, TimeRecord};
-use pinion_scheduler::timeline::{Mark, Timeline};
+use pinion_scheduler::timeline::{TimePoint, Timeline};
 
 /// The upper bound of the issued timestamps, and the time that has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl SystemRecord for OracleRecord {
         time.set_bound_ms(self.bound_ms);
         time.set_wall_ms(self.time.wall_ms);
         time.set_ages_from_ms(self.time.ages_from_ms);
-        let marks = self.time.timeline.marks();
+        let marks = self.time.timeline.points();
         let mut list = time.reborrow().init_marks(list_length(marks.len()));
         for (index, mark) in (0..).zip(marks) {
             let mut there = list.reborrow().get(index);
@@ -55,7 +55,7 @@ impl SystemRecord for OracleRecord {
 }
 
 fn read_time(reader: schema::time_record::Reader<'_>, bound_ms: u64) -> Option<TimeRecord> {
-    let marks = reader.get_marks().ok()?.iter().map(|mark| Mark {
+    let marks = reader.get_marks().ok()?.iter().map(|mark| TimePoint {
         oracle_ms: mark.get_oracle_ms(),
         uptime_ms: mark.get_uptime_ms(),
         real_ms: mark.get_real_ms(),
@@ -66,7 +66,7 @@ fn read_time(reader: schema::time_record::Reader<'_>, bound_ms: u64) -> Option<T
         is_at_start: jump.get_at_start(),
     });
     let mut time = TimeRecord::of_bound(bound_ms);
-    time.timeline = Timeline::from_marks(marks.collect())?;
+    time.timeline = Timeline::from_points(marks.collect())?;
     time.wall_ms = reader.get_wall_ms();
     time.ages_from_ms = reader.get_ages_from_ms();
     time.jumps = jumps.collect();
@@ -134,7 +134,7 @@ mod tests {
     fn stores_with_and_without_uptime_take_turns_at_the_bound() {
         let bytes = TimestampBound { bound_ms: 5000 }.encode_over(None).unwrap();
         let mut record = OracleRecord::decode(Some(&bytes)).unwrap();
-        assert_eq!(record.time.timeline.last(), Mark::default().plus_ms(4000));
+        assert_eq!(record.time.timeline.last(), TimePoint::default().plus_ms(4000));
         record.time.timeline.advance(100, 90_000);
         record.time.jumps.push(Jump { by_ms: -7, uptime_ms: 4100, is_at_start: true });
         (record.bound_ms, record.time.ages_from_ms) = (91_000, 5000);

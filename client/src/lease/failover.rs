@@ -11,8 +11,8 @@ use pinion_capnp::calls::admin::FindRegion;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{compiled_once, now, sleep};
 use pinion_txn::Key;
-use pinion_txn::lease::line::WAIT_MAX;
 use pinion_txn::lease::record::Record;
+use pinion_txn::lease::wait_queue::WAIT_MAX;
 use std::pin::pin;
 use std::time::Duration;
 

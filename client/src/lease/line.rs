@@ -7,7 +7,7 @@ use crate::{Cluster, Error};
 use futures_util::future::{Either, select};
 use pinion_runtime::spawn;
 use pinion_runtime::time::timeout;
-use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX, WAIT_MIN};
+use pinion_txn::lease::wait_queue::{NAMED_MAX, QueueCall, WAIT_MAX, WAIT_MIN};
 use pinion_txn::lease::{LeaseId, LeaseState};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -85,7 +85,7 @@ impl Drop for Ticket {
 
 /// Asks whether a lease is first among the waiters that have asked lately.
 pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId) -> Turn {
-    let call = LineCall { key: key.to_vec(), waiting: vec![id], ..LineCall::default() };
+    let call = QueueCall { key: key.to_vec(), waiting: vec![id], ..QueueCall::default() };
     let states = cluster.line_call(call).await?;
     // The answer is empty if the stores keep no line.
     states.into_iter().next().map_or(Ok(true), |state| Ok(state?.is_first))
@@ -101,7 +101,7 @@ impl Line {
             let mut leaving = std::mem::replace(&mut named, waiting.clone());
             leaving.retain(|id| !waiting.contains(id));
             let wait = if waits { WAIT_MAX } else { WAIT_MIN };
-            let call = LineCall { key: key.clone(), waiting, leaving, wait, user: String::new() };
+            let call = QueueCall { key: key.clone(), waiting, leaving, wait, user: String::new() };
             let patient = cluster.with_timeout(cluster.options.call_timeout.saturating_add(wait));
             let ask = pin!(patient.line_call(call));
             let answer = match select(ask, pin!(self.changed(&named))).await {

@@ -9,13 +9,13 @@ use pinion_capnp::txn::ScanLocks;
 use pinion_runtime::{compiled_once, now};
 use pinion_txn::Key;
 use pinion_txn::lease::LeaseId;
-use pinion_txn::lease::backlog::{Attempt, Lane, Obstacle};
+use pinion_txn::lease::backlog::{Attempt, AttemptClass, Obstacle};
 use pinion_txn::lease::record::Record;
 use pinion_types::{LockInfo, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// How long a try waits for an answer, outside of the slow lane and in it.
+/// How long a try waits for an answer, outside of the slow class and in it.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 const SLOW_ANSWER_MAX: Duration = Duration::from_secs(5);
 
@@ -52,13 +52,13 @@ impl Cluster {
         let outcome = unless_known(Obstacle::Outcome(lock.start_ts))?;
         match self.answer(attempt, self.resolve(&lock)).await {
             None => Err(outcome),
-            Some(TxnOutcome::Alive) if attempt.lane != Lane::InLine => Err(owner),
+            Some(TxnOutcome::Alive) if attempt.class != AttemptClass::Queued => Err(owner),
             Some(_) => Ok(()),
         }
     }
 
     /// Deletes the keys and the remaining records of a lease that has ended, in one transaction.
-    /// Only a try in [`Lane::InLine`] waits for locks.
+    /// Only a try in [`AttemptClass::Queued`] waits for locks.
     pub async fn try_delete_lease_keys(
         &self,
         attempt: Attempt,
@@ -80,8 +80,8 @@ impl Cluster {
             members::delete(transaction, id, records).await
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
-        let (options, patience) = match attempt.lane {
-            Lane::InLine => (options, Patience::default()),
+        let (options, patience) = match attempt.class {
+            AttemptClass::Queued => (options, Patience::default()),
             _ => (
                 TxnOptions { tries_max: 1, lock_wait: Duration::ZERO, ..options },
                 Patience::until(now(), None),
@@ -96,7 +96,7 @@ impl Cluster {
         attempt: Attempt,
         call: impl Future<Output = Result<T, E>>,
     ) -> Option<T> {
-        let wait = if attempt.lane == Lane::Slow { SLOW_ANSWER_MAX } else { ANSWER_MAX };
+        let wait = if attempt.class == AttemptClass::Slow { SLOW_ANSWER_MAX } else { ANSWER_MAX };
         self.known.watch.until(now() + wait, call).await?.ok()
     }
 }

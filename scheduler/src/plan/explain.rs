@@ -48,7 +48,7 @@ impl ClusterView {
 
     /// The regions of a store that no other store can take, so many at most. A store that only
     /// receives as many snapshots as it can at the moment counts as a target.
-    pub fn without_other_place(&self, store: StoreId, max: usize) -> Vec<RegionId> {
+    pub fn without_other_target(&self, store: StoreId, max: usize) -> Vec<RegionId> {
         let Some(there) = self.stores.get(&store) else { return Vec::new() };
         let has_no_target = |region: &&RegionId| {
             let Some(placed) = self.placed.get(region) else { return false };

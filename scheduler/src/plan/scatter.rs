@@ -10,7 +10,7 @@
 
 use super::targets::{NoTarget, Rejection};
 use super::{Component, Planner};
-use crate::operator::{Ending, SMALL_REGION_BYTES};
+use crate::operator::{OperatorResult, SMALL_REGION_BYTES};
 use crate::placement::Placement;
 use crate::rules::Wanted;
 use crate::view::{Backoff, ClusterView, Store, StoreState};
@@ -238,7 +238,7 @@ impl ClusterView {
             // Who asks for this does not want to leave the region alone any longer.
             self.held.remove(&region);
             if self.operators.get(region).is_some_and(|there| there.reason.is_balance()) {
-                self.end_operator(region, Ending::Canceled, now);
+                self.end_operator(region, OperatorResult::Canceled, now);
             }
             let Some(placed) = self.placed.get_mut(&region) else { continue };
             placed.cooldown = Backoff::default();

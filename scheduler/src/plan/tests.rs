@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::model::{GIB, Model};
-use crate::operator::Ending;
+use crate::operator::OperatorResult;
 use crate::placement::Placement;
 use crate::settings::Settings;
 use crate::view::StoreState;
@@ -230,7 +230,10 @@ fn a_store_that_returns_in_time_keeps_its_replicas() {
     assert_eq!(planned[0], "missing 1: 1* 2 3 -> 1* 2 4");
     model.away.clear();
     model.pass(1);
-    assert_eq!((model.view.operators().count(), model.last_ending()), (0, Some(Ending::NotNeeded)));
+    assert_eq!(
+        (model.view.operators().count(), model.last_result()),
+        (0, Some(OperatorResult::NotNeeded))
+    );
 }
 
 #[test]
@@ -442,10 +445,13 @@ fn an_operator_ends_when_its_region_is_split_or_its_time_is_over() {
     let region = model.regions.get_mut(&RegionId(1)).unwrap();
     region.region.epoch.version += 1;
     model.report();
-    assert_eq!(model.last_ending(), Some(Ending::RegionChanged));
+    assert_eq!(model.last_result(), Some(OperatorResult::RegionChanged));
     assert_eq!(model.view.operators().count(), 1);
     model.pass(90);
-    assert_eq!((model.last_ending(), model.view.operators().count()), (Some(Ending::TimedOut), 0));
+    assert_eq!(
+        (model.last_result(), model.view.operators().count()),
+        (Some(OperatorResult::TimedOut), 0)
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Oracles that restart while their wall clocks are set, judged by the true time.
 
 use super::*;
-use crate::timeline::MARKS_MAX;
+use crate::timeline::POINTS_MAX;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -145,14 +145,14 @@ fn a_small_correction_puts_the_last_pause_in_doubt() {
 fn many_restarts_keep_the_timeline_short_and_its_jumps_in_it() {
     let mut world = World::new();
     world.run(10_000);
-    assert_eq!(world.keeper.record().timeline.marks().len(), 2);
+    assert_eq!(world.keeper.record().timeline.points().len(), 2);
     world.restart(100_000);
     world.run(70);
     for _ in 0..200 {
         world.restart(2);
         world.run(5);
     }
-    assert!(world.keeper.record().timeline.marks().len() <= MARKS_MAX);
+    assert!(world.keeper.record().timeline.points().len() <= POINTS_MAX);
     (0..5000).step_by(100).for_each(|steps| world.check_retention(steps, 8));
 }
 

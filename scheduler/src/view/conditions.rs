@@ -12,7 +12,7 @@
 //! A store whose disk is much slower than those of the others leads nothing, and gets nothing.
 
 use super::{ClusterView, Condition, StoreConfig, StoreState, store::Store};
-use crate::operator::Ending;
+use crate::operator::OperatorResult;
 use crate::settings::Settings;
 use pinion_types::{RegionId, StoreId};
 use std::time::Duration;
@@ -209,7 +209,7 @@ impl ClusterView {
 
     /// Ends operators that bring replicas or leaders to a store.
     fn end_operators_to(&mut self, store: StoreId, now: Duration) {
-        self.end_operators(now, Ending::StoreLost(store), |operator| {
+        self.end_operators(now, OperatorResult::StoreLost(store), |operator| {
             operator.newcomers().any(|newcomer| newcomer == store)
                 || operator.goal.leader() == Some(store)
         });
@@ -217,7 +217,7 @@ impl ClusterView {
 
     /// Ends operators that replace replicas of a store because it was down.
     fn end_operators_away_from(&mut self, store: StoreId, now: Duration) {
-        self.end_operators(now, Ending::NotNeeded, |operator| {
+        self.end_operators(now, OperatorResult::NotNeeded, |operator| {
             operator.is_repair() && operator.from.has(store) && !operator.goal.has(store)
         });
     }
@@ -225,13 +225,13 @@ impl ClusterView {
     fn end_operators(
         &mut self,
         now: Duration,
-        ending: Ending,
+        result: OperatorResult,
         is_meant: impl Fn(&crate::operator::Operator) -> bool,
     ) {
         let operators = self.operators.iter().filter(|operator| is_meant(operator));
         let regions: Vec<RegionId> = operators.map(|operator| operator.region).collect();
         for region in regions {
-            self.end_operator(region, ending, now);
+            self.end_operator(region, result, now);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! How heartbeats and regions are taken in.
 
 use super::{ClusterView, Store, StoreState, StoreStatus, edges_of};
-use crate::operator::{Ending, Step};
+use crate::operator::{OperatorResult, Step};
 use crate::placement::Placement;
 use pinion_types::{Epoch, HasRegion, PeerId, Region, RegionId, StoreId, Term};
 use std::time::Duration;
@@ -267,14 +267,14 @@ impl ClusterView {
         let is_held = self.held.get(&id).is_some_and(|held| held.until > now);
         match self.operators.get(id) {
             Some(operator) if operator.version != version => {
-                self.end_operator(id, Ending::RegionChanged, now);
+                self.end_operator(id, OperatorResult::RegionChanged, now);
             }
             Some(operator) if operator.goal == actual && !is_joint => {
-                self.end_operator(id, Ending::Done, now);
+                self.end_operator(id, OperatorResult::Done, now);
             }
             // It was planned before the administrator's change was reported, and would undo it.
             Some(operator) if is_held && !actual.is_between(&operator.from, &operator.goal) => {
-                self.end_operator(id, Ending::Canceled, now);
+                self.end_operator(id, OperatorResult::Canceled, now);
             }
             Some(operator) => {
                 let goal = operator.goal.clone();

@@ -23,9 +23,9 @@ use pinion_client::Cluster;
 use pinion_runtime::Notify;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
-use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::record::{Grant, Since};
 use pinion_txn::lease::table::LeaseTable;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_txn::lease::{LEASES_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseState};
 use pinion_types::{Oversized, Refusal};
 use std::cell::{Cell, RefCell};
@@ -128,7 +128,7 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     /// Serves `TxnKv.lease` with a `line`.
-    pub(crate) async fn answer_line(&self, call: LineCall) -> Result<Vec<LeaseState>, Refusal> {
+    pub(crate) async fn answer_line(&self, call: QueueCall) -> Result<Vec<LeaseState>, Refusal> {
         let keeper = self.leases.keeper.borrow().upgrade();
         match keeper {
             Some(keeper) => line::answer(self, keeper, &call).await,

@@ -11,7 +11,7 @@ use crate::support::leases::enter;
 use pinion_client::{At, Error, LockOptions, lease_record::Record};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, random_u64, sleep};
-use pinion_txn::lease::line::{SILENCE_BEFORE_TRY_MAX, SILENCE_MAX};
+use pinion_txn::lease::wait_queue::{SILENCE_BEFORE_TRY_MAX, SILENCE_MAX};
 use std::cell::RefCell;
 use std::ops::Range;
 

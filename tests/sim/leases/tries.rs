@@ -9,7 +9,7 @@ use pinion_client::{LockObstacle, LockOptions, Zone};
 use pinion_runtime::sim::Host;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{sleep, spawn};
-use pinion_txn::lease::line::SILENCE_BEFORE_TRY_MAX;
+use pinion_txn::lease::wait_queue::SILENCE_BEFORE_TRY_MAX;
 use pinion_types::CoreId;
 use std::time::Duration;
 

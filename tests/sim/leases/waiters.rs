@@ -10,7 +10,7 @@ use pinion_client::{Changes, Error, Lock, LockOptions, Zone};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep, spawn};
 use pinion_shard::testing;
-use pinion_txn::lease::line::SILENCE_MAX;
+use pinion_txn::lease::wait_queue::SILENCE_MAX;
 use pinion_types::CoreId;
 use std::time::Duration;
 

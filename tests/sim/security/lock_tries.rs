@@ -6,7 +6,7 @@ use crate::support::security::of;
 use pinion_client::{LockObstacle, LockOptions, Options};
 use pinion_runtime::sleep;
 use pinion_security::Kind;
-use pinion_txn::lease::line::SILENCE_BEFORE_TRY_MAX;
+use pinion_txn::lease::wait_queue::SILENCE_BEFORE_TRY_MAX;
 use pinion_types::CoreId;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::client::Client;
 use futures_util::future::join_all;
 use pinion_client::{Error, LeaseId, Transaction, TxnOptions};
-use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::wait_queue::QueueCall;
 use std::time::Duration;
 
 /// Grants leases with one key each.
@@ -40,6 +40,6 @@ pub(crate) async fn put_leased(
 
 /// Enters a line with one call, and returns whether the lease is first.
 pub(crate) async fn enter(client: &Client, key: &[u8], id: LeaseId) -> Result<bool, Error> {
-    let line = LineCall { key: key.to_vec(), waiting: vec![id], ..LineCall::default() };
+    let line = QueueCall { key: key.to_vec(), waiting: vec![id], ..QueueCall::default() };
     Ok(client.line_call(line).await?.remove(0)?.is_first)
 }

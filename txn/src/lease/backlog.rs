@@ -11,7 +11,7 @@ use pinion_types::{RegionId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Tries under way in each lane at most.
+/// Tries under way in each class at most.
 const SLOTS_MAX: usize = 64;
 /// A group's first pause, and its longest one while there are few groups.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -39,15 +39,15 @@ pub enum Obstacle {
     Other(LeaseId),
 }
 
-/// Each lane has its own slots, so tries that wait delay none that do not.
+/// Each class has its own slots, so tries that wait delay none that do not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub enum AttemptClass {
     /// The first try of a lease.
     First,
     /// It has met another transaction.
     Again,
-    /// It has met one transaction after another, and now waits in line.
-    InLine,
+    /// It has met one transaction after another, and now waits in a key's queue.
+    Queued,
     /// It has got no answer, and now waits longer for one.
     Slow,
 }
@@ -58,7 +58,7 @@ pub struct Attempt {
     /// The lease.
     pub id: LeaseId,
     /// How it is tried.
-    pub lane: Lane,
+    pub class: AttemptClass,
     /// What its last try has met.
     pub behind: Option<Obstacle>,
     /// How many of its tries have failed.
@@ -69,7 +69,7 @@ pub struct Attempt {
 #[derive(Default)]
 pub struct Backlog {
     leases: BTreeSet<LeaseId>,
-    lanes: [Slots; 4],
+    classes: [Slots; 4],
     groups: BTreeMap<Obstacle, Group>,
     pauses: BTreeSet<(Duration, Obstacle)>,
 }
@@ -84,7 +84,7 @@ struct Slots {
 #[derive(Default)]
 struct Group {
     parked: VecDeque<Attempt>,
-    /// Its leases that are in a lane. The group pauses while there is none.
+    /// Its leases that are in a class. The group pauses while there is none.
     released: usize,
     /// Its last pause; zero once a lease has got past the obstacle.
     pause: Duration,
@@ -94,8 +94,8 @@ impl Backlog {
     /// Adds a lease, unless it is there.
     pub fn add(&mut self, id: LeaseId) {
         if self.leases.insert(id) {
-            let attempt = Attempt { id, lane: Lane::First, behind: None, failures: 0 };
-            self.lanes[Lane::First as usize].ready.push_back(attempt);
+            let attempt = Attempt { id, class: AttemptClass::First, behind: None, failures: 0 };
+            self.classes[AttemptClass::First as usize].ready.push_back(attempt);
         }
     }
 
@@ -110,16 +110,17 @@ impl Backlog {
             self.pauses.pop_first();
             self.release(obstacle, 1);
         }
-        let lane = self.lanes.iter_mut().find(|it| it.taken < SLOTS_MAX && !it.ready.is_empty())?;
-        lane.taken += 1;
+        let class =
+            self.classes.iter_mut().find(|it| it.taken < SLOTS_MAX && !it.ready.is_empty())?;
+        class.taken += 1;
         // Both ends take turns, so a lease that ends after thousands does not wait for them.
-        lane.is_newest_next = !lane.is_newest_next;
-        if lane.is_newest_next { lane.ready.pop_back() } else { lane.ready.pop_front() }
+        class.is_newest_next = !class.is_newest_next;
+        if class.is_newest_next { class.ready.pop_back() } else { class.ready.pop_front() }
     }
 
     /// Frees the slot of a try. Its lease leaves the backlog, unless it has `met` an obstacle.
     pub fn finish(&mut self, attempt: Attempt, met: Option<Obstacle>, now: Duration) {
-        self.lanes[attempt.lane as usize].taken -= 1;
+        self.classes[attempt.class as usize].taken -= 1;
         match met {
             Some(obstacle) => self.park(attempt, obstacle, now),
             None => drop(self.leases.remove(&attempt.id)),
@@ -140,15 +141,15 @@ impl Backlog {
 
     fn park(&mut self, attempt: Attempt, obstacle: Obstacle, now: Duration) {
         let is_new = !self.groups.contains_key(&obstacle);
-        let lane = match obstacle {
-            Obstacle::Outcome(_) | Obstacle::Region(_) | Obstacle::Other(_) => Lane::Slow,
+        let class = match obstacle {
+            Obstacle::Outcome(_) | Obstacle::Region(_) | Obstacle::Other(_) => AttemptClass::Slow,
             // A key that passes from owner to owner is never free for a try that does not wait.
-            Obstacle::Lock(_) if attempt.behind.is_some() && is_new => Lane::InLine,
-            Obstacle::Conflict(_) if attempt.behind.is_some() => Lane::InLine,
-            Obstacle::Lock(_) | Obstacle::Conflict(_) => Lane::Again,
+            Obstacle::Lock(_) if attempt.behind.is_some() && is_new => AttemptClass::Queued,
+            Obstacle::Conflict(_) if attempt.behind.is_some() => AttemptClass::Queued,
+            Obstacle::Lock(_) | Obstacle::Conflict(_) => AttemptClass::Again,
         };
         let (behind, failures) = (Some(obstacle), attempt.failures.saturating_add(1));
-        self.group(obstacle).parked.push_back(Attempt { id: attempt.id, lane, behind, failures });
+        self.group(obstacle).parked.push_back(Attempt { id: attempt.id, class, behind, failures });
         if is_new {
             self.pause(obstacle, now);
         }
@@ -165,12 +166,12 @@ impl Backlog {
     fn release(&mut self, obstacle: Obstacle, count: usize) {
         for _ in 0..count {
             let group = self.group(obstacle);
-            // The group must not fill a lane's queue: its obstacle may come back.
+            // The group must not fill a class's queue: its obstacle may come back.
             if group.released <= SLOTS_MAX
                 && let Some(attempt) = group.parked.pop_front()
             {
                 group.released += 1;
-                self.lanes[attempt.lane as usize].ready.push_back(attempt);
+                self.classes[attempt.class as usize].ready.push_back(attempt);
             }
         }
     }

@@ -3,8 +3,8 @@
 //! The table counts only the time in which it gets its ticks. So a keeper that was paused or cut
 //! off does not end the leases whose keep-alives it could not answer.
 
-use super::line::{LineCall, Lines, WAIT_MAX};
 use super::record::Grant;
+use super::wait_queue::{QueueCall, WAIT_MAX, WaitQueues};
 use super::{AT_ONCE_MAX, LeaseError, LeaseId, LeaseInfo, LeaseState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -25,7 +25,7 @@ pub struct LeaseTable {
     /// The time that has counted up to the last tick, and when that was.
     counted: Duration,
     ticked: Duration,
-    lines: Lines,
+    queues: WaitQueues,
     /// The youngest lease of former keepers, and until when their waiters are expected.
     expected: Option<(LeaseId, Duration)>,
 }
@@ -85,7 +85,7 @@ impl LeaseTable {
     pub fn remove(&mut self, id: LeaseId) {
         self.end(id);
         self.leases.remove(&id);
-        self.lines.leave(id);
+        self.queues.leave(id);
     }
 
     /// Whether a lease's end is decided and not durable. Nobody may be told of it yet.
@@ -125,36 +125,36 @@ impl LeaseTable {
         due
     }
 
-    /// Lets a user's leases leave and enter a line. Returns `false` if there are too many lines.
-    pub fn line_up(&mut self, call: &LineCall, now: Duration) -> bool {
+    /// Lets a user's leases leave and enter a queue. Returns `false` if there are too many queues.
+    pub fn enqueue(&mut self, call: &QueueCall, now: Duration) -> bool {
         let (time, user) = (self.time(now), call.user.as_str());
         let is_own = |id: &LeaseId| {
             self.leases.get(id).is_some_and(|entry| entry.grant.check_user(*id, user).is_ok())
         };
-        call.leaving.iter().copied().filter(is_own).for_each(|id| self.lines.leave(id));
-        if !self.lines.has_room_for(&call.key) {
+        call.leaving.iter().copied().filter(is_own).for_each(|id| self.queues.leave(id));
+        if !self.queues.has_capacity_for(&call.key) {
             return false;
         }
         for id in call.waiting.iter().copied().filter(is_own) {
-            self.lines.enter(id, &call.key, time);
+            self.queues.enter(id, &call.key, time);
         }
-        self.lines.pass_silent(&call.key, time);
+        self.queues.pass_silent(&call.key, time);
         true
     }
 
     /// The earliest waiter for a call's lock. A try passes the waiters that have not asked lately.
-    pub fn first_in_line(&self, call: &LineCall, now: Duration) -> Option<LeaseId> {
-        self.lines.first_for(call, self.time(now))
+    pub fn first_in_queue(&self, call: &QueueCall, now: Duration) -> Option<LeaseId> {
+        self.queues.first_for(call, self.time(now))
     }
 
     /// Wakes a call when one of these waiters is first, leaves, ends, or is named again.
     pub fn wake_on_change(&mut self, ids: &[LeaseId], waker: &Waker) {
         for id in ids {
-            self.lines.wake_on_change(*id, waker);
+            self.queues.wake_on_change(*id, waker);
         }
     }
 
-    /// Notes that the present leases may have stood in the lines of a former keeper.
+    /// Notes that the present leases may have stood in the queues of a former keeper.
     pub fn expect_waiters(&mut self, now: Duration) {
         self.expected = self.leases.keys().next_back().map(|id| (*id, self.time(now) + REJOIN_MAX));
     }
@@ -220,26 +220,26 @@ mod tests {
     #[test]
     fn a_waiter_whose_end_is_postponed_keeps_its_position_until_it_is_silent() {
         let (mut table, key) = (table(), b"a");
-        let mut call = LineCall { key: key.to_vec(), waiting: vec![ID], ..LineCall::default() };
-        assert!(table.line_up(&call, Duration::ZERO));
+        let mut call = QueueCall { key: key.to_vec(), waiting: vec![ID], ..QueueCall::default() };
+        assert!(table.enqueue(&call, Duration::ZERO));
         table.end(ID);
         table.postpone(ID);
-        assert_eq!(table.lines.first(key), Some(ID));
+        assert_eq!(table.queues.first(key), Some(ID));
         assert_eq!(end_within(&mut table, 0..11_000), None);
         call.waiting.clear();
-        assert!(table.line_up(&call, Duration::from_secs(11)));
-        assert_eq!(table.lines.first(key), None);
+        assert!(table.enqueue(&call, Duration::from_secs(11)));
+        assert_eq!(table.queues.first(key), None);
     }
 
     #[test]
     fn a_try_passes_no_waiter_because_the_keeper_was_paused() {
         let (mut table, late) = (table(), Duration::from_mins(1));
-        let call = |id| LineCall { key: b"a".to_vec(), waiting: vec![id], ..LineCall::default() };
-        assert!(table.line_up(&call(ID), Duration::ZERO));
+        let call = |id| QueueCall { key: b"a".to_vec(), waiting: vec![id], ..QueueCall::default() };
+        assert!(table.enqueue(&call(ID), Duration::ZERO));
         let (grant, later) = (Grant { ttl: late, owner: String::new() }, LeaseId(8));
         table.insert(later, grant, late, Duration::ZERO);
-        assert!(table.line_up(&call(later), late));
-        assert_eq!(table.first_in_line(&call(later), late), Some(ID));
+        assert!(table.enqueue(&call(later), late));
+        assert_eq!(table.first_in_queue(&call(later), late), Some(ID));
     }
 
     #[test]

@@ -7,7 +7,7 @@ impl LockQueues {
     #[inline]
     pub fn check_invariants(&self) {
         let table = self.0.borrow();
-        let mut places: usize = 0;
+        let mut positions: usize = 0;
         for (key, queue) in &table.queues {
             assert_eq!(
                 queue.owner.is_some(),
@@ -20,14 +20,14 @@ impl LockQueues {
                     claimant.is_some_and(|claimant| claimant.keys.contains(key)),
                     "a transaction knows each key that it owns or waits for"
                 );
-                places += 1;
+                positions += 1;
             }
         }
         let claimants = || table.claimants.values();
         assert_eq!(
             claimants().map(|claimant| claimant.keys.len()).sum::<usize>(),
-            places,
-            "a transaction has one place in the queue of each of its keys"
+            positions,
+            "a transaction has one position in the queue of each of its keys"
         );
         for claimant in claimants() {
             assert!(!claimant.keys.is_empty(), "a transaction without keys is forgotten");

@@ -19,8 +19,8 @@ fn behind(owner: u64) -> Acquired {
     Acquired::Queued(Some(Timestamp(owner)))
 }
 
-fn is_in_the_way(queues: &LockQueues, turn: Option<&Turn>) -> bool {
-    queues.obstacle(Timestamp(99), [key()].iter(), turn, 0).is_some()
+fn is_in_the_way(queues: &LockQueues, ticket: Option<&WriterTicket>) -> bool {
+    queues.obstacle(Timestamp(99), [key()].iter(), ticket, 0).is_some()
 }
 
 #[derive(Default)]
@@ -50,7 +50,7 @@ fn a_key_goes_to_whoever_asked_first_and_only_that_one_is_woken() {
 }
 
 #[test]
-fn a_call_that_is_repeated_from_its_first_key_keeps_its_place() {
+fn a_call_that_is_repeated_from_its_first_key_keeps_its_position() {
     let (queues, first) = (LockQueues::default(), Key::new(b"a"));
     ask(&queues, 1, 0);
     for _ in 0..2 {
@@ -99,8 +99,8 @@ fn a_lock_that_nobody_comes_for_is_passed_on_soon() {
         ask(&queues, transaction, 0);
     }
     queues.end(Timestamp(1));
-    assert_eq!(ask(&queues, 3, PLACE_MS - 1), behind(2));
-    assert_eq!(ask(&queues, 3, PLACE_MS), Acquired::Yes);
+    assert_eq!(ask(&queues, 3, POSITION_MS - 1), behind(2));
+    assert_eq!(ask(&queues, 3, POSITION_MS), Acquired::Yes);
 }
 
 #[test]
@@ -124,21 +124,21 @@ proptest! {
     ) {
         let total = Rc::new(Cell::new(0));
         let queues = LockQueues::counted_in(total.clone());
-        let (mut turns, mut now_ms) = (VecDeque::new(), 0);
+        let (mut tickets, mut now_ms) = (VecDeque::new(), 0);
         for (step, transaction, key, pause_ms) in steps {
             let (start_ts, key) = (Timestamp(transaction), Key::new(&[key]));
             now_ms += pause_ms;
             match step {
                 0..=2 => drop(queues.acquire(start_ts, step == 0, &key, now_ms, Waker::noop())),
                 3 => queues.release(start_ts, [key].iter()),
-                4 => turns.push_back(queues.enter(key)),
-                5 => drop(turns.pop_front()),
+                4 => tickets.push_back(queues.enter(key)),
+                5 => drop(tickets.pop_front()),
                 _ => queues.end(start_ts),
             }
             let is_served = |queue: &KeyQueue| queue.owner.is_some() == queue.admitted.is_empty();
             prop_assert!(queues.0.borrow().queues.values().all(is_served));
         }
-        drop(turns);
+        drop(tickets);
         queues.sweep(now_ms + LOCK_MS);
         prop_assert!(queues.is_empty() && queues.0.borrow().claimants.is_empty());
         prop_assert_eq!(total.get(), 0);

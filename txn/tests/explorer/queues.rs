@@ -5,7 +5,7 @@
 
 use super::config::{KEY_NAMES, KEYS, bits};
 use pinion_txn::Key;
-use pinion_txn::lock_queue::{Acquired, LOCK_MS, LockQueues, PLACE_MS, Turn};
+use pinion_txn::lock_queue::{Acquired, LOCK_MS, LockQueues, POSITION_MS, WriterTicket};
 use pinion_types::{LockInfo, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -61,7 +61,7 @@ struct View {
 #[derive(Default)]
 struct Played {
     queues: LockQueues,
-    turns: BTreeMap<usize, (usize, Turn)>,
+    turns: BTreeMap<usize, (usize, WriterTicket)>,
     ended: BTreeSet<Timestamp>,
     /// The answer to the last request for a key.
     acquired: Option<Acquired>,
@@ -73,7 +73,7 @@ impl Queues {
         let history = [self.history(), &[event]].concat();
         let mut played = Played::new(&history);
         let (acquired, ended) = (played.acquired, std::mem::take(&mut played.ended));
-        let has_come = |turn: &Turn| turn.has_come(NOW_MS, Waker::noop());
+        let has_come = |turn: &WriterTicket| turn.has_come(NOW_MS, Waker::noop());
         let turns = played.turns.iter().map(|(id, (key, turn))| (*id, (*key, has_come(turn))));
         let turns = turns.collect();
         let told = Played::new(&[&history[..], &[Event::ExpirePlaces]].concat()).into_lines();
@@ -168,7 +168,7 @@ impl Played {
                 queues.renew(start_ts, 0);
                 queues.sweep(NOW_MS);
             }
-            Event::ExpirePlaces => queues.sweep(NOW_MS + PLACE_MS),
+            Event::ExpirePlaces => queues.sweep(NOW_MS + POSITION_MS),
             Event::Enter { writer, key: place } => {
                 self.turns.insert(writer, (place, queues.enter(key(place))));
             }

@@ -13,7 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_security::Rights;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseCall;
-use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::rc::Rc;
@@ -151,7 +151,7 @@ pub enum Single {
     Lease(LeaseCall),
     /// Stands in the line for a lock. The connection sets its user.
     #[doc(hidden)]
-    Line(Box<LineCall>),
+    Line(Box<QueueCall>),
     /// The first read of a transaction, which reserves its timestamp. The options have no timeout.
     #[doc(hidden)]
     FirstGet(Vec<Key>, Begin),

@@ -12,7 +12,7 @@ use crate::limits::RequestLimits;
 use bytes::Bytes;
 use capnp::{any_pointer, primitive_list, struct_list};
 use pinion_txn::compute::Edit;
-use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX};
+use pinion_txn::lease::wait_queue::{NAMED_MAX, QueueCall, WAIT_MAX};
 use pinion_txn::lease::{
     AT_ONCE_MAX, KEY_BYTES_MAX, KEYS_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo,
     LeaseState, check_ttl,
@@ -90,12 +90,12 @@ fn read_ids(
     read_list(COUNT, ids.len(), limit, ids.iter(), |id| Ok(id.into()))
 }
 
-/// Whether the parameters of `lease` are a [`LineCall`].
+/// Whether the parameters of `lease` are a [`QueueCall`].
 pub(super) fn has_line(params: any_pointer::Reader<'_>) -> bool {
     params.get_as::<lease_request::Reader<'_>>().is_ok_and(|params| params.has_line())
 }
 
-impl Call for LineCall {
+impl Call for QueueCall {
     type Params = lease_request::Owned;
     type Answer = Result<Leases, TxnRefusal>;
 

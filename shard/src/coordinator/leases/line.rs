@@ -4,7 +4,7 @@ use super::{BUSY, Keeper};
 use crate::coordinator::{Coordinator, SystemRegion, monotonic};
 use pinion_runtime::time::timeout;
 use pinion_txn::lease::LeaseState;
-use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_types::Refusal;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -13,9 +13,9 @@ use std::task::Poll;
 pub(super) async fn answer(
     coordinator: &Coordinator<impl SystemRegion>,
     keeper: Rc<Keeper>,
-    call: &LineCall,
+    call: &QueueCall,
 ) -> Result<Vec<LeaseState>, Refusal> {
-    if !keeper.table.borrow_mut().line_up(call, monotonic()) {
+    if !keeper.table.borrow_mut().enqueue(call, monotonic()) {
         return Ok(Vec::new());
     }
     let found = states(coordinator, &keeper, call).await?;
@@ -37,11 +37,11 @@ pub(super) async fn answer(
 async fn states(
     coordinator: &Coordinator<impl SystemRegion>,
     keeper: &Keeper,
-    call: &LineCall,
+    call: &QueueCall,
 ) -> Result<Vec<LeaseState>, Refusal> {
     let mut states = coordinator.states(keeper, &call.waiting, &call.user).await?;
     let table = keeper.table.borrow();
-    let first = table.first_in_line(call, monotonic());
+    let first = table.first_in_queue(call, monotonic());
     if let Some(info) = states.iter_mut().flatten().find(|info| Some(info.id) == first) {
         if table.expects_waiter_before(info.id, monotonic()) {
             return Err(BUSY);

@@ -181,7 +181,7 @@ impl<R: SystemRegion> Coordinator<R> {
         self.load_scheduler(store).await?;
         let look = |loaded: &mut LoadedScheduler| {
             let there = loaded.view.stores().find(|there| there.store == store)?;
-            let without_place = loaded.view.without_other_place(store, LISTED_MAX);
+            let without_place = loaded.view.without_other_target(store, LISTED_MAX);
             let (regions, leaders) = loaded.view.remaining(store);
             let there = StoreOverview { regions, leaders, ..there };
             Some((there, without_place, loaded.view.is_complete(monotonic())))
@@ -259,7 +259,7 @@ fn state_of(view: &mut ClusterView, store: StoreId) -> SchedulerState {
         shortages: there.status.shortages,
     });
     let ended = view.ended_operators().map(|ended| OperatorInfo {
-        ending: ended.ending.to_string(),
+        ending: ended.result.to_string(),
         ..operator_info(view, &ended.operator)
     });
     let mut defects: Vec<_> = view.defects().collect();

@@ -1,7 +1,7 @@
 //! The scheduler's work in the log, for the person on call. One line stands for all regions that
 //! changed their placement in the same way.
 
-use pinion_scheduler::operator::{EndedOperator, Ending};
+use pinion_scheduler::operator::{EndedOperator, OperatorResult};
 use pinion_scheduler::rules::UnmetRule;
 use pinion_scheduler::{ClusterView, Operator, Placement};
 use pinion_types::cold_sort::ColdSort as _;
@@ -82,9 +82,9 @@ fn lines<'a>(
     ended: impl Iterator<Item = &'a EndedOperator>,
 ) -> Vec<(bool, String)> {
     let mut alike: BTreeMap<(bool, String), Vec<RegionId>> = BTreeMap::new();
-    for EndedOperator { operator, ending, .. } in ended {
-        let is_trouble = matches!(ending, Ending::TimedOut | Ending::StoreLost(_));
-        let what = format!("{} ({}): {ending}", change(operator), view.reason_of(operator));
+    for EndedOperator { operator, result, .. } in ended {
+        let is_trouble = matches!(result, OperatorResult::TimedOut | OperatorResult::StoreLost(_));
+        let what = format!("{} ({}): {result}", change(operator), view.reason_of(operator));
         alike.entry((is_trouble, what)).or_default().push(operator.region);
     }
     let line = |((is_trouble, what), mut regions): ((bool, String), Vec<RegionId>)| {
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
     use pinion_scheduler::plan::Component;
 
-    fn ended(region: u64, from: [u64; 3], to: [u64; 3], ending: Ending) -> EndedOperator {
+    fn ended(region: u64, from: [u64; 3], to: [u64; 3], result: OperatorResult) -> EndedOperator {
         let placement =
             |stores: [u64; 3]| Placement::new(stores.map(StoreId), [], Some(StoreId(stores[0])));
         let operator = Operator {
@@ -144,16 +144,16 @@ mod tests {
             bytes: 0,
             version: 1,
         };
-        EndedOperator { operator, ending, ended: Duration::ZERO }
+        EndedOperator { operator, result, ended: Duration::ZERO }
     }
 
     #[test]
     fn regions_that_changed_alike_share_a_line() {
         let all = [
-            ended(9, [1, 2, 3], [1, 2, 4], Ending::Done),
-            ended(5, [1, 2, 3], [1, 2, 4], Ending::Done),
-            ended(7, [1, 2, 3], [2, 1, 3], Ending::Done),
-            ended(3, [1, 2, 3], [1, 2, 4], Ending::TimedOut),
+            ended(9, [1, 2, 3], [1, 2, 4], OperatorResult::Done),
+            ended(5, [1, 2, 3], [1, 2, 4], OperatorResult::Done),
+            ended(7, [1, 2, 3], [2, 1, 3], OperatorResult::Done),
+            ended(3, [1, 2, 3], [1, 2, 4], OperatorResult::TimedOut),
         ];
         let said: Vec<_> =
             lines(&ClusterView::default(), all.iter()).into_iter().map(|(_, line)| line).collect();

@@ -54,7 +54,7 @@ use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, 
 use pinion_runtime::{Instant, now, spawn};
 use pinion_security::Rights;
 use pinion_txn::compute::Edit;
-use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Key, Mutation};
 use reserved::Reserved;
@@ -291,7 +291,7 @@ impl Shared {
     /// Asks for the waiters of a lock. A call that waits holds nothing that other calls need.
     async fn stand_in_line(
         self: Rc<Self>,
-        mut call: LineCall,
+        mut call: QueueCall,
         mut responder: Responder,
         deadline: Instant,
     ) {

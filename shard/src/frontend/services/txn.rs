@@ -70,7 +70,7 @@ use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Wait;
 use pinion_txn::lease::LeaseCall;
-use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Issued, Oversized, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::ops::ControlFlow;
@@ -169,7 +169,7 @@ impl TxnService for Frontend {
         states.map(|states| Ok(Leases(states)))
     }
 
-    async fn lock_line(&self, call: LineCall) -> TxnAnswer<Leases> {
+    async fn lock_line(&self, call: QueueCall) -> TxnAnswer<Leases> {
         let states = self.cluster.at_coordinator(async |it| it.answer_line(call).await).await;
         states.map(|states| Ok(Leases(states)))
     }

@@ -32,7 +32,7 @@ use capnp::traits::HasTypeId;
 use pinion_txn::Key;
 use pinion_txn::command::AtomicWrite;
 use pinion_txn::lease::LeaseCall;
-use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_types::{Oversized, Refusal, Timestamp};
 use std::time::Duration;
 
@@ -290,7 +290,7 @@ impl Single {
                 let call: lease_request::Reader<'_> = params.get_as()?;
                 let timeout = Header::read(call.get_header()?)?.timeout;
                 match call.has_line() {
-                    true => (Self::Line(Box::new(LineCall::read(call, limits)?)), timeout),
+                    true => (Self::Line(Box::new(QueueCall::read(call, limits)?)), timeout),
                     false => (Self::Lease(LeaseCall::read(call, limits)?), timeout),
                 }
             }

@@ -17,7 +17,7 @@ use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now};
 use pinion_txn::command::{Command, LockKeys, Writer};
 use pinion_txn::deadlock::Wait;
-use pinion_txn::lock_queue::{Acquired, LockQueues, Turn};
+use pinion_txn::lock_queue::{Acquired, LockQueues, WriterTicket};
 use pinion_txn::{Key, read};
 use pinion_types::{LockInfo, Oversized, Refusal, TxnRefusal};
 use std::future::poll_fn;
@@ -212,7 +212,7 @@ pub(super) async fn report_wait(cluster: &ClusterState, wait: Wait) -> Result<Cy
 pub(super) fn obstacle(
     leadership: &Leadership,
     command: &impl Command,
-    turn: Option<&Turn>,
+    turn: Option<&WriterTicket>,
 ) -> Option<LockInfo> {
     let queues = &leadership.lock_queues;
     let writer = command.writer().filter(|_| !queues.is_empty())?;
@@ -233,7 +233,7 @@ pub(super) async fn wait_for_turn(
     writer: Option<Writer>,
     lock: LockInfo,
     patience_ends: Instant,
-) -> Result<Turn, TxnRefusal> {
+) -> Result<WriterTicket, TxnRefusal> {
     let turn = leadership.lock_queues.enter(Key::new(&lock.key));
     while writer.is_some_and(|writer| writer.may_wait) && now() < patience_ends {
         let come = poll_fn(|context| match turn.has_come(now_ms(), context.waker()) {

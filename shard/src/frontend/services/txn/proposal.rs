@@ -15,7 +15,7 @@ use crate::replica::{Leadership, Peer};
 use pinion_txn::LockTable;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
-use pinion_txn::lock_queue::Turn;
+use pinion_txn::lock_queue::WriterTicket;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::ops::Deref;
 use std::rc::Rc;
@@ -77,7 +77,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     pub(super) fn propose<'b, P: Submitter<'b>>(
         self,
         latches: LatchGuard,
-        turn: Option<&Turn>,
+        turn: Option<&WriterTicket>,
         mut submitter: P,
     ) -> Decision<C::Answer, P::Receipt> {
         let Self { frontend, peer, leadership, command, facts } = self;

@@ -27,7 +27,7 @@ use pinion_runtime::time::timeout;
 use pinion_txn::Key;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
-use pinion_txn::lock_queue::Turn;
+use pinion_txn::lock_queue::WriterTicket;
 use pinion_types::{LockInfo, Outcome, Refusal, TxnRefusal};
 use std::future::poll_fn;
 use std::ops::Deref;
@@ -180,7 +180,7 @@ impl Frontend {
         mut latches: LatchGuard,
         command: &C,
         facts: &[Facts<V>],
-        turn: Option<Turn>,
+        turn: Option<WriterTicket>,
     ) -> Result<Tried<C::Answer>, TxnRefusal> {
         let mut questions = 0;
         loop {
