@@ -118,7 +118,7 @@ impl LogPositions {
 }
 
 fn put_count(bytes: &mut Vec<u8>, count: usize) {
-    bytes.put_u32_le(u32::try_from(count).expect("a store has fewer regions and lives"));
+    bytes.put_u32_le(u32::try_from(count).expect("a store has fewer regions and incarnations"));
 }
 
 fn put_incarnation(bytes: &mut Vec<u8>, incarnation: &Incarnation) {
