@@ -24,7 +24,9 @@ static UNFINISHED: AtomicUsize = AtomicUsize::new(0);
 /// How a process ends.
 #[derive(Clone, Copy)]
 pub enum Ending {
+    /// It exits with this status.
     Status(u8),
+    /// It ends by this signal.
     Signal(i32),
 }
 

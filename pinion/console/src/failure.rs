@@ -14,11 +14,14 @@ static WARNINGS: OnceLock<Outlet> = OnceLock::new();
 /// An error that chooses its exit status.
 #[derive(Debug)]
 pub struct Failure {
+    /// The exit status.
     pub status: u8,
+    /// The text for standard error.
     pub message: String,
 }
 
 impl Failure {
+    /// A failure with this exit status and message.
     pub fn new(status: u8, message: impl Into<String>) -> Self {
         Self { status, message: message.into() }
     }

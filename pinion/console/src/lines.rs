@@ -11,6 +11,7 @@ use std::path::Path;
 
 /// Bytes of a line at most: the largest value that a store can allow, with every byte escaped.
 pub const LINE_BYTES_MAX: usize = 256 << 20;
+/// The byte order mark of UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The refusal of a binary file, of UTF-32, and of UTF-16 without a byte order mark.
 pub const ZERO_BYTE: &str = "the line has a zero byte; save the file as UTF-8 text";

@@ -25,7 +25,9 @@ pub enum Output {
 /// Prints answers to standard output and says what the process exits with.
 #[derive(Clone)]
 pub struct Printer {
+    /// How keys and values are written.
     pub notation: Notation,
+    /// The format of the answers.
     pub output: Output,
 }
 
@@ -123,10 +125,12 @@ impl Printer {
     }
 }
 
+/// Prints a JSON value as one line.
 pub fn json_line(value: &serde_json::Value) -> anyhow::Result<()> {
     line(value.to_string().as_bytes())
 }
 
+/// Prints the bytes and a newline.
 pub fn line(bytes: &[u8]) -> anyhow::Result<()> {
     print(&[bytes, b"\n"].concat())
 }

@@ -28,6 +28,7 @@ impl AtArguments {
         self.at.is_none() && self.age.is_none() && self.age_max.is_none() && !self.replica
     }
 
+    /// Opens the snapshot that the arguments ask for.
     pub async fn snapshot(self, client: &Cluster) -> Result<Snapshot, Error> {
         let snapshot = match (self.at, self.age, self.age_max) {
             (Some(ts), ..) => client.snapshot(At::Timestamp(Timestamp(ts))).await?,

@@ -15,6 +15,7 @@ const FIRST_ADMIN: &str = "admin";
 
 /// An authority, and the cluster that it signs for.
 pub struct Signer {
+    /// The authority that signs.
     pub authority: Authority,
     /// All authorities that the cluster trusts.
     pub(crate) trusted: Vec<Certificate>,

@@ -27,26 +27,40 @@ const SCHEDULER_MIN: Duration = Duration::from_secs(1);
 
 /// The state of a cluster.
 pub struct Health {
+    /// The cluster's id.
     pub cluster: u64,
+    /// The number of stores that have not left.
     pub stores: usize,
+    /// The stores that do not answer.
     pub down: Vec<u64>,
     /// Stores that have left the cluster. Regions may still have voters there.
     left: Vec<u64>,
+    /// All regions that the stores report.
     pub regions: Vec<RegionInfo>,
+    /// The replicas of each region that the stores are set to keep.
     pub replicas: u16,
     voters: usize,
+    /// Regions without a leader.
     pub leaderless: Vec<u64>,
+    /// Regions that wait for voters.
     pub waiting: Vec<u64>,
+    /// Regions with damaged data.
     pub damaged: Vec<u64>,
+    /// Regions with too few voters.
     pub few: Vec<u64>,
+    /// The placement rules that cannot be met.
     pub unmet_rules: Vec<UnmetRule>,
     /// Regions that are still on their way to the placement that their rule asks for.
     pub adapting: Vec<u64>,
     /// Ranges of keys that no store in reach has.
     pub missing: Vec<(String, String)>,
+    /// The faults that the stores report.
     pub verdict: Verdict,
+    /// The state of the stores' clocks.
     pub clocks: ClockReport,
+    /// The state of TLS and certificates.
     pub security: security::Security,
+    /// The state of the stores' maintenance.
     pub maintenance: maintenance::Maintenance,
     /// The records of the unfinished restores.
     pub restores: Vec<String>,
@@ -122,6 +136,7 @@ impl Health {
         })
     }
 
+    /// The region with the most data.
     pub fn largest_region(&self) -> Option<&RegionInfo> {
         self.regions.iter().max_by_key(|info| info.approximate_size_bytes)
     }
@@ -164,6 +179,7 @@ impl Health {
         slow.filter(|store| !self.absent().contains(store)).collect()
     }
 
+    /// The number of defects that the scheduler knows. 0 if it cannot be reached.
     pub fn defects(&self) -> u64 {
         self.scheduler.as_ref().map_or(0, |state| state.defects_count)
     }
@@ -173,6 +189,7 @@ impl Health {
         self.scheduler.as_ref().is_some_and(|state| state.is_complete)
     }
 
+    /// Whether the cluster is healthy.
     pub fn is_well(&self) -> bool {
         self.is_watched()
             && self.down.is_empty()

@@ -18,11 +18,13 @@ const CACHE_BYTES: usize = 1 << 20;
 /// The value records of one region.
 #[derive(Default)]
 pub struct Counts {
+    /// All value records.
     pub records: u64,
     /// Value records that nothing refers to. They only take room.
     pub unowned: u64,
     /// References without a value record.
     pub missing: u64,
+    /// The key of the first such reference.
     pub first_missing: Option<Key>,
 }
 

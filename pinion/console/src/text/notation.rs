@@ -21,6 +21,7 @@ pub enum Notation {
 }
 
 impl Notation {
+    /// The notation that the flag `--hex` selects.
     pub fn new(hex: bool) -> Self {
         if hex { Self::Hex } else { Self::Plain }
     }

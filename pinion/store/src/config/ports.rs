@@ -14,7 +14,9 @@ const STATUS_PORT: u16 = 20180;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum StatusAddress {
+    /// An address with its port.
     Exact(SocketAddr),
+    /// An address that takes the default port.
     DefaultPort(IpAddr),
 }
 

@@ -4,6 +4,7 @@
 use pinion_client::ClockReport;
 use serde_json::{Value, json};
 
+/// The report on the clocks as JSON.
 pub fn json(report: &ClockReport) -> Value {
     let jumps = report.jumps.iter().map(
         |jump| json!({ "by_ms": jump.by_ms, "ago_ms": jump.ago_ms, "at_start": jump.is_at_start }),

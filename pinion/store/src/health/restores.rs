@@ -16,6 +16,7 @@ pub(super) fn lines(records: &[String]) -> impl Iterator<Item = String> {
     })
 }
 
+/// The unfinished restores as JSON.
 pub fn json(records: &[String]) -> Value {
     let one = |it: &String| json!({ "backup": backup_of(it), "record": it });
     records.iter().map(one).collect()

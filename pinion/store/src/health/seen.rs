@@ -5,7 +5,9 @@ use pinion_runtime::cold::join_all;
 
 /// A store as the cluster's list has it, and what it says itself if it can be reached.
 pub struct Seen {
+    /// Its entry in the cluster's list.
     pub record: StoreRecord,
+    /// Its answer. `None` if it cannot be reached.
     pub info: Option<StoreInfo>,
 }
 
@@ -27,6 +29,7 @@ impl Seen {
         self.record.addresses.is_empty()
     }
 
+    /// The word for its state that commands print.
     pub fn state(&self) -> &'static str {
         match self.info {
             Some(_) => "up",

@@ -4,6 +4,7 @@ use super::model::Client;
 use pinion_capnp::admin::ClientInfo;
 
 impl Client {
+    /// The view of a connection that a store has reported.
     pub fn of(info: ClientInfo) -> Self {
         let known = |text: String| Some(text).filter(|text| !text.is_empty());
         Self {

@@ -9,7 +9,9 @@ const LENGTH_MAX: usize = 96;
 /// Whether a view may hold keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keys {
+    /// It leaves them out.
     Hidden,
+    /// It has them.
     Shown,
 }
 

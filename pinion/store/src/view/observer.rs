@@ -18,6 +18,7 @@ use std::time::Duration;
 
 const VIEW_EVERY: Duration = Duration::from_secs(1);
 
+/// Makes the views of one cluster.
 pub struct Observer {
     cluster: Cluster,
     keys: Keys,

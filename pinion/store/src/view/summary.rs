@@ -6,7 +6,9 @@ use pinion_client::{Cluster, RegionInfo, SchedulerState, StoreInfo, StoreRecord}
 use pinion_runtime::compiled_once;
 use std::time::Duration;
 
+/// The health of a cluster, as a view needs it.
 pub struct Summary {
+    /// Whether the cluster is healthy.
     pub is_well: bool,
     pub(crate) lines: Vec<String>,
     /// Those of the lines that name a fault of a store.
@@ -18,6 +20,7 @@ pub struct Summary {
 }
 
 impl Summary {
+    /// Asks all stores and the scheduler.
     #[compiled_once(?Send)]
     pub async fn of(cluster: &Cluster, timeout: Duration, keys: Keys) -> anyhow::Result<Self> {
         let cluster = cluster.with_timeout(timeout);
