@@ -52,7 +52,7 @@ pub use core::metrics::{CallKind, Measured, Metrics, Sample, bucket_ends};
 pub use error::ShardError;
 pub use frontend::counters::HostLines;
 pub use frontend::services::admin::SettingsSource;
-pub use lifecycle::found::{found, found_after};
+pub use lifecycle::found::found;
 pub use lifecycle::join::Join;
 pub use lifecycle::survey::foresee_start;
 pub use lifecycle::{Shard, testing};

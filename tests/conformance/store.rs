@@ -220,7 +220,7 @@ fn a_context_is_held_against_the_region() {
 #[test]
 fn test_bootstrap_store() {
     in_simulator(async || {
-        pinion_shard::found(options(CoreId(0))).await.unwrap();
+        pinion_shard::found(options(CoreId(0)), None).await.unwrap();
         let first =
             Shard::start(options(CoreId(0)), limits(), ports(1).remove(0), &Join::default())
                 .await

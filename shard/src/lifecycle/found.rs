@@ -21,7 +21,8 @@ use pinion_types::{ColumnFamily, Epoch, PeerId, Region, RegionId, StoreId};
 use std::io::ErrorKind::NotFound;
 use std::path::Path;
 
-/// Founds a cluster, and returns its id. `options` are those of the store's core 0.
+/// Founds a cluster, and returns its id. `options` are those of the store's core 0. Its
+/// timestamps begin at `bound_ms`, if there is one, even if its clocks are behind that.
 ///
 /// The store's identity and the first regions become durable in one write: after a crash there is
 /// either a cluster, or a directory in which one can be founded.
@@ -29,12 +30,7 @@ use std::path::Path;
 /// # Errors
 /// When the directory belongs to a cluster, or holds what is left of a store. Nothing is changed
 /// then.
-pub fn found(options: EngineOptions) -> LocalBoxFuture<'static, Result<u64, ShardError>> {
-    found_after(options, None)
-}
-
-/// The same for a cluster whose timestamps begin at `bound_ms` even if its clocks are behind that.
-pub fn found_after(
+pub fn found(
     options: EngineOptions,
     bound_ms: Option<u64>,
 ) -> LocalBoxFuture<'static, Result<u64, ShardError>> {

@@ -58,7 +58,7 @@ async fn found_and_start(
                 pinion_runtime::sleep(LOOK_EVERY).await;
                 continue;
             }
-            match found(options.clone()).await {
+            match found(options.clone(), None).await {
                 Ok(_) | Err(ShardError::IsMember { .. } | ShardError::IsJoining) => {}
                 Err(error) => return Err(error),
             }

@@ -95,7 +95,7 @@ pub fn found(config: &Config, bound_ms: Option<u64>) -> Result<u64> {
     let (directory, options) = (config.data_dir.clone(), plan::engine(config, CoreId(0)));
     config.io.machine().block_on(async move {
         let lock = open_directory(&directory).await?;
-        let cluster = pinion_shard::found_after(options, bound_ms).await;
+        let cluster = pinion_shard::found(options, bound_ms).await;
         drop(lock);
         cluster.with_context(|| format!("no cluster is founded in {}", directory.display()))
     })?
