@@ -1,9 +1,9 @@
-//! The calls of each interface of the schema as plain types, and what a store implements to serve
-//! them.
+//! The calls of each interface of the schema as plain types.
 
 pub mod admin;
+pub mod hello;
 pub mod identity;
-pub mod link;
 pub mod raw;
+pub(crate) mod ticket;
 pub mod txn;
 pub mod watch;

@@ -1,11 +1,10 @@
-//! Connections that carry calls: their frames, the RPC protocol, and both ends.
+//! Connections that carry calls: their frames, the RPC protocol, and the asking end.
 
 pub mod client;
 #[doc(hidden)]
 pub mod dial;
 pub mod frame;
-pub(crate) mod methods;
-pub(crate) mod rpc;
-pub mod server;
+pub mod methods;
+pub mod rpc;
 #[doc(hidden)]
 pub mod tunnel;

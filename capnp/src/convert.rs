@@ -2,14 +2,13 @@
 //!
 //! Everything here may come from an adversary: no index, no cast and no size is taken on trust.
 
-pub(crate) mod access;
-pub(crate) mod addresses;
-pub(crate) mod consensus;
-pub(crate) mod exception;
+pub mod access;
+pub mod addresses;
+pub mod exception;
 pub(crate) mod oversized;
-pub(crate) mod refusal;
-pub(crate) mod region;
-pub(crate) mod sight;
+pub mod refusal;
+pub mod region;
+pub mod sight;
 
 use crate::Refusal;
 use pinion_types::Oversized;
@@ -42,12 +41,13 @@ impl From<Refusal> for DecodeError {
 }
 
 /// The refusal of something that is over its limit.
-pub(crate) fn too_large(what: Oversized, limit: usize, got: usize) -> Refusal {
+pub fn too_large(what: Oversized, limit: usize, got: usize) -> Refusal {
     Refusal::TooLarge { what, limit: limit as u64, got: got as u64 }
 }
 
 /// Refuses a list that is longer than `limit`.
-pub(crate) fn check_length(what: &'static str, length: u32, limit: u32) -> Result<(), Refusal> {
+#[inline]
+pub fn check_length(what: &'static str, length: u32, limit: u32) -> Result<(), Refusal> {
     match length > limit {
         true => Err(too_large(Oversized::other(what), limit as usize, length as usize)),
         false => Ok(()),
@@ -55,7 +55,8 @@ pub(crate) fn check_length(what: &'static str, length: u32, limit: u32) -> Resul
 }
 
 /// A list's length as the schema counts it.
-pub(crate) fn list_length(length: usize) -> u32 {
+#[inline]
+pub fn list_length(length: usize) -> u32 {
     u32::try_from(length).expect("lists on the wire are bounded far below 2^29 entries")
 }
 
@@ -82,20 +83,19 @@ const SHORTAGES_MAX: usize = 8;
 const SHORTAGE_BYTES_MAX: usize = 500;
 
 /// How many of a store's shortages are sent.
-pub(crate) fn shortages_length(shortages: &[String]) -> u32 {
+pub fn shortages_length(shortages: &[String]) -> u32 {
     list_length(shortages.len().min(SHORTAGES_MAX))
 }
 
 /// Writes as many as the list takes, and of a long one the beginning.
-pub(crate) fn write_shortages(mut list: capnp::text_list::Builder<'_>, shortages: &[String]) {
+pub fn write_shortages(mut list: capnp::text_list::Builder<'_>, shortages: &[String]) {
     for (index, text) in (0..list.len()).zip(shortages) {
         list.set(index, &text[..text.floor_char_boundary(SHORTAGE_BYTES_MAX)]);
     }
 }
 
-pub(crate) fn read_shortages(
-    list: capnp::text_list::Reader<'_>,
-) -> Result<Vec<String>, DecodeError> {
+/// Reads the texts about a store's shortages.
+pub fn read_shortages(list: capnp::text_list::Reader<'_>) -> Result<Vec<String>, DecodeError> {
     check_length("the number of shortages", list.len(), list_length(SHORTAGES_MAX))?;
     let read = |shortage: capnp::Result<capnp::text::Reader<'_>>| {
         let shortage = shortage?;
@@ -113,12 +113,12 @@ pub(crate) fn read_shortages(
 }
 
 /// Milliseconds as the schema's 32 bits hold them; longer is as long as they hold.
-pub(crate) fn millis32(duration: std::time::Duration) -> u32 {
+pub fn millis32(duration: std::time::Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
 /// A text's content; what is not UTF-8 is replaced.
-pub(crate) fn text(reader: capnp::text::Reader<'_>) -> String {
+pub fn text(reader: capnp::text::Reader<'_>) -> String {
     String::from_utf8_lossy(reader.as_bytes()).into_owned()
 }
 

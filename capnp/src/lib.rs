@@ -1,26 +1,22 @@
-//! The wire: schemas, generated code, the calls as plain types, and the connections that carry
-//! them.
+//! The parts of the wire that a client needs: the schemas' generated code, the calls as plain
+//! types, and the asking end of a connection. `pinion-capnp-server` has the parts that only stores
+//! need.
 //!
-//! - [`generated`]: what the Cap'n Proto compiler makes of `schema/`, checked in;
-//! - [`calls`]: for each interface its calls, answers and the trait that a store implements to
-//!   serve them; owned and `Send`, because a call may be answered by another core;
-//! - [`interface`]: how a call is declared;
-//! - [`connection`]: frames, the RPC protocol, the serving end and the asking end;
-//! - [`link_sender`]: what a core sends to another store, gathered and sent again after a failure;
-//! - [`system_records`]: the scheduler's records in the system region.
+//! - [`generated`]: the output of the Cap'n Proto compiler for `schema/`, checked in;
+//! - [`raw`], [`txn`], [`watch`], [`admin`], [`identity`]: the calls and answers of each interface.
+//!   They are owned and `Send`, because another core may answer a call;
+//! - [`interface`]: how a call is declared; [`convert`]: the types that several calls share;
+//! - [`frame`], [`rpc`]: the messages of a connection; [`client`]: its asking end.
 //!
-//! This crate knows the wire and nothing of storage. Of consensus it knows the messages, which it
-//! carries.
+//! The crate's interface is unstable, apart from the items that `pinion-client` re-exports.
 
-pub mod calls;
-pub mod connection;
-mod convert;
+mod calls;
+mod connection;
+pub mod convert;
 pub mod interface;
 pub mod limits;
-pub mod link_sender;
-#[doc(hidden)]
 pub mod overload;
-pub mod system_records;
+pub mod prefixes;
 
 #[expect(
     clippy::pedantic,
@@ -31,40 +27,28 @@ pub mod system_records;
 )]
 #[rustfmt::skip]
 pub mod generated {
-    //! What the Cap'n Proto compiler makes of `schema/`.
+    //! The output of the Cap'n Proto compiler for the schemas that clients use.
     pub mod admin_capnp;
     pub mod common_capnp;
-    pub mod link_capnp;
     pub mod pinion_capnp;
     pub mod raw_capnp;
-    pub mod system_capnp;
     pub mod txn_capnp;
     pub mod watch_capnp;
 }
 
-/// The earlier name and path of [`Refusal`].
-pub mod error {
-    pub use pinion_types::Refusal as WireError;
-}
-
-pub use calls::admin::{AdminService, JoinRequest, Joined, RegionInfo, RegionPage, StoreInfo};
-pub use calls::link::{
-    LinkHello, LinkService, NoLinks, RegionMessage, SnapshotChunk, SnapshotKey, SnapshotOffer,
-};
+pub use calls::admin::{JoinRequest, Joined, RegionInfo, RegionPage, StoreInfo};
+pub use calls::hello::{KNOWN_FORMATS, LinkHello};
 pub use calls::raw::{
     Atomicity, Context, Operation, OperationKind, OperationResult, Operations, Page, Pairs,
-    RawAnswer, RawCall, RawReply, RawRequest, RawService, ReadFrom, Remaining, Results, Scan,
+    RawAnswer, RawCall, RawReply, RawRequest, ReadFrom, Remaining, Results, Scan,
 };
-pub use calls::txn::{NoTxns, TxnAnswer, TxnService};
-pub use calls::{admin, identity, link, raw, txn, watch};
-pub use connection::client::{Client, ClientError, LinkClient};
-pub use connection::{client, frame, server};
-#[doc(hidden)]
-pub use connection::{dial, tunnel};
+pub use calls::ticket::Ticket;
+pub use calls::txn::TxnAnswer;
+pub use calls::{admin, hello, identity, raw, txn, watch};
+pub use connection::client::{Client, ClientError};
+pub use connection::{client, dial, frame, methods, rpc, tunnel};
 pub use convert::exception::no_authority_key;
-pub use error::WireError;
 pub use limits::{
     ENTRY_BYTES_MAX, Limits, RequestLimits, SMALL_TXN_VALUE_BYTES_MAX, TXN_VALUE_BYTES_MAX,
 };
-pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
 pub use pinion_types::{ErrorCode, Oversized, PeerChange, PeerChangeKind, Refusal, StoreRecord};

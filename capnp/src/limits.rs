@@ -11,10 +11,9 @@ pub const KEY_BYTES_MAX: usize = 16 << 10;
 /// must be accepted however the setting has changed.
 pub const BOUND_BYTES_MAX: usize = KEY_BYTES_MAX + 1;
 
-/// Bytes of a Raft entry at most, and of a message between two stores. No setting changes them: a
-/// follower must take every entry that its leader has accepted.
+/// Bytes of a Raft entry at most. No setting changes this: a follower must take every entry that
+/// its leader has accepted.
 pub const ENTRY_BYTES_MAX: usize = 120 << 20;
-pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + (8 << 20);
 
 /// Bytes of a transactional value that any setting allows, at most. The entry that commits it also
 /// has the value that it replaces.

@@ -5,7 +5,7 @@ use crate::retry::{Failure, Pause};
 use crate::{Cluster, Error, Identity, SecurityState, StoreId};
 use pinion_capnp::admin::{AskSecurity, ChangeAccess};
 use pinion_capnp::identity::{AskOwnLimit, Identify};
-use pinion_capnp::server::check_range;
+use pinion_capnp::prefixes::check_range;
 use pinion_capnp::{Client as Connection, ClientError};
 use pinion_security::table::Change;
 use pinion_security::{Access, Certificate, Table, UserLimit};

@@ -31,8 +31,6 @@ pub use crate::txn::{
     Version,
 };
 pub use crate::watch::Watcher;
-/// The earlier name of [`Refusal`](crate::Refusal).
-pub use pinion_capnp::WireError;
 pub use pinion_capnp::admin::RawCursorPage;
 pub use pinion_capnp::txn::{TxnPage, TxnPair};
 pub use pinion_capnp::{Atomicity, ClientError, OperationKind, RawCall, RawReply};

@@ -4,14 +4,13 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
-use pinion_capnp::admin::{
-    AdminService, FindRegion, Info, LabelStore, RegionPage, Regions, Stores,
-};
-use pinion_capnp::server::{AnswerRoom, Pool, Services, serve};
-use pinion_capnp::txn::hosted::{self, Begin, Promise, Reply, Single, Step};
+use pinion_capnp::admin::{FindRegion, Info, LabelStore, RegionPage, Regions, Stores};
+use pinion_capnp::txn::hosted::{Begin, Reply, Single, Step};
 use pinion_capnp::txn::{CommandResult, Commands, GetTimestamps, Issued, Resolved, SharedCommand};
-use pinion_capnp::{
-    Limits, NoLinks, RawAnswer, RawCall, RawReply, RawRequest, RawService, TxnService,
+use pinion_capnp::{Limits, RawAnswer, RawCall, RawReply, RawRequest};
+use pinion_capnp_server::hosted::{self, Promise};
+use pinion_capnp_server::{
+    AdminService, AnswerRoom, NoLinks, Pool, RawService, Services, TxnService, serve,
 };
 use pinion_client::security::{Rights, Secret};
 use pinion_client::{

@@ -1,8 +1,8 @@
 //! A store of one core in the simulator, and calls on it.
 
 use bytes::Bytes;
-use pinion_capnp::server::AnswerRoom;
-use pinion_capnp::{Context, Page, RawAnswer, RawCall, RawReply, RawRequest, RawService, Scan};
+use pinion_capnp::{Context, Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
+use pinion_capnp_server::{AnswerRoom, RawService};
 use pinion_engine::EngineOptions;
 use pinion_engine::log::LogConfig;
 use pinion_engine::tree::TreeOptions;

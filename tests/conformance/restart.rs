@@ -2,8 +2,9 @@
 
 use super::harness::{Store, limits, options, with_store};
 use futures_util::future::{Either, select};
-use pinion_capnp::admin::{AdminService, Regions, Split};
+use pinion_capnp::admin::{Regions, Split};
 use pinion_capnp::{Atomicity, Operations, RawCall, RawReply, Refusal};
+use pinion_capnp_server::AdminService;
 use pinion_runtime::sim;
 use pinion_shard::{Join, ports, testing};
 use pinion_types::ColumnFamily::Default as Values;

@@ -3,10 +3,11 @@
 use super::harness::{Store, limits, options, with_store, with_store_of};
 use bytes::Bytes;
 use pinion_capnp::admin::Regions;
-use pinion_capnp::server::{AnswerRoom, Pool, Services, serve};
 use pinion_capnp::{
-    AdminService, Client, ClientError, Context, NoLinks, NoTxns, RawAnswer, RawCall, RawReply,
-    RawRequest, RawService, Refusal, Scan,
+    Client, ClientError, Context, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Scan,
+};
+use pinion_capnp_server::{
+    AdminService, AnswerRoom, NoLinks, NoTxns, Pool, RawService, Services, serve,
 };
 use pinion_engine::Opening;
 use pinion_engine::log::{Durability, Log, LogConfig, Record, Released};

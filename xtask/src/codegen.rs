@@ -12,9 +12,12 @@ mod typescript;
 use crate::{docs, setup, workspace};
 use anyhow::{Context, Result, bail};
 use model::{Model, Schemas};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const GENERATED: &str = "capnp/src/generated";
+/// The code of the schemas that only stores use is in the server's crate.
+const GENERATED_FOR_SERVER: &str = "capnp/server/src/generated";
+const SERVER_FILES: [&str; 2] = ["link_capnp.rs", "system_capnp.rs"];
 const SCHEMAS: &str = "capnp/schema";
 /// The Python package has a copy, because some checkouts have no symbolic links.
 const SCHEMA_COPY: &str = "python/pinion_kv/schema";
@@ -54,19 +57,19 @@ fn copy_schemas(check: bool) -> Result<()> {
 
 /// Returns the schemas as the compiler has read them.
 fn rust(check: bool) -> Result<Schemas> {
-    let checked_in = workspace::root().join(GENERATED);
-    if !check {
-        let schemas = generate(&checked_in)?;
-        println!("wrote {GENERATED}");
-        return Ok(schemas);
+    let fresh = tempfile::tempdir()?;
+    let schemas = generate(fresh.path())?;
+    let mut written = Vec::new();
+    for name in names(fresh.path(), "_capnp.rs")? {
+        let is_for_server = SERVER_FILES.contains(&name.as_str());
+        let path =
+            Path::new(if is_for_server { GENERATED_FOR_SERVER } else { GENERATED }).join(&name);
+        refresh(&path, &std::fs::read(fresh.path().join(name))?, check)?;
+        written.push(path);
     }
-    let fresh = workspace::target().join("codegen-check");
-    let schemas = generate(&fresh)?;
-    let differing = differing(&checked_in, &fresh)?;
-    if !differing.is_empty() {
-        bail!("not what the schemas give: {}; run `cargo xtask codegen`", differing.join(", "));
+    for folder in [GENERATED, GENERATED_FOR_SERVER] {
+        check_no_others(workspace::root(), folder, &written)?;
     }
-    println!("{GENERATED} is fresh");
     Ok(schemas)
 }
 
@@ -119,14 +122,15 @@ fn names(folder: &Path, end: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Names of the files that are not alike in both folders.
-fn differing(left: &Path, right: &Path) -> Result<Vec<String>> {
-    let mut names = [names(left, "_capnp.rs")?, names(right, "_capnp.rs")?].concat();
-    names.sort();
-    names.dedup();
-    names
-        .retain(|name| std::fs::read(left.join(name)).ok() != std::fs::read(right.join(name)).ok());
-    Ok(names)
+/// Fails if a folder below `root` has generated code that no schema gives.
+fn check_no_others(root: &Path, folder: &str, written: &[PathBuf]) -> Result<()> {
+    for name in names(&root.join(folder), "_capnp.rs")? {
+        let path = Path::new(folder).join(name);
+        if !written.contains(&path) {
+            bail!("no schema gives {}; delete it", path.display());
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -134,17 +138,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_one_folder_lacks_differs() {
-        let (left, right) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        for folder in [&left, &right] {
-            std::fs::write(folder.path().join("same_capnp.rs"), "a").unwrap();
-            std::fs::write(
-                folder.path().join("mod.rs"),
-                folder.path().to_string_lossy().as_bytes(),
-            )
-            .unwrap();
-        }
-        std::fs::write(right.path().join("more_capnp.rs"), "b").unwrap();
-        assert_eq!(differing(left.path(), right.path()).unwrap(), ["more_capnp.rs"]);
+    fn generated_code_without_a_schema_is_an_error() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join("code")).unwrap();
+        let add = |name| std::fs::write(root.path().join("code").join(name), "a").unwrap();
+        let check = || check_no_others(root.path(), "code", &["code/same_capnp.rs".into()]);
+        add("same_capnp.rs");
+        add("mod.rs");
+        check().unwrap();
+        add("more_capnp.rs");
+        assert!(check().unwrap_err().to_string().contains("code/more_capnp.rs"));
     }
 }

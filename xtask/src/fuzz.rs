@@ -36,7 +36,7 @@ impl Target {
     fn corpus(self) -> &'static str {
         match self {
             Self::RaftStep => "raft/tests/hostile/corpus",
-            Self::Wire | Self::Login => "capnp/tests/connections/garbage/corpus",
+            Self::Wire | Self::Login => "capnp/server/tests/connections/garbage/corpus",
         }
     }
 

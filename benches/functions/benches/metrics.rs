@@ -2,7 +2,7 @@
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::FutureExt as _;
-use pinion_capnp::server::Pool;
+use pinion_capnp_server::Pool;
 use pinion_shard::{CallKind, Metrics};
 use std::future::ready;
 use std::hint::black_box;

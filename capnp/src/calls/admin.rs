@@ -1,11 +1,11 @@
 //! What an administrator asks of a store, and a store of the cluster that it joins.
 
 use crate::Refusal;
-use crate::calls::identity::{Enroll, Enrolled};
 use crate::convert::{DecodeError, list_length, read_addresses, text, write_addresses};
 use crate::generated::admin_capnp as schema;
-use crate::interface::{Answer, Call, interface, not_served};
+use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
+use crate::number_methods;
 use pinion_types::StoreId;
 use std::time::Duration;
 
@@ -46,11 +46,11 @@ pub use access::{AskSecurity, ChangeAccess, SecurityState};
 #[doc(hidden)]
 pub use borders::BorderCauses;
 pub use check::CheckChange;
-pub(crate) use clients::client_name;
+pub use clients::client_name;
 pub use clients::{ClientInfo, ClientList, ClientOrder, CloseClients, ListClients};
 pub use health::{AskHealth, HealthReport};
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
-pub(crate) use load::{read_load, write_load};
+pub use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
 pub use maintenance::{AskMaintenance, MaintenanceState, ScrubState, StartScrub};
 #[doc(hidden)]
@@ -62,7 +62,7 @@ pub use recover::{Recover, RecoverStep};
 pub use regions::{
     ChangePeers, FindRegion, RegionInfo, RegionPage, Regions, Split, TransferLeader,
 };
-pub(crate) use regions::{read_changes, write_changes};
+pub use regions::{read_changes, write_changes};
 #[doc(hidden)]
 pub use restores::RecordRestore;
 pub use rule_options::RuleOptions;
@@ -78,162 +78,111 @@ pub use store_settings::{AskStoreSettings, Reload, SettingsReport};
 pub use stores::{Announce, JoinRequest, Joined, Stores};
 pub use usage::Usage;
 #[doc(hidden)]
-pub use usage::{AskUsage, Measure, UsageReport};
+pub use usage::{AskUsage, UsageReport};
 
-interface! {
-    /// What a store answers to an administrator. A service refuses the calls that it does not
-    /// implement. Dropping a future never undoes what it began.
-    pub trait AdminService serves Admin(schema::admin::Client) by pub(crate) enum AdminCall {
-        /// The store's regions, in the order of their keys.
-        @0 regions(Regions);
-        /// Splits the regions that own the keys, at the keys. The regions made and changed.
-        @1 split(Split);
-        /// Who the store is.
-        @2 info(Info);
-        /// Counters and gauges of the store: one `name value` a line, sorted by name.
-        @3 statistics(Statistics);
-        /// The cluster's stores, in the order of their ids.
-        @4 stores(Stores);
-        /// Makes the caller a store of the cluster. A second call with the same token gives the
-        /// same answer.
-        @5 join(JoinRequest);
-        /// Notes where the cores of a store listen now.
-        @6 announce(Announce);
-        /// Changes who keeps a region: all changes or none. The region after that.
-        @7 change_peers(ChangePeers);
-        /// Makes the region's peer on another store its leader.
-        @8 transfer_leader(TransferLeader);
-        /// The region that a stored key is in.
-        @9 region(FindRegion);
-        /// Another store says how far its logs are. Whether they hold all that it has told before.
-        @10 introduce(Introduce);
-        /// How the store's peers of some regions stand.
-        @11 standings(AskStandings);
-        /// The state of the timestamp oracle, if the store leads the system region.
-        @12 timestamp_oracle(AskOracle);
-        /// What the scheduler knows and does. Only the store that leads the system region answers
-        /// this call and those that follow.
-        @13 scheduler(AskScheduler);
-        /// Why a region is where it is.
-        @14 explain_region(ExplainRegion);
-        /// Moves all replicas of a store to other stores, or ends that.
-        @15 drain_store(DrainStore);
-        /// Ends what the scheduler does with a region.
-        @16 cancel_operator(CancelOperator);
-        /// Changes a setting of the scheduler, if one is named. All of them.
-        @17 settings(ChangeSetting);
-        /// Says where a store stands.
-        @18 label_store(LabelStore);
-        /// A step with which the cluster goes on without stores that are lost.
-        @19 recover(Recover);
-        /// Changes the scheduler's rules for ranges of keys. All of them.
-        @20 rules(ChangeRules);
-        /// Spreads the regions of a range of keys, or only says how they are spread.
-        @21 scatter(Scatter);
-        /// Refuses what the change itself would be refused for, and changes nothing. About how many
-        /// regions would move because of it.
-        @22 check_change(CheckChange);
-        /// A store reports the load of its own cores and replicas.
-        @23 load(AskLoad);
-        /// Sets the options of a rule, if one is named. Those of all rules.
-        @24 rule_options(RuleOptions);
-        /// Merges two neighbouring regions.
-        @25 merge(MergeRegions);
-        /// Moves the store's replica of a region to another core.
-        @26 move_to_core(MoveToCore);
-        /// Pins the raw keys of a range within one region, as they are now.
-        @27 open_raw_cursor(OpenRawCursor);
-        /// Reads the next page of those keys.
-        @28 read_raw_cursor(ReadRawCursor, room);
-        /// Changes users, roles or tokens. All of them, if the store leads the system region.
-        @29 access(ChangeAccess);
-        /// How the store is secured.
-        @30 security(AskSecurity);
-        /// The state of the store's scrub, and why its writers are slowed.
-        @31 maintenance(AskMaintenance);
-        /// Lets the store begin a pass of its scrub.
-        @32 scrub(StartScrub);
-        /// The faults that the store knows of first hand.
-        @33 health(AskHealth);
-        /// Why borders of regions were made. It can also give them a cause.
-        @34 borders(BorderCauses);
-        /// Adds or removes the record of an unfinished restore, if one is named. All of them.
-        @35 restores(RecordRestore);
-        /// A step with which the store's replica of a region gets rid of damaged tables.
-        @36 mend(Mend);
-        /// The connections of the store's cores.
-        @37 clients(ListClients);
-        /// Closes connections, but not the caller's.
-        @38 close_clients(CloseClients, room);
-        /// The settings that are in effect on the store.
-        @39 store_settings(AskStoreSettings);
-        /// Lets the store read its file of settings again.
-        @40 reload(Reload);
-        /// Estimates how much some ranges of keys hold in the whole cluster.
-        @41 usage(AskUsage);
-    } and {
-        /// Does what `join` does, for a caller whose certificate gives it this id.
-        fn join_as(
-            &self,
-            store: StoreId,
-            call: JoinRequest,
-        ) -> impl Future<Output = Result<Joined, Refusal>> {
-            let _ = (store, call);
-            std::future::ready(Err(not_served("join")))
+/// Hands the table of the methods of [`Admin`] to a macro: see [`interface`](crate::interface).
+#[macro_export]
+macro_rules! admin_methods {
+    ($expand:ident, $header:tt) => {
+        $expand! {
+            $header
+            /// The store's regions, in the order of their keys.
+            @0 regions(Regions);
+            /// Splits the regions that own the keys, at the keys. The regions made and changed.
+            @1 split(Split);
+            /// Who the store is.
+            @2 info(Info);
+            /// Counters and gauges of the store: one `name value` a line, sorted by name.
+            @3 statistics(Statistics);
+            /// The cluster's stores, in the order of their ids.
+            @4 stores(Stores);
+            /// Makes the caller a store of the cluster. A second call with the same token gives the
+            /// same answer.
+            @5 join(JoinRequest);
+            /// Notes where the cores of a store listen now.
+            @6 announce(Announce);
+            /// Changes who keeps a region: all changes or none. The region after that.
+            @7 change_peers(ChangePeers);
+            /// Makes the region's peer on another store its leader.
+            @8 transfer_leader(TransferLeader);
+            /// The region that a stored key is in.
+            @9 region(FindRegion);
+            /// Another store says how far its logs are. Whether they hold all that it has told
+            /// before.
+            @10 introduce(Introduce);
+            /// How the store's peers of some regions stand.
+            @11 standings(AskStandings);
+            /// The state of the timestamp oracle, if the store leads the system region.
+            @12 timestamp_oracle(AskOracle);
+            /// What the scheduler knows and does. Only the store that leads the system region
+            /// answers this call and those that follow.
+            @13 scheduler(AskScheduler);
+            /// Why a region is where it is.
+            @14 explain_region(ExplainRegion);
+            /// Moves all replicas of a store to other stores, or ends that.
+            @15 drain_store(DrainStore);
+            /// Ends what the scheduler does with a region.
+            @16 cancel_operator(CancelOperator);
+            /// Changes a setting of the scheduler, if one is named. All of them.
+            @17 settings(ChangeSetting);
+            /// Says where a store stands.
+            @18 label_store(LabelStore);
+            /// A step with which the cluster goes on without stores that are lost.
+            @19 recover(Recover);
+            /// Changes the scheduler's rules for ranges of keys. All of them.
+            @20 rules(ChangeRules);
+            /// Spreads the regions of a range of keys, or only says how they are spread.
+            @21 scatter(Scatter);
+            /// Refuses what the change itself would be refused for, and changes nothing. About how
+            /// many regions would move because of it.
+            @22 check_change(CheckChange);
+            /// A store reports the load of its own cores and replicas.
+            @23 load(AskLoad);
+            /// Sets the options of a rule, if one is named. Those of all rules.
+            @24 rule_options(RuleOptions);
+            /// Merges two neighbouring regions.
+            @25 merge(MergeRegions);
+            /// Moves the store's replica of a region to another core.
+            @26 move_to_core(MoveToCore);
+            /// Pins the raw keys of a range within one region, as they are now.
+            @27 open_raw_cursor(OpenRawCursor);
+            /// Reads the next page of those keys.
+            @28 read_raw_cursor(ReadRawCursor, room);
+            /// Changes users, roles or tokens. All of them, if the store leads the system region.
+            @29 access(ChangeAccess);
+            /// How the store is secured.
+            @30 security(AskSecurity);
+            /// The state of the store's scrub, and why its writers are slowed.
+            @31 maintenance(AskMaintenance);
+            /// Lets the store begin a pass of its scrub.
+            @32 scrub(StartScrub);
+            /// The faults that the store knows of first hand.
+            @33 health(AskHealth);
+            /// Why borders of regions were made. It can also give them a cause.
+            @34 borders(BorderCauses);
+            /// Adds or removes the record of an unfinished restore, if one is named. All of them.
+            @35 restores(RecordRestore);
+            /// A step with which the store's replica of a region gets rid of damaged tables.
+            @36 mend(Mend);
+            /// The connections of the store's cores.
+            @37 clients(ListClients);
+            /// Closes connections, but not the caller's.
+            @38 close_clients(CloseClients, room);
+            /// The settings that are in effect on the store.
+            @39 store_settings(AskStoreSettings);
+            /// Lets the store read its file of settings again.
+            @40 reload(Reload);
+            /// Estimates how much some ranges of keys hold in the whole cluster.
+            @41 usage(AskUsage);
         }
-
-        /// Does what `join` or `join_as` does, for a caller that knows these stored formats.
-        #[doc(hidden)]
-        fn join_knowing(
-            &self,
-            store: Option<StoreId>,
-            call: JoinRequest,
-            formats: u64,
-        ) -> impl Future<Output = Result<Joined, Refusal>> {
-            let _ = formats;
-            async move {
-                match store {
-                    Some(store) => self.join_as(store, call).await,
-                    None => self.join(call).await,
-                }
-            }
-        }
-
-        /// Serves `Pinion.enroll`.
-        fn enroll(&self, call: Enroll) -> impl Future<Output = Result<Enrolled, Refusal>> {
-            let _ = call;
-            std::future::ready(Err(not_served("enroll")))
-        }
-    }
+    };
 }
 
-/// Names the interface `Admin`. The variants are its first 23 calls, and get no more.
-#[expect(missing_docs, reason = "each variant is documented at its type")]
-pub enum Admin {
-    Regions(Regions),
-    Split(Split),
-    Info(Info),
-    Statistics(Statistics),
-    Stores(Stores),
-    JoinRequest(JoinRequest),
-    Announce(Announce),
-    ChangePeers(ChangePeers),
-    TransferLeader(TransferLeader),
-    FindRegion(FindRegion),
-    Introduce(Introduce),
-    AskStandings(AskStandings),
-    AskOracle(AskOracle),
-    AskScheduler(AskScheduler),
-    ExplainRegion(ExplainRegion),
-    DrainStore(DrainStore),
-    CancelOperator(CancelOperator),
-    ChangeSetting(ChangeSetting),
-    LabelStore(LabelStore),
-    Recover(Recover),
-    ChangeRules(ChangeRules),
-    Scatter(Scatter),
-    CheckChange(CheckChange),
-}
+admin_methods!(number_methods, (Admin, schema::admin::Client));
+
+/// Names the interface `Admin`.
+#[derive(Clone, Copy, Debug)]
+pub struct Admin;
 
 /// Asks who the store is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

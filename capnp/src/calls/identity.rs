@@ -13,7 +13,8 @@ use pinion_security::{Access, Rights, Secret, UserLimit};
 use pinion_types::StoreId;
 
 /// Names the interface `Pinion`.
-pub enum Bootstrap {}
+#[derive(Clone, Copy, Debug)]
+pub struct Bootstrap;
 
 /// Logs in with a token.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -46,28 +46,22 @@ pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
 #[doc(hidden)]
-pub use lease::{LeasedEdit, Leases};
+pub use lease::{LeasedEdit, Leases, has_line};
 pub use pessimistic::{Cycle, HeldLocks, LockOutcome};
 pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, TIMESTAMPS_MAX};
 pub use scan::ScanKeys;
 
 use crate::Refusal;
-use crate::calls::watch::{NoWatches, WatchService};
+pub use crate::calls::ticket::Ticket;
 use crate::generated::txn_capnp as schema;
 use crate::interface::DecodeError;
-use crate::interface::interface;
-use crate::server::{AnswerRoom, Ticket};
-use pinion_txn::deadlock::Wait;
-use pinion_txn::lease::LeaseCall;
-use pinion_txn::lease::wait_queue::QueueCall;
-use pinion_txn::{Key, Mutation, command};
+use crate::number_methods;
+use pinion_txn::command;
+pub use pinion_txn::deadlock::Wait;
+pub use pinion_txn::lease::LeaseCall;
+pub use pinion_txn::lease::line::LineCall;
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
-use std::rc::Rc;
-use std::time::Duration;
-
-/// A call on a nearly full connection waits so long for a lock at most.
-const CROWDED_LOCK_WAIT: Duration = Duration::from_millis(10);
 
 /// Reads keys.
 pub type Get = InRegion<GetKeys>;
@@ -107,156 +101,76 @@ pub type PrewriteComputed = InRegion<command::ComputedPrewrite>;
 #[doc(hidden)]
 pub type ClaimKeys = InRegion<Claim>;
 
-interface! {
-    /// The calls of transactions, as a store serves them. The inner error says that a rule of
-    /// transactions refused the call; the outer one, that the store did.
-    pub trait TxnService serves TxnKv(schema::txn_kv::Client) by pub(crate) enum TxnCall {
-        /// Reads keys.
-        @0 get(Get, room);
-        /// Reads a range of keys.
-        @1 scan(ScanCall, room);
-        /// Locks the keys that a transaction changes, or changes them at once.
-        @2 prewrite(Prewrite);
-        /// Makes a transaction's locks visible.
-        @3 commit(Commit);
-        /// Rolls the caller's own transaction back.
-        @4 batch_rollback(BatchRollback);
-        /// What became of a transaction.
-        @5 check_txn_status(CheckTxnStatus);
-        /// Whether an async commit is complete.
-        @6 check_secondary_locks(CheckSecondaryLocks);
-        /// Commits or rolls back locks of a transaction.
-        @7 resolve_lock(ResolveLock);
-        /// Prolongs a transaction's life. For how long it lives after its start, in milliseconds.
-        @8 heartbeat(Heartbeat);
-        /// Whether what was read is unchanged.
-        @9 refresh(Refresh);
-        /// Changes keys without a transaction. When that was committed.
-        @10 atomic_write(AtomicWrite);
-        /// The locks in a range of keys.
-        @11 scan_locks(Locks, room);
-        /// Issues timestamps.
-        @12 get_timestamps(GetTimestamps);
-        /// Which transactions and snapshots are still served.
-        @13 safe_points(GetSafePoints);
-        /// Keeps what is visible at a timestamp.
-        @14 set_gc_barrier(GcBarrier);
-        /// Reads keys, each at its own timestamp. Skips those that it would have to wait for.
-        @15 get_each(GetEach, room);
-        /// The timestamp of an earlier state, if the store leads the system region.
-        @16 timestamp_ago(TimestampAgo);
-        /// Trouble with the stores' clocks, if the store leads the system region.
-        @17 clock_report(AskClocks);
-        /// Runs commands of many regions concurrently.
-        @18 each(Commands, room);
-        /// Waits for a command that `each` has left pending.
-        @19 outcome(Ticket, room);
-        /// Takes pessimistic locks, and reads the newest versions.
-        @20 lock_keys(LockKeys);
-        /// Prolongs a transaction's pessimistic locks in a region.
-        @21 renew_locks(RenewLocks);
-        /// Ends a transaction's pessimistic locks in a region.
-        @22 unlock_keys(UnlockKeys);
-        /// Looks for a deadlock, if the store leads the system region.
-        @23 report_wait(Wait);
-        /// A prewrite with changes that the store computes.
-        @24 prewrite_computed(PrewriteComputed);
-        /// Takes the pessimistic locks of free keys.
-        @25 claim_keys(ClaimKeys);
-        /// Asks the lease keeper, if the store leads the system region.
-        @26 lease(LeaseCall) or lock_line(QueueCall) if lease::has_line;
-    }
-    and {
-        /// Serves the interface `Txn` to the connection that has this room, if the store can.
-        fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
-            let _ = room;
-            None
+/// Hands the table of the methods of [`TxnKv`] to a macro: see [`interface`](crate::interface).
+#[macro_export]
+macro_rules! txn_kv_methods {
+    ($expand:ident, $header:tt) => {
+        $expand! {
+            $header
+            /// Reads keys.
+            @0 get(Get, room);
+            /// Reads a range of keys.
+            @1 scan(ScanCall, room);
+            /// Locks the keys that a transaction changes, or changes them at once.
+            @2 prewrite(Prewrite);
+            /// Makes a transaction's locks visible.
+            @3 commit(Commit);
+            /// Rolls the caller's own transaction back.
+            @4 batch_rollback(BatchRollback);
+            /// What became of a transaction.
+            @5 check_txn_status(CheckTxnStatus);
+            /// Whether an async commit is complete.
+            @6 check_secondary_locks(CheckSecondaryLocks);
+            /// Commits or rolls back locks of a transaction.
+            @7 resolve_lock(ResolveLock);
+            /// Prolongs a transaction's life. For how long it lives after its start, in
+            /// milliseconds.
+            @8 heartbeat(Heartbeat);
+            /// Whether what was read is unchanged.
+            @9 refresh(Refresh);
+            /// Changes keys without a transaction. When that was committed.
+            @10 atomic_write(AtomicWrite);
+            /// The locks in a range of keys.
+            @11 scan_locks(Locks, room);
+            /// Issues timestamps.
+            @12 get_timestamps(GetTimestamps);
+            /// Which transactions and snapshots are still served.
+            @13 safe_points(GetSafePoints);
+            /// Keeps what is visible at a timestamp.
+            @14 set_gc_barrier(GcBarrier);
+            /// Reads keys, each at its own timestamp. Skips those that it would have to wait for.
+            @15 get_each(GetEach, room);
+            /// The timestamp of an earlier state, if the store leads the system region.
+            @16 timestamp_ago(TimestampAgo);
+            /// Trouble with the stores' clocks, if the store leads the system region.
+            @17 clock_report(AskClocks);
+            /// Runs commands of many regions concurrently.
+            @18 each(Commands, room);
+            /// Waits for a command that `each` has left pending.
+            @19 outcome(Ticket, room);
+            /// Takes pessimistic locks, and reads the newest versions.
+            @20 lock_keys(LockKeys);
+            /// Prolongs a transaction's pessimistic locks in a region.
+            @21 renew_locks(RenewLocks);
+            /// Ends a transaction's pessimistic locks in a region.
+            @22 unlock_keys(UnlockKeys);
+            /// Looks for a deadlock, if the store leads the system region.
+            @23 report_wait(Wait);
+            /// A prewrite with changes that the store computes.
+            @24 prewrite_computed(PrewriteComputed);
+            /// Takes the pessimistic locks of free keys.
+            @25 claim_keys(ClaimKeys);
+            /// Asks the lease keeper, if the store leads the system region.
+            @26 lease(LeaseCall) or lock_line(QueueCall) if has_line;
         }
-
-        /// Serves the interface `Watch`.
-        fn watches(&self) -> impl WatchService {
-            NoWatches
-        }
-
-        /// Reads a range of keys. A connection calls this in place of [`scan`](Self::scan).
-        #[doc(hidden)]
-        fn scan_flat(
-            &self,
-            call: ScanCall,
-            room: &AnswerRoom,
-        ) -> impl Future<Output = TxnAnswer<FlatPage>> {
-            async { convert_page(self.scan(call, room).await) }
-        }
-
-        /// Announces a call that reads a single key soon, so that the store can prefetch keys
-        /// together.
-        fn expect_read(&self, header: &Header, key: &Key) {
-            let _ = (header, key);
-        }
-
-        /// Answers a get of one key if that needs no waiting. After `None` the connection calls
-        /// [`get`](Self::get).
-        fn get_at_once(&self, call: &Get) -> Option<Found> {
-            let _ = call;
-            None
-        }
-    }
+    };
 }
 
-/// Names the interface `TxnKv`. The variants are its first 16 calls, and get no more.
-#[expect(missing_docs, reason = "each variant is documented at its type")]
-pub enum TxnKv {
-    Get(Get),
-    ScanCall(ScanCall),
-    Prewrite(Prewrite),
-    Commit(Commit),
-    BatchRollback(BatchRollback),
-    CheckTxnStatus(CheckTxnStatus),
-    CheckSecondaryLocks(CheckSecondaryLocks),
-    ResolveLock(ResolveLock),
-    Heartbeat(Heartbeat),
-    Refresh(Refresh),
-    AtomicWrite(AtomicWrite),
-    Locks(Locks),
-    GetTimestamps(GetTimestamps),
-    GetSafePoints(GetSafePoints),
-    GcBarrier(GcBarrier),
-    GetEach(GetEach),
-}
+txn_kv_methods!(number_methods, (TxnKv, schema::txn_kv::Client));
 
-impl TxnCall {
-    /// Lets the call wait for a lock only as long as a commit takes.
-    pub(crate) fn shorten_wait(&mut self) {
-        if let Self::LockKeys(InRegion { header, .. })
-        | Self::Prewrite(InRegion { header, .. })
-        | Self::PrewriteComputed(InRegion { header, .. })
-        | Self::AtomicWrite(InRegion { header, .. }) = self
-        {
-            header.lock_wait = header.lock_wait.min(CROWDED_LOCK_WAIT);
-        }
-    }
-
-    /// The header and the key of a get or a write of a single key.
-    pub(crate) fn single_key(&self) -> Option<(&Header, &Key)> {
-        let (header, mutations) = match self {
-            Self::Get(InRegion { header, command }) => {
-                let [key] = command.keys.as_slice() else { return None };
-                return Some((header, key));
-            }
-            Self::Prewrite(InRegion { header, command }) => (header, &command.mutations),
-            Self::AtomicWrite(InRegion { header, command }) => (header, &command.mutations),
-            _ => return None,
-        };
-        let [Mutation { key, .. }] = mutations.as_slice() else { return None };
-        Some((header, key))
-    }
-}
-
-/// The service of a server without transactions.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NoTxns;
-
-impl TxnService for NoTxns {}
+/// Names the interface `TxnKv`.
+#[derive(Clone, Copy, Debug)]
+pub struct TxnKv;
 
 /// The outcome of a call that may be refused for a reason of transactions.
 pub type TxnAnswer<T> = Result<Result<T, TxnRefusal>, Refusal>;

@@ -16,29 +16,30 @@ pub use pieces::{Advanced, PIECES_MAX, PieceResults, Pieces, ReadPieces, WaitFor
 pub use position::{CatchUp, Keys, LogPlace, Piece, Position};
 
 use crate::generated::watch_capnp as schema;
-use crate::interface::interface;
+use crate::number_methods;
 use std::time::Duration;
 
 /// How long a call waits for a change at most. A reader notices a lost store by the missing answer.
 pub const WAIT_MAX: Duration = Duration::from_secs(1);
 
-interface! {
-    /// The calls of watches, as a store serves them.
-    pub trait WatchService serves Watch(schema::watch::Client) by pub(crate) enum WatchCall {
-        /// The next changes of a range.
-        @0 next(Next, room);
-        /// The next changes of pieces.
-        @1 read(ReadPieces, room);
-        /// Waits until one of some pieces has something to read.
-        @2 wait(WaitForPieces);
-    }
+/// Hands the table of the methods of [`Watch`] to a macro: see [`interface`](crate::interface).
+#[macro_export]
+macro_rules! watch_methods {
+    ($expand:ident, $header:tt) => {
+        $expand! {
+            $header
+            /// The next changes of a range.
+            @0 next(Next, room);
+            /// The next changes of pieces.
+            @1 read(ReadPieces, room);
+            /// Waits until one of some pieces has something to read.
+            @2 wait(WaitForPieces);
+        }
+    };
 }
 
+watch_methods!(number_methods, (Watch, schema::watch::Client));
+
 /// Names the interface `Watch`.
-pub enum Watch {}
-
-/// The service of a server without watches.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NoWatches;
-
-impl WatchService for NoWatches {}
+#[derive(Clone, Copy, Debug)]
+pub struct Watch;

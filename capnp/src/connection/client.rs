@@ -18,9 +18,9 @@ mod size;
 mod watch;
 
 pub use backoff::SharingBackoff;
-pub(crate) use connection::Pending;
+pub use connection::Pending;
 pub use hosted::{RemoteHost, RemoteTransaction};
-pub use link::LinkClient;
+pub use link::LinkConnection;
 pub use load::BulkLoad;
 #[doc(hidden)]
 pub use sharing::PartReply;

@@ -42,11 +42,11 @@ pub enum FrameError {
 }
 
 /// A message's reader over the buffer that it came in.
-pub(crate) type MessageReader<'a> = capnp::message::Reader<NoAllocSliceSegments<'a>>;
+pub type MessageReader<'a> = capnp::message::Reader<NoAllocSliceSegments<'a>>;
 
 /// Bytes that came and are not yet understood. Messages begin on whole words.
 #[derive(Default)]
-pub(crate) struct ReceiveBuffer {
+pub struct ReceiveBuffer {
     words: Vec<Word>,
     /// What came and is not yet taken: `start..end`, in bytes. `start` is a multiple of a word.
     start: usize,
@@ -64,7 +64,7 @@ pub(crate) struct Returned {
 
 impl ReceiveBuffer {
     /// Room for the socket to write to, never empty. Grows as bytes come, not as headers promise.
-    pub(crate) fn spare(&mut self) -> &mut [u8] {
+    pub fn spare(&mut self) -> &mut [u8] {
         if self.start == self.end {
             self.start = 0;
             self.end = 0;
@@ -91,17 +91,19 @@ impl ReceiveBuffer {
     }
 
     /// Bytes of memory that the buffer takes.
-    pub(crate) fn capacity(&self) -> usize {
+    #[inline]
+    pub fn capacity(&self) -> usize {
         self.words.len() * 8
     }
 
     /// Whether it holds so much that it cannot give its memory back.
-    pub(crate) fn holds_much(&self) -> bool {
+    #[inline]
+    pub fn holds_much(&self) -> bool {
         self.end - self.start > BUFFER_KEPT_BYTES_MAX
     }
 
     /// Gives back the memory that earlier messages have needed.
-    pub(crate) fn shrink(&mut self) {
+    pub fn shrink(&mut self) {
         if self.start == self.end {
             *self = Self::default();
         } else if !self.holds_much() && self.capacity() > BUFFER_KEPT_BYTES_MAX {
@@ -118,7 +120,7 @@ impl ReceiveBuffer {
     }
 
     /// The socket wrote `count` bytes to the room.
-    pub(crate) fn filled(&mut self, count: usize) {
+    pub fn filled(&mut self, count: usize) {
         if self.discarding > 0 {
             self.discarding -= count;
             return;
@@ -132,7 +134,7 @@ impl ReceiveBuffer {
 
     /// The length in bytes of the first message, if it is there whole.
     #[inline]
-    pub(crate) fn first(&self, message_bytes_max: usize) -> Result<Option<usize>, FrameError> {
+    pub fn first(&self, message_bytes_max: usize) -> Result<Option<usize>, FrameError> {
         let bytes = &Word::words_to_bytes(&self.words)[self.start..self.end];
         let Some(length) = message_length(bytes, message_bytes_max)? else { return Ok(None) };
         Ok((length <= bytes.len()).then_some(length))
@@ -172,18 +174,18 @@ impl ReceiveBuffer {
 
     /// The first `length` bytes.
     #[inline]
-    pub(crate) fn bytes(&self, length: usize) -> &[u8] {
+    pub fn bytes(&self, length: usize) -> &[u8] {
         &Word::words_to_bytes(&self.words)[self.start..self.start + length]
     }
 
     /// A reader of the first `length` bytes, which `first` found to be a message.
-    pub(crate) fn reader(&self, length: usize) -> capnp::Result<MessageReader<'_>> {
+    pub fn reader(&self, length: usize) -> capnp::Result<MessageReader<'_>> {
         read_message(self.bytes(length))
     }
 
     /// Forgets the first `length` bytes.
     #[inline]
-    pub(crate) fn take(&mut self, length: usize) {
+    pub fn take(&mut self, length: usize) {
         self.start += length;
         assert!(self.start <= self.end, "only what came is taken");
     }
@@ -191,7 +193,7 @@ impl ReceiveBuffer {
 
 /// A reader of one whole message, which begins on a whole word.
 #[inline]
-pub(crate) fn read_message(mut bytes: &[u8]) -> capnp::Result<MessageReader<'_>> {
+pub fn read_message(mut bytes: &[u8]) -> capnp::Result<MessageReader<'_>> {
     let options = ReaderOptions {
         traversal_limit_in_words: Some(bytes.len() / 8 * TRAVERSAL_FACTOR + TRAVERSAL_WORDS_MIN),
         nesting_limit: 64,
@@ -245,7 +247,7 @@ fn answer_id(message: &[u8]) -> Option<u32> {
 
 /// Bytes that are to go and that the socket has not taken yet.
 #[derive(Default)]
-pub(crate) struct SendBuffer {
+pub struct SendBuffer {
     bytes: Vec<u8>,
     /// How many of them the socket has taken.
     taken: usize,
@@ -253,7 +255,7 @@ pub(crate) struct SendBuffer {
 
 impl SendBuffer {
     /// Appends a message.
-    pub(crate) fn push<A: Allocator>(&mut self, message: &Builder<A>) {
+    pub fn push<A: Allocator>(&mut self, message: &Builder<A>) {
         let segments = message.get_segments_for_output();
         let number = |number: usize| {
             u32::try_from(number).expect("segments are bounded by 32 bits").to_le_bytes()
@@ -273,14 +275,14 @@ impl SendBuffer {
 
     /// Makes room for a large message. Doubling would leave much of the buffer unused.
     #[inline]
-    pub(crate) fn reserve_if_large(&mut self, bytes: usize) {
+    pub fn reserve_if_large(&mut self, bytes: usize) {
         if bytes > BUFFER_KEPT_BYTES_MAX && self.len() < bytes {
             self.move_to_new(self.len() + bytes + BUFFER_BYTES);
         }
     }
 
     /// Appends a message of one segment: `words`, then `data` padded to a whole word.
-    pub(crate) fn push_segment<const WORDS: usize>(&mut self, words: [u64; WORDS], data: &[u8]) {
+    pub fn push_segment<const WORDS: usize>(&mut self, words: [u64; WORDS], data: &[u8]) {
         let length = WORDS + data.len().div_ceil(8);
         let end = self.bytes.len() + 8 * (1 + length);
         self.bytes.extend_from_slice(&((length as u64) << 32).to_le_bytes());
@@ -291,7 +293,8 @@ impl SendBuffer {
     }
 
     /// Begins a message of one segment. The caller appends exactly `words` words.
-    pub(crate) fn begin_segment(&mut self, words: usize) -> &mut Vec<u8> {
+    #[inline]
+    pub fn begin_segment(&mut self, words: usize) -> &mut Vec<u8> {
         self.reserve_if_large(8 * words);
         self.bytes.reserve(8 * (1 + words));
         self.bytes.extend_from_slice(&((words as u64) << 32).to_le_bytes());
@@ -299,7 +302,8 @@ impl SendBuffer {
     }
 
     /// Moves the messages of another buffer to the end of this one.
-    pub(crate) fn append(&mut self, other: &mut Self) {
+    #[inline]
+    pub fn append(&mut self, other: &mut Self) {
         if self.bytes.is_empty() {
             return std::mem::swap(self, other);
         }
@@ -308,14 +312,14 @@ impl SendBuffer {
     }
 
     /// Frees the memory, if nothing is left to send.
-    pub(crate) fn shrink(&mut self) {
-        if self.len() == 0 {
+    pub fn shrink(&mut self) {
+        if self.is_empty() {
             *self = Self::default();
         }
     }
 
     /// Frees the memory of large messages that the socket has taken.
-    pub(crate) fn compact(&mut self) {
+    pub fn compact(&mut self) {
         if self.capacity() > BUFFER_KEPT_BYTES_MAX.max(2 * self.len()) {
             self.move_to_new(self.len());
         }
@@ -328,22 +332,31 @@ impl SendBuffer {
     }
 
     /// What the socket has not taken yet.
-    pub(crate) fn pending(&self) -> &[u8] {
+    #[inline]
+    pub fn pending(&self) -> &[u8] {
         &self.bytes[self.taken..]
     }
 
     /// Bytes of memory that the buffer takes.
-    pub(crate) fn capacity(&self) -> usize {
+    #[inline]
+    pub fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
     /// How many bytes the socket has not taken yet.
-    pub(crate) fn len(&self) -> usize {
+    #[inline]
+    pub fn len(&self) -> usize {
         self.bytes.len() - self.taken
     }
 
+    /// Whether the socket has taken everything.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// The socket took `count` bytes.
-    pub(crate) fn taken(&mut self, count: usize) {
+    pub fn taken(&mut self, count: usize) {
         self.taken += count;
         assert!(self.taken <= self.bytes.len(), "a socket takes no more than it was given");
         if self.taken < self.bytes.len() {
@@ -422,7 +435,7 @@ mod tests {
         let (mut sent, mut received) = (SendBuffer::default(), ReceiveBuffer::default());
         sent.push(&message(&"x".repeat(1 << 20)));
         sent.push(&message("next"));
-        while sent.len() > 0 {
+        while !sent.is_empty() {
             let count = std::io::Read::read(&mut sent.pending(), received.spare()).unwrap();
             received.filled(count);
             sent.taken(count);
@@ -471,7 +484,7 @@ mod tests {
             }
             let mut received = ReceiveBuffer::default();
             let mut seen = Vec::new();
-            while sent.len() > 0 {
+            while !sent.is_empty() {
                 let piece = &sent.pending()
                     [..sent.len().min(random.usize(1..1 << (1 + seed % 19)).max(sent.len() / 64))];
                 let count = std::io::Read::read(&mut &*piece, received.spare()).unwrap();

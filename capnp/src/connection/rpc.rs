@@ -8,7 +8,7 @@ use capnp::message::{Builder, HeapAllocator};
 use capnp_rpc::rpc_capnp::{exception, message, return_};
 
 /// A message with room for `words` words in its first segment.
-pub(crate) fn message(words: usize) -> Builder<HeapAllocator> {
+pub fn message(words: usize) -> Builder<HeapAllocator> {
     let words = u32::try_from(words).unwrap_or(u32::MAX).min(1 << 24);
     Builder::new(HeapAllocator::new().first_segment_words(words))
 }
@@ -19,7 +19,7 @@ const EXCEPTION_WORDS: usize = 32;
 const REASON_BYTES_MAX: usize = 4096;
 
 /// An `Abort`: the connection ends, and why.
-pub(crate) fn abort(kind: exception::Type, reason: &str) -> Builder<HeapAllocator> {
+pub fn abort(kind: exception::Type, reason: &str) -> Builder<HeapAllocator> {
     let mut builder = message(EXCEPTION_WORDS + reason.len() / 8);
     let exception = builder.init_root::<message::Builder<'_>>().init_abort();
     write_exception(exception, kind, reason);
@@ -27,11 +27,7 @@ pub(crate) fn abort(kind: exception::Type, reason: &str) -> Builder<HeapAllocato
 }
 
 /// A `Return` with an exception.
-pub(crate) fn exception(
-    answer: u32,
-    kind: exception::Type,
-    reason: &str,
-) -> Builder<HeapAllocator> {
+pub fn exception(answer: u32, kind: exception::Type, reason: &str) -> Builder<HeapAllocator> {
     let mut builder = message(EXCEPTION_WORDS + reason.len() / 8);
     let mut returned = begin_return(&mut builder, answer);
     returned.set_no_finish_needed(true);
@@ -40,17 +36,17 @@ pub(crate) fn exception(
 }
 
 /// A `Return` with a refusal as an exception, for methods whose results have no place for one.
-pub(crate) fn refusal(answer: u32, refusal: &Refusal) -> Builder<HeapAllocator> {
+pub fn refusal(answer: u32, refusal: &Refusal) -> Builder<HeapAllocator> {
     exception(answer, type_of(refusal), &crate::convert::sight::refusal(refusal).to_string())
 }
 
 /// A `Return` that says that the caller lacks a right, and which.
-pub(crate) fn denied(answer: u32, why: &str) -> Builder<HeapAllocator> {
+pub fn denied(answer: u32, why: &str) -> Builder<HeapAllocator> {
     exception(answer, exception::Type::Failed, &format!("{DENIED}{why}"))
 }
 
 /// A `Return` that says that the parameters of the call are not of the schema.
-pub(crate) fn malformed(answer: u32, error: &capnp::Error) -> Builder<HeapAllocator> {
+pub fn malformed(answer: u32, error: &capnp::Error) -> Builder<HeapAllocator> {
     let kind = match error.kind {
         capnp::ErrorKind::Unimplemented => exception::Type::Unimplemented,
         capnp::ErrorKind::Overloaded => exception::Type::Overloaded,
@@ -60,12 +56,12 @@ pub(crate) fn malformed(answer: u32, error: &capnp::Error) -> Builder<HeapAlloca
 }
 
 /// A `Return` that says that the capability has no such method.
-pub(crate) fn no_such_method(answer: u32) -> Builder<HeapAllocator> {
+pub fn no_such_method(answer: u32) -> Builder<HeapAllocator> {
     exception(answer, exception::Type::Unimplemented, "the capability has no such method")
 }
 
 /// A `Return` of a call that its caller gave up.
-pub(crate) fn canceled(answer: u32) -> Builder<HeapAllocator> {
+pub fn canceled(answer: u32) -> Builder<HeapAllocator> {
     let mut builder = message(EXCEPTION_WORDS);
     let mut returned = begin_return(&mut builder, answer);
     returned.set_no_finish_needed(true);
@@ -74,17 +70,14 @@ pub(crate) fn canceled(answer: u32) -> Builder<HeapAllocator> {
 }
 
 /// The beginning of a `Return`.
-pub(crate) fn begin_return(
-    builder: &mut Builder<HeapAllocator>,
-    answer: u32,
-) -> return_::Builder<'_> {
+pub fn begin_return(builder: &mut Builder<HeapAllocator>, answer: u32) -> return_::Builder<'_> {
     let mut returned = builder.init_root::<message::Builder<'_>>().init_return();
     returned.set_answer_id(answer);
     returned
 }
 
 /// The place for the results of a `Return` that keeps nothing for its call.
-pub(crate) fn begin_results(
+pub fn begin_results(
     builder: &mut Builder<HeapAllocator>,
     answer: u32,
 ) -> any_pointer::Builder<'_> {
@@ -94,7 +87,7 @@ pub(crate) fn begin_results(
 }
 
 /// A `Return` whose results are a struct without fields, which a null pointer stands for.
-pub(crate) fn empty(answer: u32) -> Builder<HeapAllocator> {
+pub fn empty(answer: u32) -> Builder<HeapAllocator> {
     let mut builder = message(EXCEPTION_WORDS);
     begin_results(&mut builder, answer);
     builder

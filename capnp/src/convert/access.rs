@@ -27,7 +27,8 @@ fn read_all<I: ExactSizeIterator, T, C: Default + Extend<T>>(
     Ok(all)
 }
 
-pub(crate) fn read_digest(bytes: &[u8]) -> Result<Digest, Refusal> {
+/// Reads the hash of a token.
+pub fn read_digest(bytes: &[u8]) -> Result<Digest, Refusal> {
     bytes.try_into().map(Digest).map_err(|_| Refusal::invalid("a hash has 32 bytes"))
 }
 
@@ -156,7 +157,8 @@ fn write_limits(mut builder: access_table::Builder<'_>, table: &Table) {
     }
 }
 
-pub(crate) fn write_table(mut builder: access_table::Builder<'_>, table: &Table) {
+/// Writes the table of users, roles and tokens.
+pub fn write_table(mut builder: access_table::Builder<'_>, table: &Table) {
     builder.set_version(table.version);
     builder.set_last_store_id(table.last_store.0);
     let mut list = builder.reborrow().init_roles(list_length(table.roles.len()));
@@ -177,7 +179,8 @@ pub(crate) fn write_table(mut builder: access_table::Builder<'_>, table: &Table)
     (0..).zip(&table.revoked).for_each(|(index, content)| list.set(index, &content.0));
 }
 
-pub(crate) fn read_table(reader: access_table::Reader<'_>) -> Result<Table, DecodeError> {
+/// Reads the table of users, roles and tokens.
+pub fn read_table(reader: access_table::Reader<'_>) -> Result<Table, DecodeError> {
     let mut table = Table::default();
     (table.version, table.last_store) = (reader.get_version(), StoreId(reader.get_last_store_id()));
     table.roles = read_all(reader.get_roles()?.iter(), read_role)?;

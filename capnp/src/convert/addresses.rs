@@ -8,14 +8,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 /// Finds the address of a store.
-pub(crate) type Addresses = Rc<dyn Fn(StoreId) -> Option<String>>;
+pub type Addresses = Rc<dyn Fn(StoreId) -> Option<String>>;
 
 thread_local! {
     static LENT: RefCell<Option<Addresses>> = const { RefCell::new(None) };
 }
 
 /// Runs `turn`, whose answers name these addresses.
-pub(crate) fn lend<T>(addresses: &Addresses, turn: impl FnOnce() -> T) -> T {
+pub fn lend<T>(addresses: &Addresses, turn: impl FnOnce() -> T) -> T {
     struct TakeBack;
     impl Drop for TakeBack {
         fn drop(&mut self) {

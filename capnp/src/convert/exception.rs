@@ -9,13 +9,13 @@ use capnp_rpc::rpc_capnp::exception::{Reader, Type};
 use pinion_types::StoreId;
 
 /// The reason in the `Abort` of a store that stops.
-pub(crate) const STOPPING: &str = "the store is stopping; unanswered calls were not executed";
+pub const STOPPING: &str = "the store is stopping; unanswered calls were not executed";
 /// Begins the reason of a `failed` if the caller lacks a right.
-pub(crate) const DENIED: &str = "permission denied: ";
+pub const DENIED: &str = "permission denied: ";
 /// The reason of an `overloaded` on a connection that is ending.
-pub(crate) const RIGHTS_CHANGED: &str = "the rights of this connection have changed: connect again";
+pub const RIGHTS_CHANGED: &str = "the rights of this connection have changed: connect again";
 /// The reason of a `disconnected` for a call that is in flight when its store stops.
-pub(crate) const STOPPED_DURING_CALL: &str =
+pub const STOPPED_DURING_CALL: &str =
     "the store stopped during this call; it may have been executed";
 
 /// The words of the last two reasons that the manual promises.

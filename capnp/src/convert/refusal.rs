@@ -19,7 +19,8 @@ const REGIONS_MAX: u32 = 1024;
 /// The region in an error that is about no region.
 const NO_REGION: RegionId = RegionId(0);
 
-pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
+/// Writes a refusal as the schema's `Error`.
+pub fn write_error(mut builder: Builder<'_>, error: &Refusal) {
     let error = &*super::sight::refusal(error);
     write_message(builder.reborrow(), error);
     if let Some(code) = error.code() {
@@ -29,7 +30,7 @@ pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
 }
 
 /// Writes a [`Refusal::RateLimited`] with a message that names the user and its limit.
-pub(crate) fn write_rate_limited(mut builder: Builder<'_>, message: &str, retry_after: Duration) {
+pub fn write_rate_limited(mut builder: Builder<'_>, message: &str, retry_after: Duration) {
     builder.set_message(message);
     builder.set_code(ErrorCode::RateLimited.name());
     write_kind(builder, &Refusal::RateLimited { retry_after });
@@ -119,7 +120,8 @@ fn write_message(mut builder: Builder<'_>, error: &Refusal) {
     }
 }
 
-pub(crate) fn read_error(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
+/// Reads the schema's `Error`.
+pub fn read_error(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
     let message = text(reader.get_message()?);
     let code = text(reader.get_code()?);
     let Ok(which) = reader.which() else {

@@ -9,8 +9,9 @@ use std::time::Duration;
 /// Most peers that a region on the wire may have: far more than any placement rule asks for.
 const PEERS_MAX: u32 = 64;
 
+/// Reads a column family.
 #[inline]
-pub(crate) fn read_family(
+pub fn read_family(
     family: Result<schema::Family, capnp::NotInSchema>,
 ) -> Result<ColumnFamily, Refusal> {
     match family {
@@ -31,17 +32,22 @@ pub(crate) fn write_family(family: ColumnFamily) -> schema::Family {
     }
 }
 
-pub(crate) fn read_epoch(reader: schema::epoch::Reader<'_>) -> Epoch {
+/// Reads an epoch.
+#[inline]
+pub fn read_epoch(reader: schema::epoch::Reader<'_>) -> Epoch {
     Epoch { conf_ver: reader.get_conf_ver(), version: reader.get_version() }
 }
 
-pub(crate) fn write_epoch(mut builder: schema::epoch::Builder<'_>, epoch: Epoch) {
+/// Writes an epoch.
+#[inline]
+pub fn write_epoch(mut builder: schema::epoch::Builder<'_>, epoch: Epoch) {
     builder.set_conf_ver(epoch.conf_ver);
     builder.set_version(epoch.version);
 }
 
 /// A role that the schema does not have is of a newer store, and nothing to guess at.
-pub(crate) fn read_peer(reader: schema::peer::Reader<'_>) -> Result<Peer, capnp::NotInSchema> {
+#[inline]
+pub fn read_peer(reader: schema::peer::Reader<'_>) -> Result<Peer, capnp::NotInSchema> {
     let role = match reader.get_role()? {
         schema::PeerRole::Voter if reader.get_learner() => PeerRole::Learner,
         schema::PeerRole::Voter => PeerRole::Voter,
@@ -53,7 +59,9 @@ pub(crate) fn read_peer(reader: schema::peer::Reader<'_>) -> Result<Peer, capnp:
     Ok(Peer { id: PeerId(reader.get_id()), store: StoreId(reader.get_store_id()), role })
 }
 
-pub(crate) fn write_peer(mut builder: schema::peer::Builder<'_>, peer: Peer) {
+/// Writes a peer.
+#[inline]
+pub fn write_peer(mut builder: schema::peer::Builder<'_>, peer: Peer) {
     builder.set_id(peer.id.0);
     builder.set_store_id(peer.store.0);
     builder.set_learner(peer.role == PeerRole::Learner);
@@ -66,7 +74,8 @@ pub(crate) fn write_peer(mut builder: schema::peer::Builder<'_>, peer: Peer) {
     });
 }
 
-pub(crate) fn read_region(reader: schema::region::Reader<'_>) -> Result<Region, DecodeError> {
+/// Reads a region.
+pub fn read_region(reader: schema::region::Reader<'_>) -> Result<Region, DecodeError> {
     let peers = reader.get_peers()?;
     if peers.len() > PEERS_MAX {
         return Err(Refusal::invalid(format!("a region with {} peers", peers.len())).into());
@@ -80,7 +89,8 @@ pub(crate) fn read_region(reader: schema::region::Reader<'_>) -> Result<Region, 
     })
 }
 
-pub(crate) fn write_region(mut builder: schema::region::Builder<'_>, region: &Region) {
+/// Writes a region.
+pub fn write_region(mut builder: schema::region::Builder<'_>, region: &Region) {
     builder.set_id(region.id.0);
     builder.set_start(&region.start);
     builder.set_end(&region.end);

@@ -21,16 +21,18 @@ thread_local! {
 }
 
 /// Ends the loan when it is dropped.
-pub(crate) struct Turn;
+pub struct Turn;
 
 impl Drop for Turn {
+    #[inline]
     fn drop(&mut self) {
         LENT.set(None);
     }
 }
 
 /// Until the [`Turn`] ends, errors are written for somebody with these rights.
-pub(crate) fn lend(rights: &Rc<Rights>) {
+#[inline]
+pub fn lend(rights: &Rc<Rights>) {
     LENT.set((!rights.is_monitor()).then(|| rights.clone()));
 }
 
@@ -81,7 +83,7 @@ fn clipped(keys: &Prefixes, start: &[u8], end: &[u8]) -> Option<(Vec<u8>, Vec<u8
 }
 
 /// Narrows a region to what a user sees of it, and returns whether that is anything.
-pub(crate) fn clip(keys: &Prefixes, region: &mut Region) -> bool {
+pub fn clip(keys: &Prefixes, region: &mut Region) -> bool {
     let bounds = clipped(keys, &region.start, &region.end);
     bounds.map(|bounds| (region.start, region.end) = bounds).is_some()
 }

@@ -7,7 +7,7 @@ use super::line::PAUSE;
 use crate::{Cluster, Error, Zone};
 use futures_util::future::{Either, select};
 use pinion_capnp::Client as Connection;
-use pinion_capnp::calls::admin::FindRegion;
+use pinion_capnp::admin::FindRegion;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{compiled_once, now, sleep};
 use pinion_txn::Key;

@@ -5,8 +5,7 @@ use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use crate::{Error, RegionId, StoreId};
 use pinion_capnp::raw::{Each, EachAnswer};
-use pinion_capnp::server::Ticket;
-use pinion_capnp::{Client as Connection, ClientError, Context};
+use pinion_capnp::{Client as Connection, ClientError, Context, Ticket};
 use pinion_runtime::{Instant, now};
 use std::ops::RangeInclusive;
 

@@ -3,8 +3,7 @@
 //! Each waiter at the store takes a call of the connection that the key's owner needs too. So only
 //! the first ones wait there, and the others here, in their order.
 
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, Semaphore, SemaphorePermit, now};
 use pinion_txn::Key;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,7 +17,7 @@ const AT_STORE_MAX: usize = 128;
 pub(crate) struct Lines(RefCell<BTreeMap<Key, Rc<Line>>>);
 
 struct Line {
-    at_store: AnswerRoom,
+    at_store: Semaphore<AT_STORE_MAX>,
     moved: Cell<Instant>,
 }
 
@@ -40,8 +39,7 @@ impl Lines {
     }
 
     pub(super) fn enter(&self, key: &Key) -> Place<'_> {
-        let new =
-            || Rc::new(Line { at_store: AnswerRoom::new(AT_STORE_MAX), moved: Cell::new(now()) });
+        let new = || Rc::new(Line { at_store: Semaphore::default(), moved: Cell::new(now()) });
         let line = self.0.borrow_mut().entry(key.clone()).or_insert_with(new).clone();
         Place { lines: self, key: key.clone(), line }
     }
@@ -49,8 +47,8 @@ impl Lines {
 
 impl Place<'_> {
     /// Waits until the waiter may ask the store. It may for as long as it keeps the result.
-    pub(super) async fn turn(&self) -> TakenRoom {
-        self.line.at_store.take(1).await
+    pub(super) async fn turn(&self) -> SemaphorePermit {
+        self.line.at_store.acquire().await
     }
 
     /// When a waiter of this client last got the key, or the first one came.

@@ -15,9 +15,8 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
-use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::{Found, LockOutcome};
-use pinion_runtime::{Instant, compiled_once, now};
+use pinion_runtime::{Instant, SemaphorePermit, compiled_once, now};
 use pinion_security::Rights;
 use pinion_txn::command::{LockKeys, Newest};
 use pinion_txn::deadlock::{Deadlock, Wait};
@@ -387,7 +386,7 @@ impl<'a> Waiting<'a> {
 
     /// Waits behind the client's other waiters for a key. A transaction that may have locks does
     /// not, because the deadlock detector must hear of its wait.
-    async fn line_up(&mut self, key: Option<&Key>) -> Result<Option<TakenRoom>, Error> {
+    async fn line_up(&mut self, key: Option<&Key>) -> Result<Option<SemaphorePermit>, Error> {
         let Transaction { locking, snapshot, patience, .. } = self.transaction;
         let Some(key) = key.filter(|_| locking.state.borrow().is_none()) else { return Ok(None) };
         locking.ask_for(self.transaction, &[]);

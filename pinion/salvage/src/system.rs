@@ -6,7 +6,7 @@ use crate::replay::tree_key;
 use crate::report::{Loss, Report};
 use bytes::Bytes;
 use pinion_backup::ClusterRecords;
-use pinion_capnp::system_records::{
+use pinion_capnp_server::system_records::{
     ClusterSettings, MalformedRecord, PlacementRules, SystemRecord as _, TimestampBound,
     UnsplitRules, decode_table,
 };

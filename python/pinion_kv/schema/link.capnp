@@ -10,41 +10,6 @@ using Common = import "common.capnp";
 using Raw = import "raw.capnp";
 using Txn = import "txn.capnp";
 
-struct LinkHello {
-  # Who opens a link, and to whom.
-
-  clusterId @0 :UInt64;
-  # The sender's cluster. Another one than the receiver's is `clusterNotMatch`.
-
-  fromStoreId @1 :UInt64;
-  # The sender. Neither 0 nor the receiver itself.
-
-  fromCore @2 :UInt16;
-  # The core of the sender that speaks on this link.
-
-  toStoreId @3 :UInt64;
-  # Whom the sender means to reach. Another store is `storeNotMatch`.
-
-  addresses @4 :List(Text);
-  # Where each core of the sender listens, in the order of the cores.
-
-  knownFormats @5 :UInt64;
-  # The formats that the sender reads, as in `FormatSet`. It must know those of the cluster, and
-  # those of release 0.4.0.
-}
-
-struct LinkAnswer {
-  union {
-    link @0 :Link;
-    # The receiver is who it was taken for.
-
-    error @1 :Common.Error;
-  }
-
-  formats @2 :UInt64;
-  # The formats that the receiver has recorded, as in `FormatSet`.
-}
-
 interface Link {
   # One core of a store speaks to one core of another.
 
@@ -237,7 +202,7 @@ struct Frame {
 
   rows @0 :Data;
   payloads @1 :Data;
-  # capnp/src/calls/link/frame.rs describes the bytes.
+  # capnp/server/src/link/frame.rs describes the bytes.
 
   liveStoreId @2 :UInt64;
   life @3 :UInt64;

@@ -6,7 +6,7 @@
 
 using Raw = import "raw.capnp".Raw;
 using Admin = import "admin.capnp".Admin;
-using Link = import "link.capnp";
+using Common = import "common.capnp";
 using Txn = import "txn.capnp".Txn;
 using TxnKv = import "txn.capnp".TxnKv;
 using Watch = import "watch.capnp".Watch;
@@ -24,7 +24,7 @@ interface Pinion {
   admin @1 () -> (admin :Admin);
   # Administration.
 
-  link @2 Link.LinkHello -> Link.LinkAnswer;
+  link @2 LinkHello -> LinkAnswer;
   # For stores of the same cluster: what stores say to each other.
 
   txnKv @3 () -> (txnKv :TxnKv);
@@ -98,5 +98,40 @@ interface Pinion {
     certificate @0 :Text;
     authorities @1 :Text;
     # Both in PEM form.
+  }
+
+  struct LinkHello @0x91bde149335eae8f {
+    # Who opens a link, and to whom.
+
+    clusterId @0 :UInt64;
+    # The sender's cluster. Another one than the receiver's is `clusterNotMatch`.
+
+    fromStoreId @1 :UInt64;
+    # The sender. Neither 0 nor the receiver itself.
+
+    fromCore @2 :UInt16;
+    # The core of the sender that speaks on this link.
+
+    toStoreId @3 :UInt64;
+    # Whom the sender means to reach. Another store is `storeNotMatch`.
+
+    addresses @4 :List(Text);
+    # Where each core of the sender listens, in the order of the cores.
+
+    knownFormats @5 :UInt64;
+    # The formats that the sender reads, as in `FormatSet`. It must know those of the cluster, and
+    # those of release 0.4.0.
+  }
+
+  struct LinkAnswer @0xe5ef754489104091 {
+    union {
+      link @0 :Capability;
+      # A `Link` of link.capnp. Clients do not need that file, so this one does not import it.
+
+      error @1 :Common.Error;
+    }
+
+    formats @2 :UInt64;
+    # The formats that the receiver has recorded, as in `FormatSet`.
   }
 }

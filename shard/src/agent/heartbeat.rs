@@ -15,12 +15,12 @@ use crate::options::ShardLimits;
 use crate::region_changes::transfers::{RECEIVING_MAX, SENDING_MAX};
 use crate::replica::{PENDING_LAG, Peer};
 use futures_util::future::{Either, select};
-use pinion_capnp::link::HEARTBEAT_REGIONS_MAX;
+use pinion_capnp_server::link::{HEARTBEAT_REGIONS_MAX, SendReport};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::view::{Digest, Heard, RegionReport, SLOW_WRITE, StoreStatus};
-use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, Step, StepKind, StoreReport};
+use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, Step, StepKind};
 use pinion_types::small_map::SmallSet;
 use pinion_types::{Refusal, RegionId};
 use std::pin::pin;
@@ -152,8 +152,8 @@ impl ClusterAgent {
                 digest: news.digest,
             };
             let (sequence, has_more) = (heartbeat.sequence, heartbeat.has_more);
-            let mut report = Box::new(StoreReport::from(heartbeat));
-            report.load = self.changes.load().take_report();
+            let mut report = Box::new(SendReport(heartbeat.into()));
+            report.0.load = self.changes.load().take_report();
             let reply = self.cluster.ask_system_region(ClusterCall::Heartbeat(report)).await?;
             let Directions { reply, is_hurried, policy, down, .. } = reply.heartbeat()?;
             self.cluster.catch_up().learn_down(&self.core, down);

@@ -8,7 +8,7 @@ use crate::coordinator::RETRY_AFTER;
 use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::records::formats::FormatSet;
-use pinion_capnp::link::{AccessReply, AccessRequest};
+use pinion_capnp_server::link::{AccessReply, AccessRequest};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, pause};
 use pinion_security::{Gate, Mode, ShutOut};

@@ -17,7 +17,7 @@ use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::records::formats::FormatSet;
 use futures_util::lock::Mutex;
-use pinion_capnp::link::KNOWN_FORMATS;
+use pinion_capnp::KNOWN_FORMATS;
 use pinion_engine::formats::Format;
 use pinion_types::{CoreId, Refusal};
 use std::cell::Cell;

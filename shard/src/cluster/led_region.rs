@@ -4,7 +4,7 @@ use crate::cluster::ClusterState;
 use crate::coordinator::Coordinator;
 use crate::replica::Peer;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
+use pinion_capnp_server::link::{Merge, MergeFate, MergeStepKind};
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, StoreId, Term};
 use std::rc::{Rc, Weak};

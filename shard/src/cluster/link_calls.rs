@@ -4,10 +4,10 @@ use crate::cluster::ClusterState;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::records::formats::FormatSet;
 use crate::transport::{ASK_TIMEOUT, Dialer};
-use pinion_capnp::link::{
+use pinion_capnp::{ClientError, JoinRequest, admin};
+use pinion_capnp_server::link::{
     AdoptFormats, AllocateIds, AskSpans, FirstId, HoldRegion, LinkTimestamps,
 };
-use pinion_capnp::{ClientError, JoinRequest, admin};
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
 use pinion_types::{Refusal, StoreId};
@@ -43,7 +43,7 @@ impl ClusterState {
             ClusterCall::Heartbeat(report) => {
                 let reply = timeout(ASK_TIMEOUT, Box::pin(link.ask(&**report))).await;
                 let late = || Err(ClientError::TimedOut(ASK_TIMEOUT));
-                reply.unwrap_or_else(late).map(ClusterReply::Heartbeat)
+                reply.unwrap_or_else(late).map(|answer| ClusterReply::Heartbeat(answer.0))
             }
             ClusterCall::HoldRegion(region) => {
                 link.ask(&HoldRegion(*region)).await.map(|()| ClusterReply::Held)

@@ -15,7 +15,7 @@ use crate::cluster::ClusterState;
 use crate::records::command::{self, Body, Command};
 use crate::records::merge::MergeEntry;
 use crate::replica::Peer;
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::table::KEY_LEN_MAX;
 use pinion_raft::{ConfChange, Entry, MessageKind};

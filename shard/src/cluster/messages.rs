@@ -3,7 +3,7 @@
 
 use crate::cluster::ClusterState;
 use crate::replica::{Peer, is_initial};
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
 
 impl ClusterState {

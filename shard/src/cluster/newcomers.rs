@@ -5,7 +5,7 @@
 //! only a store on the list becomes one.
 
 use crate::core::Core;
-use pinion_capnp::link::LinkHello;
+use pinion_capnp::LinkHello;
 use pinion_types::StoreId;
 
 /// Lists the sender of a hello if it is a member of a region on this core, and returns whether it

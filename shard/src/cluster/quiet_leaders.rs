@@ -9,7 +9,7 @@ use crate::cluster::ClusterState;
 use crate::core::Core;
 use crate::replica::Peer;
 use crate::transport::ASK_TIMEOUT;
-use pinion_capnp::link::{ConfirmTerms, Confirmed};
+use pinion_capnp_server::link::{ConfirmTerms, Confirmed};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
 use pinion_types::map::HashSet;

@@ -13,7 +13,7 @@
 
 use crate::cluster::ClusterState;
 use crate::replica::Peer;
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
 use pinion_types::{Epoch, PeerId};
 

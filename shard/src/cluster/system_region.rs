@@ -10,11 +10,13 @@ use crate::coordinator::{Coordinator, RETRY_AFTER};
 use crate::core::mailbox::NoAnswer;
 use crate::records::formats::FormatSet;
 use crate::replica::stamp::wall_ms;
-use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders, SpansRecord};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
+use pinion_capnp_server::link::{
+    AccessReply, AccessRequest, CleanReport, MarkBorders, SendReport, SpansRecord,
+};
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
-use pinion_scheduler::{Directions, StoreReport};
+use pinion_scheduler::Directions;
 use pinion_types::key::Zone;
 use pinion_types::{Issued, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
@@ -43,7 +45,7 @@ pub(crate) enum ClusterCall {
     /// Sets or removes a GC barrier.
     SetBarrier(GcBarrier),
     /// Says how a store stands, and asks what it is to do.
-    Heartbeat(Box<StoreReport>),
+    Heartbeat(Box<SendReport>),
     /// An administrator is about to change a region.
     HoldRegion(RegionId),
     /// Says whether borders between regions may go.
@@ -254,7 +256,7 @@ async fn dispatch(it: &Coordinator<LedRegion>, call: ClusterCall) -> ClusterAnsw
             it.set_barrier(barrier).await.map(ClusterReply::SafePoints)
         }
         ClusterCall::Heartbeat(report) => {
-            it.take_heartbeat(*report).await.map(ClusterReply::Heartbeat)
+            it.take_heartbeat(report.0).await.map(ClusterReply::Heartbeat)
         }
         ClusterCall::MarkBorders(marks) => {
             it.mark_borders(marks).await.map(|()| ClusterReply::Marked)

@@ -13,7 +13,7 @@ use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms}
 use crate::records::metadata;
 use bytes::Bytes;
 use pinion_capnp::admin::OracleState;
-use pinion_capnp::system_records::{OracleRecord, SystemRecord};
+use pinion_capnp_server::system_records::{OracleRecord, SystemRecord};
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::TimestampOracle;
 use pinion_scheduler::spans::Spans;

@@ -5,7 +5,7 @@ use crate::records::formats::FormatSet;
 use crate::transport::Transport;
 use bytes::Bytes;
 use pinion_capnp::Page;
-use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
+use pinion_capnp_server::link::{Merge, MergeFate, MergeStepKind};
 use pinion_client::{Cluster, Error};
 use pinion_engine::batch::WriteBatch;
 use pinion_types::{Refusal, StoreId, StoreRecord};

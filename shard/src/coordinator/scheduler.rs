@@ -19,7 +19,9 @@ use crate::records::metadata::{self, StoreEntry};
 use bytes::Bytes;
 use merges::ScheduledMerges;
 use operator_log::OperatorLog;
-use pinion_capnp::system_records::{ClusterSettings, PlacementRules, StoreSettings, SystemRecord};
+use pinion_capnp_server::system_records::{
+    ClusterSettings, PlacementRules, StoreSettings, SystemRecord,
+};
 use pinion_runtime::Notify;
 use pinion_scheduler::view::{StoreConfig, StoreState};
 use pinion_scheduler::{ClusterView, Directions, Rule, Settings, StoreReport};

@@ -1,7 +1,7 @@
 //! Counts the calls that leave the cheap route, by reason. A call that stays on it pays nothing.
 
 use super::metrics::{Measured, Sample};
-use pinion_capnp::server::Detour;
+use pinion_capnp_server::Detour;
 use std::cell::Cell;
 
 /// A core's counter for each [`Detour`].

@@ -14,7 +14,7 @@ use crate::records::formats::FormatSet;
 use crate::records::log_positions::Doubts;
 use crate::records::structures::Tombstone;
 use bytes::Bytes;
-use pinion_capnp::server::Activity;
+use pinion_capnp_server::Activity;
 use pinion_engine::RegionSurvey;
 use pinion_engine::volume::Volume;
 use pinion_runtime::cold::join_all;

@@ -13,7 +13,7 @@ use crate::core::slow_calls::{SlowCall, SlowLog};
 use crate::core::waits::{self, Waits, Watching};
 use pinion_capnp::RawCall;
 use pinion_capnp::admin::CallTimes;
-use pinion_capnp::server::{Detour, Pool};
+use pinion_capnp_server::{Detour, Pool};
 use pinion_runtime::{Instant, now};
 use pinion_types::Refusal;
 use std::cell::{Cell, OnceCell, RefCell};

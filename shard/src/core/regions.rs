@@ -4,7 +4,7 @@ use crate::core::router::{Route, Router};
 use crate::records::structures::{ALL_PEERS, Tombstone};
 use crate::replica::Peer;
 use crate::replica::roster::Roster;
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_engine::log::Log;
 use pinion_txn::LockTable;
 use pinion_types::map::{HashMap, HashSet};

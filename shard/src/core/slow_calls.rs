@@ -6,7 +6,7 @@
 use crate::core::Core;
 use crate::core::metrics::{CallKind, Metrics};
 use crate::core::waits::{Parts, Waits};
-use pinion_capnp::server::CallerId;
+use pinion_capnp_server::CallerId;
 use pinion_runtime::{Instant, now};
 use pinion_types::{CoreId, RegionId};
 use std::cell::{Cell, OnceCell};

@@ -1,7 +1,7 @@
 //! The work that waits for the core's loop. Any part of the core may add to it.
 
 use crate::replica::Peer;
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_runtime::{Instant, Notify};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

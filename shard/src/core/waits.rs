@@ -7,7 +7,7 @@
 
 use crate::core::metrics::Metrics;
 use crate::replica::{Ending, EntryTimes};
-use pinion_capnp::server::CallerId;
+use pinion_capnp_server::CallerId;
 use pinion_runtime::{Instant, now};
 use pinion_types::{Outcome, RegionId};
 use std::cell::Cell;

@@ -14,7 +14,7 @@ use crate::core::Core;
 use crate::driver::Driver;
 use crate::replica::Peer;
 use crate::replica::storage::{kind_byte, raft_entry};
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_engine::log::LogEntry;
 use pinion_engine::{Scrubbed, TableScrub};
 use pinion_raft::{Entry, Message, MessageKind};

@@ -12,7 +12,7 @@ use crate::cluster::message_checks::may_be_member;
 use crate::cluster::stale_peer::{answer_for_merged, is_inquiry};
 use crate::driver::Driver;
 use crate::replica::{Peer, Sender, is_initial};
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_raft::MessageKind;
 use pinion_types::CoreId;
 use pinion_types::small_map::SmallMap;

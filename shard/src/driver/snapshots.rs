@@ -3,7 +3,7 @@
 use crate::driver::Driver;
 use crate::error::ShardError;
 use crate::replica::{Peer, Persist};
-use pinion_capnp::link::SnapshotKey;
+use pinion_capnp_server::link::SnapshotKey;
 use pinion_types::Refusal;
 use std::rc::Rc;
 

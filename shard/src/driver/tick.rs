@@ -3,7 +3,7 @@
 use crate::core::Core;
 use crate::driver::Driver;
 use crate::replica::Peer;
-use pinion_capnp::link::Liveness;
+use pinion_capnp_server::link::Liveness;
 use pinion_types::{CoreId, StoreId};
 use std::rc::Rc;
 

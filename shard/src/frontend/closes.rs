@@ -6,7 +6,7 @@
 
 use log::Level;
 use pinion_capnp::frame::FrameError;
-use pinion_capnp::server::{ConnectionError, Crowded};
+use pinion_capnp_server::{ConnectionError, Crowded};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{Instant, now, sleep, spawn};
 use std::cell::Cell;

@@ -2,7 +2,7 @@
 
 use crate::frontend::closes::Closes;
 use crate::frontend::services::server::CoreServer;
-use pinion_capnp::server::{Activity, Pool};
+use pinion_capnp_server::{Activity, Pool};
 use std::cell::{OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 

@@ -5,7 +5,7 @@
 //! prefetches for all. This only affects speed.
 
 use crate::frontend::Frontend;
-use pinion_capnp::server::ReadyGets;
+use pinion_capnp_server::ReadyGets;
 use pinion_engine::tree::{Get, touch_gets};
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, RegionId};

@@ -11,7 +11,7 @@ use crate::records::meta::Meta;
 use crate::records::structures::Structures;
 use crate::records::{metadata, value};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::system_records::{SystemRecord as _, TimestampBound};
+use pinion_capnp_server::system_records::{SystemRecord as _, TimestampBound};
 use pinion_engine::batch::WriteBatch;
 use pinion_engine::{EngineOptions, NewTree, Opening};
 use pinion_runtime::fs;

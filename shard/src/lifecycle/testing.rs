@@ -11,7 +11,7 @@ use crate::options::ShardLimits;
 use crate::records::garbage::GarbageFilter;
 use crate::replica::Proposal;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::{AdminService, RawService};
+use pinion_capnp_server::{AdminService, RawService};
 use pinion_engine::EngineOptions;
 use pinion_engine::batch::WriteBatch;
 use pinion_engine::tree::{CompactionFilter as _, IterOptions, Verdict, Watermarks};

@@ -17,7 +17,7 @@ use crate::reads::Reads;
 use crate::records::value;
 use crate::replica::Peer;
 use pinion_capnp::overload::gives_way;
-use pinion_capnp::server::{Detour, PlainCalls, PlainGet};
+use pinion_capnp_server::{Detour, PlainCalls, PlainGet};
 use pinion_engine::table::SharedReads;
 use pinion_engine::tree::SmallRead;
 use pinion_runtime::{Instant, now, should_yield};

@@ -6,7 +6,7 @@
 //! only when the connection has room for it.
 
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerRoom, TakenRoom};
 use pinion_runtime::{Instant, now};
 use pinion_types::Refusal;
 use std::cell::Cell;

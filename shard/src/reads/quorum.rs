@@ -6,7 +6,7 @@ use crate::reads::read_rounds::Question;
 use crate::reads::read_rounds::ReadCheck;
 use crate::replica::Peer;
 use futures_util::future::join_all;
-use pinion_capnp::link::Confirmed;
+use pinion_capnp_server::link::Confirmed;
 use pinion_runtime::now;
 use pinion_types::Refusal;
 use std::rc::Rc;

@@ -13,7 +13,7 @@ use crate::reads::Reads;
 use crate::replica::Peer;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
-use pinion_capnp::link::ConfirmTerms;
+use pinion_capnp_server::link::ConfirmTerms;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, Notify, now, yield_now};
 use pinion_types::map::HashSet;

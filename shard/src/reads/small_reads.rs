@@ -4,7 +4,7 @@
 //! never give its turns back, so nobody waits for one: without a turn, a call reads in a task and
 //! one key after the other (see [`disk_reads`](super::disk_reads)).
 
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerRoom, TakenRoom};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{HeldBlocks, SmallRead, Tree};
 use pinion_types::ColumnFamily;

@@ -1,7 +1,7 @@
 //! Messages for peers that are moving to another core. They wait here until the move has ended.
 //! Raft would bear their loss, but a lost vote or read costs its region a second.
 
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_types::RegionId;
 use pinion_types::small_map::SmallMap;
 use std::cell::{Cell, RefCell};

@@ -31,7 +31,7 @@ use crate::region_changes::Inner;
 use crate::region_changes::RegionChanges;
 use crate::replica::Peer;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
+use pinion_capnp_server::link::{Merge, MergeFate, MergeStepKind};
 use pinion_engine::StagedMerge;
 use pinion_types::{Refusal, Region, RegionId, StoreId};
 use std::rc::Rc;

@@ -8,7 +8,7 @@ use crate::records::meta::Meta;
 use crate::region_changes::RegionChanges;
 use crate::replica::locks::read_locks;
 use crate::replica::{Peer, Persist};
-use pinion_capnp::link::{RegionMessage, SnapshotChunk, SnapshotKey, SnapshotOffer};
+use pinion_capnp_server::link::{RegionMessage, SnapshotChunk, SnapshotKey, SnapshotOffer};
 use pinion_engine::NewTree;
 use pinion_types::Refusal;
 use std::rc::Rc;

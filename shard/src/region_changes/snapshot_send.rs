@@ -16,8 +16,8 @@ use crate::region_changes::RegionChanges;
 use crate::region_changes::transfers::SENDING_MAX;
 use crate::replica::Peer;
 use crate::replica::storage::Made;
-use pinion_capnp::link;
-use pinion_capnp::link::SnapshotOffer;
+use pinion_capnp_server::link;
+use pinion_capnp_server::link::SnapshotOffer;
 use pinion_raft::{Message, Snapshot, SnapshotMetadata};
 use pinion_runtime::{SemaphorePermit, TaskQueue, spawn_in};
 use pinion_types::{PeerId, Refusal};
@@ -166,7 +166,7 @@ impl RegionChanges {
         let sending = self.snapshots.begin_sending().ok_or(SendError::Busy)?;
         let begun = pinion_runtime::now();
         let sent = async {
-            let there = link.ask(&offer).await.map_err(|error| asked(store, error))?;
+            let there = link.ask(&offer).await.map_err(|error| asked(store, error))?.0;
             let sent = send_files(self, &link, key, &files, &there).await;
             sent.map_err(|error| asked(store, error))?;
             link.ask(&link::SnapshotDone(key)).await.map_err(|error| asked(store, error))

@@ -13,7 +13,7 @@ use crate::region_changes::RegionChanges;
 use crate::region_changes::split_flush::flush_replicas;
 use crate::replica::{Applying, Past, Peer, Proposal};
 use pinion_capnp::RegionInfo;
-use pinion_capnp::link::MarkBorders;
+use pinion_capnp_server::link::MarkBorders;
 use pinion_engine::NewTree;
 use pinion_scheduler::merge::SplitCause;
 use pinion_types::cold_sort::ColdSort as _;

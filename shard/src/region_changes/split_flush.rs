@@ -9,7 +9,7 @@ use crate::error::ShardError;
 use crate::replica::Peer;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use pinion_capnp::link::FlushRegion;
+use pinion_capnp_server::link::FlushRegion;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{compiled_once, now};
 use pinion_types::{Refusal, Region, RegionId, StoreId};

@@ -2,7 +2,7 @@
 
 use crate::core::regions::Regions;
 use crate::region_changes::transfer_limits::TransferLimits;
-use pinion_capnp::link::{RegionMessage, SnapshotChunk, SnapshotKey};
+use pinion_capnp_server::link::{RegionMessage, SnapshotChunk, SnapshotKey};
 use pinion_engine::{IncomingSnapshot, RegionSnapshot};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;

@@ -5,7 +5,7 @@
 
 use crate::repair::Repairer;
 use pinion_capnp::admin::Standing;
-use pinion_capnp::link::SnapshotKey;
+use pinion_capnp_server::link::SnapshotKey;
 
 /// Has the peers replaced that have lacked room for a while, if their regions can do without them.
 pub(super) async fn replace_outdated(repairer: &Repairer) {

@@ -6,7 +6,7 @@
 use super::Transport;
 use crate::records::formats::FormatSet;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use pinion_capnp::link::AskFeatures;
+use pinion_capnp_server::link::AskFeatures;
 use pinion_runtime::time::timeout;
 use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};

@@ -3,8 +3,8 @@
 
 use super::Transport;
 use crate::records::formats::FormatSet;
-use pinion_capnp::link::RecordFormats;
-use pinion_capnp::{ClientError, LinkClient};
+use pinion_capnp::ClientError;
+use pinion_capnp_server::link::{LinkClient, RecordFormats};
 use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{CoreId, Refusal, StoreId};
 use std::cell::{Cell, RefCell};

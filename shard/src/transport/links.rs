@@ -2,8 +2,8 @@
 
 use super::{Dialer, Event, Transport};
 use futures_util::FutureExt as _;
-use pinion_capnp::link::KNOWN_FORMATS;
-use pinion_capnp::{LinkBudget, LinkHello, LinkLimits, LinkSender};
+use pinion_capnp::{KNOWN_FORMATS, LinkHello};
+use pinion_capnp_server::{LinkBudget, LinkLimits, LinkSender};
 use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{Refusal, StoreId};
 use std::cell::{Cell, RefCell};

@@ -8,7 +8,7 @@
 
 use super::{Event, Transport};
 use crate::replica::roster::{Roster, StoreLiveness};
-use pinion_capnp::link::Liveness;
+use pinion_capnp_server::link::Liveness;
 use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};

@@ -3,7 +3,7 @@
 //! A link acknowledges its messages at once, so that one stalled core holds up no other. So its
 //! window does not bound what waits in that core's mailbox.
 
-use pinion_capnp::link::RegionMessage;
+use pinion_capnp_server::link::RegionMessage;
 use pinion_types::CoreId;
 use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;

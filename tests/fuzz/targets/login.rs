@@ -1,13 +1,13 @@
 //! A connection of a secure store on which any bytes come before a login:
-//! capnp/tests/connections/garbage/play.rs says how bytes become a conversation.
+//! capnp/server/tests/connections/garbage/play.rs says how bytes become a conversation.
 
 #![no_main]
 
-#[path = "../../../capnp/tests/connections/memory.rs"]
+#[path = "../../../capnp/server/tests/connections/memory.rs"]
 mod memory;
-#[path = "../../../capnp/tests/connections/garbage/play.rs"]
+#[path = "../../../capnp/server/tests/connections/garbage/play.rs"]
 mod play;
-#[path = "../../../capnp/tests/connections/receiver.rs"]
+#[path = "../../../capnp/server/tests/connections/receiver.rs"]
 mod receiver;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

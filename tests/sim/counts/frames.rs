@@ -2,7 +2,7 @@
 
 use pinion_capnp::RequestLimits;
 use pinion_capnp::interface::Call as _;
-use pinion_capnp::link::{Frame, RegionMessage};
+use pinion_capnp_server::link::{Frame, RegionMessage};
 use pinion_raft::{Entry, Message, MessageKind};
 use pinion_sim::bytes_freed_by;
 use pinion_types::{Peer, PeerId};

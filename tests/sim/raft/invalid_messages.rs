@@ -3,9 +3,9 @@
 
 use crate::support::cluster::{Cluster, Store};
 use crate::support::scenario::{Story, region_of};
-use pinion_capnp::client::{Client, ClientError, LinkClient};
-use pinion_capnp::link::Frame;
-use pinion_capnp::{LinkHello, Refusal, RegionMessage, admin};
+use pinion_capnp::client::{Client, ClientError};
+use pinion_capnp::{LinkHello, Refusal, admin};
+use pinion_capnp_server::link::{Frame, LinkClient, RegionMessage};
 use pinion_raft::{Entry, Message, MessageKind};
 use pinion_runtime::sim::{Config, run};
 use pinion_shard::testing::{self, PeerState};
@@ -28,7 +28,7 @@ struct Liar<'a> {
 impl Liar<'_> {
     async fn hello(&self, from: StoreId) -> LinkHello {
         LinkHello {
-            known_formats: pinion_capnp::link::KNOWN_FORMATS,
+            known_formats: pinion_capnp::KNOWN_FORMATS,
             cluster: self.client.ask(&admin::Info).await.unwrap().cluster,
             from,
             from_core: CoreId(0),
@@ -126,7 +126,7 @@ fn the_only_voter_is_neither_removed_nor_led_by_others() {
             );
             let hello = liar.hello(Store::id(1)).await;
             let link = LinkClient::connect(cluster.stores[0].address(), &hello).await.unwrap();
-            let all_ids = pinion_capnp::link::AllocateIds { count: u64::MAX / 2 };
+            let all_ids = pinion_capnp_server::link::AllocateIds { count: u64::MAX / 2 };
             let refused = link.ask(&all_ids).await.unwrap_err();
             assert!(refused.to_string().contains("the number of new ids"), "{refused}");
             let term = liar.victim().term;

@@ -12,8 +12,7 @@ use crate::support::store::{QUORUM_READS, limits};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::raw::{Each, Progress, RegionOperations};
-use pinion_capnp::server::Ticket;
-use pinion_capnp::{ClientError, Context, Operation, OperationKind};
+use pinion_capnp::{ClientError, Context, Operation, OperationKind, Ticket};
 use pinion_client::{
     At, Error, OperationResult, Operations, PeerChange, PeerChangeKind, Refusal, Timestamp, Zone,
 };

@@ -3,12 +3,13 @@
 
 use crate::support::client::{connect_patiently, with_three_stores};
 use crate::support::cluster::Cluster;
+use pinion_capnp::LinkHello;
 use pinion_capnp::admin::JoinRequest;
-use pinion_capnp::link::LinkHello;
-use pinion_capnp::{LinkLimits, LinkSender};
+use pinion_capnp_server::link::SendReport;
+use pinion_capnp_server::{LinkLimits, LinkSender};
 use pinion_runtime::sim::{Config, run};
+use pinion_scheduler::Heartbeat;
 use pinion_scheduler::view::{Digest, Heard, RegionReport, StoreStatus};
-use pinion_scheduler::{Heartbeat, StoreReport};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, CoreId, Epoch, Peer, PeerId, Region, RegionId, StoreId, Term};
 use std::time::Duration;
@@ -52,7 +53,7 @@ fn test_concurrent_handle_region_3c() {
                 let join = JoinRequest { token, addresses: addresses.clone() };
                 let from = admin.ask(&join).await.unwrap().store;
                 let hello = LinkHello {
-                    known_formats: pinion_capnp::link::KNOWN_FORMATS,
+                    known_formats: pinion_capnp::KNOWN_FORMATS,
                     cluster: client.id(),
                     from,
                     from_core: CoreId(0),
@@ -75,10 +76,10 @@ fn test_concurrent_handle_region_3c() {
                     digest,
                     ..Heartbeat::default()
                 };
-                answers.push(async move { link.ask(&StoreReport::from(heartbeat)).await });
+                answers.push(async move { link.ask(&SendReport(heartbeat.into())).await });
             }
             for answer in futures_util::future::join_all(answers).await {
-                assert_eq!(answer.unwrap().reply.heard, Heard::GoOn);
+                assert_eq!(answer.unwrap().0.reply.heard, Heard::GoOn);
             }
             let stores = client.scheduler().await.unwrap().stores;
             let led: Vec<u64> = stores[1..].iter().map(|store| store.leaders).collect();

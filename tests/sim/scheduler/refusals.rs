@@ -4,11 +4,11 @@
 use crate::support::client::{connect_patiently, with_three_stores};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::regions::next_oracle;
+use pinion_capnp::LinkHello;
 use pinion_capnp::admin::{self, DrainStore, JoinRequest};
-use pinion_capnp::client::LinkClient;
-use pinion_capnp::link::LinkHello;
+use pinion_capnp_server::link::{LinkClient, SendReport};
 use pinion_runtime::sim::{Config, run};
-use pinion_scheduler::{Heartbeat, StoreReport};
+use pinion_scheduler::Heartbeat;
 use pinion_types::{CoreId, StoreId};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ async fn wake_replaced_scheduler(cluster: &Cluster<'_>) {
     let place = next_oracle(cluster, None).await;
     let (connection, sender) = (cluster.client(place).await, (place + 1) % 3);
     let hello = LinkHello {
-        known_formats: pinion_capnp::link::KNOWN_FORMATS,
+        known_formats: pinion_capnp::KNOWN_FORMATS,
         cluster: connection.ask(&admin::Info).await.unwrap().cluster,
         from: Store::id(sender),
         from_core: CoreId(0),
@@ -26,7 +26,7 @@ async fn wake_replaced_scheduler(cluster: &Cluster<'_>) {
     };
     let link = LinkClient::connect(cluster.stores[place].address(), &hello).await.unwrap();
     let heartbeat = Heartbeat { store: hello.from, sequence: 1, ..Heartbeat::default() };
-    let report = StoreReport::from(heartbeat);
+    let report = SendReport(heartbeat.into());
     link.ask(&report).await.unwrap();
     cluster.stores[place].host.pause();
     let replace = async {

@@ -6,9 +6,10 @@ use capnp::traits::HasTypeId as _;
 use capnp_rpc::rpc_capnp::{message, return_};
 use futures_util::{AsyncReadExt as _, AsyncWriteExt as _};
 use pinion_capnp::generated::{
-    admin_capnp, link_capnp, pinion_capnp as bootstrap, raw_capnp, txn_capnp, watch_capnp,
+    admin_capnp, pinion_capnp as bootstrap, raw_capnp, txn_capnp, watch_capnp,
 };
 use pinion_capnp::{Client as Connection, RawCall, RawRequest};
+use pinion_capnp_server::generated::link_capnp;
 use pinion_client::{
     At, ChangeRules, ChangeSetting, Changes, Cluster, Operation, Operations, RuleOptions, Scan,
     StoreId, TxnOptions, TxnRange, WatchFrom, WatchRange,

@@ -202,13 +202,13 @@ fn a_store_that_is_cut_off_stops_serving_users() {
 
 #[test]
 fn a_store_speaks_only_for_itself_and_not_after_its_removal() {
-    use pinion_capnp::link::{Frame, Liveness};
-    use pinion_capnp::{LinkClient, LinkHello};
+    use pinion_capnp::LinkHello;
+    use pinion_capnp_server::link::{Frame, LinkClient, Liveness};
     with_secure_stores(1, 4, async |cluster, admin| {
         let (address, third) = (cluster.stores[0].address(), of(Kind::Store(StoreId(3)), ""));
         let addresses = vec![cluster.stores[2].address().to_string()];
         let hello = |from| LinkHello {
-            known_formats: pinion_capnp::link::KNOWN_FORMATS,
+            known_formats: pinion_capnp::KNOWN_FORMATS,
             cluster: admin.id(),
             from: StoreId(from),
             to: StoreId(1),
@@ -291,13 +291,13 @@ fn wrong_tokens_are_slow_and_strangers_are_sent_away() {
 
 #[test]
 fn nothing_is_sent_to_a_store_whose_key_is_revoked() {
-    use pinion_capnp::link::Frame;
-    use pinion_capnp::{LinkClient, LinkHello};
+    use pinion_capnp::LinkHello;
+    use pinion_capnp_server::link::{Frame, LinkClient};
     with_secure(1, async |cluster, admin| {
         let (cluster_id, own) = (admin.id(), gates()[0].credentials().clone());
         let addresses = vec![cluster.stores[0].address().to_string()];
         let (from, to, rest) = (StoreId(1), StoreId(2), LinkHello::default());
-        let known_formats = pinion_capnp::link::KNOWN_FORMATS;
+        let known_formats = pinion_capnp::KNOWN_FORMATS;
         let hello = LinkHello { cluster: cluster_id, from, to, addresses, known_formats, ..rest };
         let open =
             async || LinkClient::connect_with(cluster.stores[1].address(), &hello, &own).await;

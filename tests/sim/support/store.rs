@@ -1,8 +1,8 @@
 //! A store on a simulated host: cores that listen, sizes so small that a second sees what takes a
 //! real store days.
 
-use pinion_capnp::server::AnswerRoom;
-use pinion_capnp::{Limits, RawCall, RawRequest, RawService};
+use pinion_capnp::{Limits, RawCall, RawRequest};
+use pinion_capnp_server::{AnswerRoom, RawService};
 use pinion_engine::log::LogConfig;
 use pinion_engine::tree::TreeOptions;
 use pinion_engine::{EngineOptions, Statistics};

@@ -28,6 +28,7 @@ const CLIENT_WORDS: usize = 29;
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(missing_docs, reason = "admin.capnp describes the orders")]
 pub enum ClientOrder {
     #[default]
     Load,
@@ -45,12 +46,17 @@ pub enum ClientOrder {
 pub struct ListClients {
     /// The core and the number of one connection.
     pub connection: Option<(CoreId, u64)>,
+    /// The name of the user.
     pub user: String,
+    /// The name that the client has given.
     pub name: String,
     /// The port 0 stands for any port.
     pub address: Option<SocketAddr>,
+    /// Whether the connections of stores count.
     pub with_stores: bool,
+    /// Whether closed connections count.
     pub with_closed: bool,
+    /// The order of the answer.
     pub order: ClientOrder,
     /// 0 is no limit.
     pub limit: u32,
@@ -66,16 +72,18 @@ pub struct CloseClients(pub ListClients);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientList {
+    /// The connections, up to the limit.
     pub clients: Vec<ClientInfo>,
     /// How many connections match, with those beyond the limit.
     pub matches: u64,
+    /// The cores that have not answered.
     pub silent_cores: Vec<CoreId>,
 }
 
-/// A connection; admin.capnp describes the fields. Its texts are printable.
+/// A connection. Its texts are printable.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
+#[expect(missing_docs, reason = "admin.capnp describes the fields")]
 pub struct ClientInfo {
     /// The store that serves the connection. It is not sent, so the asking end sets it.
     pub store: StoreId,
@@ -101,7 +109,7 @@ pub struct ClientInfo {
 
 /// The beginning of a name, with `\xNN` for each byte that is not part of a printable character.
 /// Applying it again changes nothing.
-pub(crate) fn client_name(bytes: &[u8]) -> String {
+pub fn client_name(bytes: &[u8]) -> String {
     let mut name = String::new();
     let mut rest = &bytes[..bytes.len().min(2 * NAME_BYTES_MAX)];
     while let Some(chunk) = rest.utf8_chunks().next() {
@@ -157,11 +165,13 @@ impl ListClients {
             || !self.name.is_empty()
     }
 
-    pub(crate) fn rows_max(&self) -> usize {
+    /// The rows of the answer at most.
+    pub fn rows_max(&self) -> usize {
         if self.limit == 0 { CLIENTS_MAX } else { CLIENTS_MAX.min(self.limit as usize) }
     }
 
-    pub(crate) fn matches(&self, address: Option<SocketAddr>, user: &str, name: &str) -> bool {
+    /// Whether a connection passes the filters.
+    pub fn matches(&self, address: Option<SocketAddr>, user: &str, name: &str) -> bool {
         let is_at = |wanted: SocketAddr| {
             address.is_some_and(|it| it == wanted || (it.ip(), 0) == (wanted.ip(), wanted.port()))
         };
@@ -206,7 +216,7 @@ impl ClientInfo {
     }
 
     /// Clients come before stores, whose connections carry the load of many clients.
-    pub(crate) fn rank(&self, order: ClientOrder) -> (bool, u64, u64) {
+    pub fn rank(&self, order: ClientOrder) -> (bool, u64, u64) {
         let load = self.calls_per_second.saturating_mul(CALL_BYTES);
         let figure = match order {
             ClientOrder::Load => load.saturating_add(self.bytes_per_second),

@@ -207,14 +207,16 @@ fn read_replica(
     })
 }
 
-pub(crate) fn write_load(mut there: schema::store_load::rates::Builder<'_>, load: Load) {
+/// Writes the load of a replica or a region.
+pub fn write_load(mut there: schema::store_load::rates::Builder<'_>, load: Load) {
     there.set_processor_us(load.processor_us);
     there.set_serving_us(load.serving_us);
     there.set_reads(load.reads);
     there.set_writes(load.writes);
 }
 
-pub(crate) fn read_load(there: schema::store_load::rates::Reader<'_>) -> Load {
+/// Reads the load of a replica or a region.
+pub fn read_load(there: schema::store_load::rates::Reader<'_>) -> Load {
     let mut load = Load::default();
     (load.processor_us, load.serving_us) = (there.get_processor_us(), there.get_serving_us());
     (load.reads, load.writes) = (there.get_reads(), there.get_writes());

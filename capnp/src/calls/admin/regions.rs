@@ -214,7 +214,7 @@ impl Call for ChangePeers {
 }
 
 /// Writes what is to become of a region's peers.
-pub(crate) fn write_changes(
+pub fn write_changes(
     mut list: struct_list::Builder<'_, schema::peer_change::Owned>,
     changes: &[PeerChange],
 ) {
@@ -231,7 +231,7 @@ pub(crate) fn write_changes(
 
 /// Reads what is to become of a region's peers: at least one change, and one for each store at
 /// most.
-pub(crate) fn read_changes(
+pub fn read_changes(
     list: struct_list::Reader<'_, schema::peer_change::Owned>,
 ) -> Result<Vec<PeerChange>, DecodeError> {
     if list.is_empty() || list.len() > PEERS_MAX {

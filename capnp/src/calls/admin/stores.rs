@@ -68,7 +68,7 @@ impl Call for JoinRequest {
 
     fn write(&self, mut params: schema::join_request::Builder<'_>) {
         params.set_token(self.token);
-        params.set_known_formats(crate::calls::link::KNOWN_FORMATS);
+        params.set_known_formats(crate::KNOWN_FORMATS);
         let addresses = params.init_addresses(list_length(self.addresses.len()));
         write_addresses(addresses, &self.addresses);
     }

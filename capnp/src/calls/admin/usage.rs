@@ -4,7 +4,6 @@ use super::schema;
 use crate::Refusal;
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, check_length, list_length, too_large};
-use crate::generated::link_capnp::measure_request;
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 use capnp::{primitive_list, struct_list};
@@ -45,16 +44,7 @@ pub struct AskUsage {
     pub is_of_user: bool,
 }
 
-/// Asks another store for the parts of some ranges that its own replicas hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Measure {
-    /// Its ranges are sorted stored keys, and do not overlap.
-    pub usage: AskUsage,
-    /// Whether followers are left out.
-    pub leaders_only: bool,
-}
-
-/// The answer to [`AskUsage`] and to [`Measure`].
+/// The answer to [`AskUsage`] and to `Link.measure`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageReport {
     /// One for each range that was asked for, or for each part that was measured.
@@ -75,24 +65,26 @@ impl AskUsage {
     /// Bytes of all their bounds at most.
     pub const BYTES_MAX: usize = 1 << 20;
 
-    fn of(ranges: Vec<Range<Vec<u8>>>, params: schema::usage_request::Reader<'_>) -> Self {
-        Self {
-            ranges,
+    /// Reads a call that has at most so many ranges, and so many bytes in their bounds.
+    pub fn read_within(
+        params: schema::usage_request::Reader<'_>,
+        count_max: u32,
+        bytes_max: usize,
+    ) -> Result<Self, DecodeError> {
+        Ok(Self {
+            ranges: read_ranges(params.get_ranges()?, count_max, bytes_max)?,
             sample_bytes: params.get_sample_bytes(),
             waste_sample_bytes: params.get_waste_sample_bytes(),
             is_of_user: false,
-        }
+        })
     }
-}
-
-impl Measure {
-    /// Ranges of one call at most.
-    pub const RANGES_MAX: u32 = 4096;
 }
 
 impl UsageReport {
     /// Samples of one answer at most.
     pub const SAMPLES_MAX: usize = 8192;
+    /// Missing ranges of one answer at most.
+    pub const MISSING_MAX: u32 = 4096;
 }
 
 fn write_range(mut builder: schema::usage_range::Builder<'_>, range: &Range<Vec<u8>>) {
@@ -161,29 +153,7 @@ impl Call for AskUsage {
         params: schema::usage_request::Reader<'_>,
         _: &RequestLimits,
     ) -> Result<Self, DecodeError> {
-        let ranges = read_ranges(params.get_ranges()?, Self::RANGES_MAX, Self::BYTES_MAX)?;
-        Ok(Self::of(ranges, params))
-    }
-}
-
-impl Call for Measure {
-    type Params = measure_request::Owned;
-    type Answer = UsageReport;
-
-    fn write(&self, mut params: measure_request::Builder<'_>) {
-        params.set_leaders_only(self.leaders_only);
-        self.usage.write(params.init_usage());
-    }
-
-    fn read(params: measure_request::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
-        let usage = params.get_usage()?;
-        let ranges = read_ranges(usage.get_ranges()?, Self::RANGES_MAX, usize::MAX)?;
-        let is_sorted = ranges.is_sorted_by(|first, next| first.end <= next.start);
-        if !is_sorted || ranges.iter().any(Range::is_empty) {
-            return Err(Refusal::invalid("the ranges to measure overlap, or are empty").into());
-        }
-        let usage = AskUsage::of(ranges, usage);
-        Ok(Self { usage, leaders_only: params.get_leaders_only() })
+        Self::read_within(params, Self::RANGES_MAX, Self::BYTES_MAX)
     }
 }
 
@@ -225,7 +195,7 @@ impl Answer for UsageReport {
             schema::usage_answer::Error(error) => return Ok(Err(read_error(error?)?)),
         };
         let mut report = Self {
-            missing: read_ranges(estimate.get_missing()?, Measure::RANGES_MAX, usize::MAX)?,
+            missing: read_ranges(estimate.get_missing()?, Self::MISSING_MAX, usize::MAX)?,
             silent_stores: read_stores(estimate.get_silent_store_ids()?),
             old_stores: read_stores(estimate.get_old_store_ids()?),
             ..Self::default()

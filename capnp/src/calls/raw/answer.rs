@@ -29,7 +29,7 @@ fn answer_words(answer: &RawAnswer) -> usize {
 }
 
 /// The message that answers the call `question` of `method`.
-pub(crate) fn raw_answer(question: u32, method: RawMethod, answer: &RawAnswer) -> Message {
+pub fn raw_answer(question: u32, method: RawMethod, answer: &RawAnswer) -> Message {
     let mut message = rpc::message(answer_words(answer));
     write_answer(method, answer, rpc::begin_results(&mut message, question));
     message
@@ -57,10 +57,7 @@ pub(crate) fn write_answer(
 }
 
 /// Begins the error of the answer to a call of `method`.
-pub(crate) fn error_of_answer(
-    method: RawMethod,
-    results: any_pointer::Builder<'_>,
-) -> error::Builder<'_> {
+pub fn error_of_answer(method: RawMethod, results: any_pointer::Builder<'_>) -> error::Builder<'_> {
     match method {
         RawMethod::Get => results.init_as::<schema::get_answer::Builder<'_>>().init_error(),
         RawMethod::Batch => results.init_as::<schema::batch_answer::Builder<'_>>().init_error(),

@@ -2,13 +2,13 @@
 
 use super::request::{Check, ttl};
 use super::ttl_ms;
+use crate::Ticket;
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::region::{read_family, write_family};
 use crate::convert::{DecodeError, check_length, list_length, millis32};
 use crate::generated::raw_capnp as schema;
 use crate::interface::{Answer, Call};
 use crate::limits::{RequestLimits, patience};
-use crate::server::Ticket;
 use crate::{
     Context, Operation, OperationKind, OperationResult, Operations, RawCall, RawRequest, Refusal,
     Results,
@@ -71,7 +71,9 @@ impl RegionOperations {
         operation.size_bytes() + OPERATION_BYTES
     }
 
-    pub(crate) fn clear(&mut self) {
+    /// Removes all operations, and keeps the memory.
+    #[inline]
+    pub fn clear(&mut self) {
         self.operations.clear();
         self.contexts.clear();
     }
@@ -84,14 +86,14 @@ impl RegionOperations {
         RawRequest { context, deadline: None, call: self.call(index) }
     }
 
-    pub(crate) fn call(&self, index: usize) -> RawCall {
+    /// The call that does one of the operations alone.
+    pub fn call(&self, index: usize) -> RawCall {
         self.operations.at(index).to_call()
     }
 }
 
 /// Operations for regions that one core leads. They form parts, which end independently.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Each {
     /// The operations. Only the region and the epoch's version of each context are sent.
     pub operations: RegionOperations,

@@ -4,7 +4,8 @@ use crate::OperationKind;
 
 /// A method of `Raw` whose answer is data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RawMethod {
+#[expect(missing_docs, reason = "the schema describes the methods")]
+pub enum RawMethod {
     Get = 0,
     Put = 1,
     Delete = 2,
@@ -20,7 +21,7 @@ pub(crate) enum RawMethod {
 
 impl RawMethod {
     /// All of them, in the order of their numbers.
-    pub(crate) const ALL: [Self; 11] = [
+    pub const ALL: [Self; 11] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -35,13 +36,14 @@ impl RawMethod {
     ];
 
     /// The method of this number, if there is one.
-    pub(crate) fn of(number: u16) -> Option<Self> {
+    #[inline]
+    pub fn of(number: u16) -> Option<Self> {
         Self::ALL.get(usize::from(number)).copied()
     }
 
     /// The method that does one operation of this kind.
     #[inline]
-    pub(crate) fn of_operation(kind: OperationKind<'_>) -> Self {
+    pub fn of_operation(kind: OperationKind<'_>) -> Self {
         match kind {
             OperationKind::Get => Self::Get,
             OperationKind::Put { .. } => Self::Put,
@@ -50,7 +52,8 @@ impl RawMethod {
     }
 
     /// The schema's number of the method.
-    pub(crate) const fn number(self) -> u16 {
+    #[inline]
+    pub const fn number(self) -> u16 {
         self as u16
     }
 }

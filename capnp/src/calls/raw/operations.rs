@@ -137,6 +137,7 @@ impl Operations {
     }
 
     /// Removes all operations and keeps the memory.
+    #[inline]
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
         self.items.clear();

@@ -29,7 +29,9 @@ struct Ttls(Vec<u64>);
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct PageBounds {
+    /// The pairs.
     pub pairs: usize,
+    /// The bytes of their keys and values.
     pub bytes: usize,
 }
 
@@ -163,7 +165,9 @@ impl Pairs {
     }
 
     /// The keys and values as a message has them, and their lengths.
-    pub(crate) fn wire_form(&self) -> (&[u8], &[(u32, u32)]) {
+    #[doc(hidden)]
+    #[inline]
+    pub fn wire_form(&self) -> (&[u8], &[(u32, u32)]) {
         (&self.bytes, &self.lengths)
     }
 }

@@ -39,7 +39,7 @@ macro_rules! envelope {
 }
 
 /// Reads a call's parameters and checks them against the limits.
-pub(crate) fn read_request(
+pub fn read_request(
     method: RawMethod,
     params: any_pointer::Reader<'_>,
     limits: &RequestLimits,
@@ -70,7 +70,7 @@ pub(crate) fn read_request(
 
 /// Reads the parameters of a `get`, `put` or `delete` without a copy: the operation, its context,
 /// and its timeout in milliseconds. A call without a context gets region 0.
-pub(crate) fn read_plain<'a>(
+pub fn read_plain<'a>(
     method: RawMethod,
     params: any_pointer::Reader<'a>,
     limits: &RequestLimits,
@@ -105,7 +105,7 @@ pub(crate) fn read_plain<'a>(
 }
 
 /// Reads a chunk of a bulk load.
-pub(crate) fn read_pairs(
+pub fn read_pairs(
     pairs: capnp::struct_list::Reader<'_, schema::key_value::Owned>,
     family: ColumnFamily,
     ttl_ms: u64,
@@ -331,7 +331,9 @@ fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], Refusal> {
     Ok(key)
 }
 
-pub(crate) fn ttl(ms: u64) -> Option<Duration> {
+/// The time to live of so many milliseconds. On the wire, 0 is for ever.
+#[inline]
+pub fn ttl(ms: u64) -> Option<Duration> {
     (ms > 0).then(|| Duration::from_millis(ms))
 }
 
@@ -405,7 +407,7 @@ macro_rules! write_envelope {
 }
 
 /// Words of memory that a request will take, roughly: enough that its message is of one piece.
-pub(crate) fn request_words(request: &RawRequest) -> usize {
+pub fn request_words(request: &RawRequest) -> usize {
     const FRAME: usize = 48;
     let bytes = match &request.call {
         RawCall::Get { key, .. }

@@ -1,12 +1,12 @@
 //! The call that carries commands for many regions of one core, and its answer.
 
 use super::{Prewrite, ResolveLock, Resolved, read_list};
+use crate::Ticket;
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, list_length, millis32};
 use crate::generated::txn_capnp as schema;
 use crate::interface::{Answer, Call};
 use crate::limits::{RequestLimits, patience};
-use crate::server::Ticket;
 use pinion_txn::command::{CommitPath, Prewritten};
 use pinion_types::{Refusal, TxnRefusal};
 use std::time::Duration;

@@ -95,7 +95,9 @@ impl FlatPage {
         &self.pairs
     }
 
-    pub(crate) fn commits(&self) -> &[Timestamp] {
+    /// The `commit_ts` of each pair.
+    #[inline]
+    pub fn commits(&self) -> &[Timestamp] {
         &self.commits
     }
 

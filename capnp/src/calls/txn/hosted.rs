@@ -1,22 +1,14 @@
 //! Hosted transactions: those that a store runs for its caller, by the interfaces `Txn` and
 //! `Transaction`. `wire` converts their calls and answers.
 
-mod progress;
-pub(crate) mod wire;
-
-#[doc(hidden)]
-pub use progress::Progress;
-pub(crate) use progress::Stage;
+pub mod wire;
 
 use super::{Failure, FlatPage, Found, LeasedEdit, Leases, ScanKeys, TxnPage};
-use futures_util::future::LocalBoxFuture;
-use pinion_security::Rights;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseCall;
 use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Open transactions of a connection at most. It keeps as many ended ones.
@@ -63,7 +55,7 @@ pub struct ReservedCommit {
     pub read_keys: Vec<Key>,
     /// The step that has its changes.
     pub write: Step,
-    /// See [`Transaction::observe`].
+    /// A timestamp from another connection, which the commit must follow.
     pub observed_ts: Timestamp,
 }
 
@@ -86,7 +78,6 @@ pub struct Source {
 
 /// A call of `Transaction`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Reads keys.
     Get(Vec<Key>),
@@ -125,7 +116,6 @@ pub enum Step {
 
 /// A call of `Txn` that needs no `Transaction`. A timestamp of 0 reads the state of now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Single {
     /// Reads keys at a timestamp.
     Get(Vec<Key>, Timestamp, Source),
@@ -165,7 +155,6 @@ pub enum Single {
 
 /// The result of a call that has succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reply {
     /// The versions of keys, and the snapshot's timestamp.
     Found(Vec<Found>, Timestamp),
@@ -196,50 +185,6 @@ pub enum Reply {
 
 /// A call's reply, or why it has none.
 pub type Answer = Result<Reply, Failure>;
-
-/// An answer that is under way. Dropping it says that the connection has ended.
-pub type Promise = LocalBoxFuture<'static, Answer>;
-
-/// Runs the hosted transactions of one connection.
-pub trait Host {
-    /// Begins a transaction. The promise ends when it has its snapshot, or has failed. Of the keys
-    /// that it reads, it locks only those that `rights` may write.
-    fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise);
-
-    /// Does a call within `timeout`, or within the store's default.
-    fn call(&self, call: Single, timeout: Option<Duration>) -> Promise;
-
-    /// The same for a caller with these rights, which decide what a range shows.
-    #[doc(hidden)]
-    fn call_for(&self, call: Single, timeout: Option<Duration>, _rights: &Rights) -> Promise {
-        self.call(call, timeout)
-    }
-}
-
-/// A hosted transaction. Dropping it rolls it back, unless it was told to commit.
-pub trait Transaction {
-    /// Does a step after all earlier ones, whether or not their promises are polled.
-    fn call(&self, step: Step) -> Promise;
-
-    /// Ends the transaction in the place of a write that could not be read.
-    fn fail(&self, refusal: Refusal);
-
-    /// Lets its commit follow a timestamp that the caller has from another connection.
-    #[doc(hidden)]
-    fn observe(&self, _ts: Timestamp) {}
-
-    /// How many tries of its connection had ended before its last one. `None` while it is open.
-    #[doc(hidden)]
-    fn ended_as(&self) -> Option<u64> {
-        None
-    }
-
-    /// How far it has come. A host that serves users with limits must keep this.
-    #[doc(hidden)]
-    fn progress(&self) -> Option<&Progress> {
-        None
-    }
-}
 
 /// Bytes that a change takes in a message, roughly.
 pub fn message_bytes(edit: &Edit) -> usize {

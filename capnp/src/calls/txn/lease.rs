@@ -91,7 +91,7 @@ fn read_ids(
 }
 
 /// Whether the parameters of `lease` are a [`QueueCall`].
-pub(super) fn has_line(params: any_pointer::Reader<'_>) -> bool {
+pub fn has_line(params: any_pointer::Reader<'_>) -> bool {
     params.get_as::<lease_request::Reader<'_>>().is_ok_and(|params| params.has_line())
 }
 

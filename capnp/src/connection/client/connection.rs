@@ -13,13 +13,13 @@ use self::budgets::Budgets;
 use self::outbox::Outbox;
 use super::groups::{Group, Kind, split_reply};
 use super::{ClientError, SharingBackoff};
+use crate::Ticket;
 use crate::connection::frame::{MessageReader, ReceiveBuffer};
 use crate::connection::methods::RAW;
 use crate::connection::rpc;
 use crate::convert::DecodeError;
 use crate::convert::exception::{is_stopping, read_exception};
 use crate::interface::Message;
-use crate::server::Ticket;
 use crate::{RawReply, Refusal};
 use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::{call, cap_descriptor, message, payload, return_};
@@ -43,7 +43,7 @@ const NOTE_WORDS: usize = 32;
 
 /// What a call returned.
 #[derive(Debug)]
-pub(crate) enum Reply {
+pub enum Reply {
     /// A raw call's reply, in place: raw calls are many.
     Raw(RawReply),
     /// A capability.
@@ -471,7 +471,7 @@ impl From<DecodeError> for ClientError {
 }
 
 /// A question that is on its way. Dropping it tells the server that nobody waits.
-pub(crate) struct Pending {
+pub struct Pending {
     shared: Rc<Shared>,
     id: u32,
 }

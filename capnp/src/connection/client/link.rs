@@ -3,28 +3,31 @@
 use super::connection::{self, Pending, Reply, Shared, Target, read_capability};
 use super::identity::{check_store, proved_store};
 use super::{ClientError, answer, capability};
-use crate::LinkHello;
-use crate::calls::link::{Link, write_hello};
+use crate::calls::hello::{LinkHello, write_hello};
 use crate::connection::methods::{PINION, PINION_LINK};
 use crate::convert::refusal::read_error;
-use crate::generated::link_capnp::link_answer;
-use crate::interface::{MESSAGE_WORDS, Method};
+use crate::generated::pinion_capnp::pinion::link_answer;
+use crate::interface::{Interface, MESSAGE_WORDS, Method};
 use capnp_rpc::rpc_capnp::payload;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::spawn;
 use pinion_security::Credentials;
+use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 /// A connection to another store. Clones share it. It is closed at once, whatever is under way,
 /// when the last one is dropped: the other end may be gone without a word, and then what is left to
 /// send would never be taken.
+///
+/// `I` is the interface `Link`, which only `pinion-capnp-server` knows.
 #[derive(Clone)]
-pub struct LinkClient {
+pub struct LinkConnection<I> {
     shared: Rc<Open>,
     link: u32,
     formats: u64,
+    interface: PhantomData<I>,
 }
 
 struct Open(Rc<Shared>);
@@ -35,7 +38,7 @@ impl Drop for Open {
     }
 }
 
-impl LinkClient {
+impl<I: Interface> LinkConnection<I> {
     /// Connects to a core of the store that the hello names. The store may refuse, as data.
     pub async fn connect(address: SocketAddr, hello: &LinkHello) -> Result<Self, ClientError> {
         Self::over(TcpStream::connect(address).await?, hello).await
@@ -68,7 +71,7 @@ impl LinkClient {
             write_hello(params.init_as(), hello);
         })?;
         let (link, formats) = answer(pending.await?)?;
-        Ok(Self { shared, link, formats })
+        Ok(Self { shared, link, formats, interface: PhantomData })
     }
 
     /// The formats that the other store had recorded when the connection was opened.
@@ -78,22 +81,22 @@ impl LinkClient {
     }
 
     /// Makes a call of the interface `Link`.
-    pub async fn ask<C: Method<Link>>(&self, call: &C) -> Result<C::Answer, ClientError> {
+    pub async fn ask<C: Method<I>>(&self, call: &C) -> Result<C::Answer, ClientError> {
         answer(self.begin(call)?.await?)
     }
 
     /// Sends a call off.
-    pub(crate) fn begin<C: Method<Link>>(&self, call: &C) -> Result<Pending, ClientError> {
+    pub fn begin<C: Method<I>>(&self, call: &C) -> Result<Pending, ClientError> {
         super::begin(&self.shared.0, self.link, call)
     }
 
     /// Ends the connection at once, and every call that is under way.
-    pub(crate) fn abort(&self) {
+    pub fn abort(&self) {
         self.shared.0.abort();
     }
 
     /// Whether there is a clone.
-    pub(crate) fn is_shared(&self) -> bool {
+    pub fn is_shared(&self) -> bool {
         Rc::strong_count(&self.shared) > 1
     }
 

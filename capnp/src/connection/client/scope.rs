@@ -70,7 +70,7 @@ impl Scope {
     }
 
     /// The scope in which a store serves a call of low priority.
-    pub(crate) fn of_low_priority() -> Self {
+    pub fn of_low_priority() -> Self {
         Self { settings: Settings { is_low_priority: true, ..Settings::default() }, budget: None }
     }
 

@@ -6,9 +6,11 @@
 use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms};
 use crate::records::metadata;
 use bytes::Bytes;
-use pinion_capnp::link::CleanReport;
-use pinion_capnp::system_records::{self, BarrierRecord, OracleRecord, SystemRecord, TimedBarrier};
 use pinion_capnp::txn::{BARRIERS_MAX, GcBarrier, SafePointsReport};
+use pinion_capnp_server::link::CleanReport;
+use pinion_capnp_server::system_records::{
+    self, BarrierRecord, OracleRecord, SystemRecord, TimedBarrier,
+};
 use pinion_scheduler::safe_points::Barrier;
 use pinion_scheduler::{CleanRanges, SafePoints};
 use pinion_types::key::Zone;

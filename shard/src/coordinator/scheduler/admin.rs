@@ -9,7 +9,7 @@ use pinion_capnp::admin::{
     ChangeRules, ChangeSetting, CheckChange, DefectInfo, Drain, DrainStore, Explained, LabelStore,
     OperatorInfo, Scatter, SchedulerState, SettingState, Spread, StorePlacement,
 };
-use pinion_capnp::system_records::{PlacementRules, StoreSettings, SystemRecord};
+use pinion_capnp_server::system_records::{PlacementRules, StoreSettings, SystemRecord};
 use pinion_scheduler::plan::{Change, ScatterError};
 use pinion_scheduler::settings::{BALANCE_OFF_FOR, SETTINGS, SettingInfo};
 use pinion_scheduler::view::{StoreOverview, StoreState};

@@ -6,7 +6,7 @@ use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion, monotonic};
 use crate::records::metadata;
 use crate::records::value;
 use pinion_capnp::admin::BorderCauses;
-use pinion_capnp::link::MarkBorders;
+use pinion_capnp_server::link::MarkBorders;
 use pinion_engine::batch::WriteBatch;
 use pinion_scheduler::merge::{MergePlanner, SplitCause};
 use pinion_types::{ColumnFamily, Refusal, RegionId};

@@ -4,7 +4,7 @@
 use crate::coordinator::{Coordinator, SystemRegion, monotonic};
 use futures_util::future::select;
 use pinion_capnp::admin::MergeRegions;
-use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
+use pinion_capnp_server::link::{Merge, MergeFate, MergeStepKind};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{pause, sleep};
 use pinion_scheduler::merge::{MergeError, MergePlanner, ReadyMerge};

@@ -3,7 +3,7 @@
 use crate::coordinator::{Coordinator, SystemRegion, damaged};
 use crate::records::metadata;
 use pinion_capnp::admin::RuleOptions;
-use pinion_capnp::system_records::{SystemRecord, UnsplitRules};
+use pinion_capnp_server::system_records::{SystemRecord, UnsplitRules};
 use pinion_scheduler::Settings;
 use pinion_types::Refusal;
 

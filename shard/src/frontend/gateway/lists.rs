@@ -16,8 +16,8 @@ use crate::frontend::request::remote::{Unfinished, deliver_plain, take_skipped_g
 use futures_util::future::join_all;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, Detour, PlainCalls};
 use pinion_capnp::{Client as Connection, Operation, OperationKind, RawRequest};
+use pinion_capnp_server::{AnswerRoom, Detour, PlainCalls};
 use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, now, spawn};
 use std::cell::RefCell;

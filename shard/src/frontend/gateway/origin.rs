@@ -5,7 +5,7 @@
 
 use crate::frontend::gateway::room::ConnectionRoom;
 use pinion_capnp::client::scope::Lane;
-use pinion_capnp::server::{AnswerRoom, Weight};
+use pinion_capnp_server::{AnswerRoom, Weight};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 

@@ -14,10 +14,10 @@ use crate::frontend::request::single::{first_key, request_bytes};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::raw::RegionOperations;
-use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{
     OperationKind, OperationResult, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Results,
 };
+use pinion_capnp_server::AnswerRoom;
 use pinion_client::{Cluster, Error};
 use pinion_runtime::{Instant, boxed, now};
 use pinion_types::key::Zone;

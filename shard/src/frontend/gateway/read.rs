@@ -26,7 +26,7 @@ use crate::frontend::gateway::room::{FREE_BYTES_MAX, Kept, Reservation};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp_server::AnswerRoom;
 use pinion_client::{ClientError, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, boxed, now};
 use pinion_types::Oversized;

@@ -14,7 +14,7 @@
 mod quota;
 
 use self::quota::{Quota, Share};
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerRoom, TakenRoom};
 use std::cell::Cell;
 use std::rc::Rc;
 

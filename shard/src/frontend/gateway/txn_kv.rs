@@ -11,12 +11,12 @@ use crate::frontend::gateway::{Gateway, refusal};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Answer, Call, Method};
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{
     FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanLocks, TxnCommand,
     TxnKv, answer_of,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
+use pinion_capnp_server::{AnswerRoom, TakenRoom};
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_txn::command::{

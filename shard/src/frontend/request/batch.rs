@@ -2,8 +2,8 @@
 
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::raw::{Each, EachAnswer};
-use pinion_capnp::server::{CallerId, Detour};
 use pinion_capnp::{Context, Operation, OperationKind};
+use pinion_capnp_server::{CallerId, Detour};
 use pinion_runtime::Instant;
 use pinion_types::Refusal;
 use std::ops::Range;

@@ -7,7 +7,7 @@
 use crate::core::Core;
 use crate::core::metrics::CallKind;
 use crate::replica::Ending;
-use pinion_capnp::server::CallerId;
+use pinion_capnp_server::CallerId;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};

@@ -17,7 +17,7 @@ use crate::frontend::Frontend;
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer};
-use pinion_capnp::server::{CallerId, Detour, PlainCalls};
+use pinion_capnp_server::{CallerId, Detour, PlainCalls};
 use pinion_runtime::{Instant, spawn};
 use pinion_types::Refusal;
 use std::pin::pin;

@@ -27,7 +27,7 @@ use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{Ending, EndingSender, Endings, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, CallerId, Detour, TakenRoom};
+use pinion_capnp_server::{AnswerRoom, CallerId, Detour, TakenRoom};
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::LazyCell;

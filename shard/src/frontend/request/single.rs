@@ -22,8 +22,8 @@ use crate::core::Core;
 use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::reads::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
-use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
+use pinion_capnp_server::AnswerRoom;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Refusal, RegionId};
 

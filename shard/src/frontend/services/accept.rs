@@ -7,7 +7,7 @@ use crate::frontend::services::spread::Spreader;
 use crate::frontend::services::tunnel;
 use crate::places::{Place, Places};
 use futures_util::future::{Either, select};
-use pinion_capnp::server::Pool;
+use pinion_capnp_server::Pool;
 use pinion_engine::{ShortageWaits, WaitingStep};
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::time::timeout;

@@ -13,20 +13,18 @@ use crate::region_changes::relocate;
 use crate::repair::mend;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::admin::{
-    AdminService, Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
-    AskSecurity, AskStandings, AskStoreSettings, CancelOperator, ChangeAccess, ChangePeers,
-    ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion, Explained,
-    FindRegion, HealthReport, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore,
-    MaintenanceState, MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState,
-    RawCursorPage, ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Reload, Rule,
-    RuleOptions, Scatter, SchedulerState, SecurityState, SettingState, SettingsReport, Split,
-    Spread, Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, TransferLeader,
+    Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler, AskSecurity,
+    AskStandings, AskStoreSettings, AskUsage, BorderCauses, CancelOperator, ChangeAccess,
+    ChangePeers, ChangeRules, ChangeSetting, CheckChange, ClientList, CloseClients, Drain,
+    DrainStore, ExplainRegion, Explained, FindRegion, HealthReport, Info, Introduce, Introduced,
+    JoinRequest, Joined, LabelStore, ListClients, MaintenanceState, Mend, Mended, MergeRegions,
+    MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage, ReadRawCursor,
+    RecordRestore, Recover, RegionInfo, RegionPage, Regions, Reload, Rule, RuleOptions, Scatter,
+    SchedulerState, SecurityState, SettingState, SettingsReport, Split, SplitCause, Spread,
+    Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, TransferLeader, UsageReport,
 };
-use pinion_capnp::admin::{AskUsage, UsageReport};
-use pinion_capnp::admin::{BorderCauses, Mend, Mended, RecordRestore, SplitCause};
-use pinion_capnp::admin::{ClientList, CloseClients, ListClients};
 use pinion_capnp::identity::{Enroll, Enrolled};
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp_server::{AdminService, AnswerRoom};
 use pinion_runtime::Instant;
 use pinion_security::Table;
 use pinion_types::cold_sort::ColdSort as _;

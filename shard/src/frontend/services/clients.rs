@@ -3,7 +3,7 @@
 use crate::frontend::Frontend;
 use futures_util::future::join_all;
 use pinion_capnp::admin::{ClientList, ListClients};
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp_server::AnswerRoom;
 use pinion_runtime::{compiled_once, now};
 use pinion_types::CoreId;
 use std::time::Duration;

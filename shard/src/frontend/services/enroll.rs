@@ -3,7 +3,7 @@
 use crate::cluster::system_region::ClusterCall;
 use crate::frontend::Frontend;
 use pinion_capnp::identity::{Enroll, Enrolled};
-use pinion_capnp::link::{AccessReply, AccessRequest};
+use pinion_capnp_server::link::{AccessReply, AccessRequest};
 use pinion_security::audit::Event;
 use pinion_security::{Authority, Certificate, Gate, Kind, Subject};
 use pinion_types::{Refusal, StoreId};

@@ -3,7 +3,7 @@
 
 use crate::frontend::closes::Reason;
 use futures_util::future::{Either, select};
-use pinion_capnp::server::turn_away;
+use pinion_capnp_server::turn_away;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::time::timeout;

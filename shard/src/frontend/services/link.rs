@@ -7,16 +7,17 @@ use crate::frontend::Frontend;
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::split_flush::flush_follower;
-use pinion_capnp::admin::{Measure, UsageReport};
-use pinion_capnp::link::{
+use pinion_capnp::LinkHello;
+use pinion_capnp::admin::UsageReport;
+use pinion_capnp::txn::{GcBarrier, SafePointsReport};
+use pinion_capnp_server::LinkService;
+use pinion_capnp_server::link::{
     AccessReply, AccessRequest, AdoptFormats, AllocateIds, AskFeatures, AskSpans, CleanReport,
     ClusterFormats, ConfirmTerms, Confirmed, Features, FirstId, FlushRegion, Frame, HoldRegion,
-    LinkHello, LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, ReadIndex,
-    ReadIndexAt, RecordFormats, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer,
-    SpansRecord, Taken,
+    LinkTimestamps, MarkBorders, Measure, MergeFate, MergeStep, ReadIndex, ReadIndexAt,
+    ReceivedFiles, RecordFormats, ReportAnswer, SendReport, SnapshotAbort, SnapshotChunk,
+    SnapshotDone, SnapshotOffer, SpansRecord, Taken,
 };
-use pinion_capnp::txn::{GcBarrier, SafePointsReport};
-use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::{Issued, Refusal, StoreId};
 
 impl LinkService for Frontend {
@@ -64,8 +65,8 @@ impl LinkService for Frontend {
         Ok(quiet_leaders::answer(&self.cluster, &question).await)
     }
 
-    async fn snapshot_offer(&self, offer: SnapshotOffer) -> Result<Vec<(u64, u64)>, Refusal> {
-        self.changes.snapshot_offered(offer).await
+    async fn snapshot_offer(&self, offer: SnapshotOffer) -> Result<ReceivedFiles, Refusal> {
+        self.changes.snapshot_offered(offer).await.map(ReceivedFiles)
     }
 
     async fn snapshot_chunk(&self, chunk: SnapshotChunk) -> Result<(), Refusal> {
@@ -94,8 +95,9 @@ impl LinkService for Frontend {
         self.cluster.cluster_call(ClusterCall::SetBarrier(barrier)).await?.safe_points()
     }
 
-    async fn store_report(&self, report: StoreReport) -> Result<Directions, Refusal> {
-        self.cluster.cluster_call(ClusterCall::Heartbeat(Box::new(report))).await?.heartbeat()
+    async fn store_report(&self, report: SendReport) -> Result<ReportAnswer, Refusal> {
+        let reply = self.cluster.cluster_call(ClusterCall::Heartbeat(Box::new(report))).await?;
+        reply.heartbeat().map(ReportAnswer)
     }
 
     async fn merge_step(&self, step: MergeStep) -> Result<MergeFate, Refusal> {

@@ -4,8 +4,8 @@ use crate::core::metrics::CallKind;
 use crate::frontend::Frontend;
 use crate::frontend::request::{lookup, plain, route, shared, single};
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, Detour, PlainCalls, ReadyGets};
-use pinion_capnp::{RawAnswer, RawRequest, RawService};
+use pinion_capnp::{RawAnswer, RawRequest};
+use pinion_capnp_server::{AnswerRoom, Detour, PlainCalls, RawService, ReadyGets};
 use pinion_types::Refusal;
 use std::pin::pin;
 

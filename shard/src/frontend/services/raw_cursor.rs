@@ -9,7 +9,7 @@ use crate::reads::raw_cursors::PageLimits;
 use pinion_capnp::admin::{
     OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
 };
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp_server::AnswerRoom;
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, RegionId};
 

@@ -10,7 +10,7 @@ use crate::frontend::services::handshakes::{Handshakes, Unserved};
 use crate::options::AcceptLimits;
 use futures_util::future::Either;
 use pinion_capnp::Limits;
-use pinion_capnp::server::{Pool, Services, serve_from};
+use pinion_capnp_server::{Pool, Services, serve_from};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{compiled_once, spawn};
 use pinion_security::{Session, Stream};

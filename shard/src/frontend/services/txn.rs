@@ -51,9 +51,6 @@ use crate::frontend::request::route::{
 };
 use crate::frontend::services::watch::Watches;
 use crate::replica::Peer;
-use pinion_capnp::link::CleanReport;
-use pinion_capnp::server::{AnswerRoom, Ticket};
-use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
     ClockReport, CommandResult, Commands, Commit, Cycle, FlatPage, FlatScan, Found, GcBarrier, Get,
@@ -62,8 +59,10 @@ use pinion_capnp::txn::{
     Refresh, RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo,
     TxnCommand, TxnPage, UnlockKeys, answer_of, convert_page,
 };
-use pinion_capnp::watch::WatchService;
-use pinion_capnp::{TxnAnswer, TxnService};
+use pinion_capnp::{Ticket, TxnAnswer};
+use pinion_capnp_server::hosted::Host;
+use pinion_capnp_server::link::CleanReport;
+use pinion_capnp_server::{AnswerRoom, TxnService, WatchService};
 use pinion_runtime::boxed;
 use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};

@@ -19,11 +19,10 @@ use crate::frontend::Frontend;
 use crate::replica::Peer;
 use futures_util::future::{Either, select};
 use pinion_capnp::interface::AnswerOf;
-use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::watch::{
     Advanced, Event, Next, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces,
-    WatchService,
 };
+use pinion_capnp_server::{AnswerRoom, WatchService};
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::pin::pin;

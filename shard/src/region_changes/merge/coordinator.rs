@@ -6,7 +6,7 @@ use crate::records::merge::MergeEntry;
 use crate::replica::{Peer, Proposal};
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
+use pinion_capnp_server::link::{Merge, MergeFate, MergeStepKind};
 use pinion_runtime::{now, sleep};
 use pinion_types::{Refusal, StoreId};
 use std::rc::Rc;

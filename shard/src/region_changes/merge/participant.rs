@@ -8,7 +8,7 @@ use crate::region_changes::RegionChanges;
 use crate::replica::feed::Tail;
 use crate::replica::{Peer, Proposal};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::link::{Merge, MergeFate, MergeStep, MergeStepKind};
+use pinion_capnp_server::link::{Merge, MergeFate, MergeStep, MergeStepKind};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use pinion_types::{Epoch, Refusal, RegionId, StoreId};

@@ -3,7 +3,7 @@
 mod reserved;
 mod results;
 
-pub(crate) use results::Results;
+pub use results::Results;
 
 use super::{Begin, Reservation, ReservedCommit, Single, Source, Step};
 use crate::RequestLimits;
@@ -36,12 +36,16 @@ use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_types::{Oversized, Refusal, Timestamp};
 use std::time::Duration;
 
-pub(crate) const TXN: u64 = txn::Client::TYPE_ID;
-pub(crate) const BEGIN: u16 = 0;
-pub(crate) const TXN_GET: u16 = 1;
+/// The id of the interface `Txn`.
+pub const TXN: u64 = txn::Client::TYPE_ID;
+/// The number of `Txn.begin`.
+pub const BEGIN: u16 = 0;
+/// The number of `Txn.get`.
+pub const TXN_GET: u16 = 1;
 pub(crate) const TXN_SCAN: u16 = 2;
 pub(crate) const ATOMIC_WRITE: u16 = 3;
-pub(crate) const REGIONS: u16 = 4;
+/// The number of `Txn.regions`.
+pub const REGIONS: u16 = 4;
 pub(crate) const DELETE_RANGE: u16 = 5;
 pub(crate) const OUTCOME: u16 = 6;
 pub(crate) const RESERVE: u16 = 7;
@@ -49,20 +53,27 @@ pub(crate) const LEASE: u16 = 8;
 pub(crate) const TXN_COMMIT: u16 = 9;
 pub(crate) const LEASED_KEYS: u16 = 10;
 
-pub(crate) const TRANSACTION: u64 = transaction::Client::TYPE_ID;
+/// The id of the interface `Transaction`.
+pub const TRANSACTION: u64 = transaction::Client::TYPE_ID;
 pub(crate) const GET: u16 = 0;
 pub(crate) const SCAN: u16 = 1;
-pub(crate) const WRITE: u16 = 2;
-pub(crate) const COMMIT: u16 = 3;
+/// The number of `Transaction.write`.
+pub const WRITE: u16 = 2;
+/// The number of `Transaction.commit`.
+pub const COMMIT: u16 = 3;
 pub(crate) const ROLLBACK: u16 = 4;
-pub(crate) const LOCK: u16 = 5;
+/// The number of `Transaction.lock`.
+pub const LOCK: u16 = 5;
 pub(crate) const RESTART: u16 = 6;
-pub(crate) const LOCK_FREE: u16 = 7;
+/// The number of `Transaction.lockFree`.
+pub const LOCK_FREE: u16 = 7;
 pub(crate) const BEGIN_SCAN: u16 = 8;
 pub(crate) const END_SCAN: u16 = 9;
 
 impl Begin {
-    pub(crate) fn read(params: Reader<'_>) -> capnp::Result<Self> {
+    /// Reads the parameters of `Txn.begin`.
+    #[inline]
+    pub fn read(params: Reader<'_>) -> capnp::Result<Self> {
         let params: begin_request::Reader<'_> = params.get_as()?;
         let timeout = Duration::from_millis(params.get_timeout_ms().into());
         Ok(Self {
@@ -97,13 +108,16 @@ impl Begin {
 }
 
 impl Source {
-    pub(crate) fn new(from_replica: bool, age_max_ms: u32) -> Self {
+    /// The options as the wire has them.
+    #[inline]
+    pub fn new(from_replica: bool, age_max_ms: u32) -> Self {
         Self { from_replica, age_max: Duration::from_millis(age_max_ms.into()) }
     }
 }
 
 impl Step {
-    pub(crate) fn read(
+    /// Reads the parameters of a method of `Transaction`.
+    pub fn read(
         method: u16,
         params: Reader<'_>,
         limits: &RequestLimits,
@@ -163,7 +177,8 @@ impl Step {
     }
 
     /// The `observedTs` of a commit.
-    pub(crate) fn read_observed_ts(params: Reader<'_>) -> Timestamp {
+    #[inline]
+    pub fn read_observed_ts(params: Reader<'_>) -> Timestamp {
         Timestamp(params.get_as().map_or(0, commit_params::Reader::get_observed_ts))
     }
 
@@ -232,7 +247,7 @@ impl Step {
 
 impl Single {
     /// The call, and how long its caller waits.
-    pub(crate) fn read(
+    pub fn read(
         method: u16,
         params: Reader<'_>,
         limits: &RequestLimits,
@@ -299,7 +314,8 @@ impl Single {
     }
 
     /// The call `Txn.get`.
-    pub(crate) fn of_get(keys: Vec<Key>, at: Timestamp, source: Source, reserves: bool) -> Self {
+    #[inline]
+    pub fn of_get(keys: Vec<Key>, at: Timestamp, source: Source, reserves: bool) -> Self {
         if reserves && at == Timestamp::ZERO {
             let options: Begin = Begin { from_replica: source.from_replica, ..Begin::default() };
             return Self::FirstGet(keys, options);

@@ -4,9 +4,8 @@ use super::caller::Remote;
 use super::plain::Route;
 use super::transaction::Setting;
 use super::{Responder, Shared, time_for};
-use pinion_capnp::txn::hosted::{
-    self, Answer, Begin, Progress, Promise, Reply, ReservedCommit, Step, Transaction as _,
-};
+use pinion_capnp::txn::hosted::{Answer, Begin, Reply, ReservedCommit, Step};
+use pinion_capnp_server::hosted::{self, Progress, Promise, Transaction as _};
 use pinion_client::{Refusal, Timestamp};
 use pinion_runtime::{Instant, now};
 use pinion_security::Rights;

@@ -2,8 +2,8 @@
 
 use super::caller::Remote;
 use super::large::{Line, SMALL_BYTES_MAX};
-use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::{LeasedEdit, ScanKeys};
+use pinion_capnp_server::TakenRoom;
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Key, Mutation};

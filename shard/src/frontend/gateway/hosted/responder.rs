@@ -2,8 +2,9 @@
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::gateway::room::Kept;
-use pinion_capnp::server::AnswerRoom;
-use pinion_capnp::txn::hosted::{Answer, Promise, Reply};
+use pinion_capnp::txn::hosted::{Answer, Reply};
+use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::hosted::Promise;
 use pinion_client::Refusal;
 use std::cell::Cell;
 use std::future::poll_fn;

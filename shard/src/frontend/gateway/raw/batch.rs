@@ -5,8 +5,8 @@
 //! again for a region that has failed.
 
 use crate::frontend::gateway::read::{Attempt, too_many_bytes};
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::{Atomicity, OperationResult, Operations, Refusal, Results};
+use pinion_capnp_server::{AnswerRoom, TakenRoom};
 use pinion_client::{ClientError, Cluster, Error};
 use pinion_types::Oversized;
 use std::cell::{Cell, RefCell};

@@ -3,7 +3,7 @@
 use crate::frontend::gateway::room::{Expectation, Reservation};
 use pinion_capnp::client::scope::AnswerBudget;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerRoom, TakenRoom};
 use pinion_runtime::{Instant, now};
 use std::cell::{Cell, RefCell};
 

@@ -10,7 +10,7 @@ use crate::frontend::Frontend;
 use crate::frontend::request::route::has_moved;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Ending, EndingSender, EndingSink};
-use pinion_capnp::server::{Detour, PlainCalls};
+use pinion_capnp_server::{Detour, PlainCalls};
 use pinion_runtime::Instant;
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::{OnceCell, RefCell};

@@ -13,11 +13,11 @@ use crate::reads::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
 use crate::reads::small_reads::KEYS_TOGETHER;
 use crate::replica::{Basis, Peer, ReadValue};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{
     Atomicity, Operation, OperationKind, OperationResult, Operations, RawAnswer, RawCall, RawReply,
     RawRequest, ReadFrom, Results,
 };
+use pinion_capnp_server::AnswerRoom;
 use pinion_engine::batch::WriteBatch;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;

@@ -6,8 +6,8 @@ use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
 use crate::frontend::request::route::RETRY_AFTER;
 use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
-use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{RawAnswer, RawCall, RawRequest};
+use pinion_capnp_server::AnswerRoom;
 use pinion_types::{CoreId, Refusal, RegionId};
 
 /// Room for an answer of unknown size that is taken if it is spare.

@@ -14,7 +14,7 @@ use crate::error::ShardError;
 use crate::frontend::Frontend;
 use crate::reads::disk_reads::FACTS_BYTES_MAX;
 use crate::replica::Peer;
-use pinion_capnp::server::TakenRoom;
+use pinion_capnp_server::TakenRoom;
 use pinion_engine::table::Value;
 use pinion_engine::tree::Probe;
 use pinion_txn::command::{Command, Facts};

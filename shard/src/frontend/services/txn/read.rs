@@ -31,10 +31,10 @@ use crate::reads::read_rounds::ReadCheck;
 use crate::replica::{Leadership, Peer};
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
-use pinion_capnp::server::Detour;
 use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks,
 };
+use pinion_capnp_server::Detour;
 use pinion_engine::table::Value;
 use pinion_engine::tree::{Get, Tree, touch_gets};
 use pinion_txn::read::{self, Refreshed};

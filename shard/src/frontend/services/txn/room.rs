@@ -10,12 +10,12 @@ use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
 use crate::frontend::request::single::ROOM_AT_FIRST;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{
     FlatPage, FlatScan, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks,
     TxnCommand,
 };
 use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
+use pinion_capnp_server::{AnswerRoom, TakenRoom};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
 /// By how much the room of a scan grows with each attempt at least, because its later pairs may be

@@ -24,7 +24,8 @@ const TIMED_OUT: &str = "the time is over, and nothing was committed";
 
 /// The schema's struct of a method's results.
 #[derive(Clone, Copy)]
-pub(crate) enum Results {
+#[expect(missing_docs, reason = "the schema describes the structs")]
+pub enum Results {
     Get,
     Scan,
     Done,
@@ -37,7 +38,8 @@ pub(crate) enum Results {
 
 impl Results {
     /// `None` for a method that is unknown or returns a capability.
-    pub(crate) fn of(method: (u64, u16)) -> Option<Self> {
+    #[inline]
+    pub fn of(method: (u64, u16)) -> Option<Self> {
         match method {
             (TXN, TXN_GET) | (TRANSACTION, GET | LOCK) => Some(Self::Get),
             (TXN, TXN_SCAN | LEASED_KEYS) | (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
@@ -52,7 +54,7 @@ impl Results {
     }
 
     /// The message that answers the call `question`.
-    pub(crate) fn write(self, question: u32, answer: &Answer) -> Message {
+    pub fn write(self, question: u32, answer: &Answer) -> Message {
         let bytes = answer.as_ref().map_or(0, Reply::size_bytes);
         let mut message = rpc::message(MESSAGE_WORDS + bytes / 8);
         let results = rpc::begin_results(&mut message, question);
@@ -79,7 +81,7 @@ impl Results {
     }
 
     /// Begins the error of such results.
-    pub(crate) fn init_error(self, results: Builder<'_>) -> error::Builder<'_> {
+    pub fn init_error(self, results: Builder<'_>) -> error::Builder<'_> {
         match self {
             Self::Get => results.init_as::<get_answer::Builder<'_>>().init_error(),
             Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),

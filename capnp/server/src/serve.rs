@@ -1,0 +1,234 @@
+//! The serving end of a connection.
+//!
+//! A connection is one task and speaks Cap'n Proto's RPC protocol (level 1) by itself instead of
+//! through capnp-rpc, which spends more on a call than the engine does and takes calls without
+//! bound. One turn of the task
+//! 1. reads what the socket has and starts the calls in it, in order; raw gets, puts and deletes
+//!    join the core's queue, and start only if that hands them back;
+//! 2. collects the answers of all calls that are done;
+//! 3. sends them all with one write.
+//!
+//! Invariants:
+//! - At a bound of [`Limits`] the connection stops reading; nothing in it grows without bound.
+//! - Who uses little of the core does not wait for those who use much.
+//! - The connections of a core hold no more than its [`Pool`] allows; the largest ends first.
+//! - What the peer sends wrong ends this connection alone, or this call alone.
+//! - A cut connection drops its handlers; a handler holds only a reply channel.
+//! - A `Finish` cancels a read. A client's write that was delivered runs to its end: libraries send
+//!   `Finish` for every promise that the program drops.
+//! - No call begins that the connection's session has no right to, and a call above its user's
+//!   rates waits and is then refused (`admission`).
+//! - Answers with data say `noFinishNeeded`, so that nothing is kept for them.
+
+mod acknowledgements;
+mod admission;
+mod caller;
+mod calls;
+mod clipped;
+mod connection;
+mod cork;
+mod detour;
+mod dispatch;
+mod exports;
+mod failed_answers;
+mod farewell;
+mod hosted;
+mod inbox;
+mod page_answer;
+mod plain_message;
+mod pool;
+mod presence;
+mod queue;
+mod read_ahead;
+mod room;
+mod tickets;
+mod unsent;
+mod work;
+
+use crate::{AdminService, LinkService, RawService, TxnService};
+#[doc(hidden)]
+pub use admission::{Activity, HeldBack};
+use admission::{Admission, guard};
+#[doc(hidden)]
+pub use caller::{Caller, CallerId};
+use capnp_rpc::rpc_capnp::exception;
+use connection::Connection;
+#[doc(hidden)]
+pub use detour::Detour;
+use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use pinion_capnp::convert::addresses::{self, Addresses};
+use pinion_capnp::convert::exception::{DENIED, STOPPING};
+use pinion_capnp::frame::FrameError;
+use pinion_capnp::{Limits, LinkHello, rpc};
+use pinion_security::{Barred, Session};
+use pinion_types::StoreId;
+pub use pool::{Crowded, Pool, Traffic};
+#[doc(hidden)]
+pub use presence::{Presence, Weight};
+#[doc(hidden)]
+pub use queue::{PlainCalls, PlainGet, ReadyGets};
+pub use room::{AnswerRoom, TakenRoom};
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+pub use tickets::Tickets;
+
+/// What a store serves to its connections.
+pub struct Services<R, A, L, T> {
+    /// Raw calls.
+    pub raw: R,
+    /// Admin calls.
+    pub admin: A,
+    /// Calls of other stores; [`crate::NoLinks`] for a store that runs alone.
+    pub link: L,
+    /// Calls of transactions; [`crate::NoTxns`] for a server that has none.
+    pub txn: T,
+}
+
+/// Why a connection ended, other than by its peer's wish.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectionError {
+    /// The socket failed.
+    #[error("the socket failed: {0}")]
+    Io(#[from] io::Error),
+    /// What came is no message.
+    #[error("{0}")]
+    Frame(#[from] FrameError),
+    /// What came is a message and makes no sense.
+    #[error("the peer broke the protocol: {0}")]
+    Protocol(String),
+    /// The peer ended it with a reason.
+    #[error("the peer aborted: {0}")]
+    Aborted(String),
+    /// Nothing came for too long.
+    #[error("nothing came for {0:?}")]
+    Idle(Duration),
+    /// The peer does not read its answers.
+    #[error("the peer left answers unread for {0:?}")]
+    SlowReader(Duration),
+    /// There was no room for all connections.
+    #[error(transparent)]
+    Crowded(#[from] Crowded),
+    /// The pool was closed, and all calls that had begun were answered.
+    #[error("{}", STOPPING)]
+    Stopping,
+    /// The peer has shown no certificate, and has not logged in.
+    #[error("{}no login within {:?}", DENIED, guard::LOGIN_MAX)]
+    NoLogin,
+    /// The peer has stopped sending in the middle of a large message.
+    #[error("the rest of a large message did not come for {0:?}")]
+    Stalled(Duration),
+    /// An administrator has closed it.
+    #[error("an administrator has closed this connection")]
+    Closed,
+}
+
+impl From<capnp::Error> for ConnectionError {
+    fn from(error: capnp::Error) -> Self {
+        Self::Protocol(error.to_string())
+    }
+}
+
+impl From<capnp::NotInSchema> for ConnectionError {
+    fn from(error: capnp::NotInSchema) -> Self {
+        Self::Protocol(error.to_string())
+    }
+}
+
+/// Serves one connection of a pool until it ends. `Ok` when the peer closed it. The peer may do
+/// anything.
+pub async fn serve<S, R, A, L, T>(
+    stream: S,
+    services: Rc<Services<R, A, L, T>>,
+    limits: Rc<Limits>,
+    pool: &Rc<Pool>,
+) -> Result<(), ConnectionError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    R: RawService,
+    A: AdminService,
+    L: LinkService,
+    T: TxnService,
+{
+    serve_session(stream, None, services, limits, pool).await
+}
+
+/// Tells a peer why it is not served, and waits for it to leave. The caller must bound the time.
+pub async fn turn_away(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    why: &Barred,
+) -> io::Result<()> {
+    let abort = match why {
+        Barred::Unconfirmed => rpc::abort(exception::Type::Overloaded, &why.to_string()),
+        _ => rpc::abort(exception::Type::Failed, &format!("{DENIED}{why}")),
+    };
+    stream.write_all(&capnp::serialize::write_message_to_words(&abort)).await?;
+    stream.close().await?;
+    // Closing a socket with unread bytes resets the connection, which could overtake the reason.
+    let rest = stream.take(guard::ANONYMOUS_BYTES_MAX as u64);
+    futures_util::io::copy(rest, &mut futures_util::io::sink()).await.map(drop)
+}
+
+/// Like [`serve`]. With a session, the peer may do only what its rights allow.
+pub async fn serve_session<S, R, A, L, T>(
+    stream: S,
+    session: Option<Session>,
+    services: Rc<Services<R, A, L, T>>,
+    limits: Rc<Limits>,
+    pool: &Rc<Pool>,
+) -> Result<(), ConnectionError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    R: RawService,
+    A: AdminService,
+    L: LinkService,
+    T: TxnService,
+{
+    serve_from(stream, (None, StoreId(0)), session, services, limits, pool).await
+}
+
+/// Like [`serve_session`], with the peer's address, and its id if it is known to be a store.
+#[doc(hidden)]
+pub async fn serve_from<S, R, A, L, T>(
+    stream: S,
+    (address, store): (Option<SocketAddr>, StoreId),
+    session: Option<Session>,
+    services: Rc<Services<R, A, L, T>>,
+    limits: Rc<Limits>,
+    pool: &Rc<Pool>,
+) -> Result<(), ConnectionError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    R: RawService,
+    A: AdminService,
+    L: LinkService,
+    T: TxnService,
+{
+    let room = AnswerRoom::new(limits.answer_bytes_max);
+    room.presence().caller().connect(address, store);
+    room.presence().caller().identify(session.as_ref());
+    let start = |question, task| work::start(&services, &room, question, task);
+    let judge = |hello: &LinkHello, known_formats: u64| {
+        services.link.hello(hello)?;
+        services.link.compare_formats(hello.from, known_formats)
+    };
+    let plain = queue::QueueEnd::new(services.clone(), room.clone());
+    let membership = pool.join(&room);
+    let mut connection = Connection::new(stream, limits, membership, &room, plain, start, judge);
+    connection.admission = Admission::new(session);
+    connection.exports.host = services.txn.host(&room);
+    let services = services.clone();
+    let addresses: Addresses = Rc::new(move |store| services.raw.address_of(store));
+    let ended = poll_fn(|context| addresses::lend(&addresses, || connection.poll(context))).await;
+    if matches!(ended, Err(ConnectionError::Stopping)) {
+        // A closed socket answers late calls with a reset, which could overtake the `Abort`.
+        pinion_runtime::sleep(pool::CLOSE_WAIT).await;
+    } else if matches!(ended, Err(ConnectionError::Closed)) {
+        let (mut stream, unsent) = connection.into_unsent();
+        Box::pin(farewell::finish(&mut stream, unsent)).await;
+    }
+    ended
+}

@@ -1,0 +1,538 @@
+//! One connection's task: receive, start, collect, send.
+//!
+//! Hot path. What must not happen here for each call: a system call, a task switch, a timer, a copy
+//! of the message.
+
+mod admitted;
+mod plain;
+mod watch;
+
+use super::ConnectionError;
+use super::acknowledgements::Acknowledgements;
+use super::admission::Admission;
+use super::admission::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX};
+use super::admission::methods::Rule;
+use super::calls::Calls;
+use super::cork::Cork;
+use super::exports::Exports;
+use super::failed_answers::FailedAnswers;
+use super::pool::Membership;
+use super::queue::QueueEnd;
+use super::read_ahead::ReadAhead;
+use super::room::AnswerRoom;
+use super::unsent::Unsent;
+use super::work::{Answered, Task};
+use pinion_capnp::convert::exception::STOPPED_DURING_CALL;
+use pinion_capnp::frame::{ReceiveBuffer, SendBuffer};
+use pinion_capnp::raw::method::RawMethod;
+use pinion_capnp::rpc;
+
+use capnp_rpc::rpc_capnp::exception;
+use futures_util::io::{AsyncRead, AsyncWrite};
+use pinion_capnp::{Limits, LinkHello, Refusal};
+use pinion_runtime::{Instant, TimeSlice, now};
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use watch::Watch;
+
+/// Calls that wait long for locks may take so many eighths of a connection's calls in flight.
+const WAITERS_EIGHTHS_MAX: usize = 7;
+
+/// Answers may take one part in so many of a connection's allowance. They wait in two places, and
+/// a buffer may be half empty.
+const ANSWERS_PART: usize = 4;
+
+/// A connection may read one part in so many of its allowance ahead.
+const READ_AHEAD_PART: usize = 4;
+
+/// How often a turn goes round at most before other tasks of the core get theirs.
+const ROUNDS_MAX: usize = 16;
+
+pub(super) struct Connection<S, F: Future, M, J> {
+    stream: S,
+    pub(super) limits: Rc<Limits>,
+    /// These two limits, lowered to what the pool allows in this turn.
+    pub(super) bytes_in_flight_max: usize,
+    answer_bytes_max: usize,
+    receive: ReceiveBuffer,
+    ahead: ReadAhead,
+    pub(super) send: SendBuffer,
+    /// Makes a task's future.
+    pub(super) start: M,
+    /// Says whether a link may be opened.
+    pub(super) judge: J,
+    pub(super) calls: Calls<F>,
+    pub(super) plain: QueueEnd,
+    /// Whether an ordinary raw write may not have been polled yet. A write in the queue would
+    /// overtake it.
+    has_unpolled_write: bool,
+    pub(super) exports: Exports,
+    pub(super) failed: FailedAnswers,
+    pub(super) admission: Admission,
+    watch: Watch,
+    pub(super) membership: Membership,
+    /// Room for the answers that other cores send.
+    pub(super) room: AnswerRoom,
+    unsent: Unsent,
+    acknowledgements: Acknowledgements,
+    cork: Cork,
+    ended: bool,
+}
+
+impl<S, F, M, J> Connection<S, F, M, J>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    F: Future<Output = Answered> + 'static,
+    M: Fn(u32, Task) -> Pin<Box<F>>,
+    J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
+{
+    pub(super) fn new(
+        stream: S,
+        limits: Rc<Limits>,
+        membership: Membership,
+        room: &AnswerRoom,
+        plain: QueueEnd,
+        start: M,
+        judge: J,
+    ) -> Self {
+        let now = now();
+        Self {
+            stream,
+            bytes_in_flight_max: limits.bytes_in_flight_max,
+            answer_bytes_max: limits.answer_bytes_max,
+            receive: ReceiveBuffer::default(),
+            ahead: ReadAhead::default(),
+            send: SendBuffer::default(),
+            start,
+            judge,
+            calls: Calls::new(limits.calls_in_flight_max),
+            plain,
+            has_unpolled_write: false,
+            exports: Exports::new(),
+            failed: FailedAnswers::default(),
+            admission: Admission::new(None),
+            watch: Watch {
+                timer: None,
+                check: now,
+                received: now,
+                held_back: now,
+                unsent_since: None,
+            },
+            membership,
+            room: room.clone(),
+            unsent: Unsent::default(),
+            limits,
+            acknowledgements: Acknowledgements::default(),
+            cork: Cork::default(),
+            ended: false,
+        }
+    }
+
+    /// One turn. Ready when the connection is over.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
+        let now = now();
+        let _sight = self.admission.begin_turn(self.room.presence(), now);
+        let membership = self.membership.check(context);
+        if self.membership.update_limits(&mut self.limits) {
+            self.watch.check = now;
+        }
+        if membership.is_ok() && self.membership.yields_to_evicted() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        // Other stores' messages are waited for by all, and whoever has to end gives memory back.
+        let is_link = self.exports.has_link();
+        let is_free = is_link || membership.is_err();
+        let busy_percent = self.limits.busy_percent;
+        if !is_free && !self.admission.may_run(self.membership.turns(), now, busy_percent, context)
+        {
+            return Poll::Pending;
+        }
+        self.membership.begin_turn(now);
+        let calls_before = self.admission.recent_calls();
+        self.set_bounds(if is_link { usize::MAX } else { self.membership.allowance() });
+        self.review_priority();
+        let turn = match membership {
+            Ok(()) => match self.poll_rounds(context, now) {
+                Poll::Pending if self.is_to_stop() || self.has_ended_session(now) => {
+                    self.give_up_calls();
+                    Poll::Ready(Err(ConnectionError::Stopping))
+                }
+                turn => turn,
+            },
+            Err(error) => Poll::Ready(Err(error)),
+        };
+        self.membership.count_calls(self.admission.recent_calls() - calls_before);
+        if self.admission.is_limited() {
+            self.end_limited_turn(context, now);
+        }
+        if !is_link && self.membership.is_pool_tight() {
+            self.receive.shrink();
+            self.send.shrink();
+            self.plain.inbox.borrow_mut().shrink();
+        }
+        self.report_held();
+        if !is_link {
+            self.admission.has_run(self.membership.turns(), now);
+        }
+        match turn {
+            Poll::Ready(Err(error)) => {
+                self.say_why(context, &error);
+                Poll::Ready(Err(error))
+            }
+            Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
+            Poll::Pending => {
+                self.poll_priority_change(context);
+                self.offer_room();
+                self.plain.inbox.borrow_mut().end_turn(context);
+                self.poll_watch(context, now)
+            }
+        }
+    }
+
+    fn set_bounds(&mut self, allowance: usize) {
+        self.bytes_in_flight_max = self.limits.bytes_in_flight_max.min(allowance);
+        self.answer_bytes_max = self.limits.answer_bytes_max.min(allowance / ANSWERS_PART);
+        self.room.set_ready_max(self.answer_bytes_max);
+        self.room.presence().set_memory_short(self.membership.is_pool_tight());
+    }
+
+    fn is_to_stop(&self) -> bool {
+        self.membership.is_pool_closed()
+            && self.send.is_empty()
+            && !self.has_plain_work()
+            && self.calls.are_all_waiting()
+            && !self.admission.has_held_calls()
+            && !self.exports.has_link()
+    }
+
+    /// Whether a session that takes no new work has finished what it had begun, or had its time.
+    fn has_ended_session(&self, now: Instant) -> bool {
+        self.admission.guard().ending_since().is_some_and(|since| {
+            let holds_nothing = !self.exports.has_opened() && self.room.tickets().held_bytes() == 0;
+            let is_late = now.since(since) >= ENDING_MAX && !self.has_plain_work();
+            is_late || (self.is_quiet() && holds_nothing)
+        })
+    }
+
+    /// Answers the calls in flight with an exception. The `Abort` that follows says that unanswered
+    /// calls were not executed, and these may have been.
+    fn give_up_calls(&mut self) {
+        let mut inbox = self.plain.inbox.borrow_mut();
+        let questions: Vec<_> = self.calls.questions().chain(inbox.questions()).collect();
+        inbox.reset();
+        for question in questions {
+            self.calls.cancel(question);
+            self.send.push(&rpc::exception(
+                question,
+                exception::Type::Disconnected,
+                STOPPED_DURING_CALL,
+            ));
+        }
+    }
+
+    /// Whether all calls that have begun are answered.
+    fn is_quiet(&self) -> bool {
+        self.calls_in_flight() + self.admission.waiting_bytes() + self.send.len() == 0
+            && !self.has_plain_work()
+    }
+
+    fn poll_rounds(
+        &mut self,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Poll<Result<(), ConnectionError>> {
+        let slice = TimeSlice::begin(now);
+        self.plain.inbox.borrow_mut().begin_turn(now);
+        // These calls have waited for other connections once, and do not wait again.
+        let has_waited = self.plain.has_queued();
+        self.collect_plain();
+        for round in 0..ROUNDS_MAX {
+            let started = self.start_calls(now)?;
+            let received = self.poll_receive(context, now)?;
+            if received {
+                self.start_calls(now)?;
+            }
+            if round == 0 && !has_waited && self.waits_for_others(now) {
+                break;
+            }
+            self.collect_plain();
+            let collected = self.collect_answers(context, slice);
+            let is_due = !self.send.is_empty()
+                && !self.acknowledgements.wait(context, now)
+                && (self.ended || !self.cork.holds(context, self.calls.len()));
+            let sent = is_due && self.poll_send(context, now)?;
+            if self.ended {
+                return Poll::Ready(Ok(()));
+            }
+            if !(started || received || collected || sent) {
+                return Poll::Pending;
+            }
+            // Most turns have work for one round, and need not read the clock.
+            if round > 0 && slice.is_over() {
+                break;
+            }
+        }
+        if self.ahead.is_behind() && self.exports.has_transactions() {
+            let bytes_max = self.bytes_in_flight_max / READ_AHEAD_PART;
+            self.ahead.fill(&mut self.stream, context, bytes_max, now);
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Reads once, unless a bound is reached. Says whether something came.
+    fn poll_receive(
+        &mut self,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Result<bool, ConnectionError> {
+        self.room.presence().set_full(self.is_full(), now);
+        let holds_too_much = self.admission.waiting_bytes() >= self.bytes_in_flight_max;
+        if self.is_at_bound() || holds_too_much {
+            // A peer that is not read is not silent.
+            if self.has_used_allowance() || holds_too_much {
+                self.room.presence().hear(now);
+            }
+            self.watch.held_back = now;
+            return Ok(false);
+        }
+        let spare = self.receive.spare();
+        match self.ahead.poll_read(&mut self.stream, context, spare) {
+            Poll::Pending => Ok(false),
+            Poll::Ready(Ok((0, _))) => {
+                self.ended = true;
+                Ok(false)
+            }
+            Poll::Ready(Ok((count, read_at))) => {
+                self.receive.filled(count);
+                self.room.presence().set_backlog(now.since(read_at.unwrap_or(now)));
+                self.membership.received(count);
+                self.admission.count_bytes(count);
+                self.watch.received = now;
+                self.room.presence().hear(now);
+                Ok(true)
+            }
+            Poll::Ready(Err(error)) => Err(error.into()),
+        }
+    }
+
+    /// The bound of one page, if a scan is in flight.
+    fn first_scan_bytes(&self) -> usize {
+        self.calls.reserved_bytes().min(self.limits.request.scan_bytes_max)
+    }
+
+    /// The memory that the connection holds, in bytes.
+    fn held_bytes(&self) -> usize {
+        // No allowance holds back a connection's first scan, and most pages are far smaller than
+        // their bound. While the peer reads, that page is counted when it is in the send buffer.
+        let uncounted = match self.watch.unsent_since.is_none() || self.calls.are_all_waiting() {
+            true => self.first_scan_bytes(),
+            false => 0,
+        };
+        // Large forwarded answers have room of their own.
+        self.receive.capacity()
+            + self.ahead.held_bytes()
+            + self.send.capacity().saturating_sub(self.unsent.bytes())
+            + (self.calls.held_bytes() - uncounted)
+            + self.room.bytes()
+            + self.admission.waiting_bytes()
+            + self.room.tickets().held_bytes()
+            + self.plain.inbox.borrow().held_bytes()
+    }
+
+    pub(super) fn calls_in_flight(&self) -> usize {
+        self.calls.len() + self.plain.inbox.borrow().len()
+    }
+
+    /// Whether plain calls have yet to run, or their outcomes to be collected.
+    fn has_plain_work(&self) -> bool {
+        self.plain.has_queued() || self.plain.inbox.borrow().has_outcomes()
+    }
+
+    pub(super) fn is_at_bound(&self) -> bool {
+        self.is_full() || self.has_used_allowance() || self.send.len() >= self.answer_bytes_max
+    }
+
+    fn is_full(&self) -> bool {
+        self.calls_in_flight()
+            >= self.limits.calls_in_flight_max + self.room.presence().queued_calls().get()
+            || self.calls.bytes() + self.plain.inbox.borrow().bytes()
+                >= self.limits.bytes_in_flight_max
+    }
+
+    /// Transactions and watches do not count: the call that they wait for may be the next one.
+    fn has_used_allowance(&self) -> bool {
+        self.calls.independent_bytes() + self.plain.inbox.borrow().bytes()
+            >= self.bytes_in_flight_max
+    }
+
+    /// Handles the messages that are there whole, up to a bound. Says whether there were any.
+    fn start_calls(&mut self, now: Instant) -> Result<bool, ConnectionError> {
+        let mut any = self.admission.is_limited() && self.start_waiting_calls(now)?;
+        // The buffer goes out and back, so that readers on it and the rest of the connection are
+        // apart.
+        let mut receive = std::mem::take(&mut self.receive);
+        let outcome = loop {
+            if self.is_at_bound() {
+                break Ok(any);
+            }
+            let bytes_max = match self.exports.has_link() {
+                true => crate::link::MESSAGE_BYTES_MAX,
+                false if self.admission.guard().is_anonymous() => ANONYMOUS_BYTES_MAX,
+                false => self.limits.message_bytes_max,
+            };
+            match receive.first(bytes_max) {
+                Ok(Some(length)) => {
+                    any = true;
+                    if self.queue_message(receive.bytes(length), now) {
+                        receive.take(length);
+                        continue;
+                    }
+                    let handled = receive
+                        .reader(length)
+                        .map_err(ConnectionError::from)
+                        .and_then(|message| self.handle(&message, receive.bytes(length), now));
+                    receive.take(length);
+                    if let Err(error) = handled {
+                        break Err(error);
+                    }
+                }
+                Ok(None) => break Ok(any),
+                Err(error) => break Err(error.into()),
+            }
+        };
+        self.receive = receive;
+        outcome
+    }
+
+    /// Starts a call that is charged `bytes` bytes.
+    pub(super) fn start(&mut self, question: u32, bytes: usize, rule: Rule, mut task: Task) {
+        // The last places are for calls that end soon: the owner of a lock may be behind them.
+        if let Task::Txn(call) = &mut task
+            && 8 * self.calls_in_flight() >= WAITERS_EIGHTHS_MAX * self.limits.calls_in_flight_max
+        {
+            call.shorten_wait();
+        }
+        // A wrong token must not keep a place that a caller with an identity needs.
+        if !self.admission.guard().is_anonymous() {
+            self.membership.called(self.watch.received);
+        }
+        let is_for_data = task.is_for_data();
+        for _ in 0..task.callers() {
+            self.admission.count_call(is_for_data);
+        }
+        // The writes in the queue came first.
+        if task.is_raw_write() {
+            self.collect_plain();
+        }
+        self.start_counted(question, bytes, rule, task);
+    }
+
+    fn start_counted(&mut self, question: u32, bytes: usize, rule: Rule, task: Task) {
+        self.acknowledgements.note(&task, bytes);
+        self.has_unpolled_write |= task.is_raw_write();
+        self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
+        let may_postpone = !task.takes_latches();
+        let may_cancel = rule.may_cancel(&task);
+        let is_dependent = matches!(task, Task::Txn(_) | Task::Hosted(_) | Task::Watch(_));
+        let future = self.future_of((question, bytes, rule), task);
+        let place = self.calls.start(question, bytes, future);
+        place.may_postpone = may_postpone;
+        place.may_cancel = may_cancel;
+        if is_dependent {
+            self.calls.mark_dependent();
+        }
+    }
+
+    /// Writes the answers of calls that are done to the send buffer. Without room there, only calls
+    /// go on that other callers may wait for. Says whether there were any answers.
+    fn collect_answers(&mut self, context: &mut Context<'_>, slice: TimeSlice) -> bool {
+        let mut any = false;
+        let (answers, unsent) = (self.cork.answers, self.send.len());
+        loop {
+            // A scan that is postponed counts with its bound, which is more than its page takes.
+            let room = self.answer_bytes_max + self.first_scan_bytes();
+            let has_room = self.send.len() < room.min(self.limits.answer_bytes_max);
+            let Poll::Ready((question, answered)) = self.calls.poll_next(context, has_room) else {
+                break;
+            };
+            answered.push_to(&mut self.send, question);
+            if let Some(room) = self.room.take_kept() {
+                self.unsent.keep(room, self.send.len(), now());
+            }
+            self.cork.answers += 1;
+            if std::mem::replace(&mut any, true) && slice.is_over() {
+                break;
+            }
+        }
+        self.admission.pay_answers(self.cork.answers - answers, self.send.len() - unsent);
+        self.has_unpolled_write &= !self.calls.are_all_waiting();
+        any
+    }
+
+    /// Sends what there is to send. Says whether the peer took something.
+    fn poll_send(
+        &mut self,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Result<bool, ConnectionError> {
+        let mut any = false;
+        while !self.send.is_empty() {
+            match Pin::new(&mut self.stream).poll_write(context, self.send.pending()) {
+                Poll::Pending => {
+                    self.watch.unsent_since.get_or_insert(now);
+                    return Ok(any);
+                }
+                Poll::Ready(Ok(0)) => {
+                    return Err(std::io::Error::from(std::io::ErrorKind::WriteZero).into());
+                }
+                Poll::Ready(Ok(count)) => {
+                    self.send.taken(count);
+                    if self.unsent.advance(count) {
+                        self.send.compact();
+                    }
+                    self.membership.sent(count);
+                    self.admission.count_bytes(count);
+                }
+                Poll::Ready(Err(error)) => return Err(error.into()),
+            }
+            any = true;
+            self.watch.unsent_since = None;
+        }
+        Ok(any)
+    }
+
+    /// Tells the peer why the connection ends, if the socket takes it at once.
+    fn say_why(&mut self, context: &mut Context<'_>, error: &ConnectionError) {
+        let kind = match error {
+            ConnectionError::Frame(_)
+            | ConnectionError::Protocol(_)
+            | ConnectionError::Idle(_)
+            | ConnectionError::NoLogin
+            | ConnectionError::Stalled(_)
+            | ConnectionError::Closed
+            | ConnectionError::Crowded(_) => exception::Type::Failed,
+            ConnectionError::Stopping => exception::Type::Disconnected,
+            _ => return,
+        };
+        self.send.push(&rpc::abort(kind, &error.to_string()));
+        // A socket may take the message in several parts.
+        let _ = self.poll_send(context, now());
+    }
+
+    /// Drops all calls. Returns the socket, and what it has not taken yet.
+    pub(super) fn into_unsent(self) -> (S, SendBuffer) {
+        (self.stream, self.send)
+    }
+
+    /// Tells the pool what the connection holds.
+    fn report_held(&self) {
+        match self.exports.has_link() {
+            true => self.membership.hold_as_link(self.held_bytes()),
+            false => self.membership.hold(self.held_bytes()),
+        }
+    }
+}

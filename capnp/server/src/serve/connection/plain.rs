@@ -1,0 +1,105 @@
+//! A connection's use of the core's queue of plain calls. It is on the hot path.
+
+use super::{Answered, Connection, Rule, Task};
+use crate::serve::Detour;
+use crate::serve::inbox::Returned;
+use crate::serve::queue::WRITE_BYTES_MAX;
+use futures_util::io::{AsyncRead, AsyncWrite};
+use pinion_capnp::raw::answer::raw_answer;
+use pinion_capnp::raw::request::request_words;
+use pinion_capnp::{LinkHello, Operation, OperationKind, Refusal};
+use pinion_runtime::Instant;
+use std::pin::Pin;
+use std::time::Duration;
+
+impl<S, F, M, J> Connection<S, F, M, J>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    F: Future<Output = Answered> + 'static,
+    M: Fn(u32, Task) -> Pin<Box<F>>,
+    J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
+{
+    /// Queues a raw get, put or delete. Fails if it needs an ordinary call.
+    #[inline]
+    pub(in crate::serve) fn queue_plain(
+        &mut self,
+        question: u32,
+        (operation, context, timeout_ms): (Operation<'_>, pinion_capnp::Context, u32),
+        now: Instant,
+    ) -> Result<(), Detour> {
+        if !matches!(operation.kind, OperationKind::Get) {
+            if operation.size_bytes() > WRITE_BYTES_MAX {
+                return Err(Detour::Large);
+            }
+            if self.has_unpolled_write {
+                return Err(Detour::Order);
+            }
+            self.cork.is_reading = false;
+        } else if self.room.limits_later_answers() {
+            // The queue does not keep a call's limit.
+            return Err(Detour::Admission);
+        }
+        let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
+        let is_first = !self.plain.has_queued();
+        if self.admission.holds_new_calls()
+            || !self.admission.guard().admits_plain(operation)
+            || !self.plain.push(question, (context, operation), deadline)
+        {
+            return Err(Detour::Admission);
+        }
+        if is_first {
+            self.membership.called(self.watch.received);
+        }
+        self.admission.count_call(true);
+        if self.plain.is_full() {
+            self.collect_plain();
+        }
+        Ok(())
+    }
+
+    /// Whether the turn should end now, so that other connections add their calls to the queue. A
+    /// light connection must not queue behind heavy ones.
+    pub(super) fn waits_for_others(&self, now: Instant) -> bool {
+        self.plain.has_queued()
+            && !self.ended
+            && !self.membership.turns().is_contended(now)
+            && self.plain.waits_for_others()
+    }
+
+    /// Tells the inbox how many bytes of answers it may take, and the calls how loaded the
+    /// connection is.
+    pub(super) fn offer_room(&self) {
+        let room_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
+        self.plain.inbox.borrow_mut().room_bytes = room_bytes;
+        self.room.presence().set_load(self.admission.weight(), self.calls_in_flight());
+    }
+
+    /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
+    pub(in crate::serve) fn collect_plain(&mut self) {
+        self.offer_room();
+        self.plain.run();
+        let mut inbox = self.plain.inbox.borrow_mut();
+        self.cork.forwarded = inbox.forwarded;
+        self.cork.on_disk = inbox.on_disk;
+        if !inbox.has_outcomes() {
+            return;
+        }
+        let unsent = self.send.len();
+        let answers = inbox.take_answers(&mut self.send);
+        self.cork.answers += answers;
+        self.admission.pay_answers(answers, self.send.len() - unsent);
+        let returned = inbox.take_returned();
+        drop(inbox);
+        for (question, method, outcome) in returned {
+            match outcome {
+                Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
+                Returned::Call(request, why) => {
+                    self.plain.count_detour(why);
+                    let bytes = request_words(&request) * 8;
+                    let task = Task::Raw { method, request };
+                    self.start_counted(question, bytes, Rule::of_raw(method), task);
+                }
+            }
+        }
+    }
+}

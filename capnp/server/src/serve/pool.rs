@@ -1,0 +1,465 @@
+//! The connections of a core together: how much memory they hold, and which of them ends when there
+//! is no room for all.
+//!
+//! A single connection stays within its [`Limits`](pinion_capnp::Limits), but thousands of them
+//! together can take more than the store has. So each tells the pool what it holds. When the pool
+//! is over its bound, the connection that holds the most ends. When there is no descriptor for
+//! another connection, one ends that has never called or has been silent for long.
+//!
+//! Long before that, connections are held back: each has an [allowance](Membership::allowance) for
+//! its calls and answers, which shrinks as the pool fills.
+//!
+//! An evicted connection frees its memory in its next turn, and the others let it go first. So the
+//! pool exceeds its bound only until then, and only by what one connection took in one turn.
+
+mod clients;
+mod closed;
+
+use super::admission::Turns;
+use super::caller::Meter;
+use super::{AnswerRoom, CallerId, ConnectionError, HeldBack};
+use closed::Closed;
+use pinion_runtime::{Instant, now, wall_clock};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+/// A connection that has never called keeps its place for this long, whoever else wants it.
+const INTRODUCTION: Duration = Duration::from_secs(1);
+/// A connection that has called keeps its place for this long after its last message.
+const SILENCE_MAX: Duration = Duration::from_mins(1);
+/// How long clients get to learn that the pool is closed: more than a round trip.
+pub(super) const CLOSE_WAIT: Duration = Duration::from_millis(100);
+
+/// Connections may fill one part in so many of the pool as they come.
+const OPEN_PART: usize = 2;
+/// Beyond that they share this part equally. The rest is for their buffers, and for the one call
+/// and the one answer by which each may exceed its allowance.
+const SHARED_PART: usize = 8;
+/// The least allowance. Small calls still form groups within it.
+const ALLOWANCE_BYTES_MIN: usize = 64 << 10;
+
+/// The connections of one core.
+pub struct Pool {
+    bytes_max: usize,
+    bytes: Cell<usize>,
+    members: RefCell<BTreeMap<u64, Rc<Member>>>,
+    closed: RefCell<Closed>,
+    /// The number of the next connection. Numbers begin at the wall clock's microseconds, so those
+    /// of an earlier start do not return.
+    next: Cell<u64>,
+    /// How many connections were evicted for their memory.
+    evictions: Cell<u64>,
+    /// The link that is not charged for a large message.
+    exempt: Cell<Option<u64>>,
+    traffic: Cell<Traffic>,
+    held_back: Cell<HeldBack>,
+    turns: Rc<Turns>,
+    /// When the connection began its turn that runs.
+    turn_began: Cell<Instant>,
+    /// The number of that connection, or 0 between turns.
+    running: Cell<u64>,
+    is_closed: Cell<bool>,
+    /// These replace the limits with which the connections have begun.
+    limits: RefCell<Option<Rc<pinion_capnp::Limits>>>,
+}
+
+/// Bytes that the connections of a pool have carried, those that are closed too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Bytes that came.
+    pub received: u64,
+    /// Bytes that went.
+    pub sent: u64,
+}
+
+/// A connection, as the pool sees it.
+struct Member {
+    opened: Instant,
+    /// When something last came. `None` if the connection has never called.
+    called: Cell<Option<Instant>>,
+    bytes: Cell<usize>,
+    /// Why the connection is to end.
+    ends: Cell<Option<Ending>>,
+    task: RefCell<Option<Waker>>,
+    room: AnswerRoom,
+    meter: Meter,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Crowded(Crowded),
+    /// An administrator has closed the connection.
+    Closed,
+}
+
+/// The shortage that ended a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Crowded {
+    /// The connections held too much memory, and this one the most.
+    #[error("the store's connections hold too much memory, and this one the most")]
+    Memory,
+    /// Another connection needed a file descriptor, and this one was silent.
+    #[error("the store has too many connections, and this one was silent")]
+    Descriptors,
+}
+
+impl Pool {
+    /// A pool whose connections may hold `bytes_max` bytes together.
+    pub fn new(bytes_max: usize) -> Rc<Self> {
+        Rc::new(Self {
+            bytes_max,
+            bytes: Cell::new(0),
+            members: RefCell::default(),
+            closed: RefCell::default(),
+            next: Cell::new(0),
+            evictions: Cell::new(0),
+            exempt: Cell::new(None),
+            traffic: Cell::default(),
+            held_back: Cell::default(),
+            turns: Rc::default(),
+            turn_began: Cell::default(),
+            running: Cell::new(0),
+            is_closed: Cell::new(false),
+            limits: RefCell::default(),
+        })
+    }
+
+    /// The number of open connections.
+    pub fn len(&self) -> usize {
+        self.members.borrow().len()
+    }
+
+    /// Whether there is no connection.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The memory that the connections hold, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// The memory that the connections may hold, in bytes.
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Gives all open and later connections these limits.
+    #[doc(hidden)]
+    pub fn set_limits(&self, limits: pinion_capnp::Limits) {
+        self.limits.replace(Some(Rc::new(limits)));
+        self.members.borrow().values().filter_map(|it| it.task.take()).for_each(Waker::wake);
+    }
+
+    /// What the connections have carried.
+    pub fn traffic(&self) -> Traffic {
+        self.traffic.get()
+    }
+
+    /// The calls that users' limits have held back.
+    #[doc(hidden)]
+    pub fn held_back(&self) -> HeldBack {
+        self.held_back.get()
+    }
+
+    /// When the connection that runs began its turn. A call that has come in it needs no look at
+    /// the clock of its own.
+    pub fn turn_began(&self) -> Instant {
+        self.turn_began.get()
+    }
+
+    /// Lets calls of low priority wait for the callers of all cores that have a clone of this.
+    #[doc(hidden)]
+    pub fn share_activity(&self, activity: super::Activity) {
+        self.turns.bursts.share(activity);
+    }
+
+    /// Whether a connection is still open that [`make_room`](Self::make_room) has named.
+    pub fn has(&self, id: u64) -> bool {
+        self.members.borrow().contains_key(&id)
+    }
+
+    /// Ends the connection that needs its place the least, and returns its number. `None` if all
+    /// have called lately or have just been opened.
+    pub fn make_room(&self) -> Option<u64> {
+        let now = now();
+        let members = self.members.borrow();
+        let staying = members.iter().filter(|(_, member)| member.ends.get().is_none());
+        let silent = staying.filter_map(|(id, member)| {
+            let (since, stays) = match member.called.get() {
+                None => (member.opened, INTRODUCTION),
+                Some(called) => (called, SILENCE_MAX),
+            };
+            let is_over = now.since(since) >= stays;
+            is_over.then_some((member.called.get().is_some(), since, *id))
+        });
+        let (.., least) = silent.min()?;
+        members.get(&least)?.end(Ending::Crowded(Crowded::Descriptors));
+        Some(least)
+    }
+
+    /// Ends each client's connection. Calls that are still under way get an exception. The client
+    /// learns that its later calls were not executed, as from HTTP/2's GOAWAY. Takes 100 ms.
+    pub async fn close(&self) {
+        self.is_closed.set(true);
+        self.turns.bursts.end();
+        let task = |member: &Rc<Member>| member.task.take();
+        self.members.borrow().values().filter_map(task).for_each(Waker::wake);
+        pinion_runtime::sleep(CLOSE_WAIT).await;
+    }
+
+    pub(super) fn join(self: &Rc<Self>, room: &AnswerRoom) -> Membership {
+        if self.next.get() == 0 {
+            self.next.set(u64::try_from(wall_clock().as_micros()).unwrap_or(0).max(1));
+        }
+        let id = self.next.replace(self.next.get() + 1);
+        room.presence().caller().set_id(CallerId { number: id, core: None });
+        let member = Rc::new(Member {
+            opened: now(),
+            called: Cell::new(None),
+            bytes: Cell::new(0),
+            ends: Cell::new(None),
+            task: RefCell::default(),
+            room: room.clone(),
+            meter: Meter::default(),
+        });
+        self.members.borrow_mut().insert(id, member.clone());
+        Membership { pool: self.clone(), id, member, evictions_seen: 0 }
+    }
+
+    /// Ends the largest connection if all together hold too much.
+    fn check(&self) {
+        let members = self.members.borrow();
+        let staying = || members.values().filter(|member| member.ends.get().is_none());
+        let staying_bytes: usize = staying().map(|member| member.bytes.get()).sum();
+        if staying_bytes > self.bytes_max
+            && let Some(largest) = staying().max_by_key(|member| member.bytes.get())
+        {
+            largest.end(Ending::Crowded(Crowded::Memory));
+            self.evictions.set(self.evictions.get() + 1);
+        }
+    }
+}
+
+impl Member {
+    fn end(&self, why: Ending) {
+        self.ends.set(Some(why));
+        if let Some(task) = self.task.take() {
+            task.wake();
+        }
+    }
+}
+
+/// A connection's place in the pool, until it is dropped.
+pub(super) struct Membership {
+    pool: Rc<Pool>,
+    id: u64,
+    member: Rc<Member>,
+    evictions_seen: u64,
+}
+
+impl Membership {
+    /// Whether the connection has to queue behind an evicted one that still holds its memory.
+    pub(super) fn yields_to_evicted(&mut self) -> bool {
+        let evictions = self.pool.evictions.get();
+        self.pool.bytes() > self.pool.bytes_max
+            && std::mem::replace(&mut self.evictions_seen, evictions) != evictions
+    }
+
+    /// The bytes of calls in flight at which the connection stops reading for the pool's sake.
+    pub(super) fn allowance(&self) -> usize {
+        let Self { pool, member, .. } = self;
+        let open = (pool.bytes_max / OPEN_PART).saturating_sub(pool.bytes() - member.bytes.get());
+        open.max(pool.bytes_max / SHARED_PART / pool.len()).max(ALLOWANCE_BYTES_MIN)
+    }
+
+    /// Whether the pool is too full for connections to keep spare buffers.
+    pub(super) fn is_pool_tight(&self) -> bool {
+        self.pool.bytes() > self.pool.bytes_max / OPEN_PART
+    }
+
+    /// The connection begins a turn.
+    pub(super) fn begin_turn(&self, now: Instant) {
+        self.pool.turn_began.set(now);
+        self.pool.running.set(self.id);
+        self.member.meter.advance(now);
+    }
+
+    /// The connection ends a turn in which so many calls have come.
+    #[inline]
+    pub(super) fn count_calls(&self, calls: usize) {
+        self.pool.running.set(0);
+        self.member.meter.add_calls(calls);
+    }
+
+    /// Replaces a connection's limits with those of [`Pool::set_limits`]. Says whether it did.
+    #[inline]
+    pub(super) fn update_limits(&self, limits: &mut Rc<pinion_capnp::Limits>) -> bool {
+        let newest = self.pool.limits.borrow();
+        let newer = newest.as_ref().filter(|newest| !Rc::ptr_eq(newest, limits));
+        newer.inspect(|newer| limits.clone_from(newer)).is_some()
+    }
+
+    /// Whether [`Pool::close`] was called.
+    pub(super) fn is_pool_closed(&self) -> bool {
+        self.pool.is_closed.get()
+    }
+
+    /// The turns of all connections.
+    pub(super) fn turns(&self) -> &Rc<Turns> {
+        &self.pool.turns
+    }
+
+    /// Notes that the connection has called.
+    pub(super) fn called(&self, now: Instant) {
+        self.member.called.set(Some(now));
+    }
+
+    /// Notes bytes that came.
+    pub(super) fn received(&self, bytes: usize) {
+        self.member.meter.add_bytes(bytes);
+        let traffic = self.pool.traffic.get();
+        self.pool.traffic.set(Traffic { received: traffic.received + bytes as u64, ..traffic });
+    }
+
+    /// Notes bytes that went.
+    pub(super) fn sent(&self, bytes: usize) {
+        self.member.meter.add_bytes(bytes);
+        let traffic = self.pool.traffic.get();
+        self.pool.traffic.set(Traffic { sent: traffic.sent + bytes as u64, ..traffic });
+    }
+
+    /// Notes calls that the user's limit has held back.
+    pub(super) fn count_held_back(&self, more: HeldBack) {
+        let HeldBack { delayed, refused } = self.pool.held_back.get();
+        let (delayed, refused) = (delayed + more.delayed, refused + more.refused);
+        self.pool.held_back.set(HeldBack { delayed, refused });
+    }
+
+    /// Notes what the connection holds now.
+    pub(super) fn hold(&self, bytes: usize) {
+        let before = self.member.bytes.replace(bytes);
+        let total = self.pool.bytes.get() - before + bytes;
+        self.pool.bytes.set(total);
+        if bytes > before && total > self.pool.bytes_max {
+            self.pool.check();
+        }
+    }
+
+    /// The same for a link. One link at a time may hold more than the pool has: an entry that never
+    /// reaches a follower stops its region.
+    pub(super) fn hold_as_link(&self, bytes: usize) {
+        let (exempt, charged_max) = (&self.pool.exempt, self.pool.bytes_max / 4);
+        if exempt.get().is_some_and(|other| other != self.id) {
+            return self.hold(bytes);
+        }
+        exempt.set((bytes > charged_max).then_some(self.id));
+        self.hold(bytes.min(charged_max));
+    }
+
+    /// Whether the connection may go on. If it has to end later, its task is woken.
+    pub(super) fn check(&self, context: &Context<'_>) -> Result<(), ConnectionError> {
+        match self.member.ends.get() {
+            None => {}
+            Some(Ending::Crowded(why)) => return Err(why.into()),
+            Some(Ending::Closed) => return Err(ConnectionError::Closed),
+        }
+        let mut task = self.member.task.borrow_mut();
+        if !task.as_ref().is_some_and(|task| task.will_wake(context.waker())) {
+            *task = Some(context.waker().clone());
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.hold_as_link(0);
+        self.pool.members.borrow_mut().remove(&self.id);
+        let Self { pool, id, member, .. } = self;
+        let is_client = member.room.presence().caller().store().is_none();
+        if is_client && member.meter.total().calls > 0 && member.ends.get() != Some(Ending::Closed)
+        {
+            // The runtime and its clock may be gone when a connection is dropped.
+            pool.closed.borrow_mut().add(*id, member, pool.turn_began.get());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pinion_runtime::{sim, sleep};
+
+    fn ends(membership: &Membership) -> Option<Crowded> {
+        match membership.member.ends.get()? {
+            Ending::Crowded(why) => Some(why),
+            Ending::Closed => panic!("nobody has closed it"),
+        }
+    }
+
+    fn join(pool: &Rc<Pool>) -> Membership {
+        pool.join(&AnswerRoom::new(0))
+    }
+
+    #[test]
+    fn the_largest_connection_ends_when_all_hold_too_much() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let pool = Pool::new(100);
+                let (small, large, other) = (join(&pool), join(&pool), join(&pool));
+                small.hold(20);
+                large.hold(60);
+                other.hold(20);
+                assert_eq!([&small, &large, &other].map(ends), [None; 3]);
+                small.hold(21);
+                assert_eq!([&small, &large, &other].map(ends), [None, Some(Crowded::Memory), None]);
+                // What the ending one holds does not count for the others.
+                other.hold(70);
+                assert_eq!([&small, &other].map(ends), [None; 2]);
+                drop(large);
+                assert_eq!((pool.bytes(), pool.len()), (91, 2));
+            });
+        });
+    }
+
+    #[test]
+    fn one_link_at_a_time_may_hold_more_than_the_pool_has() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let pool = Pool::new(100);
+                let (first, second, third) = (join(&pool), join(&pool), join(&pool));
+                first.hold_as_link(500);
+                second.hold_as_link(500);
+                first.hold_as_link(1);
+                third.hold_as_link(500);
+                assert_eq!(
+                    [&first, &second, &third].map(ends),
+                    [None, Some(Crowded::Memory), None]
+                );
+            });
+        });
+    }
+
+    #[test]
+    fn a_connection_that_never_called_gives_its_place_first() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let pool = Pool::new(100);
+                let (busy, mute) = (join(&pool), join(&pool));
+                busy.called(now());
+                assert_eq!(pool.make_room(), None, "both are new");
+                sleep(INTRODUCTION).await;
+                assert_eq!(pool.make_room(), Some(mute.id));
+                assert_eq!([&busy, &mute].map(ends), [None, Some(Crowded::Descriptors)]);
+                assert_eq!(pool.make_room(), None);
+                sleep(SILENCE_MAX).await;
+                assert_eq!(pool.make_room(), Some(busy.id));
+                assert_eq!(ends(&busy), Some(Crowded::Descriptors));
+            });
+        });
+    }
+}

@@ -1,0 +1,87 @@
+//! The service of the interface `TxnKv`.
+
+use super::{NoWatches, WatchService, service};
+use crate::{AnswerRoom, hosted};
+use pinion_capnp::txn::{
+    self, FlatPage, Found, Get, Header, InRegion, ScanCall, TxnAnswer, convert_page,
+};
+use pinion_txn::{Key, Mutation};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A call on a nearly full connection waits so long for a lock at most.
+const CROWDED_LOCK_WAIT: Duration = Duration::from_millis(10);
+
+pinion_capnp::txn_kv_methods!(service, {
+    /// The calls of transactions, as a store serves them. The inner error says that a rule of
+    /// transactions refused the call; the outer one, that the store did.
+    pub trait TxnService by TxnCall in txn {
+        /// Serves the interface `Txn` to the connection that has this room, if the store can.
+        fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
+            let _ = room;
+            None
+        }
+
+        /// Serves the interface `Watch`.
+        fn watches(&self) -> impl WatchService {
+            NoWatches
+        }
+
+        /// Reads a range of keys. A connection calls this in place of [`scan`](Self::scan).
+        #[doc(hidden)]
+        fn scan_flat(
+            &self,
+            call: ScanCall,
+            room: &AnswerRoom,
+        ) -> impl Future<Output = TxnAnswer<FlatPage>> {
+            async { convert_page(self.scan(call, room).await) }
+        }
+
+        /// Announces a call that reads a single key soon, so that the store can prefetch keys
+        /// together.
+        fn expect_read(&self, header: &Header, key: &Key) {
+            let _ = (header, key);
+        }
+
+        /// Answers a get of one key if that needs no waiting. After `None` the connection calls
+        /// [`get`](Self::get).
+        fn get_at_once(&self, call: &Get) -> Option<Found> {
+            let _ = call;
+            None
+        }
+    }
+});
+
+impl TxnCall {
+    /// Lets the call wait for a lock only as long as a commit takes.
+    pub(crate) fn shorten_wait(&mut self) {
+        if let Self::LockKeys(InRegion { header, .. })
+        | Self::Prewrite(InRegion { header, .. })
+        | Self::PrewriteComputed(InRegion { header, .. })
+        | Self::AtomicWrite(InRegion { header, .. }) = self
+        {
+            header.lock_wait = header.lock_wait.min(CROWDED_LOCK_WAIT);
+        }
+    }
+
+    /// The header and the key of a get or a write of a single key.
+    pub(crate) fn single_key(&self) -> Option<(&Header, &Key)> {
+        let (header, mutations) = match self {
+            Self::Get(InRegion { header, command }) => {
+                let [key] = command.keys.as_slice() else { return None };
+                return Some((header, key));
+            }
+            Self::Prewrite(InRegion { header, command }) => (header, &command.mutations),
+            Self::AtomicWrite(InRegion { header, command }) => (header, &command.mutations),
+            _ => return None,
+        };
+        let [Mutation { key, .. }] = mutations.as_slice() else { return None };
+        Some((header, key))
+    }
+}
+
+/// The service of a server without transactions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NoTxns;
+
+impl TxnService for NoTxns {}
