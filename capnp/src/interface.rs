@@ -8,7 +8,18 @@
 //!
 //! A row has the method's number, its name, and the type of its call. With `room`, the service also
 //! gets its connection's budget for answers. After `or` stands a second call with the same number,
-//! and the function that recognizes its parameters.
+//! and the function that recognizes its parameters. The braces hold the rule by which a store
+//! admits the call. Its keys come in this order, and the server's `serve/admission` defines their
+//! values:
+//!
+//! | key | meaning | default |
+//! | --- | --- | --- |
+//! | `need` | the right that the caller needs | |
+//! | `counted` | the cost for a user's rate limit | `Free` |
+//! | `hold` | how long a call of low priority may wait | `Never` |
+//! | `cancel` | whether a `Finish` cancels the call | `Never` |
+//! | `is_continuing` | whether a session that takes no new work may still call it | `false` |
+//! | `audit` | the function that words its audit record; each row of `Admin` must have one | |
 
 pub use crate::convert::DecodeError;
 
@@ -124,7 +135,8 @@ macro_rules! number_methods {
         ($interface:ident, $client:ty)
         $($(#[$doc:meta])*
         @$number:literal $method:ident($call:ident $(, $room:ident)?)
-        $(or $second_method:ident($second:ident) if $is_second:ident)?;)*
+        $(or $second_method:ident($second:ident) if $is_second:ident)?
+        $({ $($rule:tt)* })?;)*
     ) => {
         impl $crate::interface::Interface for $interface {
             const ID: u64 = <$client as capnp::traits::HasTypeId>::TYPE_ID;

@@ -27,7 +27,8 @@ macro_rules! service {
         }
         $($(#[$method_doc:meta])*
         @$number:literal $method:ident($call:ident $(, $room:ident)?)
-        $(or $second_method:ident($second:ident) if $is_second:ident)?;)*
+        $(or $second_method:ident($second:ident) if $is_second:ident)?
+        $({ $($rule:tt)* })?;)*
     ) => {
         $(#[$doc])*
         pub trait $service: 'static {

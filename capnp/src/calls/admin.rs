@@ -87,93 +87,93 @@ macro_rules! admin_methods {
         $expand! {
             $header
             /// The store's regions, in the order of their keys.
-            @0 regions(Regions);
+            @0 regions(Regions) { need: Regions, audit: never };
             /// Splits the regions that own the keys, at the keys. The regions made and changed.
-            @1 split(Split);
+            @1 split(Split) { need: Admin, audit: split };
             /// Who the store is.
-            @2 info(Info);
+            @2 info(Info) { need: Login, audit: never };
             /// Counters and gauges of the store: one `name value` a line, sorted by name.
-            @3 statistics(Statistics);
+            @3 statistics(Statistics) { need: Monitor, audit: never };
             /// The cluster's stores, in the order of their ids.
-            @4 stores(Stores);
+            @4 stores(Stores) { need: Login, audit: never };
             /// Makes the caller a store of the cluster. A second call with the same token gives the
             /// same answer.
-            @5 join(JoinRequest);
+            @5 join(JoinRequest) { need: Store, audit: join };
             /// Notes where the cores of a store listen now.
-            @6 announce(Announce);
+            @6 announce(Announce) { need: StoreOrAdmin, audit: always };
             /// Changes who keeps a region: all changes or none. The region after that.
-            @7 change_peers(ChangePeers);
+            @7 change_peers(ChangePeers) { need: Admin, audit: always };
             /// Makes the region's peer on another store its leader.
-            @8 transfer_leader(TransferLeader);
+            @8 transfer_leader(TransferLeader) { need: Admin, audit: always };
             /// The region that a stored key is in.
-            @9 region(FindRegion);
+            @9 region(FindRegion) { need: Regions, audit: never };
             /// Another store says how far its logs are. Whether they hold all that it has told
             /// before.
-            @10 introduce(Introduce);
+            @10 introduce(Introduce) { need: Store, audit: never };
             /// How the store's peers of some regions stand.
-            @11 standings(AskStandings);
+            @11 standings(AskStandings) { need: StoreOrAdmin, audit: never };
             /// The state of the timestamp oracle, if the store leads the system region.
-            @12 timestamp_oracle(AskOracle);
+            @12 timestamp_oracle(AskOracle) { need: Monitor, audit: never };
             /// What the scheduler knows and does. Only the store that leads the system region
             /// answers this call and those that follow.
-            @13 scheduler(AskScheduler);
+            @13 scheduler(AskScheduler) { need: Monitor, audit: never };
             /// Why a region is where it is.
-            @14 explain_region(ExplainRegion);
+            @14 explain_region(ExplainRegion) { need: Monitor, audit: never };
             /// Moves all replicas of a store to other stores, or ends that.
-            @15 drain_store(DrainStore);
+            @15 drain_store(DrainStore) { need: Admin, audit: always };
             /// Ends what the scheduler does with a region.
-            @16 cancel_operator(CancelOperator);
+            @16 cancel_operator(CancelOperator) { need: Admin, audit: always };
             /// Changes a setting of the scheduler, if one is named. All of them.
-            @17 settings(ChangeSetting);
+            @17 settings(ChangeSetting) { need: Monitor, audit: setting };
             /// Says where a store stands.
-            @18 label_store(LabelStore);
+            @18 label_store(LabelStore) { need: StoreOrAdmin, audit: always };
             /// A step with which the cluster goes on without stores that are lost.
-            @19 recover(Recover);
+            @19 recover(Recover) { need: Admin, audit: always };
             /// Changes the scheduler's rules for ranges of keys. All of them.
-            @20 rules(ChangeRules);
+            @20 rules(ChangeRules) { need: Monitor, audit: rules };
             /// Spreads the regions of a range of keys, or only says how they are spread.
-            @21 scatter(Scatter);
+            @21 scatter(Scatter) { need: Admin, audit: always };
             /// Refuses what the change itself would be refused for, and changes nothing. About how
             /// many regions would move because of it.
-            @22 check_change(CheckChange);
+            @22 check_change(CheckChange) { need: Admin, audit: never };
             /// A store reports the load of its own cores and replicas.
-            @23 load(AskLoad);
+            @23 load(AskLoad) { need: Monitor, audit: never };
             /// Sets the options of a rule, if one is named. Those of all rules.
-            @24 rule_options(RuleOptions);
+            @24 rule_options(RuleOptions) { need: Monitor, audit: rule_options };
             /// Merges two neighbouring regions.
-            @25 merge(MergeRegions);
+            @25 merge(MergeRegions) { need: Admin, audit: always };
             /// Moves the store's replica of a region to another core.
-            @26 move_to_core(MoveToCore);
+            @26 move_to_core(MoveToCore) { need: Admin, audit: always };
             /// Pins the raw keys of a range within one region, as they are now.
-            @27 open_raw_cursor(OpenRawCursor);
+            @27 open_raw_cursor(OpenRawCursor) { need: Admin, audit: raw_cursor };
             /// Reads the next page of those keys.
-            @28 read_raw_cursor(ReadRawCursor, room);
+            @28 read_raw_cursor(ReadRawCursor, room) { need: Admin, hold: Long, audit: never };
             /// Changes users, roles or tokens. All of them, if the store leads the system region.
-            @29 access(ChangeAccess);
+            @29 access(ChangeAccess) { need: Admin, audit: access };
             /// How the store is secured.
-            @30 security(AskSecurity);
+            @30 security(AskSecurity) { need: Monitor, audit: never };
             /// The state of the store's scrub, and why its writers are slowed.
-            @31 maintenance(AskMaintenance);
+            @31 maintenance(AskMaintenance) { need: Monitor, audit: never };
             /// Lets the store begin a pass of its scrub.
-            @32 scrub(StartScrub);
+            @32 scrub(StartScrub) { need: Admin, audit: always };
             /// The faults that the store knows of first hand.
-            @33 health(AskHealth);
+            @33 health(AskHealth) { need: Monitor, audit: never };
             /// Why borders of regions were made. It can also give them a cause.
-            @34 borders(BorderCauses);
+            @34 borders(BorderCauses) { need: Admin, audit: borders };
             /// Adds or removes the record of an unfinished restore, if one is named. All of them.
-            @35 restores(RecordRestore);
+            @35 restores(RecordRestore) { need: Monitor, audit: restore };
             /// A step with which the store's replica of a region gets rid of damaged tables.
-            @36 mend(Mend);
+            @36 mend(Mend) { need: Admin, audit: mend };
             /// The connections of the store's cores.
-            @37 clients(ListClients);
+            @37 clients(ListClients) { need: Monitor, audit: never };
             /// Closes connections, but not the caller's.
-            @38 close_clients(CloseClients, room);
+            @38 close_clients(CloseClients, room) { need: Admin, audit: close_clients };
             /// The settings that are in effect on the store.
-            @39 store_settings(AskStoreSettings);
+            @39 store_settings(AskStoreSettings) { need: Monitor, audit: never };
             /// Lets the store read its file of settings again.
-            @40 reload(Reload);
+            @40 reload(Reload) { need: Admin, audit: always };
             /// Estimates how much some ranges of keys hold in the whole cluster.
-            @41 usage(AskUsage);
+            @41 usage(AskUsage) { need: SomeKey(Read), counted: Usage, audit: never };
         }
     };
 }

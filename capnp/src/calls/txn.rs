@@ -108,60 +108,60 @@ macro_rules! txn_kv_methods {
         $expand! {
             $header
             /// Reads keys.
-            @0 get(Get, room);
+            @0 get(Get, room) { need: AllKeys, hold: Step, cancel: Always };
             /// Reads a range of keys.
-            @1 scan(ScanCall, room);
+            @1 scan(ScanCall, room) { need: AllKeys, hold: Long, cancel: Always };
             /// Locks the keys that a transaction changes, or changes them at once.
-            @2 prewrite(Prewrite);
+            @2 prewrite(Prewrite) { need: AllKeys, hold: Long };
             /// Makes a transaction's locks visible.
-            @3 commit(Commit);
+            @3 commit(Commit) { need: AllKeys };
             /// Rolls the caller's own transaction back.
-            @4 batch_rollback(BatchRollback);
+            @4 batch_rollback(BatchRollback) { need: AllKeys };
             /// What became of a transaction.
-            @5 check_txn_status(CheckTxnStatus);
+            @5 check_txn_status(CheckTxnStatus) { need: AllKeys };
             /// Whether an async commit is complete.
-            @6 check_secondary_locks(CheckSecondaryLocks);
+            @6 check_secondary_locks(CheckSecondaryLocks) { need: AllKeys };
             /// Commits or rolls back locks of a transaction.
-            @7 resolve_lock(ResolveLock);
+            @7 resolve_lock(ResolveLock) { need: AllKeys };
             /// Prolongs a transaction's life. For how long it lives after its start, in
             /// milliseconds.
-            @8 heartbeat(Heartbeat);
+            @8 heartbeat(Heartbeat) { need: AllKeys };
             /// Whether what was read is unchanged.
-            @9 refresh(Refresh);
+            @9 refresh(Refresh) { need: AllKeys, cancel: Always };
             /// Changes keys without a transaction. When that was committed.
-            @10 atomic_write(AtomicWrite);
+            @10 atomic_write(AtomicWrite) { need: AllKeys, hold: Long };
             /// The locks in a range of keys.
-            @11 scan_locks(Locks, room);
+            @11 scan_locks(Locks, room) { need: AllKeys, cancel: Always };
             /// Issues timestamps.
-            @12 get_timestamps(GetTimestamps);
+            @12 get_timestamps(GetTimestamps) { need: AllKeys, cancel: Always };
             /// Which transactions and snapshots are still served.
-            @13 safe_points(GetSafePoints);
+            @13 safe_points(GetSafePoints) { need: Monitor };
             /// Keeps what is visible at a timestamp.
-            @14 set_gc_barrier(GcBarrier);
+            @14 set_gc_barrier(GcBarrier) { need: AllKeys };
             /// Reads keys, each at its own timestamp. Skips those that it would have to wait for.
-            @15 get_each(GetEach, room);
+            @15 get_each(GetEach, room) { need: AllKeys, hold: Step, cancel: Always };
             /// The timestamp of an earlier state, if the store leads the system region.
-            @16 timestamp_ago(TimestampAgo);
+            @16 timestamp_ago(TimestampAgo) { need: AllKeys };
             /// Trouble with the stores' clocks, if the store leads the system region.
-            @17 clock_report(AskClocks);
+            @17 clock_report(AskClocks) { need: Monitor };
             /// Runs commands of many regions concurrently.
-            @18 each(Commands, room);
+            @18 each(Commands, room) { need: AllKeys, hold: Long };
             /// Waits for a command that `each` has left pending.
-            @19 outcome(Ticket, room);
+            @19 outcome(Ticket, room) { need: AllKeys, is_continuing: true };
             /// Takes pessimistic locks, and reads the newest versions.
-            @20 lock_keys(LockKeys);
+            @20 lock_keys(LockKeys) { need: AllKeys, hold: Step, cancel: Always };
             /// Prolongs a transaction's pessimistic locks in a region.
-            @21 renew_locks(RenewLocks);
+            @21 renew_locks(RenewLocks) { need: AllKeys };
             /// Ends a transaction's pessimistic locks in a region.
-            @22 unlock_keys(UnlockKeys);
+            @22 unlock_keys(UnlockKeys) { need: AllKeys };
             /// Looks for a deadlock, if the store leads the system region.
-            @23 report_wait(Wait);
+            @23 report_wait(Wait) { need: AllKeys };
             /// A prewrite with changes that the store computes.
-            @24 prewrite_computed(PrewriteComputed);
+            @24 prewrite_computed(PrewriteComputed) { need: AllKeys, hold: Long };
             /// Takes the pessimistic locks of free keys.
-            @25 claim_keys(ClaimKeys);
+            @25 claim_keys(ClaimKeys) { need: AllKeys };
             /// Asks the lease keeper, if the store leads the system region.
-            @26 lease(LeaseCall) or lock_line(QueueCall) if has_line;
+            @26 lease(LeaseCall) or lock_line(QueueCall) if has_line { need: AllKeys };
         }
     };
 }

@@ -11,6 +11,7 @@
 //!
 //! The connection passes in what these rules need to know of it. They do not name its type.
 
+mod audit;
 pub(super) mod guard;
 pub(super) mod methods;
 pub(super) mod permits;

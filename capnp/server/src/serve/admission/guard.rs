@@ -3,6 +3,7 @@
 //! Hot path. A peer with the right to all keys costs one comparison for each call, and a user with
 //! prefixes one binary search for each key.
 
+use super::audit;
 use super::methods::Rule;
 use super::permits::{self, Permit};
 use crate::serve::work::{Answered, Guarded, Task};
@@ -170,7 +171,7 @@ impl Guard {
         params: capnp::any_pointer::Reader<'_>,
     ) -> Result<Task, Message> {
         self.answer(question, permits::admin(&self.rights, &call))?;
-        if let Some(change) = permits::change_of(&call) {
+        if let Some(change) = audit::change_of(&call) {
             self.record(Event::Admin, &change);
         }
         let rights = || self.rights.clone();

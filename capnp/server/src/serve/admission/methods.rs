@@ -1,13 +1,15 @@
-//! The table of all methods, with their rights, costs, priorities and cancellation.
+//! The rules of all methods: their rights, costs, priorities and cancellation.
 //!
-//! A row's place is its method's number. A method without a row is not served, and a test compares
-//! the rows with the schemas.
+//! `Admin`, `TxnKv` and `Watch` declare them in their [tables of methods](pinion_capnp::interface),
+//! and all methods of `Link` have one rule. The other interfaces have their rows here, in the order
+//! of the methods' numbers. A method without a rule is not served, and a test compares the rules
+//! with the schemas.
 
 use self::Counted::{
     AtomicWrite, Chunk, CommitOrRestart, Each, Free, Lease, LoadDone, Raw, Rollback, StepKeys,
-    StepScan, StepWrite, TxnCommit, TxnDeleteRange, TxnGet, TxnScan, Usage, Watch,
+    StepScan, StepWrite, TxnCommit, TxnDeleteRange, TxnGet, TxnScan,
 };
-use crate::link::Link;
+use crate::link::{Link, LinkCall};
 use crate::serve::work::Task;
 use pinion_capnp::admin::Admin;
 use pinion_capnp::interface::Interface;
@@ -102,7 +104,13 @@ impl Rule {
     /// The rule of an interface's method. `None` if this release does not have the method.
     #[inline]
     pub(in crate::serve) fn of((interface, method): (u64, u16)) -> Option<Self> {
-        Some(rows_of(interface).get(usize::from(method))?.1)
+        match interface {
+            TxnKv::ID => txn_kv_rule(method),
+            watch::Watch::ID => watch_rule(method),
+            Admin::ID => admin_rule(method),
+            Link::ID => LinkCall::METHODS.iter().any(|row| row.1 == method).then_some(LINK_RULE),
+            _ => Some(rows_of(interface).get(usize::from(method))?.1),
+        }
     }
 
     #[inline]
@@ -132,6 +140,46 @@ const fn continuing(need: Need, counted: Counted, hold: Hold, cancel: Cancel) ->
     Rule { need, counted, hold, cancel, is_continuing: true }
 }
 
+const DEFAULT_RULE: Rule = rule(Need::Admin, Free, Hold::Never, Cancel::Never);
+const LINK_RULE: Rule = rule(Need::Store, Free, Hold::Never, Cancel::Always);
+
+/// Expands a table of methods to a function that returns the rule of a method's number.
+macro_rules! rules {
+    (
+        $function:ident
+        $($(#[$doc:meta])*
+        @$number:literal $method:ident $call:tt
+        $(or $second_method:ident $second:tt if $is_second:ident)?
+        {
+            need: $need:ident $(($access:ident))?
+            $(, counted: $counted:ident)?
+            $(, hold: $hold:ident)?
+            $(, cancel: $cancel:ident)?
+            $(, is_continuing: $is_continuing:literal)?
+            $(, audit: $audit:ident)?
+        };)*
+    ) => {
+        #[inline]
+        fn $function(method: u16) -> Option<Rule> {
+            match method {
+                $($number => Some(Rule {
+                    need: Need::$need $((Access::$access))?,
+                    $(counted: Counted::$counted,)?
+                    $(hold: Hold::$hold,)?
+                    $(cancel: Cancel::$cancel,)?
+                    $(is_continuing: $is_continuing,)?
+                    ..DEFAULT_RULE
+                }),)*
+                _ => None,
+            }
+        }
+    };
+}
+
+pinion_capnp::txn_kv_methods!(rules, txn_kv_rule);
+pinion_capnp::watch_methods!(rules, watch_rule);
+pinion_capnp::admin_methods!(rules, admin_rule);
+
 #[inline]
 fn rows_of(interface: u64) -> &'static [Row] {
     match interface {
@@ -140,10 +188,6 @@ fn rows_of(interface: u64) -> &'static [Row] {
         LOADER => LOADER_METHODS,
         TXN => TXN_METHODS,
         TRANSACTION => TRANSACTION_METHODS,
-        TxnKv::ID => TXN_KV_METHODS,
-        watch::Watch::ID => WATCH_METHODS,
-        Admin::ID => ADMIN_METHODS,
-        Link::ID => LINK_METHODS,
         _ => &[],
     }
 }
@@ -213,114 +257,6 @@ const TRANSACTION_METHODS: &[Row] = &[
     ("endScan", continuing(READ, CommitOrRestart, Hold::Never, Cancel::Never)),
 ];
 
-const TXN_KV_METHODS: &[Row] = &[
-    ("get", rule(Need::AllKeys, Free, Hold::Step, Cancel::Always)),
-    ("scan", rule(Need::AllKeys, Free, Hold::Long, Cancel::Always)),
-    ("prewrite", rule(Need::AllKeys, Free, Hold::Long, Cancel::Never)),
-    ("commit", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("batchRollback", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("checkTxnStatus", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("checkSecondaryLocks", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("resolveLock", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("heartbeat", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("refresh", rule(Need::AllKeys, Free, Hold::Never, Cancel::Always)),
-    ("atomicWrite", rule(Need::AllKeys, Free, Hold::Long, Cancel::Never)),
-    ("scanLocks", rule(Need::AllKeys, Free, Hold::Never, Cancel::Always)),
-    ("getTimestamps", rule(Need::AllKeys, Free, Hold::Never, Cancel::Always)),
-    ("safePoints", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("setGcBarrier", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("getEach", rule(Need::AllKeys, Free, Hold::Step, Cancel::Always)),
-    ("timestampAgo", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("clockReport", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("each", rule(Need::AllKeys, Free, Hold::Long, Cancel::Never)),
-    ("outcome", continuing(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("lockKeys", rule(Need::AllKeys, Free, Hold::Step, Cancel::Always)),
-    ("renewLocks", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("unlockKeys", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("reportWait", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("prewriteComputed", rule(Need::AllKeys, Free, Hold::Long, Cancel::Never)),
-    ("claimKeys", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-    ("lease", rule(Need::AllKeys, Free, Hold::Never, Cancel::Never)),
-];
-
-const WATCH_METHODS: &[Row] = &[
-    ("next", rule(READ, Watch, Hold::Never, Cancel::Always)),
-    ("read", rule(Need::AllKeys, Free, Hold::Long, Cancel::Always)),
-    ("wait", rule(Need::AllKeys, Free, Hold::Never, Cancel::Always)),
-];
-
-const ADMIN_METHODS: &[Row] = &[
-    ("regions", rule(Need::Regions, Free, Hold::Never, Cancel::Never)),
-    ("split", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("info", rule(Need::Login, Free, Hold::Never, Cancel::Never)),
-    ("statistics", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("stores", rule(Need::Login, Free, Hold::Never, Cancel::Never)),
-    ("join", rule(Need::Store, Free, Hold::Never, Cancel::Never)),
-    ("announce", rule(Need::StoreOrAdmin, Free, Hold::Never, Cancel::Never)),
-    ("changePeers", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("transferLeader", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("region", rule(Need::Regions, Free, Hold::Never, Cancel::Never)),
-    ("introduce", rule(Need::Store, Free, Hold::Never, Cancel::Never)),
-    ("standings", rule(Need::StoreOrAdmin, Free, Hold::Never, Cancel::Never)),
-    ("timestampOracle", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("scheduler", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("explainRegion", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("drainStore", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("cancelOperator", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("settings", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("labelStore", rule(Need::StoreOrAdmin, Free, Hold::Never, Cancel::Never)),
-    ("recover", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("rules", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("scatter", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("checkChange", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("load", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("ruleOptions", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("merge", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("moveToCore", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("openRawCursor", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("readRawCursor", rule(Need::Admin, Free, Hold::Long, Cancel::Never)),
-    ("access", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("security", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("maintenance", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("scrub", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("health", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("borders", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("restores", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("mend", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("clients", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("closeClients", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("storeSettings", rule(Need::Monitor, Free, Hold::Never, Cancel::Never)),
-    ("reload", rule(Need::Admin, Free, Hold::Never, Cancel::Never)),
-    ("usage", rule(READ, Usage, Hold::Never, Cancel::Never)),
-];
-
-const LINK_METHODS: &[Row] = &[
-    ("messages", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("snapshotOffer", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("snapshotChunk", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("snapshotDone", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("snapshotAbort", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("allocateIds", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("getTimestamps", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("reportClean", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("setGcBarrier", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("storeHeartbeat", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("holdRegion", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("frame", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("confirmTerms", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("storeReport", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("mergeStep", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("markBorders", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("features", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("readIndexAt", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("access", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("timeSpans", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("recordFormats", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("adoptFormats", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("measure", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-    ("flushRegion", rule(Need::Store, Free, Hold::Never, Cancel::Always)),
-];
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -347,19 +283,26 @@ mod tests {
         for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../schema")).unwrap() {
             let text = std::fs::read_to_string(file.unwrap().path()).unwrap_or_default();
             for body in text.split("\ninterface ").skip(1) {
-                let lines = body.split("\n}").next().unwrap().lines();
+                let texts = body.split("\n}").next().unwrap().split("\n\n");
+                let lines = texts.filter(|text| !text.contains("# Retired:")).flat_map(str::lines);
                 let declared = lines.filter_map(|line| line.strip_prefix("  ")?.split_once(" @"));
                 let mut methods: Vec<(usize, &str)> = declared
                     .filter(|(name, _)| !name.contains(' '))
                     .map(|(name, rest)| (rest.split(' ').next().unwrap().parse().unwrap(), name))
                     .collect();
                 methods.sort_unstable();
-                let rows = rows_of(id_of(body.split(' ').next().unwrap()));
-                assert_eq!(rows.iter().map(|row| row.0).enumerate().collect::<Vec<_>>(), methods);
                 count += methods.len();
+                let id = id_of(body.split(' ').next().unwrap());
+                let has_rule = |number| Rule::of((id, number)).is_some();
+                let ruled: Vec<_> =
+                    (0..256).filter(|number| has_rule(*number)).map(usize::from).collect();
+                assert_eq!(ruled, methods.iter().map(|(number, _)| *number).collect::<Vec<_>>());
+                // A test of `services` compares the names in the tables of methods.
+                let names: Vec<_> = rows_of(id).iter().map(|row| row.0).enumerate().collect();
+                assert!(names.is_empty() || names == methods, "{names:?} are not {methods:?}");
             }
         }
-        assert!(count >= 141, "{count}");
+        assert!(count >= 139, "{count}");
     }
 
     #[test]

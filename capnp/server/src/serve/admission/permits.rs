@@ -3,10 +3,11 @@
 //! A call is checked twice: by its method before its parameters are read, and then by what they
 //! say. [`methods`](super::methods) has the first of these rights.
 
+use super::audit::change_of;
 use super::methods::{Need, Rule};
 use crate::link::{Link, LinkCall};
 use crate::services::{AdminCall, TxnCall, WatchCall};
-use pinion_capnp::admin::{self, Admin, ChangeRules};
+use pinion_capnp::admin::Admin;
 use pinion_capnp::interface::Interface;
 use pinion_capnp::methods::PINION;
 use pinion_capnp::prefixes::{check_range, shown, verb};
@@ -16,8 +17,6 @@ use pinion_capnp::txn::{LeasedEdit, TxnKv};
 use pinion_capnp::watch::Watch;
 use pinion_capnp::{OperationKind, Operations, RawCall};
 use pinion_security::Access::{self, Read, Write};
-use pinion_security::removals::Entry;
-use pinion_security::table::Change as AccessChange;
 use pinion_security::{Prefixes, Rights};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::{LeaseAction, record};
@@ -245,84 +244,4 @@ pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
 
 pub(super) fn own_name(own: StoreId, named: StoreId) -> Permit {
     if own == named { Ok(()) } else { Err(format!("speak for store {named}")) }
-}
-
-/// What a call changes or takes for a backup, for the audit log. `None` if it only reads.
-pub(super) fn change_of(call: &AdminCall) -> Option<String> {
-    let call: &dyn std::fmt::Debug = match call {
-        AdminCall::ChangeSetting(call) if call.name.is_empty() => return None,
-        AdminCall::RuleOptions(call) if call.name.is_empty() => return None,
-        AdminCall::BorderCauses(call) if call.set.is_none() => return None,
-        AdminCall::RecordRestore(call) if call.record.is_empty() => return None,
-        AdminCall::Mend(call) if call.step == admin::MendStep::Check => return None,
-        AdminCall::Mend(admin::Mend { step, region, keys, is_lost, .. }) => {
-            let (start, end) = (shown(&keys.start), shown(&keys.end));
-            let loss = if *is_lost { ", lost" } else { "" };
-            return Some(format!("Mend {step:?} in region {region}, {start:?} to {end:?}{loss}"));
-        }
-        AdminCall::Split(call) => return Some(format!("Split at {} keys", call.keys.len())),
-        AdminCall::ChangeAccess(call) => return access_change(&call.0),
-        AdminCall::ChangeRules(ChangeRules::None)
-        | AdminCall::Regions(_)
-        | AdminCall::Info(_)
-        | AdminCall::Statistics(_)
-        | AdminCall::Stores(_)
-        | AdminCall::FindRegion(_)
-        | AdminCall::Introduce(_)
-        | AdminCall::AskStandings(_)
-        | AdminCall::AskStoreSettings(_)
-        | AdminCall::AskOracle(_)
-        | AdminCall::AskUsage(_)
-        | AdminCall::AskScheduler(_)
-        | AdminCall::ExplainRegion(_)
-        | AdminCall::CheckChange(_)
-        | AdminCall::AskLoad(_)
-        | AdminCall::ListClients(_)
-        | AdminCall::AskMaintenance(_)
-        | AdminCall::AskHealth(_)
-        | AdminCall::ReadRawCursor(_)
-        | AdminCall::AskSecurity(_) => return None,
-        AdminCall::JoinRequest(call) => return Some(format!("Join from {:?}", call.addresses)),
-        AdminCall::OpenRawCursor(call) => {
-            return Some(format!("OpenRawCursor from {:?}", shown(&call.start)));
-        }
-        AdminCall::CloseClients(call) => return Some(call.to_string()),
-        AdminCall::Announce(call) => call,
-        AdminCall::ChangePeers(call) => call,
-        AdminCall::TransferLeader(call) => call,
-        AdminCall::DrainStore(call) => call,
-        AdminCall::CancelOperator(call) => call,
-        AdminCall::ChangeSetting(call) => call,
-        AdminCall::LabelStore(call) => call,
-        AdminCall::Reload(call) => call,
-        AdminCall::Recover(call) => call,
-        AdminCall::ChangeRules(call) => return Some(format!("ChangeRules {call:?}")),
-        AdminCall::Scatter(call) => call,
-        AdminCall::RuleOptions(call) => call,
-        AdminCall::MergeRegions(call) => call,
-        AdminCall::BorderCauses(call) => call,
-        AdminCall::RecordRestore(call) => call,
-        AdminCall::MoveToCore(call) => call,
-        AdminCall::StartScrub(call) => call,
-    };
-    Some(format!("{call:?}"))
-}
-
-fn access_change(change: &AccessChange) -> Option<String> {
-    Some(match change {
-        AccessChange::None => return None,
-        AccessChange::SetRole(name, keys) => {
-            let list = |access| keys.list(access).iter().map(|it| shown(it)).collect::<Vec<_>>();
-            format!("SetRole({name:?}, read {:?}, write {:?})", list(Read), list(Write))
-        }
-        AccessChange::RemoveToken(id) => format!("RemoveToken({id:016x})"),
-        AccessChange::SetQuota(name, quota) => {
-            format!("SetQuota({name:?}, {:?}, {} bytes)", shown(&quota.prefix), quota.bytes_max)
-        }
-        AccessChange::Revoke(entry) if Entry::of(entry) != Entry::Key => {
-            format!("{:?}({entry})", Entry::of(entry))
-        }
-        // A hash prints only its id.
-        other => format!("{other:?}"),
-    })
 }
