@@ -26,7 +26,6 @@ pub trait Host {
     fn call(&self, call: Single, timeout: Option<Duration>) -> Promise;
 
     /// The same for a caller with these rights, which decide what a range shows.
-    #[doc(hidden)]
     fn call_for(&self, call: Single, timeout: Option<Duration>, _rights: &Rights) -> Promise {
         self.call(call, timeout)
     }
@@ -41,17 +40,14 @@ pub trait Transaction {
     fn fail(&self, refusal: Refusal);
 
     /// Lets its commit follow a timestamp that the caller has from another connection.
-    #[doc(hidden)]
     fn observe(&self, _ts: Timestamp) {}
 
     /// How many tries of its connection had ended before its last one. `None` while it is open.
-    #[doc(hidden)]
     fn ended_as(&self) -> Option<u64> {
         None
     }
 
     /// How far it has come. A host that serves users with limits must keep this.
-    #[doc(hidden)]
     fn progress(&self) -> Option<&Progress> {
         None
     }

@@ -34,9 +34,7 @@ mod spans;
 mod terms;
 pub use access::{AccessReply, AccessRequest};
 pub use features::{AskFeatures, Features};
-#[doc(hidden)]
 pub use flush::FlushRegion;
-#[doc(hidden)]
 pub use formats::{AdoptFormats, ClusterFormats, RecordFormats};
 pub use frame::{Frame, Liveness};
 pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
@@ -48,7 +46,6 @@ pub use snapshot::{
     ReceivedFiles, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotAbort, SnapshotChunk, SnapshotDone,
     SnapshotKey, SnapshotOffer,
 };
-#[doc(hidden)]
 pub use spans::{AskSpans, SpansRecord};
 pub use terms::{ConfirmTerms, Confirmed};
 
@@ -70,7 +67,6 @@ link_methods! {
 
             /// Judges the formats that the sender of a hello knows. Returns those that this store
             /// has recorded.
-            #[doc(hidden)]
             fn compare_formats(&self, from: StoreId, known: u64) -> Result<u64, Refusal> {
                 let _ = (from, known);
                 Ok(0)

@@ -167,7 +167,6 @@ impl LinkSender {
     }
 
     /// Lets `dialer` open the connections. It must bound the time.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_dialer(
         self,
@@ -178,7 +177,6 @@ impl LinkSender {
     }
 
     /// Ends the connections, and what is under way on them: the store is reached by another route.
-    #[doc(hidden)]
     pub fn reconnect(&self) {
         self.0.0.route.update(|route| route + 1);
         self.0.0.opening.take();
@@ -187,7 +185,6 @@ impl LinkSender {
     }
 
     /// Shares a budget with other links.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_budget(self, budget: &LinkBudget) -> Self {
         self.0.0.state.borrow_mut().account = budget.join();

@@ -46,14 +46,11 @@ mod unsent;
 mod work;
 
 use crate::{AdminService, LinkService, RawService, TxnService};
-#[doc(hidden)]
 pub use admission::{Activity, HeldBack};
 use admission::{Admission, guard};
-#[doc(hidden)]
 pub use caller::{Caller, CallerId};
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
-#[doc(hidden)]
 pub use detour::Detour;
 use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use pinion_capnp::convert::addresses::{self, Addresses};
@@ -63,9 +60,7 @@ use pinion_capnp::{Limits, LinkHello, rpc};
 use pinion_security::{Barred, Session};
 use pinion_types::StoreId;
 pub use pool::{Crowded, Pool, Traffic};
-#[doc(hidden)]
 pub use presence::{Presence, Weight};
-#[doc(hidden)]
 pub use queue::{PlainCalls, PlainGet, ReadyGets};
 pub use room::{AnswerRoom, TakenRoom};
 use std::future::poll_fn;
@@ -191,7 +186,6 @@ where
 }
 
 /// Like [`serve_session`], with the peer's address, and its id if it is known to be a store.
-#[doc(hidden)]
 pub async fn serve_from<S, R, A, L, T>(
     stream: S,
     (address, store): (Option<SocketAddr>, StoreId),

@@ -10,7 +10,6 @@ use pinion_types::StoreId;
 use std::time::Duration;
 
 pub use pinion_scheduler::load::{HotKey, Load};
-#[doc(hidden)]
 pub use pinion_scheduler::merge::SplitCause;
 pub use pinion_scheduler::plan::{Share, Spread};
 pub use pinion_scheduler::rules::{RuleCheck, UnmetRule};
@@ -43,7 +42,6 @@ mod store_settings;
 mod stores;
 mod usage;
 pub use access::{AskSecurity, ChangeAccess, SecurityState};
-#[doc(hidden)]
 pub use borders::BorderCauses;
 pub use check::CheckChange;
 pub use clients::client_name;
@@ -53,7 +51,6 @@ pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
 pub use maintenance::{AskMaintenance, MaintenanceState, ScrubState, StartScrub};
-#[doc(hidden)]
 pub use mend::{Mend, MendStep, Mended, StoredPairs, TableDamage};
 pub use merge::{MergeRegions, MoveToCore};
 pub use oracle::{AskOracle, OracleState, StoreClock};
@@ -63,7 +60,6 @@ pub use regions::{
     ChangePeers, FindRegion, RegionInfo, RegionPage, Regions, Split, TransferLeader,
 };
 pub use regions::{read_changes, write_changes};
-#[doc(hidden)]
 pub use restores::RecordRestore;
 pub use rule_options::RuleOptions;
 pub use rules::ChangeRules;
@@ -73,11 +69,9 @@ pub use scheduler::{
     OperatorInfo, SchedulerState, StorePlacement,
 };
 pub use settings::{ChangeSetting, LabelStore, SettingState};
-#[doc(hidden)]
 pub use store_settings::{AskStoreSettings, Reload, SettingsReport};
 pub use stores::{Announce, JoinRequest, Joined, Stores};
 pub use usage::Usage;
-#[doc(hidden)]
 pub use usage::{AskUsage, UsageReport};
 
 /// Hands the table of the methods of [`Admin`] to a macro: see [`interface`](crate::interface).

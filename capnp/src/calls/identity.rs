@@ -35,13 +35,11 @@ pub struct Identity {
 
 /// Like [`Identify`], but the answer also has the caller's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct AskOwnLimit;
 
 /// An identity with its limit, which limits nothing by default. The released type [`Identity`]
 /// cannot get a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct LimitedIdentity(pub Identity, pub UserLimit);
 
 /// Spends a join token for a store's certificate.

@@ -19,11 +19,9 @@ mod results;
 mod tests;
 
 pub use each::{Each, EachAnswer, Progress, RegionOperations};
-#[doc(hidden)]
 pub use operations::check_ttl;
 pub(crate) use operations::ttl_ms;
 pub use operations::{Operation, OperationKind, Operations};
-#[doc(hidden)]
 pub use pairs::PageBounds;
 pub use pairs::Pairs;
 pub use results::{OperationResult, Results, VALUES_BYTES_MAX};

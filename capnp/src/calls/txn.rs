@@ -35,17 +35,14 @@ mod scan;
 mod tests;
 
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
-#[doc(hidden)]
 pub use claim::Claim;
 pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
 pub use each::{CommandResult, Commands, SharedCommand};
 pub use error::Failure;
-#[doc(hidden)]
 pub use flat::{FlatPage, FlatPair, FlatScan, convert_page};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
-#[doc(hidden)]
 pub use lease::{LeasedEdit, Leases, has_line};
 pub use pessimistic::{Cycle, HeldLocks, LockOutcome};
 pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, TIMESTAMPS_MAX};
@@ -98,7 +95,6 @@ pub type UnlockKeys = InRegion<HeldLocks<true>>;
 /// A prewrite with changes that the store computes.
 pub type PrewriteComputed = InRegion<command::ComputedPrewrite>;
 /// Takes the pessimistic locks of free keys.
-#[doc(hidden)]
 pub type ClaimKeys = InRegion<Claim>;
 
 /// Hands the table of the methods of [`TxnKv`] to a macro: see [`interface`](crate::interface).

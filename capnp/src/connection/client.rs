@@ -11,7 +11,6 @@ mod hosted;
 mod identity;
 mod link;
 mod load;
-#[doc(hidden)]
 pub mod scope;
 mod sharing;
 mod size;
@@ -22,7 +21,6 @@ pub use connection::Pending;
 pub use hosted::{RemoteHost, RemoteTransaction};
 pub use link::LinkConnection;
 pub use load::BulkLoad;
-#[doc(hidden)]
 pub use sharing::PartReply;
 
 use crate::calls::admin::{Admin, StoreInfo};
@@ -260,7 +258,6 @@ impl Client {
     }
 
     /// Lets the errors of calls that the store does not know name the store and its version.
-    #[doc(hidden)]
     pub fn name_store(&self, info: &StoreInfo) {
         let place = info.addresses.first().map(|it| format!(" at {it}")).unwrap_or_default();
         let name = format!("store {}{place} has version {}", info.store, info.version);
@@ -268,14 +265,12 @@ impl Client {
     }
 
     /// The calls without an answer.
-    #[doc(hidden)]
     pub fn calls_under_way(&self) -> usize {
         self.handle.0.calls_under_way()
     }
 
     /// Fails the calls for keys that wait behind a full socket, with an error which says that they
     /// are not done. Returns whether there were any.
-    #[doc(hidden)]
     pub fn withdraw_unsent(&self) -> bool {
         self.handle.0.withdraw_unsent()
     }

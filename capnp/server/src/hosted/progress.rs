@@ -43,7 +43,6 @@ impl Progress {
     }
 
     /// Says whether each read and write of the transaction locks its keys.
-    #[doc(hidden)]
     #[must_use]
     pub fn pessimistic(self, is_pessimistic: bool) -> Self {
         Self { is_pessimistic, ..self }

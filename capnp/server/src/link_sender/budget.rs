@@ -11,7 +11,6 @@ use std::rc::Rc;
 const PART_BYTES_MIN: usize = 256 << 10;
 
 /// The budget of a core's links, at first without a bound. Clones share it.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct LinkBudget(Rc<Sum>);
 

@@ -148,7 +148,6 @@ impl Pool {
     }
 
     /// Gives all open and later connections these limits.
-    #[doc(hidden)]
     pub fn set_limits(&self, limits: pinion_capnp::Limits) {
         self.limits.replace(Some(Rc::new(limits)));
         self.members.borrow().values().filter_map(|it| it.task.take()).for_each(Waker::wake);
@@ -160,7 +159,6 @@ impl Pool {
     }
 
     /// The calls that users' limits have held back.
-    #[doc(hidden)]
     pub fn held_back(&self) -> HeldBack {
         self.held_back.get()
     }
@@ -172,7 +170,6 @@ impl Pool {
     }
 
     /// Lets calls of low priority wait for the callers of all cores that have a clone of this.
-    #[doc(hidden)]
     pub fn share_activity(&self, activity: super::Activity) {
         self.turns.bursts.share(activity);
     }

@@ -54,7 +54,6 @@ impl Presence {
 
     /// The calls in flight of transactions that wait to begin on an overloaded core. They must not
     /// keep the connection from reading the steps of those that have begun.
-    #[doc(hidden)]
     #[inline]
     pub fn queued_calls(&self) -> &Cell<usize> {
         &self.queued_calls
@@ -62,7 +61,6 @@ impl Presence {
 
     /// For how long the connection's latest calls have waited before it could handle them. It is
     /// measured only while the peer has transactions.
-    #[doc(hidden)]
     #[inline]
     pub fn backlog(&self) -> Duration {
         self.backlog.get()
@@ -84,7 +82,6 @@ impl Presence {
     }
 
     /// Whether they keep it from reading now.
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.is_full.get()
     }

@@ -42,7 +42,6 @@ struct Queue {
 
 /// Plain calls of any connections. A call is *open* until the list's owner answers it, moves it to
 /// another list, or hands it back. The owner must do one of these for each call.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct PlainCalls {
     each: Each,
@@ -50,7 +49,6 @@ pub struct PlainCalls {
 }
 
 /// A get that has left its list, and waits for the disk. Its owner must answer it or hand it back.
-#[doc(hidden)]
 pub struct PlainGet {
     caller: Caller,
     context: Context,

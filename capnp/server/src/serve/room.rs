@@ -76,7 +76,6 @@ impl AnswerRoom {
     }
 
     /// The state of the connection that has this room.
-    #[doc(hidden)]
     pub fn presence(&self) -> &Presence {
         &self.0.presence
     }
@@ -90,7 +89,6 @@ impl AnswerRoom {
 
     /// The same for an answer that waits for nothing but room. Such answers also keep to the
     /// connection's allowance. Others do not, since one that is stuck would hold up all.
-    #[doc(hidden)]
     pub async fn take_for_ready(&self, bytes: usize) -> TakenRoom {
         let Inner { next, ready, ready_max, .. } = &*self.0;
         let place = Place { room: self, number: next.replace(next.get() + 1) };
@@ -109,7 +107,6 @@ impl AnswerRoom {
 
     /// The same for a call that may wait long. It uses only spare room, and answers that are ready
     /// do not wait for it.
-    #[doc(hidden)]
     pub fn try_take_spare(&self, bytes: usize) -> Option<TakenRoom> {
         let Inner { waiting, estimated, taken, max, .. } = &*self.0;
         let used = taken.get() + estimated.get();
@@ -129,20 +126,17 @@ impl AnswerRoom {
     }
 
     /// The limit on the bytes of this call's answer. See `boundAnswers` in the schema.
-    #[doc(hidden)]
     pub fn answer_limit(&self) -> Option<usize> {
         self.1.map(|limit| limit.get() as usize)
     }
 
     /// The same room for a call whose answer has this limit.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_answer_limit(&self, bytes_max: Option<u32>) -> Self {
         Self(self.0.clone(), bytes_max.and_then(std::num::NonZeroU32::new))
     }
 
     /// Refuses an answer that is over the call's limit.
-    #[doc(hidden)]
     #[inline]
     pub fn check_answer(&self, bytes: usize) -> Result<(), Refusal> {
         match self.answer_limit() {
@@ -154,7 +148,6 @@ impl AnswerRoom {
     }
 
     /// Whether a refusal comes from [`check_answer`](Self::check_answer).
-    #[doc(hidden)]
     pub fn is_over_limit(&self, refusal: &Refusal) -> bool {
         let own = self.1.map(|limit| u64::from(limit.get()));
         matches!(
@@ -165,13 +158,11 @@ impl AnswerRoom {
 
     /// Keeps `room` until the socket has taken the answer that the call returns in this poll. The
     /// connection is not charged for so many `bytes` meanwhile.
-    #[doc(hidden)]
     pub fn keep_until_sent(&self, bytes: usize, room: Box<dyn Any>) {
         self.0.kept.replace(Some(KeptRoom { bytes, _room: room }));
     }
 
     /// The forwarder's state for this connection. It must not hold the room.
-    #[doc(hidden)]
     #[inline]
     pub fn caller<T: 'static>(&self, new: impl FnOnce() -> T) -> Rc<T> {
         let caller = self.0.caller.get_or_init(|| Rc::new(new())).clone();
@@ -179,7 +170,6 @@ impl AnswerRoom {
     }
 
     /// Bytes of answers that the connection may hold now.
-    #[doc(hidden)]
     pub fn allowance(&self) -> usize {
         self.0.ready_max.get()
     }
@@ -278,7 +268,6 @@ impl TakenRoom {
     }
 
     /// The room that this is a part of.
-    #[doc(hidden)]
     pub fn room(&self) -> &AnswerRoom {
         &self.room
     }

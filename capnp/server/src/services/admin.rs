@@ -21,7 +21,6 @@ pinion_capnp::admin_methods!(service, {
         }
 
         /// Does what `join` or `join_as` does, for a caller that knows these stored formats.
-        #[doc(hidden)]
         fn join_knowing(
             &self,
             store: Option<StoreId>,

@@ -43,7 +43,6 @@ pub trait RawService: 'static {
 
     /// Runs the queue's gets, puts and deletes without waiting. Those that stay open go to
     /// [`call`](Self::call) afterwards.
-    #[doc(hidden)]
     fn run_plain(&self, calls: &PlainCalls) {
         let is_get = |index: &usize| calls.operation(*index).kind == OperationKind::Get;
         let indexes: Vec<_> = (0..calls.count()).filter(is_get).collect();
@@ -57,13 +56,11 @@ pub trait RawService: 'static {
     }
 
     /// Counts a get, put or delete that goes to [`call`](Self::call) instead of the queue.
-    #[doc(hidden)]
     fn count_detour(&self, why: Detour) {
         let _ = why;
     }
 
     /// Whether scans without a context are forwarded. The forwarder then bounds their pages.
-    #[doc(hidden)]
     fn forwards(&self) -> bool {
         false
     }

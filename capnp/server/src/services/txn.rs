@@ -28,7 +28,6 @@ pinion_capnp::txn_kv_methods!(service, {
         }
 
         /// Reads a range of keys. A connection calls this in place of [`scan`](Self::scan).
-        #[doc(hidden)]
         fn scan_flat(
             &self,
             call: ScanCall,

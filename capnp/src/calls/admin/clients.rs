@@ -25,7 +25,6 @@ const CALL_BYTES: u64 = 1024;
 const CLIENT_WORDS: usize = 29;
 
 /// What connections are sorted by. The largest comes first.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "admin.capnp describes the orders")]
@@ -40,7 +39,6 @@ pub enum ClientOrder {
 }
 
 /// Asks a store for the connections that match all fields that are set.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListClients {
@@ -63,12 +61,10 @@ pub struct ListClients {
 }
 
 /// Closes the connections that match.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CloseClients(pub ListClients);
 
 /// The answer to [`ListClients`] and [`CloseClients`].
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientList {
@@ -81,7 +77,6 @@ pub struct ClientList {
 }
 
 /// A connection. Its texts are printable.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "admin.capnp describes the fields")]
 pub struct ClientInfo {

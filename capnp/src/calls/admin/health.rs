@@ -16,7 +16,6 @@ const FAULTS_MAX: usize = 4096;
 const TEXT_BYTES_MAX: usize = 500;
 
 /// Asks a store for the faults that it knows of first hand.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AskHealth {
     /// The caller is a store that wants to reach another one through this one.
@@ -24,7 +23,6 @@ pub struct AskHealth {
 }
 
 /// The answer to [`AskHealth`].
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthReport {
     /// The store's own faults, and those that it finds with other stores.

@@ -12,12 +12,10 @@ use schema::maintenance_answer;
 use std::time::Duration;
 
 /// Asks for the state of the store's background work.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AskMaintenance;
 
 /// Lets the store begin a pass of its scrub.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StartScrub;
 

@@ -79,7 +79,6 @@ impl RegionOperations {
     }
 
     /// The operation at `index` as a call of its own.
-    #[doc(hidden)]
     pub fn request(&self, index: usize) -> RawRequest {
         let context = self.contexts[index];
         let context = (context.region != RegionId(0)).then(|| Box::new(context));

@@ -21,7 +21,6 @@ pub struct Operation<'a> {
 
 impl Operation<'_> {
     /// Bytes of the key and the value.
-    #[doc(hidden)]
     #[inline]
     pub fn size_bytes(&self) -> usize {
         let value = if let OperationKind::Put { value, .. } = self.kind { value } else { &[] };
@@ -29,7 +28,6 @@ impl Operation<'_> {
     }
 
     /// Copies it to a call of its own.
-    #[doc(hidden)]
     pub fn to_call(self) -> RawCall {
         let Self { family, key, kind } = self;
         let key = key.to_vec();
@@ -206,7 +204,6 @@ impl Operations {
 }
 
 /// Refuses a time to live below a millisecond. Such a put would only destroy the key's value.
-#[doc(hidden)]
 #[inline]
 pub fn check_ttl(ttl: Option<Duration>) -> Result<(), Refusal> {
     if ttl.is_some_and(|ttl| ttl < TTL_MIN) { Err(short_ttl()) } else { Ok(()) }

@@ -26,7 +26,6 @@ pub struct Pairs {
 struct Ttls(Vec<u64>);
 
 /// How many pairs, and bytes of keys and values, a list is expected to get at most.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct PageBounds {
     /// The pairs.

@@ -30,23 +30,18 @@ pub struct Begin {
     /// Whether any replica may answer its reads.
     pub from_replica: bool,
     /// Whether it loses its locks when its connection is silent.
-    #[doc(hidden)]
     pub has_signs_of_life: bool,
     /// The timestamp that was reserved for its first try.
-    #[doc(hidden)]
     pub start_ts: Option<Timestamp>,
     /// The start and the snapshot of its first try, in place of `start_ts`.
-    #[doc(hidden)]
     pub reservation: Option<Reservation>,
 }
 
 /// A store's proof that it has issued a timestamp for one transaction. Only that store reads it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reservation(pub [u64; 4]);
 
 /// All of a transaction whose reads were calls of `Txn`.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReservedCommit {
     /// It has a reservation, and no timeout.
@@ -98,19 +93,14 @@ pub enum Step {
     /// Gives the transaction up.
     Rollback,
     /// Keeps changes some of which name leases. The connection adds the name of its user.
-    #[doc(hidden)]
     EditLeased(Vec<LeasedEdit>, String),
     /// Locks the first free keys of a range.
-    #[doc(hidden)]
     LockFree(ScanKeys),
     /// Begins the scan with this id, of the range from a key up to another.
-    #[doc(hidden)]
     BeginScan(u32, Vec<u8>, Vec<u8>),
     /// Reads a page of such a scan, with the writes that were made before it began.
-    #[doc(hidden)]
     ContinueScan(u32, Box<ScanKeys>),
     /// Ends such a scan.
-    #[doc(hidden)]
     EndScan(u32),
 }
 
@@ -128,28 +118,20 @@ pub enum Single {
     /// Deletes the first page of the range from a key up to another.
     DeleteRange(Vec<u8>, Vec<u8>),
     /// Commits changes some of which name leases. The connection adds the name of its user.
-    #[doc(hidden)]
     AtomicLeased(Vec<LeasedEdit>, String),
     /// Finds out whether the transaction with this start, which changes this key, is committed.
-    #[doc(hidden)]
     Outcome(Timestamp, Key),
     /// Issues the start of a later transaction.
-    #[doc(hidden)]
     Reserve,
     /// A call about leases. The connection sets its user.
-    #[doc(hidden)]
     Lease(LeaseCall),
     /// Stands in the line for a lock. The connection sets its user.
-    #[doc(hidden)]
     Line(Box<QueueCall>),
     /// The first read of a transaction, which reserves its timestamp. The options have no timeout.
-    #[doc(hidden)]
     FirstGet(Vec<Key>, Begin),
     /// Commits such a transaction.
-    #[doc(hidden)]
     Commit(Box<ReservedCommit>),
     /// Reads a page of the keys that have been put with a lease.
-    #[doc(hidden)]
     LeasedKeys(ScanKeys),
 }
 
@@ -167,19 +149,14 @@ pub enum Reply {
     /// How many keys are deleted, and where the range goes on.
     Deleted(u64, Option<Vec<u8>>),
     /// The read of a transaction whose start is not its snapshot, with that start.
-    #[doc(hidden)]
     Started(Timestamp, Box<Self>),
     /// The start of a later transaction.
-    #[doc(hidden)]
     Reserved(Timestamp),
     /// The states of leases.
-    #[doc(hidden)]
     Leases(Leases),
     /// A page as a store sends it, and the snapshot's timestamp.
-    #[doc(hidden)]
     FlatPage(Box<FlatPage>, Timestamp),
     /// A read whose timestamp is reserved.
-    #[doc(hidden)]
     Reserving(Box<(Reservation, Self)>),
 }
 

@@ -75,7 +75,6 @@ pub struct Next {
     pub hides_bounds: bool,
     /// About how many bytes the events may have. It is not sent: the connection sets it for a user
     /// with a limit on bytes.
-    #[doc(hidden)]
     pub bytes_max: Option<usize>,
 }
 

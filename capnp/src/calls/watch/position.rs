@@ -57,7 +57,6 @@ pub struct LogPlace {
     /// So many operations of the next entry were read too.
     pub operations: u64,
     /// A timestamp that was issued after the entry's term had begun, or 0.
-    #[doc(hidden)]
     pub witness: Timestamp,
 }
 

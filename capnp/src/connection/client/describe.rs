@@ -18,7 +18,6 @@ impl Client {
     }
 
     /// The same for a connection that this store has opened. Later descriptions keep the store.
-    #[doc(hidden)]
     pub fn describe_from(
         &self,
         store: StoreId,

@@ -32,7 +32,6 @@ pub(super) const EACH: Target =
 
 impl Each {
     /// A call whose operations have different callers.
-    #[doc(hidden)]
     pub fn of_callers(operations: RegionOperations) -> Self {
         Self { operations, is_batch: false, patience: PATIENCE }
     }
@@ -40,13 +39,11 @@ impl Each {
 
 impl Commands {
     /// A call whose prewrites have different callers.
-    #[doc(hidden)]
     pub fn of_callers(commands: Vec<SharedCommand>) -> Self {
         Self::new(commands, PATIENCE)
     }
 
     /// A call for which no caller waits.
-    #[doc(hidden)]
     pub fn of_cleanups(commands: Vec<SharedCommand>) -> Self {
         Self::new(commands, CLEANUP_PATIENCE)
     }

@@ -75,7 +75,6 @@ impl<I: Interface> LinkConnection<I> {
     }
 
     /// The formats that the other store had recorded when the connection was opened.
-    #[doc(hidden)]
     pub fn formats(&self) -> u64 {
         self.formats
     }

@@ -43,7 +43,6 @@ pub(super) fn check_limits(limits: Result<StoreLimits, ClientError>) -> Result<u
 }
 
 /// What a shared call says of one of its raw parts.
-#[doc(hidden)]
 pub enum PartReply {
     /// The part has ended.
     Finished(RawReply),
@@ -72,7 +71,6 @@ impl Client {
 
     /// The first step of [`call_shared`](Self::call_shared). The request joins a shared call,
     /// which is sent only if the number of its parts is in the range `parts`.
-    #[doc(hidden)]
     pub async fn call_as_part(
         &self,
         request: &RawRequest,
@@ -99,7 +97,6 @@ impl Client {
     }
 
     /// Waits for a pending part. `None` if another core has skipped it after the answer had left.
-    #[doc(hidden)]
     pub async fn finish_part(&self, ticket: Ticket) -> Result<Option<RawReply>, ClientError> {
         match self.outcome(ticket).await {
             Err(ClientError::Refused(Refusal::ServerBusy { .. })) => Ok(None),
@@ -109,7 +106,6 @@ impl Client {
 
     /// The number of the shared call that a get or a write would join now. It changes when that
     /// call is closed. `None` if the connection has ended.
-    #[doc(hidden)]
     pub fn unsent_call(&self, is_write: bool) -> Option<u64> {
         let shared = &self.handle.0;
         (!shared.is_closed()).then(|| shared.groups_closed(raw_kind(is_write)))
@@ -163,7 +159,6 @@ impl Client {
 
     /// Sends commands of one kind. All are skipped without a call if the store takes no message of
     /// this size, and for a while after it has skipped many.
-    #[doc(hidden)]
     pub async fn each_command(&self, call: &Commands) -> Result<Vec<CommandResult>, ClientError> {
         let shared = &self.handle.0;
         let count: usize = call.commands.len();

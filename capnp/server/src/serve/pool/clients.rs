@@ -8,7 +8,6 @@ use pinion_types::CoreId;
 impl Pool {
     /// The connections that match, if this is the pool of `core`. With `closes`, they all end,
     /// except for the one with the number `spared`.
-    #[doc(hidden)]
     pub fn clients(
         &self,
         core: CoreId,
@@ -54,14 +53,12 @@ impl Pool {
     }
 
     /// The connection whose turn runs.
-    #[doc(hidden)]
     #[inline]
     pub fn running(&self) -> CallerId {
         CallerId { number: self.running.get(), core: None }
     }
 
     /// The room of a connection of this pool, while it is open.
-    #[doc(hidden)]
     pub fn room_of(&self, id: CallerId) -> Option<AnswerRoom> {
         self.members.borrow().get(&id.number).map(|member| member.room.clone())
     }
