@@ -10,7 +10,8 @@ use pinion_capnp::txn::{CommandResult, Commands, GetTimestamps, Issued, Resolved
 use pinion_capnp::{Limits, RawAnswer, RawCall, RawReply, RawRequest};
 use pinion_capnp_server::hosted::{self, Promise};
 use pinion_capnp_server::{
-    AdminService, AnswerRoom, NoLinks, Pool, RawService, Services, TxnService, serve,
+    AdminService, AnswerRoom, NoLinks, NoWatches, Origin, Pool, RawService, Services, TxnService,
+    serve,
 };
 use pinion_client::security::{Rights, Secret};
 use pinion_client::{
@@ -73,6 +74,7 @@ impl Fake {
             admin: fake.clone(),
             link: NoLinks,
             txn: fake.clone(),
+            watch: NoWatches,
         });
         let listener = TcpListener::bind(address).unwrap();
         drop(spawn(async move {
@@ -80,7 +82,14 @@ impl Fake {
                 let services = services.clone();
                 drop(spawn(async move {
                     let pool = Pool::new(usize::MAX);
-                    drop(serve(stream, services, Rc::new(Limits::default()), &pool).await);
+                    let served = serve(
+                        stream,
+                        Origin::default(),
+                        services,
+                        Rc::new(Limits::default()),
+                        &pool,
+                    );
+                    drop(served.await);
                 }));
             }
         }));
@@ -200,7 +209,7 @@ impl hosted::Host for Fake {
         (Rc::new(self.clone()), Box::pin(async { Ok(Reply::Done) }))
     }
 
-    fn call(&self, _: Single, _: Option<Duration>) -> Promise {
+    fn call(&self, _: Single, _: Option<Duration>, _: &Rights) -> Promise {
         self.commit()
     }
 }

@@ -7,7 +7,7 @@ use pinion_capnp::{
     Client, ClientError, Context, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Scan,
 };
 use pinion_capnp_server::{
-    AdminService, AnswerRoom, NoLinks, NoTxns, Pool, RawService, Services, serve,
+    AdminService, AnswerRoom, NoLinks, NoTxns, NoWatches, Origin, Pool, RawService, Services, serve,
 };
 use pinion_engine::Opening;
 use pinion_engine::log::{Durability, Log, LogConfig, Record, Released};
@@ -93,10 +93,18 @@ fn test_raftstore_err_to_pb_error() {
             admin: Refusing::default(),
             link: NoLinks,
             txn: NoTxns,
+            watch: NoWatches,
         };
         pinion_runtime::spawn(async move {
             let stream = listener.accept().await.unwrap();
-            drop(serve(stream, Rc::new(services), Rc::default(), &Pool::new(usize::MAX)).await);
+            let served = serve(
+                stream,
+                Origin::default(),
+                Rc::new(services),
+                Rc::default(),
+                &Pool::new(usize::MAX),
+            );
+            drop(served.await);
         });
         let client = Client::connect(address).await.unwrap();
         for error in errors {

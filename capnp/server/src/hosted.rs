@@ -22,13 +22,9 @@ pub trait Host {
     /// that it reads, it locks only those that `rights` may write.
     fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise);
 
-    /// Does a call within `timeout`, or within the store's default.
-    fn call(&self, call: Single, timeout: Option<Duration>) -> Promise;
-
-    /// The same for a caller with these rights, which decide what a range shows.
-    fn call_for(&self, call: Single, timeout: Option<Duration>, _rights: &Rights) -> Promise {
-        self.call(call, timeout)
-    }
+    /// Does a call within `timeout`, or within the store's default. The caller's rights decide what
+    /// a range shows.
+    fn call(&self, call: Single, timeout: Option<Duration>, rights: &Rights) -> Promise;
 }
 
 /// A hosted transaction. Dropping it rolls it back, unless it was told to commit.

@@ -33,8 +33,8 @@ pub mod generated {
 pub use link::{LinkService, NoLinks};
 pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
 pub use serve::{
-    Activity, AnswerRoom, Caller, CallerId, ConnectionError, Crowded, Detour, HeldBack, PlainCalls,
-    PlainGet, Pool, Presence, ReadyGets, Services, TakenRoom, Tickets, Traffic, Weight, serve,
-    serve_from, serve_session, turn_away,
+    Activity, AnswerRoom, Caller, CallerId, ConnectionError, Crowded, Detour, HeldBack, Origin,
+    PlainCalls, PlainGet, Pool, Presence, ReadyGets, Services, TakenRoom, Tickets, Traffic, Weight,
+    serve, turn_away,
 };
 pub use services::{AdminService, NoTxns, NoWatches, RawService, TxnService, WatchService};

@@ -45,7 +45,7 @@ mod tickets;
 mod unsent;
 mod work;
 
-use crate::{AdminService, LinkService, RawService, TxnService};
+use crate::{AdminService, LinkService, RawService, TxnService, WatchService};
 pub use admission::{Activity, HeldBack};
 use admission::{Admission, guard};
 pub use caller::{Caller, CallerId};
@@ -70,8 +70,8 @@ use std::rc::Rc;
 use std::time::Duration;
 pub use tickets::Tickets;
 
-/// What a store serves to its connections.
-pub struct Services<R, A, L, T> {
+/// The services that answer the calls of a connection.
+pub struct Services<R, A, L, T, W> {
     /// Raw calls.
     pub raw: R,
     /// Admin calls.
@@ -80,6 +80,19 @@ pub struct Services<R, A, L, T> {
     pub link: L,
     /// Calls of transactions; [`crate::NoTxns`] for a server that has none.
     pub txn: T,
+    /// Calls of watches; [`crate::NoWatches`] for a server that has none.
+    pub watch: W,
+}
+
+/// The peer of a connection, as far as it is known before its first message.
+#[derive(Default)]
+pub struct Origin {
+    /// Its address, if it has a socket.
+    pub address: Option<SocketAddr>,
+    /// Its id if it is a store, or else 0.
+    pub store: StoreId,
+    /// Its rights. Without a session, it may do anything.
+    pub session: Option<Session>,
 }
 
 /// Why a connection ended, other than by its peer's wish.
@@ -133,24 +146,6 @@ impl From<capnp::NotInSchema> for ConnectionError {
     }
 }
 
-/// Serves one connection of a pool until it ends. `Ok` when the peer closed it. The peer may do
-/// anything.
-pub async fn serve<S, R, A, L, T>(
-    stream: S,
-    services: Rc<Services<R, A, L, T>>,
-    limits: Rc<Limits>,
-    pool: &Rc<Pool>,
-) -> Result<(), ConnectionError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-    R: RawService,
-    A: AdminService,
-    L: LinkService,
-    T: TxnService,
-{
-    serve_session(stream, None, services, limits, pool).await
-}
-
 /// Tells a peer why it is not served, and waits for it to leave. The caller must bound the time.
 pub async fn turn_away(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -167,11 +162,11 @@ pub async fn turn_away(
     futures_util::io::copy(rest, &mut futures_util::io::sink()).await.map(drop)
 }
 
-/// Like [`serve`]. With a session, the peer may do only what its rights allow.
-pub async fn serve_session<S, R, A, L, T>(
+/// Serves one connection of a pool until it ends. `Ok` when the peer closed it.
+pub async fn serve<S, R, A, L, T, W>(
     stream: S,
-    session: Option<Session>,
-    services: Rc<Services<R, A, L, T>>,
+    Origin { address, store, session }: Origin,
+    services: Rc<Services<R, A, L, T, W>>,
     limits: Rc<Limits>,
     pool: &Rc<Pool>,
 ) -> Result<(), ConnectionError>
@@ -181,25 +176,7 @@ where
     A: AdminService,
     L: LinkService,
     T: TxnService,
-{
-    serve_from(stream, (None, StoreId(0)), session, services, limits, pool).await
-}
-
-/// Like [`serve_session`], with the peer's address, and its id if it is known to be a store.
-pub async fn serve_from<S, R, A, L, T>(
-    stream: S,
-    (address, store): (Option<SocketAddr>, StoreId),
-    session: Option<Session>,
-    services: Rc<Services<R, A, L, T>>,
-    limits: Rc<Limits>,
-    pool: &Rc<Pool>,
-) -> Result<(), ConnectionError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-    R: RawService,
-    A: AdminService,
-    L: LinkService,
-    T: TxnService,
+    W: WatchService,
 {
     let room = AnswerRoom::new(limits.answer_bytes_max);
     room.presence().caller().connect(address, store);

@@ -108,7 +108,7 @@ impl ClusterState {
             | ClusterCall::AdoptFormats(_)
             | ClusterCall::HoldRegion(_) => self.ask_by_link(store, call).await,
             ClusterCall::Join { token, addresses, .. } => {
-                let request = JoinRequest { token: *token, addresses: addresses.clone() };
+                let request = JoinRequest::new(*token, addresses.clone());
                 let joined = client.ask(&request).await.map_err(failed)?;
                 Ok(ClusterReply::Joined(joined.store))
             }

@@ -63,7 +63,7 @@ impl Join {
                 token
             }
         };
-        let request = JoinRequest { token, addresses: self.addresses.clone() };
+        let request = JoinRequest::new(token, self.addresses.clone());
         let mut tries = Tries::new(self, waits);
         let joined = loop {
             let member = members[tries.count % members.len()];

@@ -50,7 +50,7 @@ fn test_concurrent_handle_region_3c() {
             let mut answers = Vec::new();
             for token in 1..=STORES {
                 let addresses = vec![format!("10.9.9.9:{token}")];
-                let join = JoinRequest { token, addresses: addresses.clone() };
+                let join = JoinRequest::new(token, addresses.clone());
                 let from = admin.ask(&join).await.unwrap().store;
                 let hello = LinkHello {
                     known_formats: pinion_capnp::KNOWN_FORMATS,

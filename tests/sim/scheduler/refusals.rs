@@ -63,7 +63,7 @@ fn the_id_of_a_removed_store_is_not_used_again() {
         let client = connect_patiently(&cluster).await;
         let scheduler = cluster.client(next_oracle(&cluster, None).await).await;
         for token in [4, 5] {
-            let join = JoinRequest { token, addresses: vec![format!("10.9.9.9:{token}")] };
+            let join = JoinRequest::new(token, vec![format!("10.9.9.9:{token}")]);
             assert_eq!(scheduler.ask(&join).await.unwrap().store, StoreId(token));
             client.remove_store(StoreId(token)).await.unwrap();
             pinion_runtime::sleep(Duration::from_mins(1)).await;

@@ -233,7 +233,7 @@ fn a_store_speaks_only_for_itself_and_not_after_its_removal() {
         let announce =
             admin::Announce { store: StoreId(2), addresses: addresses.clone(), leaves: false };
         assert_denied(store.ask(&announce).await, "for store 2");
-        let join = JoinRequest { token: 7, addresses: vec!["10.9.9.9:1".into()] };
+        let join = JoinRequest::new(7, vec!["10.9.9.9:1".into()]);
         let joins = cluster.stores.iter().map(async |it| {
             Connection::connect_with(it.address(), &third).await.unwrap().ask(&join).await
         });

@@ -1,10 +1,8 @@
 //! The stored formats of a cluster, and the refusal of stores that do not know them.
 
 use crate::support::cluster::{Cluster, Store};
-use pinion_capnp::admin::{Admin, Info};
-use pinion_capnp::generated::admin_capnp::join_request;
-use pinion_capnp::interface::{Call, DecodeError, Method};
-use pinion_capnp::{JoinRequest, Joined, KNOWN_FORMATS, LinkHello, RequestLimits};
+use pinion_capnp::admin::Info;
+use pinion_capnp::{JoinRequest, KNOWN_FORMATS, LinkHello};
 use pinion_capnp_server::link::{Frame, LinkClient};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
@@ -15,27 +13,6 @@ use std::time::Duration;
 
 /// The formats that releases 0.2.0 and 0.3.0 know, and the end of the list of those that they lack.
 const TOO_OLD: [(u64, &str); 2] = [(0, "archive_checksums,limits)"), (0b1_1111, "(limits)")];
-
-/// The request of an earlier release, with the formats that it knows. Release 0.2.0 names none.
-struct OldJoin(JoinRequest, u64);
-
-impl Call for OldJoin {
-    type Params = join_request::Owned;
-    type Answer = Joined;
-
-    fn write(&self, mut params: join_request::Builder<'_>) {
-        self.0.write(params.reborrow());
-        params.set_known_formats(self.1);
-    }
-
-    fn read(params: join_request::Reader<'_>, limits: &RequestLimits) -> Result<Self, DecodeError> {
-        JoinRequest::read(params, limits).map(|request| Self(request, 0))
-    }
-}
-
-impl Method<Admin> for OldJoin {
-    const NUMBER: u16 = <JoinRequest as Method<Admin>>::NUMBER;
-}
 
 fn with_cluster(stores: usize, test: impl AsyncFnOnce(&Cluster<'_>) + Send) {
     let seed = crate::support::seeds::from_environment("PINION_SIM_FROM").unwrap_or(1);
@@ -60,12 +37,13 @@ fn written(store: &Store) -> FormatSet {
 fn a_store_that_lacks_a_format_cannot_join() {
     with_cluster(1, async |cluster| {
         let client = cluster.client(0).await;
-        let request = JoinRequest { token: 7, addresses: vec!["10.9.9.9:1".to_owned()] };
+        let request = JoinRequest::new(7, vec!["10.9.9.9:1".to_owned()]);
         for (known, lacking) in TOO_OLD {
-            let said = client.ask(&OldJoin(request.clone(), known)).await.unwrap_err().to_string();
+            let old = JoinRequest { known_formats: known, ..request.clone() };
+            let said = client.ask(&old).await.unwrap_err().to_string();
             assert!(said.contains("the new store is too old") && said.contains(lacking), "{said}");
         }
-        client.ask(&OldJoin(request, KNOWN_FORMATS)).await.unwrap();
+        client.ask(&request).await.unwrap();
     });
 }
 

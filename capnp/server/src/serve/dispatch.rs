@@ -329,11 +329,10 @@ where
             (Target::Loader(loader), (LOADER, method)) => {
                 begin_load(loader, self.admission.guard(), id, method, params, limits)?
             }
-            (Target::Admin, (Admin::ID, method)) => self.admission.guard().check_admin(
-                id,
-                AdminCall::read(id, method, params, limits)?,
-                params,
-            )?,
+            (Target::Admin, (Admin::ID, method)) => {
+                let call = AdminCall::read(id, method, params, limits)?;
+                self.admission.guard().check_admin(id, call)?
+            }
             (Target::Link, (Link::ID, method)) => {
                 Task::Link(Box::new(LinkCall::read(id, method, params, limits)?))
             }

@@ -75,7 +75,7 @@ pub(super) fn start(
     {
         *user = guard.user();
     }
-    Ok(task(question, results, host.call_for(call, timeout, &guard.rights())))
+    Ok(task(question, results, host.call(call, timeout, &guard.rights())))
 }
 
 pub(super) fn step(

@@ -289,7 +289,7 @@ pub(super) trait Runner {
     fn count_detour(&self, why: Detour);
 }
 
-impl<R: RawService, A, L, T> Runner for super::Services<R, A, L, T> {
+impl<R: RawService, A, L, T, W> Runner for super::Services<R, A, L, T, W> {
     fn queue(&self) -> Option<&ReadyGets> {
         self.raw.ready_gets()
     }

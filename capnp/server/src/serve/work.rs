@@ -6,10 +6,10 @@ use super::room::AnswerRoom;
 use super::{Services, clipped};
 use crate::link::LinkCall;
 use crate::services::{AdminCall, TxnCall, WatchCall};
-use crate::{AdminService, LinkService, RawService, TxnService};
+use crate::{AdminService, LinkService, RawService, TxnService, WatchService};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::admin::{FindRegion, JoinRequest, Regions};
+use pinion_capnp::admin::{FindRegion, Regions};
 use pinion_capnp::convert::refusal::write_error;
 use pinion_capnp::frame::SendBuffer;
 use pinion_capnp::generated::raw_capnp::load_answer;
@@ -25,7 +25,7 @@ use pinion_capnp::{
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, boxed, now, sleep};
 use pinion_security::Rights;
-use pinion_types::{ColumnFamily, StoreId};
+use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -78,8 +78,6 @@ impl Answered {
 pub(super) enum Guarded {
     Regions(Rc<Rights>, Regions),
     Region(Rc<Rights>, FindRegion),
-    /// With the id of the caller's certificate, and the formats that the caller knows.
-    Join(Option<StoreId>, JoinRequest, u64),
     /// A refusal is sent only after the pause.
     Enroll(Enroll, Duration),
 }
@@ -92,9 +90,6 @@ impl Guarded {
             }
             Self::Region(rights, call) => {
                 write_answer(question, &clipped::region(service, &rights, call).await)
-            }
-            Self::Join(store, call, formats) => {
-                write_answer(question, &service.join_knowing(store, call, formats).await)
             }
             Self::Enroll(call, pause) => match service.enroll(call).await {
                 Err(Refusal::InvalidArgument(why)) => {
@@ -200,17 +195,18 @@ impl Turn {
 }
 
 /// The future of the call `question`. It is polled after all calls that came with it are started.
-pub(super) fn start<R, A, L, T>(
-    services: &Rc<Services<R, A, L, T>>,
+pub(super) fn start<R, A, L, T, W>(
+    services: &Rc<Services<R, A, L, T, W>>,
     room: &AnswerRoom,
     question: u32,
     task: Task,
-) -> Pin<Box<impl Future<Output = Answered> + use<R, A, L, T>>>
+) -> Pin<Box<impl Future<Output = Answered> + use<R, A, L, T, W>>>
 where
     R: RawService,
     A: AdminService,
     L: LinkService,
     T: TxnService,
+    W: WatchService,
 {
     if let Task::Txn(call) = &task
         && let Some((header, key)) = call.single_key()
@@ -226,8 +222,8 @@ where
 ///
 /// Raw calls are polled where they are. The other ones get a future of their own in memory, because
 /// this future is as large as the largest one in it.
-async fn run<R, A, L, T>(
-    services: Rc<Services<R, A, L, T>>,
+async fn run<R, A, L, T, W>(
+    services: Rc<Services<R, A, L, T, W>>,
     room: AnswerRoom,
     question: u32,
     task: Task,
@@ -237,6 +233,7 @@ where
     A: AdminService,
     L: LinkService,
     T: TxnService,
+    W: WatchService,
 {
     Answered::Message(match task {
         Task::Raw { method, request } => {
@@ -284,9 +281,7 @@ where
         Task::Guarded(call) => boxed(|| call.run(question, &services.admin)).await,
         Task::Admin(call) => call.run(question, &services.admin, &room).await,
         Task::Link(call) => call.run(question, &services.link, &room).await,
-        Task::Watch(call) => {
-            boxed(|| async { call.run(question, &services.txn.watches(), &room).await }).await
-        }
+        Task::Watch(call) => call.run(question, &services.watch, &room).await,
         Task::Txn(call) => {
             if let TxnCall::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)

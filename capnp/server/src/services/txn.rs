@@ -1,6 +1,6 @@
 //! The service of the interface `TxnKv`.
 
-use super::{NoWatches, WatchService, service};
+use super::service;
 use crate::{AnswerRoom, hosted};
 use pinion_capnp::txn::{
     self, FlatPage, Found, Get, Header, InRegion, ScanCall, TxnAnswer, convert_page,
@@ -20,11 +20,6 @@ pinion_capnp::txn_kv_methods!(service, {
         fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
             let _ = room;
             None
-        }
-
-        /// Serves the interface `Watch`.
-        fn watches(&self) -> impl WatchService {
-            NoWatches
         }
 
         /// Reads a range of keys. A connection calls this in place of [`scan`](Self::scan).

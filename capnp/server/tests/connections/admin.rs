@@ -5,7 +5,9 @@ use pinion_capnp::{
     Client, ClientError, JoinRequest, Limits, PeerChange, PeerChangeKind, Refusal, RegionInfo,
     StoreRecord, admin,
 };
-use pinion_capnp_server::{AdminService, NoLinks, NoTxns, Pool, Services, serve};
+use pinion_capnp_server::{
+    AdminService, NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve,
+};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::spawn;
@@ -15,11 +17,18 @@ use std::rc::Rc;
 async fn client(admin: impl AdminService) -> Client {
     let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr();
-    let services = Rc::new(Services { raw: Memory::new(), admin, link: NoLinks, txn: NoTxns });
+    let services = Rc::new(Services {
+        raw: Memory::new(),
+        admin,
+        link: NoLinks,
+        txn: NoTxns,
+        watch: NoWatches,
+    });
     spawn(async move {
         let stream = listener.accept().await.unwrap();
         let pool = Pool::new(usize::MAX);
-        drop(serve(stream, services, Rc::new(Limits::default()), &pool).await);
+        let served = serve(stream, Origin::default(), services, Rc::new(Limits::default()), &pool);
+        drop(served.await);
     });
     Client::connect(address).await.unwrap()
 }
@@ -35,10 +44,7 @@ fn invalid<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> String {
 fn a_store_joins_once_for_each_token_and_announces_where_it_is() {
     block_on(async {
         let client = client(Memory::new()).await;
-        let request = JoinRequest {
-            token: u64::MAX,
-            addresses: vec!["10.0.0.2:1".into(), "10.0.0.2:2".into()],
-        };
+        let request = JoinRequest::new(u64::MAX, vec!["10.0.0.2:1".into(), "10.0.0.2:2".into()]);
         let joined = client.ask(&request).await.unwrap();
         assert_eq!((joined.cluster, joined.store), (7, StoreId(2)));
         assert_eq!(client.ask(&request).await.unwrap(), joined);
@@ -141,7 +147,7 @@ fn a_call_that_a_service_does_not_implement_is_refused() {
         let client = client(Nothing).await;
         let refused = |call: &str| format!("this store does not serve the call {call}");
         assert_eq!(invalid(client.ask(&admin::Stores).await), refused("stores"));
-        let call = JoinRequest { token: 1, addresses: vec!["10.0.0.2:1".into()] };
+        let call = JoinRequest::new(1, vec!["10.0.0.2:1".into()]);
         assert_eq!(invalid(client.ask(&call).await), refused("join"));
         let call = admin::TransferLeader { region: RegionId(1), to: StoreId(1) };
         assert_eq!(invalid(client.ask(&call).await), refused("transfer_leader"));

@@ -10,7 +10,9 @@ use pinion_capnp::{
     Context, Limits, OperationResult, Operations, RawCall, RawReply, RawRequest, Refusal,
     Remaining, Scan, admin,
 };
-use pinion_capnp_server::{ConnectionError, NoLinks, NoTxns, Pool, Services, serve};
+use pinion_capnp_server::{
+    ConnectionError, NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve,
+};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{now, sleep, spawn, yield_now};
@@ -45,6 +47,7 @@ impl Store {
             admin: memory.clone(),
             link: NoLinks,
             txn: NoTxns,
+            watch: NoWatches,
         });
         let (limits, noted) = (Rc::new(limits), ends.clone());
         let pool = Pool::new(POOL_BYTES_MAX);
@@ -54,7 +57,7 @@ impl Store {
                 let (services, limits, noted) = (services.clone(), limits.clone(), noted.clone());
                 let pool = pool.clone();
                 spawn(async move {
-                    let end = serve(stream, services, limits, &pool).await;
+                    let end = serve(stream, Origin::default(), services, limits, &pool).await;
                     noted.borrow_mut().push(end);
                 });
             }
@@ -176,9 +179,10 @@ fn answers_that_are_ready_together_are_sent_together() {
         spawn(async move {
             let stream = Counted { stream: listener.accept().await.unwrap(), writes: counted };
             let (raw, admin) = (memory.clone(), memory);
-            let services = Services { raw, admin, link: NoLinks, txn: NoTxns };
+            let services = Services { raw, admin, link: NoLinks, txn: NoTxns, watch: NoWatches };
             let limits = Rc::new(Limits::default());
-            serve(stream, Rc::new(services), limits, &Pool::new(usize::MAX)).await
+            serve(stream, Origin::default(), Rc::new(services), limits, &Pool::new(usize::MAX))
+                .await
         });
         let client = Client::connect(address).await.unwrap();
         client.get(FAMILY, b"k").await.unwrap();

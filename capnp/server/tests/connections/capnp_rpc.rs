@@ -7,7 +7,7 @@ use futures_util::AsyncReadExt;
 use pinion_capnp::Limits;
 use pinion_capnp::generated::pinion_capnp::pinion;
 use pinion_capnp::generated::raw_capnp::{get_answer, load_answer, raw};
-use pinion_capnp_server::{NoLinks, NoTxns, Pool, Services, serve};
+use pinion_capnp_server::{NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{sleep, spawn};
@@ -25,10 +25,18 @@ pub(crate) async fn connect() -> (pinion::Client, Memory) {
         admin: memory.clone(),
         link: NoLinks,
         txn: NoTxns,
+        watch: NoWatches,
     });
     spawn(async move {
         let stream = listener.accept().await.unwrap();
-        serve(stream, services, Rc::new(Limits::default()), &Pool::new(usize::MAX)).await
+        serve(
+            stream,
+            Origin::default(),
+            services,
+            Rc::new(Limits::default()),
+            &Pool::new(usize::MAX),
+        )
+        .await
     });
     (foreign(address).await, memory)
 }

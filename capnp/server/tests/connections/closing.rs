@@ -3,7 +3,7 @@
 use crate::memory::Memory;
 use pinion_capnp::client::Client;
 use pinion_capnp::{ErrorCode, Limits, Refusal};
-use pinion_capnp_server::{NoLinks, NoTxns, Pool, Services, serve};
+use pinion_capnp_server::{NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{sleep, spawn};
@@ -25,11 +25,17 @@ fn a_call_that_does_not_end_leaves_no_doubt_about_later_ones() {
             let stream = listener.accept().await.unwrap();
             let memory = Memory::new();
             memory.set_delay(Duration::from_mins(1));
-            let services =
-                Services { raw: memory.clone(), admin: memory, link: NoLinks, txn: NoTxns };
+            let services = Services {
+                raw: memory.clone(),
+                admin: memory,
+                link: NoLinks,
+                txn: NoTxns,
+                watch: NoWatches,
+            };
             let served = pool.clone();
             spawn(async move {
-                serve(stream, services.into(), Limits::default().into(), &served).await
+                serve(stream, Origin::default(), services.into(), Limits::default().into(), &served)
+                    .await
             });
             sleep(CLOSES_AFTER).await;
             pool.close().await;

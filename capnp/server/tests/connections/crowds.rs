@@ -5,7 +5,9 @@ use crate::memory::Memory;
 use futures_util::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use pinion_capnp::Limits;
 use pinion_capnp::client::Client;
-use pinion_capnp_server::{ConnectionError, Crowded, NoLinks, NoTxns, Pool, Services, serve};
+use pinion_capnp_server::{
+    ConnectionError, Crowded, NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve,
+};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{now, sim, sleep, spawn};
@@ -35,10 +37,18 @@ fn halves_of_messages_take_no_more_than_the_pool_has() {
             loop {
                 let stream = listener.accept().await.unwrap();
                 let (raw, admin) = (memory.clone(), memory.clone());
-                let services = Services { raw, admin, link: NoLinks, txn: NoTxns };
+                let services =
+                    Services { raw, admin, link: NoLinks, txn: NoTxns, watch: NoWatches };
                 let (pool, ended) = (door.clone(), ended.clone());
                 spawn(async move {
-                    let end = serve(stream, services.into(), Limits::default().into(), &pool).await;
+                    let end = serve(
+                        stream,
+                        Origin::default(),
+                        services.into(),
+                        Limits::default().into(),
+                        &pool,
+                    )
+                    .await;
                     ended.borrow_mut().push(end);
                 });
             }
@@ -126,10 +136,12 @@ fn no_connection_reads_while_the_pool_is_over_its_bound() {
         for _ in 0..HALVES {
             let stream = Arrived { left: HALF_BYTES, pool: pool.clone(), peak: peak.clone() };
             let (raw, admin) = (Memory::new(), Memory::new());
-            let services = Services { raw, admin, link: NoLinks, txn: NoTxns };
+            let services = Services { raw, admin, link: NoLinks, txn: NoTxns, watch: NoWatches };
             let (pool, ended) = (pool.clone(), ended.clone());
             spawn(async move {
-                serve(stream, services.into(), Limits::default().into(), &pool).await.unwrap_err();
+                serve(stream, Origin::default(), services.into(), Limits::default().into(), &pool)
+                    .await
+                    .unwrap_err();
                 ended.set(ended.get() + 1);
             });
         }
@@ -148,8 +160,10 @@ fn an_upload_that_stops_gives_its_memory_back_and_a_slow_one_goes_on() {
         host.spawn_core(CoreId(0), async move {
             let stream = TcpListener::bind(address).unwrap().accept().await.unwrap();
             let (raw, admin) = (Memory::new(), Memory::new());
-            let services = Services { raw, admin, link: NoLinks, txn: NoTxns };
-            let end = serve(stream, services.into(), Limits::default().into(), &door).await;
+            let services = Services { raw, admin, link: NoLinks, txn: NoTxns, watch: NoWatches };
+            let end =
+                serve(stream, Origin::default(), services.into(), Limits::default().into(), &door)
+                    .await;
             ended.replace(end.err());
         });
         simulation.run_for(Duration::from_millis(1));

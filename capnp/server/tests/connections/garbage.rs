@@ -17,7 +17,7 @@ use pinion_capnp::generated::pinion_capnp::pinion::link_hello;
 use pinion_capnp::generated::raw_capnp::{batch_request, put_request, raw, scan_request};
 use pinion_capnp::{Limits, RawCall, RawRequest};
 use pinion_capnp_server::generated::link_capnp::{MessageKind, link};
-use pinion_capnp_server::{AnswerRoom, Pool, RawService, serve};
+use pinion_capnp_server::{AnswerRoom, Origin, Pool, RawService, serve};
 use pinion_runtime::machine::block_on;
 use pinion_types::ColumnFamily;
 use play::Recorded;
@@ -195,7 +195,7 @@ fn damaged_messages_end_their_connection_or_are_answered() {
             let mut random = Random(seed);
             let bytes = [play::greeting(), damaged(&mut random, &messages)].concat();
             let stream = Recorded::new(bytes, 1 + random.below(1000));
-            match serve(stream, services.clone(), limits.clone(), &pool).await {
+            match serve(stream, Origin::default(), services.clone(), limits.clone(), &pool).await {
                 Ok(()) => closed += 1,
                 Err(_) => refused += 1,
             }

@@ -7,7 +7,7 @@ use pinion_capnp::generated::pinion_capnp::pinion::link_answer;
 use pinion_capnp::{Client, ClientError, Limits, LinkHello, Refusal, admin};
 use pinion_capnp_server::generated::link_capnp::{self, ids_answer};
 use pinion_capnp_server::link::{LinkClient, RegionMessage, SnapshotChunk, SnapshotOffer};
-use pinion_capnp_server::{Pool, link, serve};
+use pinion_capnp_server::{Origin, Pool, link, serve};
 use pinion_raft::{Entry, Message, MessageKind, Snapshot, SnapshotMetadata};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::TcpListener;
@@ -27,7 +27,10 @@ fn start() -> (SocketAddr, Receiver) {
             let stream = listener.accept().await.unwrap();
             let services = services.clone();
             let (limits, pool) = (Rc::new(Limits::default()), Pool::new(usize::MAX));
-            spawn(async move { drop(serve(stream, services, limits, &pool).await) });
+            spawn(async move {
+                let served = serve(stream, Origin::default(), services, limits, &pool);
+                drop(served.await);
+            });
         }
     });
     (address, receiver)
@@ -139,13 +142,16 @@ fn a_store_that_runs_alone_takes_no_link_and_serves_clients() {
             admin,
             link: pinion_capnp_server::NoLinks,
             txn: pinion_capnp_server::NoTxns,
+            watch: pinion_capnp_server::NoWatches,
         });
         spawn(async move {
             loop {
                 let stream = listener.accept().await.unwrap();
                 let (services, pool) = (services.clone(), Pool::new(usize::MAX));
                 let limits = Rc::new(Limits::default());
-                spawn(async move { serve(stream, services, limits, &pool).await });
+                spawn(
+                    async move { serve(stream, Origin::default(), services, limits, &pool).await },
+                );
             }
         });
         let refused = LinkClient::connect(address, &hello()).await.err().unwrap();

@@ -5,7 +5,7 @@ use crate::memory::Memory;
 use crate::receiver::{CLUSTER, RECEIVER, Receiver};
 use pinion_capnp::{ClientError, Limits, LinkHello, Refusal};
 use pinion_capnp_server::link::{RegionMessage, SnapshotChunk, SnapshotKey};
-use pinion_capnp_server::{LinkBudget, LinkLimits, LinkSender, Pool, link, serve};
+use pinion_capnp_server::{LinkBudget, LinkLimits, LinkSender, Origin, Pool, link, serve};
 use pinion_raft::{Entry, Message, MessageKind};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{self, Config, Host, Simulation};
@@ -26,7 +26,10 @@ async fn listen(address: SocketAddr, receiver: Receiver) {
         let stream = listener.accept().await.unwrap();
         let services = receiver.services(Memory::new(), Memory::new());
         let (limits, pool) = (Rc::new(Limits::default()), Pool::new(usize::MAX));
-        spawn(async move { drop(serve(stream, services, limits, &pool).await) });
+        spawn(async move {
+            let served = serve(stream, Origin::default(), services, limits, &pool);
+            drop(served.await);
+        });
     }
 }
 

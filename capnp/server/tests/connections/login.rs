@@ -7,7 +7,7 @@ use capnp::traits::HasTypeId as _;
 use futures_util::{AsyncReadExt as _, AsyncWriteExt as _};
 use pinion_capnp::Limits;
 use pinion_capnp::generated::pinion_capnp::pinion;
-use pinion_capnp_server::{Pool, serve_session};
+use pinion_capnp_server::{Origin, Pool, serve};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::spawn;
@@ -32,7 +32,14 @@ fn a_wrong_token_keeps_no_place_that_another_caller_needs() {
         let services = Receiver::default().services(Memory::new(), Memory::new());
         let (limits, shared) = (Limits::default().into(), pool.clone());
         let served = spawn(async move {
-            serve_session(stream, Some(anonymous()), services, limits, &shared).await
+            serve(
+                stream,
+                Origin { session: Some(anonymous()), ..Origin::default() },
+                services,
+                limits,
+                &shared,
+            )
+            .await
         });
         stranger.write_all(&[greeting(), login("pinion_wrong")].concat()).await.unwrap();
         let mut answers = Vec::new();

@@ -5,7 +5,7 @@ use pinion_capnp_server::link::{
     AllocateIds, FirstId, Frame, ReceivedFiles, RegionMessage, SnapshotAbort, SnapshotChunk,
     SnapshotDone, SnapshotKey, SnapshotOffer, Taken,
 };
-use pinion_capnp_server::{LinkService, NoTxns, Services};
+use pinion_capnp_server::{LinkService, NoTxns, NoWatches, Services};
 use pinion_types::StoreId;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -63,8 +63,12 @@ impl Receiver {
     }
 
     /// What a connection to this store is served with.
-    pub(crate) fn services<R, A>(&self, raw: R, admin: A) -> Rc<Services<R, A, Self, NoTxns>> {
-        Rc::new(Services { raw, admin, link: self.clone(), txn: NoTxns })
+    pub(crate) fn services<R, A>(
+        &self,
+        raw: R,
+        admin: A,
+    ) -> Rc<Services<R, A, Self, NoTxns, NoWatches>> {
+        Rc::new(Services { raw, admin, link: self.clone(), txn: NoTxns, watch: NoWatches })
     }
 
     async fn after_delay<T>(&self, answer: T) -> T {

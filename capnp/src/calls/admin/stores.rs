@@ -53,13 +53,24 @@ impl Answer for Vec<StoreRecord> {
 }
 
 /// Makes the caller a store of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
     /// Drawn by the joiner at random and kept before it asks, so that asking again is safe. Never
     /// 0.
     pub token: u64,
     /// Where each core of the joiner listens, in the order of the cores.
     pub addresses: Vec<String>,
+    /// The stored formats that the joiner reads.
+    pub known_formats: u64,
+    /// The id in the joiner's certificate. It is not sent: the serving connection sets it.
+    pub certified_id: Option<StoreId>,
+}
+
+impl JoinRequest {
+    /// The request of a store of this release.
+    pub fn new(token: u64, addresses: Vec<String>) -> Self {
+        Self { token, addresses, known_formats: crate::KNOWN_FORMATS, certified_id: None }
+    }
 }
 
 impl Call for JoinRequest {
@@ -68,7 +79,7 @@ impl Call for JoinRequest {
 
     fn write(&self, mut params: schema::join_request::Builder<'_>) {
         params.set_token(self.token);
-        params.set_known_formats(crate::KNOWN_FORMATS);
+        params.set_known_formats(self.known_formats);
         let addresses = params.init_addresses(list_length(self.addresses.len()));
         write_addresses(addresses, &self.addresses);
     }
@@ -81,7 +92,8 @@ impl Call for JoinRequest {
             return Err(Refusal::invalid("a join without a token").into());
         }
         let addresses = read_some_addresses(params.get_addresses()?)?;
-        Ok(Self { token: params.get_token(), addresses })
+        let known_formats = params.get_known_formats();
+        Ok(Self { token: params.get_token(), addresses, known_formats, certified_id: None })
     }
 
     fn words(&self) -> usize {

@@ -8,10 +8,10 @@ use super::{Client, ClientError, answer, mismatch};
 use crate::Ticket;
 use crate::calls::raw::answer::read_done;
 use crate::calls::raw::{Each, EachAnswer, Progress, RegionOperations};
-use crate::calls::txn::{CommandResult, Commands, Prewrite, ResolveLock, SharedCommand, TxnKv};
+use crate::calls::txn::{CommandResult, Commands, Prewrite, SharedCommand};
 use crate::connection::methods::{PINION, PINION_LIMITS, RAW, RAW_OUTCOME};
 use crate::generated::{pinion_capnp, raw_capnp};
-use crate::interface::{Call, MESSAGE_WORDS, Method};
+use crate::interface::{Call, MESSAGE_WORDS};
 use crate::{Context, Operation, OperationKind, RawCall, RawReply, RawRequest, Refusal};
 use capnp_rpc::rpc_capnp::payload;
 use std::ops::RangeInclusive;
@@ -187,28 +187,12 @@ impl Client {
         &self,
         call: &Prewrite,
     ) -> Result<<Prewrite as Call>::Answer, ClientError> {
-        self.ask_shared(Kind::Prewrites, call, SharedCommand::Prewrite).await
-    }
-
-    /// Sends a cleanup that no caller waits for, in one call with the others of this turn.
-    pub async fn resolve_lock_shared(
-        &self,
-        call: &ResolveLock,
-    ) -> Result<<ResolveLock as Call>::Answer, ClientError> {
-        self.ask_shared(Kind::Cleanups, call, SharedCommand::ResolveLock).await
-    }
-
-    async fn ask_shared<C: Method<TxnKv> + Clone>(
-        &self,
-        kind: Kind,
-        call: &C,
-        as_command: fn(C) -> SharedCommand,
-    ) -> Result<C::Answer, ClientError> {
+        let kind = Kind::Prewrites;
         if call.words() * 8 > PART_BYTES_MAX {
             return self.ask_txn(call).await;
         }
         let txn = self.txn().await?;
-        let command = as_command(call.clone());
+        let command = SharedCommand::Prewrite(call.clone());
         let bytes = command.words() * 8;
         if self.may_share(kind, bytes) {
             let part = self

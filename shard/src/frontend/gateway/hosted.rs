@@ -121,11 +121,7 @@ impl Host for Session {
         (Rc::new(handle), begun)
     }
 
-    fn call(&self, call: Single, timeout: Option<Duration>) -> Promise {
-        self.call_for(call, timeout, &Rights::Anonymous)
-    }
-
-    fn call_for(&self, call: Single, timeout: Option<Duration>, rights: &Rights) -> Promise {
+    fn call(&self, call: Single, timeout: Option<Duration>, rights: &Rights) -> Promise {
         let (session, own) = (self.0.clone(), || Rc::new(rights.clone()));
         match call {
             Single::FirstGet(keys, mut options) => {

@@ -28,7 +28,7 @@ use pinion_capnp_server::{AdminService, AnswerRoom};
 use pinion_runtime::Instant;
 use pinion_security::Table;
 use pinion_types::cold_sort::ColdSort as _;
-use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreId, StoreRecord};
+use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreRecord};
 use std::rc::Rc;
 
 /// Knows the store's settings and their file, which a core does not. It answers in JSON.
@@ -61,28 +61,6 @@ impl StoreAdmin {
 
     pub(super) fn on_port_of(&self, port: CoreId) -> Self {
         Self { port, ..self.clone() }
-    }
-
-    async fn take_in(
-        &self,
-        call: JoinRequest,
-        id: Option<StoreId>,
-        known: FormatSet,
-    ) -> Result<Joined, Refusal> {
-        let (frontend, JoinRequest { token, addresses }) = (&self.frontend, call);
-        match frontend
-            .cluster
-            .cluster_call(ClusterCall::Join { token, addresses, id, known })
-            .await?
-        {
-            ClusterReply::Joined(store) => {
-                let stores = frontend.all_stores().await?;
-                // The new store opens links at once.
-                frontend.cluster.learn_stores(&stores);
-                Ok(Joined { cluster: frontend.core.cluster_id(), store, stores })
-            }
-            _ => Err(Refusal::Internal("a join was answered with something else".to_owned())),
-        }
     }
 }
 
@@ -125,20 +103,22 @@ impl AdminService for StoreAdmin {
     }
 
     async fn join(&self, call: JoinRequest) -> Result<Joined, Refusal> {
-        self.take_in(call, None, FormatSet::KNOWN).await
-    }
-
-    async fn join_as(&self, store: StoreId, call: JoinRequest) -> Result<Joined, Refusal> {
-        self.take_in(call, Some(store), FormatSet::KNOWN).await
-    }
-
-    async fn join_knowing(
-        &self,
-        store: Option<StoreId>,
-        call: JoinRequest,
-        formats: u64,
-    ) -> Result<Joined, Refusal> {
-        self.take_in(call, store, FormatSet(formats)).await
+        let JoinRequest { token, addresses, known_formats, certified_id: id } = call;
+        let known = FormatSet(known_formats);
+        let frontend = &self.frontend;
+        match frontend
+            .cluster
+            .cluster_call(ClusterCall::Join { token, addresses, id, known })
+            .await?
+        {
+            ClusterReply::Joined(store) => {
+                let stores = frontend.all_stores().await?;
+                // The new store opens links at once.
+                frontend.cluster.learn_stores(&stores);
+                Ok(Joined { cluster: frontend.core.cluster_id(), store, stores })
+            }
+            _ => Err(Refusal::Internal("a join was answered with something else".to_owned())),
+        }
     }
 
     async fn enroll(&self, call: Enroll) -> Result<Enrolled, Refusal> {

@@ -1,5 +1,6 @@
 //! Gives each connection of a core its handshake, its task and the core's services.
 
+use super::watch::Watches;
 use crate::cluster::own_client::LocalServer;
 use crate::cluster::pipe::Pipe;
 use crate::core::slow_calls::SlowLog;
@@ -10,7 +11,7 @@ use crate::frontend::services::handshakes::{Handshakes, Unserved};
 use crate::options::AcceptLimits;
 use futures_util::future::Either;
 use pinion_capnp::Limits;
-use pinion_capnp_server::{Pool, Services, serve_from};
+use pinion_capnp_server::{Origin, Pool, Services, serve};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{compiled_once, spawn};
 use pinion_security::{Session, Stream};
@@ -58,13 +59,19 @@ impl CoreServer {
         port: CoreId,
     ) {
         let (frontend, admin) = (|| self.frontend.clone(), self.admin.on_port_of(port));
-        let services =
-            Rc::new(Services { raw: frontend(), admin, link: frontend(), txn: frontend() });
-        let peer = match remote {
+        let services = Rc::new(Services {
+            raw: frontend(),
+            admin,
+            link: frontend(),
+            txn: frontend(),
+            watch: Watches(frontend()),
+        });
+        let (address, store) = match remote {
             Remote::Socket(address) => (address, StoreId(0)),
             Remote::Pipe => (None, self.frontend.core.store()),
         };
-        let served = serve_from(stream, peer, session, services, self.limits.clone(), &self.pool);
+        let origin = Origin { address, store, session };
+        let served = serve(stream, origin, services, self.limits.clone(), &self.pool);
         if let Err(error) = served.await {
             let is_stopping = self.frontend.core.shutdown().is_draining();
             self.frontend.connections.closes.note_end(remote, &error, is_stopping);

@@ -49,7 +49,6 @@ use crate::frontend::Frontend;
 use crate::frontend::request::route::{
     ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
-use crate::frontend::services::watch::Watches;
 use crate::replica::Peer;
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
@@ -62,7 +61,7 @@ use pinion_capnp::txn::{
 use pinion_capnp::{Ticket, TxnAnswer};
 use pinion_capnp_server::hosted::Host;
 use pinion_capnp_server::link::CleanReport;
-use pinion_capnp_server::{AnswerRoom, TxnService, WatchService};
+use pinion_capnp_server::{AnswerRoom, TxnService};
 use pinion_runtime::boxed;
 use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
@@ -100,10 +99,6 @@ impl TxnService for Frontend {
 
     fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn Host>> {
         Some(self.forwarding.gateway()?.host(self.clone(), room.clone()))
-    }
-
-    fn watches(&self) -> impl WatchService {
-        Watches(self.clone())
     }
 
     fn expect_read(&self, header: &Header, key: &Key) {

@@ -11,7 +11,6 @@ use crate::services::{AdminCall, TxnCall, WatchCall};
 use capnp_rpc::rpc_capnp::exception;
 use pinion_capnp::convert::exception::RIGHTS_CHANGED;
 use pinion_capnp::convert::sight;
-use pinion_capnp::generated::admin_capnp::join_request;
 use pinion_capnp::identity::{Enroll, Identity, LimitedIdentity, Login};
 use pinion_capnp::interface::{Message, write_answer};
 use pinion_capnp::methods::RAW;
@@ -163,12 +162,11 @@ impl Guard {
         Ok(task)
     }
 
-    /// The same for a call of `Admin`, which was read from `params`.
+    /// The same for a call of `Admin`.
     pub(in crate::serve) fn check_admin(
         &self,
         question: u32,
         call: AdminCall,
-        params: capnp::any_pointer::Reader<'_>,
     ) -> Result<Task, Message> {
         self.answer(question, permits::admin(&self.rights, &call))?;
         if let Some(change) = audit::change_of(&call) {
@@ -176,11 +174,9 @@ impl Guard {
         }
         let rights = || self.rights.clone();
         let guarded = match (call, &*self.rights) {
-            (AdminCall::JoinRequest(call), it) => {
-                let own = if let Rights::Store(own) = it { Some(*own) } else { None };
-                // The released type `JoinRequest` cannot get a field for the formats.
-                let formats = params.get_as().map_or(0, join_request::Reader::get_known_formats);
-                Guarded::Join(own, call, formats)
+            (AdminCall::JoinRequest(mut call), Rights::Store(own)) => {
+                call.certified_id = Some(*own);
+                return Ok(Task::Admin(Box::new(AdminCall::JoinRequest(call))));
             }
             (AdminCall::AskUsage(mut call), Rights::User { .. }) => {
                 call.is_of_user = true;

@@ -7,7 +7,7 @@ use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_capnp::Limits;
 use pinion_capnp::admin::{Regions, Stores};
 use pinion_capnp::generated::pinion_capnp::pinion;
-use pinion_capnp_server::{AdminService as _, Pool, serve_session};
+use pinion_capnp_server::{AdminService as _, Origin, Pool, serve};
 use pinion_runtime::sim;
 use pinion_security::{Gate, Mode, Proof, Session};
 use std::cell::Cell;
@@ -111,7 +111,14 @@ fn play_as(bytes: &[u8], is_anonymous: bool) -> usize {
             };
             let (before, session) = (state().await, is_anonymous.then(anonymous));
             // How it ends is the peer's business.
-            drop(serve_session(stream, session, services, limits.into(), &pool).await);
+            let served = serve(
+                stream,
+                Origin { session, ..Origin::default() },
+                services,
+                limits.into(),
+                &pool,
+            );
+            drop(served.await);
             assert_eq!(memory.running(), 0);
             if is_anonymous {
                 assert!(memory.running_peak() == 0 && receiver.hellos().is_empty());
