@@ -348,7 +348,7 @@ fn scans_that_nobody_reads_make_nobody_else_busy() {
             let scan = ScanCall { header: Header::default(), command: scan };
             let client = Client::connect(address).await.unwrap();
             let pairs = async |client: &Client| {
-                client.ask_txn(&scan).await.map(|page| page.unwrap().pairs.len())
+                client.ask_txn(&scan).await.map(|page| page.unwrap().pairs().len())
             };
             assert_eq!(pairs(&client).await.unwrap(), 70);
             is_deaf.store(true, Ordering::Relaxed);

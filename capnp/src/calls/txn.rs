@@ -4,7 +4,7 @@
 //! - `request` and `scan`: the calls and their parameters;
 //! - `parts`: what several calls have in common;
 //! - `answer`: what they return;
-//! - `flat`: a scan whose page is one piece of memory;
+//! - `flat`: a scan's page in one piece of memory;
 //! - `get_each`: the gets of many transactions in one call;
 //! - `each`: the commands of many regions in one call;
 //! - `pessimistic`: locks in the leader's memory, and deadlocks;
@@ -39,7 +39,7 @@ pub use claim::Claim;
 pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
 pub use each::{CommandResult, Commands, SharedCommand};
 pub use error::Failure;
-pub use flat::{FlatPage, FlatPair, FlatScan, convert_page};
+pub use flat::{FlatPage, FlatPair};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};

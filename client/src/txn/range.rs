@@ -11,7 +11,7 @@ use crate::retry::Retry;
 use crate::windows::Admitted;
 use bytes::Bytes;
 use pinion_capnp::raw::PageBounds;
-use pinion_capnp::txn::{FlatPage, FlatPair, FlatScan, ScanKeys, TxnCommand as _, TxnPage};
+use pinion_capnp::txn::{FlatPage, FlatPair, ScanKeys, TxnCommand as _, TxnPage};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_txn::lease::record;
@@ -289,7 +289,7 @@ impl Snapshot {
                         admitted = self.cluster().admit(&entry, self.beginning, retry).await?;
                     }
                     let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
-                    let answer = self.try_read(&entry, retry, FlatScan(scan)).await;
+                    let answer = self.try_read(&entry, retry, scan).await;
                     self.note_try(answer.is_ok(), &mut admitted, retry);
                     answer
                 }

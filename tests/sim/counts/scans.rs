@@ -76,7 +76,7 @@ fn transactional_scans() {
         let call = InRegion { header: Header::default(), command };
         let forwarded = async |at: usize, _| {
             let page = bed.stock[at].ask_txn(&call).await.unwrap().unwrap();
-            assert_eq!(page.pairs.len(), RECORDS as usize);
+            assert_eq!(page.pairs().len(), RECORDS as usize);
         };
         assert_flat(bed.count("a forwarded scan", SCANS, forwarded).await, bound);
 

@@ -423,6 +423,6 @@ fn a_scan_waits_for_a_commit_in_flight_below_it() {
         let writer = there.held_by_disk(SLOW_DISK.start, write);
         let (commit_ts, (read_ts, page)) = futures_util::join!(writer, scanner);
         assert!(commit_ts.unwrap() <= read_ts);
-        assert_eq!(page.pairs.len(), 1);
+        assert_eq!(page.pairs().len(), 1);
     });
 }

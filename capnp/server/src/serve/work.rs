@@ -306,7 +306,7 @@ async fn scan(
     call: Box<TxnCall>,
 ) -> Answered {
     let TxnCall::ScanCall(call) = *call else { unreachable!("the call is a scan") };
-    let refused: AnswerOf<ScanCall> = match service.scan_flat(call, room).await {
+    let refused: AnswerOf<ScanCall> = match service.scan(call, room).await {
         Ok(Ok(page)) => return Answered::Page(Box::new(PageAnswer::of_region(page))),
         Ok(Err(refusal)) => Ok(Err(refusal)),
         Err(refusal) => Err(refusal),

@@ -1,8 +1,8 @@
 //! The service of the interface `Raw`.
 
 use crate::{AnswerRoom, Detour, PlainCalls, ReadyGets};
-use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
-use pinion_capnp::{OperationKind, RawAnswer, RawRequest, Refusal};
+use pinion_capnp::raw::{Each, EachAnswer};
+use pinion_capnp::{RawAnswer, RawRequest, Refusal};
 
 /// Serves the interface `Raw`. In a store, this is the shard of the connection's core.
 ///
@@ -29,30 +29,16 @@ pub trait RawService: 'static {
         std::future::ready(Ok(EachAnswer::skipped(call.operations.len())))
     }
 
-    /// The queue in which connections gather gets for [`get_ready`](Self::get_ready). Without one,
-    /// each get goes to [`call`](Self::call).
+    /// The queue in which connections collect calls for [`run_plain`](Self::run_plain). Without
+    /// one, each of them goes to [`call`](Self::call).
     fn ready_gets(&self) -> Option<&ReadyGets> {
         None
-    }
-
-    /// Calls `answer` with the index and the value of each get that needs no waiting. It returns
-    /// whether the connection took the value. The other gets go to [`call`](Self::call) afterwards.
-    fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {
-        let _ = (gets, answer);
     }
 
     /// Runs the queue's gets, puts and deletes without waiting. Those that stay open go to
     /// [`call`](Self::call) afterwards.
     fn run_plain(&self, calls: &PlainCalls) {
-        let is_get = |index: &usize| calls.operation(*index).kind == OperationKind::Get;
-        let indexes: Vec<_> = (0..calls.count()).filter(is_get).collect();
-        let mut gets = RegionOperations::default();
-        for &index in &indexes {
-            gets.push(*calls.context(index), calls.operation(index));
-        }
-        if !gets.is_empty() {
-            self.get_ready(&gets, |position, value| calls.answer(indexes[position], value));
-        }
+        let _ = calls;
     }
 
     /// Counts a get, put or delete that goes to [`call`](Self::call) instead of the queue.

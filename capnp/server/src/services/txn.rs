@@ -2,9 +2,7 @@
 
 use super::service;
 use crate::{AnswerRoom, hosted};
-use pinion_capnp::txn::{
-    self, FlatPage, Found, Get, Header, InRegion, ScanCall, TxnAnswer, convert_page,
-};
+use pinion_capnp::txn::{self, Found, Get, Header, InRegion};
 use pinion_txn::{Key, Mutation};
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,15 +18,6 @@ pinion_capnp::txn_kv_methods!(service, {
         fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
             let _ = room;
             None
-        }
-
-        /// Reads a range of keys. A connection calls this in place of [`scan`](Self::scan).
-        fn scan_flat(
-            &self,
-            call: ScanCall,
-            room: &AnswerRoom,
-        ) -> impl Future<Output = TxnAnswer<FlatPage>> {
-            async { convert_page(self.scan(call, room).await) }
         }
 
         /// Announces a call that reads a single key soon, so that the store can prefetch keys

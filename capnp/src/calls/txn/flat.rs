@@ -1,27 +1,19 @@
-//! A transactional scan whose page is one piece of memory.
+//! A page of a transactional scan that is one piece of memory.
 //!
 //! [`TxnPage`] has two allocations for each pair, so stores and the client's routing use a
 //! [`FlatPage`], and only a user's call converts it. Both are the same on the wire.
 
 use super::answer::{Payload, TxnPage, TxnPair};
 use super::error::read_txn_error;
-use super::in_region::{Header, InRegion, Place, TxnCommand};
-use super::{ScanKeys, TxnKv};
 use crate::Pairs;
 use crate::convert::DecodeError;
 use crate::generated::txn_capnp as schema;
-use crate::interface::Method;
-use crate::limits::RequestLimits;
 use crate::raw::PageBounds;
 use bytes::Bytes;
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// Words that a pair takes in a message besides its bytes, at most.
 const PAIR_WORDS: usize = 7;
-
-/// [`ScanKeys`] with a flat page as its answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FlatScan(pub ScanKeys);
 
 /// Part of a range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -165,39 +157,4 @@ impl Payload for FlatPage {
     fn words(&self) -> usize {
         self.pairs.size_bytes() / 8 + self.pairs.len() * PAIR_WORDS
     }
-}
-
-impl TxnCommand for FlatScan {
-    type Params = schema::scan_request::Owned;
-    type Answer = FlatPage;
-
-    fn write(&self, header: &Header, params: schema::scan_request::Builder<'_>) {
-        self.0.write(header, params);
-    }
-
-    fn read(
-        params: schema::scan_request::Reader<'_>,
-        limits: &RequestLimits,
-    ) -> Result<InRegion<Self>, DecodeError> {
-        ScanKeys::read(params, limits).map(InRegion::from)
-    }
-
-    fn place(&self) -> Option<Place> {
-        self.0.place()
-    }
-}
-
-impl Method<TxnKv> for InRegion<FlatScan> {
-    const NUMBER: u16 = <InRegion<ScanKeys> as Method<TxnKv>>::NUMBER;
-}
-
-impl From<InRegion<ScanKeys>> for InRegion<FlatScan> {
-    fn from(InRegion { header, command }: InRegion<ScanKeys>) -> Self {
-        Self { header, command: FlatScan(command) }
-    }
-}
-
-/// The outcome of a scan, with the other kind of page.
-pub fn convert_page<A, B: From<A>>(answer: super::TxnAnswer<A>) -> super::TxnAnswer<B> {
-    answer.map(|page| page.map(B::from))
 }

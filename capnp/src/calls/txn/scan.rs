@@ -1,6 +1,6 @@
 //! The call that reads a range of keys.
 
-use super::answer::TxnPage;
+use super::flat::FlatPage;
 use super::in_region::{Header, InRegion, Place, TxnCommand};
 use crate::convert::DecodeError;
 use crate::generated::txn_capnp as schema;
@@ -30,7 +30,7 @@ pub struct ScanKeys {
 
 impl TxnCommand for ScanKeys {
     type Params = schema::scan_request::Owned;
-    type Answer = TxnPage;
+    type Answer = FlatPage;
 
     fn write(&self, header: &Header, mut params: schema::scan_request::Builder<'_>) {
         params.set_start(&self.start);

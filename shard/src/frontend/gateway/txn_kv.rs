@@ -12,7 +12,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Answer, Call, Method};
 use pinion_capnp::txn::{
-    FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanLocks, TxnCommand,
+    GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
     TxnKv, answer_of,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
@@ -69,11 +69,11 @@ for_one_region!(Write: Prewrite, Commit, CheckTxnStatus, CheckSecondaryLocks, He
 for_one_region!(Write: ComputedPrewrite, LockKeys, HeldLocks<false>, HeldLocks<true>);
 for_one_region!(Rollback: BatchRollback);
 
-impl Command for FlatScan {
+impl Command for ScanKeys {
     const KIND: Relayed = Relayed::Read;
 
     fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
-        Shape::of_scan(stored_key, self.0.bytes_max, bytes)
+        Shape::of_scan(stored_key, self.bytes_max, bytes)
     }
 }
 

@@ -3,12 +3,9 @@
 use super::from_disk::Missed;
 use super::route::{has_raw_key, serving_peer, serving_peer_of};
 use crate::core::Core;
-use crate::core::metrics::CallKind;
-use crate::core::waits::Waits;
 use crate::frontend::Frontend;
 use crate::reads::cold_gets::ColdGet;
 use crate::replica::Peer;
-use pinion_capnp::raw::RegionOperations;
 use pinion_capnp::{Context, Operation, Results};
 use pinion_engine::tree::{Cached, Get, Miss, Tree, get_many};
 use pinion_types::key::Zone;
@@ -220,23 +217,6 @@ impl Drop for Lookup {
             self.leave_memory();
         }
     }
-}
-
-/// Answers and counts the gets that need no waiting.
-pub(crate) fn get_ready(
-    frontend: &Frontend,
-    gets: &RegionOperations,
-    mut answer: impl FnMut(usize, Option<&[u8]>) -> bool,
-) {
-    let Ok(_admitted) = frontend.admit(gets.operations().size_bytes()) else { return };
-    let lookup =
-        Lookup::of_readable(&frontend.core, gets.operations().iter().zip(gets.contexts()), false);
-    let mut count = 0;
-    lookup.run(|index, value| count += usize::from(answer(index, value)));
-    let waits = lookup.first_region().map(Waits::in_region).unwrap_or_default();
-    let metrics = frontend.core.metrics();
-    let waits = waits.by(metrics.running());
-    metrics.called_together(CallKind::RawGet, count, metrics.arrived(), None, waits);
 }
 
 pub(super) fn set_value(results: &mut Results, index: usize, value: Option<&[u8]>) {

@@ -2,8 +2,8 @@
 
 use crate::core::metrics::CallKind;
 use crate::frontend::Frontend;
-use crate::frontend::request::{lookup, plain, route, shared, single};
-use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
+use crate::frontend::request::{plain, route, shared, single};
+use pinion_capnp::raw::{Each, EachAnswer, Progress};
 use pinion_capnp::{RawAnswer, RawRequest};
 use pinion_capnp_server::{AnswerRoom, Detour, PlainCalls, RawService, ReadyGets};
 use pinion_types::Refusal;
@@ -49,10 +49,6 @@ impl RawService for Frontend {
 
     fn ready_gets(&self) -> Option<&ReadyGets> {
         Some(&self.expected_keys.raw_gets)
-    }
-
-    fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {
-        lookup::get_ready(self, gets, answer);
     }
 
     fn run_plain(&self, calls: &PlainCalls) {

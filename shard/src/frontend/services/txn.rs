@@ -52,11 +52,11 @@ use crate::frontend::request::route::{
 use crate::replica::Peer;
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
-    ClockReport, CommandResult, Commands, Commit, Cycle, FlatPage, FlatScan, Found, GcBarrier, Get,
-    GetEach, GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases,
-    LockKeys, LockOutcome, LockPage, Locks, PastTimestamp, Place, Prewrite, PrewriteComputed,
-    Refresh, RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo,
-    TxnCommand, TxnPage, UnlockKeys, answer_of, convert_page,
+    ClockReport, CommandResult, Commands, Commit, Cycle, FlatPage, Found, GcBarrier, Get, GetEach,
+    GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases, LockKeys,
+    LockOutcome, LockPage, Locks, PastTimestamp, Place, Prewrite, PrewriteComputed, Refresh,
+    RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo, TxnCommand,
+    UnlockKeys, answer_of,
 };
 use pinion_capnp::{Ticket, TxnAnswer};
 use pinion_capnp_server::hosted::Host;
@@ -122,12 +122,8 @@ impl TxnService for Frontend {
         read_anywhere(self, call, &room.with_answer_limit(None)).await
     }
 
-    async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<TxnPage> {
-        convert_page(boxed(|| self.scan_flat(call, room)).await)
-    }
-
-    async fn scan_flat(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<FlatPage> {
-        read_anywhere::<FlatScan>(self, call.into(), room).await
+    async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<FlatPage> {
+        read_anywhere(self, call, room).await
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {

@@ -11,8 +11,7 @@ use crate::frontend::Frontend;
 use crate::frontend::request::single::ROOM_AT_FIRST;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use pinion_capnp::txn::{
-    FlatPage, FlatScan, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks,
-    TxnCommand,
+    FlatPage, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand,
 };
 use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
 use pinion_capnp_server::{AnswerRoom, TakenRoom};
@@ -213,7 +212,7 @@ impl Read for KeysAt {
     }
 }
 
-impl Read for FlatScan {
+impl Read for ScanKeys {
     const STOPS_EARLY: bool = true;
 
     async fn run(
@@ -222,7 +221,7 @@ impl Read for FlatScan {
         header: &Header,
         bytes_max: usize,
     ) -> Result<FlatPage, TxnRefusal> {
-        let scan = ScanKeys { bytes_max: self.0.bytes_max.min(bytes_max + 1), ..self.0.clone() };
+        let scan = ScanKeys { bytes_max: self.bytes_max.min(bytes_max + 1), ..self.clone() };
         frontend.txn_scan(header, &scan).await
     }
 
@@ -235,12 +234,12 @@ impl Read for FlatScan {
     }
 
     fn bytes_bound(&self) -> usize {
-        self.0.bytes_max + PAIR_BYTES_MAX
+        self.bytes_max + PAIR_BYTES_MAX
     }
 
     fn room_after(&self, page: &FlatPage, bytes: usize) -> usize {
         let pair_bytes = bytes.div_ceil(page.pairs().len().max(1));
-        let full_bytes = self.0.limit.saturating_mul(pair_bytes + pair_bytes / 8);
+        let full_bytes = self.limit.saturating_mul(pair_bytes + pair_bytes / 8);
         full_bytes.max(bytes * SCAN_ROOM_FACTOR).min(self.bytes_bound()).max(bytes)
     }
 }

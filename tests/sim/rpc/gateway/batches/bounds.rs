@@ -70,25 +70,6 @@ fn calls_that_leave_the_cheap_route_are_counted_once_by_reason() {
 }
 
 #[test]
-fn ready_gets_are_counted() {
-    with_stuck_region(false, async |cluster, _| {
-        let (store, mut gets) = (&cluster.stores[0], RegionOperations::default());
-        for key in [b"c", b"d"] {
-            gets.push(
-                Context::default(),
-                Operation { family: FAMILY, key, kind: OperationKind::Get },
-            );
-        }
-        let (before, shard) = (reported(store, "raw_get").await, store.shards().remove(0));
-        let get = async move {
-            pinion_shard::testing::raw_service(&shard).get_ready(&gets, |index, _| index == 0)
-        };
-        store.host.spawn_core(CoreId(7), get).await.unwrap();
-        assert_eq!(reported(store, "raw_get").await - before, 1, "one answer was taken");
-    });
-}
-
-#[test]
 fn a_stopping_store_holds_no_part_of_a_list_and_answers_its_tickets() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[2]);
