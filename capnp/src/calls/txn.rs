@@ -56,7 +56,7 @@ use crate::number_methods;
 use pinion_txn::command;
 pub use pinion_txn::deadlock::Wait;
 pub use pinion_txn::lease::LeaseCall;
-pub use pinion_txn::lease::line::LineCall;
+pub use pinion_txn::lease::wait_queue::QueueCall;
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
 
