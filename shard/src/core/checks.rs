@@ -31,7 +31,7 @@ pub fn key_in_region_inclusive(region: &Region, stored_key: &[u8]) -> Result<(),
 }
 
 /// Checks that a stored key is in `(start, end]`: the keys right before it are the region's.
-pub fn key_in_region_as_end(region: &Region, stored_key: &[u8]) -> Result<(), Refusal> {
+pub(crate) fn key_in_region_as_end(region: &Region, stored_key: &[u8]) -> Result<(), Refusal> {
     if region.contains_inclusive(stored_key) && stored_key != region.start.as_slice() {
         return Ok(());
     }

@@ -139,20 +139,20 @@ pub const MEMBERS_EPOCH_CHECK: EpochCheck = EpochCheck::ConfVer;
 
 /// Combines the commands of one turn into one entry.
 #[derive(Default)]
-pub struct CommandsBuilder {
+pub(crate) struct CommandsBuilder {
     body: BytesMut,
     count: usize,
 }
 
 impl CommandsBuilder {
     /// Adds a write batch in its encoded form.
-    pub fn write(&mut self, batch: &[u8]) {
+    pub(crate) fn write(&mut self, batch: &[u8]) {
         self.begin(COMMAND_WRITE, batch.len());
         self.body.put_slice(batch);
     }
 
     /// Adds a compare-and-swap.
-    pub fn compare_and_swap(&mut self, command: &CompareAndSwap) {
+    pub(crate) fn compare_and_swap(&mut self, command: &CompareAndSwap) {
         let optional_len =
             |value: &Option<Bytes>| value.as_ref().map_or(1, |value| 5 + value.len());
         let len = 1
@@ -180,17 +180,17 @@ impl CommandsBuilder {
     }
 
     /// The number of commands so far.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.count
     }
 
     /// The number of bytes so far.
-    pub fn byte_len(&self) -> usize {
+    pub(crate) fn byte_len(&self) -> usize {
         self.body.len()
     }
 
     /// Returns the entry. The builder is empty again.
-    pub fn finish(&mut self, header: Header) -> Bytes {
+    pub(crate) fn finish(&mut self, header: Header) -> Bytes {
         self.count = 0;
         put_header(&mut &mut self.body[..HEADER_BYTES], KIND_COMMANDS, header);
         if self.body.len() > COPIED_BYTES_MAX {
@@ -230,7 +230,7 @@ fn put_optional(to: &mut BytesMut, bytes: Option<&[u8]>) {
 }
 
 /// An entry that splits a region.
-pub fn encode_split(header: Header, new: &[NewRegion]) -> Bytes {
+pub(crate) fn encode_split(header: Header, new: &[NewRegion]) -> Bytes {
     let mut entry = BytesMut::new();
     put_header(&mut entry, KIND_SPLIT, header);
     entry.put_u32_le(u32::try_from(new.len()).expect("a split makes few regions"));
@@ -244,7 +244,7 @@ pub fn encode_split(header: Header, new: &[NewRegion]) -> Bytes {
 }
 
 /// An entry that compacts the log.
-pub fn encode_compact(header: Header, index: LogIndex, term: Term) -> Bytes {
+pub(crate) fn encode_compact(header: Header, index: LogIndex, term: Term) -> Bytes {
     let mut entry = BytesMut::new();
     put_header(&mut entry, KIND_COMPACT, header);
     entry.put_u64_le(index.0);
@@ -253,7 +253,7 @@ pub fn encode_compact(header: Header, index: LogIndex, term: Term) -> Bytes {
 }
 
 /// The context of a change of members: the stores of the peers that it names.
-pub fn encode_members(header: Header, seats: &[(PeerId, StoreId)]) -> Bytes {
+pub(crate) fn encode_members(header: Header, seats: &[(PeerId, StoreId)]) -> Bytes {
     let mut context = BytesMut::new();
     put_header(&mut context, KIND_MEMBERS, header);
     context.put_u32_le(u32::try_from(seats.len()).expect("a change names few peers"));
@@ -265,7 +265,9 @@ pub fn encode_members(header: Header, seats: &[(PeerId, StoreId)]) -> Bytes {
 }
 
 /// Decodes the context of a change of members.
-pub fn decode_members(context: &Bytes) -> Result<(Header, Vec<(PeerId, StoreId)>), MalformedEntry> {
+pub(crate) fn decode_members(
+    context: &Bytes,
+) -> Result<(Header, Vec<(PeerId, StoreId)>), MalformedEntry> {
     let mut reader = Reader { rest: context.clone(), len: context.len() };
     let (kind, header) = reader.header()?;
     if kind != KIND_MEMBERS {

@@ -16,7 +16,7 @@ use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Timestamp};
 
 /// Judges the entries of all regions.
-pub struct GarbageFilter;
+pub(crate) struct GarbageFilter;
 
 impl CompactionFilter for GarbageFilter {
     fn judge(

@@ -3,7 +3,7 @@
 
 pub mod command;
 pub mod formats;
-pub mod garbage;
+pub(crate) mod garbage;
 pub mod identity;
 pub mod log_positions;
 pub mod merge;

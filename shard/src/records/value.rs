@@ -13,7 +13,7 @@ const LASTING: u8 = 0;
 const EXPIRING: u8 = 1;
 
 /// The most that an envelope adds, in bytes.
-pub const ENVELOPE_BYTES_MAX: usize = 9;
+pub(crate) const ENVELOPE_BYTES_MAX: usize = 9;
 
 /// A decoded envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
