@@ -7,7 +7,7 @@ use crate::support::store::{AMPLE_RETENTION, RETENTION, limits};
 use futures_util::future::{join_all, select};
 use pinion_capnp::{Atomicity, Operation, OperationKind, Operations, RawCall, RawRequest, admin};
 use pinion_runtime::sim::{Config, run};
-use pinion_shard::ShardLimits;
+use pinion_shard::{ShardLimits, testing};
 use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Story<'_> {
                 held.memtable_bytes.set(held.memtable_bytes.get().max(engine.memtable_bytes()));
                 held.entry_bytes.set(held.entry_bytes.get().max(engine.log().cached_bytes()));
                 held.log_bytes.set(held.log_bytes.get().max(engine.log().live_bytes()));
-                held.times_held_back.set(pinion_shard::testing::times_held_back(&shard));
+                held.times_held_back.set(testing::times_held_back(&shard));
             }
             pinion_runtime::sleep(Duration::from_millis(1)).await;
         }
@@ -81,7 +81,10 @@ fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_room() {
                 let written = join_all((0..LARGE_VALUES).map(put)).await;
                 let refused = written.into_iter().find_map(Result::err);
                 assert_eq!(refused, None);
-                assert!(store.shards()[0].times_held_back() > 0, "there was room for all of it");
+                assert!(
+                    testing::times_held_back(&store.shards()[0]) > 0,
+                    "there was room for all of it"
+                );
             });
         });
     }

@@ -118,11 +118,11 @@ fn a_reload_changes_the_rate_of_a_snapshot_that_is_under_way() {
             write(&story, "k", 1 << 20).await;
             let (cluster, sender) = (story.cluster, &story.cluster.stores[0].shards()[0]);
             let installed = cluster.snapshots_installed();
-            slow.clone().apply(sender);
+            sender.set_live_limits(slow.clone());
             story.change(1, PeerChangeKind::AddLearner).await;
             sleep(Duration::from_secs(1)).await;
             assert_eq!(cluster.snapshots_installed(), installed);
-            live_limits().apply(sender);
+            sender.set_live_limits(live_limits());
             sleep(Duration::from_secs(1)).await;
             assert_eq!(cluster.snapshots_installed(), installed + 1);
         });

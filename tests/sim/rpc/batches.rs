@@ -62,8 +62,8 @@ async fn counted<T>(store: &Store, work: impl Future<Output = T>) -> (T, u64) {
 }
 
 /// The number of calls of a kind in the store's metrics.
-async fn reported(store: &Store, kind: &str) -> u64 {
-    let samples = store.shards()[0].metrics().await.remove(0).1.unwrap();
+fn reported(store: &Store, kind: &str) -> u64 {
+    let samples = store.shards()[0].report().samples;
     match samples.into_iter().find(|sample| sample.label == Some(("call", kind))).unwrap().value {
         Measured::Times { counts, .. } => counts.iter().sum(),
         other => panic!("{other:?}"),
@@ -139,8 +139,8 @@ fn single_calls_that_start_together_take_one_call_and_are_reported_each() {
         assert_eq!(counted(there.store, gets()).await, (values, 1));
         sleep(10 * SHORT).await;
         assert_eq!(gets().await, vec![Ok(None); 20], "the keys have expired");
-        assert_eq!(reported(there.store, "raw_write").await, 20);
-        assert_eq!(reported(there.store, "raw_get").await, 40);
+        assert_eq!(reported(there.store, "raw_write"), 20);
+        assert_eq!(reported(there.store, "raw_get"), 40);
     });
 }
 
@@ -175,7 +175,7 @@ fn plain_gets_of_many_connections_get_their_own_values() {
             sleep(SHORT).await;
             there.store.host.resume();
         });
-        assert_eq!(reported(there.store, "raw_get").await, 60);
+        assert_eq!(reported(there.store, "raw_get"), 60);
     });
 }
 

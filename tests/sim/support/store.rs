@@ -317,12 +317,12 @@ impl Local {
 
 impl Store for Local {
     fn call(&self, call: RawCall) -> impl Future<Output = Answer> {
-        let answer = self.0.call(RawRequest::new(call), AnswerRoom::new(usize::MAX));
+        let service = testing::raw_service(&self.0);
         async move {
             // What is in memory is answered at once, and a caller that never waits would never let
             // go.
             pinion_runtime::sleep(CALL_TAKES).await;
-            conclude(answer.await)
+            conclude(service.call(RawRequest::new(call), AnswerRoom::new(usize::MAX)).await)
         }
     }
 }

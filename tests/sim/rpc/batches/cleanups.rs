@@ -149,7 +149,7 @@ fn a_first_try_sends_no_prewrite_for_a_key_that_its_client_waits_for() {
     alone(async |there| {
         let client = &there.client;
         prepare(client).await;
-        let (owner, before) = (begin(client).await, reported(there.store, "txn_write").await);
+        let (owner, before) = (begin(client).await, reported(there.store, "txn_write"));
         owner.lock(&[b"a"]).await.unwrap();
         let tries = Cell::new(0);
         let work = async |transaction: &Transaction| {
@@ -165,6 +165,6 @@ fn a_first_try_sends_no_prewrite_for_a_key_that_its_client_waits_for() {
         moved.unwrap();
         client.finish_cleanups().await.unwrap();
         // Two prewrites and two cleanups.
-        assert_eq!((tries.get(), reported(there.store, "txn_write").await - before), (2, 4));
+        assert_eq!((tries.get(), reported(there.store, "txn_write") - before), (2, 4));
     });
 }

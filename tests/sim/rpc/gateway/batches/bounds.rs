@@ -10,8 +10,8 @@ use pinion_shard::Measured;
 use pinion_types::CoreId;
 
 /// The number of calls of a kind in the metrics of the store's first core.
-async fn reported(store: &Store, kind: &str) -> u64 {
-    let samples = store.shards()[0].metrics().await.remove(0).1.unwrap();
+fn reported(store: &Store, kind: &str) -> u64 {
+    let samples = store.shards()[0].report().samples;
     match samples.into_iter().find(|sample| sample.label == Some(("call", kind))).unwrap().value {
         Measured::Times { counts, .. } => counts.iter().sum(),
         other => panic!("{other:?}"),
@@ -32,8 +32,8 @@ fn a_write_without_a_deadline_keeps_no_late_write_admitted() {
 }
 
 /// The reasons for which calls have left the cheap route on the store's first core.
-async fn detours(store: &Store) -> Vec<(&'static str, u64)> {
-    let samples = store.shards()[0].metrics().await.remove(0).1.unwrap();
+fn detours(store: &Store) -> Vec<(&'static str, u64)> {
+    let samples = store.shards()[0].report().samples;
     let detours = samples.into_iter().filter(|sample| sample.name == "calls_detoured_total");
     let counts = detours.filter_map(|sample| match (sample.label, sample.value) {
         (Some((_, reason)), Measured::Count(count @ 1..)) => Some((reason, count)),
@@ -53,18 +53,18 @@ fn calls_that_leave_the_cheap_route_are_counted_once_by_reason() {
             sleep(1000 * MS).await;
             connection.put(FAMILY, b"a", b"small", None).await.unwrap();
             connection.get(FAMILY, b"a").await.unwrap();
-            assert_eq!(detours(store).await, []);
+            assert_eq!(detours(store), []);
 
             connection.put(FAMILY, b"b", &vec![0; 20_000], None).await.unwrap();
             connection.get(FAMILY, b"b").await.unwrap();
-            assert_eq!(detours(store).await, [("large", 2)]);
+            assert_eq!(detours(store), [("large", 2)]);
 
             let mut call = Each::batch(RegionOperations::default(), 50 * MS);
             let absent = pinion_types::RegionId(region.id.0 + 100);
             let get = Operation { family: FAMILY, key: b"a", kind: OperationKind::Get };
             call.operations.push(Context { region: absent, ..Context::default() }, get);
             assert_eq!(connection.each(&call).await.unwrap().progress, [Progress::Skipped]);
-            assert_eq!(detours(store).await, [("large", 2), ("skipped", 1)]);
+            assert_eq!(detours(store), [("large", 2), ("skipped", 1)]);
         });
     });
 }
