@@ -1,6 +1,7 @@
 //! SHA-256, for the fingerprints of certificates and the hashes of tokens.
 
 use crate::Error;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use std::fmt;
 use std::str::FromStr;
 
@@ -23,7 +24,7 @@ impl Digest {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 
@@ -38,13 +39,9 @@ impl FromStr for Digest {
 
     /// Also reads the form with colons that OpenSSL prints.
     fn from_str(text: &str) -> Result<Self, Error> {
-        let digits = text.chars().filter(|it| *it != ':');
-        let digits = digits.map(|it| u8::try_from(it.to_digit(16)?).ok());
-        let digits: Option<[u8; 64]> =
-            digits.collect::<Option<Vec<_>>>().and_then(|all| all.try_into().ok());
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.replace(':', "").as_bytes()).ok();
         let wrong =
             || Error::Invalid("the id of a certificate has 64 hexadecimal digits".to_owned());
-        let digits = digits.ok_or_else(wrong)?;
-        Ok(Self(std::array::from_fn(|at| digits[2 * at] << 4 | digits[2 * at + 1])))
+        bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or_else(wrong)
     }
 }

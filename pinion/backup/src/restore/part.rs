@@ -1,6 +1,7 @@
 //! The keys to which a restore is limited.
 
 use crate::range::KeyRange;
+use data_encoding::HEXLOWER;
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,11 +51,10 @@ impl fmt::Display for Part {
     }
 }
 
-fn hex(key: &[u8]) -> impl fmt::Display {
-    fmt::from_fn(move |f| key.iter().try_for_each(|byte| write!(f, "{byte:02x}")))
+fn hex(key: &[u8]) -> String {
+    HEXLOWER.encode(key)
 }
 
 fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte).collect()
+    HEXLOWER.decode(digits.as_bytes()).ok()
 }

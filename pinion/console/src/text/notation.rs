@@ -2,7 +2,8 @@
 
 use super::readable;
 use crate::keys::RangeArguments;
-use anyhow::{Context as _, bail};
+use anyhow::bail;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use pinion_types::key::Escaped;
 use std::ffi::{OsStr, OsString};
 use std::io::IsTerminal as _;
@@ -64,10 +65,7 @@ impl Notation {
     pub fn show(self, bytes: &[u8]) -> String {
         match self {
             Self::Plain | Self::Escaped => Escaped(bytes).to_string(),
-            Self::Hex => {
-                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-                digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-            }
+            Self::Hex => HEXLOWER.encode(bytes),
         }
     }
 }
@@ -97,16 +95,12 @@ pub fn printable(text: &[u8]) -> String {
 }
 
 fn from_hex(text: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let digits =
-        str::from_utf8(text).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    let digits = digits.with_context(|| format!("{} is not hexadecimal", excerpt(text)))?;
-    if !digits.len().is_multiple_of(2) {
-        bail!("{} has an odd number of hexadecimal digits", excerpt(text));
-    }
-    let pairs = (0..digits.len()).step_by(2);
-    Ok(pairs
-        .map(|start| u8::from_str_radix(&digits[start..start + 2], 16))
-        .collect::<Result<_, _>>()?)
+    HEXLOWER_PERMISSIVE.decode(text).or_else(|_| {
+        if text.iter().all(u8::is_ascii_hexdigit) {
+            bail!("{} has an odd number of hexadecimal digits", excerpt(text));
+        }
+        bail!("{} is not hexadecimal", excerpt(text))
+    })
 }
 
 /// Reads what `Escaped` prints.
