@@ -7,33 +7,23 @@
 //!
 //! The default features `cli` and `s3` are for the program. [`Embedded`] needs neither.
 
-#[cfg(feature = "commands")]
+#[cfg(feature = "cli")]
 mod cli;
-#[cfg(feature = "commands")]
+#[cfg(feature = "cli")]
 mod commands;
-#[cfg(feature = "commands")]
+#[cfg(feature = "cli")]
 mod program;
-#[cfg(feature = "commands")]
+#[cfg(feature = "cli")]
 mod thread_limit;
 
-#[cfg(feature = "commands")]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use commands::lock::inherited::record_inherited;
 pub use pinion_client as client;
-#[doc(hidden)]
-pub use pinion_store::allocator::Allocator;
 #[doc(inline)]
 pub use pinion_store::config::Io;
 #[doc(inline)]
 pub use pinion_store::embedded::{Builder, Embedded, Error};
-#[cfg(feature = "commands")]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use program::run_program;
-
-/// Says that this build has no commands.
-#[cfg(not(feature = "commands"))]
-#[doc(hidden)]
-pub fn run_program() -> std::process::ExitCode {
-    let error = anyhow::anyhow!("this program is built without the feature `cli`");
-    pinion_console::failure::report(&error)
-}

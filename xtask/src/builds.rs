@@ -45,13 +45,39 @@ fn with_features(edges: &str, flags: &[&str]) -> BTreeSet<String> {
     listed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
+/// Demands that a build at the root gives each package of the program the features that it has
+/// in `cargo install`. `dev` is `",dev"` if that build has dev-dependencies.
+fn assert_reuses_the_program(dev: &str) {
+    // Macros and build scripts have their own copies of packages, which could hide a difference.
+    for edges in ["normal,no-proc-macro", "normal,build"] {
+        let program = with_features(edges, &["--package", "pinion"]);
+        let other = with_features(&format!("{edges}{dev}"), &[]);
+        let rebuilt: Vec<_> = program.difference(&other).collect();
+        assert!(rebuilt.is_empty(), "another package adds features to {rebuilt:#?}");
+    }
+}
+
+#[test]
+fn a_build_at_the_root_makes_the_program_of_cargo_install() {
+    assert_reuses_the_program("");
+}
+
+/// criterion depends on half, which adds a feature to zerocopy from version 2.7 on. If an update
+/// fails this test for zerocopy, run `cargo update half --precise 2.6.0`.
 #[test]
 fn the_benchmarks_give_each_package_the_features_of_the_release_build() {
-    let release = with_features("normal,build", &[]);
-    let benchmarks = with_features("normal,build,dev", &[]);
-    assert!(benchmarks.iter().any(|package| package.starts_with("criterion ")));
-    let rebuilt: Vec<_> = release.difference(&benchmarks).collect();
-    assert!(rebuilt.is_empty(), "a dev-dependency adds features to {rebuilt:#?}");
+    assert!(with_features("dev", &[]).iter().any(|package| package.starts_with("criterion ")));
+    assert_reuses_the_program(",dev");
+}
+
+#[test]
+fn the_program_has_no_feature_for_tests() {
+    let program = with_features("normal", &["--package", "pinion"]);
+    assert!(program.iter().any(|package| package.starts_with("tokio ")));
+    for package in &program {
+        let features = package.rsplit(' ').next().unwrap();
+        assert!(!features.split(',').any(|name| name.starts_with("test")), "{package}");
+    }
 }
 
 #[test]
@@ -64,11 +90,9 @@ fn the_long_tests_reuse_the_build_of_the_short_ones() {
 }
 
 #[test]
-fn the_full_program_reuses_all_that_the_demo_has_built_below_backups() {
-    let demo = with_features("normal", &["--no-default-features", "--features", "commands"]);
-    assert!(!demo.iter().any(|it| it.starts_with("age ") || it.starts_with("object_store ")));
-    let full = with_features("normal", &[]);
-    let rebuilt: Vec<_> = demo.difference(&full).collect();
-    let names: Vec<_> = rebuilt.iter().filter_map(|it| it.split(' ').next()).collect();
-    assert_eq!(names, ["pinion", "pinion-backup"], "{rebuilt:#?}");
+fn the_program_without_s3_has_no_client_for_it() {
+    let flags = ["--package", "pinion", "--no-default-features", "--features", "cli"];
+    let program = with_features("normal", &flags);
+    let has = |name: &str| program.iter().any(|package| package.split(' ').next() == Some(name));
+    assert!(has("age") && !has("object_store") && !has("tokio"));
 }

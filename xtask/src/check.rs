@@ -29,25 +29,21 @@ pub(crate) fn run() -> Result<()> {
     );
     planted::check()?;
     dependencies()?;
-    shell::run(&mut shell::cargo([
-        "clippy",
+    clippy(&["--workspace", "--all-targets"])?;
+    // The library without the program. With S3, all dependencies keep their features.
+    clippy(&[
         "--workspace",
         "--all-targets",
-        "--",
-        "--deny",
-        "warnings",
-    ]))?;
-    // With the whole workspace, all other crates keep their features and are not checked again.
-    let bare = ["clippy", "--workspace", "--all-targets", "--no-default-features"];
-    shell::run(shell::cargo(bare).args(["--", "--deny", "warnings"]))?;
-    // What `cargo demo` builds.
-    shell::run(shell::cargo(bare).args([
-        "--features=pinion/commands",
-        "--",
-        "--deny",
-        "warnings",
-    ]))?;
+        "--no-default-features",
+        "--features=pinion-backup/s3",
+    ])?;
+    // Backups without S3.
+    clippy(&["--package=pinion-backup", "--no-deps"])?;
     documentation()
+}
+
+fn clippy(selection: &[&str]) -> Result<()> {
+    shell::run(shell::cargo(["clippy"]).args(selection).args(["--", "--deny", "warnings"]))
 }
 
 /// The examples bring the features of the dev-dependencies, so rustdoc reuses the work of clippy.

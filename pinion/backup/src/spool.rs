@@ -61,7 +61,6 @@ impl Spooled {
 }
 
 #[cfg(test)]
-#[cfg(feature = "encryption")]
 mod tests {
     use super::*;
     use age::secrecy::ExposeSecret as _;
