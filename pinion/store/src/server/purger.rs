@@ -44,7 +44,6 @@ static SERVES: AtomicBool = AtomicBool::new(false);
 unsafe extern "C" {
     safe fn mi_thread_init();
     safe fn mi_collect(force: bool);
-    safe fn mi_good_size(bytes: usize) -> usize;
     safe fn mi_option_get(option: c_int) -> c_long;
     safe fn mi_option_set(option: c_int, value: c_long);
     safe fn mi_option_set_default(option: c_int, value: c_long);
@@ -63,12 +62,6 @@ pub(super) struct Purger {
 impl Purger {
     /// Starts the thread, for a store with so many bytes of memory.
     pub(super) fn start(budget: u64) -> io::Result<Self> {
-        if has_large_pages() {
-            log::warn!(
-                "this build takes about 15M more memory for each core under writes; build it with \
-                 CFLAGS=-DMI_ENABLE_LARGE_PAGES=0, which `cargo install --git` does not set"
-            );
-        }
         mi_option_set_default(PURGE_DELAY, FALLBACK_DELAY_MS);
         let delay_ms = *SERVING_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
         mi_option_set(PURGE_DELAY, 0);
@@ -111,12 +104,6 @@ fn next_look(resident: u64, budget: u64) -> Duration {
     if is_near || resident > budget / 2 { WATCH_PERIOD } else { PERIOD }
 }
 
-/// Whether mimalloc was built without the flag of .cargo/config.toml. Only then does it round a
-/// block of this size up to a size class, and not to the system's pages.
-fn has_large_pages() -> bool {
-    mi_good_size(129 << 10) == 160 << 10
-}
-
 /// The resident memory of this process. `None` if the kernel does not tell.
 #[expect(clippy::disallowed_methods, reason = "the purger's thread is no core")]
 fn resident_bytes() -> Option<u64> {
@@ -127,11 +114,6 @@ fn resident_bytes() -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    #[test]
-    fn a_build_in_the_checkout_has_no_large_pages() {
-        assert!(!super::has_large_pages());
-    }
-
     #[test]
     fn a_store_is_watched_if_a_load_could_fill_its_budget_before_the_next_purge() {
         let is_watched = |resident: u64, budget: u64| {
