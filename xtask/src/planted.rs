@@ -4,6 +4,7 @@
 //! line says what the bug is, and has one line `test: COMMAND…`, run by sh at the root of a copy of
 //! the tree, that passes without the patch and must fail with it.
 
+use crate::torture::NO_DSYNC_PATCH;
 use crate::{shell, workspace};
 use anyhow::{Context, Result, ensure};
 use std::path::PathBuf;
@@ -49,7 +50,7 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
 
 /// Whether every patch fits the tree as it is.
 pub(crate) fn check() -> Result<()> {
-    for patch in patches(&[])? {
+    for patch in patches(&[])?.into_iter().chain([workspace::root().join(NO_DSYNC_PATCH)]) {
         let mut apply = shell::command("git", ["apply", "--check"]);
         shell::run(apply.arg(&patch).current_dir(workspace::root()))
             .with_context(|| format!("{} does not fit the tree any more", patch.display()))?;

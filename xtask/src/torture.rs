@@ -7,6 +7,9 @@ use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The planted bug of `--plant-no-dsync`.
+pub(crate) const NO_DSYNC_PATCH: &str = "tests/torture/no-dsync.patch";
+
 /// The values of `--layout` in tests/torture.
 const LAYOUTS: [&str; 3] = ["default", "small", "three"];
 
@@ -123,10 +126,13 @@ pub(crate) fn run(arguments: &TortureArguments) -> Result<()> {
 
 /// Runs the cuts against a server that does not sync its log. Success is their failure.
 fn planted(torture: &Path, plugin: &Path, cuts: u64, common: &Common) -> Result<()> {
-    let server = workspace::build_release("pinion", "pinion", &["planted"])?;
+    let tree = workspace::Tree::at("HEAD")?;
+    let patch = workspace::root().join(NO_DSYNC_PATCH);
+    shell::run(shell::command("git", ["apply"]).arg(patch).current_dir(tree.root()))?;
+    let server = tree.build_release("pinion", "pinion", &[])?;
     let mut command = Command::new(torture);
     command.args(["cut", "--expect-loss", "--rounds", &cuts.to_string(), "--plugin"]).arg(plugin);
-    shell::run(with_common(&mut command, common, &server).env("PINION_PLANT_NO_DSYNC", "1"))
+    shell::run(with_common(&mut command, common, &server))
 }
 
 fn with_common<'a>(command: &'a mut Command, common: &Common, server: &Path) -> &'a mut Command {

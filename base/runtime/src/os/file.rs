@@ -1,6 +1,5 @@
 //! How both real backends open a file.
 
-use super::fs::planted_no_data_sync;
 use crate::fs::OpenOptions;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
@@ -20,7 +19,7 @@ pub(crate) fn open_flags(options: OpenOptions) -> OFlags {
     flags.set(OFlags::TRUNC, options.truncate);
     // rustix's own constant of this name is O_SYNC.
     let data_sync = OFlags::from_bits_retain(libc::O_DSYNC.cast_unsigned());
-    flags.set(data_sync, options.data_sync && !planted_no_data_sync());
+    flags.set(data_sync, options.data_sync);
     flags
 }
 

@@ -22,11 +22,6 @@ impl Drop for DirLock {
     }
 }
 
-/// Whether synchronous writes are left out on purpose: a test that cuts the power must find it.
-pub(crate) fn planted_no_data_sync() -> bool {
-    cfg!(feature = "planted") && std::env::var_os("PINION_PLANT_NO_DSYNC").is_some()
-}
-
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
