@@ -220,7 +220,7 @@ impl Retry {
     }
 }
 
-#[cfg(all(test, feature = "sim"))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use pinion_runtime::sim;
