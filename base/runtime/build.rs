@@ -1,12 +1,8 @@
 //! Chooses the parts that the target's system can have. macOS gets only what a client needs. Any
 //! other build without Linux ends with one message, before the compiler reports errors.
-//!
-//! Sets `DEP_PINION_RUNTIME_ONE_RING`, which the build scripts of dependents may pass to the
-//! linker. No program needs it, so it is an argument that rustc passes anyway.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:one_ring=-Wl,-z,noexecstack");
     let system = std::env::var("CARGO_CFG_TARGET_OS").unwrap_or_default();
     let has = |feature: &str| std::env::var_os(format!("CARGO_FEATURE_{feature}")).is_some();
     let is_linux: bool = matches!(system.as_str(), "linux" | "android");
