@@ -1,6 +1,6 @@
 //! Clusters of real stores on this machine, each a process, mostly of one core.
 
-use crate::server::{Server, found, fresh, output, pinned};
+use crate::server::{Server, found, output};
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::path::Path;
@@ -12,28 +12,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A server process and its address.
 pub type Store = (Server, String);
-
-/// Starts so many stores in folders of `directory`, and waits until every region has its leader and
-/// as many voters as there are stores, up to three.
-pub fn start(pinion: &Path, directory: &Path, count: usize) -> Result<Vec<Store>> {
-    start_with(pinion, directory, count, &[])
-}
-
-/// The same with more arguments for each store.
-pub fn start_with(
-    pinion: &Path,
-    directory: &Path,
-    count: usize,
-    more: &[&str],
-) -> Result<Vec<Store>> {
-    let mut stores: Vec<Store> = Vec::new();
-    for number in 0..count {
-        let first = stores.first().map(|(_, address)| address.as_str());
-        stores.push(start_one(pinion, &directory.join(number.to_string()), first, more)?);
-    }
-    wait_until_whole(pinion, &stores[0].1, count)?;
-    Ok(stores)
-}
 
 /// Waits until every region of a cluster of `count` stores has its leader and all its voters.
 pub fn wait_until_whole(pinion: &Path, address: &str, count: usize) -> Result<()> {
@@ -76,31 +54,11 @@ pub fn start_with_cores(
 }
 
 /// The command of a store with so many unpinned cores, without its addresses.
-pub fn server_command(pinion: &Path, cores: &str, directory: &Path) -> Command {
+fn server_command(pinion: &Path, cores: &str, directory: &Path) -> Command {
     let mut command = Command::new(pinion);
     command.args(["server", "--cores", cores, "--cpus", "none"]).env("PINION_LOG_LEVEL", "warn");
     command.arg("--data-dir").arg(directory);
     command
-}
-
-/// Starts a new store of one core, with all of its threads on one processor.
-pub fn start_pinned(pinion: &Path, cpu: usize, directory: &Path) -> Result<Store> {
-    start_pinned_with(pinion, cpu, directory, &[])
-}
-
-/// The same with more arguments for the store.
-#[doc(hidden)]
-pub fn start_pinned_with(
-    pinion: &Path,
-    cpu: usize,
-    directory: &Path,
-    more: &[&str],
-) -> Result<Store> {
-    fresh(directory)?;
-    found(pinion, directory)?;
-    let mut command = pinned(cpu, pinion);
-    command.args(["server", "--cores", "1", "--cpus", "none", "--log-level", "warn"]);
-    Server::start(command.args(more).arg("--data-dir").arg(directory))
 }
 
 /// What `pinion cluster` prints of every region, as JSON.
