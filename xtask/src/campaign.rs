@@ -23,7 +23,7 @@ pub(crate) fn run(arguments: &CampaignArguments) -> Result<()> {
     setup::debian(&["iproute2", "nftables"])?;
     let build = |name: &str| match arguments.tested {
         true => workspace::build_tested(name),
-        false => workspace::build_release(name, name, &[]),
+        false => workspace::build_release(name, name),
     };
     let (server, campaign) = (build("pinion")?, build("pinion-campaign")?);
     shell::run(Command::new(campaign).arg("--server").arg(server).args(&arguments.options))

@@ -90,8 +90,8 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     }
     let program = match (&arguments.program, &arguments.at) {
         (Some(program), _) => std::path::absolute(program)?,
-        (None, Some(commit)) => Tree::at(commit)?.build_release("pinion", "pinion", &[])?,
-        (None, None) => workspace::build_release("pinion", "pinion", &[])?,
+        (None, Some(commit)) => Tree::at(commit)?.build_release("pinion", "pinion")?,
+        (None, None) => workspace::build_release("pinion", "pinion")?,
     };
     let home = workspace::target().join("fixture");
     crate::server::fresh(&home)?;

@@ -40,7 +40,7 @@ pub(crate) fn run(arguments: KubernetesArguments) -> Result<()> {
     let program = arguments.program.map_or_else(|| workspace::build_tested("pinion"), Ok)?;
     // The tests upgrade the manifest and the program of the last release.
     let release = test::last_release()?;
-    let build = || workspace::Tree::at(&release)?.build_release("pinion", "pinion", &[]);
+    let build = || workspace::Tree::at(&release)?.build_release("pinion", "pinion");
     let released = arguments.released.map_or_else(build, Ok)?;
     let mut show = shell::command("git", ["show"]);
     let manifest = shell::output(show.arg(format!("{release}:packaging/kubernetes/pinion.yaml")))?;

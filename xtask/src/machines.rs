@@ -129,7 +129,7 @@ impl MachinesArguments {
         let program = match &self.program {
             Some(named) => named.clone(),
             None if self.tested => workspace::build_tested("pinion")?,
-            None => workspace::build_release("pinion", "pinion", &[])?,
+            None => workspace::build_release("pinion", "pinion")?,
         };
         program.canonicalize().with_context(|| format!("cannot find {}", program.display()))
     }

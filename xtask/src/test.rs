@@ -196,7 +196,7 @@ pub(crate) fn interop(tested: bool, conda_capnp: bool) -> Result<()> {
     let python = setup::python("tests/interop/requirements.txt")?;
     let server = match tested {
         true => workspace::build_tested("pinion")?,
-        false => workspace::build_release("pinion", "pinion", &[])?,
+        false => workspace::build_release("pinion", "pinion")?,
     };
     let mut pytest = Command::new(python);
     pytest.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", "."]);

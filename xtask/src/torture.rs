@@ -69,12 +69,12 @@ struct Common {
 
 impl Common {
     fn server(&self) -> Result<PathBuf> {
-        self.program.clone().map_or_else(|| workspace::build_release("pinion", "pinion", &[]), Ok)
+        self.program.clone().map_or_else(|| workspace::build_release("pinion", "pinion"), Ok)
     }
 }
 
 pub(crate) fn run(arguments: &TortureArguments) -> Result<()> {
-    let torture = workspace::build_release("pinion-torture", "pinion-torture", &[])?;
+    let torture = workspace::build_release("pinion-torture", "pinion-torture")?;
     match &arguments.torture {
         Torture::Kill { rounds, common } => {
             let server = common.server()?;
@@ -129,7 +129,7 @@ fn planted(torture: &Path, plugin: &Path, cuts: u64, common: &Common) -> Result<
     let tree = workspace::Tree::at("HEAD")?;
     let patch = workspace::root().join(NO_DSYNC_PATCH);
     shell::run(shell::command("git", ["apply"]).arg(patch).current_dir(tree.root()))?;
-    let server = tree.build_release("pinion", "pinion", &[])?;
+    let server = tree.build_release("pinion", "pinion")?;
     let mut command = Command::new(torture);
     command.args(["cut", "--expect-loss", "--rounds", &cuts.to_string(), "--plugin"]).arg(plugin);
     shell::run(with_common(&mut command, common, &server))

@@ -27,8 +27,8 @@ pub fn target() -> PathBuf {
 }
 
 /// Builds the program `binary` of `package` optimised, and gives its path.
-pub fn build_release(package: &str, binary: &str, features: &[&str]) -> Result<PathBuf> {
-    Tree::here().build_release(package, binary, features)
+pub fn build_release(package: &str, binary: &str) -> Result<PathBuf> {
+    Tree::here().build_release(package, binary)
 }
 
 /// `cargo test` for the whole workspace. The caller's own wrapper of rustc replaces ours.
@@ -85,10 +85,8 @@ impl Tree {
     }
 
     /// Builds the program `binary` of `package` optimised, and gives its path.
-    pub fn build_release(&self, package: &str, binary: &str, features: &[&str]) -> Result<PathBuf> {
-        let features = features.join(",");
-        let more = if features.is_empty() { vec![] } else { vec!["--features", &features] };
-        build(&self.root, &self.target, package, binary, &more, &[])
+    pub fn build_release(&self, package: &str, binary: &str) -> Result<PathBuf> {
+        build(&self.root, &self.target, package, binary, &[], &[])
     }
 
     /// Builds a program of benches/peers, a workspace of its own, and gives its path. A package

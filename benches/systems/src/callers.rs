@@ -103,7 +103,7 @@ pub(crate) fn run(arguments: &CallersArguments) -> Result<()> {
 
 impl Release {
     fn build(tree: &Tree, named: Option<&Path>, rows: &[&Row]) -> Result<Self> {
-        let pinion = named.map_or_else(|| tree.build_release("pinion", "pinion", &[]), existing)?;
+        let pinion = named.map_or_else(|| tree.build_release("pinion", "pinion"), existing)?;
         let mut programs: BTreeMap<&str, Program> = BTreeMap::new();
         for language in Language::all()? {
             if let Some(row) = rows.iter().find(|row| row.language == language.name) {

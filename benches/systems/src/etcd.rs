@@ -98,7 +98,7 @@ pub(crate) fn run(arguments: &EtcdArguments) -> Result<()> {
         let costs = measure_pinion(arguments, pinion, folder.path(), &loads, NonZeroUsize::MIN)?;
         Ok(costs.iter().map(|(load, cost)| (load.to_string(), cost.rate)).collect())
     };
-    if arguments.against.run(|tree| tree.build_release("pinion", "pinion", &[]), rates)? {
+    if arguments.against.run(|tree| tree.build_release("pinion", "pinion"), rates)? {
         return Ok(());
     }
     setup::debian(&["etcd-server"])?;

@@ -46,7 +46,7 @@ pub(crate) fn end(measurement: &str, published: bool, program: Option<&Path>) ->
     ensure!(!rows.is_empty(), "{} has no reports", reports.display());
     let pinion = match program {
         Some(program) => program.to_owned(),
-        None => Tree::here().build_release("pinion", "pinion", &[])?,
+        None => Tree::here().build_release("pinion", "pinion")?,
     };
     let mut compare = Command::new(pinion);
     compare.arg("report").args(rows).arg("--reports").arg(&reports).args(["--name", PAGE]);

@@ -45,7 +45,7 @@ impl RoundsArguments {
 
     pub(super) fn earlier_program(&self) -> Result<Option<PathBuf>> {
         match &self.against {
-            Some(commit) => Tree::at(commit)?.build_release("pinion", "pinion", &[]).map(Some),
+            Some(commit) => Tree::at(commit)?.build_release("pinion", "pinion").map(Some),
             None => self.against_program.as_deref().map(existing).transpose(),
         }
     }
@@ -53,7 +53,7 @@ impl RoundsArguments {
 
 /// The named `pinion` program, or else a release build of this tree.
 pub(super) fn named_or_release(named: Option<&Path>) -> Result<PathBuf> {
-    named.map_or_else(|| workspace::build_release("pinion", "pinion", &[]), existing)
+    named.map_or_else(|| workspace::build_release("pinion", "pinion"), existing)
 }
 
 /// The absolute path of a program that the user named.

@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &CommandsArguments) -> Result<()> {
     let program = match &arguments.program {
         Some(program) => std::path::absolute(program)?,
         None if arguments.tested => workspace::build_tested("pinion")?,
-        None => workspace::build_release("pinion", "pinion", &[])?,
+        None => workspace::build_release("pinion", "pinion")?,
     };
     let fresh = page(&sections(&program, "pinion".to_owned())?)?;
     let path = workspace::root().join(PAGE);

@@ -69,7 +69,7 @@ pub(crate) fn upgrade(commit: &str) -> Result<()> {
 fn earlier_program(commit: &str) -> Result<PathBuf> {
     let program = match std::env::var_os(EARLIER) {
         Some(ready) => PathBuf::from(ready),
-        None => workspace::Tree::at(commit)?.build_release("pinion", "pinion", &[])?,
+        None => workspace::Tree::at(commit)?.build_release("pinion", "pinion")?,
     };
     program.canonicalize().with_context(|| program.display().to_string())
 }
