@@ -168,7 +168,7 @@ impl ClusterAgent {
             }
             for step in steps {
                 self.core.tell(self.core.core_of(step.region), move |agent: &ClusterAgent| {
-                    agent.begin_step(step)
+                    agent.begin_step(step);
                 });
             }
             if heard == Heard::TellAll {

@@ -65,6 +65,7 @@ impl Deref for Frontend {
 }
 
 impl Frontend {
+    #[expect(clippy::too_many_arguments, reason = "the services reach every lower part")]
     pub(crate) fn new(
         core: &Core,
         reads: &Reads,

@@ -99,7 +99,7 @@ impl RegionChanges {
                     // The directory must be free first, because another core may create the
                     // region's next peer as soon as it knows of the removal.
                     changes.core.tell_others(move |core: &Core| {
-                        core.regions().bury(core.store(), tombstone)
+                        core.regions().bury(core.store(), tombstone);
                     });
                 }
                 Err(error) => changes.core.fail(&error.into()),

@@ -52,7 +52,7 @@ impl Merger {
                 peer.merged_at.set(position.0);
                 merges.merged.update(|count| count + is_led);
                 changes.core.tell(changes.core.core_of(source), move |changes: &RegionChanges| {
-                    Self(changes.clone()).retire(source)
+                    Self(changes.clone()).retire(source);
                 });
             }
             MergeEntry::Thaw => merges.rolled_back.update(|count| count + is_led),
