@@ -97,13 +97,8 @@ fn test_raftstore_err_to_pb_error() {
         };
         pinion_runtime::spawn(async move {
             let stream = listener.accept().await.unwrap();
-            let served = serve(
-                stream,
-                Origin::default(),
-                Rc::new(services),
-                Rc::default(),
-                &Pool::new(usize::MAX),
-            );
+            let pool = Pool::new(usize::MAX);
+            let served = serve(stream, Origin::default(), Rc::new(services), Rc::default(), &pool);
             drop(served.await);
         });
         let client = Client::connect(address).await.unwrap();

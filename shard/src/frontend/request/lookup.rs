@@ -3,7 +3,6 @@
 use super::from_disk::Missed;
 use super::route::{has_raw_key, serving_peer, serving_peer_of};
 use crate::core::Core;
-use crate::frontend::Frontend;
 use crate::reads::cold_gets::ColdGet;
 use crate::replica::Peer;
 use pinion_capnp::{Context, Operation, Results};

@@ -4,7 +4,6 @@ use super::*;
 use crate::support::store::PORT;
 use pinion_capnp::raw::{Each, Progress, RegionOperations};
 use pinion_capnp::{Context, Operation, OperationKind};
-use pinion_capnp_server::RawService as _;
 use pinion_engine::batch::WriteBatch;
 use pinion_shard::Measured;
 use pinion_types::CoreId;
