@@ -103,7 +103,7 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 }
 
 func (w *waiter) outlasts(err *Error) bool {
-	// Not all stores of a new cluster have started yet.
+	// A store of 0.5.0 grants the first lease only when all stores have answered.
 	isStarting := err.Code == "leasesNotReady"
 	mayPass := isStarting || err.isTransient() || err.isAny(ErrLeaseEnded, ErrUndetermined)
 	return mayPass && w.left() > 0 && w.ctx.Err() == nil

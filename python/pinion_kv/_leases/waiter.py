@@ -82,7 +82,7 @@ class Waiter:
         return self._end - time.monotonic()
 
     def _outlasts(self, error: BaseException) -> bool:
-        # Not all stores of a new cluster have started yet.
+        # A store of 0.5.0 grants the first lease only when all stores have answered.
         is_starting = isinstance(error, PinionError) and error.code == "leasesNotReady"
         is_transient = isinstance(error, _TRANSIENT) or is_starting
         return is_transient and self._seconds_left() > 0

@@ -95,7 +95,7 @@ export class Waiter {
   private outlasts(error: unknown): boolean {
     if (!this.isPatient || this.leftMs() <= 0 || !(error instanceof PinionError)) return false;
     if (this.cluster?.isLeft) return false;
-    // Not all stores of a new cluster have started yet.
+    // A store of 0.5.0 grants the first lease only when all stores have answered.
     if (error.code === "leasesNotReady") return true;
     return isTransient(error) || error instanceof LeaseError || error instanceof UndeterminedError;
   }
