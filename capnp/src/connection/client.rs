@@ -236,7 +236,7 @@ impl Client {
         let raw = interface(PINION_RAW, rights.has_any(Access::Read))?;
         let admin = interface(PINION_ADMIN, rights != Rights::Anonymous)?;
         let limits = shared.call(self.pinion, sharing::LIMITS, MESSAGE_WORDS, |_| {})?;
-        shared.share_up_to(sharing::check_limits(limits.await.and_then(answer))?);
+        shared.share_up_to(sharing::check_limits(&limits.await.and_then(answer))?);
         shared.allow_bounds(self.pinion);
         for (place, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
             if let Some(pending) = pending {

@@ -82,7 +82,7 @@ fn write_kind(mut builder: Builder<'_>, error: &Refusal) {
             builder.set_disk_full(());
         }
         Refusal::InvalidArgument(_) | Refusal::LeasesNotReady(_) => {
-            builder.set_invalid_argument(())
+            builder.set_invalid_argument(());
         }
         Refusal::TooLarge { limit, got, .. } => {
             let mut group = builder.init_too_large();

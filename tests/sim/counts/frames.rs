@@ -21,8 +21,8 @@ fn each_entry_of_a_frame_frees_its_own_bytes() {
         entries,
         ..Message::default()
     };
-    let mut frame = Frame::default();
-    frame.messages = vec![RegionMessage { from, to, message, ..RegionMessage::default() }; 2];
+    let messages = vec![RegionMessage { from, to, message, ..RegionMessage::default() }; 2];
+    let frame = Frame { messages, ..Frame::default() };
     let mut builder = capnp::message::Builder::new_default();
     frame.write(builder.init_root());
     let params = builder.get_root_as_reader().unwrap();

@@ -176,8 +176,7 @@ fn a_list_waits_for_the_disk_only_if_most_of_its_gets_need_it() {
         let context =
             Context { region: region.id, epoch: Some(region.epoch), ..Context::default() };
         let finished = async |cold: std::ops::Range<usize>, hot: usize| {
-            let mut list = Each::default();
-            list.patience = SHORT;
+            let mut list = Each { patience: SHORT, ..Each::default() };
             for key in cold.map(key).chain(vec![b"hot".to_vec(); hot]) {
                 let get = Operation { family: FAMILY, key: &key, kind: OperationKind::Get };
                 list.operations.push(context, get);

@@ -299,7 +299,7 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
         }
         Grant::Raw => content.init_as::<pinion::raw_results::Builder<'_>>().set_raw(placeholder()),
         Grant::Admin => {
-            content.init_as::<pinion::admin_results::Builder<'_>>().set_admin(placeholder())
+            content.init_as::<pinion::admin_results::Builder<'_>>().set_admin(placeholder());
         }
         Grant::Link(formats) => {
             let mut answer = content.init_as::<pinion::link_answer::Builder<'_>>();
@@ -307,11 +307,11 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
             answer.init_link().set_as_capability(placeholder::<capnp::capability::Client>().hook);
         }
         Grant::Txn => {
-            content.init_as::<pinion::txn_kv_results::Builder<'_>>().set_txn_kv(placeholder())
+            content.init_as::<pinion::txn_kv_results::Builder<'_>>().set_txn_kv(placeholder());
         }
         Grant::Host => content.init_as::<pinion::txn_results::Builder<'_>>().set_txn(placeholder()),
         Grant::Watch => {
-            content.init_as::<pinion::watch_results::Builder<'_>>().set_watch(placeholder())
+            content.init_as::<pinion::watch_results::Builder<'_>>().set_watch(placeholder());
         }
         Grant::Transaction(_) => content
             .init_as::<txn_capnp::txn::begin_results::Builder<'_>>()

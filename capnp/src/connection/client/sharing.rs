@@ -30,9 +30,11 @@ pub(super) struct StoreLimits {
 }
 
 /// Refuses a store before release 0.4.0. Returns how many bytes a shared call may have.
-pub(super) fn check_limits(limits: Result<StoreLimits, ClientError>) -> Result<usize, ClientError> {
+pub(super) fn check_limits(
+    limits: &Result<StoreLimits, ClientError>,
+) -> Result<usize, ClientError> {
     match limits {
-        Ok(StoreLimits { shared_bytes_max, bounds_answers: true }) => Ok(shared_bytes_max),
+        Ok(StoreLimits { shared_bytes_max, bounds_answers: true }) => Ok(*shared_bytes_max),
         Ok(_) | Err(ClientError::Unimplemented(_)) => Err(ClientError::Unimplemented(format!(
             "the store is too old for a client of version {}: upgrade it",
             env!("CARGO_PKG_VERSION")

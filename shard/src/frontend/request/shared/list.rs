@@ -42,9 +42,7 @@ impl SharedList {
         bytes_each: usize,
         is_forwarded: bool,
     ) -> Self {
-        let mut call = Each::default();
-        call.is_batch = whole.is_batch;
-        call.patience = whole.patience;
+        let call = Each { is_batch: whole.is_batch, patience: whole.patience, ..Each::default() };
         Self {
             call,
             indexes: Vec::new(),

@@ -8,15 +8,6 @@ use pinion_engine::batch::WriteBatch;
 use pinion_shard::Measured;
 use pinion_types::CoreId;
 
-/// The number of calls of a kind in the metrics of the store's first core.
-fn reported(store: &Store, kind: &str) -> u64 {
-    let samples = store.shards()[0].report().samples;
-    match samples.into_iter().find(|sample| sample.label == Some(("call", kind))).unwrap().value {
-        Measured::Times { counts, .. } => counts.iter().sum(),
-        other => panic!("{other:?}"),
-    }
-}
-
 #[test]
 fn a_write_without_a_deadline_keeps_no_late_write_admitted() {
     with_stuck_region(false, async |cluster, _| {
