@@ -27,7 +27,7 @@ fn a_raw_watch_goes_on_from_its_position_file() {
 
     assert_refused(&follow("x", "1"), 2, &["other keys"]);
     std::fs::write(&file, "my notes").unwrap();
-    assert_refused(&follow("k", "1"), 2, &["no position file"]);
+    assert_refused(&follow("k", "1"), 2, &["not a position file"]);
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "my notes");
     assert_refused(&watch(&server, &["--start", "b", "--end", "a"]), 2, &["empty"]);
 
