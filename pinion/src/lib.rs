@@ -7,16 +7,16 @@
 //!
 //! The default features `cli` and `s3` are for the program. [`Embedded`] needs neither.
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 mod cli;
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 mod commands;
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 mod program;
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 mod thread_limit;
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 #[doc(hidden)]
 pub use commands::lock::inherited::record_inherited;
 pub use pinion_client as client;
@@ -24,6 +24,6 @@ pub use pinion_client as client;
 pub use pinion_store::config::Io;
 #[doc(inline)]
 pub use pinion_store::embedded::{Builder, Embedded, Error};
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 #[doc(hidden)]
 pub use program::run_program;

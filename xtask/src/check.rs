@@ -30,14 +30,14 @@ pub(crate) fn run() -> Result<()> {
     planted::check()?;
     dependencies()?;
     clippy(&["--workspace", "--all-targets"])?;
-    // The library without the program. With S3, all dependencies keep their features.
+    // The library without the program. With these, all dependencies keep their features.
     clippy(&[
         "--workspace",
         "--all-targets",
         "--no-default-features",
-        "--features=pinion-backup/s3",
+        "--features=pinion-backup/s3,pinion-backup/encryption",
     ])?;
-    // Backups without S3.
+    // Backups without S3 and encryption.
     clippy(&["--package=pinion-backup", "--no-deps"])?;
     documentation()
 }

@@ -9,8 +9,10 @@
 //! So a range of the plain file needs only the header and the blocks that it touches.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+#[cfg_attr(not(feature = "encryption"), path = "encryption/no_cipher.rs")]
 mod cipher;
 #[cfg(test)]
+#[cfg(feature = "encryption")]
 mod tests;
 
 use crate::{Error, FormatError};
@@ -33,6 +35,7 @@ pub struct EncryptionKey(Cipher);
 
 impl EncryptionKey {
     /// The keys in the text of a file that `age-keygen` has written: one a line, and at least one.
+    /// It needs the feature `encryption`.
     ///
     /// # Errors
     /// [`Error::KeyFile`] names the line, and never quotes it.

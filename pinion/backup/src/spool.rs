@@ -61,6 +61,7 @@ impl Spooled {
 }
 
 #[cfg(test)]
+#[cfg(feature = "encryption")]
 mod tests {
     use super::*;
     use age::secrecy::ExposeSecret as _;
