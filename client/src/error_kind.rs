@@ -83,7 +83,9 @@ impl Error {
                 ErrorKind::Undetermined
             }
             Self::Refused(refusal) => of_refusal(refusal),
-            Self::Txn(TxnRefusal::Store(Refusal::RateLimited { .. })) => ErrorKind::Conflict,
+            Self::Txn(TxnRefusal::Store(Refusal::RateLimited { .. })) | Self::Deadlock(_) => {
+                ErrorKind::Conflict
+            }
             Self::Txn(refusal) => of_txn_refusal(refusal),
             Self::Failed(error) => of_client_error(error),
             Self::TimedOut { .. } => ErrorKind::TimedOut,
@@ -97,7 +99,6 @@ impl Error {
             Self::NoSuchRegion(_) | Self::NoSuchStore(_) => ErrorKind::NotFound,
             Self::Machine(_) | Self::Ended => ErrorKind::Closed,
             Self::Compute(_) => ErrorKind::ComputeFailed,
-            Self::Deadlock(_) => ErrorKind::Conflict,
             Self::WatchLost => ErrorKind::WatchLost,
             Self::Lease(LeaseError::Foreign(_)) => ErrorKind::LeaseForeign,
             Self::Lease(_) => ErrorKind::LeaseEnded,

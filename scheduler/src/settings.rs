@@ -133,6 +133,7 @@ pub enum SettingError {
 
 /// What is set for the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct Settings {
     /// How many stores keep a copy of each region, if there are as many. Default 3. 0 leaves the
     /// placement to the administrator. PD: `max-replicas`.

@@ -191,7 +191,7 @@ impl Credentials {
     pub(crate) fn note_failure(&self, error: &io::Error) {
         match Error::within(error).filter(|_| self.shared.is_store) {
             Some(refusal @ Error::CertificateRefused { .. }) => {
-                self.note_refusal(&refusal.to_string())
+                self.note_refusal(&refusal.to_string());
             }
             Some(Error::Tls(why)) => {
                 self.shared.tls_mismatch.note(why.clone(), false, pinion_runtime::now());

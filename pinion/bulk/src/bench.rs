@@ -153,7 +153,7 @@ fn prepare(
     }
     let cpu = |thread| arguments.cpu.map(|first| first.saturating_add(thread));
     let cpus = (0..arguments.threads).map(cpu).collect();
-    let config = MachineConfig { cpus, ..MachineConfig::unpinned(1) };
+    let config = MachineConfig { cpus };
     if Io::Portable.check(&config).is_ok() && Io::Uring.check(&config).is_err() {
         say("io_uring is not available, so the client uses epoll");
     }

@@ -150,7 +150,7 @@ fn no_wake_from_another_thread_is_lost(io: Io) {
 
 fn a_core_runs_on_its_processor(io: Io) {
     let last = machine::allowed_processors().pop();
-    let config = MachineConfig { cpus: vec![last], ..MachineConfig::unpinned(1) };
+    let config = MachineConfig { cpus: vec![last] };
     let allowed = io.run(&config, |_| async { machine::allowed_processors() }).unwrap();
     assert_eq!(allowed, [[last.unwrap()]]);
 }

@@ -77,7 +77,7 @@ impl Helper {
 
     /// Tells the holder of this process's signals. It never waits: the holder may be stopped.
     pub(super) fn report_signals(&self, pending: &Pending, recipient: Recipient) {
-        let next = || if self.channel.has_room() { pending.take() } else { None };
+        let next = || if self.channel.has_room() { Pending::take() } else { None };
         for arrival in std::iter::from_fn(next).take(WAITING_MAX) {
             if arrival.sender != parent_id() {
                 self.channel.send(&Report::Signal(arrival.signal, recipient));

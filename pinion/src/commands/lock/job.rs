@@ -191,7 +191,7 @@ impl Supervisor {
         let mut is_open = true;
         let next = || self.shared.channel.receive().inspect_err(|_| is_open = false).ok()?;
         let reports: Vec<Report> = iter::from_fn(next).take(WAITING_MAX).collect();
-        for arrival in iter::from_fn(|| self.pending.take()).take(WAITING_MAX) {
+        for arrival in iter::from_fn(Pending::take).take(WAITING_MAX) {
             self.was_typed |= arrival.signal == SIGINT && arrival.is_from_kernel;
             if self.stage == Stage::Prepared
                 && self.ends_waiter(arrival.signal)

@@ -45,7 +45,7 @@ impl Pending {
     }
 
     /// Takes the next signal. It skips those that this process's own writes and children cause.
-    pub(super) fn take(&self) -> Option<Arrival> {
+    pub(super) fn take() -> Option<Arrival> {
         loop {
             let arrival = receive()?;
             let is_own = arrival.sender == std::process::id()

@@ -236,11 +236,11 @@ pub(super) async fn wait_for_turn(
 ) -> Result<WriterTicket, TxnRefusal> {
     let turn = leadership.lock_queues.enter(Key::new(&lock.key));
     while writer.is_some_and(|writer| writer.may_wait) && now() < patience_ends {
-        let come = poll_fn(|context| match turn.has_come(now_ms(), context.waker()) {
+        let granted = poll_fn(|context| match turn.has_come(now_ms(), context.waker()) {
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
-        let waiting = core.watch().until(patience_ends.min(now() + LOOK_EVERY), come);
+        let waiting = core.watch().until(patience_ends.min(now() + LOOK_EVERY), granted);
         let has_come = core.metrics().wait(Stage::Lock, waiting).await.is_some();
         if has_come || !peer.is_led_by(leadership) {
             return Ok(turn);
