@@ -67,7 +67,7 @@ pub(super) fn run(helper: &Helper) -> io::Result<()> {
                 Ok(Order::Finish) | Err(_) => return Ok(()),
             }
         }
-        helper.report_signals(&pending, Recipient::Guard);
+        helper.report_signals(Recipient::Guard);
         if has_started && !guard.reap() {
             return Ok(());
         }

@@ -52,7 +52,7 @@ fn witness(helper: &Helper) -> io::Result<u8> {
     // This hides the program's file from `pidof` and `killall`, unless root runs them.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     loop {
-        helper.report_signals(&pending, Recipient::Witness);
+        helper.report_signals(Recipient::Witness);
         match descendants::check_helper(guard) {
             None => helper.wait(&pending, PollFlags::empty(), None),
             Some(0) => return Ok(0),
@@ -76,7 +76,7 @@ impl Helper {
     }
 
     /// Tells the holder of this process's signals. It never waits: the holder may be stopped.
-    pub(super) fn report_signals(&self, pending: &Pending, recipient: Recipient) {
+    pub(super) fn report_signals(&self, recipient: Recipient) {
         let next = || if self.channel.has_room() { Pending::take() } else { None };
         for arrival in std::iter::from_fn(next).take(WAITING_MAX) {
             if arrival.sender != parent_id() {
