@@ -403,7 +403,7 @@ fn peer_changes(command: &ClusterCommand) -> Option<(RegionId, Vec<PeerChange>)>
 
 /// Prints a line; an error when nobody reads it.
 fn say(line: &dyn std::fmt::Display) -> anyhow::Result<()> {
-    Ok(writeln!(std::io::stdout().lock(), "{line}")?)
+    pinion_console::printer::line(line.to_string().as_bytes())
 }
 
 /// Prints a warning to standard error. It is escaped, because it may quote names.
