@@ -240,10 +240,10 @@ fn test_bootstrap_store() {
             "no gap between the first regions"
         );
         first.stop().await.unwrap();
-        // A store is bootstrapped once: a second start finds the same identity and the same
-        // regions.
+        // A store is bootstrapped once: a second start finds the same regions, and one
+        // record each of its identity and its formats.
         let opening = Opening::open(options(CoreId(0))).await.unwrap();
-        assert_eq!(opening.structures().len(), 1);
+        assert_eq!(opening.structures().len(), 2);
         assert_eq!(opening.streams().len(), regions.len());
     });
 }

@@ -97,8 +97,8 @@ mod tests {
         for text in [
             check_kernel("5.4").unwrap_err().to_string(),
             MachineError::IoUringRefused { source }.to_string(),
-            read("../README.md"),
-            read("../docs/operating/running.md"),
+            read("../../README.md"),
+            read("../../docs/operating/running.md"),
         ] {
             assert!(text.contains(&lowest), "{lowest:?} is not in {text:.100}");
         }

@@ -15,11 +15,14 @@ use capnp_rpc::rpc_capnp::message;
 use pinion_capnp::generated::pinion_capnp::pinion;
 use pinion_capnp::generated::pinion_capnp::pinion::link_hello;
 use pinion_capnp::generated::raw_capnp::{batch_request, put_request, raw, scan_request};
+use pinion_capnp::interface::Call as _;
 use pinion_capnp::{Limits, RawCall, RawRequest};
-use pinion_capnp_server::generated::link_capnp::{MessageKind, link};
+use pinion_capnp_server::generated::link_capnp::link;
+use pinion_capnp_server::link::{Frame, RegionMessage};
 use pinion_capnp_server::{AnswerRoom, Origin, Pool, RawService, serve};
+use pinion_raft::{Entry, Message, MessageKind};
 use pinion_runtime::machine::block_on;
-use pinion_types::ColumnFamily;
+use pinion_types::{ColumnFamily, PeerId};
 use play::Recorded;
 use std::path::Path;
 use std::rc::Rc;
@@ -80,16 +83,17 @@ fn hello() -> Vec<u8> {
     })
 }
 
-fn messages() -> Vec<u8> {
-    call_on((3, link::Client::TYPE_ID), 6, 0, |params| {
-        let params: link::messages_params::Builder<'_> = params.init_as();
-        let mut raft = params.init_messages(1).get(0).init_raft();
-        raft.set_kind(MessageKind::Append);
-        raft.set_to(1);
-        let mut snapshot = raft.reborrow().init_snapshot();
-        snapshot.set_data(b"data");
-        snapshot.init_conf_state().init_voters(3);
-        raft.init_entries(2).get(1).set_data(b"data");
+fn frame() -> Vec<u8> {
+    let entry = Entry { data: b"data".to_vec().into(), ..Entry::default() };
+    let message = Message {
+        kind: MessageKind::Append,
+        to: PeerId(1),
+        entries: vec![Entry::default(), entry],
+        ..Message::default()
+    };
+    let messages = vec![RegionMessage { message, ..RegionMessage::default() }];
+    call_on((3, link::Client::TYPE_ID), 6, 11, |params| {
+        Frame { messages, liveness: None }.write(params.init_as());
     })
 }
 
@@ -114,7 +118,7 @@ fn conversation() -> Vec<Vec<u8>> {
         call(3, 8, |params| params.init_as::<scan_request::Builder<'_>>().set_limit(10)),
         call(4, 11, |_| {}),
         hello(),
-        messages(),
+        frame(),
         encoded(|message| message.init_finish().set_question_id(1)),
         encoded(|message| message.init_release().set_id(16)),
         encoded(|message| {

@@ -110,7 +110,7 @@ fn the_examples_have_the_shapes_of_twitters_caches() {
         (37, [72.0, 20_134.0, 0.37, 0.43, 20.0]),
         (52, [20.0, 273.0, 0.06, 1.21, 86_400.0]),
     ] {
-        let words = format!("raw --workload-file ../examples/workloads/twitter-{cluster}.toml");
+        let words = format!("raw --workload-file ../../examples/workloads/twitter-{cluster}.toml");
         assert_achieves(
             &plan(&words).unwrap(),
             &places.into_iter().zip(figures).collect::<Vec<_>>(),
