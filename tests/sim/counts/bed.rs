@@ -43,6 +43,21 @@ impl Counts {
         ]
     }
 
+    /// The mean of several runs.
+    pub(super) fn mean(runs: &[Self]) -> Self {
+        let count = f64::from(u32::try_from(runs.len()).unwrap());
+        let mean = |field: fn(&Self) -> f64| runs.iter().map(field).sum::<f64>() / count;
+        Self {
+            allocations: mean(|run| run.allocations),
+            tasks: mean(|run| run.tasks),
+            entries: mean(|run| run.entries),
+            syncs: mean(|run| run.syncs),
+            frames: mean(|run| run.frames),
+            inserts: mean(|run| run.inserts),
+            packets: mean(|run| run.packets),
+        }
+    }
+
     /// The bounds are in the order of the fields.
     #[track_caller]
     pub(super) fn assert_within(self, bounds: [f64; 6]) {

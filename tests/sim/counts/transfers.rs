@@ -1,6 +1,7 @@
 //! Transactions that read two accounts and write both.
 
 use super::bed::{Bed, Counts, key, key_at};
+use crate::support::store::QUORUM_READS;
 use futures_util::future::join_all;
 use pinion_client::{Transaction, TxnOptions, Zone};
 use pinion_runtime::{now, random_u64};
@@ -109,11 +110,18 @@ fn a_held_cleanup_delays_only_other_clients_and_those_by_less_than_a_commit() {
     });
 }
 
+/// The conflicts of one seed depend on every detail of its course, so the bounds are for a mean.
 #[test]
 fn of_hot_accounts() {
     let bounds = [[260.0, 4.0, 2.3, 2.3, 3.6, 8.6], [325.0, 4.1, 2.3, 2.45, 3.8, 8.6]];
-    Bed::run_with_both_reads((3, 1), Zone::Transactional, 64, bounds, async |bed, bounds| {
-        let counts = transfers(bed, "64 regions, a zipfian transfer", zipfian, <[u8]>::ne).await;
-        counts.assert_within(bounds);
-    });
+    for (has_quorum_reads, bounds) in [false, true].into_iter().zip(bounds) {
+        let name = format!("64 regions, quorum reads {has_quorum_reads}, a zipfian transfer");
+        let run = |seed| {
+            let prepare = || QUORUM_READS.set(has_quorum_reads);
+            Bed::run_cluster(seed, prepare, (3, 1), Zone::Transactional, 64, async |bed, _| {
+                transfers(bed, &name, zipfian, <[u8]>::ne).await
+            })
+        };
+        Counts::mean(&[1, 2, 3, 4, 5, 6].map(run)).assert_within(bounds);
+    }
 }
