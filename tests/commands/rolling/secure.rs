@@ -40,7 +40,7 @@ fn no_caller_gets_an_error_with_host_names_and_tls() {
     let names: Vec<_> = servers.iter().map(name).collect();
     let wait = || done(&names.join(","), "cluster status --wait --timeout 60s --certs admin");
     wait();
-    done(&names[0], "region --certs admin split k3 k6 k9");
+    done(&names[0], "cluster --certs admin split k3 k6 k9");
 
     let credentials = Credentials::open(home.path().join("admin")).unwrap();
     let client = Client::builder(&names).credentials(credentials).connect_blocking().unwrap();
