@@ -43,13 +43,16 @@ def metrics(page):
 
 PAGES = {"docs/commands.md": commands, "docs/settings.md": settings, "docs/metrics.md": metrics}
 TEMPLATE = "store/src/config/template.toml"
-FILES = [*PAGES, PYTHON_PACKAGE, GO_MODULE, TEMPLATE]
+# The commands of such a page are judged under its plain name.
+NAMES = "the names in {}"
+FILES = [*map(NAMES.format, PAGES), PYTHON_PACKAGE, GO_MODULE, TEMPLATE]
 
 
 @pytest.mark.parametrize("file", PAGES)
 def test_the_names_of_a_page_remain(file):
     names = PAGES[file]
-    release.judge_names(file, set(names(release.read(file))), names((ROOT / file).read_text()))
+    released = set(names(release.read(file)))
+    release.judge_names(NAMES.format(file), released, names((ROOT / file).read_text()))
 
 
 def test_the_names_of_the_python_package_remain():
@@ -88,7 +91,7 @@ def test_the_released_file_of_settings_is_accepted(tmp_path):
         run(*check)
     # A listed break must not hide another one, so the file must pass after the upgrade step.
     for entry in release.BREAKS:
-        if entry["file"] == "docs/settings.md":
+        if entry["file"] == NAMES.format("docs/settings.md"):
             name = entry["item"].rpartition(".")[2]
             config.write_text(re.sub(rf"(?m)^{name} =.*", "", config.read_text()))
     run(*check)
