@@ -15,11 +15,13 @@ use pinion_capnp::txn::hosted::{
     Answer, Begin, Reply, Reservation, ReservedCommit, Single, Source, Step, is_retryable,
 };
 use pinion_client::{
-    At, Changes, Error, ErrorKind, Options, Timestamp, Transaction, TxnOptions, TxnRefusal, Zone,
+    At, ChangeSetting, Changes, Error, ErrorKind, MoveToCore, Options, Timestamp, Transaction,
+    TxnOptions, TxnRefusal, Zone,
 };
 use pinion_runtime::sim::meter;
 use pinion_runtime::{now, sleep};
 use pinion_txn::{Change, Key, Mutation};
+use pinion_types::CoreId;
 use pinion_workload::Random;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -232,6 +234,21 @@ async fn tasks_of(call: impl AsyncFn(usize)) -> u64 {
 #[test]
 fn with_lease_reads_small_transactions_and_snapshot_reads_get_no_tasks() {
     with_host_and_reads(false, 1, async |_, client, host| {
+        // A call gets a task if it crosses to another core, or if its region changes its leader.
+        client
+            .settings(ChangeSetting { name: "balance".to_owned(), value: Some(0) })
+            .await
+            .unwrap();
+        sleep(Duration::from_secs(2)).await;
+        for info in client.regions().await.unwrap() {
+            if [b"a", b"c"].iter().any(|key| info.region.contains(Key::new(*key).stored())) {
+                for store in 0..3 {
+                    let call =
+                        MoveToCore { region: info.region.id, core: CoreId(0), dry_run: false };
+                    client.move_to_core(Store::id(store), call).await.unwrap();
+                }
+            }
+        }
         meter::run_steadily();
         let transfer = async |route, caller| {
             let keys = ["a", "c"].map(|letter| format!("{letter}{caller}"));
@@ -335,7 +352,7 @@ fn a_row_that_is_late_leaves_the_others_of_its_list_their_own_answers() {
             cluster.simulation.set_network_delay(&far, &store.host, trip..trip * 101 / 100);
         }
         let address = cluster.stores[0].address();
-        let commits = far.spawn_core(pinion_types::CoreId(0), async move {
+        let commits = far.spawn_core(CoreId(0), async move {
             let far = Client::connect(&[address], Options::default()).await.unwrap();
             let mut transactions = Vec::new();
             for key in [b"a1", b"a2", b"a3"] {
