@@ -50,6 +50,16 @@ fn any_of(operations: Vec<Operation>) -> Operation {
     })
 }
 
+/// When the last call was due that failed, or took longer than `limit` in a backlog. A single slow
+/// call shows none: it may have met a conflict or a flush.
+fn last_of_backlog(calls: &[Ended], limit: Duration) -> Duration {
+    let mut slow: Vec<_> = calls.iter().filter(|it| it.took > limit).map(|it| it.due).collect();
+    slow.sort();
+    let in_backlog = slow.windows(2).filter(|two| two[1] < two[0] + limit).map(|two| two[1]);
+    let failed = calls.iter().filter(|call| !call.is_success()).map(|call| call.due);
+    in_backlog.chain(failed).max().unwrap()
+}
+
 /// Offers 1.5 and 3 times what so many callers achieve.
 async fn check_overload(name: &str, operation: &Operation, callers: usize) {
     let capacity = capacity(operation, callers).await;
@@ -66,8 +76,7 @@ async fn check_overload(name: &str, operation: &Operation, callers: usize) {
             / count(&calls, |call| (BEFORE..over).contains(&call.due));
         let before = calls.iter().filter(|call| call.due + call.took < BEFORE);
         let usual = before.map(|call| call.took).max().unwrap();
-        let late = calls.iter().filter(|call| !call.is_success() || call.took > usual + JITTER);
-        let recovery = late.map(|call| call.due).max().unwrap().saturating_sub(over);
+        let recovery = last_of_backlog(&calls, usual + JITTER).saturating_sub(over);
         println!(
             "{name} at {times} times {capacity:.0} a second: {share:.2} of the capacity, {:.2} % \
              unknown, {recovery:.2?} to recover",
