@@ -316,7 +316,7 @@ impl Engine {
     pub(crate) async fn flush_now(&self, region: &OpenRegion) -> Result<(), Error> {
         // What the memtable holds is durable in the log before a table may hold it.
         region.tree.flush_behind(Some(&self.0.log)).await?;
-        // Whoever waits for space need not wait for what follows.
+        // Writers that wait for space need not wait for the steps below.
         self.0.maintenance.ring();
         count(&self.0.counters.flushes);
         if region.manifest.wants_checkpoint() {

@@ -184,7 +184,7 @@ impl ClusterView {
         pairs.sum()
     }
 
-    /// What it costs that two voters of a region are on these stores: 1 in one domain of the
+    /// The cost of having two voters of a region on these stores: 1 in one domain of the
     /// narrowest kind, and ten times as much more for each wider one.
     pub(super) fn isolation_between(&self, a: StoreId, b: StoreId) -> u64 {
         let (Some(a), Some(b)) = (self.stores.get(&a), self.stores.get(&b)) else { return 0 };

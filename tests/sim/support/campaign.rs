@@ -58,7 +58,7 @@ pub(crate) struct Setting {
     pub(crate) region_split_bytes: u64,
     /// Entries that a region's log keeps.
     pub(crate) log_entries_max: u64,
-    /// What a seed takes at least.
+    /// A seed lasts at least so long.
     pub(crate) lasts_min: Duration,
     pub(crate) operations_min: u64,
     pub(crate) kinds_min: usize,

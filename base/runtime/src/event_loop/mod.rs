@@ -29,7 +29,7 @@ fn try_core() -> Option<Rc<Core>> {
     CORE.try_with(|core| core.borrow().clone()).ok().flatten()
 }
 
-/// What the backend does before the next iteration.
+/// The loop asks the backend to do this before the next iteration.
 #[derive(Clone, Copy)]
 pub(crate) enum Next {
     /// Tasks are ready, so it only takes the events that are there.

@@ -6,7 +6,7 @@ use pinion_capnp::admin;
 use pinion_capnp::identity::{Enroll, Enrolled};
 
 pinion_capnp::admin_methods!(service, {
-    /// What a store answers to an administrator. A service refuses the calls that it does not
+    /// A store answers administrators with this. A service refuses the calls that it does not
     /// implement. Dropping a future never undoes what it began.
     pub trait AdminService by AdminCall in admin {
         /// Serves `Pinion.enroll`.
