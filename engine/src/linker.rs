@@ -219,7 +219,7 @@ mod tests {
             copy(&whole, &short, 10_000).await.unwrap();
             assert_eq!(fs::read(&short).await.unwrap(), b"Linux");
         };
-        pinion_runtime::machine::Io::Portable.block_on(test).unwrap();
+        pinion_runtime::executor::Io::Portable.block_on(test).unwrap();
     }
 
     #[test]

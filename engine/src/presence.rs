@@ -158,6 +158,6 @@ mod tests {
             copy(&file, &path, false).await.unwrap();
             assert!(fs::read(&path).await.unwrap().starts_with(b"Linux"));
         };
-        pinion_runtime::machine::Io::Portable.block_on(test).unwrap();
+        pinion_runtime::executor::Io::Portable.block_on(test).unwrap();
     }
 }

@@ -37,7 +37,7 @@ fn held(server: &Server) -> usize {
             .await
             .unwrap()
     };
-    pinion_runtime::machine::block_on(asked).unwrap().regions.len()
+    pinion_runtime::executor::block_on(asked).unwrap().regions.len()
 }
 
 fn wait_for(what: &str, holds: impl Fn() -> bool) {

@@ -100,7 +100,7 @@ pub(crate) fn demand_equal_replicas(client: &Client, all: &[SocketAddr], least: 
             address.filter(|address| addresses.contains(address)).ok_or(anyhow::anyhow!("{store}"))
         };
         let read = async move { replicas(&regions, listener).await };
-        match pinion_runtime::machine::block_on(read).unwrap() {
+        match pinion_runtime::executor::block_on(read).unwrap() {
             Ok(pairs) => {
                 assert!(pairs.len() > least, "{} keys in {count} regions", pairs.len());
                 return;

@@ -193,7 +193,7 @@ fn no_replica_heals_once_a_recovery_has_begun() {
             let connection = Connection::connect(address).await.unwrap();
             connection.ask(&Recover { cluster: id, to, step }).await.unwrap();
         };
-        pinion_runtime::machine::block_on(begin).unwrap();
+        pinion_runtime::executor::block_on(begin).unwrap();
     }
     let sound = start(2);
     assert!(!sound.raw(&["get", "key005", "--timeout", "5s"]).status.success());
@@ -273,7 +273,7 @@ fn a_write_that_waits_for_lost_stores_does_not_hold_up_a_recovery() {
         };
         let _ = futures_util::join!(write, go_on);
     };
-    pinion_runtime::machine::block_on(recover).unwrap();
+    pinion_runtime::executor::block_on(recover).unwrap();
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn the_code_of_a_leader_comes_through_another_store() {
     let other = Server::start(&home.path().join("2"), &["--join", &leader.address]);
     assert!(cluster(&leader, "split m").status.success());
     let addresses = [&leader, &other].map(|server| server.address.parse().unwrap());
-    pinion_runtime::machine::block_on(async move {
+    pinion_runtime::executor::block_on(async move {
         let (key, value) = (vec![b'k'; 2000], vec![b'v'; 100_000]);
         let refused = |error: ClientError| match error {
             ClientError::Refused(refusal) => Error::from(refusal),

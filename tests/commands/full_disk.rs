@@ -105,7 +105,7 @@ fn single_keys_that_are_deleted_give_their_room_back() {
     // One call makes one table. Several would make a compaction due by their number.
     let keys: Vec<_> = (1..taken).map(|number| format!("large{number}").into_bytes()).collect();
     let address = server.address.parse().unwrap();
-    let deleted = pinion_runtime::machine::block_on(async move {
+    let deleted = pinion_runtime::executor::block_on(async move {
         Client::connect(address).await?.batch_delete(ColumnFamily::Default, &keys).await
     });
     deleted.unwrap().unwrap();

@@ -10,7 +10,7 @@ const FAMILY: ColumnFamily = ColumnFamily::Default;
 /// Puts a value under each letter through one store, and scans all regions for them.
 fn put_and_scan(address: &str, value: u8) {
     let address = address.parse().unwrap();
-    pinion_runtime::machine::block_on(async move {
+    pinion_runtime::executor::block_on(async move {
         let (connection, value) = (Connection::connect(address).await.unwrap(), [value]);
         for letter in b'a'..=b'z' {
             // The gateway may not have noticed yet that a leader is dead.

@@ -32,7 +32,7 @@ fn applied(server: &Server) -> Option<pinion_types::LogIndex> {
         let find = FindRegion { stored_key: Zone::Raw.stored(b"large") };
         pinion_capnp::Client::connect(address).await.unwrap().ask(&find).await
     };
-    pinion_runtime::machine::block_on(asked).unwrap().ok().map(|info| info.applied)
+    pinion_runtime::executor::block_on(asked).unwrap().ok().map(|info| info.applied)
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_short_call_does_not_read_all_values_that_it_names() {
     let home = scratch();
     let server = Server::start(&home.path().join("store"), &[]);
     let address = server.address.parse().unwrap();
-    pinion_runtime::machine::block_on(async move {
+    pinion_runtime::executor::block_on(async move {
         let client = Cluster::connect(&[address], Options::default()).await.unwrap();
         // A delete reads only values that have no record of their own.
         let (keys, value) =
@@ -69,7 +69,7 @@ fn transactions_write_read_and_delete_values_of_the_largest_size() {
     let server =
         Server::start(&home.path().join("store"), &["--config", settings.to_str().unwrap()]);
     let address = server.address.parse().unwrap();
-    pinion_runtime::machine::block_on(async move {
+    pinion_runtime::executor::block_on(async move {
         let timeout = std::time::Duration::from_mins(2);
         let client = Cluster::connect(&[address], Options::default()).await.unwrap();
         let client = client.with_timeout(timeout);
@@ -114,7 +114,7 @@ fn verify_counts_the_value_records() {
     let directory = home.path().join("store");
     let server = Server::start(&directory, &[]);
     let address = server.address.parse().unwrap();
-    pinion_runtime::machine::block_on(async move {
+    pinion_runtime::executor::block_on(async move {
         let client = Cluster::connect(&[address], Options::default()).await.unwrap();
         for key in [b"a", b"a", b"z"] {
             client.atomic_write(Changes::default().put(key, &[7; 5000])).await.unwrap();

@@ -30,7 +30,7 @@ fn plain_clients_are_spread_and_routing_ones_stay_on_both_machines_and_with_tls(
         let more = ["--cores", "3", "--io", io];
         let store = Server::begin(server(&data, "127.0.0.1:0", &more));
         let address = store.address.parse().unwrap();
-        pinion_runtime::machine::block_on(async move {
+        pinion_runtime::executor::block_on(async move {
             let (begun, routing) = (Instant::now(), credentials.clone().routing());
             let observer = Connection::connect_with(address, &routing).await.unwrap();
             // A client or a core that the machine has paused changes where a connection lands.

@@ -217,7 +217,7 @@ fn answers_that_nobody_reads_take_bounded_memory() {
         let is_deaf = Arc::new(AtomicBool::new(false));
         let address = proxy(core.parse().unwrap(), &is_deaf);
         let asked = std::thread::spawn(move || {
-            pinion_runtime::machine::block_on(async move {
+            pinion_runtime::executor::block_on(async move {
                 let client = Client::connect(address).await.unwrap();
                 let client = client.with_timeout(Duration::from_secs(3));
                 assert!(client.get(FAMILY, b"none").await.unwrap().is_none());
@@ -296,7 +296,7 @@ fn large_answers_to_short_calls_take_bounded_memory() {
         let is_deaf = Arc::new(AtomicBool::new(false));
         let (address, what) = (proxy(core.parse().unwrap(), &is_deaf), format!("{call:?}"));
         let asked = std::thread::spawn(move || {
-            pinion_runtime::machine::block_on(async move {
+            pinion_runtime::executor::block_on(async move {
                 let client = Client::connect(address).await.unwrap();
                 let request = RawRequest::new(call);
                 let bytes = match client.call(&request).await.unwrap() {
@@ -333,7 +333,7 @@ fn scans_that_nobody_reads_make_nobody_else_busy() {
         let is_deaf = Arc::new(AtomicBool::new(false));
         let core = core.parse().unwrap();
         let address = proxy(core, &is_deaf);
-        pinion_runtime::machine::block_on(async move {
+        pinion_runtime::executor::block_on(async move {
             let other = Client::connect(core).await.unwrap();
             let read_ts = other.ask_txn(&GetTimestamps { count: 1 }).await.unwrap().first;
             let scan = ScanKeys {

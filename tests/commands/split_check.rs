@@ -67,7 +67,7 @@ fn a_region_that_grows_is_split_on_all_of_its_stores() {
     });
     let shown = run(&["cluster", "--connect", &servers[2].address, "status"]);
     assert!(text(&shown.stdout).contains("\nlargest  "), "{}", text(&shown.stdout));
-    pinion_runtime::machine::block_on(async move {
+    pinion_runtime::executor::block_on(async move {
         let client = Client::connect(servers[0].address.parse().unwrap()).await.unwrap();
         let regions =
             client.ask(&admin::Regions { start: Vec::new(), limit: 0 }).await.unwrap().regions;

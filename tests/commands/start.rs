@@ -93,7 +93,7 @@ fn settings_that_cannot_be_used_are_all_named() {
     let many = ["--cores", "300", "--cpus", "auto", "--memory", "1M", "--data-dir"];
     let refused = run(&[&["server"], &many[..], &[directory.to_str().unwrap()]].concat());
     assert_refused(&refused, 2, &["cores is 300", "memory is 1M", "need at least"]);
-    let more = format!("{}", pinion_runtime::machine::allowed_processors().len() + 1);
+    let more = format!("{}", pinion_runtime::resources::allowed_processors().len() + 1);
     let refused = run(&[
         "server",
         "--cores",

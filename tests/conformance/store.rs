@@ -12,7 +12,7 @@ use pinion_capnp_server::{
 use pinion_engine::Opening;
 use pinion_engine::log::{Durability, Log, LogConfig, Record, Released};
 use pinion_runtime::net::TcpListener;
-use pinion_runtime::{fs, machine, sim};
+use pinion_runtime::{executor, fs, sim};
 use pinion_shard::records::command::{Body, MEMBERS_EPOCH_CHECK};
 use pinion_shard::testing::checks;
 use pinion_shard::{Join, Shard, ShardLimits, ports, testing};
@@ -85,7 +85,7 @@ fn test_raftstore_err_to_pb_error() {
         Refusal::StaleCommand,
         Refusal::StoreNotMatch { requested: StoreId(1), actual: StoreId(2) },
     ];
-    machine::block_on(async move {
+    executor::block_on(async move {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr();
         let services = Services {

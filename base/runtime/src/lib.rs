@@ -1,10 +1,10 @@
-//! The machine as everything else of Pinion sees it: tasks, time, randomness, files, sockets,
+//! The runtime on which all other crates run: tasks, time, randomness, files, sockets,
 //! mailboxes between cores.
 //!
 //! The interface is that of an ordinary async library. Its I/O backend is known per thread,
 //! so that the code above is not generic over it and one test binary can use all three:
-//! - **glommio** ([`machine::run`]): io_uring, direct input and output, one executor a core;
-//! - **the portable backend** ([`machine::Io`]): epoll, and files on a few threads, for where
+//! - **glommio** ([`executor::run`]): io_uring, direct input and output, one executor a core;
+//! - **the portable backend** ([`executor::Io`]): epoll, and files on a few threads, for where
 //!   io_uring is refused;
 //! - **the simulator** (`sim`): one thread runs every core of every store in virtual time, from a
 //!   seed.
@@ -27,9 +27,9 @@ pub mod cold;
 mod copy;
 mod dispatch;
 mod event_loop;
+pub mod executor;
 #[cfg_attr(not(linux), path = "macos/fs.rs")]
 pub mod fs;
-pub mod machine;
 pub mod mailbox;
 pub mod net;
 mod os;
@@ -37,6 +37,8 @@ mod pipeline;
 mod portable;
 mod prefetch;
 pub mod random;
+#[cfg(linux)]
+pub mod resources;
 pub mod signal;
 #[cfg(sim)]
 pub mod sim;

@@ -5,7 +5,7 @@ mod stalled_disk;
 
 use futures_util::FutureExt as _;
 use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions};
-use pinion_runtime::{CoreCached, machine};
+use pinion_runtime::{CoreCached, executor};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
@@ -76,7 +76,7 @@ fn a_core_gets_its_last_freed_block_again() {
         assert_eq!((zeros.as_ptr(), HELD.get()), (last, held));
         assert_eq!(zeros, [0; 112]);
     };
-    machine::block_on(reuse).unwrap();
+    executor::block_on(reuse).unwrap();
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_block_keeps_its_bytes_through_every_size() {
             assert!(bytes == pattern[..bytes.len()]);
         }
     };
-    machine::block_on(resize).unwrap();
+    executor::block_on(resize).unwrap();
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_block_has_the_alignment_that_was_asked_for() {
             assert_eq!(std::hint::black_box((&raw const **line).addr()) % 64, 0);
         }
     };
-    machine::block_on(align).unwrap();
+    executor::block_on(align).unwrap();
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn reads_use_their_buffers_again_but_not_those_that_the_disk_has() {
         }
         pinion_runtime::fs::remove_file(&path).await.unwrap();
     };
-    machine::Io::Uring.block_on(read).unwrap();
+    executor::Io::Uring.block_on(read).unwrap();
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn blocks_may_be_freed_by_other_threads() {
         drop(of_plain_thread);
         all_sizes()
     };
-    drop(std::thread::spawn(|| machine::block_on(exchange).unwrap()).join().unwrap());
+    drop(std::thread::spawn(|| executor::block_on(exchange).unwrap()).join().unwrap());
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn only_a_running_core_keeps_blocks_and_at_most_half_a_mebibyte() {
         let _blocks = [(); 300].map(|()| block(1000));
         assert_eq!(HELD.get(), before);
     };
-    machine::block_on(overflow).unwrap();
+    executor::block_on(overflow).unwrap();
     let left = HELD.get() - before;
     assert!(left < 100 << 10, "{left} bytes are left after the core's end");
     assert_eq!(kept_of(300), 0);
@@ -185,5 +185,5 @@ fn a_full_cache_keeps_most_blocks_and_makes_room_for_another_size() {
         }
         assert_eq!(taken_by(1000, 400), 0);
     };
-    machine::block_on(overflow).unwrap();
+    executor::block_on(overflow).unwrap();
 }

@@ -1,6 +1,6 @@
 //! The real backends and the simulator, tested through the crate's public interface.
 
-mod machine_check;
+mod executor;
 mod real;
 mod ring;
 mod sim;

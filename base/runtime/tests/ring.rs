@@ -5,9 +5,9 @@
 use futures_util::future::join_all;
 use futures_util::{AsyncReadExt, AsyncWriteExt};
 use pinion_runtime::fs::{ALIGNMENT, Buffer, File, OpenOptions};
-use pinion_runtime::machine;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::net::{TcpListener, TcpStream};
+use pinion_runtime::{executor, resources};
 use std::cell::Cell;
 use std::path::Path;
 use std::pin::pin;
@@ -34,8 +34,8 @@ async fn connections(count: usize) -> Vec<(TcpStream, TcpStream)> {
 #[test]
 #[ignore = "needs io_uring"]
 fn more_operations_complete_at_once_than_a_ring_has_room_for() {
-    machine::raise_open_files().unwrap();
-    let read = machine::block_on(async {
+    resources::raise_open_files().unwrap();
+    let read = executor::block_on(async {
         let pairs = connections(CONNECTIONS).await;
         let (mut near, far): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
         let reading: Vec<_> = far
@@ -62,7 +62,7 @@ fn more_operations_complete_at_once_than_a_ring_has_room_for() {
 #[ignore = "needs io_uring"]
 fn operations_that_nobody_waits_for_leave_others_alone() {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cancelled");
-    machine::block_on(async move {
+    executor::block_on(async move {
         let file = OpenOptions::write().create_new().open(&path).await;
         let file = match file {
             Ok(file) => file,
@@ -91,7 +91,7 @@ fn operations_that_nobody_waits_for_leave_others_alone() {
 #[test]
 #[ignore = "needs io_uring"]
 fn tasks_that_wake_each_other_for_ever_let_others_go_on() {
-    machine::block_on(async {
+    executor::block_on(async {
         let is_over = Rc::new(Cell::new(false));
         let seen = is_over.clone();
         let busy = pinion_runtime::spawn(std::future::poll_fn(move |context| {
@@ -114,7 +114,7 @@ fn tasks_that_wake_each_other_for_ever_let_others_go_on() {
 #[test]
 #[ignore = "needs io_uring"]
 fn a_timer_beside_a_new_connection_fires_once_its_time_is_over() {
-    let took = machine::block_on(async {
+    let took = executor::block_on(async {
         let mut open = Vec::new();
         let begun = pinion_runtime::now();
         for _ in 0..5 {
@@ -147,7 +147,7 @@ fn idle_cores_do_not_count_as_waiting_for_the_disk() {
             tell.send(rustix::thread::gettid().as_raw_pid()).unwrap();
             let _ = stopped.await;
         };
-        let thread = std::thread::spawn(|| machine::Io::Uring.block_on(core()).unwrap());
+        let thread = std::thread::spawn(|| executor::Io::Uring.block_on(core()).unwrap());
         (started.recv().unwrap(), stop, thread)
     };
     let cores: Vec<_> = (0..CORES).map(start).collect();
@@ -174,7 +174,7 @@ fn an_idle_core_sleeps() {
         let line = status.lines().find(|line| line.starts_with("voluntary_ctxt_switches")).unwrap();
         line.split_whitespace().nth(1).unwrap().parse::<u32>().unwrap()
     };
-    let woken = machine::block_on(async move {
+    let woken = executor::block_on(async move {
         let before = wakes();
         pinion_runtime::sleep(Duration::from_millis(500)).await;
         wakes() - before
@@ -187,7 +187,7 @@ fn an_idle_core_sleeps() {
 #[ignore = "needs io_uring"]
 fn a_large_write_goes_in_pieces_while_small_ones_are_favoured() {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pieces");
-    machine::block_on(async move {
+    executor::block_on(async move {
         let file = OpenOptions::write().create().truncate().open(&path).await.unwrap();
         let mut buffer = Buffer::new((1 << 20) + ALIGNMENT);
         buffer.iter_mut().zip((0..251).cycle()).for_each(|(byte, value)| *byte = value);
@@ -220,7 +220,7 @@ async fn pattern_file(len: usize) -> File {
 #[test]
 #[ignore = "needs io_uring"]
 fn more_reads_than_the_ring_has_room_for_bring_their_own_bytes() {
-    machine::block_on(async {
+    executor::block_on(async {
         let (file, bytes) = (pattern_file(300_000).await, pattern(300_000));
         // Some reads are large, some cross the end of the file, and some begin after it.
         let read = async |number: usize| {
@@ -236,7 +236,7 @@ fn more_reads_than_the_ring_has_room_for_bring_their_own_bytes() {
 #[test]
 #[ignore = "needs io_uring"]
 fn reads_that_nobody_waits_for_leave_later_ones_alone() {
-    machine::block_on(async {
+    executor::block_on(async {
         let (file, bytes) = (pattern_file(1 << 16).await, pattern(1 << 16));
         for turn in 0..300 {
             // The read is still queued, or the kernel has it, or it has ended.
@@ -262,7 +262,7 @@ fn a_read_reaches_an_idle_disk_before_the_next_task_runs() {
         let count = counts.lines().find_map(|line| line.strip_prefix("read_bytes: "));
         count.unwrap().parse::<usize>().unwrap()
     };
-    machine::block_on(async move {
+    executor::block_on(async move {
         let (file, before) = (pattern_file(ALIGNMENT).await, bytes_asked());
         let reading = pinion_runtime::spawn(async move { file.read_at(0, ALIGNMENT).await });
         let next = pinion_runtime::spawn(async move { bytes_asked() });
@@ -277,7 +277,7 @@ fn a_read_reaches_an_idle_disk_before_the_next_task_runs() {
 #[ignore = "needs io_uring"]
 fn connections_that_are_served_together_keep_their_bytes_in_order() {
     const SIZES: [usize; 10] = [1, 90, 1023, 7, 1024, 3, 1025, 500, 5000, 2];
-    machine::block_on(async {
+    executor::block_on(async {
         let pairs = connections(30).await.into_iter().zip([7, 1024, 16_384].into_iter().cycle());
         let talk = |((mut near, mut far), room): ((TcpStream, TcpStream), usize)| {
             pinion_runtime::spawn(async move {
@@ -304,7 +304,7 @@ fn connections_that_are_served_together_keep_their_bytes_in_order() {
 #[test]
 #[ignore = "needs io_uring"]
 fn a_reader_gets_the_last_write_of_a_dropped_socket_and_then_its_end() {
-    machine::block_on(async {
+    executor::block_on(async {
         let (mut near, far): (Vec<_>, Vec<_>) = connections(5).await.into_iter().unzip();
         let read = |mut far: TcpStream| {
             pinion_runtime::spawn(async move {
@@ -331,7 +331,7 @@ fn a_reader_gets_the_last_write_of_a_dropped_socket_and_then_its_end() {
 #[test]
 #[ignore = "needs io_uring"]
 fn small_writes_wait_for_room_in_a_full_socket_and_lose_nothing() {
-    machine::block_on(async {
+    executor::block_on(async {
         let (mut near, mut far) = connections(1).await.pop().unwrap();
         let (bytes, written) = (pattern(32 << 20), Rc::new(Cell::new(0)));
         let (to_write, count) = (bytes.clone(), written.clone());
@@ -354,7 +354,7 @@ fn small_writes_wait_for_room_in_a_full_socket_and_lose_nothing() {
 #[test]
 #[ignore = "needs io_uring"]
 fn a_write_that_failed_on_the_ring_fails_a_later_one() {
-    machine::block_on(async {
+    executor::block_on(async {
         let (mut near, far) = connections(1).await.pop().unwrap();
         let (mut other, _open) = connections(1).await.pop().unwrap();
         drop(far);
@@ -375,7 +375,7 @@ fn a_write_that_failed_on_the_ring_fails_a_later_one() {
 #[test]
 #[ignore = "needs io_uring"]
 fn near_timers_do_not_wait_for_the_alarm_of_a_far_one() {
-    machine::block_on(async {
+    executor::block_on(async {
         let begun = pinion_runtime::now();
         let far = pinion_runtime::spawn(pinion_runtime::sleep(Duration::from_secs(2)));
         // The core sleeps for this with no other timer.
@@ -394,7 +394,7 @@ fn near_timers_do_not_wait_for_the_alarm_of_a_far_one() {
 #[ignore = "needs io_uring"]
 fn a_writer_does_not_spin_if_its_peer_shuts_down_and_reads_nothing() {
     for piece in [1000, 100_000] {
-        let polls = machine::block_on(async move {
+        let polls = executor::block_on(async move {
             let (mut near, mut far) = connections(1).await.pop().unwrap();
             far.close().await.unwrap();
             let polls = Rc::new(Cell::new(0));
@@ -430,7 +430,7 @@ fn second_write_is_prompt(prepare: fn(pinion_runtime::Instant)) -> bool {
         futures_util::poll!(pairs[1].1.read(&mut [0])).is_ready()
     };
     // What `prepare` sets stays with the thread.
-    std::thread::spawn(move || machine::block_on(writes()).unwrap()).join().unwrap()
+    std::thread::spawn(move || executor::block_on(writes()).unwrap()).join().unwrap()
 }
 
 #[test]
@@ -451,7 +451,7 @@ fn an_idle_core_closes_the_listener_and_the_file_that_it_has_dropped() {
             pinion_runtime::sleep(Duration::from_millis(1)).await;
         }
     };
-    machine::block_on(async move {
+    executor::block_on(async move {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr();
         pinion_runtime::time::timeout(Duration::from_millis(1), listener.accept()).await;

@@ -13,7 +13,7 @@ use pinion_engine::batch::WriteBatch;
 use pinion_engine::cache::BlockCache;
 use pinion_engine::manifest::{ManifestEdit, TreeState};
 use pinion_engine::tree::{EditSink, IterOptions, Tree, TreeEnv, TreeOptions};
-use pinion_runtime::machine;
+use pinion_runtime::executor;
 use pinion_types::{ColumnFamily, LogIndex, Term};
 use shared::{ProcessorTime, key, scattered, scratch, settings, value};
 use std::cell::LazyCell;
@@ -35,7 +35,7 @@ impl EditSink for NoManifest {
 fn empty_tree() -> Tree {
     let scratch = scratch();
     let directory = scratch.path().to_owned();
-    machine::block_on(async {
+    executor::block_on(async {
         let options = TreeOptions { memtable_bytes: 1 << 30, ..TreeOptions::default() };
         let env = Rc::new(TreeEnv::new(options, BlockCache::new(1 << 20)));
         Tree::open(env, Rc::new(NoManifest), directory, TreeState::default()).await.unwrap()

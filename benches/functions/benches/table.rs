@@ -14,7 +14,7 @@ use pinion_engine::table::{
     Compression, EntryKind, EntryRef, Lookup, ReadOptions, Table, TableId, TableOptions,
     TableWriter, hash_key,
 };
-use pinion_runtime::machine;
+use pinion_runtime::executor;
 use shared::{ProcessorTime, key, scattered, scratch, settings, value};
 use std::cell::LazyCell;
 use std::hint::black_box;
@@ -45,7 +45,7 @@ async fn write(path: &Path, keys: u64, options: TableOptions) {
 fn cached_table(keys: u64) -> Table {
     let scratch = scratch();
     let path = scratch.path().join("cached.table");
-    machine::block_on(async move {
+    executor::block_on(async move {
         write(&path, keys, TableOptions::default()).await;
         let cache = BlockCache::new(1 << 30);
         let table = Table::open(&path, TableId(1), &cache).await.unwrap();
@@ -139,7 +139,7 @@ fn whole_tables(criterion: &mut Criterion<ProcessorTime>) {
         let written = LazyCell::new(|| {
             let scratch = scratch();
             let path = scratch.path().join(WRITTEN_FILE);
-            machine::block_on(async move { write(&path, WRITTEN, options).await }).unwrap();
+            executor::block_on(async move { write(&path, WRITTEN, options).await }).unwrap();
             scratch
         });
         group.bench_function(BenchmarkId::new("bulk-read", name), |bencher| {
@@ -169,7 +169,7 @@ fn whole_tables(criterion: &mut Criterion<ProcessorTime>) {
 /// Nanoseconds of `rounds` rounds, each from the moment that it gives to its end.
 fn timed(directory: &Path, rounds: u64, round: impl AsyncFn(PathBuf) -> u64 + 'static) -> u64 {
     let path = directory.join(WRITTEN_FILE);
-    machine::block_on(async move {
+    executor::block_on(async move {
         let mut sum = 0;
         for _ in 0..rounds {
             let start = round(path.clone()).await;

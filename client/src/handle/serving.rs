@@ -10,7 +10,7 @@ use super::transaction::Taker;
 use crate::Error;
 use futures_channel::oneshot;
 use futures_util::future::select;
-use pinion_runtime::{machine, spawn};
+use pinion_runtime::{executor, spawn};
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -45,7 +45,7 @@ pub(super) fn run(
     let calls_max: usize = builder.options.calls_max.max(1);
     let ready = Rc::new(Cell::new(Some(ready)));
     let told = ready.clone();
-    let ended = machine::block_on(async move {
+    let ended = executor::block_on(async move {
         let Some(ready) = told.take() else { return };
         let connected = builder.reach(|| ready.is_canceled()).await;
         match connected {

@@ -538,7 +538,7 @@ mod tests {
     #[test]
     fn a_partial_table_with_another_name_is_not_continued() {
         let home = tempfile::tempdir().unwrap();
-        pinion_runtime::machine::block_on(async move {
+        pinion_runtime::executor::block_on(async move {
             let shared = home.path().join(part_name(1));
             fs::write_atomically(&shared, b"shared").await.unwrap();
             fs::write_atomically(home.path().join(part_name(2)), b"own").await.unwrap();

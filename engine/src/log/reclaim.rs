@@ -328,7 +328,7 @@ impl LogState {
 mod tests {
     use super::*;
     use crate::log::LogConfig;
-    use pinion_runtime::machine;
+    use pinion_runtime::executor;
     use std::pin::pin;
     use std::time::Duration;
 
@@ -336,7 +336,7 @@ mod tests {
     fn what_was_superseded_meanwhile_is_not_waited_for() {
         let home = tempfile::tempdir().unwrap();
         let directory = home.path().to_owned();
-        machine::block_on(async move {
+        executor::block_on(async move {
             let config = LogConfig { segment_bytes: 64 << 10, ..LogConfig::default() };
             let (log, _) = Log::open(&directory, config).await.unwrap();
             let elsewhere = RecordLocation { group: 1, offset: 0, len: 1 };

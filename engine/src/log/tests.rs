@@ -5,7 +5,7 @@ mod linked_copies;
 mod shortages;
 
 use super::*;
-use pinion_runtime::machine;
+use pinion_runtime::executor;
 
 fn scratch(name: &str) -> PathBuf {
     let directory = std::env::temp_dir().join(format!("pinion-log-{}-{name}", std::process::id()));
@@ -73,7 +73,7 @@ async fn read(log: &Log, index: u64) -> Bytes {
 fn run(name: &str, test: impl AsyncFnOnce(PathBuf) + 'static) {
     let directory = scratch(name);
     let used = directory.clone();
-    machine::block_on(async move { test(used).await }).unwrap();
+    executor::block_on(async move { test(used).await }).unwrap();
     remove(&directory);
 }
 

@@ -68,7 +68,7 @@ mod tests {
             let mut window = SegmentWindow::open(Path::new("/proc/version")).await.unwrap();
             assert!(window.rest(0).await.unwrap().starts_with(b"Linux"));
         };
-        pinion_runtime::machine::Io::Portable.block_on(test).unwrap();
+        pinion_runtime::executor::Io::Portable.block_on(test).unwrap();
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl Entry {
 /// Runs a test on an executor of its own, with a directory.
 fn on_core<F: Future<Output = ()> + 'static>(test: impl FnOnce(PathBuf) -> F) {
     let directory = tempfile::tempdir().unwrap();
-    pinion_runtime::machine::block_on(test(directory.path().to_owned())).unwrap();
+    pinion_runtime::executor::block_on(test(directory.path().to_owned())).unwrap();
 }
 
 async fn write(

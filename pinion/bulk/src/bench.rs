@@ -66,7 +66,8 @@ use anyhow::Context as _;
 use own_cluster::OwnCluster;
 use pinion_console::exit;
 use pinion_console::failure::Failure;
-use pinion_runtime::machine::{Io, MachineConfig, raise_open_files};
+use pinion_runtime::executor::{ExecutorConfig, Io};
+use pinion_runtime::resources::raise_open_files;
 use pinion_runtime::wall_clock;
 use plan::Plan;
 use std::io::Write as _;
@@ -136,7 +137,7 @@ fn run_checked(mut plan: Plan) -> anyhow::Result<ExitCode> {
 fn prepare(
     plan: &mut Plan,
     program: Option<&Path>,
-) -> anyhow::Result<(Option<OwnCluster>, MachineConfig)> {
+) -> anyhow::Result<(Option<OwnCluster>, ExecutorConfig)> {
     let own = match &plan.options.connect {
         Some(_) => None,
         None => {
@@ -153,7 +154,7 @@ fn prepare(
     }
     let cpu = |thread| arguments.cpu.map(|first| first.saturating_add(thread));
     let cpus = (0..arguments.threads).map(cpu).collect();
-    let config = MachineConfig { cpus };
+    let config = ExecutorConfig { cpus };
     if Io::Portable.check(&config).is_ok() && Io::Uring.check(&config).is_err() {
         say("io_uring is not available, so the client uses epoll");
     }

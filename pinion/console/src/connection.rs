@@ -5,7 +5,7 @@ use crate::printer::Output;
 use anyhow::Context as _;
 use clap::Args;
 use pinion_client::{Cluster, Options};
-use pinion_runtime::{compiled_once, machine};
+use pinion_runtime::{compiled_once, executor};
 use pinion_security::{Credentials, Secret};
 use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -101,7 +101,7 @@ pub fn name_connections(command: &str) {
 pub fn block_on<T: 'static>(
     future: impl Future<Output = anyhow::Result<T>> + 'static,
 ) -> anyhow::Result<T> {
-    machine::block_on(future).context("cannot start the client")?
+    executor::block_on(future).context("cannot start the client")?
 }
 
 /// Connects to the cluster of the stores at these addresses, if it is the one that is asked for.

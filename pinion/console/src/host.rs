@@ -65,7 +65,7 @@ impl Witness {
             self.paused.as_micros(),
             self.resumed.since(Instant::default()).as_micros(),
             stolen_us(&stat).unwrap_or(0),
-            pinion_runtime::machine::throttling().time.as_micros(),
+            pinion_runtime::resources::throttling().time.as_micros(),
         )
     }
 }

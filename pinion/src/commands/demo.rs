@@ -16,7 +16,7 @@ use pinion_console::outlet::Outlet;
 use pinion_console::signals::Signals;
 use pinion_console::size::Size;
 use pinion_console::{exit, signals};
-use pinion_runtime::machine::Io;
+use pinion_runtime::executor::Io;
 use pinion_runtime::mailbox::oneshot;
 use pinion_security::Credentials;
 use pinion_store::config::ports::StatusAddress;

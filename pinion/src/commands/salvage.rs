@@ -15,7 +15,7 @@ use std::process::ExitCode;
 pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
     pinion_store::allocator::begin_streaming();
     // The new store keeps its tables open.
-    drop(pinion_runtime::machine::raise_open_files());
+    drop(pinion_runtime::resources::raise_open_files());
     let (outcome, mut report) = pinion_salvage::run(Options {
         source: &arguments.source,
         destination: &arguments.destination,

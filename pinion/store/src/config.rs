@@ -16,7 +16,7 @@ pub(crate) use compression::LastLevelCompression;
 use labels::Labels;
 pub use live::LIVE;
 use pinion_console::size::Size;
-use pinion_runtime::machine;
+use pinion_runtime::{executor, resources};
 use pinion_security::JoinToken;
 use ports::StatusAddress;
 use serde::{Deserialize, Serialize};
@@ -461,11 +461,11 @@ pub enum Io {
 impl Io {
     /// The same choice as the runtime takes it.
     #[doc(hidden)]
-    pub fn machine(self) -> machine::Io {
+    pub fn machine(self) -> executor::Io {
         match self {
-            Self::Auto => machine::Io::Auto,
-            Self::Uring => machine::Io::Uring,
-            Self::Portable => machine::Io::Portable,
+            Self::Auto => executor::Io::Auto,
+            Self::Uring => executor::Io::Uring,
+            Self::Portable => executor::Io::Portable,
         }
     }
 }
@@ -538,8 +538,8 @@ pub(crate) fn processors() -> usize {
 
 /// Processors that this process may use at least in part: a quota of one and a half gives two.
 fn processors_rounded_up() -> usize {
-    let quota = machine::processor_quota_millis().map_or(0, |millis| millis.div_ceil(1000));
-    processors().max(quota.min(machine::allowed_processors().len()))
+    let quota = resources::processor_quota_millis().map_or(0, |millis| millis.div_ceil(1000));
+    processors().max(quota.min(resources::allowed_processors().len()))
 }
 
 impl Config {

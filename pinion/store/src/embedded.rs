@@ -152,7 +152,7 @@ impl Builder {
         let mut config = Config { cores: self.cores, io: self.io, ..TemporaryStore::config(join) };
         config.stores_in_process = self.stores.max(1) as u64;
         let usual = Size(MEMORY_PER_CORE_BYTES.saturating_mul(self.cores as u64));
-        let share = Size(pinion_runtime::machine::memory_bytes() / 2 / config.stores_in_process);
+        let share = Size(pinion_runtime::resources::memory_bytes() / 2 / config.stores_in_process);
         config.memory = self.memory_bytes.map_or(usual.min(share).max(config.memory_min()), Size);
         config
     }

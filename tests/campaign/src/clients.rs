@@ -52,7 +52,7 @@ pub(crate) fn start(
     let thread = std::thread::spawn(move || {
         let ended = shared.clone();
         let result =
-            pinion_runtime::machine::block_on(run(load, stores, ready, shared, judge, random))
+            pinion_runtime::executor::block_on(run(load, stores, ready, shared, judge, random))
                 .context("the clients' runtime")
                 .and_then(|result| result);
         if let Err(error) = &result {

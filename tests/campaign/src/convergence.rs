@@ -56,7 +56,7 @@ pub fn wait_until_whole(
 /// Reads every region from every replica. All must hold the same, and of each key what the ledger
 /// says; how many keys there are.
 pub(crate) fn compare(regions: Vec<RegionInfo>, ledger: &Ledger) -> Result<usize> {
-    let contents = pinion_runtime::machine::block_on(async move {
+    let contents = pinion_runtime::executor::block_on(async move {
         let listener = |store: StoreId| Ok(network::listener(u8::try_from(store.0)?));
         replicas(&regions, listener).await
     })??;

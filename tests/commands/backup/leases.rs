@@ -165,5 +165,5 @@ fn a_continued_restore_does_not_count_keys_whose_lease_ends_meanwhile() {
         assert_eq!(json(&home, &new, &advice)[0]["left_out"], serde_json::json!([]));
         assert_keys(&home, &new, &id, &["a", "c"]);
     };
-    pinion_runtime::machine::Io::Portable.block_on(work).unwrap();
+    pinion_runtime::executor::Io::Portable.block_on(work).unwrap();
 }

@@ -172,7 +172,7 @@ fn a_gap_that_held_a_flush_stops_its_region_and_keeps_its_tables() {
         let mut bodies = group.records.iter().flatten().map(|record| &record.body);
         bodies.any(|body| matches!(body, ReadBody::Edit(edit) if edit[0] == 1))
     };
-    let segments = pinion_runtime::machine::block_on(inspect).unwrap();
+    let segments = pinion_runtime::executor::block_on(inspect).unwrap();
     let segment = segments.iter().rfind(|it| it.header.is_some()).unwrap();
     // The first flush is that of the split, which the split's own record supersedes.
     let group = segment.groups.iter().filter(is_flush).nth(1).unwrap();

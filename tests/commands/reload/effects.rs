@@ -7,7 +7,7 @@ use crate::process::assert_refused;
 use crate::scheduler::wait_for;
 use futures_util::future::join_all;
 use pinion_capnp::{Client, ClientError, Refusal, Scan};
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_types::ColumnFamily;
 use std::io::Read as _;
 use std::net::TcpStream;

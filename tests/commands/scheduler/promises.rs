@@ -165,7 +165,7 @@ fn keys_whose_only_store_is_dead_are_named() {
     wait_for("the region does not leave store 1", || listed(&first, "stores")[0]["regions"] == 2);
     wait_for("store 1 keeps its copy", || {
         let address = first.address.parse().unwrap();
-        let own = pinion_runtime::machine::block_on(async move {
+        let own = pinion_runtime::executor::block_on(async move {
             let all = pinion_capnp::admin::Regions { start: Vec::new(), limit: 0 };
             pinion_capnp::Client::connect(address).await.unwrap().ask(&all).await.unwrap()
         });

@@ -91,7 +91,7 @@ fn a_store_logs_whom_it_shuts_out() {
     home.done("cert client ada --out ada --certs admin");
     home.soon_done("raw put a 1 --certs ada");
     let credentials = Credentials::open(home.path().join("ada")).unwrap();
-    pinion_runtime::machine::block_on(async move {
+    pinion_runtime::executor::block_on(async move {
         let address = home.address.parse().unwrap();
         let _open = pinion_capnp::Client::connect_with(address, &credentials).await.unwrap();
         home.done("user remove ada --certs admin");

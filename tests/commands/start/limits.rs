@@ -95,7 +95,7 @@ fn processors(status: &str) -> String {
 #[ignore = "needs mounts"]
 fn a_store_under_a_quota_is_not_pinned_and_knows_its_memory() {
     let (pinned, log) = start_with("echo max 100000 > cpu.max; echo max > memory.high");
-    assert_eq!(pinned, pinion_runtime::machine::allowed_processors()[0].to_string());
+    assert_eq!(pinned, pinion_runtime::resources::allowed_processors()[0].to_string());
     assert!(!log.contains("allows only"), "{log}");
     let all = processors(&fs::read_to_string("/proc/self/status").unwrap());
     for limits in [
@@ -113,7 +113,7 @@ fn a_store_under_a_quota_is_not_pinned_and_knows_its_memory() {
 #[ignore = "needs mounts"]
 fn a_quota_that_is_not_whole_allows_a_core_for_its_fraction() {
     let all = processors(&fs::read_to_string("/proc/self/status").unwrap());
-    let two = pinion_runtime::machine::allowed_processors().len().min(2);
+    let two = pinion_runtime::resources::allowed_processors().len().min(2);
     for (quota, cores, said) in [
         (150_000, format!("PINION_CORES={two}"), ["serves", "quota is only 1.500"][two - 1]),
         (150_000, "unset PINION_CORES".to_owned(), "cores is 1, as many as"),

@@ -114,7 +114,7 @@ fn what_the_machine_lacks_is_an_error_only_on_the_machine_of_the_store() {
     let [present, absent] = ["present", "absent"].map(|name| home.path().join(name));
     fs::create_dir(&present).unwrap();
     let certs = format!("--listen 127.0.0.1:0 --certs {}", absent.display());
-    let too_many = pinion_runtime::machine::allowed_processors().len() + 1;
+    let too_many = pinion_runtime::resources::allowed_processors().len() + 1;
     let cores = format!("--listen 127.0.0.1:0 --cores {too_many}");
     for (flags, said) in [
         (certs.as_str(), "is missing"),

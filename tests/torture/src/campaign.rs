@@ -19,7 +19,7 @@ use futures_util::future::{Either, join_all, select, try_join_all};
 use pinion_client::{Cluster, ColumnFamily, StoreId};
 use pinion_harness::server::output;
 use pinion_harness::stores::wait_until_whole;
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_workload::{Connection, Model, Random, Session, session};
 use std::pin::pin;
 use std::process::Command;

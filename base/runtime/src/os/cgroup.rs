@@ -148,7 +148,7 @@ mod tests {
             ("cpu/cpu.cfs_period_us", "100000"),
         ];
         assert_eq!(limits("1:cpu:/\n0::/", "", &files), (None, None));
-        assert!(crate::machine::memory_bytes() > 64 << 20);
+        assert!(crate::resources::memory_bytes() > 64 << 20);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The processors and the limits of this process.
 
-use crate::machine::{MachineConfig, MachineError};
+use crate::executor::{ExecutorConfig, ExecutorError};
 pub(crate) use rustix::thread::CpuSet;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use std::io;
@@ -9,13 +9,13 @@ use std::io;
 const SLICE_NANOS: u64 = 100_000;
 
 /// Whether `config` names cores, and only processors that this process may use.
-pub(crate) fn check_processors(config: &MachineConfig) -> Result<(), MachineError> {
+pub(crate) fn check_processors(config: &ExecutorConfig) -> Result<(), ExecutorError> {
     if config.cpus.is_empty() {
-        return Err(MachineError::NoCores);
+        return Err(ExecutorError::NoCores);
     }
-    let allowed = allowed_processors().map_err(|source| MachineError::Limits { source })?;
+    let allowed = allowed_processors().map_err(|source| ExecutorError::Limits { source })?;
     match config.cpus.iter().flatten().find(|cpu| !allowed.contains(cpu)) {
-        Some(&cpu) => Err(MachineError::NoSuchProcessor { cpu, allowed }),
+        Some(&cpu) => Err(ExecutorError::NoSuchProcessor { cpu, allowed }),
         None => Ok(()),
     }
 }

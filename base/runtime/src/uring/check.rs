@@ -3,7 +3,7 @@
 use super::executor::{RING_DEPTH, probe_kernel};
 use super::locked_memory::{BufferPool, GLOMMIO_RINGS, patiently};
 use super::ring::{Features, open_kernel_ring};
-use crate::machine::MachineError;
+use crate::executor::ExecutorError;
 use io_uring::{IoUring, Probe};
 use rustix::process::{Resource, getrlimit};
 
@@ -15,12 +15,12 @@ const MEMLOCK_MIN_BYTES: u64 = 512 << 10;
 const CORE_RINGS_BYTES: u64 = 56 << 10;
 
 /// Opens as many rings as so many `cores` will, and chooses the pool of buffers for them.
-pub(crate) fn check(cores: usize) -> Result<BufferPool, MachineError> {
+pub(crate) fn check(cores: usize) -> Result<BufferPool, ExecutorError> {
     let limit = getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX);
     if limit < MEMLOCK_MIN_BYTES {
-        return Err(MachineError::MemlockTooSmall { limit, needed: MEMLOCK_MIN_BYTES });
+        return Err(ExecutorError::MemlockTooSmall { limit, needed: MEMLOCK_MIN_BYTES });
     }
-    let refused = |source| MachineError::IoUringRefused { source };
+    let refused = |source| ExecutorError::IoUringRefused { source };
     // If the rings can never fit, a wait would only keep the memory from other processes.
     let awaited = if cores as u64 * CORE_RINGS_BYTES <= limit { cores } else { 0 };
     let mut rings = Vec::new();
@@ -37,25 +37,25 @@ pub(crate) fn check(cores: usize) -> Result<BufferPool, MachineError> {
     }
     check_kernel(&release())?;
     // A seccomp profile may allow a ring to be opened, and forbid its use.
-    let ring = rings.last().ok_or(MachineError::NoCores)?;
+    let ring = rings.last().ok_or(ExecutorError::NoCores)?;
     ring.submit().map_err(refused)?;
     ring.submitter()
         .register_probe(&mut Probe::new())
         .and_then(|()| BufferPool::choose(ring, cores, limit))
-        .map_err(|source| MachineError::RegistrationRefused { source })
+        .map_err(|source| ExecutorError::RegistrationRefused { source })
 }
 
 /// Why this process should not choose io_uring by itself, whatever its limits are.
-pub(crate) fn refusal() -> Option<MachineError> {
+pub(crate) fn refusal() -> Option<ExecutorError> {
     match open_kernel_ring(RING_DEPTH) {
         Err(source)
             if matches!(source.raw_os_error(), Some(libc::EPERM | libc::EACCES | libc::ENOSYS)) =>
         {
-            Some(MachineError::IoUringRefused { source })
+            Some(ExecutorError::IoUringRefused { source })
         }
         opened => check_kernel(&release()).err().or_else(|| {
             matches!(opened, Ok((_, Features::Basic)))
-                .then(|| MachineError::IoUringOutdated { release: release() })
+                .then(|| ExecutorError::IoUringOutdated { release: release() })
         }),
     }
 }
@@ -65,11 +65,11 @@ fn release() -> String {
 }
 
 /// Refuses a release that is known to be too old.
-fn check_kernel(release: &str) -> Result<(), MachineError> {
+fn check_kernel(release: &str) -> Result<(), ExecutorError> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|n| n.parse().ok());
     match numbers.next().zip(numbers.next()) {
         Some(version) if version < KERNEL_MIN => {
-            Err(MachineError::KernelTooOld { release: release.to_owned() })
+            Err(ExecutorError::KernelTooOld { release: release.to_owned() })
         }
         _ => Ok(()),
     }
@@ -96,7 +96,7 @@ mod tests {
         let lowest = format!("Linux {}.{} or ", KERNEL_MIN.0, KERNEL_MIN.1);
         for text in [
             check_kernel("5.4").unwrap_err().to_string(),
-            MachineError::IoUringRefused { source }.to_string(),
+            ExecutorError::IoUringRefused { source }.to_string(),
             read("../../README.md"),
             read("../../docs/operating/running.md"),
         ] {

@@ -4,7 +4,7 @@
 
 use futures_util::future::{Either, select};
 use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions};
-use pinion_runtime::{machine, sleep};
+use pinion_runtime::{executor, sleep};
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -67,7 +67,7 @@ fn end_during_a_write(panics: bool) {
             assert!(!panics, "on purpose");
         }
     };
-    let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| machine::block_on(core)));
+    let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| executor::block_on(core)));
     assert_eq!(ended.is_err(), panics);
     assert!(super::WATCHED.get().is_some(), "the buffer was freed while the disk had it");
 }

@@ -2,8 +2,8 @@
 
 use super::scratch;
 use futures_util::future::join_all;
+use pinion_runtime::executor::Io;
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, OpenOptions};
-use pinion_runtime::machine::Io;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::pin::pin;
@@ -124,7 +124,7 @@ fn a_portable_core_ends_after_the_writes_that_nobody_waits_for() {
 }
 
 fn a_core_that_ends_closes_all_files_of_its_tasks(io: Io) {
-    pinion_runtime::machine::raise_open_files().unwrap();
+    pinion_runtime::resources::raise_open_files().unwrap();
     let path = scratch(io, "left-open").canonicalize().unwrap().join("file");
     std::fs::write(&path, [0; ALIGNMENT]).unwrap();
     let opened = path.clone();

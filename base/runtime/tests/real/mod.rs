@@ -25,8 +25,8 @@ mod shared_files;
 mod sockets;
 mod tasks;
 
+use pinion_runtime::executor::{ExecutorConfig, Io};
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, OpenOptions};
-use pinion_runtime::machine::{Io, MachineConfig};
 use pinion_runtime::{TaskQueue, mailbox, spawn_in};
 use pinion_types::CoreId;
 use std::cell::Cell;
@@ -129,7 +129,7 @@ fn cores_talk_by_mailbox(io: Io) {
         mailbox::mesh::<u32>(2, 8).into_iter().map(Some).collect::<Vec<_>>(),
     ));
     let sums = io
-        .run(&MachineConfig::unpinned(2), move |core| async move {
+        .run(&ExecutorConfig::unpinned(2), move |core| async move {
             let (sender, mut receiver) = ports.lock().unwrap()[usize::from(core.0)].take().unwrap();
             let sending = spawn_in(TaskQueue::Throughput, async move {
                 for number in 0..100 {
@@ -211,7 +211,7 @@ fn names_of_hosts_are_looked_up_and_a_wrong_one_is_an_error(io: Io) {
 
 fn a_panic_of_a_later_core_does_not_wait_for_the_first(io: Io) {
     const LIFE: Duration = Duration::from_secs(20);
-    let config = MachineConfig { cpus: vec![None; 2] };
+    let config = ExecutorConfig { cpus: vec![None; 2] };
     let begun = pinion_runtime::now();
     let ended = std::panic::catch_unwind(|| {
         io.run(&config, |core| async move {

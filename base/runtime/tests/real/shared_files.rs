@@ -2,8 +2,8 @@
 
 use super::scratch;
 use futures_util::future::join;
+use pinion_runtime::executor::Io;
 use pinion_runtime::fs;
-use pinion_runtime::machine::Io;
 use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;

@@ -2,7 +2,7 @@
 
 use futures_util::future::join;
 use futures_util::{AsyncReadExt, AsyncWriteExt};
-use pinion_runtime::machine::Io;
+use pinion_runtime::executor::Io;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{sleep, spawn};
 use std::time::Duration;

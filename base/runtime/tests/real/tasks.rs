@@ -2,8 +2,9 @@
 
 use super::sockets::connection;
 use futures_util::{AsyncReadExt, AsyncWriteExt};
-use pinion_runtime::machine::{self, Io, MachineConfig};
+use pinion_runtime::executor::{ExecutorConfig, Io};
 use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::resources;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{TaskQueue, after_ready_tasks, now, should_yield, sleep, spawn, spawn_in};
 use std::future::pending;
@@ -149,9 +150,9 @@ fn no_wake_from_another_thread_is_lost(io: Io) {
 }
 
 fn a_core_runs_on_its_processor(io: Io) {
-    let last = machine::allowed_processors().pop();
-    let config = MachineConfig { cpus: vec![last] };
-    let allowed = io.run(&config, |_| async { machine::allowed_processors() }).unwrap();
+    let last = resources::allowed_processors().pop();
+    let config = ExecutorConfig { cpus: vec![last] };
+    let allowed = io.run(&config, |_| async { resources::allowed_processors() }).unwrap();
     assert_eq!(allowed, [[last.unwrap()]]);
 }
 

@@ -4,7 +4,7 @@
 //! Criterion's thread sends it a number of iterations, and gets back the time that they took.
 
 use criterion::Bencher;
-use pinion_runtime::{machine, now};
+use pinion_runtime::{executor, now};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl Core {
         let (iterations, asked) = flume::bounded(1);
         let (measured, times) = flume::bounded(1);
         let sampler = Sampler { iterations: asked, times: measured };
-        let run = move || machine::block_on(async move { benchmark(sampler).await }).unwrap();
+        let run = move || executor::block_on(async move { benchmark(sampler).await }).unwrap();
         let thread = thread::Builder::new().name("benchmark".to_owned()).spawn(run).unwrap();
         let core = Self { iterations, times, _thread: Joined(Some(thread)) };
         // Otherwise criterion would take the set-up for the time of the first iteration.

@@ -34,7 +34,7 @@ pub(crate) struct Pinion {
 
 impl Engine for Pinion {
     fn block_on<T: 'static>(future: impl Future<Output = T> + 'static) -> Result<T> {
-        Ok(pinion_runtime::machine::block_on(future)?)
+        Ok(pinion_runtime::executor::block_on(future)?)
     }
 
     async fn open(options: &Options) -> Result<Self> {

@@ -38,12 +38,12 @@ pub(super) fn run(bench: &Bench<'_>, verdicts: &mut Verdicts) -> Result<()> {
         let relay = Relay::start()?;
         let trio = start_behind(bench, program, &relay)?;
         let gateway = trio.address(GATEWAY)?;
-        pinion_runtime::machine::block_on(fill(gateway))??;
+        pinion_runtime::executor::block_on(fill(gateway))??;
         for neighbour in [Neighbour::Scanner, Neighbour::Writer] {
             for depth in [1, 4] {
                 trio.gather_leaders()?;
                 let sampling = sample(gateway, relay.clone(), neighbour, depth);
-                let samples_kib = pinion_runtime::machine::block_on(sampling)??;
+                let samples_kib = pinion_runtime::executor::block_on(sampling)??;
                 let middle = median(&samples_kib).context("there are no samples")?;
                 let most = samples_kib.into_iter().fold(0.0, f64::max);
                 let row = format!("{neighbour:?} with {depth} in flight");

@@ -81,7 +81,7 @@ fn measure(bench: &Bench<'_>, leader: &Path, read: Read) -> Result<(Vec<u64>, Ou
     let MemoryArguments { asked, late, .. } = bench.arguments.memory;
     let depth = (asked << 20).div_ceil(read.value_bytes());
     let crowd = send_reads(trio.address(GATEWAY)?, read, depth, Duration::from_millis(late));
-    let outcome = pinion_runtime::machine::block_on(crowd)??;
+    let outcome = pinion_runtime::executor::block_on(crowd)??;
     let peaks = trio.cluster.servers.iter().map(|server| memory_kib(server.id(), "VmHWM:"));
     Ok((peaks.collect::<Result<_>>()?, outcome))
 }

@@ -9,7 +9,7 @@ use crate::cost::Cost;
 use crate::load::{Client, Interface};
 use anyhow::{Context, Result, ensure};
 use pinion_harness::figures::median;
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_runtime::{now, sleep};
 use std::net::SocketAddr;
 use std::process::Stdio;

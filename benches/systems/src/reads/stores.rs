@@ -92,7 +92,7 @@ impl Stores {
         work: impl AsyncFnOnce(Connection) -> Result<T> + 'static,
     ) -> Result<T> {
         let address = self.cluster.addresses[0].parse()?;
-        pinion_runtime::machine::block_on(async move {
+        pinion_runtime::executor::block_on(async move {
             work(Connection::connect(address).await?.with_timeout(PATIENCE)).await
         })?
     }

@@ -235,7 +235,7 @@ mod tests {
     /// A real timer is over before its first poll then. The simulator's clock stands still.
     #[test]
     fn a_deadline_a_nanosecond_away_wakes_the_task_and_does_not_hold_the_core() {
-        pinion_runtime::machine::block_on(async {
+        pinion_runtime::executor::block_on(async {
             let (mut alarm, mut is_set) = (Alarm::default(), false);
             std::future::poll_fn(|context| {
                 if std::mem::replace(&mut is_set, true) {

@@ -8,7 +8,7 @@ use pinion_capnp::{
 use pinion_capnp_server::{
     AdminService, NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve,
 };
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::spawn;
 use pinion_types::{PeerId, PeerRole, RegionId, StoreId};

@@ -13,7 +13,7 @@ use pinion_capnp::{
 use pinion_capnp_server::{
     ConnectionError, NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve,
 };
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{now, sleep, spawn, yield_now};
 use pinion_types::{ColumnFamily, Epoch, RegionId};

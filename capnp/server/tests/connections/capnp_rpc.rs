@@ -8,7 +8,7 @@ use pinion_capnp::Limits;
 use pinion_capnp::generated::pinion_capnp::pinion;
 use pinion_capnp::generated::raw_capnp::{get_answer, load_answer, raw};
 use pinion_capnp_server::{NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve};
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{sleep, spawn};
 use std::net::SocketAddr;

@@ -8,7 +8,7 @@ use pinion_capnp::client::Client;
 use pinion_capnp_server::{
     ConnectionError, Crowded, NoLinks, NoTxns, NoWatches, Origin, Pool, Services, serve,
 };
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{now, sim, sleep, spawn};
 use pinion_types::{ColumnFamily, CoreId};

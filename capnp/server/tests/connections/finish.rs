@@ -8,7 +8,7 @@ use pinion_capnp::generated::pinion_capnp::pinion;
 use pinion_capnp::generated::pinion_capnp::pinion::{link_answer, link_hello};
 use pinion_capnp::generated::raw_capnp::{bulk_loader, load_answer, raw};
 use pinion_capnp_server::generated::link_capnp::link;
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use std::time::Duration;
 
 /// A chunk as an ordinary call, which is how pycapnp sends it.

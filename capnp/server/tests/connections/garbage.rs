@@ -21,7 +21,7 @@ use pinion_capnp_server::generated::link_capnp::link;
 use pinion_capnp_server::link::{Frame, RegionMessage};
 use pinion_capnp_server::{AnswerRoom, Origin, Pool, RawService, serve};
 use pinion_raft::{Entry, Message, MessageKind};
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_types::{ColumnFamily, PeerId};
 use play::Recorded;
 use std::path::Path;

@@ -9,7 +9,7 @@ use pinion_capnp_server::generated::link_capnp::{self, ids_answer};
 use pinion_capnp_server::link::{LinkClient, RegionMessage, SnapshotChunk, SnapshotOffer};
 use pinion_capnp_server::{Origin, Pool, link, serve};
 use pinion_raft::{Entry, Message, MessageKind, Snapshot, SnapshotMetadata};
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::spawn;
 use pinion_types::{CoreId, LogIndex, PeerId, RegionId, StoreId, Term};

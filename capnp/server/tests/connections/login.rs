@@ -8,7 +8,7 @@ use futures_util::{AsyncReadExt as _, AsyncWriteExt as _};
 use pinion_capnp::Limits;
 use pinion_capnp::generated::pinion_capnp::pinion;
 use pinion_capnp_server::{Origin, Pool, serve};
-use pinion_runtime::machine::block_on;
+use pinion_runtime::executor::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::spawn;
 

@@ -105,7 +105,7 @@ fn the_first_reads_of_a_long_tail_look_at_few_of_its_entries() {
 
 #[test]
 fn the_search_for_a_short_scan_yields_when_its_task_is_overdue() {
-    pinion_runtime::machine::block_on(async {
+    pinion_runtime::executor::block_on(async {
         let memtable = memtable();
         (0..2000u32).for_each(|number| append(&memtable, &number.to_be_bytes(), b""));
         let mut source = MemtableSource::new(memtable, Default, 2000);
@@ -174,7 +174,7 @@ fn a_summary_fits_in_the_reserved_bytes_and_goes_with_the_tail() {
 
 #[test]
 fn a_scan_yields_among_later_keys() {
-    pinion_runtime::machine::block_on(async {
+    pinion_runtime::executor::block_on(async {
         let memtable = memtable();
         for key in [b"a", b"c"] {
             append(&memtable, key, b"");

@@ -91,7 +91,7 @@ fn prefixes_by_words_equal_those_by_bytes() {
 
 #[test]
 fn a_task_that_never_yields_completes_the_index_with_its_gets() {
-    pinion_runtime::machine::block_on(async {
+    pinion_runtime::executor::block_on(async {
         let memtable = memtable();
         (0..5000u32).for_each(|number| append(&memtable, &number.to_le_bytes(), b"value"));
         while !pinion_runtime::is_overdue() {
@@ -108,7 +108,7 @@ fn a_task_that_never_yields_completes_the_index_with_its_gets() {
 
 #[test]
 fn an_overdue_task_indexes_none_of_many_short_tails() {
-    pinion_runtime::machine::block_on(async {
+    pinion_runtime::executor::block_on(async {
         let memtables: Vec<_> = (0..300).map(|_| memtable()).collect();
         for memtable in &memtables {
             (0..GROUP).for_each(|number| append(memtable, &number.to_le_bytes(), b""));

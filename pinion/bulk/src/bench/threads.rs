@@ -4,7 +4,7 @@
 use super::caller::Caller;
 use super::share::Share;
 use anyhow::Context as _;
-use pinion_runtime::machine::{self, MachineConfig};
+use pinion_runtime::executor::{self, ExecutorConfig};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::spawn;
 use pinion_runtime::time::timeout;
@@ -20,7 +20,7 @@ type Job = Box<dyn FnOnce(Rc<Caller>) + Send>;
 
 /// Starts a thread for each core of `config`, and runs `lead` on the first one.
 pub(super) fn run<T: Send + 'static>(
-    config: &MachineConfig,
+    config: &ExecutorConfig,
     lead: impl AsyncFnOnce(Threads) -> anyhow::Result<T> + Clone + Send + 'static,
 ) -> anyhow::Result<T> {
     let count = config.cpus.len();
@@ -32,7 +32,7 @@ pub(super) fn run<T: Send + 'static>(
         }
         Some(lead(Threads::gather(&announced, count).await?).await)
     };
-    let results = machine::run(config, thread)
+    let results = executor::run(config, thread)
         .with_context(|| format!("cannot start the client with --threads {count}"))?;
     results.into_iter().flatten().next().context("the client's threads did not start in time")?
 }

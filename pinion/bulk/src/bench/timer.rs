@@ -65,7 +65,7 @@ impl Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pinion_runtime::machine::Io;
+    use pinion_runtime::executor::Io;
 
     /// The late wakes among 1,000, and their spins together, if sleeps end 20 to 80 us late.
     fn play(wait_us: u64) -> (usize, Duration) {

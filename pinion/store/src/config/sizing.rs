@@ -2,7 +2,7 @@
 
 use super::{CORES_MAX, Config, Cpus, Io, MEMORY_PER_CORE_MIN, processors};
 use pinion_console::size::Size;
-use pinion_runtime::machine;
+use pinion_runtime::resources;
 use rustix::process::{Resource, getrlimit};
 
 /// A store takes one part in so many of the memory, unless it is told otherwise: the system's page
@@ -30,7 +30,7 @@ impl Config {
     pub(crate) fn default_cores(&self) -> (usize, &'static str) {
         self.cores_within(Resources {
             processors: processors() as u64,
-            memory_bytes: machine::memory_bytes(),
+            memory_bytes: resources::memory_bytes(),
             open_files: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         })
     }
@@ -59,7 +59,8 @@ impl Config {
         if self.memory != Size(0) {
             return self.memory;
         }
-        Size(machine::memory_bytes() / MEMORY_PARTS / self.stores_in_process).max(self.memory_min())
+        Size(resources::memory_bytes() / MEMORY_PARTS / self.stores_in_process)
+            .max(self.memory_min())
     }
 
     /// The least memory for so many cores.

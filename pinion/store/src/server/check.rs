@@ -4,7 +4,7 @@ use super::preflight::{Preflight, unreachable};
 use super::{data_dir, listener, security};
 use crate::config::Config;
 use anyhow::Result;
-use pinion_runtime::machine;
+use pinion_runtime::executor;
 use pinion_shard::ShardError;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -49,7 +49,7 @@ fn check_directory(config: &Config) -> Result<()> {
         return check_join(config);
     }
     warn_if_unwritable(&directory);
-    let is_member = machine::Io::Portable.block_on(async move {
+    let is_member = executor::Io::Portable.block_on(async move {
         anyhow::Ok(
             data_dir::is_used(&directory).await? && data_dir::is_of_a_member(&directory).await,
         )

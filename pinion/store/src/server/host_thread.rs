@@ -91,7 +91,7 @@ fn answer(questions: &flume::Receiver<Message>, mut setup: Value) {
 
 /// A flat object with the properties of the store that change its work.
 fn setup(config: &Config) -> Value {
-    let quota = pinion_runtime::machine::processor_quota_millis();
+    let quota = pinion_runtime::resources::processor_quota_millis();
     let mut setup = json!({
         "filesystem": host::filesystem(&config.data_dir),
         "memory": format!("{}M", config.memory.0 >> 20),

@@ -107,7 +107,7 @@ fn throttling() -> [(&'static str, &'static str, String); 2] {
     static MICROS: AtomicU64 = AtomicU64::new(0);
     // A counter must not fall if its file cannot be opened for a moment.
     let highest = |seen: &AtomicU64, now| seen.fetch_max(now, Ordering::Relaxed).max(now);
-    let now = pinion_runtime::machine::throttling();
+    let now = pinion_runtime::resources::throttling();
     let micros = highest(&MICROS, now.time.as_micros().try_into().unwrap_or(u64::MAX));
     [
         (

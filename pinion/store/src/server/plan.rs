@@ -11,7 +11,7 @@ use pinion_engine::EngineOptions;
 use pinion_engine::log::LogConfig;
 use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
-use pinion_runtime::machine::MachineConfig;
+use pinion_runtime::executor::ExecutorConfig;
 use pinion_shard::{
     AcceptLimits, AdmissionLimits, LiveLimits, MemoryLimit, Places, RaftTiming, ShardLimits,
     SharedRate, TransferLimits,
@@ -37,7 +37,7 @@ const MESSAGE_FACTOR: usize = 3;
 const FULL_RATE_SNAPSHOTS: u64 = 16;
 
 /// Where the cores run.
-pub(super) fn machine(config: &Config) -> MachineConfig {
+pub(super) fn machine(config: &Config) -> ExecutorConfig {
     let cores = config.core_count();
     let pinned = |list: Vec<usize>| (0..cores).map(|core| list.get(core).copied()).collect();
     let cpus = match &config.cpus {
@@ -50,19 +50,19 @@ pub(super) fn machine(config: &Config) -> MachineConfig {
         Cpus::Auto => pinned(allowed_processors()),
         Cpus::Physical => pinned(physical_first(SYSFS.as_ref(), allowed_processors())),
     };
-    MachineConfig { cpus }
+    ExecutorConfig { cpus }
 }
 
 /// Whether the store has a quota and uses only a part of its processors. The other containers of
 /// the machine then see the same processors, and all would pin their cores to the first ones.
 fn shares_processors(cores: usize) -> bool {
-    let quota = pinion_runtime::machine::processor_quota();
+    let quota = pinion_runtime::resources::processor_quota();
     quota.is_some_and(|quota| quota.min(cores) < allowed_processors().len())
 }
 
 /// Warns if the cores can use more processor time than the process is allowed.
 pub(super) fn warn_of_quota(config: &Config) {
-    let (cores, quota) = (config.core_count(), pinion_runtime::machine::processor_quota_millis());
+    let (cores, quota) = (config.core_count(), pinion_runtime::resources::processor_quota_millis());
     if let Some(millis) = quota.filter(|millis| millis / 1000 < cores) {
         log::warn!(
             "cores is {cores}, but the processor quota is only {}.{:03}, so the kernel will pause \
@@ -76,7 +76,7 @@ pub(super) fn warn_of_quota(config: &Config) {
 /// Warns if the store may take more memory than the process is allowed.
 pub(super) fn warn_of_memory(config: &Config) {
     let budget = config.memory_bytes();
-    let limit = pinion_runtime::machine::memory_bytes() / config.stores_in_process;
+    let limit = pinion_runtime::resources::memory_bytes() / config.stores_in_process;
     if budget.0 > limit {
         log::warn!(
             "memory is {budget}, but the machine or its control group allows only {}M, so the \
@@ -88,7 +88,7 @@ pub(super) fn warn_of_memory(config: &Config) {
 
 /// The processors that this process may run on.
 fn allowed_processors() -> Vec<usize> {
-    let allowed = pinion_runtime::machine::allowed_processors();
+    let allowed = pinion_runtime::resources::allowed_processors();
     if allowed.is_empty() { (0..processors()).collect() } else { allowed }
 }
 

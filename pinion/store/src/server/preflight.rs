@@ -4,7 +4,8 @@ use super::reserve::RESERVE_BYTES;
 use super::{overrides, plan};
 use crate::config::{Config, Io};
 use anyhow::{Result, ensure};
-use pinion_runtime::machine::{self, Choice, MachineConfig};
+use pinion_runtime::executor::{self, Choice, ExecutorConfig};
+use pinion_runtime::resources;
 use rustix::process::{Resource, getrlimit};
 use std::net::IpAddr;
 
@@ -13,8 +14,8 @@ const OTHER_FILES_MIN: u64 = 16;
 
 /// How the cores run on this machine.
 pub(super) struct Preflight {
-    pub(super) machine: MachineConfig,
-    pub(super) io: machine::Io,
+    pub(super) machine: ExecutorConfig,
+    pub(super) io: executor::Io,
     /// The descriptors that the cores leave for tables and connections.
     pub(super) spare_files: u64,
 }
@@ -29,7 +30,7 @@ impl Preflight {
             log::warn!("{why}. No other store can join until then");
         }
         // This comes before the check of io_uring, which opens rings.
-        let files_max = machine::raise_open_files().unwrap_or_else(|error| {
+        let files_max = resources::raise_open_files().unwrap_or_else(|error| {
             log::warn!("the limit on open files stays as it is: {error}");
             getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
         });
@@ -66,7 +67,7 @@ pub(super) fn check_file_size_limit(config: &Config) -> Result<()> {
 }
 
 /// Returns [`Io::Uring`] or [`Io::Portable`], and names it in the log.
-fn choose_backend(config: &Config, machine: &MachineConfig, files_max: u64) -> Result<Io> {
+fn choose_backend(config: &Config, machine: &ExecutorConfig, files_max: u64) -> Result<Io> {
     let files = config.files_of_cores(Io::Uring);
     let lacks_files = config.io == Io::Auto && files + OTHER_FILES_MIN > files_max / 2;
     let io = if lacks_files { Io::Portable } else { config.io };

@@ -17,7 +17,7 @@ use pinion_console::exit;
 use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
 use pinion_runtime::net::TcpListener;
-use pinion_runtime::{machine, spawn};
+use pinion_runtime::{executor, spawn};
 use pinion_shard::{CorePort, Join, Places, Shard, ShardError, TransferLimits, ports};
 use pinion_types::CoreId;
 use std::future::Future;
@@ -119,7 +119,7 @@ pub fn run_with_reloads(
     if process == Process::Own {
         super::program_pages::release();
     }
-    machine::allow_ticker(config.ticker);
+    executor::allow_ticker(config.ticker);
     let config = &with_fixed_size(config);
     let Preflight { machine: machine_config, io, spare_files } = Preflight::of(config)?;
     security::check_exposure(config)?;

@@ -46,7 +46,7 @@ async fn torture(fault: Fault) -> Result<()> {
 }
 
 fn run(fault: Fault) -> Result<()> {
-    pinion_runtime::machine::block_on(torture(fault))?
+    pinion_runtime::executor::block_on(torture(fault))?
 }
 
 #[test]

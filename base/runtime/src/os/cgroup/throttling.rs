@@ -5,7 +5,7 @@
 //! on `cpu.stat.local` has the time that any of their quotas has taken from a group.
 
 use super::Cgroups;
-use crate::machine::Throttling;
+use crate::resources::Throttling;
 use pinion_types::cold_sort::ColdCollect as _;
 use std::collections::BTreeSet;
 use std::fs::read_to_string;

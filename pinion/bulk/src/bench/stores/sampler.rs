@@ -7,7 +7,7 @@ use pinion_client::{ClientError, Cluster, Error, StoreId};
 use pinion_console::connection::ConnectArguments;
 use pinion_console::host::{LOOK_EVERY, Witness};
 use pinion_runtime::cold::join_all;
-use pinion_runtime::machine::Io;
+use pinion_runtime::executor::Io;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep, spawn};

@@ -13,7 +13,7 @@ use super::source::Source;
 use crate::health::Health;
 use mio::Waker;
 use pinion_runtime::Instant;
-use pinion_runtime::machine::Io;
+use pinion_runtime::executor::Io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, TryRecvError};

@@ -11,7 +11,7 @@ use crate::view::{History, Observer, WINDOW};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use mio::Waker;
-use pinion_runtime::machine::Io;
+use pinion_runtime::executor::Io;
 use pinion_runtime::{now, sleep};
 use std::io::Write as _;
 use std::sync::Arc;

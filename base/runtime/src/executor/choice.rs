@@ -1,6 +1,6 @@
 //! Chooses between the two real backends, and starts cores on the chosen one.
 
-use super::{MachineConfig, MachineError};
+use super::{ExecutorConfig, ExecutorError};
 use crate::dispatch::dispatch;
 #[cfg(glommio)]
 use crate::uring::{self, check, locked_memory::BufferPool};
@@ -36,18 +36,18 @@ pub enum Choice {
     /// The portable backend.
     Portable {
         /// Why io_uring cannot be used; `None` if it was not asked for.
-        refusal: Option<MachineError>,
+        refusal: Option<ExecutorError>,
     },
 }
 
 impl Io {
     /// Finds the backend on which the cores of `config` can start; the error says what to set.
-    pub fn check(self, config: &MachineConfig) -> Result<Choice, MachineError> {
+    pub fn check(self, config: &ExecutorConfig) -> Result<Choice, ExecutorError> {
         Ok(self.choose(config, false)?.0)
     }
 
     /// Like [`super::run`], on this backend, for the cores of a store.
-    pub fn run<T, F, G>(self, config: &MachineConfig, core: G) -> io::Result<Vec<T>>
+    pub fn run<T, F, G>(self, config: &ExecutorConfig, core: G) -> io::Result<Vec<T>>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
@@ -59,15 +59,15 @@ impl Io {
     /// Like [`super::block_on`], on this backend. [`Io::Auto`] takes the portable one after any
     /// failure to start on io_uring.
     pub fn block_on<T: 'static>(self, future: impl Future<Output = T> + 'static) -> io::Result<T> {
-        self.executor(&MachineConfig::unpinned(1), self == Self::Auto)?.run(None, future)
+        self.executor(&ExecutorConfig::unpinned(1), self == Self::Auto)?.run(None, future)
     }
 
     /// With `falls_back`, any failure to start on io_uring leads to the portable backend.
     pub(super) fn executor(
         self,
-        config: &MachineConfig,
+        config: &ExecutorConfig,
         falls_back: bool,
-    ) -> Result<Executor, MachineError> {
+    ) -> Result<Executor, ExecutorError> {
         dispatch! {
             real => (),
             simulated => panic!("the simulator starts cores itself; see sim::Host::spawn_core"),
@@ -85,9 +85,9 @@ impl Io {
 
     fn choose(
         self,
-        config: &MachineConfig,
+        config: &ExecutorConfig,
         falls_back: bool,
-    ) -> Result<(Choice, Executor), MachineError> {
+    ) -> Result<(Choice, Executor), ExecutorError> {
         os::process::check_processors(config)?;
         let portable = |refusal| Ok((Choice::Portable { refusal }, Executor::Portable));
         if self == Self::Portable {
@@ -111,22 +111,22 @@ impl Io {
         }
         #[cfg(not(glommio))]
         match is_auto || falls_back {
-            true => portable(Some(MachineError::IoUringNotBuilt)),
-            false => Err(MachineError::IoUringNotBuilt),
+            true => portable(Some(ExecutorError::IoUringNotBuilt)),
+            false => Err(ExecutorError::IoUringNotBuilt),
         }
     }
 }
 
 /// Whether the rings do not fit into the limit on locked memory or on open files.
 #[cfg(glommio)]
-fn is_limit(error: &MachineError) -> bool {
+fn is_limit(error: &ExecutorError) -> bool {
     match error {
-        MachineError::IoUringRefused { source } => {
+        ExecutorError::IoUringRefused { source } => {
             // glommio reports every failure to open its first ring as `Unsupported`.
             matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE))
                 || source.kind() == io::ErrorKind::Unsupported
         }
-        other => matches!(other, MachineError::MemlockTooSmall { .. }),
+        other => matches!(other, ExecutorError::MemlockTooSmall { .. }),
     }
 }
 
@@ -149,7 +149,7 @@ pub(super) enum Executor {
 
 impl Executor {
     /// Runs `core` on a thread of its own for each core of `config`.
-    pub(super) fn run_cores<T, F, G>(self, config: &MachineConfig, core: G) -> io::Result<Vec<T>>
+    pub(super) fn run_cores<T, F, G>(self, config: &ExecutorConfig, core: G) -> io::Result<Vec<T>>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
@@ -176,7 +176,7 @@ impl Executor {
                 let ran = uring::executor::run(others.as_ref(), pool, cores, &mut work);
                 match (ran, work) {
                     (Err(source), Some(work)) => {
-                        let error = MachineError::IoUringRefused { source };
+                        let error = ExecutorError::IoUringRefused { source };
                         if !falls_back {
                             if !(is_auto && is_limit(&error)) {
                                 return Err(error.into());

@@ -2,7 +2,7 @@
 
 use super::{in_child, is_child, refuse, report};
 use futures_util::future::join_all;
-use pinion_runtime::machine::Io;
+use pinion_runtime::executor::Io;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

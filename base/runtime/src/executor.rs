@@ -5,12 +5,8 @@
 //! then, not awaited. A core that stops cleanly joins its tasks before its main future returns.
 
 mod choice;
-#[cfg(linux)]
-mod resources;
 
 pub use choice::{Choice, Io};
-#[cfg(linux)]
-pub use resources::*;
 
 use pinion_types::CoreId;
 use std::future::Future;
@@ -18,12 +14,12 @@ use std::io;
 
 /// Settings of the executors.
 #[derive(Clone, Debug)]
-pub struct MachineConfig {
+pub struct ExecutorConfig {
     /// The processor of each core; `None` leaves the thread where the operating system puts it.
     pub cpus: Vec<Option<usize>>,
 }
 
-impl MachineConfig {
+impl ExecutorConfig {
     /// `cores` executors, none of them pinned.
     pub fn unpinned(cores: usize) -> Self {
         Self { cpus: vec![None; cores] }
@@ -33,7 +29,7 @@ impl MachineConfig {
 /// Why the cores cannot start, and what to do about it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum MachineError {
+pub enum ExecutorError {
     /// The configuration names no core.
     #[error("no cores are configured; at least one is needed")]
     NoCores,
@@ -120,22 +116,22 @@ fn io_uring_advice(source: &io::Error) -> &'static str {
     }
 }
 
-impl From<MachineError> for io::Error {
-    fn from(error: MachineError) -> Self {
+impl From<ExecutorError> for io::Error {
+    fn from(error: ExecutorError) -> Self {
         Self::other(error)
     }
 }
 
 /// Whether one unpinned core of default size can start on io_uring; the error says what to set.
 /// [`Io::check`] also considers the portable backend.
-pub fn check() -> Result<(), MachineError> {
-    check_config(&MachineConfig::unpinned(1)).map(drop)
+pub fn check() -> Result<(), ExecutorError> {
+    check_config(&ExecutorConfig::unpinned(1)).map(drop)
 }
 
 /// Whether the cores of `config` can start on io_uring, by trying; the error says what to set.
 /// Returns the bytes of buffers that each of glommio's rings registers, which is 0 where
 /// RLIMIT_MEMLOCK is tight. They have no effect on speed.
-pub fn check_config(config: &MachineConfig) -> Result<usize, MachineError> {
+pub fn check_config(config: &ExecutorConfig) -> Result<usize, ExecutorError> {
     Ok(match Io::Uring.check(config)? {
         Choice::Uring { registered_bytes } => registered_bytes,
         Choice::Portable { .. } => 0,
@@ -157,8 +153,8 @@ pub fn allow_ticker(is_allowed: bool) {
 ///
 /// # Errors
 /// When an executor cannot start there either. For a processor that is not there, the error holds a
-/// [`MachineError`].
-pub fn run<T, F, G>(config: &MachineConfig, core: G) -> io::Result<Vec<T>>
+/// [`ExecutorError`].
+pub fn run<T, F, G>(config: &ExecutorConfig, core: G) -> io::Result<Vec<T>>
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,

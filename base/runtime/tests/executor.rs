@@ -5,7 +5,8 @@
 
 mod stops;
 
-use pinion_runtime::machine::{self, Choice, Io, MachineConfig, MachineError};
+use pinion_runtime::executor::{self, Choice, ExecutorConfig, ExecutorError, Io};
+use pinion_runtime::resources;
 use std::fs::read_dir;
 use std::process::Command;
 
@@ -15,7 +16,7 @@ const REFUSAL: &str = "PINION_TEST_REFUSAL";
 /// Runs the test `name` again in a process of its own; what it printed between the marks.
 fn in_child(name: &str) -> String {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("machine_check::{name}"), "--include-ignored", "--nocapture"])
+        .args(["--exact", &format!("executor::{name}"), "--include-ignored", "--nocapture"])
         .env(REFUSAL, "1")
         .output()
         .unwrap();
@@ -30,7 +31,7 @@ fn is_child() -> bool {
 }
 
 /// What the check said, as the child reports it.
-fn report(result: Result<(), MachineError>) {
+fn report(result: Result<(), ExecutorError>) {
     println!(
         "\n<<<{}>>>",
         result.err().map_or_else(|| "started".to_owned(), |error| error.to_string())
@@ -88,26 +89,27 @@ fn refuse_above(call: libc::c_long, least: u32) {
 #[test]
 #[ignore = "needs io_uring"]
 fn this_machine_starts() {
-    machine::check().unwrap();
+    executor::check().unwrap();
 }
 
 #[test]
 fn a_processor_that_is_not_there_is_named() {
-    let mut config = MachineConfig::unpinned(1);
+    let mut config = ExecutorConfig::unpinned(1);
     config.cpus = vec![Some(9999)];
-    let error = machine::run(&config, |_| async {}).unwrap_err();
+    let error = executor::run(&config, |_| async {}).unwrap_err();
     assert!(error.to_string().contains("no processor 9999"), "{error}");
-    assert!(error.get_ref().unwrap().is::<MachineError>());
-    let none = machine::check_config(&MachineConfig { cpus: Vec::new() });
-    assert!(matches!(none, Err(MachineError::NoCores)));
+    assert!(error.get_ref().unwrap().is::<ExecutorError>());
+    let none = executor::check_config(&ExecutorConfig { cpus: Vec::new() });
+    assert!(matches!(none, Err(ExecutorError::NoCores)));
 }
 
 #[test]
 fn a_pinned_core_runs() {
-    let mut config = MachineConfig::unpinned(1);
-    config.cpus = vec![Some(machine::allowed_processors()[0])];
-    let found = machine::run(&config, |_| async { pinion_runtime::fs::exists("/").await.unwrap() })
-        .unwrap();
+    let mut config = ExecutorConfig::unpinned(1);
+    config.cpus = vec![Some(resources::allowed_processors()[0])];
+    let found =
+        executor::run(&config, |_| async { pinion_runtime::fs::exists("/").await.unwrap() })
+            .unwrap();
     assert_eq!(found, [true]);
 }
 
@@ -116,7 +118,7 @@ fn a_pinned_core_runs() {
 fn a_refused_io_uring_says_what_to_set() {
     if is_child() {
         refuse_io_uring();
-        return report(machine::check());
+        return report(executor::check());
     }
     let said = in_child("a_refused_io_uring_says_what_to_set");
     assert!(
@@ -131,13 +133,13 @@ fn cores_run_on_the_portable_machine_where_io_uring_is_refused() {
     if is_child() {
         refuse_io_uring();
         limit_locked_memory(64 << 10);
-        let config = MachineConfig::unpinned(2);
+        let config = ExecutorConfig::unpinned(2);
         let Ok(Choice::Portable { refusal: Some(refusal) }) = Io::Auto.check(&config) else {
             panic!("there is no fallback");
         };
         let exists = || async { pinion_runtime::fs::exists("/").await.unwrap() };
-        assert_eq!(machine::run(&config, move |_| exists()).unwrap(), [true, true]);
-        assert!(machine::block_on(exists()).unwrap());
+        assert_eq!(executor::run(&config, move |_| exists()).unwrap(), [true, true]);
+        assert!(executor::block_on(exists()).unwrap());
         assert!(Io::Uring.block_on(exists()).is_err());
         return report(Err(refusal));
     }
@@ -148,7 +150,7 @@ fn cores_run_on_the_portable_machine_where_io_uring_is_refused() {
 #[test]
 #[ignore = "needs io_uring"]
 fn io_uring_is_chosen_where_it_is_allowed() {
-    let choice = Io::Auto.check(&MachineConfig::unpinned(1));
+    let choice = Io::Auto.check(&ExecutorConfig::unpinned(1));
     assert!(matches!(choice, Ok(Choice::Uring { .. })), "{choice:?}");
 }
 
@@ -156,7 +158,7 @@ fn io_uring_is_chosen_where_it_is_allowed() {
 fn too_little_lockable_memory_says_what_to_set() {
     if is_child() {
         limit_locked_memory(64 << 10);
-        return report(machine::check());
+        return report(executor::check());
     }
     let said = in_child("too_little_lockable_memory_says_what_to_set");
     assert!(said.contains("65536") && said.contains("RLIMIT_MEMLOCK"), "{said}");
@@ -168,10 +170,10 @@ fn assert_only_clients_fall_back(name: &str, hinder: fn()) {
         return assert_eq!(in_child(name), "started");
     }
     hinder();
-    let config = MachineConfig::unpinned(2);
+    let config = ExecutorConfig::unpinned(2);
     let exists = || async { pinion_runtime::fs::exists("/").await.unwrap() };
-    assert!(machine::block_on(exists()).unwrap());
-    assert_eq!(machine::run(&config, move |_| exists()).unwrap(), [true, true]);
+    assert!(executor::block_on(exists()).unwrap());
+    assert_eq!(executor::run(&config, move |_| exists()).unwrap(), [true, true]);
     assert!(Io::Uring.block_on(exists()).is_err());
     assert!(Io::Auto.run(&config, move |_| exists()).is_err());
     report(Ok(()));
@@ -182,10 +184,10 @@ fn assert_only_clients_fall_back(name: &str, hinder: fn()) {
 fn clients_and_stores_start_with_little_lockable_memory() {
     if is_child() {
         limit_locked_memory(64 << 10);
-        let config = MachineConfig::unpinned(2);
+        let config = ExecutorConfig::unpinned(2);
         let exists = || async { pinion_runtime::fs::exists("/").await.unwrap() };
-        assert!(machine::block_on(exists()).unwrap());
-        assert_eq!(machine::run(&config, move |_| exists()).unwrap(), [true, true]);
+        assert!(executor::block_on(exists()).unwrap());
+        assert_eq!(executor::run(&config, move |_| exists()).unwrap(), [true, true]);
         assert_eq!(Io::Auto.run(&config, move |_| exists()).unwrap(), [true, true]);
         assert!(Io::Uring.block_on(exists()).is_err());
         let Ok(Choice::Portable { refusal }) = Io::Auto.check(&config) else { panic!() };
@@ -207,7 +209,7 @@ fn clients_start_where_a_ring_cannot_be_entered() {
 fn clients_start_where_only_the_trial_rings_open() {
     assert_only_clients_fall_back("clients_start_where_only_the_trial_rings_open", || {
         refuse_above(libc::SYS_io_uring_setup, 9);
-        machine::check().unwrap();
+        executor::check().unwrap();
     });
 }
 
@@ -228,7 +230,7 @@ async fn assert_a_large_read_leaves_no_memory(path: &std::path::Path) {
 }
 
 fn become_a_user(limit_bytes: u64) {
-    machine::raise_open_files().unwrap();
+    resources::raise_open_files().unwrap();
     limit_locked_memory(limit_bytes);
     // The limit is for all processes of a user: this one gets a user of its own.
     let user = 100_000 + std::process::id();
@@ -241,8 +243,8 @@ fn become_a_user(limit_bytes: u64) {
 fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
     become_a_user(limit_bytes);
     let started = std::sync::Arc::new(std::sync::Barrier::new(cores));
-    let config = MachineConfig::unpinned(cores);
-    let registered = machine::check_config(&config).unwrap();
+    let config = ExecutorConfig::unpinned(cores);
+    let registered = executor::check_config(&config).unwrap();
     let ran = Io::Uring.run(&config, |core| async move {
         started.wait();
         let path = std::env::temp_dir().join(format!("pinion-{}-{core}", std::process::id()));
@@ -287,7 +289,7 @@ fn cores_start_whether_or_not_their_rings_fit() {
     if is_child() {
         become_a_user(512 << 10);
         let started = std::sync::Arc::new(std::sync::Barrier::new(32));
-        let ran = Io::Auto.run(&MachineConfig::unpinned(32), |_| async move { started.wait() });
+        let ran = Io::Auto.run(&ExecutorConfig::unpinned(32), |_| async move { started.wait() });
         assert_eq!(ran.unwrap().len(), 32);
         return report(Ok(()));
     }
@@ -322,7 +324,7 @@ fn a_core_that_sleeps_interrupts_no_other() {
         file.read_at(0, ALIGNMENT).await.unwrap().len()
     };
     assert_eq!(
-        std::thread::spawn(|| machine::block_on(work())).join().unwrap().unwrap(),
+        std::thread::spawn(|| executor::block_on(work())).join().unwrap().unwrap(),
         ALIGNMENT
     );
 }
