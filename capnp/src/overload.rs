@@ -12,7 +12,7 @@
 //! - A call is refused only in its line, so it has changed nothing.
 
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, Watch, compiled_once, now, sleep, spawn};
+use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, sleep, spawn};
 use pinion_types::map::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -168,7 +168,12 @@ impl Window {
 
     /// Waits in a line until a call may start. Returns `None` if it cannot meet its deadline.
     #[compiled_once(?Send)]
-    pub async fn wait(self: Rc<Self>, line: u64, work: Work, watch: &Watch) -> Option<Started> {
+    pub async fn wait(
+        self: Rc<Self>,
+        line: u64,
+        work: Work,
+        timer: &DeadlineTimer,
+    ) -> Option<Started> {
         let (sender, receiver) = oneshot::channel();
         self.lines.borrow_mut().push(line, Waiter { work, sender });
         self.start_waiters();
@@ -176,7 +181,7 @@ impl Window {
             spawn(self.clone().watch_for_stuck_calls());
         }
         let left = work.deadline.since(now());
-        watch.until(now() + left.saturating_sub(left / REFUSAL_PART), receiver).await?.ok()
+        timer.until(now() + left.saturating_sub(left / REFUSAL_PART), receiver).await?.ok()
     }
 
     /// Notes the end of a call whose latency says nothing about the core's load, such as one that

@@ -121,7 +121,7 @@ impl Cluster {
         call: &C,
     ) -> Result<C::Answer, Error> {
         let connection = self.store_connection(store).await.map_err(Error::Failed)?;
-        let info = self.known.watch.until(now() + INFO_MAX, connection.ask(call)).await;
+        let info = self.known.timer.until(now() + INFO_MAX, connection.ask(call)).await;
         info.unwrap_or(Err(ClientError::TimedOut(INFO_MAX))).map_err(Error::Failed)
     }
 

@@ -38,7 +38,7 @@ impl Cluster {
             _ if self.must_tell_timeout(connection, retry) => {
                 connection.with_timeout(time_for_store(retry.deadline)).call(request).await
             }
-            Some(place) => place.call(connection, request, &self.known.watch).await,
+            Some(place) => place.call(connection, request, &self.known.timer).await,
             None => connection.call_shared(request).await,
         };
         self.at_leader(entry, request.call.is_write(), retry, call).await
@@ -199,7 +199,7 @@ impl Cluster {
         let mut doubt_at = retry.doubt_at(begun);
         loop {
             let answers = entry.answers();
-            if let Some(answer) = self.known.watch.until(doubt_at, call.as_mut()).await {
+            if let Some(answer) = self.known.timer.until(doubt_at, call.as_mut()).await {
                 retry.answered();
                 // A connection whose rights have changed takes no call, and stays while one waits.
                 if matches!(answer, Err(ClientError::Overloaded(_) | ClientError::RightsChanged)) {
@@ -222,7 +222,7 @@ impl Cluster {
         self.pool.forget(store, address);
         notices::failover(self, store, &ClientError::TimedOut(begun.elapsed()));
         let answer = match is_write {
-            true => self.known.watch.until(retry.deadline, call).await,
+            true => self.known.timer.until(retry.deadline, call).await,
             false => None,
         };
         answer.unwrap_or_else(|| Err(ClientError::TimedOut(begun.elapsed())))

@@ -20,7 +20,7 @@ use pinion_capnp::client::scope::Scope;
 use pinion_capnp::dial::connect_any;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
 use pinion_runtime::cold::{ColdBuffer as _, join_all};
-use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
+use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, spawn};
 use pinion_security::Credentials;
 use pinion_txn::lease::record::Since;
 use pinion_types::small_map::SmallMap;
@@ -60,7 +60,7 @@ pub(crate) struct Known {
     pub(crate) given_names: RefCell<Vec<String>>,
     pub(crate) cache: RefCell<Cache>,
     pub(crate) stores: RefCell<StoreList>,
-    pub(crate) watch: Watch,
+    pub(crate) timer: DeadlineTimer,
     pub(crate) dialer: Dialer,
     /// Which core runs the transactions of a client with prefixes; see [`crate::hosted`].
     pub(crate) host_turn: Cell<Option<u64>>,
@@ -190,7 +190,7 @@ impl Cluster {
                 given_names: RefCell::default(),
                 cache: RefCell::default(),
                 stores: StoreList::new(dialer.home.clone()).into(),
-                watch: dialer.watch.clone(),
+                timer: dialer.timer.clone(),
                 dialer,
                 host_turn: Cell::default(),
                 stores_asked: Cell::default(),
@@ -396,7 +396,7 @@ impl Cluster {
         let stores = self.known.stores.borrow().stores();
         let one = async |store: StoreId| {
             let connection = self.store_connection(store).await?;
-            let answer = self.known.watch.until(now() + ASK_MAX, ask(&connection)).await;
+            let answer = self.known.timer.until(now() + ASK_MAX, ask(&connection)).await;
             answer.unwrap_or(Err(ClientError::TimedOut(ASK_MAX)))
         };
         let mut answers = Answers::default();
@@ -420,7 +420,7 @@ impl Cluster {
         for some in stores.chunks(ASKED_MAX) {
             let one = async |store: StoreId| {
                 let asked = async { ask(&self.store_connection(store).await?).await };
-                let answer = self.known.watch.until(now() + ASK_MAX, asked).await;
+                let answer = self.known.timer.until(now() + ASK_MAX, asked).await;
                 (store, answer.unwrap_or(Err(ClientError::TimedOut(ASK_MAX))))
             };
             let asked = stream::iter(some).map(|store| one(*store));
@@ -443,7 +443,7 @@ impl Cluster {
     ) -> Option<(StoreId, T)> {
         let store = self.known.dialer.home.as_ref().filter(|home| home.routes.is_some())?.place.0;
         let asked = async { ask(&self.store_connection(store).await?).await };
-        Some((store, self.known.watch.until(now() + ASK_MAX, asked).await?.ok()?))
+        Some((store, self.known.timer.until(now() + ASK_MAX, asked).await?.ok()?))
     }
 
     /// Asks for the list of stores, unless that was done just now.
@@ -484,7 +484,7 @@ impl Cluster {
             let asked =
                 pin!(async { attempt::regions_of(&cluster.store_connection(store).await?).await });
             let asked = scope.run(asked);
-            let regions = cluster.known.watch.until(now() + ASK_MAX, asked).await;
+            let regions = cluster.known.timer.until(now() + ASK_MAX, asked).await;
             if let Some(Ok(regions)) = regions {
                 cluster.known.stores.borrow_mut().note_cores(store, &regions);
             }

@@ -247,7 +247,7 @@ impl Prober {
             if !self.has_waiters() || self.cluster.known.silent_stores.is_cut_off() {
                 return Outcome::Released;
             }
-            let answer = self.cluster.known.watch.until(now() + ASK_MAX, self.probe(store)).await;
+            let answer = self.cluster.known.timer.until(now() + ASK_MAX, self.probe(store)).await;
             if let Some(Err(ClientError::Denied(_) | ClientError::Unimplemented(_))) = answer {
                 self.search.is_blind.set(true);
             }

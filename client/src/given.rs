@@ -19,7 +19,7 @@ impl Cluster {
     #[compiled_once(?Send)]
     pub(crate) async fn learn_stores_from_given(&self) {
         let names: Vec<String> = self.known.given_names.borrow().clone();
-        let look_up = |name| self.known.watch.until(now() + ASK_MAX, net::resolve(name));
+        let look_up = |name| self.known.timer.until(now() + ASK_MAX, net::resolve(name));
         let found = join_all(names.iter().map(String::as_str).map(look_up)).await;
         let mut addresses: SmallSet<SocketAddr> = self.known.given.iter().copied().collect();
         addresses.extend(found.into_iter().flatten().flatten().flatten());
@@ -36,7 +36,7 @@ impl Cluster {
             }
             Some((info, connection.ask(&admin::Stores).await.ok()?))
         };
-        let (info, records) = self.known.watch.until(now() + ASK_MAX, ask).await??;
+        let (info, records) = self.known.timer.until(now() + ASK_MAX, ask).await??;
         let mut stores = self.known.stores.borrow_mut();
         stores.note_itself(&info, address);
         for record in records {

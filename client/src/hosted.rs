@@ -73,7 +73,7 @@ impl Cluster {
         if time.is_zero() {
             return Err(again(ClientError::TimedOut(retry.timeout)));
         }
-        let answer = self.known.watch.until(until + GRACE, call(connection, time)).await;
+        let answer = self.known.timer.until(until + GRACE, call(connection, time)).await;
         let answer = answer.unwrap_or_else(|| {
             self.pool.forget(store, address);
             Err(ClientError::TimedOut(time))

@@ -90,7 +90,7 @@ impl Cluster {
                 is_sent = true;
                 connection.ask(&call).await
             };
-            let answer = self.known.watch.until(retry.deadline, asked).await;
+            let answer = self.known.timer.until(retry.deadline, asked).await;
             match answer.unwrap_or(Err(ClientError::TimedOut(retry.timeout))) {
                 Ok(info) => return Ok(info),
                 Err(busy @ ClientError::Refused(Refusal::ServerBusy { .. })) => {

@@ -11,7 +11,7 @@ use pinion_capnp::admin;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo};
-use pinion_runtime::{Watch, compiled_once, now, spawn};
+use pinion_runtime::{DeadlineTimer, compiled_once, now, spawn};
 use pinion_security::{Credentials, Prefixes, Rights};
 use pinion_types::StoreId;
 use std::cell::{Cell, Ref, RefCell};
@@ -53,7 +53,7 @@ pub(crate) struct Dialer {
     pub(crate) identity: Rc<RefCell<Option<Identity>>>,
     /// Whether stores run the client's transactions and watches.
     pub(crate) is_confined: Rc<Cell<bool>>,
-    pub(crate) watch: Watch,
+    pub(crate) timer: DeadlineTimer,
     pub(crate) home: Option<Home>,
     pub(crate) other_store: OtherStore,
 }
@@ -195,7 +195,7 @@ pub(crate) async fn connect(
         }
     };
     let late = || Err(ClientError::Io(format!("no answer within {timeout:?}")));
-    dialer.watch.until(begun + timeout, connecting).await.unwrap_or_else(late)
+    dialer.timer.until(begun + timeout, connecting).await.unwrap_or_else(late)
 }
 
 /// Connects to a store, and to no other one that may listen there by now.

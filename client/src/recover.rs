@@ -117,7 +117,7 @@ impl Cluster {
             let call = AskStandings { cluster: self.id(), to: store, regions };
             Ok((connection.ask(&call).await?, damaged))
         };
-        let answer = self.known.watch.until(now() + LIST_MAX, asked).await;
+        let answer = self.known.timer.until(now() + LIST_MAX, asked).await;
         answer.unwrap_or(Err(ClientError::TimedOut(LIST_MAX)))
     }
 
@@ -204,7 +204,7 @@ impl Cluster {
                 connection.check_is_store(step.to)?;
                 connection.with_timeout(LIST_MAX).ask(&step).await
             };
-            match self.known.watch.until(now() + LIST_MAX, asked).await {
+            match self.known.timer.until(now() + LIST_MAX, asked).await {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(error)) => last = error,
                 None => last = ClientError::TimedOut(LIST_MAX),

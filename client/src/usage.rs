@@ -82,7 +82,7 @@ impl Cluster {
             None => self.ask_around(probe, |_| true).await?.remove(0).0,
         };
         let connection = self.store_connection(store).await?;
-        let answer = self.known.watch.until(deadline, connection.ask(call)).await;
+        let answer = self.known.timer.until(deadline, connection.ask(call)).await;
         let report = answer.unwrap_or(Err(ClientError::TimedOut(self.options.call_timeout)))?;
         match report.ranges.len() == call.ranges.len() {
             true => Ok(report),

@@ -119,7 +119,7 @@ impl Cluster {
                     .wait(
                         entry.region.id.0,
                         Work { deadline: retry.deadline, trips: beginning.trips() },
-                        &self.known.watch,
+                        &self.known.timer,
                     )
                     .await
             }

@@ -99,7 +99,7 @@ impl Tree {
     /// Drops the cached debt after one of its conditions has changed.
     pub(crate) fn forget_debt(&self) {
         self.version().debt.set(None);
-        self.0.files.watch.notify();
+        self.0.files.notifier.notify();
     }
 
     /// Does one compaction, the most urgent; `false` when none is due.

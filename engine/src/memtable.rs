@@ -43,7 +43,7 @@ use self::node::Access;
 use self::tombstones::TombstoneHistory;
 use crate::batch::{BatchView, Operation};
 use crate::table::{EntryKind, EntryRef, Found, Value};
-use crate::tree::Watch;
+use crate::tree::ChangeNotifier;
 use pinion_types::{ColumnFamily, LogIndex, Term};
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
@@ -93,12 +93,16 @@ pub(crate) struct Memtable {
     last_range_deletion: Cell<u64>,
     last_usage: [Cell<Option<Box<usage::LastUsage>>>; ColumnFamily::ALL.len()],
     /// Is told when `allocated_bytes` changes.
-    watch: Rc<Watch>,
+    notifier: Rc<ChangeNotifier>,
 }
 
 impl Memtable {
     /// A memtable without entries. `applied` and `last_sequence` are those of the tree so far.
-    pub(crate) fn new(applied: (LogIndex, Term), last_sequence: u64, watch: &Rc<Watch>) -> Self {
+    pub(crate) fn new(
+        applied: (LogIndex, Term),
+        last_sequence: u64,
+        notifier: &Rc<ChangeNotifier>,
+    ) -> Self {
         Self {
             applied: Cell::new(applied),
             last_sequence: Cell::new(last_sequence),
@@ -107,7 +111,7 @@ impl Memtable {
             families: Default::default(),
             last_range_deletion: Cell::new(0),
             last_usage: Default::default(),
-            watch: watch.clone(),
+            notifier: notifier.clone(),
         }
     }
 
@@ -309,7 +313,7 @@ impl Memtable {
     fn count_bytes(&self) {
         let bytes = self.families.iter().map(|family| family.borrow().allocated_bytes()).sum();
         if self.allocated_bytes.replace(bytes) != bytes {
-            self.watch.notify();
+            self.notifier.notify();
         }
     }
 }

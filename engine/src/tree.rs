@@ -33,6 +33,7 @@ mod many;
 mod merge;
 mod merging;
 mod mutex;
+mod notifier;
 mod options;
 mod reads;
 mod repair;
@@ -45,7 +46,6 @@ mod stopped;
 mod usage;
 mod version;
 mod waste;
-mod watch;
 
 pub use self::cold::{HeldBlocks, Miss, Probe, SmallRead};
 pub use self::garbage::{CompactionFilter, Verdict, Watermarks};
@@ -61,13 +61,13 @@ pub(crate) use self::files::Files;
 use self::gaps::{GapFinder, KeyGaps};
 pub(crate) use self::merging::Merging;
 pub(crate) use self::mutex::TaskMutex;
+pub(crate) use self::notifier::{ChangeNotifier, Changed};
 use self::reads::Reads;
 pub(crate) use self::repair::Replacements;
 use self::row_owners::RowOwners;
 pub(crate) use self::source::{Direction, Source, TablesSource};
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
 pub(crate) use self::waste::{Activity, Occasion, Waste};
-pub(crate) use self::watch::{Changed, Watch};
 use pinion_runtime::compiled_once;
 
 use crate::Error;
@@ -224,7 +224,7 @@ impl Tree {
     ) -> Result<Self, Error> {
         let version = Version::open(&state, &files.directory(), &env.cache, &files).await?;
         let is_damaged = version.tables().any(|table| table.table.is_damaged());
-        let active = Rc::new(Memtable::new(state.applied(), state.last_sequence, &files.watch));
+        let active = Rc::new(Memtable::new(state.applied(), state.last_sequence, &files.notifier));
         let view = View { active, rotated: Vec::new(), version: Rc::new(version) };
         Ok(Self(Rc::new(Inner {
             active: RefCell::new(view.active.clone()),
@@ -354,7 +354,7 @@ impl Tree {
         let version = self.0.view.borrow().version.clone();
         let is_damaged = version.tables().any(|table| table.table.is_damaged());
         self.0.is_damaged.set(is_damaged);
-        self.0.files.watch.notify();
+        self.0.files.notifier.notify();
         is_damaged
     }
 
@@ -406,7 +406,7 @@ impl Tree {
             }
         }
         let sequence = self.last_sequence().max(state.last_sequence);
-        let active = Rc::new(Memtable::new(state.applied(), sequence, &self.0.files.watch));
+        let active = Rc::new(Memtable::new(state.applied(), sequence, &self.0.files.notifier));
         self.set_view(View { active, rotated: Vec::new(), version });
         *self.0.state.borrow_mut() = state;
         self.0.estimated.is_far_off.set(true);
@@ -471,7 +471,7 @@ impl Tree {
         self.0.next_garbage.set(view.version.next_garbage);
         *self.0.view.borrow_mut() = Rc::new(view);
         self.outdate_waste();
-        self.0.files.watch.notify();
+        self.0.files.notifier.notify();
     }
 
     pub(crate) fn version(&self) -> Rc<Version> {

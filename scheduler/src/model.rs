@@ -4,7 +4,7 @@ use crate::operator::{OperatorResult, Step};
 use crate::placement::{Placement, StepKind};
 use crate::settings::Settings;
 use crate::view::{
-    ClusterView, Digest, Heard, Heartbeat, RegionReport, StoreConfig, StoreState, StoreStatus,
+    ClusterView, Digest, Heartbeat, NextReport, RegionReport, StoreConfig, StoreState, StoreStatus,
 };
 use pinion_types::{
     Epoch, Peer, PeerChangeKind, PeerId, PeerRole, Region, RegionId, StoreId, Term,
@@ -119,7 +119,11 @@ impl Model {
                 digest,
                 ..Heartbeat::default()
             };
-            assert_eq!(self.view.hear(heartbeat, self.now), Ok(Heard::GoOn), "store {store}");
+            assert_eq!(
+                self.view.hear(heartbeat, self.now),
+                Ok(NextReport::Changes),
+                "store {store}"
+            );
         }
     }
 

@@ -25,6 +25,7 @@ mod backend;
 mod boxed;
 pub mod cold;
 mod copy;
+mod deadline_timer;
 mod dispatch;
 mod event_loop;
 pub mod executor;
@@ -48,7 +49,6 @@ pub mod time;
 #[cfg(glommio)]
 mod uring;
 pub mod usage;
-mod watch;
 
 pub use allocator::CoreCached;
 /// `#[compiled_once(?Send)]` makes a private `async fn` return a boxed `dyn Future`.
@@ -61,6 +61,7 @@ pub use async_recursion::async_recursion as compiled_once;
 pub use backend::io_backend;
 pub use boxed::boxed;
 pub use copy::{SharedCopy, shared_copy};
+pub use deadline_timer::DeadlineTimer;
 pub use pipeline::pipeline;
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
@@ -70,4 +71,3 @@ pub use task::{
     spawn, spawn_in, yield_now,
 };
 pub use time::{Instant, now, pause, processor_time, sleep, wall_clock};
-pub use watch::Watch;

@@ -107,7 +107,7 @@ fn aligned(begun: Instant, duration: Duration) -> Duration {
 }
 
 /// Returns the future's result, or `None` if it takes longer than `duration`. The future is dropped
-/// then. Each call has a timer of its own; [`crate::Watch`] is cheaper for many calls.
+/// then. Each call has a timer of its own; [`crate::DeadlineTimer`] is cheaper for many calls.
 pub async fn timeout<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
     let (mut future, mut timer) = (pin!(future), pin!(sleep(duration)));
     std::future::poll_fn(|context| match future.as_mut().poll(context) {

@@ -31,7 +31,7 @@ pub enum Event {
 /// A line of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Entry {
+pub struct AuditEntry {
     /// When it has happened, since the Unix epoch.
     pub time: Duration,
     /// What has happened.
@@ -46,7 +46,7 @@ pub struct Entry {
 
 /// A store's queue of entries.
 pub struct Audit {
-    queue: (flume::Sender<Entry>, flume::Receiver<Entry>),
+    queue: (flume::Sender<AuditEntry>, flume::Receiver<AuditEntry>),
     budgets: [Budget; Event::ALL.len()],
 }
 
@@ -84,7 +84,7 @@ impl Audit {
         let is_queued = budget.spent.fetch_add(1, Relaxed) < PER_SECOND_MAX && {
             let detail = detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)].to_owned();
             let (time, who) = (pinion_runtime::wall_clock(), who.to_owned());
-            self.queue.0.try_send(Entry { time, event, who, address, detail }).is_ok()
+            self.queue.0.try_send(AuditEntry { time, event, who, address, detail }).is_ok()
         };
         if !is_queued {
             budget.dropped.fetch_add(1, Relaxed);
@@ -92,7 +92,7 @@ impl Audit {
     }
 
     /// The entries, for their writer.
-    pub fn entries(&self) -> &flume::Receiver<Entry> {
+    pub fn entries(&self) -> &flume::Receiver<AuditEntry> {
         &self.queue.1
     }
 

@@ -5,7 +5,7 @@
 
 use crate::audit::Audit;
 use crate::rates::Rates;
-use crate::removals::Entry;
+use crate::removals::RevocationKind;
 use crate::tls::explain;
 use crate::{Certificate, Credentials, Digest, Error, Kind, Mode, Prefixes, Rights, Secret};
 use crate::{ExceededQuotas, ShutOut, Subject, Table, UserLimit, simulated, utc};
@@ -201,7 +201,10 @@ impl Gate {
         if let Some(table) = table {
             self.0.exceeded.set(&table);
             // Users are served only by a confirmed table, so their removals need no file.
-            let keys = table.revoked.iter().filter(|entry| Entry::of(entry) == Entry::Key);
+            let keys = table
+                .revoked
+                .iter()
+                .filter(|entry| RevocationKind::of(entry) == RevocationKind::Key);
             self.shut_out(&ShutOut { keys: keys.copied().collect(), ..ShutOut::default() });
             self.0.rates.update(&table, now());
             self.0.table.store(Arc::new(table));

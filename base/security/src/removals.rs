@@ -37,7 +37,7 @@ type Word = [u8; 8];
 
 /// What an entry of [`Table::revoked`] stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entry {
+pub enum RevocationKind {
     /// A key whose certificates are refused.
     Key,
     /// The removal of a user.
@@ -55,7 +55,7 @@ struct Removal {
     time_ms: u64,
 }
 
-impl Entry {
+impl RevocationKind {
     /// The kind of an entry.
     pub fn of(entry: &Digest) -> Self {
         match Removal::decode(entry) {

@@ -3,7 +3,7 @@
 use super::{Client, block_on};
 use crate::{Cluster, Credentials, Error, Options, Refusal};
 use futures_util::future::join_all;
-use pinion_runtime::{Watch, net, now, sleep};
+use pinion_runtime::{DeadlineTimer, net, now, sleep};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -146,8 +146,8 @@ pub(super) async fn addresses(
     stores: &[String],
     time_max: Duration,
 ) -> Result<Vec<SocketAddr>, Error> {
-    let (watch, deadline) = (Watch::default(), now() + time_max);
-    let lookups = join_all(stores.iter().map(|name| watch.until(deadline, look_up(name)))).await;
+    let (timer, deadline) = (DeadlineTimer::default(), now() + time_max);
+    let lookups = join_all(stores.iter().map(|name| timer.until(deadline, look_up(name)))).await;
     let (mut addresses, mut failed) = (Vec::new(), None);
     for (name, lookup) in stores.iter().zip(lookups) {
         match lookup.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {

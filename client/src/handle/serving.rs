@@ -101,7 +101,7 @@ async fn start_list(mut list: List, running: &Rc<Running>) {
         let free: usize = match list.deadline {
             None => running.free_places().await,
             Some(Deadline { at, .. }) => {
-                let free = cluster.known.watch.until(at, running.free_places()).await;
+                let free = cluster.known.timer.until(at, running.free_places()).await;
                 free.unwrap_or(0)
             }
         };

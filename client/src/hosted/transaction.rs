@@ -13,7 +13,7 @@ use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Step, message_bytes};
 use pinion_capnp::txn::{Failure, Found, LeasedEdit, ScanKeys};
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
+use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, spawn};
 use pinion_txn::Key;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ const SIGN_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Hosted {
     remote: RemoteTransaction,
     connection: Connection,
-    watch: Watch,
+    timer: DeadlineTimer,
     /// Dropping it ends the task that gives signs of life.
     signs: OnceCell<oneshot::Sender<()>>,
     /// Whether its errors name the user's limit. A caller with a loop of its own may look for
@@ -46,15 +46,15 @@ impl Hosted {
     /// Begins a transaction without waiting for the store.
     pub(crate) fn open(
         (connection, host): (&Connection, &RemoteHost),
-        watch: &Watch,
+        timer: &DeadlineTimer,
         mut options: Begin,
     ) -> Result<Self, ClientError> {
         options.has_signs_of_life = true;
-        let (remote, connection, watch) = (host.begin(options)?, connection.clone(), watch.clone());
+        let (remote, connection, timer) = (host.begin(options)?, connection.clone(), timer.clone());
         let hosted = Self {
             remote,
             connection,
-            watch,
+            timer,
             signs: OnceCell::new(),
             names_limit: false,
             checked: RefCell::default(),
@@ -79,7 +79,7 @@ impl Hosted {
             let mut begin = Begin::within(deadline.map_or(LIFE_MAX, time_for_store).min(LIFE_MAX));
             begin.is_strict = options.strict;
             let mut hosted =
-                Self::open((&connection, &connection.host().await?), &cluster.known.watch, begin)?;
+                Self::open((&connection, &connection.host().await?), &cluster.known.timer, begin)?;
             hosted.names_limit = deadline.is_some();
             let answer = flatten(hosted.remote.call(&Step::Get(Vec::new())).await)?;
             Ok((hosted, answer))
@@ -175,11 +175,11 @@ impl Hosted {
         let write = |part| self.remote.call(&Step::EditLeased(part, String::new()));
         let mut both =
             pin!(join(join_all(parts(edits).into_iter().map(write)), self.remote.call(step)));
-        let mut answers = self.watch.until(deadline.min(now() + SIGN_EVERY), both.as_mut()).await;
+        let mut answers = self.timer.until(deadline.min(now() + SIGN_EVERY), both.as_mut()).await;
         if answers.is_none() {
             // A commit may be waiting in line.
             self.give_signs_of_life();
-            answers = self.watch.until(deadline, both).await;
+            answers = self.timer.until(deadline, both).await;
         }
         let (writes, answer) =
             answers.unwrap_or((Vec::new(), Err(ClientError::TimedOut(retry.timeout))));
@@ -191,10 +191,10 @@ impl Hosted {
     fn give_signs_of_life(&self) {
         self.signs.get_or_init(|| {
             let (is_open, mut ended) = oneshot::channel();
-            let (connection, watch) = (self.connection.clone(), self.watch.clone());
+            let (connection, timer) = (self.connection.clone(), self.timer.clone());
             drop(spawn(async move {
-                while watch.until(now() + SIGN_EVERY, &mut ended).await.is_none() {
-                    watch.until(now() + GRACE, connection.message_bytes_max()).await;
+                while timer.until(now() + SIGN_EVERY, &mut ended).await.is_none() {
+                    timer.until(now() + GRACE, connection.message_bytes_max()).await;
                 }
             }));
             is_open

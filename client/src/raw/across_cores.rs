@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use pinion_capnp::client::PartReply;
 use pinion_capnp::raw::Each;
 use pinion_capnp::{Client as Connection, ClientError, RawCall, RawReply, RawRequest};
-use pinion_runtime::{Instant, Watch, compiled_once, now};
+use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now};
 use pinion_types::StoreId;
 use pinion_types::small_map::SmallMap;
 use std::cell::{Cell, RefCell};
@@ -120,10 +120,10 @@ impl Place {
         &self,
         own: &Connection,
         request: &RawRequest,
-        watch: &Watch,
+        timer: &DeadlineTimer,
     ) -> Result<RawReply, ClientError> {
         let _in_flight = self.store.depth.enter(self.store.deep_calls_min());
-        let reply = match self.call_in_list(own, request, watch).await? {
+        let reply = match self.call_in_list(own, request, timer).await? {
             Some(reply) => reply,
             None => own.call_shared(request).await?,
         };
@@ -138,10 +138,10 @@ impl Place {
         &self,
         own: &Connection,
         request: &RawRequest,
-        watch: &Watch,
+        timer: &DeadlineTimer,
     ) -> Result<Option<RawReply>, ClientError> {
         let Some(list) = self.join_list(own, &request.call) else { return Ok(None) };
-        match self.wait_in(&list, request, watch).await? {
+        match self.wait_in(&list, request, timer).await? {
             PartReply::Finished(reply) => Ok(Some(reply)),
             PartReply::Unsent => Ok(None),
             unfinished => self.finish_alone(list, unfinished, own, request).await.map(Some),
@@ -184,14 +184,14 @@ impl Place {
         &self,
         list: &List,
         request: &RawRequest,
-        watch: &Watch,
+        timer: &DeadlineTimer,
     ) -> Result<PartReply, ClientError> {
         let (is_own, is_write) = (list.core == self.core, request.call.is_write());
         let part = list.connection.call_as_part(request, list.parts.clone());
         let reply = if is_own || is_write {
             part.await
         } else {
-            watch.until(list.overdue_at, part).await.unwrap_or(Ok(PartReply::Skipped))
+            timer.until(list.overdue_at, part).await.unwrap_or(Ok(PartReply::Skipped))
         };
         let is_finished = matches!(reply, Ok(PartReply::Finished(_)));
         if is_finished && !list.is_answered.replace(true) && !is_write {

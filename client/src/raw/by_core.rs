@@ -166,7 +166,7 @@ impl<'a, 'p> Round<'a, 'p> {
         ticket: Ticket,
     ) {
         let outcome =
-            self.cluster.known.watch.until(self.retry.deadline, connection.outcome(ticket));
+            self.cluster.known.timer.until(self.retry.deadline, connection.outcome(ticket));
         match outcome.await.unwrap_or(Err(ClientError::TimedOut(self.retry.timeout))) {
             Ok(()) => {}
             // Another core has skipped the part after the answer had left.

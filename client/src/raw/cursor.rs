@@ -61,8 +61,8 @@ impl RawCursor {
         let call = ReadRawCursor::new(self.opened.cursor, number, bytes_max);
         let mut retry = self.cluster.retry();
         loop {
-            let (watch, begun) = (&self.cluster.known.watch, now());
-            let answer = watch.until(retry.deadline, self.connection.ask(&call)).await;
+            let (timer, begun) = (&self.cluster.known.timer, now());
+            let answer = timer.until(retry.deadline, self.connection.ask(&call)).await;
             match answer.unwrap_or_else(|| Err(ClientError::TimedOut(begun.elapsed()))) {
                 Ok(page) => {
                     self.page = (!page.is_last).then_some(number + 1);

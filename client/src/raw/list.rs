@@ -63,7 +63,7 @@ impl Cluster {
         if let Some((entry, address)) = entry.zip(address) {
             return self.wait(&entry, store, address, true, &retry, outcome).await;
         }
-        let outcome = self.known.watch.until(deadline, outcome).await;
+        let outcome = self.known.timer.until(deadline, outcome).await;
         outcome.unwrap_or(Err(ClientError::TimedOut(retry.timeout)))
     }
 }

@@ -571,7 +571,7 @@ async fn signs_of_life(
     poll_fn(|_| if may_have_locks.get() { Poll::Ready(()) } else { Poll::Pending }).await;
     loop {
         let due = now() + HEARTBEAT_EVERY;
-        cluster.known.watch.until(due, std::future::pending::<()>()).await;
+        cluster.known.timer.until(due, std::future::pending::<()>()).await;
         let heartbeat = command::Heartbeat {
             start_ts: transaction.start_ts,
             primary: primary.clone(),

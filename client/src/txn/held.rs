@@ -42,7 +42,7 @@ impl Held {
         let every = if silence().is_some() { LISTEN_EVERY } else { RENEW_EVERY };
         drop(spawn(async move {
             let mut looked = now();
-            while cluster.known.watch.until(now() + every, &mut ended).await.is_none() {
+            while cluster.known.timer.until(now() + every, &mut ended).await.is_none() {
                 let is_heard = silence() <= Some(std::mem::replace(&mut looked, now()).elapsed());
                 if is_heard && deadline.is_none_or(|deadline| now() < deadline) {
                     let keys = keys.borrow().iter().cloned().collect();

@@ -128,7 +128,7 @@ impl Transaction {
     pub(super) async fn commit_with_leases(&self) -> Result<Timestamp, Error> {
         let Retry { deadline, timeout, .. } = self.snapshot.retry();
         let names_leases = self.leasing.is_in_use();
-        let prepared = self.snapshot.cluster().known.watch.until(deadline, self.write_records());
+        let prepared = self.snapshot.cluster().known.timer.until(deadline, self.write_records());
         let pruned = prepared.await.unwrap_or(Err(Error::timed_out(timeout)))?;
         let committed = self.try_commit().await;
         committed.map_err(|error| if names_leases { about_leases(error, &pruned) } else { error })

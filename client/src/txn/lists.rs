@@ -16,7 +16,7 @@ pub(super) use commits::{Commit, Unfinished};
 pub(super) use gets::Lone;
 pub use gets::{Failures, Read};
 
-use pinion_runtime::{Instant, Watch, now};
+use pinion_runtime::{DeadlineTimer, Instant, now};
 use pinion_types::{CoreId, StoreId};
 use std::cell::Cell;
 use std::pin::Pin;
@@ -49,12 +49,12 @@ impl<T, F: FnOnce(T)> End<T> for Cell<Option<F>> {
 /// Waits for the answer to a list. `end_late` ends the rows that are late at the given time, and
 /// returns when the next one will be. `None` if no row is left.
 async fn while_in_time<T>(
-    watch: &Watch,
+    timer: &DeadlineTimer,
     mut call: Pin<&mut impl Future<Output = T>>,
     mut end_late: impl FnMut(Instant) -> Option<Instant>,
 ) -> Option<T> {
     loop {
-        if let Some(answer) = watch.until(end_late(now())?, call.as_mut()).await {
+        if let Some(answer) = timer.until(end_late(now())?, call.as_mut()).await {
             return Some(answer);
         }
     }

@@ -97,7 +97,7 @@ impl Cluster {
         call: impl Future<Output = Result<T, E>>,
     ) -> Option<T> {
         let wait = if attempt.class == AttemptClass::Slow { SLOW_ANSWER_MAX } else { ANSWER_MAX };
-        self.known.watch.until(now() + wait, call).await?.ok()
+        self.known.timer.until(now() + wait, call).await?.ok()
     }
 }
 

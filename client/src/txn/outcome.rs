@@ -109,7 +109,7 @@ impl Cluster {
         let mut retry = Retry::until(time, now() + time);
         if !self.is_confined() {
             let outcome =
-                self.known.watch.until(retry.deadline, self.outcome_at(start_ts, key, retry));
+                self.known.timer.until(retry.deadline, self.outcome_at(start_ts, key, retry));
             return outcome.await.unwrap_or(Err(Error::timed_out(time)));
         }
         match self.single(Single::Outcome(start_ts, key), &mut retry).await {

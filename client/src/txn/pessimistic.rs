@@ -394,7 +394,7 @@ impl<'a> Waiting<'a> {
         let place = &*self.place.insert(known.lines.enter(key));
         let (mut turn, mut look) = (pin!(place.turn()), now());
         loop {
-            if let Some(turn) = known.watch.until(look, turn.as_mut()).await {
+            if let Some(turn) = known.timer.until(look, turn.as_mut()).await {
                 return Ok(Some(turn));
             }
             if !patience.lasts(self.begun, place.moved())? || now() >= self.retry.deadline {

@@ -83,7 +83,7 @@ impl Cluster {
         retry: &'a mut Retry,
     ) -> LocalBoxFuture<'a, bool> {
         Box::pin(async move {
-            let fate = self.known.watch.until(retry.deadline, self.get_past(lock, None, retry));
+            let fate = self.known.timer.until(retry.deadline, self.get_past(lock, None, retry));
             match fate.await {
                 // A dead lock may still be there, so there is a pause after it too.
                 Some(Ok(fate)) if !is_alive(fate) || now() < waits_until => {

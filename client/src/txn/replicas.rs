@@ -96,7 +96,7 @@ impl Cluster {
         let ask = async { self.connection(store, entry.region.id).await?.1.ask_txn(&call).await };
         let begun = now();
         let ends = begun + ANSWER_MAX.min(retry.deadline.since(begun) / 2);
-        match self.known.watch.until(ends, ask).await {
+        match self.known.timer.until(ends, ask).await {
             Some(Ok(Ok(answer))) => {
                 self.learn_cores(store, entry.region.id);
                 return Some(answer);

@@ -56,7 +56,7 @@ fn withdraw_later(cluster: &Cluster, start_ts: Timestamp) -> oneshot::Sender<()>
 }
 
 async fn ask(cluster: &Cluster, wait: Wait) -> Option<Vec<Timestamp>> {
-    let answer = cluster.known.watch.until(now() + ANSWER_MAX, cluster.ask_scheduler(&wait));
+    let answer = cluster.known.timer.until(now() + ANSWER_MAX, cluster.ask_scheduler(&wait));
     let Cycle(cycle) = answer.await?.ok()?;
     (!cycle.is_empty()).then_some(cycle)
 }

@@ -78,7 +78,7 @@ impl Cluster {
                 resolved.update(|count| count + usize::from(is_resolved));
             }
         };
-        self.known.watch.until(deadline, sweep).await;
+        self.known.timer.until(deadline, sweep).await;
         if resolved.get() < TRANSACTIONS_AT_ONCE && now() + SWEEP_TIME_MAX / 4 >= deadline {
             retry.sweeps.single = LOCKS_AFTER_DELAY;
         }

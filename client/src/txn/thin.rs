@@ -11,7 +11,7 @@ use pinion_capnp::client::RemoteHost;
 use pinion_capnp::txn::LeasedEdit;
 use pinion_capnp::txn::hosted::{Begin, Reply, Single, Step};
 use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
-use pinion_runtime::{Watch, now};
+use pinion_runtime::{DeadlineTimer, now};
 use pinion_txn::compute::{Edit, Operation};
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::Timestamp;
@@ -26,7 +26,7 @@ use std::time::Duration;
 pub struct ThinClient {
     connection: Connection,
     host: RemoteHost,
-    watch: Watch,
+    timer: DeadlineTimer,
     timeout: Duration,
 }
 
@@ -63,16 +63,16 @@ impl ThinClient {
         timeout: Duration,
         credentials: &Credentials,
     ) -> Result<Self, Error> {
-        let watch = Watch::default();
+        let timer = DeadlineTimer::default();
         let connect = async {
             let connection = Connection::connect_with(address, credentials).await?;
             // Only error messages need the answer.
             if let Ok(info) = connection.ask(&Info).await {
                 connection.name_store(&info);
             }
-            Ok(Self { host: connection.host().await?, connection, watch: watch.clone(), timeout })
+            Ok(Self { host: connection.host().await?, connection, timer: timer.clone(), timeout })
         };
-        let connected = watch.until(now() + timeout, connect).await;
+        let connected = timer.until(now() + timeout, connect).await;
         let connected = connected.unwrap_or(Err(ClientError::TimedOut(timeout)));
         connected.map_err(|last| Error::Unreachable { addresses: vec![address], last })
     }
@@ -100,7 +100,7 @@ impl ThinClient {
     ) -> Result<ThinTransaction<'_>, Error> {
         let mut options = Begin::within(self.timeout);
         choose(&mut options);
-        let hosted = Hosted::open((&self.connection, &self.host), &self.watch, options)
+        let hosted = Hosted::open((&self.connection, &self.host), &self.timer, options)
             .map_err(Error::Failed)?;
         Ok(ThinTransaction {
             client: self,
@@ -119,7 +119,7 @@ impl ThinClient {
         if self.connection.is_closed() {
             return Err(Error::Failed(ClientError::Closed("the call was not sent".to_owned())));
         }
-        let answer = self.watch.until(now() + self.timeout, call).await;
+        let answer = self.timer.until(now() + self.timeout, call).await;
         answer.unwrap_or(Err(ClientError::TimedOut(self.timeout))).map_err(|error| match error {
             last @ ClientError::TimedOut(after) if !is_write => Error::TimedOut { after, last },
             error => Error::from_sent(error, is_write),

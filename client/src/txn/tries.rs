@@ -167,7 +167,7 @@ impl Cluster {
                 Some(first) => Some(Ok(*first)),
                 None => {
                     let beginning = self.begin_until(options.clone(), Some(retry.deadline));
-                    self.known.watch.until(retry.deadline, beginning).await
+                    self.known.timer.until(retry.deadline, beginning).await
                 }
             };
             let transaction = begun.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));

@@ -79,7 +79,7 @@ impl Needs {
             };
         }
         if let Some(tree) = tree {
-            tree.0.files.watch.arm(id, self.changed.clone());
+            tree.0.files.notifier.arm(id, self.changed.clone());
         }
     }
 }

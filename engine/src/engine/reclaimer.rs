@@ -103,7 +103,7 @@ impl ReclaimPass {
         let (_busy, tree) = (region.occupy(), &region.tree);
         // Any change from here on, our own too, brings another examination.
         tree.0.estimated.is_current.set(true);
-        tree.0.files.watch.notify();
+        tree.0.files.notifier.notify();
         if tree.is_damaged() {
             return;
         }

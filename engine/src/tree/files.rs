@@ -1,7 +1,7 @@
 //! A tree's files: their numbers, and those that are to be removed.
 
 use super::Tree;
-use super::watch::Watch;
+use super::notifier::ChangeNotifier;
 use crate::Error;
 use crate::linker::UNFINISHED_COPY;
 use crate::manifest::{TableRef, TreeState, table_file_name, table_file_number};
@@ -21,8 +21,8 @@ pub(crate) struct Files {
     obsolete: RefCell<VecDeque<u64>>,
     /// The files are somebody else's, or nobody knows whose.
     given_up: Cell<bool>,
-    /// The tree's watch. It is here because a table becomes obsolete when its last reader ends.
-    pub(crate) watch: Rc<Watch>,
+    /// The tree's notifier. It is here because a table becomes obsolete when its last reader ends.
+    pub(crate) notifier: Rc<ChangeNotifier>,
 }
 
 impl Files {
@@ -32,7 +32,7 @@ impl Files {
             next: Cell::new(next),
             obsolete: RefCell::default(),
             given_up: Cell::new(false),
-            watch: Rc::default(),
+            notifier: Rc::default(),
         }
     }
 
@@ -49,7 +49,7 @@ impl Files {
     pub(crate) fn give_up(&self) {
         self.given_up.set(true);
         self.obsolete.take();
-        self.watch.notify();
+        self.notifier.notify();
     }
 
     pub(crate) fn path(&self, file: u64) -> PathBuf {
@@ -76,7 +76,7 @@ impl Files {
     pub(crate) fn add_obsolete(&self, file: u64) {
         if !self.given_up.get() {
             self.obsolete.borrow_mut().push_back(file);
-            self.watch.notify();
+            self.notifier.notify();
         }
     }
 
@@ -103,7 +103,7 @@ impl Files {
     #[compiled_once(?Send)]
     pub(crate) async fn purge_next(&self) -> Result<(), Error> {
         let Some(file) = self.obsolete.borrow_mut().pop_front() else { return Ok(()) };
-        self.watch.notify();
+        self.notifier.notify();
         let path = self.path(file);
         match fs::remove_large_file(&path).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

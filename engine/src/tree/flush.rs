@@ -27,7 +27,7 @@ impl Tree {
             return;
         }
         let active =
-            Rc::new(Memtable::new(self.applied(), self.last_sequence(), &self.0.files.watch));
+            Rc::new(Memtable::new(self.applied(), self.last_sequence(), &self.0.files.notifier));
         let rotated = std::iter::once(&view.active).chain(&view.rotated).cloned().collect();
         self.set_view(View { active, rotated, version: view.version.clone() });
     }

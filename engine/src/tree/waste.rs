@@ -176,7 +176,7 @@ impl Tree {
     #[inline]
     pub(crate) fn outdate_waste(&self) {
         if self.0.estimated.is_current.replace(false) {
-            self.0.files.watch.notify();
+            self.0.files.notifier.notify();
         }
     }
 

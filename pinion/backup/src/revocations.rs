@@ -10,7 +10,7 @@ use crate::reader::Reader;
 use crate::retry::patiently;
 use crate::{Destination, Error, Event, FormatError};
 use pinion_client::{Cluster, Error as ClientError};
-use pinion_security::removals::Entry;
+use pinion_security::removals::RevocationKind;
 use pinion_security::table::Change;
 use pinion_security::{Digest, Table};
 use pinion_types::Timestamp;
@@ -49,7 +49,7 @@ impl Revocations {
 
     /// Adds all but the floor. Exceptions come first, so that no admitted key is refused meanwhile.
     pub(crate) async fn add(&self, cluster: &Cluster) -> Result<(), Error> {
-        for kind in [Entry::Exception, Entry::Key, Entry::Removal] {
+        for kind in [RevocationKind::Exception, RevocationKind::Key, RevocationKind::Removal] {
             self.add_kind(cluster, kind).await?;
         }
         Ok(())
@@ -58,11 +58,11 @@ impl Revocations {
     /// Adds the floor. It must follow the restored users, or it would take them for new ones, and
     /// refuse their certificates.
     pub(crate) async fn add_floor(&self, cluster: &Cluster) -> Result<(), Error> {
-        self.add_kind(cluster, Entry::Floor).await
+        self.add_kind(cluster, RevocationKind::Floor).await
     }
 
-    async fn add_kind(&self, cluster: &Cluster, kind: Entry) -> Result<(), Error> {
-        for entry in self.0.iter().filter(|entry| Entry::of(entry) == kind) {
+    async fn add_kind(&self, cluster: &Cluster, kind: RevocationKind) -> Result<(), Error> {
+        for entry in self.0.iter().filter(|entry| RevocationKind::of(entry) == kind) {
             change(cluster, Change::Revoke(*entry)).await?;
         }
         Ok(())

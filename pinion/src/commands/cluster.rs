@@ -16,7 +16,7 @@ use pinion_console::table::Table;
 use pinion_console::text::{Notation, named};
 use pinion_console::{exit, text};
 use pinion_runtime::time;
-use pinion_runtime::{Instant, Watch};
+use pinion_runtime::{DeadlineTimer, Instant};
 use pinion_store::health::Seen;
 use pinion_types::PeerRole;
 use pinion_types::key::Zone;
@@ -252,7 +252,7 @@ impl Call {
     async fn briefly<T, E>(&self, answer: impl Future<Output = Result<T, E>>) -> Option<T> {
         let end = pinion_runtime::now() + OPTIONAL_MAX;
         let end = self.deadline.map_or(end, |deadline| deadline.min(end));
-        Watch::default().until(end, Box::pin(answer)).await?.ok()
+        DeadlineTimer::default().until(end, Box::pin(answer)).await?.ok()
     }
 
     async fn stores(&self) -> anyhow::Result<()> {

@@ -3,7 +3,7 @@
 //! Steps travel in answers, and their results in heartbeats. So the scheduler asks the stores that
 //! take part in an operator to hurry: for a moment they report many times a second.
 
-use super::{ClusterView, Condition, Heard, Heartbeat, HeartbeatReply};
+use super::{ClusterView, Condition, Heartbeat, HeartbeatReply, NextReport};
 use crate::load::{LoadReport, SplitPolicy};
 use pinion_types::StoreId;
 use std::time::Duration;
@@ -49,10 +49,15 @@ impl From<HeartbeatReply> for Directions {
 
 impl ClusterView {
     /// The answer to a store's report.
-    pub fn directions_for(&self, store: StoreId, heard: Heard, now: Duration) -> Directions {
+    pub fn directions_for(
+        &self,
+        store: StoreId,
+        next_report: NextReport,
+        now: Duration,
+    ) -> Directions {
         let (steps, slow_call_after) = (self.steps_for(store), self.settings.slow_call_after);
         Directions {
-            reply: HeartbeatReply { heard, steps, slow_call_after },
+            reply: HeartbeatReply { next_report, steps, slow_call_after },
             is_hurried: self.stores.get(&store).is_some_and(|there| now < there.hurries_until),
             policy: self.split_policy(store),
             down: self

@@ -70,20 +70,20 @@ impl Heartbeat {
     }
 }
 
-/// What the store has to do next.
+/// The kind of report that the store must send next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
-    /// Go on with what changes.
-    GoOn,
-    /// Tell all regions again: something was lost.
-    TellAll,
+pub enum NextReport {
+    /// Only the regions that have changed.
+    Changes,
+    /// All regions, because a report was lost.
+    Full,
 }
 
 /// The answer to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
-    /// What to tell next.
-    pub heard: Heard,
+    /// The kind of the store's next report.
+    pub next_report: NextReport,
     /// What to do with the regions that the store leads.
     pub steps: Vec<Step>,
     /// The store logs calls that take longer; none if this is 0.
@@ -170,7 +170,7 @@ impl ClusterView {
         &mut self,
         mut heartbeat: Heartbeat,
         now: Duration,
-    ) -> Result<Heard, HeartbeatError> {
+    ) -> Result<NextReport, HeartbeatError> {
         let id = heartbeat.store;
         let store = self.stores.get(&id).ok_or(HeartbeatError::Unknown(id))?;
         if store.config.state == StoreState::Removed {
@@ -182,16 +182,16 @@ impl ClusterView {
             self.store_reported(id, std::mem::take(&mut heartbeat.status), now);
         }
         if !follows {
-            return Ok(Heard::TellAll);
+            return Ok(NextReport::Full);
         }
         let count = heartbeat.regions.len();
         self.take_regions(&mut heartbeat, count, now);
         let store = self.stores.get_mut(&id).expect("it was there");
         if heartbeat.has_more {
-            return Ok(Heard::GoOn);
+            return Ok(NextReport::Changes);
         }
         store.has_told_all = store.digest == heartbeat.digest;
-        Ok(if store.has_told_all { Heard::GoOn } else { Heard::TellAll })
+        Ok(if store.has_told_all { NextReport::Changes } else { NextReport::Full })
     }
 
     /// Takes the regions that the store no longer leads out of a heartbeat, and `count` reports.

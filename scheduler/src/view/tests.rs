@@ -235,23 +235,23 @@ fn after_a_lost_heartbeat_a_store_tells_everything() {
     let mut view = view();
     let region = report(1, ("", ""), epoch(1, 1), &[1]);
     let hear = |view: &mut ClusterView, heartbeat| view.hear(heartbeat, Duration::ZERO);
-    assert_eq!(hear(&mut view, heartbeat(1, 8, 0, vec![region.clone()])), Ok(Heard::GoOn));
+    assert_eq!(hear(&mut view, heartbeat(1, 8, 0, vec![region.clone()])), Ok(NextReport::Changes));
     let quiet = |sequence, previous| {
         let same = heartbeat(1, sequence, previous, vec![region.clone()]);
         Heartbeat { regions: Vec::new(), ..same }
     };
-    assert_eq!(hear(&mut view, quiet(9, 8)), Ok(Heard::GoOn));
+    assert_eq!(hear(&mut view, quiet(9, 8)), Ok(NextReport::Changes));
     // Number 10 is lost.
-    assert_eq!(hear(&mut view, quiet(11, 10)), Ok(Heard::TellAll));
+    assert_eq!(hear(&mut view, quiet(11, 10)), Ok(NextReport::Full));
     let mut old = quiet(9, 8);
     old.status.refuses_writes = true;
-    assert_eq!(hear(&mut view, old), Ok(Heard::TellAll), "an old one comes again");
+    assert_eq!(hear(&mut view, old), Ok(NextReport::Full), "an old one comes again");
     assert!(view.stores().all(|store| !store.status.refuses_writes));
     // The store leads another region, and has not said so.
     let other = report(2, ("m", ""), epoch(2, 1), &[1]);
     let wrong = Heartbeat { regions: Vec::new(), ..heartbeat(1, 10, 9, vec![other]) };
-    assert_eq!(hear(&mut view, wrong), Ok(Heard::TellAll));
-    assert_eq!(hear(&mut view, heartbeat(1, 12, 0, vec![])), Ok(Heard::GoOn));
+    assert_eq!(hear(&mut view, wrong), Ok(NextReport::Full));
+    assert_eq!(hear(&mut view, heartbeat(1, 12, 0, vec![])), Ok(NextReport::Changes));
     assert_eq!(first(&view).leader, None, "the store leads nothing any more");
 }
 
@@ -398,7 +398,7 @@ fn a_long_heartbeat_is_taken_in_by_parts() {
         known.push(view.regions().count());
     }
     assert_eq!(known, [32, 64, 96]);
-    assert_eq!(view.hear(heartbeat, Duration::ZERO), Ok(Heard::GoOn));
+    assert_eq!(view.hear(heartbeat, Duration::ZERO), Ok(NextReport::Changes));
     assert!(view.regions().eq(&long_heartbeat().regions));
 }
 
@@ -407,9 +407,9 @@ fn the_rest_of_a_heartbeat_is_refused_after_a_newer_one() {
     let (mut view, mut heartbeat) = (view(), long_heartbeat());
     assert!(view.hear_part(&mut heartbeat, Duration::ZERO));
     let newer = Heartbeat { store: StoreId(1), sequence: 8, ..Heartbeat::default() };
-    assert_eq!(view.hear(newer, Duration::ZERO), Ok(Heard::GoOn));
+    assert_eq!(view.hear(newer, Duration::ZERO), Ok(NextReport::Changes));
     assert!(!view.hear_part(&mut heartbeat, Duration::ZERO));
-    assert_eq!(view.hear(heartbeat, Duration::ZERO), Ok(Heard::TellAll));
+    assert_eq!(view.hear(heartbeat, Duration::ZERO), Ok(NextReport::Full));
     assert_eq!(view.regions().count(), 32);
 }
 

@@ -19,7 +19,7 @@ use pinion_capnp_server::link::{HEARTBEAT_REGIONS_MAX, SendReport};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
-use pinion_scheduler::view::{Digest, Heard, RegionReport, SLOW_WRITE, StoreStatus};
+use pinion_scheduler::view::{Digest, NextReport, RegionReport, SLOW_WRITE, StoreStatus};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, Step, StepKind};
 use pinion_types::small_map::SmallSet;
 use pinion_types::{Refusal, RegionId};
@@ -160,7 +160,7 @@ impl ClusterAgent {
             // One long write must not fill so many heartbeats that the disk counts as slow.
             self.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
             self.changes.load().set_policy(policy);
-            let HeartbeatReply { heard, steps, slow_call_after } = reply;
+            let HeartbeatReply { next_report, steps, slow_call_after } = reply;
             if self.core.metrics().set_slow_call_bound(slow_call_after) {
                 self.core.tell_others(move |core: &Core| {
                     core.metrics().set_slow_call_bound(slow_call_after);
@@ -171,7 +171,7 @@ impl ClusterAgent {
                     agent.begin_step(step);
                 });
             }
-            if heard == Heard::TellAll {
+            if next_report == NextReport::Full {
                 return Ok(0);
             }
             if !has_more {

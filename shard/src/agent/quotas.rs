@@ -71,7 +71,7 @@ async fn visit(
         && awaited.is_some_and(|mark| peer.serves() && peer.stamp_ms() >= mark)
     {
         let entry =
-            agent.core.watch().until(now() + ENTRY_WAIT_MAX, agent.proposer.wait_for_entries(peer));
+            agent.core.timer().until(now() + ENTRY_WAIT_MAX, agent.proposer.wait_for_entries(peer));
         Box::pin(entry).await;
     }
     if last.is_some_and(|last| last.holds_for(&peer.tree())) {

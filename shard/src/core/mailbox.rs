@@ -409,7 +409,7 @@ impl Core {
     ) -> Vec<Option<T>> {
         let answer = async |core| {
             let asked = self.call(core, async move |receiver| ask(&receiver));
-            self.watch.until(now() + ANSWER_MAX, asked).await?.ok()
+            self.timer.until(now() + ANSWER_MAX, asked).await?.ok()
         };
         join_all(self.all_cores().map(answer)).await
     }

@@ -37,7 +37,7 @@ use live::LiveState;
 use mailbox::{Mailbox, Message};
 use metrics::Metrics;
 use pinion_engine::Engine;
-use pinion_runtime::Watch;
+use pinion_runtime::DeadlineTimer;
 use pinion_runtime::mailbox::Sender;
 use pinion_security::{Credentials, Gate};
 use pinion_types::{CoreId, StoreId};
@@ -72,7 +72,7 @@ pub(crate) struct Inner {
     wake_queue: WakeQueue,
     gate: Option<Gate>,
     /// Ends the calls whose time is over.
-    watch: Watch,
+    timer: DeadlineTimer,
     metrics: Metrics,
     shutdown: Shutdown,
 }
@@ -125,7 +125,7 @@ impl Core {
             ),
             wake_queue: WakeQueue::default(),
             gate: setup.gate,
-            watch: Watch::default(),
+            timer: DeadlineTimer::default(),
             metrics: Metrics::default(),
             shutdown: Shutdown::default(),
         }))
@@ -185,8 +185,8 @@ impl Core {
         &self.transport
     }
 
-    pub(crate) fn watch(&self) -> &Watch {
-        &self.watch
+    pub(crate) fn timer(&self) -> &DeadlineTimer {
+        &self.timer
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

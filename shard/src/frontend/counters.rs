@@ -37,7 +37,7 @@ pub(crate) async fn lines(frontend: &Frontend) -> Vec<String> {
     // The host comes last, so that it reports every pause that the cores' times include.
     if let Some(HostLines(ask)) = frontend.counters.host.get() {
         lines.extend(
-            frontend.core.watch().until(now() + ANSWER_MAX, ask()).await.unwrap_or_default(),
+            frontend.core.timer().until(now() + ANSWER_MAX, ask()).await.unwrap_or_default(),
         );
     }
     lines

@@ -36,7 +36,7 @@ async fn ask(reads: &Reads, Question { store, peers }: &Question) -> bool {
     let begun = now();
     let deadline = begun + ANSWER_TIME_MAX + round_trip * ROUND_TRIPS_MAX;
     let asked = async { reads.core.transport().link(*store)?.ask(peers).await.ok() };
-    let answer = reads.core.watch().until(deadline, asked).await.flatten();
+    let answer = reads.core.timer().until(deadline, asked).await.flatten();
     let is_confirmed =
         answer.is_some_and(|Confirmed(each)| each.len() == peers.0.len() && !each.contains(&false));
     match is_confirmed {

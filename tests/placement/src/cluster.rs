@@ -6,7 +6,7 @@
 use crate::stopwatch::Stopwatch;
 use pinion_scheduler::plan::Component;
 use pinion_scheduler::view::{
-    Condition, Digest, Heard, RegionReport, StoreConfig, StoreState, StoreStatus,
+    Condition, Digest, NextReport, RegionReport, StoreConfig, StoreState, StoreStatus,
 };
 use pinion_scheduler::{ClusterView, Heartbeat, Placement, Settings, Step, StepKind};
 use pinion_types::map::{HashMap, HashSet};
@@ -322,7 +322,7 @@ impl Cluster {
             let has_more = heartbeat.has_more;
             let sequence = heartbeat.sequence;
             let before = self.view.operators_begun();
-            let (heard, steps) = self.take_heartbeat(heartbeat);
+            let (next_report, steps) = self.take_heartbeat(heartbeat);
             if self.view.operators_begun() != before {
                 self.done.last_change = self.now;
                 self.note_repairs();
@@ -330,18 +330,18 @@ impl Cluster {
             for step in steps {
                 self.begin(step);
             }
-            match heard {
-                Heard::TellAll => self.stores[place].answered = 0,
-                Heard::GoOn => self.stores[place].answered = sequence,
+            match next_report {
+                NextReport::Full => self.stores[place].answered = 0,
+                NextReport::Changes => self.stores[place].answered = sequence,
             }
-            if !has_more && heard == Heard::GoOn {
+            if !has_more && next_report == NextReport::Changes {
                 return;
             }
         }
     }
 
     /// Does what the scheduler's driver in a real store does, in the same stretches.
-    fn take_heartbeat(&mut self, mut heartbeat: Heartbeat) -> (Heard, Vec<Step>) {
+    fn take_heartbeat(&mut self, mut heartbeat: Heartbeat) -> (NextReport, Vec<Step>) {
         let (now, store) = (self.now, heartbeat.store);
         let mut stretch = || {
             if self.view.hear_part(&mut heartbeat, now) {
@@ -351,12 +351,12 @@ impl Cluster {
                 self.view.pass_time(now.saturating_sub(self.counted), now);
                 self.counted = now;
             }
-            let heard = self.view.hear(std::mem::take(&mut heartbeat), now);
+            let next_report = self.view.hear(std::mem::take(&mut heartbeat), now);
             if now >= self.next_plan {
                 let has_more = self.view.plan(now, BUDGET);
                 self.next_plan = now + if has_more { PLAN_AGAIN } else { PLAN_EVERY };
             }
-            Some((heard.expect("the store is known"), self.view.steps_for(store)))
+            Some((next_report.expect("the store is known"), self.view.steps_for(store)))
         };
         loop {
             if let Some(answer) = self.stopwatch.measure(now, &mut stretch) {

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, id, index_of, key, place_of};
 use pinion_scheduler::load::cores::{CoreBalancer, Move, Resident};
 use pinion_scheduler::load::splits::Splitter;
 use pinion_scheduler::load::tracker::{CoreWork, LoadTracker, Sample, Work};
-use pinion_scheduler::view::{Heard, RegionReport};
+use pinion_scheduler::view::{NextReport, RegionReport};
 use pinion_types::{CoreId, Region, RegionId};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -82,7 +82,8 @@ impl Cores {
                 let moves = store.balancer.plan(&mut store.loads, &residents);
                 self.execute(place, &moves);
             }
-            let policy = cluster.view.directions_for(id(place), Heard::GoOn, cluster.now).policy;
+            let policy =
+                cluster.view.directions_for(id(place), NextReport::Changes, cluster.now).policy;
             let find = |region| Some(&cluster.regions[index_of(region)].region);
             let store = &mut self.stores[place];
             for (region, borders) in store.splitter.plan(&store.loads, &policy, find) {

@@ -9,7 +9,7 @@ use pinion_capnp_server::link::SendReport;
 use pinion_capnp_server::{LinkLimits, LinkSender};
 use pinion_runtime::sim::{Config, run};
 use pinion_scheduler::Heartbeat;
-use pinion_scheduler::view::{Digest, Heard, RegionReport, StoreStatus};
+use pinion_scheduler::view::{Digest, NextReport, RegionReport, StoreStatus};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, CoreId, Epoch, Peer, PeerId, Region, RegionId, StoreId, Term};
 use std::time::Duration;
@@ -79,7 +79,7 @@ fn test_concurrent_handle_region_3c() {
                 answers.push(async move { link.ask(&SendReport(heartbeat.into())).await });
             }
             for answer in futures_util::future::join_all(answers).await {
-                assert_eq!(answer.unwrap().0.reply.heard, Heard::GoOn);
+                assert_eq!(answer.unwrap().0.reply.next_report, NextReport::Changes);
             }
             let stores = client.scheduler().await.unwrap().stores;
             let led: Vec<u64> = stores[1..].iter().map(|store| store.leaders).collect();

@@ -65,7 +65,10 @@ fn the_first_format_of_the_entries_is_read() {
         "616c6c6f77656400a5882153045670a3d32724f341a428c11a19f590628909e3",
     ]
     .map(|it| it.parse::<Digest>().unwrap());
-    assert_eq!([Entry::of(&removal), Entry::of(&exception)], [Entry::Removal, Entry::Exception]);
+    assert_eq!(
+        [RevocationKind::of(&removal), RevocationKind::of(&exception)],
+        [RevocationKind::Removal, RevocationKind::Exception]
+    );
     let mut table = Table { revoked: [removal].into(), ..Table::default() };
     assert_eq!(table.removed_at(Some("shop"), "ada"), Some(at(0x0102)));
     assert!(is_refused(&table, "shop", "ada", 0));

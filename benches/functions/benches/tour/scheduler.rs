@@ -4,7 +4,7 @@
 
 use crate::shared::{ProcessorTime, key};
 use criterion::{BatchSize, Criterion, SamplingMode, Throughput};
-use pinion_scheduler::view::{Heard, RegionReport, StoreConfig, StoreStatus};
+use pinion_scheduler::view::{NextReport, RegionReport, StoreConfig, StoreStatus};
 use pinion_scheduler::{ClusterView, Heartbeat, Settings};
 use pinion_types::{Epoch, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term};
 use std::cell::LazyCell;
@@ -36,10 +36,10 @@ fn round(heartbeats: Vec<Heartbeat>) -> ClusterView {
         view.configure_store(*store, StoreConfig::default(), NOW);
     }
     for heartbeat in heartbeats {
-        assert_eq!(view.hear(heartbeat, NOW), Ok(Heard::GoOn));
+        assert_eq!(view.hear(heartbeat, NOW), Ok(NextReport::Changes));
     }
     while view.plan(NOW, PLAN_BUDGET) {}
-    let answers = stores.iter().map(|store| view.directions_for(*store, Heard::GoOn, NOW));
+    let answers = stores.iter().map(|store| view.directions_for(*store, NextReport::Changes, NOW));
     assert!(answers.map(|answer| answer.reply.steps.len()).sum::<usize>() > 0);
     let empty = *stores.last().unwrap();
     assert!(view.operators().any(|operator| operator.goal.has(empty)));

@@ -11,7 +11,7 @@ use pinion_capnp::convert::{
 };
 use pinion_capnp::interface::Call;
 use pinion_capnp::limits::RequestLimits;
-use pinion_scheduler::view::{Digest, Heard, RegionReport, StoreStatus};
+use pinion_scheduler::view::{Digest, NextReport, RegionReport, StoreStatus};
 use pinion_scheduler::{Heartbeat, HeartbeatReply, Step, StepKind};
 use pinion_types::{PeerId, RegionId, StoreId, Term};
 use std::time::Duration;
@@ -141,7 +141,7 @@ fn read_report(
 
 pub(super) fn write_reply(results: schema::heartbeat_answer::Builder<'_>, reply: &HeartbeatReply) {
     let mut heard = results.init_heard();
-    heard.set_tell_all(reply.heard == Heard::TellAll);
+    heard.set_tell_all(reply.next_report == NextReport::Full);
     let slow_call_ms = reply.slow_call_after.as_millis();
     heard.set_slow_call_ms(u32::try_from(slow_call_ms).unwrap_or(u32::MAX));
     let mut list = heard.init_steps(list_length(reply.steps.len()));
@@ -176,7 +176,7 @@ pub(super) fn read_reply(
         Ok::<_, DecodeError>(Step { region, epoch, kind })
     };
     Ok(Ok(HeartbeatReply {
-        heard: if heard.get_tell_all() { Heard::TellAll } else { Heard::GoOn },
+        next_report: if heard.get_tell_all() { NextReport::Full } else { NextReport::Changes },
         steps: steps.iter().map(read).collect::<Result<_, _>>()?,
         slow_call_after: Duration::from_millis(heard.get_slow_call_ms().into()),
     }))

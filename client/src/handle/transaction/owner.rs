@@ -159,7 +159,7 @@ async fn run(
     let transaction: Transaction = match first {
         Some(first) => *first,
         None => {
-            let begun = cluster.known.watch.until(now() + timeout, cluster.begin(options)).await;
+            let begun = cluster.known.timer.until(now() + timeout, cluster.begin(options)).await;
             begun.ok_or(Error::timed_out(timeout))??
         }
     };

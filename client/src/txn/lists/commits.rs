@@ -218,7 +218,7 @@ impl Cluster {
                 let mut asking = pin!(Scope::new(lane).run(asking));
                 let end_late =
                     |now: Instant| parts.iter().filter_map(|it| it.0.end_if_late(now)).min();
-                match while_in_time(&self.known.watch, asking.as_mut(), end_late).await {
+                match while_in_time(&self.known.timer, asking.as_mut(), end_late).await {
                     Some(answer) => answer,
                     // The call still judges its leader.
                     None => asking.await,
@@ -313,7 +313,7 @@ impl Cluster {
         };
         let asking = pin!(self.at_leader(&entry, false, &retry, ask));
         let mut asking = pin!(Scope::new(lane).run(asking));
-        match while_in_time(&self.known.watch, asking.as_mut(), |now| part.0.end_if_late(now)).await
+        match while_in_time(&self.known.timer, asking.as_mut(), |now| part.0.end_if_late(now)).await
         {
             Some(answer) => self.note_prewrite(&part, answer),
             None => drop(asking.await),

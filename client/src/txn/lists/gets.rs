@@ -327,7 +327,7 @@ impl Cluster {
         let asking = pin!(self.try_txn(first, &retry, header, KeysAt(gets)));
         let mut asking = pin!(Scope::new(lane).run(asking));
         let end_late = |now: Instant| parts.iter().filter_map(|it| it.row.end_if_late(now)).min();
-        let answer = match while_in_time(&self.known.watch, asking.as_mut(), end_late).await {
+        let answer = match while_in_time(&self.known.timer, asking.as_mut(), end_late).await {
             Some(answer) => answer,
             // The call still judges its leader.
             None => asking.await,

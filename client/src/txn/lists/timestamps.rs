@@ -45,7 +45,7 @@ impl Cluster {
             rows.iter().map(|row| row.0).min()
         };
         let asking = pin!(self.first_of(count));
-        let Some(first) = while_in_time(&self.known.watch, asking, end_late).await else { return };
+        let Some(first) = while_in_time(&self.known.timer, asking, end_late).await else { return };
         for (place, (_, end)) in (0..).zip(rows) {
             end(Some(first.clone().map(|first| Timestamp(first.0 + place))));
         }

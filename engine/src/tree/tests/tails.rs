@@ -192,7 +192,7 @@ fn the_index_is_counted_before_a_read_makes_it() {
         burst(&mut fixture, 4 * KEYS, b"new");
         let (tree, changed) = (&fixture.tree, crate::tree::Changed::default());
         let before = tree.memtable_bytes();
-        tree.0.files.watch.arm(pinion_types::RegionId(1), changed.clone());
+        tree.0.files.notifier.arm(pinion_types::RegionId(1), changed.clone());
         let inserts = index_inserts();
         while index_inserts() - inserts < 5 * KEYS {
             tree.get_cached(Values, &key(1));

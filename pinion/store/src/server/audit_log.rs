@@ -9,7 +9,7 @@
     reason = "a thread of its own writes it, and no core"
 )]
 
-use pinion_security::audit::{Audit, Entry, Event};
+use pinion_security::audit::{Audit, AuditEntry, Event};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -33,8 +33,8 @@ impl AuditLog {
     }
 
     /// Appends entries.
-    pub(super) fn write(&mut self, entries: impl Iterator<Item = Entry>) {
-        self.append(entries.map(|Entry { time, event, who, address, detail, .. }| {
+    pub(super) fn write(&mut self, entries: impl Iterator<Item = AuditEntry>) {
+        self.append(entries.map(|AuditEntry { time, event, who, address, detail, .. }| {
             let (time, event) = (time_of(time), event.name());
             json!({"time": time, "event": event, "who": who, "address": address, "detail": detail})
         }));

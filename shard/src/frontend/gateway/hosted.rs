@@ -200,7 +200,7 @@ impl Session {
                     session.ask(call, deadline).await
                 });
                 let ask = Scope::new(lane).run(ask.as_mut());
-                let answer = session.gateway.watch.until(deadline, ask).await;
+                let answer = session.gateway.timer.until(deadline, ask).await;
                 responder.send(
                     answer.unwrap_or(Err(Refusal::TimedOut.into())).map_err(refusal::of_hosted),
                 );
@@ -357,7 +357,7 @@ impl Shared {
         let gateway = gateway.of(room);
         let read = Read { gateway, frontend, room, shape, deadline, extension, wanted: None };
         let make_try = async |Attempt { deadline, .. }| {
-            let reply = gateway.watch.until(deadline, make_try(deadline)).await;
+            let reply = gateway.timer.until(deadline, make_try(deadline)).await;
             reply.ok_or(Refusal::TimedOut)?
         };
         let reading = pin!(read.run(make_try, Reply::size_bytes));
@@ -385,7 +385,7 @@ impl Shared {
         deadline: Instant,
         work: impl Future<Output = Result<T, Error>> + Unpin,
     ) -> Result<T, Failure> {
-        match self.gateway.watch.until(deadline, select(work, responder.cancellation())).await {
+        match self.gateway.timer.until(deadline, select(work, responder.cancellation())).await {
             Some(Either::Left((outcome, _))) => outcome.map_err(refusal::of_hosted),
             Some(Either::Right(_)) => Err(TxnRefusal::RolledBack.into()),
             None => Err(Refusal::TimedOut.into()),

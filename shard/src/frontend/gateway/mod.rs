@@ -40,7 +40,7 @@ use pinion_capnp::watch::Next;
 use pinion_capnp::{Limits, RawAnswer, RawRequest};
 use pinion_capnp_server::hosted::Host;
 use pinion_capnp_server::{AnswerRoom, PlainCalls};
-use pinion_runtime::Watch;
+use pinion_runtime::DeadlineTimer;
 use pinion_types::RegionId;
 use read::Leaders;
 use room::CoreRoom;
@@ -60,7 +60,7 @@ pub(crate) struct Gateway {
     beginnings: Rc<Window>,
     reservations: Rc<hosted::Reservations>,
     snapshots: Rc<hosted::Snapshots>,
-    watch: Watch,
+    timer: DeadlineTimer,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
     /// The same with another client and other lists, for calls of low priority.
@@ -78,7 +78,7 @@ impl Gateway {
             beginnings: Rc::default(),
             reservations: Rc::default(),
             snapshots: Rc::default(),
-            watch: Watch::default(),
+            timer: DeadlineTimer::default(),
             message_bytes_max: limits.message_bytes_max,
             low: None,
         };

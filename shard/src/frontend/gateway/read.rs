@@ -254,7 +254,7 @@ impl Read<'_> {
         let is_gone = || self.wanted.as_ref().is_some_and(|it| it.strong_count() == 0);
         let is_wanted = || !is_gone() && !self.gateway.leaders.was_silent_since(leader, begun);
         let waiting = reservation.wait_for(&origin.room, bytes, &is_wanted);
-        let has_room = self.gateway.watch.until(self.deadline + self.extension, waiting).await;
+        let has_room = self.gateway.timer.until(self.deadline + self.extension, waiting).await;
         let has_room = has_room.filter(|_| !is_gone()).ok_or(Refusal::TimedOut)?;
         let later = (self.deadline + begun.elapsed()).max(now() + RESERVED_TRY_MIN);
         let more = later.since(self.deadline).min(self.extension);
@@ -277,7 +277,7 @@ impl Read<'_> {
         let mut is_first_silence = true;
         let mut since = current.begun;
         loop {
-            if let Some(outcome) = self.gateway.watch.until(since + patience, work.as_mut()).await {
+            if let Some(outcome) = self.gateway.timer.until(since + patience, work.as_mut()).await {
                 return Some(outcome);
             }
             if budget.heard_at() > since {

@@ -147,7 +147,7 @@ impl Gateway {
                 None => spawn(forwarded.send(call)),
             };
             let outcome = if has_timeout {
-                self.watch.until(deadline, task).await.ok_or(Refusal::TimedOut)?
+                self.timer.until(deadline, task).await.ok_or(Refusal::TimedOut)?
             } else {
                 task.await
             };

@@ -97,7 +97,7 @@ impl WatchRead {
         let make_try = async |attempt: Attempt| {
             // A try whose answer is discarded must not move the position.
             let mut watcher = watcher.duplicate();
-            let batch = gateway.watch.until(attempt.deadline, watcher.read()).await;
+            let batch = gateway.timer.until(attempt.deadline, watcher.read()).await;
             Ok(as_shown(batch.ok_or(Refusal::TimedOut)??, &watcher, *hides_bounds))
         };
         read.run(make_try, message_bytes).await

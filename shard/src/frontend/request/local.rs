@@ -164,7 +164,7 @@ impl LocalReads {
         };
         let all = frontend
             .core
-            .watch()
+            .timer()
             .until(now() + patience, join_all(waiting.iter_mut().map(confirm)));
         // The waits overlap, so only the whole counts.
         let metrics = frontend.core.metrics();

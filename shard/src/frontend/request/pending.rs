@@ -26,7 +26,7 @@ pub(crate) async fn wait_with_patience(
     until(core, deadline, wait(count.saturating_sub(1))).await;
     let patience_ends = now() + patience;
     let end = deadline.map_or(patience_ends, |deadline| deadline.min(patience_ends));
-    core.watch().until(end, wait(0)).await.is_some()
+    core.timer().until(end, wait(0)).await.is_some()
 }
 
 /// A write that has outlasted the patience of its call.
@@ -68,7 +68,7 @@ async fn until<T>(
     work: impl Future<Output = T>,
 ) -> Option<T> {
     match deadline {
-        Some(deadline) => core.watch().until(deadline, work).await,
+        Some(deadline) => core.timer().until(deadline, work).await,
         None => Some(work.await),
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn serve(
     let ask = async |core: CoreId| {
         let request = request.clone();
         let list = async move |frontend: Frontend| of_core(&frontend, &request, closes, None);
-        (core, frontend.core.watch().until(deadline, frontend.core.call_at_once(core, list)).await)
+        (core, frontend.core.timer().until(deadline, frontend.core.call_at_once(core, list)).await)
     };
     for (core, answer) in join_all(frontend.core.other_cores().map(ask)).await {
         match answer {

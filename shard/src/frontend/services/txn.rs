@@ -309,7 +309,7 @@ impl Frontend {
                     answer_of(self.finish(started).await)
                 });
                 let Some(deadline) = deadline else { return done.await };
-                self.core.watch().until(deadline, done).await.unwrap_or(Err(Refusal::TimedOut))
+                self.core.timer().until(deadline, done).await.unwrap_or(Err(Refusal::TimedOut))
             });
             let (answer, waits) = self.core.metrics().watch(begun, running).await;
             let kind = match effect {

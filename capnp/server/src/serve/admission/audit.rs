@@ -9,7 +9,7 @@ use crate::services::AdminCall;
 use pinion_capnp::admin;
 use pinion_capnp::prefixes::shown;
 use pinion_security::Access::{Read, Write};
-use pinion_security::removals::Entry;
+use pinion_security::removals::RevocationKind;
 use pinion_security::table::Change as AccessChange;
 use std::fmt::Debug;
 
@@ -104,8 +104,8 @@ fn access(admin::ChangeAccess(change): &admin::ChangeAccess) -> Option<String> {
         AccessChange::SetQuota(name, quota) => {
             format!("SetQuota({name:?}, {:?}, {} bytes)", shown(&quota.prefix), quota.bytes_max)
         }
-        AccessChange::Revoke(entry) if Entry::of(entry) != Entry::Key => {
-            format!("{:?}({entry})", Entry::of(entry))
+        AccessChange::Revoke(entry) if RevocationKind::of(entry) != RevocationKind::Key => {
+            format!("{:?}({entry})", RevocationKind::of(entry))
         }
         // A hash prints only its id.
         other => format!("{other:?}"),

@@ -80,7 +80,7 @@ impl Beginning {
         let work = Work { deadline, trips: TRIPS };
         let gateway = &session.gateway;
         let connection = session.room.presence().caller().id().number;
-        self.started.set(gateway.beginnings.clone().wait(connection, work, &gateway.watch).await);
+        self.started.set(gateway.beginnings.clone().wait(connection, work, &gateway.timer).await);
         self.count_calls(session);
         // Another try within the same time would meet the same line.
         self.started.get().map(|_| true).ok_or(Refusal::ServerBusy { retry_after: timeout })

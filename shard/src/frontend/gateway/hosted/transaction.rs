@@ -315,7 +315,7 @@ impl<'a> Open<'a> {
             while let Poll::Ready(Some(_)) = reads.poll_next_unpin(context) {}
             Poll::Pending
         });
-        let other = self.session.gateway.watch.until(self.deadline, other).await;
+        let other = self.session.gateway.timer.until(self.deadline, other).await;
         while reads.next().await.is_some() {}
         other.unwrap_or(Err(Refusal::TimedOut.into()))
     }

@@ -53,7 +53,7 @@ async fn timestamp_in_time(frontend: &Frontend, header: &Header) -> Result<Issue
     let issued = match header.timeout {
         Some(timeout) => {
             let deadline = pinion_runtime::now() + timeout * 3 / 4;
-            frontend.core.watch().until(deadline, frontend.cluster.timestamp()).await
+            frontend.core.timer().until(deadline, frontend.cluster.timestamp()).await
         }
         None => Some(frontend.cluster.timestamp().await),
     };

@@ -140,7 +140,7 @@ async fn acquire<'a>(
             });
             let waiting = async {
                 if !is_holder || lock.report_after_ms == 0 {
-                    return core.watch().until(recheck.min(*wait_ends), turn).await;
+                    return core.timer().until(recheck.min(*wait_ends), turn).await;
                 }
                 let holders = u32::try_from(queues.holders_waiting(key)).unwrap_or(u32::MAX);
                 let wanted = Duration::from_millis(lock.report_after_ms.into());
@@ -240,7 +240,7 @@ pub(super) async fn wait_for_turn(
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
-        let waiting = core.watch().until(patience_ends.min(now() + LOOK_EVERY), granted);
+        let waiting = core.timer().until(patience_ends.min(now() + LOOK_EVERY), granted);
         let has_come = core.metrics().wait(Stage::Lock, waiting).await.is_some();
         if has_come || !peer.is_led_by(leadership) {
             return Ok(turn);

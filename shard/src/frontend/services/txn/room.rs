@@ -120,7 +120,7 @@ impl Frontend {
                     let bytes = bytes.min(limit);
                     drop((taken.take(), charged.take()));
                     let waited = match deadline {
-                        Some(deadline) => self.core.watch().until(deadline, room.take(bytes)).await,
+                        Some(deadline) => self.core.timer().until(deadline, room.take(bytes)).await,
                         None => Some(room.take(bytes).await),
                     };
                     taken = Some(waited.ok_or(Refusal::TimedOut)?);

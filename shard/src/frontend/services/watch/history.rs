@@ -47,7 +47,7 @@ impl<'a> History<'a> {
                 join(spans, witness(&core, peers)).await.0
             });
             history.is_fresh =
-                frontend.core.watch().until(now() + PATIENCE, asked).await == Some(true);
+                frontend.core.timer().until(now() + PATIENCE, asked).await == Some(true);
         }
         history
     }

@@ -45,7 +45,7 @@ pub(super) async fn read(
     let issued = match pieces.iter().any(|(_, piece)| has_marks(keys, piece)) {
         true => frontend
             .core
-            .watch()
+            .timer()
             .until(deadline, frontend.cluster.timestamp())
             .await
             .unwrap_or(Err(BUSY)),
@@ -56,7 +56,7 @@ pub(super) async fn read(
     let preparations = pieces.into_iter().map(async |(region, piece)| {
         let reader = LogReader { frontend, peer: &leader_of(frontend, region, &piece)?, keys };
         history.check(reader.peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
-        let ready = frontend.core.watch().until(deadline, prepare(&reader, piece, at)).await;
+        let ready = frontend.core.timer().until(deadline, prepare(&reader, piece, at)).await;
         ready.unwrap_or(Err(Refusal::TimedOut.into())).map_err(|stop| Box::new(Err(stop)))
     });
     let (mut events, mut outcomes) = (Events::new(bytes_max), Vec::new());

@@ -10,9 +10,9 @@ pub(crate) type Changed = Rc<RefCell<Vec<RegionId>>>;
 /// Reports one change of a tree: of the size of its memtables, of its tables, its debt, its damage
 /// or its obsolete files. Then it is silent until it is armed again.
 #[derive(Default)]
-pub(crate) struct Watch(Cell<Option<(RegionId, Changed)>>);
+pub(crate) struct ChangeNotifier(Cell<Option<(RegionId, Changed)>>);
 
-impl Watch {
+impl ChangeNotifier {
     pub(crate) fn arm(&self, id: RegionId, changed: Changed) {
         self.0.set(Some((id, changed)));
     }

@@ -14,7 +14,7 @@ const TICK: Duration = Duration::from_millis(10);
 
 /// Ends the waiting of this core's futures at their deadlines. Clones share one task.
 #[derive(Clone, Default)]
-pub struct Watch(Rc<RefCell<Slots>>);
+pub struct DeadlineTimer(Rc<RefCell<Slots>>);
 
 #[derive(Default)]
 struct Slots {
@@ -29,7 +29,7 @@ enum Slot {
     Over,
 }
 
-impl Watch {
+impl DeadlineTimer {
     /// The future's result, or `None` when the deadline comes first. That is noticed up to 10 ms
     /// late.
     pub async fn until<T>(&self, deadline: Instant, future: impl Future<Output = T>) -> Option<T> {
@@ -62,19 +62,19 @@ impl Watch {
             slots.ticks = true;
             drop(spawn(tick(self.clone())));
         }
-        SlotGuard { watch: self.clone(), index }
+        SlotGuard { timer: self.clone(), index }
     }
 }
 
 /// A slot that is given back when this is dropped.
 struct SlotGuard {
-    watch: Watch,
+    timer: DeadlineTimer,
     index: usize,
 }
 
 impl SlotGuard {
     fn is_over(&self, now_waits: &Waker) -> bool {
-        match &mut self.watch.0.borrow_mut().all[self.index] {
+        match &mut self.timer.0.borrow_mut().all[self.index] {
             Slot::Taken { waker, .. } => {
                 if !waker.will_wake(now_waits) {
                     waker.clone_from(now_waits);
@@ -88,18 +88,18 @@ impl SlotGuard {
 
 impl Drop for SlotGuard {
     fn drop(&mut self) {
-        let mut slots = self.watch.0.borrow_mut();
+        let mut slots = self.timer.0.borrow_mut();
         slots.all[self.index] = Slot::Free;
         slots.free.push(self.index);
     }
 }
 
 /// Ends the waiting of those whose time is over, for as long as anybody waits.
-async fn tick(watch: Watch) {
+async fn tick(timer: DeadlineTimer) {
     loop {
         sleep(TICK).await;
         let now = now();
-        let mut slots = watch.0.borrow_mut();
+        let mut slots = timer.0.borrow_mut();
         if slots.free.len() == slots.all.len() {
             slots.ticks = false;
             return;
