@@ -2,7 +2,7 @@
 //! wrongly says so, and what it answers corrects the cache.
 
 use pinion_capnp::Context;
-use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_types::{HasRegion, Region, RegionId, RegionMap, StoreId, Term};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ pub(crate) struct Entry {
     /// The latest term in which a search has found a leader.
     term: Cell<Term>,
     /// The count of its leaders' answers, which wraps, and the lane of the last one.
-    answers: Cell<(u32, Lane)>,
+    answers: Cell<(u32, TrafficClass)>,
 }
 
 impl Entry {
@@ -64,7 +64,7 @@ impl Entry {
     /// This store has answered a call as the region's leader.
     pub(crate) fn note_answer(&self, store: StoreId) {
         self.set_leader(store);
-        self.answers.set((self.answers().wrapping_add(1), Scope::lane()));
+        self.answers.set((self.answers().wrapping_add(1), Scope::traffic_class()));
     }
 
     pub(crate) fn answers(&self) -> u32 {
@@ -74,7 +74,7 @@ impl Entry {
     /// Whether a leader has answered on the caller's connection since there were so many `answers`.
     pub(crate) fn has_answered_since(&self, answers: u32) -> bool {
         let (count, lane) = self.answers.get();
-        count != answers && lane == Scope::lane()
+        count != answers && lane == Scope::traffic_class()
     }
 
     /// This store does not lead the region.

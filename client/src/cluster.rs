@@ -479,7 +479,7 @@ impl Cluster {
             return;
         }
         // The lane of the call that raised the question has a connection already.
-        let (cluster, scope) = (self.clone(), Scope::new(Scope::lane()));
+        let (cluster, scope) = (self.clone(), Scope::new(Scope::traffic_class()));
         drop(spawn(async move {
             let asked =
                 pin!(async { attempt::regions_of(&cluster.store_connection(store).await?).await });

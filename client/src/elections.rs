@@ -168,7 +168,7 @@ impl Election {
         searches.insert(region, search.clone());
         // A task asks, because a caller may be dropped, or not polled for a long time.
         let prober = Prober { cluster: self.cluster.clone(), search: search.clone() };
-        let scope = Scope::new(Scope::lane());
+        let scope = Scope::new(Scope::traffic_class());
         drop(spawn(async move { scope.run(pin!(prober.run())).await }));
         search
     }

@@ -4,7 +4,7 @@
 use crate::cluster::Cluster;
 use crate::retry::Retry;
 use pinion_capnp::client::scope::Scope;
-use pinion_capnp::txn::Place;
+use pinion_capnp::txn::RegionLocator;
 use pinion_runtime::now;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl Cluster {
     pub(crate) fn next_region(
         &self,
         bytes: usize,
-        next: impl FnOnce() -> Option<Place>,
+        next: impl FnOnce() -> Option<RegionLocator>,
         retry: &Retry,
     ) -> NextRegion {
         if bytes <= SMALL_PAGE_BYTES_MAX || !Scope::is_limited() {
@@ -36,8 +36,8 @@ impl Cluster {
         }
         let cache = self.known.cache.borrow();
         let entry = next().and_then(|place| match place {
-            Place::Of(key) => cache.find(&key),
-            Place::Before(key) => cache.find_before(&key),
+            RegionLocator::Of(key) => cache.find(&key),
+            RegionLocator::Before(key) => cache.find_before(&key),
         });
         if entry.is_some_and(|entry| entry.leader().is_none()) {
             return NextRegion::Later;

@@ -12,7 +12,7 @@ pub(crate) use transaction::{Hosted, outcome};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage, notices};
 use pinion_capnp::Client as Connection;
-use pinion_capnp::txn::hosted::{Reply, Single, Source};
+use pinion_capnp::txn::server_txn::{Reply, Single, Source};
 use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
 use pinion_runtime::{Instant, compiled_once, now, random_u64};
 use pinion_txn::Key;
@@ -104,7 +104,7 @@ impl Cluster {
             Single::Get(..)
             | Single::Scan(..)
             | Single::Outcome(..)
-            | Single::Line(_)
+            | Single::LockQueue(_)
             | Single::LeasedKeys(_) => false,
             Single::Lease(call) => matches!(call.action, LeaseAction::Revoke(_)),
             _ => true,

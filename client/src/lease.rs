@@ -29,7 +29,7 @@ pub use waiter::{LockObstacle, LockOptions};
 use crate::handle::handles;
 use crate::{Caller, ClientError, Cluster, Error, Refusal};
 use pinion_capnp::interface::Method;
-use pinion_capnp::txn::hosted::{Reply, Single};
+use pinion_capnp::txn::server_txn::{Reply, Single};
 use pinion_capnp::txn::{Leases, TxnKv};
 use pinion_runtime::compiled_once;
 use pinion_txn::lease::record::Since;
@@ -224,7 +224,7 @@ impl Cluster {
     pub async fn line_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
         let pool = if call.may_wait() { &self.known.lock_lines.pool } else { &self.pool };
         let cluster = Self { pool: pool.clone(), ..self.clone() };
-        let hosted = |call| Single::Line(Box::new(call));
+        let hosted = |call| Single::LockQueue(Box::new(call));
         let ask = async |cluster: &Self| cluster.lease_states(&call, hosted).await;
         let states = failover::at_keeper(&cluster, ask).await?;
         if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }

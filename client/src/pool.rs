@@ -1,5 +1,5 @@
 //! Connections: one to each address, made when it is first wanted. The client of a gateway has one
-//! for each [`Lane`].
+//! for each [`TrafficClass`].
 
 use crate::raw::across_cores::AcrossCores;
 use crate::replacement::OtherStore;
@@ -8,7 +8,7 @@ use crate::within::{Home, OWN_CORE};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::admin;
-use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo};
 use pinion_runtime::{DeadlineTimer, compiled_once, now, spawn};
@@ -32,7 +32,7 @@ type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>
 /// other. A connection to one of them must not be taken for a connection to the other.
 #[derive(Default)]
 pub(crate) struct Pool {
-    slots: RefCell<BTreeMap<(StoreId, Lane, SocketAddr), Slot>>,
+    slots: RefCell<BTreeMap<(StoreId, TrafficClass, SocketAddr), Slot>>,
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
     pub(crate) across_cores: AcrossCores,
@@ -95,7 +95,7 @@ impl Pool {
 
     /// The connection to the store at an address, if one is open.
     pub(crate) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
-        match self.slots.borrow().get(&(store, Scope::lane(), address))? {
+        match self.slots.borrow().get(&(store, Scope::traffic_class(), address))? {
             Slot::Ready(connection) if !connection.is_closed() => Some(connection.clone()),
             _ => None,
         }
@@ -116,7 +116,7 @@ impl Pool {
         if let Some(connection) = self.ready(whom.store, address) {
             return Ok(connection);
         }
-        let key = (whom.store, Scope::lane(), address);
+        let key = (whom.store, Scope::traffic_class(), address);
         let connecting = {
             let mut slots = self.slots.borrow_mut();
             match slots.get(&key) {
@@ -145,12 +145,14 @@ impl Pool {
 
     /// Takes over a connection that was made already.
     pub(crate) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
-        self.slots.borrow_mut().insert((store, Scope::lane(), address), Slot::Ready(connection));
+        self.slots
+            .borrow_mut()
+            .insert((store, Scope::traffic_class(), address), Slot::Ready(connection));
     }
 
     /// Lets go of a connection on which no answer came: the next call makes a new one.
     pub(crate) fn forget(&self, store: StoreId, address: SocketAddr) {
-        let key = (store, Scope::lane(), address);
+        let key = (store, Scope::traffic_class(), address);
         let mut slots = self.slots.borrow_mut();
         if matches!(slots.get(&key), Some(Slot::Ready(_))) {
             slots.remove(&key);

@@ -5,7 +5,7 @@ use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::Retry;
 use crate::{Error, Refusal};
-use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::overload::{Started, Window, Work, target};
 use pinion_txn::Key;
 use pinion_types::small_map::SmallMap;
@@ -24,7 +24,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 pub(crate) struct Windows(RefCell<SmallMap<Name, Rc<Window>>>);
 
 /// Each kind of work has its own window, so that reads do not wait for slow writes.
-type Name = (StoreId, CoreId, Lane, Beginning);
+type Name = (StoreId, CoreId, TrafficClass, Beginning);
 
 /// What a call begins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +79,7 @@ impl Cluster {
     }
 
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {
-        let name = (store, core, Scope::lane(), beginning);
+        let name = (store, core, Scope::traffic_class(), beginning);
         self.pool.windows.0.borrow_mut().entry(name).or_default().clone()
     }
 

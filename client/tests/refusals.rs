@@ -5,12 +5,14 @@
 
 use bytes::Bytes;
 use pinion_capnp::admin::{FindRegion, Info, LabelStore, RegionPage, Regions, Stores};
-use pinion_capnp::txn::hosted::{Begin, Reply, Single, Step};
-use pinion_capnp::txn::{CommandResult, Commands, GetTimestamps, Issued, Resolved, SharedCommand};
+use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Step};
+use pinion_capnp::txn::{
+    BatchedCommand, CommandBatch, CommandResult, GetTimestamps, Issued, Resolved,
+};
 use pinion_capnp::{Limits, RawAnswer, RawCall, RawReply, RawRequest};
-use pinion_capnp_server::hosted::{self, Promise};
+use pinion_capnp_server::server_txn::{self, Promise};
 use pinion_capnp_server::{
-    AdminService, AnswerRoom, NoLinks, NoWatches, Origin, Pool, RawService, Services, TxnService,
+    AdminService, AnswerBudget, NoLinks, NoWatches, Origin, Pool, RawService, Services, TxnService,
     serve,
 };
 use pinion_client::security::{Rights, Secret};
@@ -159,7 +161,7 @@ impl RawService for Fake {
     fn call(
         &self,
         request: RawRequest,
-        _: AnswerRoom,
+        _: AnswerBudget,
     ) -> impl Future<Output = RawAnswer> + 'static {
         self.0.came.borrow_mut().push(key_of(&request.call).to_vec());
         let told = self.0.told.borrow_mut().pop_front();
@@ -204,8 +206,8 @@ impl Fake {
     }
 }
 
-impl hosted::Host for Fake {
-    fn begin(&self, _: Begin, _: Rc<Rights>) -> (Rc<dyn hosted::Transaction>, Promise) {
+impl server_txn::Host for Fake {
+    fn begin(&self, _: Begin, _: Rc<Rights>) -> (Rc<dyn server_txn::Transaction>, Promise) {
         (Rc::new(self.clone()), Box::pin(async { Ok(Reply::Done) }))
     }
 
@@ -214,7 +216,7 @@ impl hosted::Host for Fake {
     }
 }
 
-impl hosted::Transaction for Fake {
+impl server_txn::Transaction for Fake {
     fn call(&self, step: Step) -> Promise {
         match step {
             Step::Get(_) => Box::pin(async { Ok(Reply::Found(Vec::new(), Timestamp(1))) }),
@@ -229,7 +231,7 @@ impl hosted::Transaction for Fake {
 }
 
 impl TxnService for Fake {
-    fn host(&self, _: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
+    fn host(&self, _: &AnswerBudget) -> Option<Rc<dyn server_txn::Host>> {
         if self.0.is_old.get() { None } else { Some(Rc::new(self.clone())) }
     }
 
@@ -237,10 +239,14 @@ impl TxnService for Fake {
         Ok(Issued { first: Timestamp(1), ..Issued::default() })
     }
 
-    async fn each(&self, call: Commands, _: &AnswerRoom) -> Result<Vec<CommandResult>, Refusal> {
+    async fn each(
+        &self,
+        call: CommandBatch,
+        _: &AnswerBudget,
+    ) -> Result<Vec<CommandResult>, Refusal> {
         self.0.commands.borrow_mut().push(call.commands.len());
-        let result = |command: &SharedCommand| match command {
-            SharedCommand::Prewrite(_) => {
+        let result = |command: &BatchedCommand| match command {
+            BatchedCommand::Prewrite(_) => {
                 CommandResult::Prewrite(Ok(Prewritten::Locked(Timestamp(2))))
             }
             _ => CommandResult::ResolveLock(Ok(Resolved { locks: 1, has_more: false })),

@@ -7,7 +7,8 @@ use pinion_capnp::{
     Client, ClientError, Context, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Scan,
 };
 use pinion_capnp_server::{
-    AdminService, AnswerRoom, NoLinks, NoTxns, NoWatches, Origin, Pool, RawService, Services, serve,
+    AdminService, AnswerBudget, NoLinks, NoTxns, NoWatches, Origin, Pool, RawService, Services,
+    serve,
 };
 use pinion_engine::Opening;
 use pinion_engine::log::{Durability, Log, LogConfig, Record, Released};
@@ -118,7 +119,7 @@ fn test_raftstore_err_to_pb_error() {
 struct Refusing(RefCell<VecDeque<Refusal>>);
 
 impl RawService for Refusing {
-    fn call(&self, _: RawRequest, _: AnswerRoom) -> impl Future<Output = RawAnswer> + 'static {
+    fn call(&self, _: RawRequest, _: AnswerBudget) -> impl Future<Output = RawAnswer> + 'static {
         std::future::ready(Err(self.0.borrow_mut().pop_front().unwrap()))
     }
 }

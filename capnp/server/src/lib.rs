@@ -1,17 +1,17 @@
 //! The parts of the wire that only stores need. A user's client does not compile them.
 //!
 //! - [`serve()`]: the serving end of a connection, with its admission control;
-//! - [`Services`] and [`hosted`]: the traits that a store implements to answer calls;
+//! - [`Services`] and [`server_txn`]: the traits that a store implements to answer calls;
 //! - [`link`]: the calls between stores; [`LinkSender`]: their sending end;
 //! - [`system_records`]: the scheduler's records in the system region.
 //!
 //! This crate knows nothing of storage. It carries the messages of Raft, and does not act on them.
 //! Its interface is unstable.
 
-pub mod hosted;
 pub mod link;
 mod link_sender;
 mod serve;
+pub mod server_txn;
 mod services;
 pub mod system_records;
 
@@ -33,8 +33,8 @@ pub mod generated {
 pub use link::{LinkService, NoLinks};
 pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
 pub use serve::{
-    Activity, AnswerRoom, Caller, CallerId, ConnectionError, Crowded, Detour, HeldBack, Origin,
-    PlainCalls, PlainGet, Pool, Presence, ReadyGets, Services, TakenRoom, Tickets, Traffic, Weight,
-    serve, turn_away,
+    Activity, AnswerBudget, AnswerPermit, Caller, CallerId, ConnectionError, Crowded,
+    FallbackReason, HeldBack, Origin, PointGet, PointQueue, PointRequests, Pool, Presence,
+    Services, Tickets, Traffic, Weight, reject_connection, serve,
 };
 pub use services::{AdminService, NoTxns, NoWatches, RawService, TxnService, WatchService};

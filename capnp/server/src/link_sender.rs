@@ -193,7 +193,7 @@ impl LinkSender {
 
     /// Lets a few urgent messages wait for each of so many regions, even if they exceed
     /// [`LinkLimits::urgent_bytes_max`].
-    pub fn make_room_for(&self, regions: usize) {
+    pub fn reserve_for_regions(&self, regions: usize) {
         self.0.0.state.borrow_mut().queue.regions = regions;
     }
 

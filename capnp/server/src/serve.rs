@@ -22,25 +22,25 @@
 
 mod acknowledgements;
 mod admission;
+mod budget;
 mod caller;
 mod calls;
 mod clipped;
 mod connection;
 mod cork;
-mod detour;
 mod dispatch;
 mod exports;
 mod failed_answers;
+mod fallback;
 mod farewell;
-mod hosted;
 mod inbox;
 mod page_answer;
-mod plain_message;
+mod point_message;
 mod pool;
 mod presence;
 mod queue;
 mod read_ahead;
-mod room;
+mod server_txn;
 mod tickets;
 mod unsent;
 mod work;
@@ -48,10 +48,11 @@ mod work;
 use crate::{AdminService, LinkService, RawService, TxnService, WatchService};
 pub use admission::{Activity, HeldBack};
 use admission::{Admission, guard};
+pub use budget::{AnswerBudget, AnswerPermit};
 pub use caller::{Caller, CallerId};
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
-pub use detour::Detour;
+pub use fallback::FallbackReason;
 use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use pinion_capnp::convert::addresses::{self, Addresses};
 use pinion_capnp::convert::exception::{DENIED, STOPPING};
@@ -61,8 +62,7 @@ use pinion_security::{Barred, Session};
 use pinion_types::StoreId;
 pub use pool::{Crowded, Pool, Traffic};
 pub use presence::{Presence, Weight};
-pub use queue::{PlainCalls, PlainGet, ReadyGets};
-pub use room::{AnswerRoom, TakenRoom};
+pub use queue::{PointGet, PointQueue, PointRequests};
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -147,7 +147,7 @@ impl From<capnp::NotInSchema> for ConnectionError {
 }
 
 /// Tells a peer why it is not served, and waits for it to leave. The caller must bound the time.
-pub async fn turn_away(
+pub async fn reject_connection(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     why: &Barred,
 ) -> io::Result<()> {
@@ -178,7 +178,7 @@ where
     T: TxnService,
     W: WatchService,
 {
-    let room = AnswerRoom::new(limits.answer_bytes_max);
+    let room = AnswerBudget::new(limits.answer_bytes_max);
     room.presence().caller().connect(address, store);
     room.presence().caller().identify(session.as_ref());
     let start = |question, task| work::start(&services, &room, question, task);

@@ -36,7 +36,7 @@ macro_rules! service {
             fn $method(
                 &self,
                 call: $module::$call,
-                $($room: &$crate::AnswerRoom,)?
+                $($room: &$crate::AnswerBudget,)?
             ) -> impl Future<Output = pinion_capnp::interface::AnswerOf<$module::$call>> {
                 let _ = (call, $($room)?);
                 std::future::ready(Err($crate::services::not_served(stringify!($method))))
@@ -87,7 +87,7 @@ macro_rules! service {
                 self,
                 question: u32,
                 service: &'a impl $service,
-                room: &'a $crate::AnswerRoom,
+                room: &'a $crate::AnswerBudget,
             ) -> futures_util::future::LocalBoxFuture<'a, pinion_capnp::interface::Message> {
                 use pinion_capnp::interface::write_answer;
                 // Some interfaces have no call that needs it.

@@ -26,12 +26,12 @@ mod health;
 mod load;
 mod lost_logs;
 mod maintenance;
-mod mend;
 mod merge;
 mod oracle;
 mod raw_cursor;
 mod recover;
 mod regions;
+mod repair;
 mod restores;
 mod rule_options;
 mod rules;
@@ -51,7 +51,6 @@ pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
 pub use maintenance::{AskMaintenance, MaintenanceState, ScrubState, StartScrub};
-pub use mend::{Mend, MendStep, Mended, StoredPairs, TableDamage};
 pub use merge::{MergeRegions, MoveToCore};
 pub use oracle::{AskOracle, OracleState, StoreClock};
 pub use raw_cursor::{OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor};
@@ -60,6 +59,7 @@ pub use regions::{
     ChangePeers, FindRegion, RegionInfo, RegionPage, Regions, Split, TransferLeader,
 };
 pub use regions::{read_changes, write_changes};
+pub use repair::{RepairAnswer, RepairRequest, RepairStep, StoredPairs, TableDamage};
 pub use restores::RecordRestore;
 pub use rule_options::RuleOptions;
 pub use rules::ChangeRules;
@@ -157,7 +157,7 @@ macro_rules! admin_methods {
             /// Adds or removes the record of an unfinished restore, if one is named. All of them.
             @35 restores(RecordRestore) { need: Monitor, audit: restore };
             /// A step with which the store's replica of a region gets rid of damaged tables.
-            @36 mend(Mend) { need: Admin, audit: mend };
+            @36 mend(RepairRequest) { need: Admin, audit: mend };
             /// The connections of the store's cores.
             @37 clients(ListClients) { need: Monitor, audit: never };
             /// Closes connections, but not the caller's.

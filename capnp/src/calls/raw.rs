@@ -8,8 +8,8 @@
 //! enum, [`RawCall`], with conversions by hand instead of a table of methods.
 
 pub mod answer;
+mod batch;
 mod client;
-mod each;
 pub mod method;
 mod operations;
 mod pairs;
@@ -18,7 +18,7 @@ mod results;
 #[cfg(test)]
 mod tests;
 
-pub use each::{Each, EachAnswer, Progress, RegionOperations};
+pub use batch::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
 pub use operations::check_ttl;
 pub(crate) use operations::ttl_ms;
 pub use operations::{Operation, OperationKind, Operations};

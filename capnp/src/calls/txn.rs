@@ -11,38 +11,38 @@
 //! - `claim`: the locks of free keys;
 //! - `lease`: leases, and the changes that name them;
 //! - `computed`: changes that the store computes;
-//! - [`hosted`]: transactions that the store runs;
+//! - [`server_txn`]: transactions that the store runs;
 //! - `clocks`: timestamps of the past, and trouble with clocks;
 //! - `error`: why a call was refused, and locks.
 
 mod answer;
+mod batch;
 mod claim;
 mod clocks;
 mod computed;
-mod each;
 pub(crate) mod error;
 mod flat;
 mod garbage;
-mod get_each;
-pub mod hosted;
+mod get_batch;
 mod in_region;
 mod lease;
 mod parts;
 mod pessimistic;
 mod request;
 mod scan;
+pub mod server_txn;
 #[cfg(test)]
 mod tests;
 
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
+pub use batch::{BatchedCommand, CommandBatch, CommandResult};
 pub use claim::Claim;
 pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
-pub use each::{CommandResult, Commands, SharedCommand};
 pub use error::Failure;
 pub use flat::{FlatPage, FlatPair};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
-pub use get_each::KeysAt;
-pub use in_region::{Header, InRegion, Place, TxnCommand};
+pub use get_batch::KeysAt;
+pub use in_region::{Header, InRegion, RegionLocator, TxnCommand};
 pub use lease::{LeasedEdit, Leases, has_line};
 pub use pessimistic::{Cycle, HeldLocks, LockOutcome};
 pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, TIMESTAMPS_MAX};
@@ -63,7 +63,7 @@ use pinion_types::TxnRefusal;
 /// Reads keys.
 pub type Get = InRegion<GetKeys>;
 /// Reads keys for many transactions.
-pub type GetEach = InRegion<KeysAt>;
+pub type GetBatch = InRegion<KeysAt>;
 /// Reads a range of keys.
 pub type ScanCall = InRegion<ScanKeys>;
 /// Locks the keys that a transaction changes, or changes them at once.
@@ -135,13 +135,13 @@ macro_rules! txn_kv_methods {
             /// Keeps what is visible at a timestamp.
             @14 set_gc_barrier(GcBarrier) { need: AllKeys };
             /// Reads keys, each at its own timestamp. Skips those that it would have to wait for.
-            @15 get_each(GetEach, room) { need: AllKeys, hold: Step, cancel: Always };
+            @15 get_each(GetBatch, room) { need: AllKeys, hold: Step, cancel: Always };
             /// The timestamp of an earlier state, if the store leads the system region.
             @16 timestamp_ago(TimestampAgo) { need: AllKeys };
             /// Trouble with the stores' clocks, if the store leads the system region.
             @17 clock_report(AskClocks) { need: Monitor };
             /// Runs commands of many regions concurrently.
-            @18 each(Commands, room) { need: AllKeys, hold: Long };
+            @18 each(CommandBatch, room) { need: AllKeys, hold: Long };
             /// Waits for a command that `each` has left pending.
             @19 outcome(Ticket, room) { need: AllKeys, is_continuing: true };
             /// Takes pessimistic locks, and reads the newest versions.

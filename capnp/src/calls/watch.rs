@@ -13,7 +13,7 @@ mod position;
 pub use event::{Event, EventKind};
 pub use next::{Next, Stop, WatchBatch, WatchFrom, WatchRange};
 pub use pieces::{Advanced, PIECES_MAX, PieceResults, Pieces, ReadPieces, WaitForPieces};
-pub use position::{CatchUp, Keys, LogPlace, Piece, Position};
+pub use position::{CatchUp, Keys, LogPosition, Piece, Position};
 
 use crate::generated::watch_capnp as schema;
 use crate::number_methods;

@@ -7,27 +7,27 @@ mod backoff;
 mod connection;
 mod describe;
 mod groups;
-mod hosted;
 mod identity;
 mod link;
 mod load;
 pub mod scope;
+mod server_txn;
 mod sharing;
 mod size;
 mod watch;
 
 pub use backoff::SharingBackoff;
 pub use connection::Pending;
-pub use hosted::{RemoteHost, RemoteTransaction};
 pub use link::LinkConnection;
 pub use load::BulkLoad;
+pub use server_txn::{RemoteHost, RemoteTransaction};
 pub use sharing::PartReply;
 
 use crate::calls::admin::{Admin, StoreInfo};
 use crate::calls::raw::answer::read_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{method_of, request_words, write_request};
-use crate::calls::txn::{Get, GetEach, Locks, ScanCall, TxnKv};
+use crate::calls::txn::{Get, GetBatch, Locks, ScanCall, TxnKv};
 use crate::connection::frame::FrameError;
 use crate::connection::methods::{BULK_LOAD, PINION, PINION_ADMIN, PINION_RAW, PINION_TXN, RAW};
 use crate::convert::exception::{RIGHTS_CHANGED, STOPPED_DURING_CALL};
@@ -400,7 +400,7 @@ fn txn_read_kind(method: u16) -> Option<ReadKind> {
     const GET: u16 = <Get as Method<TxnKv>>::NUMBER;
     const SCAN: u16 = <ScanCall as Method<TxnKv>>::NUMBER;
     const LOCKS: u16 = <Locks as Method<TxnKv>>::NUMBER;
-    const GET_EACH: u16 = <GetEach as Method<TxnKv>>::NUMBER;
+    const GET_EACH: u16 = <GetBatch as Method<TxnKv>>::NUMBER;
     match method {
         GET | SCAN | LOCKS => Some(ReadKind::Repeatable),
         GET_EACH => Some(ReadKind::Small),

@@ -7,7 +7,7 @@ use super::serving::Places;
 use crate::raw::listed::{Outcome, Outcomes};
 use crate::{Cluster, Error, Operations};
 use pinion_capnp::Operation;
-use pinion_capnp::raw::{Each, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use std::mem::replace;
 use std::ops::Range;
 use std::pin::Pin;
@@ -68,7 +68,8 @@ impl List {
 
     pub(super) fn takes(&self, operation: Operation<'_>) -> bool {
         self.len() < OPERATIONS_MAX
-            && self.message_bytes + RegionOperations::message_bytes_of(operation) <= Each::BYTES_MAX
+            && self.message_bytes + RegionOperations::message_bytes_of(operation)
+                <= OperationBatch::BYTES_MAX
     }
 
     pub(super) fn push(&mut self, operation: Operation<'_>) -> Answer {

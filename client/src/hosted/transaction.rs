@@ -10,7 +10,7 @@ use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnOptions, TxnPage
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Step, message_bytes};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Step, message_bytes};
 use pinion_capnp::txn::{Failure, Found, LeasedEdit, ScanKeys};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, spawn};

@@ -10,7 +10,7 @@ use crate::{ClientError, Cluster, Error, Zone};
 use futures_channel::oneshot;
 use futures_util::future::{LocalBoxFuture, select_ok};
 use pinion_capnp::Client as Connection;
-use pinion_capnp::txn::hosted::{Reply, Single};
+use pinion_capnp::txn::server_txn::{Reply, Single};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, boxed, now};
 use pinion_txn::lease::{AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseId, LeaseState};

@@ -17,7 +17,7 @@
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use pinion_capnp::client::PartReply;
-use pinion_capnp::raw::Each;
+use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Client as Connection, ClientError, RawCall, RawReply, RawRequest};
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now};
 use pinion_types::StoreId;
@@ -246,7 +246,7 @@ impl Store {
     fn list_parts(&self, is_write: bool) -> Option<RangeInclusive<usize>> {
         let (depth, least) = (self.depth.recent(), PARTS_MIN.max(self.cores.len()));
         let value_bytes = if is_write { 0 } else { self.mean_value_bytes() };
-        let most = Each::COUNT_MAX.min(LIST_VALUES_BYTES_MAX / value_bytes.max(1));
+        let most = OperationBatch::COUNT_MAX.min(LIST_VALUES_BYTES_MAX / value_bytes.max(1));
         if most < least || !(least..self.deep_calls_min()).contains(&depth) {
             return None;
         }

@@ -11,7 +11,7 @@ use crate::gathering::Gathered;
 use crate::retry::{Failure, Retry};
 use crate::{Atomicity, OperationKind, OperationResult, Operations, Refusal, Results};
 use futures_util::future::join_all;
-use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
 use pinion_capnp::{Client as Connection, ClientError, RawCall, RawReply, RawRequest, Ticket};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
@@ -76,8 +76,8 @@ impl<'a, 'p> Round<'a, 'p> {
             {
                 Some(group)
                     if core.is_some()
-                        && group.count + count <= Each::COUNT_MAX
-                        && group.bytes + bytes <= Each::BYTES_MAX =>
+                        && group.count + count <= OperationBatch::COUNT_MAX
+                        && group.bytes + bytes <= OperationBatch::BYTES_MAX =>
                 {
                     group.parts.push(part);
                     group.count += count;
@@ -119,14 +119,14 @@ impl<'a, 'p> Round<'a, 'p> {
         }
     }
 
-    fn call_of(&self, group: &Group<'p>) -> Each {
+    fn call_of(&self, group: &Group<'p>) -> OperationBatch {
         let mut operations = RegionOperations::with_capacity(group.count, group.bytes);
         for (entry, indexes) in &group.parts {
             for &index in indexes {
                 operations.push(entry.context(), self.operations.at(index));
             }
         }
-        Each::batch(operations, PATIENCE.min(self.retry.deadline.since(now()) / 4))
+        OperationBatch::batch(operations, PATIENCE.min(self.retry.deadline.since(now()) / 4))
     }
 
     /// Returns the parts that were skipped, and those that are pending with their tickets.
@@ -134,7 +134,7 @@ impl<'a, 'p> Round<'a, 'p> {
         &self,
         group: &Group<'p>,
         store: StoreId,
-        answer: &EachAnswer,
+        answer: &OperationBatchAnswer,
     ) -> Vec<(&'p Part, Option<Ticket>)> {
         let (mut unfinished, mut places) = (Vec::new(), 0..0);
         for &part in &group.parts {

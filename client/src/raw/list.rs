@@ -4,7 +4,7 @@
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use crate::{Error, RegionId, StoreId};
-use pinion_capnp::raw::{Each, EachAnswer};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{Client as Connection, ClientError, Context, Ticket};
 use pinion_runtime::{Instant, now};
 use std::ops::RangeInclusive;
@@ -25,9 +25,9 @@ impl Cluster {
     pub async fn try_list(
         &self,
         store: StoreId,
-        call: &Each,
+        call: &OperationBatch,
         deadlines: RangeInclusive<Instant>,
-    ) -> Result<Option<(EachAnswer, Connection)>, Error> {
+    ) -> Result<Option<(OperationBatchAnswer, Connection)>, Error> {
         let contexts = call.operations.contexts().iter();
         let mut entries = contexts.filter_map(|it| self.known.cache.borrow().of(it.region));
         let Some(first) = entries.find(|it| it.leader() == Some(store)) else { return Ok(None) };

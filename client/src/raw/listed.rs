@@ -11,7 +11,7 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::windows::{Admitted, Beginning};
 use crate::{Error, OperationKind, OperationResult, Operations, Refusal, notices};
 use bytes::Bytes;
-use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
 use pinion_capnp::{Client as Connection, ClientError, Operation, RawCall, RawReply, Ticket};
 use pinion_runtime::spawn;
 use pinion_types::key::Zone;
@@ -111,14 +111,14 @@ impl Listed {
             for row in &group.rows {
                 listed.push(row.entry.context(), operations.at(row.index));
             }
-            spawn(self.clone().send(group, Each::of_callers(listed)));
+            spawn(self.clone().send(group, OperationBatch::of_callers(listed)));
         }
         for row in others {
             self.hand_over(row.index, operations.at(row.index), Handover::Untried);
         }
     }
 
-    async fn send(self, group: Group, call: Each) {
+    async fn send(self, group: Group, call: OperationBatch) {
         let store: StoreId = group.core.0;
         let first: &Rc<Entry> = &group.rows[0].entry;
         if first.leader() != Some(store) {
@@ -126,7 +126,7 @@ impl Listed {
         }
         let send =
             async |connection: &Connection| Ok((connection.each(&call).await?, connection.clone()));
-        let (answer, connection): (EachAnswer, Connection) =
+        let (answer, connection): (OperationBatchAnswer, Connection) =
             match self.cluster.at_leader(first, group.is_write, &self.retry, send).await {
                 Ok(answered) => answered,
                 Err(failure) => {
@@ -163,7 +163,7 @@ impl Listed {
         self.outcomes.deliver(&mut finished.into_iter());
     }
 
-    fn hand_over_all(&self, group: Group, call: &Each, failure: Option<&Failure>) {
+    fn hand_over_all(&self, group: Group, call: &OperationBatch, failure: Option<&Failure>) {
         for (row, operation) in group.rows.into_iter().zip(call.operations.operations().iter()) {
             let handover: Handover = match failure.cloned() {
                 None => Handover::Untried,

@@ -6,7 +6,7 @@ use crate::raw::mismatch;
 use crate::retry::Failure;
 use crate::windows::{Admitted, Beginning};
 use crate::{ClientError, ColumnFamily, Error, Page, Refusal, Scan};
-use pinion_capnp::txn::Place;
+use pinion_capnp::txn::RegionLocator;
 use pinion_capnp::{RawCall, RawReply, RawRequest};
 use pinion_runtime::compiled_once;
 use pinion_security::Access;
@@ -220,11 +220,11 @@ fn check_range(start: &[u8], end: &[u8]) -> Result<(), Error> {
 }
 
 /// Returns the place among the stored keys at which the scan begins.
-fn place_of(scan: &Scan) -> Place {
+fn place_of(scan: &Scan) -> RegionLocator {
     if scan.reverse {
-        Place::Before(stored_end(&scan.end))
+        RegionLocator::Before(stored_end(&scan.end))
     } else {
-        Place::Of(Zone::Raw.stored(&scan.start))
+        RegionLocator::Of(Zone::Raw.stored(&scan.start))
     }
 }
 

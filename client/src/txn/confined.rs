@@ -5,7 +5,7 @@ use super::{Snapshot, Transaction, TxnRange};
 use crate::Error;
 use crate::hosted::{Hosted, committed};
 use crate::retry::Retry;
-use pinion_capnp::txn::hosted::{Reply, Step};
+use pinion_capnp::txn::server_txn::{Reply, Step};
 use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_runtime::{compiled_once, now};
 use pinion_security::{Access, Rights};

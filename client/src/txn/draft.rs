@@ -7,7 +7,7 @@ use super::lists::{Commit, Read, Unfinished};
 use super::{Transaction, TxnOptions};
 use crate::windows::{Admitted, Beginning};
 use crate::{Cluster, Error};
-use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::Found;
 use pinion_runtime::{Instant, now};
 use pinion_txn::lease::record::is_near;
@@ -217,7 +217,7 @@ impl Cluster {
         if !is_strict {
             return self.list_commit(commit, end);
         }
-        let lane: Lane = Scope::lane();
+        let lane: TrafficClass = Scope::traffic_class();
         let cluster: Self = self.clone();
         self.list_timestamp(deadline, move |issued: Option<Result<Timestamp, Error>>| {
             let Some(Ok(issued)) = issued else { return end(Err(Unfinished::unsent(commit))) };

@@ -5,7 +5,7 @@ use crate::handle::handles;
 use crate::retry::Retry;
 use crate::{Cluster, Error};
 use pinion_capnp::txn::ScanLocks;
-use pinion_capnp::txn::hosted::{Reply, Single};
+use pinion_capnp::txn::server_txn::{Reply, Single};
 use pinion_runtime::{compiled_once, now};
 use pinion_txn::command::{
     BatchRollback, BlockedReader, CheckSecondaryLocks, CheckTxnStatus, SecondaryLocks, TxnStatus,

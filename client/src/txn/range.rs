@@ -221,7 +221,7 @@ impl Snapshot {
         let mut has_hidden = false;
         while let Some(part) = rest {
             let part = part.bytes_max(range.0.bytes_max - bytes);
-            let mut brief = match self.cluster().next_region(bytes, || part.0.place(), retry) {
+            let mut brief = match self.cluster().next_region(bytes, || part.0.locator(), retry) {
                 NextRegion::AsUsual => None,
                 NextRegion::Briefly(retry) => Some(retry),
                 NextRegion::Later => break,
@@ -280,7 +280,7 @@ impl Snapshot {
         if self.is_hosted() {
             return self.page_at_host(range, retry).await.map(FlatPage::from);
         }
-        let place = range.0.place().expect("each scan begins somewhere");
+        let place = range.0.locator().expect("each scan begins somewhere");
         loop {
             let answer = match self.cluster().locate_place(&place).await {
                 Ok(entry) => {

@@ -4,7 +4,7 @@ use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use pinion_capnp::interface::{Call, Method};
-use pinion_capnp::txn::{Header, InRegion, Place, TxnKv};
+use pinion_capnp::txn::{Header, InRegion, RegionLocator, TxnKv};
 use pinion_runtime::now;
 use pinion_txn::read::KnownTransactions;
 use pinion_types::TxnRefusal;
@@ -33,10 +33,10 @@ impl Cluster {
     }
 
     /// The region in which a call begins.
-    pub(super) async fn locate_place(&self, place: &Place) -> Result<Rc<Entry>, Failure> {
+    pub(super) async fn locate_place(&self, place: &RegionLocator) -> Result<Rc<Entry>, Failure> {
         match place {
-            Place::Of(stored) => self.locate(stored).await,
-            Place::Before(stored) => self.locate_before(stored).await,
+            RegionLocator::Of(stored) => self.locate(stored).await,
+            RegionLocator::Before(stored) => self.locate_before(stored).await,
         }
     }
 

@@ -45,7 +45,8 @@ impl Cluster {
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     {
-        let place = call.command.place().ok_or_else(|| Refusal::invalid("the call has no key"))?;
+        let place =
+            call.command.locator().ok_or_else(|| Refusal::invalid("the call has no key"))?;
         let mut retry = Retry::until(deadline.since(now()), deadline);
         let waits_until = now() + call.header.lock_wait;
         loop {

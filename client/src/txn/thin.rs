@@ -9,7 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::admin::Info;
 use pinion_capnp::client::RemoteHost;
 use pinion_capnp::txn::LeasedEdit;
-use pinion_capnp::txn::hosted::{Begin, Reply, Single, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Step};
 use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
 use pinion_runtime::{DeadlineTimer, now};
 use pinion_txn::compute::{Edit, Operation};

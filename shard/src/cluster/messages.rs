@@ -38,7 +38,7 @@ impl ClusterState {
     pub(crate) fn send_message(&self, message: RegionMessage) {
         match self.core.transport().link(message.to.store) {
             Some(link) => {
-                link.make_room_for(self.core.regions().count());
+                link.reserve_for_regions(self.core.regions().count());
                 link.send(message);
             }
             None => log::debug!("store {} is not known yet", message.to.store),

@@ -13,7 +13,7 @@ use crate::core::slow_calls::{SlowCall, SlowLog};
 use crate::core::waits::{self, Waits, Watching};
 use pinion_capnp::RawCall;
 use pinion_capnp::admin::CallTimes;
-use pinion_capnp_server::{Detour, Pool};
+use pinion_capnp_server::{FallbackReason, Pool};
 use pinion_runtime::{Instant, now};
 use pinion_types::Refusal;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -170,7 +170,7 @@ impl Metrics {
 
     /// When the call came that begins to run now.
     pub fn arrived(&self) -> Instant {
-        self.connections.get().map_or_else(now, |pool| pool.turn_began())
+        self.connections.get().map_or_else(now, |pool| pool.iteration_began())
     }
 
     /// Counts a call that began at `since` and has its answer now, and logs it if it was slow.
@@ -211,7 +211,7 @@ impl Metrics {
     }
 
     /// Counts calls that have left the cheap route.
-    pub(crate) fn count_detours(&self, why: Detour, calls: usize) {
+    pub(crate) fn count_detours(&self, why: FallbackReason, calls: usize) {
         self.detours.count(why, calls);
     }
 

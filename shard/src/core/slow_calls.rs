@@ -112,7 +112,7 @@ impl Metrics {
             }
             return;
         }
-        let room = self.connections().and_then(|pool| pool.room_of(call.waits.caller));
+        let room = self.connections().and_then(|pool| pool.budget_of(call.waits.caller));
         let caller = room.as_ref().map(|room| room.presence().caller());
         if !log.take_line(caller.is_none_or(|caller| caller.store().is_some())) {
             return;

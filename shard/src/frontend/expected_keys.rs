@@ -5,7 +5,7 @@
 //! prefetches for all. This only affects speed.
 
 use crate::frontend::Frontend;
-use pinion_capnp_server::ReadyGets;
+use pinion_capnp_server::PointQueue;
 use pinion_engine::tree::{Get, touch_gets};
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, RegionId};
@@ -19,7 +19,7 @@ const KEYS_MAX: usize = 64;
 pub(crate) struct ExpectedKeys {
     /// Transactional keys that were announced and not prefetched yet.
     announced: RefCell<Vec<(RegionId, Key)>>,
-    pub(super) raw_gets: ReadyGets,
+    pub(super) raw_gets: PointQueue,
     /// The memory for the stored form of the raw key that is being routed.
     pub(super) stored_key: Cell<Vec<u8>>,
 }

@@ -10,7 +10,7 @@ use crate::options::AdmissionLimits;
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{Limits, Refusal};
-use pinion_capnp_server::PlainCalls;
+use pinion_capnp_server::PointRequests;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, JoinHandle, SemaphorePermit, boxed, spawn};
 use pinion_types::{RegionId, StoreId};
@@ -123,7 +123,7 @@ pub(crate) fn count(frontend: &Frontend) {
 pub(crate) fn count_listed(
     frontend: &Frontend,
     is_write: bool,
-    (list, calls): (&PlainCalls, usize),
+    (list, calls): (&PointRequests, usize),
     begun: Instant,
     refusal: Option<&Refusal>,
 ) {

@@ -17,7 +17,7 @@ use crate::reads::Reads;
 use crate::records::value;
 use crate::replica::Peer;
 use pinion_capnp::overload::gives_way;
-use pinion_capnp_server::{Detour, PlainCalls, PlainGet};
+use pinion_capnp_server::{FallbackReason, PointGet, PointRequests};
 use pinion_engine::table::SharedReads;
 use pinion_engine::tree::SmallRead;
 use pinion_runtime::{Instant, now, should_yield};
@@ -59,7 +59,7 @@ pub(crate) trait ColdList {
 
 /// A get of the core's queue.
 struct Call {
-    caller: PlainGet,
+    caller: PointGet,
     begun: Instant,
     waits: Waits,
 }
@@ -120,12 +120,12 @@ impl ColdGets {
     /// Takes a get from a list of plain calls. If too many wait, the get falls back.
     pub(crate) fn add_call(
         &self,
-        (calls, index): (&PlainCalls, usize),
+        (calls, index): (&PointRequests, usize),
         get: ColdGet,
         begun: Instant,
         waits: Waits,
     ) {
-        let is_lone = calls.with_room(index, |room| room.presence().has_lone_call());
+        let is_lone = calls.with_budget(index, |room| room.presence().has_lone_call());
         let waits = waits.by(calls.caller_id(index));
         calls.deadline(index).inspect(|deadline| self.newest_deadline.set(*deadline));
         let is_added: bool = self.add(is_lone, || {
@@ -133,7 +133,7 @@ impl ColdGets {
             Waiting::Call(Call { caller: calls.take_get(index), begun, waits }, get)
         });
         if !is_added {
-            calls.hand_back(index, Detour::Busy);
+            calls.fall_back(index, FallbackReason::Busy);
         }
     }
 
@@ -271,7 +271,7 @@ impl Call {
             reads.core.metrics().called(CallKind::RawGet, self.begun, None, waits);
         } else {
             let key = Zone::Raw.caller_key(get.read.key()).expect("the key is a raw one");
-            self.caller.hand_back(get.read.family(), key);
+            self.caller.fall_back(get.read.family(), key);
         }
     }
 }

@@ -6,7 +6,7 @@
 //! only when the connection has room for it.
 
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_runtime::{Instant, now};
 use pinion_types::Refusal;
 use std::cell::Cell;
@@ -39,23 +39,23 @@ const SCANS_IN_TASKS_MAX: usize = 8;
 /// The memory and the turns that a core's reads share.
 pub(crate) struct ReadBudgets {
     /// Reads from disk that calls wait for.
-    disk_reads: AnswerRoom,
-    held_answers: AnswerRoom,
-    facts: AnswerRoom,
+    disk_reads: AnswerBudget,
+    held_answers: AnswerBudget,
+    facts: AnswerBudget,
     /// The turns of raw scans. A connection may never give its turn back, so a scan that finds none
     /// there does not wait for one: it runs in a task.
-    in_connections: AnswerRoom,
-    in_tasks: AnswerRoom,
+    in_connections: AnswerBudget,
+    in_tasks: AnswerBudget,
 }
 
 impl Default for ReadBudgets {
     fn default() -> Self {
         Self {
-            disk_reads: AnswerRoom::new(DISK_READS_BYTES_MAX),
-            held_answers: AnswerRoom::new(HELD_ANSWERS_BYTES_MAX),
-            facts: AnswerRoom::new(FACTS_BYTES_MAX),
-            in_connections: AnswerRoom::new(SCANS_IN_CONNECTIONS_MAX),
-            in_tasks: AnswerRoom::new(SCANS_IN_TASKS_MAX),
+            disk_reads: AnswerBudget::new(DISK_READS_BYTES_MAX),
+            held_answers: AnswerBudget::new(HELD_ANSWERS_BYTES_MAX),
+            facts: AnswerBudget::new(FACTS_BYTES_MAX),
+            in_connections: AnswerBudget::new(SCANS_IN_CONNECTIONS_MAX),
+            in_tasks: AnswerBudget::new(SCANS_IN_TASKS_MAX),
         }
     }
 }
@@ -133,7 +133,7 @@ impl Execution {
 
     /// Waits for a turn in a task. Fails if the call has to run again there, or if its deadline has
     /// passed.
-    async fn turn(&self, turns: &AnswerRoom, amount: usize) -> Result<TakenRoom, Refusal> {
+    async fn turn(&self, turns: &AnswerBudget, amount: usize) -> Result<AnswerPermit, Refusal> {
         let Place::Task(deadline) = self.place else { return Err(self.give_up(0)) };
         let turn = turns.take(amount).await;
         // The caller may have gone while this read waited.
@@ -151,18 +151,18 @@ impl Execution {
 
 impl ReadBudgets {
     /// Waits until a batch may hold a large answer while it writes.
-    pub(crate) async fn hold_answer(&self, bytes: usize) -> TakenRoom {
+    pub(crate) async fn hold_answer(&self, bytes: usize) -> AnswerPermit {
         self.held_answers.take(bytes).await
     }
 
     /// The room for the versions and locks that commands of transactions have read.
-    pub(crate) fn facts(&self) -> &AnswerRoom {
+    pub(crate) fn facts(&self) -> &AnswerBudget {
         &self.facts
     }
 
     /// Waits until a call may read so many transactional keys. A read of one key takes no turn: it
     /// runs in its connection, which might never give the turn back.
-    pub(crate) async fn turn_to_read_versions(&self, keys: usize) -> Option<TakenRoom> {
+    pub(crate) async fn turn_to_read_versions(&self, keys: usize) -> Option<AnswerPermit> {
         match keys {
             0 | 1 => None,
             _ => Some(self.disk_reads.take(GET_BYTES.max(keys * VERSIONS_BYTES)).await),
@@ -170,7 +170,7 @@ impl ReadBudgets {
     }
 
     /// Waits until a task may read one record of a transactional key from disk.
-    pub(crate) async fn turn_to_read_record(&self) -> TakenRoom {
+    pub(crate) async fn turn_to_read_record(&self) -> AnswerPermit {
         self.disk_reads.take(GET_BYTES).await
     }
 
@@ -180,12 +180,15 @@ impl ReadBudgets {
         &self,
         execution: &Execution,
         bytes: usize,
-    ) -> Result<TakenRoom, Refusal> {
+    ) -> Result<AnswerPermit, Refusal> {
         execution.turn(&self.disk_reads, bytes).await
     }
 
     /// The same for a raw scan.
-    pub(crate) async fn turn_to_scan(&self, execution: &Execution) -> Result<TakenRoom, Refusal> {
+    pub(crate) async fn turn_to_scan(
+        &self,
+        execution: &Execution,
+    ) -> Result<AnswerPermit, Refusal> {
         let Self { in_connections, in_tasks, .. } = self;
         if execution.is_in_connection()
             && let Some(turn) = in_connections.try_take(1)

@@ -4,7 +4,7 @@
 //! never give its turns back, so nobody waits for one: without a turn, a call reads in a task and
 //! one key after the other (see [`disk_reads`](super::disk_reads)).
 
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{HeldBlocks, SmallRead, Tree};
 use pinion_types::ColumnFamily;
@@ -16,14 +16,14 @@ pub(crate) const KEYS_TOGETHER: usize = 32;
 const KEYS_MAX: usize = 8 * KEYS_TOGETHER;
 
 /// The blocks of some keys, and the turns that allow a call to hold them.
-pub(crate) type Held = (HeldBlocks, TakenRoom);
+pub(crate) type Held = (HeldBlocks, AnswerPermit);
 
 /// The turns of a core's small reads.
-pub(crate) struct SmallReads(AnswerRoom);
+pub(crate) struct SmallReads(AnswerBudget);
 
 impl Default for SmallReads {
     fn default() -> Self {
-        Self(AnswerRoom::new(KEYS_MAX))
+        Self(AnswerBudget::new(KEYS_MAX))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::region_changes::recover::IDS_PER_ENTRY_MAX;
 use crate::repair::Repairer;
 use crate::replica::Peer;
 use crate::replica::locks::{is_transactional, read_locks};
-use pinion_capnp::admin::{Mend, MendStep, Mended, TableDamage};
+use pinion_capnp::admin::{RepairAnswer, RepairRequest, RepairStep, TableDamage};
 use pinion_engine::RepairGuard;
 use pinion_engine::batch::WriteBatch;
 use pinion_engine::table::VALUE_LEN_MAX;
@@ -37,7 +37,10 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const OUTDATED: Refusal = Refusal::StaleCommand;
 
 /// Does a step on the region's core.
-pub(crate) async fn serve(repairer: &Repairer, call: Mend) -> Result<Mended, Refusal> {
+pub(crate) async fn serve(
+    repairer: &Repairer,
+    call: RepairRequest,
+) -> Result<RepairAnswer, Refusal> {
     repairer.check_receiver(call.cluster, call.to)?;
     let core = repairer.core.core_of(call.region);
     let step =
@@ -45,21 +48,21 @@ pub(crate) async fn serve(repairer: &Repairer, call: Mend) -> Result<Mended, Ref
     repairer.core.call(core, step).await.map_err(NoAnswer::for_write)?
 }
 
-async fn step(repairer: Repairer, call: Mend) -> Result<Mended, Refusal> {
-    if call.step == MendStep::Announce {
-        return announce::announce(&repairer, &call).await.map(|()| Mended::default());
+async fn step(repairer: Repairer, call: RepairRequest) -> Result<RepairAnswer, Refusal> {
+    if call.step == RepairStep::Announce {
+        return announce::announce(&repairer, &call).await.map(|()| RepairAnswer::default());
     }
     let peer =
         repairer.core.peer(call.region).filter(|it| !it.is_uninitialized() && !it.is_leaving());
     let peer = peer.ok_or(Refusal::RegionNotFound(call.region))?;
     let replica = Replica { repairer, peer, token: call.token };
-    let mut answer = Mended::default();
+    let mut answer = RepairAnswer::default();
     match call.step {
-        MendStep::Check | MendStep::Announce => replica.check(None, &mut answer).await?,
-        MendStep::Begin => replica.check(Some(random_u64()), &mut answer).await?,
-        MendStep::Read => replica.read(&call, &mut answer).await?,
-        MendStep::Write => replica.write(&call).await?,
-        MendStep::Finish => replica.finish().await?,
+        RepairStep::Check | RepairStep::Announce => replica.check(None, &mut answer).await?,
+        RepairStep::Begin => replica.check(Some(random_u64()), &mut answer).await?,
+        RepairStep::Read => replica.read(&call, &mut answer).await?,
+        RepairStep::Write => replica.write(&call).await?,
+        RepairStep::Finish => replica.finish().await?,
     }
     let tree = replica.peer.tree();
     answer.version = replica.peer.region().epoch.version;
@@ -83,7 +86,7 @@ struct Replica {
 
 impl Replica {
     #[compiled_once(?Send)]
-    async fn check(&self, token: Option<u64>, answer: &mut Mended) -> Result<(), Refusal> {
+    async fn check(&self, token: Option<u64>, answer: &mut RepairAnswer) -> Result<(), Refusal> {
         let found = self.repairer.core.engine().find_damage(self.peer.id(), token).await;
         for (file, hole) in found.map_err(refusal)? {
             let mut damage = TableDamage::default();
@@ -100,14 +103,14 @@ impl Replica {
     }
 
     /// Whether entries beneath a hole count. Past versions and value records never change.
-    fn keeps_older(&self, call: &Mend, keys: &Keys) -> bool {
+    fn keeps_older(&self, call: &RepairRequest, keys: &Keys) -> bool {
         call.is_lost
             && keys.family == ColumnFamily::Default
             && is_transactional(&self.peer.region())
     }
 
     /// Reads a page of the pairs that the replica is sure of.
-    async fn read(&self, call: &Mend, answer: &mut Mended) -> Result<(), Refusal> {
+    async fn read(&self, call: &RepairRequest, answer: &mut RepairAnswer) -> Result<(), Refusal> {
         let (keys, view) = (Keys::of(&call.keys)?, self.view().await?);
         let mut pairs = view.scan(keys.family, &keys.start, &keys.end).await.map_err(refusal)?;
         let (mut count, mut bytes) = (0, 0);
@@ -131,7 +134,7 @@ impl Replica {
     }
 
     /// Gives the keys that the replica is not sure of the caller's values, or none.
-    async fn write(&self, call: &Mend) -> Result<(), Refusal> {
+    async fn write(&self, call: &RepairRequest) -> Result<(), Refusal> {
         let (keys, region) = (Keys::of(&call.keys)?, self.peer.region().clone());
         if !call.pairs.iter().all(|(key, _)| keys.contains(key) && region.contains(key)) {
             return Err(Refusal::invalid("a pair is outside of the range or of the region"));
@@ -173,7 +176,7 @@ impl Replica {
     async fn replace_metadata(
         &self,
         view: &RepairGuard,
-        call: &Mend,
+        call: &RepairRequest,
         keys: &Keys,
         batch: &mut WriteBatch,
     ) -> Result<(), Refusal> {

@@ -11,7 +11,7 @@ pub(crate) use tail::{Tail, Tails};
 pub(crate) use waiters::{Registered, Waiter, Woken};
 
 use super::Peer;
-use pinion_capnp::watch::LogPlace;
+use pinion_capnp::watch::LogPosition;
 use pinion_engine::batch::BatchView;
 use pinion_runtime::{Instant, now};
 use pinion_types::{LogIndex, RegionId, Term, Timestamp};
@@ -129,7 +129,7 @@ impl Feed {
 
     /// The entry after which this log continues that of another region, if that was read to its
     /// end.
-    pub(crate) fn continuation_of(&self, place: &LogPlace) -> Option<(LogIndex, Term)> {
+    pub(crate) fn continuation_of(&self, place: &LogPosition) -> Option<(LogIndex, Term)> {
         let is_it = |it: &&Merged| (it.source, it.version) == (place.region, place.version);
         self.merges.borrow().iter().find(is_it).map(|merged| merged.entry)
     }
@@ -159,9 +159,9 @@ impl Peer {
     }
 
     /// The place of a reader that has read all applied entries.
-    pub(crate) fn log_end(&self) -> LogPlace {
+    pub(crate) fn log_end(&self) -> LogPosition {
         let region = self.region();
-        let mut place = LogPlace::after(self.applied(), self.id, &region.start);
+        let mut place = LogPosition::after(self.applied(), self.id, &region.start);
         place.version = region.epoch.version;
         place
     }

@@ -4,7 +4,7 @@ use super::bed::{Bed, key, key_at};
 use super::offered::{Operation, Outcome, is_overload};
 use pinion_capnp::client::{Client, ClientError};
 use pinion_capnp::txn::Failure;
-use pinion_capnp::txn::hosted::{Begin, Step};
+use pinion_capnp::txn::server_txn::{Begin, Step};
 use pinion_client::{Cluster, Operations, Refusal, Scan, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{random_u64, sleep};

@@ -13,7 +13,7 @@ use crate::support::store::{REPLICAS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::Client as Connection;
-use pinion_capnp::txn::hosted::{Begin, Reply, Single, Step, is_retryable};
+use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Step, is_retryable};
 use pinion_client::{
     At, Error, LeaseId, LockOptions, Timestamp, TxnOptions, TxnRange, TxnScan, Zone, lease_record,
 };

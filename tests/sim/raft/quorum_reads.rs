@@ -10,7 +10,7 @@ use crate::support::store::{QUORUM_READS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::ReadFrom;
-use pinion_capnp::txn::hosted::{Reply, Single, Source};
+use pinion_capnp::txn::server_txn::{Reply, Single, Source};
 use pinion_client::{Error, TxnOptions, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep, wall_clock};

@@ -11,7 +11,7 @@ use crate::support::single_store::{SHORT, SLOW_DISK, alone};
 use crate::support::store::{QUORUM_READS, limits};
 use futures_util::future::join_all;
 use futures_util::join;
-use pinion_capnp::raw::{Each, Progress, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, Progress, RegionOperations};
 use pinion_capnp::{ClientError, Context, Operation, OperationKind, Ticket};
 use pinion_client::{
     At, Error, OperationResult, Operations, PeerChange, PeerChangeKind, Refusal, Timestamp, Zone,
@@ -71,7 +71,7 @@ fn reported(store: &Store, kind: &str) -> u64 {
 }
 
 /// A batch whose operations name a key, and another key whose region they claim to be in.
-async fn each(client: &Client, list: &[(&str, &str, OperationKind<'_>)]) -> Each {
+async fn each(client: &Client, list: &[(&str, &str, OperationKind<'_>)]) -> OperationBatch {
     let mut operations = RegionOperations::default();
     for &(key, region_of, kind) in list {
         let region = client.region(region_of.as_bytes()).await.unwrap().region;
@@ -79,7 +79,7 @@ async fn each(client: &Client, list: &[(&str, &str, OperationKind<'_>)]) -> Each
             Context { region: region.id, epoch: Some(region.epoch), ..Context::default() };
         operations.push(context, Operation { family: FAMILY, key: key.as_bytes(), kind });
     }
-    Each::batch(operations, SHORT)
+    OperationBatch::batch(operations, SHORT)
 }
 
 /// The first store leads all regions. Those of the key `a` also need the second, which is paused.
@@ -205,7 +205,7 @@ fn a_part_is_done_or_skipped_as_a_whole() {
         ];
         let call = each(client, parts.as_flattened()).await;
         client.split(&[b"e2".to_vec()]).await.unwrap();
-        let call = Each::batch(call.operations, 10 * SHORT);
+        let call = OperationBatch::batch(call.operations, 10 * SHORT);
         let answer = there.cluster.client(0).await.each(&call).await.unwrap();
         assert_eq!(answer.progress[..2], [Progress::Finished; 2]);
         assert_eq!(answer.progress[2..], [Progress::Skipped; 8]);

@@ -5,7 +5,7 @@ use crate::support::cluster::{Cluster, Store};
 use crate::support::scenario::FAMILY;
 use futures_util::AsyncWriteExt as _;
 use futures_util::future::join_all;
-use pinion_capnp::raw::{Each, Progress, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, Progress, RegionOperations};
 use pinion_capnp::{Client as Connection, Context, Limits, Operation, OperationKind, admin};
 use pinion_client::OperationResult;
 use pinion_runtime::net::TcpStream;
@@ -120,7 +120,7 @@ fn a_shared_call_reaches_all_cores_and_does_not_wait_for_a_stalled_one() {
                 let context = Context { region, epoch, ..Context::default() };
                 operations.push(context, Operation { family: FAMILY, key: &[key], kind });
             }
-            connection.each(&Each::batch(operations, SECOND / 10)).await.unwrap()
+            connection.each(&OperationBatch::batch(operations, SECOND / 10)).await.unwrap()
         };
         store.host.pause_core(CoreId(2));
         let puts = call(OperationKind::Put { value: b"new", ttl: None }).await.progress;

@@ -138,7 +138,7 @@ fn scans_and_watches_go_over_regions_that_begin_outside_of_the_prefix() {
 
 #[test]
 fn a_reader_locks_no_key_by_reading_it() {
-    use pinion_capnp::txn::hosted::{Begin, Step};
+    use pinion_capnp::txn::server_txn::{Begin, Step};
     with_secure(1, async |cluster, admin| {
         let (address, reader) = (cluster.stores[0].address(), of(Kind::Client, "reader"));
         let store = pinion_capnp::Client::connect_with(address, &reader).await.unwrap();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use futures_util::join;
 use pinion_capnp::admin::{FindRegion, Regions};
-use pinion_capnp::txn::hosted::{Begin, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Begin, Single, Source, Step};
 use pinion_capnp::txn::{InRegion, ScanKeys};
 use pinion_capnp::watch::Next;
 use pinion_capnp::{Client as Connection, Context, RawCall, RawRequest};

@@ -4,7 +4,7 @@ use crate::support::latency::USUAL_DISK;
 use crate::support::single_store::{Alone, SHORT, SLOW_DISK, alone};
 use futures_util::future::join_all;
 use futures_util::join;
-use pinion_capnp::raw::{Each, Progress};
+use pinion_capnp::raw::{OperationBatch, Progress};
 use pinion_capnp::{Client, ClientError, Context, Operation, OperationKind};
 use pinion_client::{ColumnFamily, OperationResult, Operations, Refusal, Zone};
 use pinion_runtime::time::timeout;
@@ -176,7 +176,7 @@ fn a_list_waits_for_the_disk_only_if_most_of_its_gets_need_it() {
         let context =
             Context { region: region.id, epoch: Some(region.epoch), ..Context::default() };
         let finished = async |cold: std::ops::Range<usize>, hot: usize| {
-            let mut list = Each { patience: SHORT, ..Each::default() };
+            let mut list = OperationBatch { patience: SHORT, ..OperationBatch::default() };
             for key in cold.map(key).chain(vec![b"hot".to_vec(); hot]) {
                 let get = Operation { family: FAMILY, key: &key, kind: OperationKind::Get };
                 list.operations.push(context, get);

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::ValueEnum;
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source, Step};
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, ScanKeys};
 use pinion_capnp::watch::{EventKind, Next, WatchFrom, WatchRange};
 use pinion_capnp::{Client as Connection, OperationResult, Operations, Results, Scan};

@@ -24,7 +24,7 @@ pub struct LinkLimits {
     pub queue_bytes_max: usize,
     /// Bytes of urgent messages that wait, and likewise of those under way, at most. Default 1 MiB:
     /// some 3,000 messages. With too few, heartbeats are dropped and leaders lose their followers,
-    /// so more may wait after [`make_room_for`](super::LinkSender::make_room_for).
+    /// so more may wait after [`reserve_for_regions`](super::LinkSender::reserve_for_regions).
     pub urgent_bytes_max: usize,
     /// Bytes of large messages under way at which no further ones are sent. Default 4 MiB; one
     /// batch more may go. Too few leave the network idle while answers travel, too many hold up

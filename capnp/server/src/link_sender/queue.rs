@@ -31,8 +31,8 @@ pub(super) type Receiver = (RegionId, PeerId);
 /// The messages.
 #[derive(Default)]
 pub(super) struct Queue {
-    urgent: Lane,
-    large: Lane,
+    urgent: ClassQueue,
+    large: ClassQueue,
     /// What was last acknowledged to each leader.
     acknowledged: HashMap<Receiver, (Term, LogIndex)>,
     /// The number of regions that may send.
@@ -43,7 +43,7 @@ pub(super) struct Queue {
 
 /// One queue.
 #[derive(Default)]
-struct Lane {
+struct ClassQueue {
     messages: VecDeque<Queued>,
     bytes: usize,
     /// How many messages do not wait for others to go along with.
@@ -74,7 +74,7 @@ impl Queue {
     ) -> Result<(), Receiver> {
         let bytes = region_message_words(&message) * 8;
         let is_hurried = !is_empty_append(&message) && !self.repeats_acknowledgement(&message);
-        let (lane, bytes_max) = if is_urgent(&message) {
+        let (class_queue, bytes_max) = if is_urgent(&message) {
             let of_regions = self.regions.saturating_mul(URGENT_BYTES_PER_REGION);
             (&mut self.urgent, limits.urgent_bytes_max.max(of_regions))
         } else {
@@ -82,14 +82,14 @@ impl Queue {
         };
         let is_too_large =
             bytes > limits.message_bytes_max || message.message.entries.len() > MESSAGE_ENTRIES_MAX;
-        let is_full = !lane.messages.is_empty() && lane.bytes + bytes > bytes_max;
+        let is_full = !class_queue.messages.is_empty() && class_queue.bytes + bytes > bytes_max;
         if is_too_large || is_full {
             return Err(receiver(&message));
         }
-        lane.remove_replaced_by(&message);
-        lane.hurried += usize::from(is_hurried);
-        lane.bytes += bytes;
-        lane.messages.push_back(Queued { message, bytes, is_hurried });
+        class_queue.remove_replaced_by(&message);
+        class_queue.hurried += usize::from(is_hurried);
+        class_queue.bytes += bytes;
+        class_queue.messages.push_back(Queued { message, bytes, is_hurried });
         Ok(())
     }
 
@@ -159,7 +159,7 @@ impl Queue {
     }
 }
 
-impl Lane {
+impl ClassQueue {
     /// Removes an append without entries if `new` is an append that says all that it says.
     fn remove_replaced_by(&mut self, new: &RegionMessage) {
         if self.hurried == self.messages.len()

@@ -12,21 +12,22 @@
 //! The connection passes in what these rules need to know of it. They do not name its type.
 
 mod audit;
+mod fairness;
 pub(super) mod guard;
 pub(super) mod methods;
 pub(super) mod permits;
 mod priority;
 mod throttle;
-mod turns;
 
+pub(super) use fairness::Turns;
 pub use priority::Activity;
 pub use throttle::HeldBack;
 pub(super) use throttle::{Arrival, Resumed};
-pub(super) use turns::Turns;
 
 use super::pool::Membership;
 use super::work::{Answered, Task};
 use super::{Presence, Weight};
+use fairness::Usage;
 use guard::Guard;
 use methods::Rule;
 use pinion_capnp::RequestLimits;
@@ -39,7 +40,6 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Context;
 use throttle::Throttle;
-use turns::Usage;
 
 /// The admission of one connection.
 pub(super) struct Admission {

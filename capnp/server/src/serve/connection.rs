@@ -4,7 +4,7 @@
 //! of the message.
 
 mod admitted;
-mod plain;
+mod point_requests;
 mod watch;
 
 use super::ConnectionError;
@@ -12,6 +12,7 @@ use super::acknowledgements::Acknowledgements;
 use super::admission::Admission;
 use super::admission::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX};
 use super::admission::methods::Rule;
+use super::budget::AnswerBudget;
 use super::calls::Calls;
 use super::cork::Cork;
 use super::exports::Exports;
@@ -19,7 +20,6 @@ use super::failed_answers::FailedAnswers;
 use super::pool::Membership;
 use super::queue::QueueEnd;
 use super::read_ahead::ReadAhead;
-use super::room::AnswerRoom;
 use super::unsent::Unsent;
 use super::work::{Answered, Task};
 use pinion_capnp::convert::exception::STOPPED_DURING_CALL;
@@ -74,7 +74,7 @@ pub(super) struct Connection<S, F: Future, M, J> {
     watch: Watch,
     pub(super) membership: Membership,
     /// Room for the answers that other cores send.
-    pub(super) room: AnswerRoom,
+    pub(super) room: AnswerBudget,
     unsent: Unsent,
     acknowledgements: Acknowledgements,
     cork: Cork,
@@ -92,7 +92,7 @@ where
         stream: S,
         limits: Rc<Limits>,
         membership: Membership,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
         plain: QueueEnd,
         start: M,
         judge: J,
@@ -437,7 +437,7 @@ where
         self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
         let may_postpone = !task.takes_latches();
         let may_cancel = rule.may_cancel(&task);
-        let is_dependent = matches!(task, Task::Txn(_) | Task::Hosted(_) | Task::Watch(_));
+        let is_dependent = matches!(task, Task::Txn(_) | Task::ServerTxn(_) | Task::Watch(_));
         let future = self.future_of((question, bytes, rule), task);
         let place = self.calls.start(question, bytes, future);
         place.may_postpone = may_postpone;

@@ -5,9 +5,9 @@ use super::admission::methods::Rule;
 use super::admission::{Arrival, Resumed, permits};
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
-use super::plain_message::PlainCall;
+use super::point_message::PlainCall;
 use super::work::{Answered, Loader, Task};
-use super::{ConnectionError, hosted};
+use super::{ConnectionError, server_txn};
 use crate::link::{Link, LinkCall};
 use crate::services::{AdminCall, TxnCall, WatchCall};
 use capnp::{Word, any_pointer};
@@ -29,9 +29,9 @@ use pinion_capnp::methods::{
 };
 use pinion_capnp::raw::answer::raw_answer;
 use pinion_capnp::raw::method::RawMethod;
-use pinion_capnp::raw::request::{read_pairs, read_plain, read_request};
+use pinion_capnp::raw::request::{read_pairs, read_point_request, read_request};
 use pinion_capnp::txn::TxnKv;
-use pinion_capnp::txn::hosted::wire::{
+use pinion_capnp::txn::server_txn::wire::{
     BEGIN, LOCK, LOCK_FREE, REGIONS, Results, TRANSACTION, TXN, WRITE,
 };
 use pinion_capnp::watch::Watch;
@@ -93,7 +93,7 @@ where
         let get = may_start.then(|| call.txn_get(&self.limits.request)).flatten();
         let Some((get, rule)) = get.zip(Rule::of(method)) else { return false };
         let guard: &Guard = self.admission.guard();
-        let start = |()| hosted::start(&*host, guard, (question, Results::Get), get);
+        let start = |()| server_txn::start(&*host, guard, (question, Results::Get), get);
         match guard.admit(question, method).and_then(start) {
             Ok(task) => self.start(question, bytes, rule, task),
             Err(answer) => {
@@ -319,7 +319,7 @@ where
             (Target::Raw, (RAW, BULK_LOAD)) => {
                 return self.open_loader(id, params).map_err(|error| refuse(id, error));
             }
-            (Target::Raw, (RAW, RAW_EACH)) => Task::Each(Box::new(read_call(id, params, limits)?)),
+            (Target::Raw, (RAW, RAW_EACH)) => Task::Batch(Box::new(read_call(id, params, limits)?)),
             (Target::Raw, (RAW, RAW_OUTCOME)) => {
                 let params: raw_capnp::raw::outcome_params::Reader<'_> =
                     params.get_as().map_err(|error| rpc::malformed(id, &error))?;
@@ -366,9 +366,9 @@ where
             // Its results have the layout of those of `Pinion.txnKv`.
             (Target::Host(_), (TXN, REGIONS)) => return self.hand_out(id, PINION_TXN, params),
             (Target::Host(host), (TXN, BEGIN)) => {
-                hosted::begin(&**host, self.admission.guard(), &mut self.exports, id, params)?
+                server_txn::begin(&**host, self.admission.guard(), &mut self.exports, id, params)?
             }
-            (Target::Host(host), (TXN, method)) => hosted::single(
+            (Target::Host(host), (TXN, method)) => server_txn::single(
                 &**host,
                 self.admission.guard(),
                 id,
@@ -377,9 +377,14 @@ where
                 limits,
                 question.waited,
             )?,
-            (Target::Transaction(transaction), (TRANSACTION, method)) => {
-                hosted::step(&**transaction, self.admission.guard(), id, method, params, limits)?
-            }
+            (Target::Transaction(transaction), (TRANSACTION, method)) => server_txn::step(
+                &**transaction,
+                self.admission.guard(),
+                id,
+                method,
+                params,
+                limits,
+            )?,
             _ => return Err(rpc::no_such_method(id)),
         };
         self.start(id, question.bytes, rule, task);
@@ -394,9 +399,9 @@ where
     ) -> Result<(), Message> {
         let id = question.id;
         let method = RawMethod::of(method).ok_or_else(|| rpc::no_such_method(id))?;
-        if let Ok(Some(plain)) = read_plain(method, params, &self.limits.request) {
+        if let Ok(Some(plain)) = read_point_request(method, params, &self.limits.request) {
             let Err(why) = self.queue_plain(id, plain, question.now) else { return Ok(()) };
-            self.plain.count_detour(why);
+            self.plain.count_fallback(why);
         }
         let limits = self.admission.narrow(&self.limits.request);
         let request = read_request(method, params, &limits, question.now);

@@ -5,7 +5,7 @@
 //! holds a reference to it, or has not finished the call that made it.
 
 use super::work::Loader;
-use crate::hosted::{Host, Transaction};
+use crate::server_txn::{Host, Transaction};
 use capnp::capability::FromClientHook;
 use capnp::message::{Builder, HeapAllocator};
 use capnp::private::layout::CapTable;
@@ -14,7 +14,7 @@ use capnp_rpc::rpc_capnp::promised_answer;
 use pinion_capnp::generated::pinion_capnp::pinion;
 use pinion_capnp::generated::{raw_capnp, txn_capnp};
 use pinion_capnp::rpc;
-use pinion_capnp::txn::hosted::TRANSACTIONS_MAX;
+use pinion_capnp::txn::server_txn::TRANSACTIONS_MAX;
 use pinion_types::map::HashMap;
 use std::rc::Rc;
 

@@ -3,7 +3,7 @@
 //! Any task of the core writes results here. Refusals wait for the connection's turn, because their
 //! text depends on its rights. All deadlines of a connection share one timer.
 
-use super::{AnswerRoom, Detour};
+use super::{AnswerBudget, FallbackReason};
 use pinion_capnp::frame::SendBuffer;
 use pinion_capnp::raw::RegionOperations;
 use pinion_capnp::raw::method::RawMethod;
@@ -25,7 +25,7 @@ pub(super) struct CallId {
 /// An outcome that the connection has to act on.
 pub(super) enum Returned {
     Refused(Refusal),
-    Call(RawRequest, Detour),
+    Call(RawRequest, FallbackReason),
 }
 
 #[derive(Default)]
@@ -43,7 +43,7 @@ pub(super) struct Inbox {
     /// Gets that wait for the disk.
     pub(super) on_disk: usize,
     /// The connection's room.
-    pub(super) room: Option<AnswerRoom>,
+    pub(super) room: Option<AnswerBudget>,
     /// These calls are in flight until the connection takes them.
     returned: Vec<(CallId, Returned)>,
     has_returned_write: bool,

@@ -15,7 +15,7 @@
 use pinion_capnp::Page;
 use pinion_capnp::frame::SendBuffer;
 use pinion_capnp::txn::FlatPage;
-use pinion_capnp::txn::hosted::Reply;
+use pinion_capnp::txn::server_txn::Reply;
 use pinion_types::Timestamp;
 
 const RETURN: u64 = 3;
@@ -146,7 +146,7 @@ mod tests {
     use pinion_capnp::raw::answer::raw_answer;
     use pinion_capnp::raw::method::RawMethod;
     use pinion_capnp::txn::FlatPair;
-    use pinion_capnp::txn::hosted::wire::Results;
+    use pinion_capnp::txn::server_txn::wire::Results;
 
     fn any_page(random: &mut fastrand::Rng) -> FlatPage {
         let mut bytes = |max: usize| vec![random.u8(1..); random.usize(..max)];

@@ -17,7 +17,7 @@ mod closed;
 
 use super::admission::Turns;
 use super::caller::Meter;
-use super::{AnswerRoom, CallerId, ConnectionError, HeldBack};
+use super::{AnswerBudget, CallerId, ConnectionError, HeldBack};
 use closed::Closed;
 use pinion_runtime::{Instant, now, wall_clock};
 use std::cell::{Cell, RefCell};
@@ -58,7 +58,7 @@ pub struct Pool {
     held_back: Cell<HeldBack>,
     turns: Rc<Turns>,
     /// When the connection began its turn that runs.
-    turn_began: Cell<Instant>,
+    iteration_began: Cell<Instant>,
     /// The number of that connection, or 0 between turns.
     running: Cell<u64>,
     is_closed: Cell<bool>,
@@ -84,7 +84,7 @@ struct Member {
     /// Why the connection is to end.
     ends: Cell<Option<Ending>>,
     task: RefCell<Option<Waker>>,
-    room: AnswerRoom,
+    room: AnswerBudget,
     meter: Meter,
 }
 
@@ -120,7 +120,7 @@ impl Pool {
             traffic: Cell::default(),
             held_back: Cell::default(),
             turns: Rc::default(),
-            turn_began: Cell::default(),
+            iteration_began: Cell::default(),
             running: Cell::new(0),
             is_closed: Cell::new(false),
             limits: RefCell::default(),
@@ -165,8 +165,8 @@ impl Pool {
 
     /// When the connection that runs began its turn. A call that has come in it needs no look at
     /// the clock of its own.
-    pub fn turn_began(&self) -> Instant {
-        self.turn_began.get()
+    pub fn iteration_began(&self) -> Instant {
+        self.iteration_began.get()
     }
 
     /// Lets calls of low priority wait for the callers of all cores that have a clone of this.
@@ -174,14 +174,14 @@ impl Pool {
         self.turns.bursts.share(activity);
     }
 
-    /// Whether a connection is still open that [`make_room`](Self::make_room) has named.
+    /// Whether a connection is still open that [`evict_one`](Self::evict_one) has named.
     pub fn has(&self, id: u64) -> bool {
         self.members.borrow().contains_key(&id)
     }
 
     /// Ends the connection that needs its place the least, and returns its number. `None` if all
     /// have called lately or have just been opened.
-    pub fn make_room(&self) -> Option<u64> {
+    pub fn evict_one(&self) -> Option<u64> {
         let now = now();
         let members = self.members.borrow();
         let staying = members.iter().filter(|(_, member)| member.ends.get().is_none());
@@ -208,7 +208,7 @@ impl Pool {
         pinion_runtime::sleep(CLOSE_WAIT).await;
     }
 
-    pub(super) fn join(self: &Rc<Self>, room: &AnswerRoom) -> Membership {
+    pub(super) fn join(self: &Rc<Self>, room: &AnswerBudget) -> Membership {
         if self.next.get() == 0 {
             self.next.set(u64::try_from(wall_clock().as_micros()).unwrap_or(0).max(1));
         }
@@ -280,7 +280,7 @@ impl Membership {
 
     /// The connection begins a turn.
     pub(super) fn begin_turn(&self, now: Instant) {
-        self.pool.turn_began.set(now);
+        self.pool.iteration_began.set(now);
         self.pool.running.set(self.id);
         self.member.meter.advance(now);
     }
@@ -381,7 +381,7 @@ impl Drop for Membership {
         if is_client && member.meter.total().calls > 0 && member.ends.get() != Some(Ending::Closed)
         {
             // The runtime and its clock may be gone when a connection is dropped.
-            pool.closed.borrow_mut().add(*id, member, pool.turn_began.get());
+            pool.closed.borrow_mut().add(*id, member, pool.iteration_began.get());
         }
     }
 }
@@ -399,7 +399,7 @@ mod tests {
     }
 
     fn join(pool: &Rc<Pool>) -> Membership {
-        pool.join(&AnswerRoom::new(0))
+        pool.join(&AnswerBudget::new(0))
     }
 
     #[test]
@@ -448,13 +448,13 @@ mod tests {
                 let pool = Pool::new(100);
                 let (busy, mute) = (join(&pool), join(&pool));
                 busy.called(now());
-                assert_eq!(pool.make_room(), None, "both are new");
+                assert_eq!(pool.evict_one(), None, "both are new");
                 sleep(INTRODUCTION).await;
-                assert_eq!(pool.make_room(), Some(mute.id));
+                assert_eq!(pool.evict_one(), Some(mute.id));
                 assert_eq!([&busy, &mute].map(ends), [None, Some(Crowded::Descriptors)]);
-                assert_eq!(pool.make_room(), None);
+                assert_eq!(pool.evict_one(), None);
                 sleep(SILENCE_MAX).await;
-                assert_eq!(pool.make_room(), Some(busy.id));
+                assert_eq!(pool.evict_one(), Some(busy.id));
                 assert_eq!(ends(&busy), Some(Crowded::Descriptors));
             });
         });

@@ -5,9 +5,9 @@
 //! that it answers later. Every other call goes back to its connection as an ordinary call.
 
 use super::inbox::{CallId, Inbox, Returned};
-use super::{AnswerRoom, CallerId, Detour};
+use super::{AnswerBudget, CallerId, FallbackReason};
 use crate::RawService;
-use pinion_capnp::raw::{Each, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use pinion_capnp::{Context, Operation, OperationKind, RawCall, RawRequest, Refusal};
 use pinion_runtime::Instant;
 use pinion_types::{ColumnFamily, RegionId};
@@ -31,11 +31,11 @@ const PATIENCE: Duration = Duration::from_millis(10);
 
 /// The gets, puts and deletes that the connections of a core have received and not run yet.
 #[derive(Default)]
-pub struct ReadyGets(RefCell<Queue>);
+pub struct PointQueue(RefCell<Queue>);
 
 #[derive(Default)]
 struct Queue {
-    calls: PlainCalls,
+    calls: PointRequests,
     /// The connection that has last asked whether it should wait for others.
     last: Weak<RefCell<Inbox>>,
 }
@@ -43,13 +43,13 @@ struct Queue {
 /// Plain calls of any connections. A call is *open* until the list's owner answers it, moves it to
 /// another list, or hands it back. The owner must do one of these for each call.
 #[derive(Default)]
-pub struct PlainCalls {
-    each: Each,
+pub struct PointRequests {
+    batch: OperationBatch,
     callers: Vec<Caller>,
 }
 
 /// A get that has left its list, and waits for the disk. Its owner must answer it or hand it back.
-pub struct PlainGet {
+pub struct PointGet {
     caller: Caller,
     context: Context,
 }
@@ -64,18 +64,19 @@ struct Caller {
     is_open: Cell<bool>,
 }
 
-impl PlainCalls {
+impl PointRequests {
     /// An empty list with room for `count` calls with `bytes` bytes of keys and values.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
         let operations = RegionOperations::with_capacity(count, bytes);
-        let each = Each { operations, is_batch: false, patience: PATIENCE };
-        Self { each, callers: Vec::with_capacity(count) }
+        let batch = OperationBatch { operations, is_batch: false, patience: PATIENCE };
+        Self { batch, callers: Vec::with_capacity(count) }
     }
 
     /// An empty list with room for the calls from `index` on.
     #[must_use]
     pub fn sized_for_rest(&self, index: usize) -> Self {
-        let (count, bytes) = (self.count() - index, self.each.operations.operations().size_bytes());
+        let (count, bytes) =
+            (self.count() - index, self.batch.operations.operations().size_bytes());
         Self::with_capacity(count, (bytes * count / self.count()).min(RESERVED_BYTES_MAX))
     }
 
@@ -87,20 +88,20 @@ impl PlainCalls {
 
     /// The calls as one call.
     #[inline]
-    pub fn each(&self) -> &Each {
-        &self.each
+    pub fn batch(&self) -> &OperationBatch {
+        &self.batch
     }
 
     /// Returns the operation of a call.
     #[inline]
     pub fn operation(&self, index: usize) -> Operation<'_> {
-        self.each.operations.operations().at(index)
+        self.batch.operations.operations().at(index)
     }
 
     /// The region that a call is for. Region 0 stands for the region of its key.
     #[inline]
     pub fn context(&self, index: usize) -> &Context {
-        &self.each.operations.contexts()[index]
+        &self.batch.operations.contexts()[index]
     }
 
     /// When the connection answers `TimedOut` by itself.
@@ -111,21 +112,21 @@ impl PlainCalls {
 
     /// The call as its caller has made it.
     pub fn request(&self, index: usize) -> RawRequest {
-        let (caller, operations) = (&self.callers[index], &self.each.operations);
+        let (caller, operations) = (&self.callers[index], &self.batch.operations);
         let context = caller.has_context.then(|| Box::new(*self.context(index)));
         RawRequest { context, deadline: caller.deadline, call: operations.call(index) }
     }
 
     /// Shows `look` the room of the call's connection.
     #[inline]
-    pub fn with_room<T>(&self, index: usize, look: impl FnOnce(&AnswerRoom) -> T) -> T {
+    pub fn with_budget<T>(&self, index: usize, look: impl FnOnce(&AnswerBudget) -> T) -> T {
         look(self.callers[index].inbox.borrow().room.as_ref().expect("a connection has a room"))
     }
 
     /// The call's connection.
     #[inline]
     pub fn caller_id(&self, index: usize) -> CallerId {
-        self.with_room(index, |room| room.presence().caller().id())
+        self.with_budget(index, |room| room.presence().caller().id())
     }
 
     /// Whether the list still has to end the call.
@@ -161,20 +162,20 @@ impl PlainCalls {
     }
 
     /// Lets the connection start an ordinary call. A write must have changed nothing.
-    pub fn hand_back(&self, index: usize, why: Detour) {
+    pub fn fall_back(&self, index: usize, why: FallbackReason) {
         let caller = &self.callers[index];
         caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(self.request(index), why)));
     }
 
     /// Hands back all open calls.
-    pub fn hand_back_rest(&self, why: Detour) {
-        (0..self.count()).filter(|it| self.is_open(*it)).for_each(|it| self.hand_back(it, why));
+    pub fn fall_back_rest(&self, why: FallbackReason) {
+        (0..self.count()).filter(|it| self.is_open(*it)).for_each(|it| self.fall_back(it, why));
     }
 
     /// Moves an open call to the end of another list, where it has this context.
     #[inline]
     pub fn move_to(&self, index: usize, list: &mut Self, context: Context) {
-        list.each.operations.push(context, self.operation(index));
+        list.batch.operations.push(context, self.operation(index));
         list.callers.push(self.callers[index].clone());
         assert!(self.callers[index].is_open.take(), "a call is in one list at a time");
     }
@@ -198,11 +199,11 @@ impl PlainCalls {
 
     /// Takes an open get out of the list.
     #[inline]
-    pub fn take_get(&self, index: usize) -> PlainGet {
+    pub fn take_get(&self, index: usize) -> PointGet {
         let caller = self.callers[index].clone();
         assert!(self.callers[index].is_open.take(), "a call is in one list at a time");
         caller.inbox.borrow_mut().on_disk += 1;
-        PlainGet { caller, context: *self.context(index) }
+        PointGet { caller, context: *self.context(index) }
     }
 
     /// Keeps `state` until the call has its answer, its deadline passes, or its connection ends.
@@ -220,40 +221,42 @@ impl PlainCalls {
             let empty = Operation { key: &[], kind: OperationKind::Get, ..whole };
             kept.push(*self.context(index), if self.is_open(index) { whole } else { empty });
         }
-        self.each.operations = kept;
+        self.batch.operations = kept;
     }
 }
 
-impl PlainGet {
+impl PointGet {
     /// Whether the connection still waits for the answer.
     #[inline]
     pub fn is_awaited(&self) -> bool {
         self.caller.inbox.borrow().awaits(self.caller.id)
     }
 
-    /// See [`PlainCalls::deadline`].
+    /// See [`PointRequests::deadline`].
     #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.caller.deadline
     }
 
-    /// See [`PlainCalls::answer`].
+    /// See [`PointRequests::answer`].
     #[inline]
     pub fn answer(&self, value: Option<&[u8]>) -> bool {
         self.caller.answer(value)
     }
 
     /// Lets the connection start an ordinary call for the get, which has this key.
-    pub fn hand_back(&self, family: ColumnFamily, key: &[u8]) {
+    pub fn fall_back(&self, family: ColumnFamily, key: &[u8]) {
         let Self { caller, context } = self;
         let context = caller.has_context.then(|| Box::new(*context));
         let call = RawCall::Get { family, key: key.to_vec() };
         let request = RawRequest { context, deadline: caller.deadline, call };
-        caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(request, Detour::Large)));
+        caller.close(|inbox| {
+            inbox.take_back(caller.id, Returned::Call(request, FallbackReason::Large))
+        });
     }
 }
 
-impl Drop for PlainGet {
+impl Drop for PointGet {
     fn drop(&mut self) {
         self.caller.inbox.borrow_mut().on_disk -= 1;
     }
@@ -282,28 +285,28 @@ impl Caller {
 
 /// A raw service as a connection needs it here, without its type.
 pub(super) trait Runner {
-    fn queue(&self) -> Option<&ReadyGets>;
+    fn queue(&self) -> Option<&PointQueue>;
 
-    fn run(&self, calls: &PlainCalls);
+    fn run(&self, calls: &PointRequests);
     fn forwards(&self) -> bool;
-    fn count_detour(&self, why: Detour);
+    fn count_fallback(&self, why: FallbackReason);
 }
 
 impl<R: RawService, A, L, T, W> Runner for super::Services<R, A, L, T, W> {
-    fn queue(&self) -> Option<&ReadyGets> {
-        self.raw.ready_gets()
+    fn queue(&self) -> Option<&PointQueue> {
+        self.raw.point_queue()
     }
 
-    fn run(&self, calls: &PlainCalls) {
-        self.raw.run_plain(calls);
+    fn run(&self, calls: &PointRequests) {
+        self.raw.run_point_requests(calls);
     }
 
     fn forwards(&self) -> bool {
         self.raw.forwards()
     }
 
-    fn count_detour(&self, why: Detour) {
-        self.raw.count_detour(why);
+    fn count_fallback(&self, why: FallbackReason) {
+        self.raw.count_fallback(why);
     }
 }
 
@@ -316,7 +319,7 @@ pub(super) struct QueueEnd {
 }
 
 impl QueueEnd {
-    pub(super) fn new(service: Rc<dyn Runner>, room: AnswerRoom) -> Self {
+    pub(super) fn new(service: Rc<dyn Runner>, room: AnswerBudget) -> Self {
         let inbox = Rc::<RefCell<Inbox>>::default();
         inbox.borrow_mut().room = Some(room);
         Self { service, inbox, queued_at: None }
@@ -327,9 +330,9 @@ impl QueueEnd {
         self.service.forwards()
     }
 
-    /// See [`RawService::count_detour`].
-    pub(super) fn count_detour(&self, why: Detour) {
-        self.service.count_detour(why);
+    /// See [`RawService::count_fallback`].
+    pub(super) fn count_fallback(&self, why: FallbackReason) {
+        self.service.count_fallback(why);
     }
 
     /// Queues a call, if the service has a queue.
@@ -343,7 +346,7 @@ impl QueueEnd {
         let Some(queue) = self.service.queue() else { return false };
         let calls = &mut queue.0.borrow_mut().calls;
         self.queued_at = Some(calls.count());
-        calls.each.operations.push(context, operation);
+        calls.batch.operations.push(context, operation);
         calls.callers.push(Caller {
             inbox: self.inbox.clone(),
             id: self.inbox.borrow_mut().expect(question, operation, deadline),
@@ -383,9 +386,9 @@ impl QueueEnd {
         if calls.callers.get(index).is_some_and(|it| Rc::ptr_eq(&it.inbox, &self.inbox)) {
             self.service.run(calls);
             // Only gets whose values have found no room are still open.
-            calls.hand_back_rest(Detour::Large);
+            calls.fall_back_rest(FallbackReason::Large);
             calls.callers.clear();
-            calls.each.operations.clear();
+            calls.batch.operations.clear();
         }
     }
 }

@@ -32,7 +32,7 @@ struct Issued {
 
 impl Tickets {
     /// Forgets expired tickets, and returns whether `count` more may be issued.
-    pub fn make_room(&self, count: usize) -> bool {
+    pub fn can_issue(&self, count: usize) -> bool {
         let mut unused = self.unused.borrow_mut();
         while unused.first_key_value().is_some_and(|(_, first)| first.at.elapsed() > VALID_FOR) {
             unused.pop_first();
@@ -41,7 +41,7 @@ impl Tickets {
     }
 
     /// Runs `part` to its end in a task, and returns the ticket for its result. Call
-    /// [`make_room`](Self::make_room) first.
+    /// [`can_issue`](Self::can_issue) first.
     pub fn issue<T: 'static>(&self, part: impl Future<Output = T> + 'static) -> Ticket {
         self.count.update(|count| count + 1);
         let ticket = Ticket(self.count.get());
@@ -78,9 +78,9 @@ mod tests {
                 assert_eq!(tickets.redeem(b).await, Ok(2_u8));
                 assert_eq!(tickets.redeem::<u8>(b).await, Err(Refusal::Undetermined));
                 assert_eq!(tickets.redeem::<()>(a).await, Err(Refusal::Undetermined));
-                assert!(!tickets.make_room(TICKETS_MAX));
+                assert!(!tickets.can_issue(TICKETS_MAX));
                 sleep(2 * VALID_FOR).await;
-                assert!(tickets.make_room(TICKETS_MAX));
+                assert!(tickets.can_issue(TICKETS_MAX));
                 assert_eq!(tickets.redeem::<u8>(c).await, Err(Refusal::Undetermined));
             });
         });

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The room of one answer. Dropping it gives the room back.
 #[derive(Debug)]
-pub(super) struct KeptRoom {
+pub(super) struct KeptPermit {
     pub(super) bytes: usize,
     pub(super) _room: Box<dyn Any>,
 }
@@ -16,14 +16,14 @@ pub(super) struct KeptRoom {
 #[derive(Default)]
 pub(super) struct Unsent {
     /// Each answer's end, as an offset in all that the connection sends, and when it came.
-    answers: VecDeque<(u64, Instant, KeptRoom)>,
+    answers: VecDeque<(u64, Instant, KeptPermit)>,
     sent: u64,
     bytes: usize,
 }
 
 impl Unsent {
     /// Keeps `room` until `ahead` more bytes are sent.
-    pub(super) fn keep(&mut self, room: KeptRoom, ahead: usize, now: Instant) {
+    pub(super) fn keep(&mut self, room: KeptPermit, ahead: usize, now: Instant) {
         self.bytes += room.bytes;
         self.answers.push_back((self.sent + ahead as u64, now, room));
     }
@@ -67,7 +67,7 @@ mod tests {
         unsent.advance(7);
         for ahead in [100, 150] {
             unsent.keep(
-                KeptRoom { bytes: 50, _room: Box::new(room.clone()) },
+                KeptPermit { bytes: 50, _room: Box::new(room.clone()) },
                 ahead,
                 Instant::default(),
             );
@@ -85,7 +85,7 @@ mod tests {
         let begun = Instant::default();
         let mut unsent = Unsent::default();
         for (ahead, at) in [(100, begun), (200, begun + second)] {
-            unsent.keep(KeptRoom { bytes: 100, _room: Box::new(()) }, ahead, at);
+            unsent.keep(KeptPermit { bytes: 100, _room: Box::new(()) }, ahead, at);
         }
         unsent.advance(1);
         unsent.expire(begun + 30 * second, 30 * second);

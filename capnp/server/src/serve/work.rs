@@ -1,8 +1,8 @@
 //! What a connection has in flight: calls to the services, each as one future.
 
+use super::budget::AnswerBudget;
 use super::inbox::push_answer;
 use super::page_answer::PageAnswer;
-use super::room::AnswerRoom;
 use super::{Services, clipped};
 use crate::link::LinkCall;
 use crate::services::{AdminCall, TxnCall, WatchCall};
@@ -15,7 +15,7 @@ use pinion_capnp::frame::SendBuffer;
 use pinion_capnp::generated::raw_capnp::load_answer;
 use pinion_capnp::identity::Enroll;
 use pinion_capnp::interface::{AnswerOf, MESSAGE_WORDS, Message, write_answer};
-use pinion_capnp::raw::Each;
+use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::raw::answer::raw_answer;
 use pinion_capnp::raw::method::RawMethod;
 use pinion_capnp::txn::{Get, ScanCall};
@@ -41,7 +41,7 @@ pub(super) type Running = LocalBoxFuture<'static, Answered>;
 /// A call to do.
 pub(super) enum Task {
     Raw { method: RawMethod, request: RawRequest },
-    Each(Box<Each>),
+    Batch(Box<OperationBatch>),
     Outcome(Ticket),
     Chunk { loader: Rc<Loader>, turn: Turn, operations: Operations },
     LoadDone { loader: Rc<Loader>, turn: Turn },
@@ -49,7 +49,7 @@ pub(super) enum Task {
     Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
     Watch(Box<WatchCall>),
-    Hosted(Running),
+    ServerTxn(Running),
     Guarded(Box<Guarded>),
 }
 
@@ -106,7 +106,7 @@ impl Task {
     /// The number of calls that this one stands for in the connection's load.
     pub(super) fn callers(&self) -> usize {
         match self {
-            Self::Each(call) if !call.is_batch => call.operations.len(),
+            Self::Batch(call) if !call.is_batch => call.operations.len(),
             _ => 1,
         }
     }
@@ -115,7 +115,7 @@ impl Task {
     pub(super) fn is_for_data(&self) -> bool {
         use TxnCall::{AskClocks, GcBarrier, GetSafePoints, Locks};
         match self {
-            Self::Raw { .. } | Self::Each(_) | Self::Chunk { .. } | Self::Hosted(_) => true,
+            Self::Raw { .. } | Self::Batch(_) | Self::Chunk { .. } | Self::ServerTxn(_) => true,
             Self::Txn(call) => {
                 !matches!(**call, AskClocks(_) | GcBarrier(_) | GetSafePoints(_) | Locks(_))
             }
@@ -127,7 +127,7 @@ impl Task {
     pub(super) fn is_raw_write(&self) -> bool {
         match self {
             Self::Raw { request, .. } => request.call.is_write(),
-            Self::Each(call) => call.is_write(),
+            Self::Batch(call) => call.is_write(),
             Self::Chunk { .. } => true,
             _ => false,
         }
@@ -135,9 +135,9 @@ impl Task {
 
     /// Whether the call may hold latches, so that other callers wait until it goes on.
     pub(super) fn takes_latches(&self) -> bool {
-        use TxnCall::{Get, GetEach, Locks, Refresh, ScanCall};
+        use TxnCall::{Get, GetBatch, Locks, Refresh, ScanCall};
         let Self::Txn(call) = self else { return false };
-        !matches!(**call, Get(_) | GetEach(_) | ScanCall(_) | Locks(_) | Refresh(_))
+        !matches!(**call, Get(_) | GetBatch(_) | ScanCall(_) | Locks(_) | Refresh(_))
     }
 }
 
@@ -197,7 +197,7 @@ impl Turn {
 /// The future of the call `question`. It is polled after all calls that came with it are started.
 pub(super) fn start<R, A, L, T, W>(
     services: &Rc<Services<R, A, L, T, W>>,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
     question: u32,
     task: Task,
 ) -> Pin<Box<impl Future<Output = Answered> + use<R, A, L, T, W>>>
@@ -224,7 +224,7 @@ where
 /// this future is as large as the largest one in it.
 async fn run<R, A, L, T, W>(
     services: Rc<Services<R, A, L, T, W>>,
-    room: AnswerRoom,
+    room: AnswerBudget,
     question: u32,
     task: Task,
 ) -> Answered
@@ -256,8 +256,8 @@ where
                 answer => raw_answer(question, method, &answer),
             }
         }
-        Task::Each(call) => {
-            let answer = boxed(|| services.raw.run_each(*call, &room)).await;
+        Task::Batch(call) => {
+            let answer = boxed(|| services.raw.run_batch(*call, &room)).await;
             if let Ok(answer) = &answer {
                 room.presence().note_skipped_parts(&answer.progress);
             }
@@ -277,7 +277,7 @@ where
             turn.wait().await;
             load_answer(question, &loader.outcome())
         }
-        Task::Hosted(answer) => return answer.await,
+        Task::ServerTxn(answer) => return answer.await,
         Task::Guarded(call) => boxed(|| call.run(question, &services.admin)).await,
         Task::Admin(call) => call.run(question, &services.admin, &room).await,
         Task::Link(call) => call.run(question, &services.link, &room).await,
@@ -301,7 +301,7 @@ where
 /// Does the call `TxnKv.scan`.
 async fn scan(
     service: &impl TxnService,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
     question: u32,
     call: Box<TxnCall>,
 ) -> Answered {
@@ -336,7 +336,7 @@ async fn within(deadline: Instant, call: impl Future<Output = RawAnswer>) -> Raw
 /// Writes a chunk, waiting while the store is busy; keeps the stream's first failure.
 async fn write_chunk<R: RawService>(
     raw: &R,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
     loader: &Loader,
     operations: Operations,
 ) -> Result<(), Refusal> {

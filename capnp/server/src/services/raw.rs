@@ -1,7 +1,7 @@
 //! The service of the interface `Raw`.
 
-use crate::{AnswerRoom, Detour, PlainCalls, ReadyGets};
-use pinion_capnp::raw::{Each, EachAnswer};
+use crate::{AnswerBudget, FallbackReason, PointQueue, PointRequests};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{RawAnswer, RawRequest, Refusal};
 
 /// Serves the interface `Raw`. In a store, this is the shard of the connection's core.
@@ -15,34 +15,34 @@ pub trait RawService: 'static {
     fn call(
         &self,
         request: RawRequest,
-        room: AnswerRoom,
+        room: AnswerBudget,
     ) -> impl Future<Output = RawAnswer> + 'static;
 
     /// Runs operations of many regions. The default skips them all. The ticket of a pending write
     /// stands for a `Result<(), Refusal>`.
-    fn run_each(
+    fn run_batch(
         &self,
-        call: Each,
-        room: &AnswerRoom,
-    ) -> impl Future<Output = Result<EachAnswer, Refusal>> {
+        call: OperationBatch,
+        room: &AnswerBudget,
+    ) -> impl Future<Output = Result<OperationBatchAnswer, Refusal>> {
         let _ = room;
-        std::future::ready(Ok(EachAnswer::skipped(call.operations.len())))
+        std::future::ready(Ok(OperationBatchAnswer::skipped(call.operations.len())))
     }
 
-    /// The queue in which connections collect calls for [`run_plain`](Self::run_plain). Without
+    /// The queue in which connections collect calls for [`run_point_requests`](Self::run_point_requests). Without
     /// one, each of them goes to [`call`](Self::call).
-    fn ready_gets(&self) -> Option<&ReadyGets> {
+    fn point_queue(&self) -> Option<&PointQueue> {
         None
     }
 
     /// Runs the queue's gets, puts and deletes without waiting. Those that stay open go to
     /// [`call`](Self::call) afterwards.
-    fn run_plain(&self, calls: &PlainCalls) {
+    fn run_point_requests(&self, calls: &PointRequests) {
         let _ = calls;
     }
 
     /// Counts a get, put or delete that goes to [`call`](Self::call) instead of the queue.
-    fn count_detour(&self, why: Detour) {
+    fn count_fallback(&self, why: FallbackReason) {
         let _ = why;
     }
 

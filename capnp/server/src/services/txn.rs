@@ -1,7 +1,7 @@
 //! The service of the interface `TxnKv`.
 
 use super::service;
-use crate::{AnswerRoom, hosted};
+use crate::{AnswerBudget, server_txn};
 use pinion_capnp::txn::{self, Found, Get, Header, InRegion};
 use pinion_txn::{Key, Mutation};
 use std::rc::Rc;
@@ -15,7 +15,7 @@ pinion_capnp::txn_kv_methods!(service, {
     /// transactions refused the call; the outer one, that the store did.
     pub trait TxnService by TxnCall in txn {
         /// Serves the interface `Txn` to the connection that has this room, if the store can.
-        fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
+        fn host(&self, room: &AnswerBudget) -> Option<Rc<dyn server_txn::Host>> {
             let _ = room;
             None
         }

@@ -48,7 +48,7 @@ fn a_wrong_token_keeps_no_place_that_another_caller_needs() {
             stranger.read_exact(&mut byte).await.unwrap();
             answers.extend(byte);
         }
-        assert!(pool.make_room().is_some());
+        assert!(pool.evict_one().is_some());
         assert!(served.await.is_err());
     };
     block_on(test).unwrap();

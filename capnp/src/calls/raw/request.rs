@@ -70,7 +70,7 @@ pub fn read_request(
 
 /// Reads the parameters of a `get`, `put` or `delete` without a copy: the operation, its context,
 /// and its timeout in milliseconds. A call without a context gets region 0.
-pub fn read_plain<'a>(
+pub fn read_point_request<'a>(
     method: RawMethod,
     params: any_pointer::Reader<'a>,
     limits: &RequestLimits,

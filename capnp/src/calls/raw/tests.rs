@@ -282,7 +282,7 @@ fn a_scan_gets_the_servers_bounds() {
 
 #[test]
 fn a_range_deletion_needs_a_bound_which_may_be_empty() {
-    use crate::calls::txn::hosted::Single;
+    use crate::calls::txn::server_txn::Single;
     let limits = RequestLimits::default();
     let mut unset = capnp::message::Builder::new_default();
     unset.init_root::<any_pointer::Builder<'_>>();

@@ -2,7 +2,7 @@
 
 use super::answer::Payload;
 use super::error::{read_txn_error, write_txn_error};
-use super::in_region::{Header, InRegion, Place, TxnCommand};
+use super::in_region::{Header, InRegion, RegionLocator, TxnCommand};
 use super::parts::{key_words, read_keys, read_start_ts, write_keys};
 use super::request::KEYS_AT_ONCE_MAX;
 use crate::convert::{DecodeError, check_length, list_length};
@@ -46,8 +46,8 @@ impl TxnCommand for Claim {
         InRegion::with_header(params.get_header()?, claim)
     }
 
-    fn place(&self) -> Option<Place> {
-        self.keys.first().map(Place::of)
+    fn locator(&self) -> Option<RegionLocator> {
+        self.keys.first().map(RegionLocator::of)
     }
 
     fn words(&self) -> usize {

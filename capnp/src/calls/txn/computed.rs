@@ -2,7 +2,7 @@
 
 use super::answer::Payload;
 use super::error::{Failure, read_failure, write_failure, write_txn_error};
-use super::in_region::{Header, InRegion, Place, TxnCommand};
+use super::in_region::{Header, InRegion, RegionLocator, TxnCommand};
 use super::parts::{
     check_key, check_value, key_within, mutation_words, normalized, read_condition, read_mutation,
     write_condition, write_mutation,
@@ -81,8 +81,8 @@ impl TxnCommand for ComputedPrewrite {
         Ok(InRegion { header, command: command.with_value_bytes_max(limits.txn_value_bytes_max) })
     }
 
-    fn place(&self) -> Option<Place> {
-        self.prewrite().place()
+    fn locator(&self) -> Option<RegionLocator> {
+        self.prewrite().locator()
     }
 
     fn words(&self) -> usize {

@@ -83,14 +83,14 @@ impl Header {
 
 /// Where a call's region is, if the call does not name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum RegionLocator {
     /// The region that has this stored key.
     Of(Vec<u8>),
     /// The region that has the keys right before this stored key.
     Before(Vec<u8>),
 }
 
-impl Place {
+impl RegionLocator {
     pub(super) fn of(key: &Key) -> Self {
         Self::Of(key.stored().to_vec())
     }
@@ -121,7 +121,7 @@ pub trait TxnCommand: Sized + 'static {
     ) -> Result<InRegion<Self>, DecodeError>;
 
     /// Where its region is; `None` if only the region's id can say so.
-    fn place(&self) -> Option<Place>;
+    fn locator(&self) -> Option<RegionLocator>;
 
     /// Words that its lists and data take, roughly.
     fn words(&self) -> usize {

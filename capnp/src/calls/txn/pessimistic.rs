@@ -2,7 +2,7 @@
 
 use super::answer::Payload;
 use super::error::{read_txn_error, write_txn_error};
-use super::in_region::{Header, InRegion, Place, TxnCommand};
+use super::in_region::{Header, InRegion, RegionLocator, TxnCommand};
 use super::parts::{
     check_key, key_words, read_cycle, read_keys, read_start_ts, write_cycle, write_keys,
 };
@@ -56,8 +56,8 @@ impl TxnCommand for LockKeys {
         InRegion::with_header(params.get_header()?, lock)
     }
 
-    fn place(&self) -> Option<Place> {
-        self.keys.first().map(Place::of)
+    fn locator(&self) -> Option<RegionLocator> {
+        self.keys.first().map(RegionLocator::of)
     }
 
     fn words(&self) -> usize {
@@ -159,8 +159,8 @@ impl<const ENDS: bool> TxnCommand for HeldLocks<ENDS> {
         InRegion::with_header(params.get_header()?, Self { start_ts, key })
     }
 
-    fn place(&self) -> Option<Place> {
-        Some(Place::of(&self.key))
+    fn locator(&self) -> Option<RegionLocator> {
+        Some(RegionLocator::of(&self.key))
     }
 }
 

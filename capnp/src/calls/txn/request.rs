@@ -1,7 +1,7 @@
 //! The calls of transactions, and what each of them says.
 
 use super::answer::{Found, LockPage, Resolved};
-use super::in_region::{Header, InRegion, Place, TxnCommand};
+use super::in_region::{Header, InRegion, RegionLocator, TxnCommand};
 use super::parts::{
     check_key, key_words, mutation_words, read_blocked, read_key_set, read_keys, read_mutations,
     read_start_ts, read_ttl, write_keys, write_mutations, write_reader,
@@ -58,8 +58,8 @@ impl TxnCommand for GetKeys {
         InRegion::with_header(params.get_header()?, Self { keys, read_ts })
     }
 
-    fn place(&self) -> Option<Place> {
-        self.keys.first().map(Place::of)
+    fn locator(&self) -> Option<RegionLocator> {
+        self.keys.first().map(RegionLocator::of)
     }
 
     fn words(&self) -> usize {
@@ -108,8 +108,8 @@ impl TxnCommand for Prewrite {
         read_prewrite(params, read_mutations(params.get_mutations()?, limits)?, limits)
     }
 
-    fn place(&self) -> Option<Place> {
-        self.mutations.first().map(|mutation| Place::of(&mutation.key))
+    fn locator(&self) -> Option<RegionLocator> {
+        self.mutations.first().map(|mutation| RegionLocator::of(&mutation.key))
     }
 
     fn words(&self) -> usize {
@@ -199,8 +199,8 @@ impl TxnCommand for Commit {
         InRegion::with_header(params.get_header()?, commit)
     }
 
-    fn place(&self) -> Option<Place> {
-        self.keys.first().map(Place::of)
+    fn locator(&self) -> Option<RegionLocator> {
+        self.keys.first().map(RegionLocator::of)
     }
 
     fn words(&self) -> usize {
@@ -227,8 +227,8 @@ impl TxnCommand for BatchRollback {
         InRegion::with_header(params.get_header()?, Self { start_ts, keys })
     }
 
-    fn place(&self) -> Option<Place> {
-        self.keys.first().map(Place::of)
+    fn locator(&self) -> Option<RegionLocator> {
+        self.keys.first().map(RegionLocator::of)
     }
 
     fn words(&self) -> usize {
@@ -261,8 +261,8 @@ impl TxnCommand for CheckTxnStatus {
         InRegion::with_header(params.get_header()?, check)
     }
 
-    fn place(&self) -> Option<Place> {
-        Some(Place::of(&self.primary))
+    fn locator(&self) -> Option<RegionLocator> {
+        Some(RegionLocator::of(&self.primary))
     }
 }
 
@@ -291,8 +291,8 @@ impl TxnCommand for CheckSecondaryLocks {
         InRegion::with_header(params.get_header()?, check)
     }
 
-    fn place(&self) -> Option<Place> {
-        self.keys.first().map(Place::of)
+    fn locator(&self) -> Option<RegionLocator> {
+        self.keys.first().map(RegionLocator::of)
     }
 
     fn words(&self) -> usize {
@@ -331,7 +331,7 @@ impl TxnCommand for ResolveLocks {
         InRegion::with_header(params.get_header()?, resolve)
     }
 
-    fn place(&self) -> Option<Place> {
+    fn locator(&self) -> Option<RegionLocator> {
         None
     }
 }
@@ -359,8 +359,8 @@ impl TxnCommand for Heartbeat {
         InRegion::with_header(params.get_header()?, heartbeat)
     }
 
-    fn place(&self) -> Option<Place> {
-        Some(Place::of(&self.primary))
+    fn locator(&self) -> Option<RegionLocator> {
+        Some(RegionLocator::of(&self.primary))
     }
 }
 
@@ -424,9 +424,9 @@ impl TxnCommand for RefreshKeys {
         InRegion::with_header(params.get_header()?, refresh)
     }
 
-    fn place(&self) -> Option<Place> {
-        let range = || self.ranges.first().map(|(start, _)| Place::of_start(start));
-        self.keys.first().map(Place::of).or_else(range)
+    fn locator(&self) -> Option<RegionLocator> {
+        let range = || self.ranges.first().map(|(start, _)| RegionLocator::of_start(start));
+        self.keys.first().map(RegionLocator::of).or_else(range)
     }
 
     fn words(&self) -> usize {
@@ -454,8 +454,8 @@ impl TxnCommand for AtomicWrite {
         InRegion::with_header(header, Self { observed_ts, mutations })
     }
 
-    fn place(&self) -> Option<Place> {
-        self.mutations.first().map(|mutation| Place::of(&mutation.key))
+    fn locator(&self) -> Option<RegionLocator> {
+        self.mutations.first().map(|mutation| RegionLocator::of(&mutation.key))
     }
 
     fn words(&self) -> usize {
@@ -504,8 +504,8 @@ impl TxnCommand for ScanLocks {
         InRegion::with_header(params.get_header()?, Self { start, end, started_before, limit })
     }
 
-    fn place(&self) -> Option<Place> {
-        Some(Place::of_start(&self.start))
+    fn locator(&self) -> Option<RegionLocator> {
+        Some(RegionLocator::of_start(&self.start))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The call that reads a range of keys.
 
 use super::flat::FlatPage;
-use super::in_region::{Header, InRegion, Place, TxnCommand};
+use super::in_region::{Header, InRegion, RegionLocator, TxnCommand};
 use crate::convert::DecodeError;
 use crate::generated::txn_capnp as schema;
 use crate::limits::RequestLimits;
@@ -53,11 +53,11 @@ impl TxnCommand for ScanKeys {
         Self::read_at_any_time(params, limits)
     }
 
-    fn place(&self) -> Option<Place> {
+    fn locator(&self) -> Option<RegionLocator> {
         Some(match (self.is_reverse, self.end.as_slice()) {
-            (false, _) => Place::of_start(&self.start),
-            (true, []) => Place::Before(Zone::Transactional.end().to_vec()),
-            (true, end) => Place::Before(Key::new(end).stored().to_vec()),
+            (false, _) => RegionLocator::of_start(&self.start),
+            (true, []) => RegionLocator::Before(Zone::Transactional.end().to_vec()),
+            (true, end) => RegionLocator::Before(Key::new(end).stored().to_vec()),
         })
     }
 }

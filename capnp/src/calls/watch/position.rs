@@ -35,7 +35,7 @@ pub struct Piece {
     /// The stored key after it.
     pub end: Vec<u8>,
     /// `None` before the first read, and when transactional changes must come from the versions.
-    pub log: Option<LogPlace>,
+    pub log: Option<LogPosition>,
     /// All its commits up to this timestamp were delivered. 0 until the watch has begun.
     pub mark: Timestamp,
     /// Present while the versions after `mark` are read. The log follows them.
@@ -45,7 +45,7 @@ pub struct Piece {
 /// The last entry of a region's log that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct LogPlace {
+pub struct LogPosition {
     /// The region.
     pub region: RegionId,
     /// Its first stored key. After a merge, this key leads to the region that has taken it over.
@@ -112,7 +112,7 @@ impl Keys {
     }
 }
 
-impl LogPlace {
+impl LogPosition {
     /// The place after an entry of a region that begins at a stored key.
     pub fn after(entry: (LogIndex, Term), region: RegionId, region_start: &[u8]) -> Self {
         let region_start = region_start.to_vec();
@@ -179,11 +179,11 @@ impl Piece {
             let place = reader.get_log()?;
             let entry = (LogIndex(place.get_index()), Term(place.get_term()));
             let start = stored(place.get_region_start()?)?;
-            piece.log = Some(LogPlace {
+            piece.log = Some(LogPosition {
                 version: place.get_version(),
                 operations: place.get_operations(),
                 witness: Timestamp(place.get_witness_ts()),
-                ..LogPlace::after(entry, RegionId(place.get_region()), start)
+                ..LogPosition::after(entry, RegionId(place.get_region()), start)
             });
         }
         if reader.has_catch_up() {
@@ -293,7 +293,7 @@ mod tests {
                 let mut piece =
                     Piece::new(&border(number), &border(number + 1), Timestamp(random.u64(..)));
                 let entry = (LogIndex(random.u64(..1 << 40)), Term(random.u64(..)));
-                piece.log = Some(LogPlace::after(entry, RegionId(random.u64(..)), b"x"));
+                piece.log = Some(LogPosition::after(entry, RegionId(random.u64(..)), b"x"));
                 let key = piece.start.clone();
                 piece.catch_up = random.bool().then(|| CatchUp { key, ..CatchUp::default() });
                 piece

@@ -8,8 +8,8 @@
 use super::connection::{Reply, Target, call_message};
 use super::{ClientError, answer, raw_target, read_results, target_of};
 use crate::calls::raw::request::{method_of, request_words, write_request};
-use crate::calls::raw::{Each, EachAnswer, Progress, RegionOperations};
-use crate::calls::txn::{CommandResult, Commands, SharedCommand, TxnKv};
+use crate::calls::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
+use crate::calls::txn::{BatchedCommand, CommandBatch, CommandResult, TxnKv};
 use crate::connection::methods::{RAW, RAW_EACH};
 use crate::interface::{Call, MESSAGE_WORDS, Message, Method};
 use crate::{OperationResult, RawReply, Refusal};
@@ -23,28 +23,28 @@ const PATIENCE: Duration = Duration::from_millis(10);
 /// The same for cleanups. No caller waits for them, and the store defers them.
 const CLEANUP_PATIENCE: Duration = Duration::from_millis(200);
 /// Parts of a group at most. More would save little, and the first would wait for the last.
-const PARTS_MAX: usize = Commands::COUNT_MAX;
+const PARTS_MAX: usize = CommandBatch::COUNT_MAX;
 /// The numbers of parts with which a group for one core is sent.
 pub(super) const ANY_PARTS: RangeInclusive<usize> = 1..=PARTS_MAX;
 
 pub(super) const EACH: Target =
-    Target { interface: RAW, method: RAW_EACH, read: read_results::<EachAnswer> };
+    Target { interface: RAW, method: RAW_EACH, read: read_results::<OperationBatchAnswer> };
 
-impl Each {
+impl OperationBatch {
     /// A call whose operations have different callers.
     pub fn of_callers(operations: RegionOperations) -> Self {
         Self { operations, is_batch: false, patience: PATIENCE }
     }
 }
 
-impl Commands {
+impl CommandBatch {
     /// A call whose prewrites have different callers.
-    pub fn of_callers(commands: Vec<SharedCommand>) -> Self {
+    pub fn of_callers(commands: Vec<BatchedCommand>) -> Self {
         Self::new(commands, PATIENCE)
     }
 
     /// A call for which no caller waits.
-    pub fn of_cleanups(commands: Vec<SharedCommand>) -> Self {
+    pub fn of_cleanups(commands: Vec<BatchedCommand>) -> Self {
         Self::new(commands, CLEANUP_PATIENCE)
     }
 }
@@ -74,16 +74,16 @@ pub(super) struct Group {
     pub(super) parts_min: usize,
     /// How many earlier groups of this kind the connection has closed.
     pub(super) closed: u64,
-    pub(super) raw: Each,
-    pub(super) commands: Vec<SharedCommand>,
+    pub(super) raw: OperationBatch,
+    pub(super) commands: Vec<BatchedCommand>,
 }
 
 impl Group {
     /// Takes the only part as an ordinary call.
     pub(super) fn take_lone(&mut self, question: u32) -> (Target, Message) {
         match self.commands.pop() {
-            Some(SharedCommand::Prewrite(call)) => self.txn_message(question, &call),
-            Some(SharedCommand::ResolveLock(call)) => self.txn_message(question, &call),
+            Some(BatchedCommand::Prewrite(call)) => self.txn_message(question, &call),
+            Some(BatchedCommand::ResolveLock(call)) => self.txn_message(question, &call),
             None => {
                 let request = self.raw.operations.request(0);
                 self.raw.operations.clear();
@@ -101,7 +101,7 @@ impl Group {
     pub(super) fn take_shared(&mut self, question: u32, kind: Kind) -> (Target, Message) {
         let patience = if kind == Kind::Cleanups { CLEANUP_PATIENCE } else { PATIENCE };
         if !self.commands.is_empty() {
-            let call = Commands::new(std::mem::take(&mut self.commands), patience);
+            let call = CommandBatch::new(std::mem::take(&mut self.commands), patience);
             return self.txn_message(question, &call);
         }
         self.raw.patience = patience;
@@ -132,7 +132,7 @@ pub(super) fn split_reply(
     let replies = reply.and_then(|reply| {
         let replies: Vec<_> = match kind {
             Kind::Gets | Kind::Writes => {
-                let EachAnswer { progress, results } = answer(reply)?;
+                let OperationBatchAnswer { progress, results } = answer(reply)?;
                 progress.into_iter().zip(results.iter()).map(raw_reply).collect()
             }
             Kind::Prewrites | Kind::Cleanups => {

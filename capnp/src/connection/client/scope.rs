@@ -12,7 +12,7 @@ use std::rc::Rc;
 /// One of a client's connections to a store. A message delays only those of its own lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum Lane {
+pub enum TrafficClass {
     /// Small messages of busy callers, and all calls outside of a scope.
     #[default]
     Shared,
@@ -26,7 +26,7 @@ pub enum Lane {
 
 /// The memory for the answers to the reads of one scope. The connection asks for it when it has
 /// the first bytes of an answer.
-pub trait AnswerBudget {
+pub trait ScopeBudget {
     /// Takes memory for an answer. Without it the connection discards the answer as it arrives.
     fn try_take(&self, bytes: usize) -> bool;
 
@@ -44,12 +44,12 @@ pub trait AnswerBudget {
 #[derive(Clone, Default)]
 pub struct Scope {
     settings: Settings,
-    budget: Option<Rc<dyn AnswerBudget>>,
+    budget: Option<Rc<dyn ScopeBudget>>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Settings {
-    lane: Lane,
+    traffic_class: TrafficClass,
     /// The store refuses reads with larger answers. 0 is no limit.
     answer_bytes_max: u32,
     /// Whether the future is a call of a connection of low priority.
@@ -58,15 +58,15 @@ struct Settings {
 
 thread_local! {
     static SETTINGS: Cell<Settings> = const {
-        Cell::new(Settings { lane: Lane::Shared, answer_bytes_max: 0, is_low_priority: false })
+        Cell::new(Settings { traffic_class: TrafficClass::Shared, answer_bytes_max: 0, is_low_priority: false })
     };
-    static BUDGET: RefCell<Option<Rc<dyn AnswerBudget>>> = const { RefCell::new(None) };
+    static BUDGET: RefCell<Option<Rc<dyn ScopeBudget>>> = const { RefCell::new(None) };
 }
 
 impl Scope {
     /// A scope whose calls take this lane.
-    pub fn new(lane: Lane) -> Self {
-        Self { settings: Settings { lane, ..Settings::default() }, budget: None }
+    pub fn new(traffic_class: TrafficClass) -> Self {
+        Self { settings: Settings { traffic_class, ..Settings::default() }, budget: None }
     }
 
     /// The scope in which a store serves a call of low priority.
@@ -84,7 +84,7 @@ impl Scope {
     /// Reads answers only if `budget` has memory for them. The scope must have a limit. A read
     /// without memory fails with [`NoRoom`](super::ClientError::NoRoom).
     #[must_use]
-    pub fn with_budget(mut self, budget: Rc<dyn AnswerBudget>) -> Self {
+    pub fn with_budget(mut self, budget: Rc<dyn ScopeBudget>) -> Self {
         self.budget = Some(budget);
         self
     }
@@ -112,8 +112,8 @@ impl Scope {
 
     /// The lane of the future that is being polled.
     #[inline]
-    pub fn lane() -> Lane {
-        SETTINGS.get().lane
+    pub fn traffic_class() -> TrafficClass {
+        SETTINGS.get().traffic_class
     }
 
     /// Whether it is a call of low priority.
@@ -146,7 +146,7 @@ impl Scope {
     }
 
     /// Its budget.
-    pub(super) fn budget() -> Option<Rc<dyn AnswerBudget>> {
+    pub(super) fn budget() -> Option<Rc<dyn ScopeBudget>> {
         BUDGET.with_borrow(Clone::clone)
     }
 

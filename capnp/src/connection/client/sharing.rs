@@ -7,8 +7,8 @@ use super::scope::Scope;
 use super::{Client, ClientError, answer, mismatch};
 use crate::Ticket;
 use crate::calls::raw::answer::read_done;
-use crate::calls::raw::{Each, EachAnswer, Progress, RegionOperations};
-use crate::calls::txn::{CommandResult, Commands, Prewrite, SharedCommand};
+use crate::calls::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
+use crate::calls::txn::{BatchedCommand, CommandBatch, CommandResult, Prewrite};
 use crate::connection::methods::{PINION, PINION_LIMITS, RAW, RAW_OUTCOME};
 use crate::generated::{pinion_capnp, raw_capnp};
 use crate::interface::{Call, MESSAGE_WORDS};
@@ -115,11 +115,11 @@ impl Client {
 
     /// Sends operations of many regions. All are skipped without a call if the store takes no
     /// message of this size, and for a while after it has skipped many.
-    pub async fn each(&self, call: &Each) -> Result<EachAnswer, ClientError> {
+    pub async fn each(&self, call: &OperationBatch) -> Result<OperationBatchAnswer, ClientError> {
         let (shared, count) = (&self.handle.0, call.operations.len());
         let kind = raw_kind(call.is_write());
         if !shared.may_share(kind, call.operations.message_bytes()) {
-            return Ok(EachAnswer::skipped(count));
+            return Ok(OperationBatchAnswer::skipped(count));
         }
         let words = MESSAGE_WORDS + call.words();
         let send = || shared.call(self.raw, EACH, words, |params| call.write(params.init_as()));
@@ -128,8 +128,8 @@ impl Client {
             _ if call.is_batch => shared.read(ReadKind::SmallWithWrites, send)?,
             _ => send()?,
         };
-        let answer: EachAnswer = match self.wait(pending).await {
-            Err(error) if skips_all(&error) => EachAnswer::skipped(count),
+        let answer: OperationBatchAnswer = match self.wait(pending).await {
+            Err(error) if skips_all(&error) => OperationBatchAnswer::skipped(count),
             reply => answer(reply?)?,
         };
         check_count(count, answer.progress.len())?;
@@ -161,11 +161,14 @@ impl Client {
 
     /// Sends commands of one kind. All are skipped without a call if the store takes no message of
     /// this size, and for a while after it has skipped many.
-    pub async fn each_command(&self, call: &Commands) -> Result<Vec<CommandResult>, ClientError> {
+    pub async fn each_command(
+        &self,
+        call: &CommandBatch,
+    ) -> Result<Vec<CommandResult>, ClientError> {
         let shared = &self.handle.0;
         let count: usize = call.commands.len();
         let kind: Kind = match call.commands.first() {
-            Some(SharedCommand::Prewrite(_)) => Kind::Prewrites,
+            Some(BatchedCommand::Prewrite(_)) => Kind::Prewrites,
             _ => Kind::Cleanups,
         };
         let skipped = || vec![CommandResult::Skipped; count];
@@ -194,7 +197,7 @@ impl Client {
             return self.ask_txn(call).await;
         }
         let txn = self.txn().await?;
-        let command = SharedCommand::Prewrite(call.clone());
+        let command = BatchedCommand::Prewrite(call.clone());
         let bytes = command.words() * 8;
         if self.may_share(kind, bytes) {
             let part = self
@@ -221,7 +224,7 @@ fn raw_kind(is_write: bool) -> Kind {
     if is_write { Kind::Writes } else { Kind::Gets }
 }
 
-/// The request as an operation of [`Each`], if that can say all of it.
+/// The request as an operation of [`OperationBatch`], if that can say all of it.
 fn as_part(request: &RawRequest) -> Option<(&Context, Operation<'_>)> {
     let context = request.context.as_deref().filter(|_| request.deadline.is_none())?;
     let (family, key, kind) = match &request.call {
@@ -244,7 +247,7 @@ fn read_limits(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientErro
     let limits: pinion_capnp::pinion::limits_results::Reader<'_> =
         payload.get_content().get_as()?;
     let bytes = usize::try_from(limits.get_message_bytes_max() / 2).unwrap_or(usize::MAX);
-    let shared_bytes_max = bytes.min(Each::BYTES_MAX);
+    let shared_bytes_max = bytes.min(OperationBatch::BYTES_MAX);
     let bounds_answers = limits.get_bounds_answers();
     Ok(Reply::Answer(Box::new(StoreLimits { shared_bytes_max, bounds_answers })))
 }

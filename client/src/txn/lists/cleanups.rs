@@ -8,7 +8,7 @@ use super::Core;
 use crate::Options;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
-use pinion_capnp::txn::{CommandResult, Commands, InRegion, ResolveLocks, SharedCommand};
+use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, ResolveLocks};
 use pinion_capnp::{Client as Connection, Ticket};
 use pinion_runtime::{Instant, now, sleep, spawn};
 use pinion_txn::Key;
@@ -114,7 +114,7 @@ impl Cluster {
         }
         list.rows.push(cleanup);
         drop(held);
-        self.release(|list| list.rows.len() == Commands::COUNT_MAX);
+        self.release(|list| list.rows.len() == CommandBatch::COUNT_MAX);
     }
 
     /// Lets all cleanups for a core leave.
@@ -155,11 +155,11 @@ impl Cluster {
         let retry = self.retry();
         let command = |row: &Cleanup| {
             let header = self.txn_header(&row.entry, &retry, Duration::ZERO);
-            SharedCommand::ResolveLock(InRegion { header, command: row.command })
+            BatchedCommand::ResolveLock(InRegion { header, command: row.command })
         };
         let answer = match rows.as_slice() {
             [first, _, ..] => {
-                let call = Commands::of_cleanups(rows.iter().map(command).collect());
+                let call = CommandBatch::of_cleanups(rows.iter().map(command).collect());
                 let ask = async |connection: &Connection| {
                     Ok((connection.each_command(&call).await?, connection.clone()))
                 };

@@ -11,8 +11,8 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::txn::commit::{Answer, async_path, path_of_part, primary_of, ttl_ms};
 use crate::txn::mutations::condition_bytes;
 use crate::windows::Admitted;
-use pinion_capnp::client::scope::{Lane, Scope};
-use pinion_capnp::txn::{CommandResult, Commands, InRegion, Prewrite, SharedCommand};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, Prewrite};
 use pinion_capnp::{Client as Connection, ClientError, Ticket};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_txn::Mutation;
@@ -59,8 +59,8 @@ type Outcome = Result<Timestamp, Box<Unfinished>>;
 pub(super) struct Commits(RefCell<Vec<List>>);
 
 struct List {
-    to: (Core, Lane),
-    commands: Vec<SharedCommand>,
+    to: (Core, TrafficClass),
+    commands: Vec<BatchedCommand>,
     bytes: usize,
     parts: Vec<PartOf>,
 }
@@ -189,10 +189,10 @@ impl Cluster {
     }
 
     fn add_prewrite(&self, core: Core, call: Prewrite, part: PartOf) {
-        let to: (Core, Lane) = (core, Scope::lane());
+        let to: (Core, TrafficClass) = (core, Scope::traffic_class());
         let mut unsent = self.txn_lists.commits.0.borrow_mut();
         let has_room =
-            |it: &List| it.parts.len() < Commands::COUNT_MAX && it.bytes < LIST_BYTES_MAX;
+            |it: &List| it.parts.len() < CommandBatch::COUNT_MAX && it.bytes < LIST_BYTES_MAX;
         let list: &mut List = match unsent.iter().rposition(|it| it.to == to && has_room(it)) {
             Some(place) => &mut unsent[place],
             None => {
@@ -201,7 +201,7 @@ impl Cluster {
             }
         };
         list.bytes += Commit::bytes_of(&call.command.mutations);
-        list.commands.push(SharedCommand::Prewrite(call));
+        list.commands.push(BatchedCommand::Prewrite(call));
         list.parts.push(part);
     }
 
@@ -209,7 +209,7 @@ impl Cluster {
     async fn send_prewrites(self) {
         let List { to: ((store, _), lane), commands, parts, .. } =
             self.txn_lists.commits.0.borrow_mut().remove(0);
-        let call: Commands = Commands::of_callers(commands);
+        let call: CommandBatch = CommandBatch::of_callers(commands);
         let answer = match parts.len() {
             // A call of its own is never skipped.
             1 => Ok(None),
@@ -233,7 +233,7 @@ impl Cluster {
         for (part, command) in parts.into_iter().zip(call.commands) {
             // A row that has ended has a result too.
             let result: Option<CommandResult> = results.next();
-            let (Some(entry), SharedCommand::Prewrite(call)) = (entry_of(&part), command) else {
+            let (Some(entry), BatchedCommand::Prewrite(call)) = (entry_of(&part), command) else {
                 continue;
             };
             let answer: Answer = match (result, &failure) {
@@ -271,7 +271,7 @@ impl Cluster {
     /// `None` if nothing was sent.
     async fn ask_each(
         &self,
-        call: &Commands,
+        call: &CommandBatch,
         parts: &[PartOf],
     ) -> Result<Option<(Vec<CommandResult>, Connection)>, Failure> {
         let Some(first) = entry_of(&parts[0]) else { return Ok(None) };
@@ -291,7 +291,7 @@ impl Cluster {
     /// Waits for a prewrite that is under way, or sends it in a call of its own.
     async fn prewrite_alone(
         self,
-        lane: Lane,
+        lane: TrafficClass,
         part: PartOf,
         call: Prewrite,
         pending: Option<(Connection, Ticket)>,

@@ -14,7 +14,7 @@ use crate::windows::{Admitted, Beginning};
 use bytes::Bytes;
 use pinion_capnp::ClientError;
 use pinion_capnp::client::SharingBackoff;
-use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::{Found, KeysAt};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_txn::Key;
@@ -66,7 +66,7 @@ pub(in crate::txn) struct Gets {
 }
 
 struct List {
-    to: (Core, Lane),
+    to: (Core, TrafficClass),
     gets: Vec<(Key, Timestamp)>,
     parts: Vec<Part>,
 }
@@ -239,7 +239,7 @@ impl Cluster {
         list: AfterWait,
     ) {
         let cluster: Self = self.clone();
-        let scope: Scope = Scope::new(Scope::lane());
+        let scope: Scope = Scope::new(Scope::traffic_class());
         spawn(async move {
             let waiting = pin!(async {
                 let entry = cluster.known.cache.borrow().find(read.slots[place].0.stored());
@@ -273,10 +273,10 @@ impl Cluster {
 
     fn add_get_row(&self, row: &Rc<Row>) {
         // A list takes a lane of small messages.
-        let lane: Option<Lane> = match Scope::lane() {
-            Lane::Bulk => None,
-            Lane::Light => Some(Lane::Light),
-            _ => Some(Lane::Shared),
+        let lane: Option<TrafficClass> = match Scope::traffic_class() {
+            TrafficClass::Bulk => None,
+            TrafficClass::Light => Some(TrafficClass::Light),
+            _ => Some(TrafficClass::Shared),
         };
         row.note(|read, _| {
             for (place, (key, _)) in read.slots.iter().enumerate().filter(|it| it.1.1.is_none()) {
@@ -297,7 +297,7 @@ impl Cluster {
         row.close_part();
     }
 
-    fn add_get(&self, to: (Core, Lane), get: (Key, Timestamp), part: Part) {
+    fn add_get(&self, to: (Core, TrafficClass), get: (Key, Timestamp), part: Part) {
         let mut unsent = self.txn_lists.gets.unsent.borrow_mut();
         let open = unsent.iter().rposition(|it| it.to == to && it.gets.len() < KeysAt::COUNT_MAX);
         let list: &mut List = match open {

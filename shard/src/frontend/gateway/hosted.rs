@@ -46,11 +46,11 @@ use expiries::Expiries;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use holding::Holdings;
-use pinion_capnp::client::scope::{Lane, Scope};
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Source};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source};
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
-use pinion_capnp_server::AnswerRoom;
-use pinion_capnp_server::hosted::{Host, Promise, Transaction};
+use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::server_txn::{Host, Promise, Transaction};
 use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_security::Rights;
@@ -81,7 +81,7 @@ pub(crate) struct Session(Rc<Shared>);
 struct Shared {
     gateway: Gateway,
     frontend: Frontend,
-    room: AnswerRoom,
+    room: AnswerBudget,
     holdings: Holdings,
     reserved: Reserved,
     /// How many tries of its transactions have ended.
@@ -100,7 +100,7 @@ struct Limit {
 }
 
 impl Session {
-    pub(crate) fn new(gateway: Gateway, frontend: Frontend, room: AnswerRoom) -> Self {
+    pub(crate) fn new(gateway: Gateway, frontend: Frontend, room: AnswerBudget) -> Self {
         let holdings = Holdings::new(gateway.message_bytes_max);
         Self(Rc::new(Shared {
             gateway,
@@ -181,7 +181,7 @@ impl Session {
                 let ask = async |deadline| session.ask(Single::Lease(call.clone()), deadline).await;
                 session.read(responder, Shape::of_scan(&[], 0, QUESTION_BYTES), limit, ask).await;
             })),
-            Single::Line(call) => {
+            Single::LockQueue(call) => {
                 drop(spawn(session.stand_in_line(*call, responder, deadline)));
             }
             // These have small answers, and must not wait for the room of slow reads.
@@ -190,8 +190,11 @@ impl Session {
                     call,
                     Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. })
                 );
-                let lane =
-                    if is_keep_alive { Lane::Light } else { commit_lane(Some(&session.room), 0) };
+                let lane = if is_keep_alive {
+                    TrafficClass::Light
+                } else {
+                    commit_lane(Some(&session.room), 0)
+                };
                 let mut ask = Box::pin(async {
                     // Like the step of a lock's owner, a keep-alive must get past waiters that
                     // fill the core.

@@ -14,10 +14,10 @@ use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane,
 use crate::frontend::gateway::{Gateway, raw, refusal};
 use crate::frontend::request::remote::{Unfinished, deliver_plain, take_skipped_gets};
 use futures_util::future::join_all;
-use pinion_capnp::client::scope::{Lane, Scope};
-use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, RegionOperations};
 use pinion_capnp::{Client as Connection, Operation, OperationKind, RawRequest};
-use pinion_capnp_server::{AnswerRoom, Detour, PlainCalls};
+use pinion_capnp_server::{AnswerBudget, FallbackReason, PointRequests};
 use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, now, spawn};
 use std::cell::RefCell;
@@ -33,7 +33,7 @@ pub(crate) struct Lists(RefCell<Weak<RefCell<Vec<List>>>>);
 
 struct List {
     sender: Sender,
-    calls: PlainCalls,
+    calls: PointRequests,
     permit: Permit,
     /// See [`WriteLane`].
     in_flight: Vec<Rc<()>>,
@@ -43,7 +43,7 @@ struct List {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Destination {
     store: StoreId,
-    lane: Lane,
+    lane: TrafficClass,
     is_write: bool,
 }
 
@@ -86,13 +86,14 @@ impl Lists {
 pub(crate) fn enlist(
     gateway: &Gateway,
     frontend: &Frontend,
-    calls: &PlainCalls,
+    calls: &PointRequests,
     index: usize,
     stored_key: &[u8],
 ) -> Option<()> {
     let (store, context) = gateway.client.known_region(&frontend.core, stored_key)?;
     let operation = calls.operation(index);
-    let WriteLane { lane, in_flight } = calls.with_room(index, |room| lane_of(operation, room))?;
+    let WriteLane { lane, in_flight } =
+        calls.with_budget(index, |room| lane_of(operation, room))?;
     let to = Destination { store, lane, is_write: operation.kind != OperationKind::Get };
     let bytes = operation.size_bytes();
     let unsent = gateway.lists.unsent();
@@ -121,13 +122,14 @@ pub(crate) fn enlist(
 
 /// `None` for a get whose value is likely too large for a list.
 #[inline]
-fn lane_of(operation: Operation<'_>, room: &AnswerRoom) -> Option<WriteLane> {
+fn lane_of(operation: Operation<'_>, room: &AnswerBudget) -> Option<WriteLane> {
     if operation.kind != OperationKind::Get {
         let is_its_key = |key: &[u8]| key == operation.key;
         return Some(Origin::of(room).write_lane(room, Some(operation.key), is_its_key));
     }
     let lane = read_lane(room, 0);
-    if lane == Lane::Bulk && Origin::of(room).last_answer_bytes(Kind::Key) > SMALL_BYTES_MAX {
+    if lane == TrafficClass::Bulk && Origin::of(room).last_answer_bytes(Kind::Key) > SMALL_BYTES_MAX
+    {
         return None;
     }
     Some(WriteLane { lane, in_flight: None })
@@ -136,10 +138,10 @@ fn lane_of(operation: Operation<'_>, room: &AnswerRoom) -> Option<WriteLane> {
 impl List {
     /// A list waits until its last deadline. Only a call with a deadline of its own ends earlier,
     /// so the two kinds do not share a list.
-    fn takes(&self, calls: &PlainCalls, index: usize) -> bool {
+    fn takes(&self, calls: &PointRequests, index: usize) -> bool {
         let bytes = RegionOperations::message_bytes_of(calls.operation(index));
         self.calls.count() < CALLS_MAX
-            && self.calls.each().operations.message_bytes() + bytes <= Each::BYTES_MAX
+            && self.calls.batch().operations.message_bytes() + bytes <= OperationBatch::BYTES_MAX
             && self.calls.deadline(0).is_some() == calls.deadline(index).is_some()
     }
 
@@ -149,8 +151,8 @@ impl List {
         if calls.count() == 1 && sender.to.is_write {
             return sender.write_alone(calls).await;
         }
-        if calls.count() == 1 && calls.with_room(0, |room| room.presence().has_lone_call()) {
-            return calls.hand_back(0, Detour::Remote);
+        if calls.count() == 1 && calls.with_budget(0, |room| room.presence().has_lone_call()) {
+            return calls.fall_back(0, FallbackReason::Remote);
         }
         for may_repeat in [true, false] {
             let Some(skipped) = self.send(may_repeat).await else { return };
@@ -159,7 +161,7 @@ impl List {
     }
 
     /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
-    async fn send(&mut self, may_repeat: bool) -> Option<PlainCalls> {
+    async fn send(&mut self, may_repeat: bool) -> Option<PointRequests> {
         let Self { sender, calls, .. } = &*self;
         let mut first = sender.deadline(calls, 0);
         let mut last = first;
@@ -169,7 +171,7 @@ impl List {
         }
         let sent = {
             let sending =
-                pin!(sender.cluster.try_list(sender.to.store, calls.each(), first..=last));
+                pin!(sender.cluster.try_list(sender.to.store, calls.batch(), first..=last));
             // The leader skips the gets of larger values.
             Scope::new(sender.to.lane).with_limit(SMALL_BYTES_MAX).run(sending).await
         };
@@ -180,7 +182,7 @@ impl List {
                 return skipped;
             }
             Ok(None) => {
-                let skipped = EachAnswer::skipped(calls.count());
+                let skipped = OperationBatchAnswer::skipped(calls.count());
                 self.deliver(&skipped, None);
             }
             Err(error) => sender.refuse(calls, &refusal::of_forwarded(error, true)),
@@ -189,7 +191,7 @@ impl List {
     }
 
     /// Answers the finished calls. Each other write goes on in a task of its own.
-    fn deliver(&mut self, answer: &EachAnswer, connection: Option<&Connection>) {
+    fn deliver(&mut self, answer: &OperationBatchAnswer, connection: Option<&Connection>) {
         let Self { sender, calls, permit, .. } = self;
         let answered = deliver_plain(calls, answer, &mut |index, unfinished| {
             let permit = permit.split_off(&sender.frontend, calls.operation(index).size_bytes());
@@ -205,13 +207,13 @@ impl List {
 }
 
 impl Sender {
-    fn deadline(&self, calls: &PlainCalls, index: usize) -> Instant {
+    fn deadline(&self, calls: &PointRequests, index: usize) -> Instant {
         calls.deadline(index).unwrap_or(self.begun + TIMEOUT)
     }
 
     async fn finish_write(
         self,
-        call: PlainCalls,
+        call: PointRequests,
         unfinished: Unfinished,
         connection: Option<Connection>,
     ) {
@@ -236,7 +238,7 @@ impl Sender {
     }
 
     /// Forwards the only write of a list, with all its tries.
-    async fn write_alone(&self, call: &PlainCalls) {
+    async fn write_alone(&self, call: &PointRequests) {
         let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
         match raw::send(&self.gateway, &self.frontend, request, self.to.lane).await {
             Ok(_) => self.acknowledge(call),
@@ -244,17 +246,17 @@ impl Sender {
         }
     }
 
-    fn acknowledge(&self, call: &PlainCalls) {
+    fn acknowledge(&self, call: &PointRequests) {
         call.acknowledge(0);
         self.count(call, 1, None);
     }
 
-    fn refuse(&self, calls: &PlainCalls, refusal: &Refusal) {
+    fn refuse(&self, calls: &PointRequests, refusal: &Refusal) {
         (0..calls.count()).for_each(|index| calls.refuse(index, refusal.clone()));
         self.count(calls, calls.count(), Some(refusal));
     }
 
-    fn count(&self, list: &PlainCalls, calls: usize, refusal: Option<&Refusal>) {
+    fn count(&self, list: &PointRequests, calls: usize, refusal: Option<&Refusal>) {
         forwarding::count_listed(
             &self.frontend,
             self.to.is_write,

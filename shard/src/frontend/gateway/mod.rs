@@ -38,8 +38,8 @@ use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::overload::Window;
 use pinion_capnp::watch::Next;
 use pinion_capnp::{Limits, RawAnswer, RawRequest};
-use pinion_capnp_server::hosted::Host;
-use pinion_capnp_server::{AnswerRoom, PlainCalls};
+use pinion_capnp_server::server_txn::Host;
+use pinion_capnp_server::{AnswerBudget, PointRequests};
 use pinion_runtime::DeadlineTimer;
 use pinion_types::RegionId;
 use read::Leaders;
@@ -94,7 +94,7 @@ impl Gateway {
 
     /// The gateway for the calls of the connection that has this room.
     #[inline]
-    fn of(&self, room: &AnswerRoom) -> &Self {
+    fn of(&self, room: &AnswerBudget) -> &Self {
         self.with_priority(room.presence().forwards_as_low())
     }
 
@@ -118,7 +118,7 @@ impl Gateway {
         &self,
         frontend: Frontend,
         request: RawRequest,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
     ) -> LocalBoxFuture<'static, RawAnswer> {
         let gateway = self.of(room);
         if request.call.is_write() {
@@ -137,16 +137,16 @@ impl Gateway {
     pub(crate) fn enlist(
         &self,
         frontend: &Frontend,
-        calls: &PlainCalls,
+        calls: &PointRequests,
         index: usize,
         key: &[u8],
     ) -> bool {
-        let gateway = calls.with_room(index, |room| self.of(room));
+        let gateway = calls.with_budget(index, |room| self.of(room));
         lists::enlist(gateway, frontend, calls, index, key).is_some()
     }
 
     /// Runs the hosted transactions of the connection that has this room.
-    pub(crate) fn host(&self, frontend: Frontend, room: AnswerRoom) -> Rc<dyn Host> {
+    pub(crate) fn host(&self, frontend: Frontend, room: AnswerBudget) -> Rc<dyn Host> {
         Rc::new(hosted::Session::new(self.clone(), frontend, room))
     }
 
@@ -155,7 +155,7 @@ impl Gateway {
         &self,
         frontend: Frontend,
         next: Next,
-        room: AnswerRoom,
+        room: AnswerBudget,
     ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
         Box::pin(watch::next(self.of(&room), frontend, next, room))
     }

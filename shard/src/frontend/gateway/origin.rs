@@ -1,11 +1,11 @@
 //! The gateway's state for a connection whose calls it forwards, and the lanes of those calls.
 //!
-//! The core has a connection to each leader for each [`Lane`], so a small message never waits
+//! The core has a connection to each leader for each [`TrafficClass`], so a small message never waits
 //! behind large ones. The leader sees the lanes as connections, and lets the light one go first.
 
 use crate::frontend::gateway::room::ConnectionRoom;
-use pinion_capnp::client::scope::Lane;
-use pinion_capnp_server::{AnswerRoom, Weight};
+use pinion_capnp::client::scope::TrafficClass;
+use pinion_capnp_server::{AnswerBudget, Weight};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
@@ -40,18 +40,18 @@ pub(crate) struct Origin {
 #[derive(Default)]
 struct LoneWrite {
     key: Vec<u8>,
-    lane: Lane,
+    lane: TrafficClass,
     in_flight: Weak<()>,
 }
 
 /// The lane of a raw write. It must live until the leader has answered.
 pub(crate) struct WriteLane {
-    pub(crate) lane: Lane,
+    pub(crate) lane: TrafficClass,
     pub(crate) in_flight: Option<Rc<()>>,
 }
 
 impl Origin {
-    pub(crate) fn of(room: &AnswerRoom) -> Rc<Self> {
+    pub(crate) fn of(room: &AnswerBudget) -> Rc<Self> {
         room.caller(Self::default)
     }
 
@@ -65,13 +65,13 @@ impl Origin {
 
     /// Finds the lane of a raw write. `small_key` is its key, if it has one key and is small.
     ///
-    /// Writes of one key keep their order only within a lane. So all writes take [`Lane::Writes`],
+    /// Writes of one key keep their order only within a lane. So all writes take [`TrafficClass::Writes`],
     /// but for a small one whose connection has no other call in flight. Later writes of its key
     /// follow it.
     #[inline]
     pub(crate) fn write_lane(
         &self,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
         small_key: Option<&[u8]>,
         writes_key: impl FnOnce(&[u8]) -> bool,
     ) -> WriteLane {
@@ -81,11 +81,15 @@ impl Origin {
         }
         let presence = room.presence();
         let Some(key) = small_key.filter(|_| presence.has_lone_call()) else {
-            return WriteLane { lane: Lane::Writes, in_flight: None };
+            return WriteLane { lane: TrafficClass::Writes, in_flight: None };
         };
         let in_flight = Rc::new(());
         key.clone_into(&mut lone.key);
-        lone.lane = if presence.weight() == Weight::Light { Lane::Light } else { Lane::Shared };
+        lone.lane = if presence.weight() == Weight::Light {
+            TrafficClass::Light
+        } else {
+            TrafficClass::Shared
+        };
         lone.in_flight = Rc::downgrade(&in_flight);
         WriteLane { lane: lone.lane, in_flight: Some(in_flight) }
     }
@@ -93,20 +97,20 @@ impl Origin {
 
 /// The lane of a read of `request_bytes` that expects a small answer.
 #[inline]
-pub(crate) fn read_lane(room: &AnswerRoom, request_bytes: usize) -> Lane {
+pub(crate) fn read_lane(room: &AnswerBudget, request_bytes: usize) -> TrafficClass {
     match room.presence().weight() {
-        _ if request_bytes > SMALL_BYTES_MAX => Lane::Bulk,
-        Weight::Light => Lane::Light,
-        Weight::Bulky => Lane::Bulk,
-        _ => Lane::Shared,
+        _ if request_bytes > SMALL_BYTES_MAX => TrafficClass::Bulk,
+        Weight::Light => TrafficClass::Light,
+        Weight::Bulky => TrafficClass::Bulk,
+        _ => TrafficClass::Shared,
     }
 }
 
 /// The lane of the calls with which a transaction writes `bytes`. They need no order.
-pub(crate) fn commit_lane(room: Option<&AnswerRoom>, bytes: usize) -> Lane {
+pub(crate) fn commit_lane(room: Option<&AnswerBudget>, bytes: usize) -> TrafficClass {
     match room.map(|room| room.presence().weight()) {
-        _ if bytes > SMALL_BYTES_MAX => Lane::Writes,
-        Some(Weight::Light) => Lane::Light,
-        _ => Lane::Shared,
+        _ if bytes > SMALL_BYTES_MAX => TrafficClass::Writes,
+        Some(Weight::Light) => TrafficClass::Light,
+        _ => TrafficClass::Shared,
     }
 }

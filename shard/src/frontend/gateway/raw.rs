@@ -12,12 +12,12 @@ use crate::frontend::gateway::room::Kept;
 use crate::frontend::gateway::{Gateway, refusal};
 use crate::frontend::request::single::{first_key, request_bytes};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::RegionOperations;
 use pinion_capnp::{
     OperationKind, OperationResult, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Results,
 };
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_client::{Cluster, Error};
 use pinion_runtime::{Instant, boxed, now};
 use pinion_types::key::Zone;
@@ -35,7 +35,7 @@ pub(crate) fn start(
     gateway: Gateway,
     frontend: Frontend,
     request: RawRequest,
-    room: AnswerRoom,
+    room: AnswerBudget,
 ) -> LocalBoxFuture<'static, RawAnswer> {
     let write = request.call.is_write().then(|| write_lane(&request.call, &room));
     let stored_key = Zone::Raw.stored(first_key(&request.call));
@@ -55,7 +55,7 @@ pub(crate) fn start(
     })
 }
 
-fn write_lane(call: &RawCall, room: &AnswerRoom) -> WriteLane {
+fn write_lane(call: &RawCall, room: &AnswerBudget) -> WriteLane {
     let has_one_key = !matches!(call, RawCall::Batch { .. } | RawCall::DeleteRange { .. });
     let is_small = has_one_key && request_bytes(call) <= SMALL_BYTES_MAX;
     let writes_key = |key: &[u8]| match call {
@@ -71,7 +71,7 @@ fn write_lane(call: &RawCall, room: &AnswerRoom) -> WriteLane {
 struct Call {
     gateway: Gateway,
     frontend: Frontend,
-    room: AnswerRoom,
+    room: AnswerBudget,
     write: Option<WriteLane>,
     wanted: Weak<()>,
 }
@@ -179,7 +179,7 @@ pub(crate) async fn send(
     gateway: &Gateway,
     frontend: &Frontend,
     request: RawRequest,
-    lane: Lane,
+    lane: TrafficClass,
 ) -> RawAnswer {
     let is_write = request.call.is_write();
     let cluster = client_until(gateway, frontend, request.deadline, is_write).await?;

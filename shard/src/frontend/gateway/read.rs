@@ -24,9 +24,9 @@ use crate::frontend::gateway::Gateway;
 use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
 use crate::frontend::gateway::room::{FREE_BYTES_MAX, Kept, Reservation};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_client::{ClientError, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, boxed, now};
 use pinion_types::Oversized;
@@ -50,7 +50,7 @@ const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Read<'a> {
     pub(crate) gateway: &'a Gateway,
     pub(crate) frontend: &'a Frontend,
-    pub(crate) room: &'a AnswerRoom,
+    pub(crate) room: &'a AnswerBudget,
     pub(crate) shape: Shape<'a>,
     pub(crate) deadline: Instant,
     /// How far the deadline may move for the time in which the call waits for room.
@@ -87,7 +87,7 @@ struct Try {
     /// The leader of the first key when the try began.
     leader: Option<StoreId>,
     begun: Instant,
-    lane: Lane,
+    lane: TrafficClass,
     limit: usize,
     is_reserved: bool,
     is_last: bool,
@@ -216,12 +216,12 @@ impl Read<'_> {
                 (lane, if expectation.is_some() { SMALL_BYTES_MAX } else { FREE_BYTES_MAX })
             }
             (None, None) => (read_lane(self.room, self.shape.request_bytes), SMALL_BYTES_MAX),
-            (Some(bytes), Some(_)) => (Lane::Bulk, bytes),
+            (Some(bytes), Some(_)) => (TrafficClass::Bulk, bytes),
             (Some(bytes), None) if bytes <= SMALL_BYTES_MAX => {
                 (read_lane(self.room, self.shape.request_bytes), SMALL_BYTES_MAX)
             }
             // The answer may have grown. Few different limits need few messages.
-            (Some(bytes), None) => (Lane::Bulk, (2 * bytes).next_power_of_two()),
+            (Some(bytes), None) => (TrafficClass::Bulk, (2 * bytes).next_power_of_two()),
         };
         let leader = self.leader();
         Ok(Try {

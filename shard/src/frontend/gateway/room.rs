@@ -14,7 +14,7 @@
 mod quota;
 
 use self::quota::{Quota, Share};
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -74,7 +74,7 @@ pub(crate) struct Kept {
     reservation: Reservation,
     connection: Rc<ConnectionRoom>,
     /// The pool of the core's connections counts what the core's room does not.
-    _charge: Option<TakenRoom>,
+    _charge: Option<AnswerPermit>,
 }
 
 impl CoreRoom {
@@ -89,7 +89,7 @@ impl CoreRoom {
     }
 
     /// An empty reservation for a call of the connection that has these rooms.
-    pub(crate) fn reserve(&self, connection: &ConnectionRoom, room: &AnswerRoom) -> Reservation {
+    pub(crate) fn reserve(&self, connection: &ConnectionRoom, room: &AnswerBudget) -> Reservation {
         connection.small.set_max(room.allowance());
         connection.unreserved.set_max(room.allowance());
         let window = (connection.delivered.get() / WINDOW_GROWTH_PART).max(WINDOW_BYTES_MIN);
@@ -198,7 +198,7 @@ impl Reservation {
 
     /// Covers an answer of `bytes` that is in memory whether or not it has room. It takes no more
     /// of the core's room than it has, and charges the connection for the rest.
-    pub(crate) fn cover(&mut self, bytes: usize, room: &AnswerRoom) -> Option<TakenRoom> {
+    pub(crate) fn cover(&mut self, bytes: usize, room: &AnswerBudget) -> Option<AnswerPermit> {
         self.set(bytes.min(self.core.bytes().max(OWN_BYTES_MAX)));
         (bytes > self.core.bytes().max(FREE_BYTES_MAX))
             .then(|| room.charge(bytes - self.core.bytes()))
@@ -216,7 +216,7 @@ impl Reservation {
         mut self,
         bytes: usize,
         connection: Rc<ConnectionRoom>,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
     ) -> Kept {
         let charge = self.cover(bytes, room);
         Kept { reservation: self, connection, _charge: charge }
@@ -233,7 +233,7 @@ impl Reservation {
 impl Kept {
     /// Gives the room to the connection, which keeps it until the answer is sent. The call must
     /// return its answer in the same poll.
-    pub(crate) fn hand_over(self, room: &AnswerRoom) {
+    pub(crate) fn hand_over(self, room: &AnswerBudget) {
         let bytes = self.reservation.core.bytes();
         if bytes > 0 {
             self.connection.delivered.update(|delivered| delivered.saturating_add(bytes));

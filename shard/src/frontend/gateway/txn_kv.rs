@@ -12,11 +12,11 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Answer, Call, Method};
 use pinion_capnp::txn::{
-    GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
-    TxnKv, answer_of,
+    GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, RegionLocator, ScanKeys, ScanLocks,
+    TxnCommand, TxnKv, answer_of,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_txn::command::{
@@ -117,7 +117,7 @@ impl Gateway {
         &self,
         frontend: Frontend,
         call: InRegion<C>,
-        room: Option<TakenRoom>,
+        room: Option<AnswerPermit>,
     ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
@@ -130,12 +130,12 @@ impl Gateway {
             let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
             let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
             let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
-            let room = room.map(|taken| taken.room().clone());
+            let room = room.map(|taken| taken.budget().clone());
             let gateway = match &room {
                 Some(room) => self.of(room).clone(),
                 None => self.with_priority(Scope::is_low_priority()).clone(),
             };
-            let stored_key = stored_key(call.command.place());
+            let stored_key = stored_key(call.command.locator());
             let region = gateway.region_of(&frontend.core, &stored_key);
             let _timer = ForwardTimer::begin(&frontend.core, C::KIND != Relayed::Read, region);
             let cluster = gateway.client.get(&frontend, Some(deadline)).await?;
@@ -192,7 +192,7 @@ impl Forwarded {
     async fn read<C: Command>(
         self,
         call: InRegion<C>,
-        room: AnswerRoom,
+        room: AnswerBudget,
         wanted: Weak<()>,
     ) -> Result<(C::Answer, Option<Kept>), Error>
     where
@@ -219,9 +219,9 @@ impl Forwarded {
     }
 }
 
-fn stored_key(place: Option<Place>) -> Vec<u8> {
+fn stored_key(place: Option<RegionLocator>) -> Vec<u8> {
     match place {
-        Some(Place::Of(key) | Place::Before(key)) => key,
+        Some(RegionLocator::Of(key) | RegionLocator::Before(key)) => key,
         None => Vec::new(),
     }
 }

@@ -10,7 +10,7 @@ use crate::frontend::gateway::room::Kept;
 use crate::frontend::gateway::{Gateway, refusal};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_client::{Error, Refusal, Watcher};
 use pinion_runtime::{Instant, now, spawn, time};
 use std::pin::pin;
@@ -24,7 +24,7 @@ pub(crate) async fn next(
     gateway: &Gateway,
     frontend: Frontend,
     next: Next,
-    room: AnswerRoom,
+    room: AnswerBudget,
 ) -> AnswerOf<Next> {
     let timeout = next.timeout.unwrap_or(TIMEOUT).min(CALL_TIMEOUT_MAX);
     let deadline = now() + timeout + next.wait;
@@ -77,7 +77,7 @@ pub(crate) async fn next(
 struct WatchRead {
     gateway: Gateway,
     frontend: Frontend,
-    room: AnswerRoom,
+    room: AnswerBudget,
     watcher: Watcher,
     hides_bounds: bool,
 }

@@ -1,9 +1,9 @@
 //! The routes use this interface for a batch of gets, puts and deletes from any sender.
 
 use crate::replica::{EndingSender, Peer};
-use pinion_capnp::raw::{Each, EachAnswer};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{Context, Operation, OperationKind};
-use pinion_capnp_server::{CallerId, Detour};
+use pinion_capnp_server::{CallerId, FallbackReason};
 use pinion_runtime::Instant;
 use pinion_types::Refusal;
 use std::ops::Range;
@@ -28,7 +28,7 @@ pub(super) trait Batch {
 
     /// Admits the writes of a part, and returns where their outcome goes. The caller must then
     /// propose them.
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, Detour>;
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason>;
 
     /// An empty list for operations from `first` on. `None` if a list would save nothing.
     fn new_list(&mut self, first: usize, is_write: bool) -> Option<Self::List>;
@@ -43,13 +43,13 @@ pub(super) trait Batch {
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool;
 
     /// Sends a part to the single route.
-    fn fall_back(&mut self, part: Part, why: Detour);
+    fn fall_back(&mut self, part: Part, why: FallbackReason);
 }
 
 /// A list of operations that answers their callers, by the indexes in the list. Each operation
 /// gets one outcome.
 pub(super) trait Responder: Sized + 'static {
-    fn operations(&self) -> &Each;
+    fn operations(&self) -> &OperationBatch;
 
     /// Bytes of the values that the list's answer may have.
     fn values_bytes_max(&self) -> usize;
@@ -58,7 +58,7 @@ pub(super) trait Responder: Sized + 'static {
     fn may_wait_for_disk(&self) -> bool;
 
     /// Moves the gets that an answer has skipped to a list of their own, if that is worth a try.
-    fn take_skipped_gets(&self, answer: &EachAnswer) -> Option<Self>;
+    fn take_skipped_gets(&self, answer: &OperationBatchAnswer) -> Option<Self>;
 
     /// Answers a get. Returns `false` if the caller has no room for the value.
     fn value(&self, index: usize, value: Option<&[u8]>) -> bool;
@@ -77,7 +77,7 @@ pub(super) trait Responder: Sized + 'static {
 
 /// The part that begins at `first`.
 #[inline]
-pub(super) fn part_at(call: &Each, first: usize) -> Part {
+pub(super) fn part_at(call: &OperationBatch, first: usize) -> Part {
     if !call.is_batch {
         return first..first + 1;
     }
@@ -87,7 +87,10 @@ pub(super) fn part_at(call: &Each, first: usize) -> Part {
 
 /// The operations of a part.
 #[inline]
-pub(super) fn operations_of(call: &Each, part: Part) -> impl Iterator<Item = Operation<'_>> {
+pub(super) fn operations_of(
+    call: &OperationBatch,
+    part: Part,
+) -> impl Iterator<Item = Operation<'_>> {
     part.map(|index| call.operations.operations().at(index))
 }
 
@@ -106,7 +109,7 @@ pub(super) enum Access {
 
 impl Access {
     #[inline]
-    pub(super) fn of(call: &Each, part: Part) -> Self {
+    pub(super) fn of(call: &OperationBatch, part: Part) -> Self {
         match operations_of(call, part.clone()).filter(|it| is_get(*it)).count() {
             0 => Self::Writes,
             gets if gets == part.len() => Self::Reads,

@@ -11,9 +11,9 @@ use crate::reads::Reads;
 use crate::reads::cold_gets::{ColdGet, ColdList};
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{Ending, EndingSender, Endings};
-use pinion_capnp::raw::Each;
+use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Context, Operations, Results};
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_runtime::compiled_once;
 use pinion_types::{Outcome, RegionId};
 use std::cell::{Cell, RefCell};
@@ -31,9 +31,9 @@ pub(super) struct FromDisk {
     gets: RefCell<Vec<(usize, EndingSender)>>,
     answered: Cell<usize>,
     /// Charges the connection for the list itself.
-    charge: TakenRoom,
+    charge: AnswerPermit,
     /// The room of the values beyond those of a small answer, in steps of [`ROOM_AT_FIRST`].
-    steps: RefCell<Vec<TakenRoom>>,
+    steps: RefCell<Vec<AnswerPermit>>,
 }
 
 impl FromDisk {
@@ -41,7 +41,7 @@ impl FromDisk {
     /// already may not wait in memory.
     pub(super) fn start(
         reads: &Reads,
-        (collected, room): (&Rc<Collected>, &AnswerRoom),
+        (collected, room): (&Rc<Collected>, &AnswerBudget),
         missed: Missed,
         mut ending: impl FnMut() -> EndingSender,
     ) -> Option<Rc<Self>> {
@@ -76,7 +76,9 @@ impl FromDisk {
         let needed = self.collected.answer.borrow().results.size_bytes() + bytes;
         let mut steps = self.steps.borrow_mut();
         while SMALL_ANSWER_BYTES_MAX + steps.len() * ROOM_AT_FIRST < needed {
-            let Some(step) = self.charge.room().try_take_spare(ROOM_AT_FIRST) else { return false };
+            let Some(step) = self.charge.budget().try_take_spare(ROOM_AT_FIRST) else {
+                return false;
+            };
             steps.push(step);
         }
         true
@@ -118,10 +120,11 @@ pub(super) async fn get_all(
     frontend: &Frontend,
     gets: &Operations,
     context: Option<&Context>,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
 ) -> Option<Results> {
     // With a context, region 0 is no region.
-    if gets.len() > Each::COUNT_MAX || context.is_some_and(|it| it.region == RegionId(0)) {
+    if gets.len() > OperationBatch::COUNT_MAX || context.is_some_and(|it| it.region == RegionId(0))
+    {
         return None;
     }
     let context = context.copied().unwrap_or_default();

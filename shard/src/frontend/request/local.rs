@@ -12,9 +12,9 @@ use crate::reads::read_rounds::{ReadCheck, RoundOutcome};
 use crate::records::value;
 use crate::replica::{Ending, Peer};
 use futures_util::future::join_all;
-use pinion_capnp::raw::Each;
+use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Operation, OperationKind};
-use pinion_capnp_server::Detour;
+use pinion_capnp_server::FallbackReason;
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::{compiled_once, now};
 use pinion_types::Outcome;
@@ -66,7 +66,7 @@ impl Leader {
 
 /// The local parts of one batch, while it is divided.
 pub(super) struct Local<'a> {
-    call: &'a Each,
+    call: &'a OperationBatch,
     check: ReadCheck<'a>,
     writer: Writer<'a>,
     reads: LocalReads,
@@ -87,7 +87,7 @@ pub(super) struct LocalReads {
 }
 
 impl<'a> Local<'a> {
-    pub(super) fn new(frontend: &'a Frontend, call: &'a Each) -> Self {
+    pub(super) fn new(frontend: &'a Frontend, call: &'a OperationBatch) -> Self {
         let writer = Writer::new(frontend, call);
         Self { call, check: ReadCheck::new(&frontend.reads), writer, reads: LocalReads::default() }
     }
@@ -100,18 +100,20 @@ impl<'a> Local<'a> {
         part: Part,
         access: Access,
         leader: &mut Leader,
-    ) -> Result<(), Detour> {
+    ) -> Result<(), FallbackReason> {
         if access == Access::Writes {
             return self.writer.propose(batch, part, &leader.peer);
         }
         if !batch.admit_gets() {
-            return Err(Detour::Busy);
+            return Err(FallbackReason::Busy);
         }
         let is_checked = leader.readiness.is_some();
         let lookup = match leader.readiness(&mut self.check) {
             Readiness::Now => &mut self.reads.ready,
             Readiness::AfterRound => &mut self.reads.held,
-            Readiness::AfterReadIndex if !B::WAITS_FOR_LEADERS => return Err(Detour::Leader),
+            Readiness::AfterReadIndex if !B::WAITS_FOR_LEADERS => {
+                return Err(FallbackReason::Leader);
+            }
             Readiness::AfterReadIndex => {
                 self.reads.unconfirmed.extend((!is_checked).then(|| leader.peer.clone()));
                 &mut self.reads.held
@@ -176,7 +178,7 @@ impl LocalReads {
 /// Proposes the writes of a batch's parts. Each part is one command.
 pub(super) struct Writer<'a> {
     frontend: &'a Frontend,
-    call: &'a Each,
+    call: &'a OperationBatch,
     /// `None` until the first write.
     buffers: Option<Buffers>,
 }
@@ -188,7 +190,7 @@ struct Buffers {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(frontend: &'a Frontend, call: &'a Each) -> Self {
+    pub(super) fn new(frontend: &'a Frontend, call: &'a OperationBatch) -> Self {
         Self { frontend, call, buffers: None }
     }
 
@@ -199,7 +201,7 @@ impl<'a> Writer<'a> {
         batch: &mut impl Batch,
         part: Part,
         peer: &Rc<Peer>,
-    ) -> Result<(), Detour> {
+    ) -> Result<(), FallbackReason> {
         let operations = || operations_of(self.call, part.clone());
         let Buffers { has_disk_space, command, stored_key } =
             self.buffers.get_or_insert_with(|| Buffers {
@@ -208,7 +210,7 @@ impl<'a> Writer<'a> {
                 stored_key: Vec::with_capacity(KEY_BYTES_EXPECTED),
             });
         if !*has_disk_space {
-            return Err(Detour::Busy);
+            return Err(FallbackReason::Busy);
         }
         if let Some(quotas) = QuotaCheck::of(&self.frontend.core)
             && let Err(refusal) = quotas.operations(&mut operations())
@@ -223,7 +225,7 @@ impl<'a> Writer<'a> {
             encode(command, peer, Zone::Raw.stored_in(operation.key, stored_key), operation);
         }
         if !peer.takes_part(command.as_bytes()) {
-            return Err(Detour::Large);
+            return Err(FallbackReason::Large);
         }
         let ending = batch.admit_writes(part, peer)?;
         peer.propose_part(command.as_bytes(), ending, None);

@@ -13,7 +13,7 @@
 //! They never refuse a call that they have not started. If a call would wait or fail, it *falls
 //! back* to the single route, having changed nothing. Only that route reads large values from
 //! disk, waits for room, and says why it refuses. The metrics count the calls that fall back, each
-//! with its [`Detour`](pinion_capnp_server::Detour).
+//! with its [`FallbackReason`](pinion_capnp_server::FallbackReason).
 //!
 //! A local get that misses a small block goes to [`cold_gets`](crate::reads::cold_gets). The gets
 //! of a list or a batch wait there together ([`from_disk`]).

@@ -16,17 +16,17 @@ use crate::core::waits::Waits;
 use crate::frontend::Frontend;
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::Context;
-use pinion_capnp::raw::{Each, EachAnswer};
-use pinion_capnp_server::{CallerId, Detour, PlainCalls};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
+use pinion_capnp_server::{CallerId, FallbackReason, PointRequests};
 use pinion_runtime::{Instant, spawn};
 use pinion_types::Refusal;
 use std::pin::pin;
 use std::time::Duration;
 
 /// Runs the queue. The calls that stay open fall back.
-pub(crate) fn run(frontend: &Frontend, calls: &PlainCalls) {
+pub(crate) fn run(frontend: &Frontend, calls: &PointRequests) {
     let mut queue = Queue { frontend, calls, gets: None, writes: WriteLists::default() };
-    let mut reads = route::divide(frontend, calls.each(), &mut queue);
+    let mut reads = route::divide(frontend, calls.batch(), &mut queue);
     let Some(admitted) = queue.gets else { return };
     let begun = frontend.core.metrics().arrived();
     if let Some(region) = reads.ready.first_region() {
@@ -47,7 +47,7 @@ pub(crate) fn run(frontend: &Frontend, calls: &PlainCalls) {
 async fn answer_after_round(
     frontend: Frontend,
     mut reads: LocalReads,
-    calls: PlainCalls,
+    calls: PointRequests,
     begun: Instant,
     _admitted: Admitted,
 ) {
@@ -59,7 +59,11 @@ async fn answer_after_round(
     let ((), waits) = metrics.watch(begun, pin!(confirming)).await;
     answer_gets(&frontend, &reads.held, &calls, begun, waits);
     let are_confirmed: bool = reads.held.len() == calls.count();
-    calls.hand_back_rest(if are_confirmed { Detour::Large } else { Detour::Leader });
+    calls.fall_back_rest(if are_confirmed {
+        FallbackReason::Large
+    } else {
+        FallbackReason::Leader
+    });
 }
 
 /// Answers and counts the gets whose values are in memory. Those that need a small block leave the
@@ -67,7 +71,7 @@ async fn answer_after_round(
 fn answer_gets(
     frontend: &Frontend,
     gets: &Lookup,
-    calls: &PlainCalls,
+    calls: &PointRequests,
     begun: Instant,
     waits: Waits,
 ) {
@@ -85,14 +89,14 @@ fn answer_gets(
 /// One run of the queue.
 struct Queue<'a> {
     frontend: &'a Frontend,
-    calls: &'a PlainCalls,
+    calls: &'a PointRequests,
     /// The local gets are admitted as one call.
     gets: Option<Admitted>,
     writes: WriteLists,
 }
 
 impl Batch for Queue<'_> {
-    type List = PlainCalls;
+    type List = PointRequests;
 
     // The gets are of many callers.
     const WAITS_FOR_LEADERS: bool = false;
@@ -106,17 +110,17 @@ impl Batch for Queue<'_> {
     fn admit_gets(&mut self) -> bool {
         if self.gets.is_none() {
             self.gets =
-                self.frontend.admit(self.calls.each().operations.operations().size_bytes()).ok();
+                self.frontend.admit(self.calls.batch().operations.operations().size_bytes()).ok();
         }
         self.gets.is_some()
     }
 
     #[inline]
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, Detour> {
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason> {
         self.writes.admit(self.frontend, self.calls, part.start, peer.id())
     }
 
-    fn new_list(&mut self, first: usize, _: bool) -> Option<PlainCalls> {
+    fn new_list(&mut self, first: usize, _: bool) -> Option<PointRequests> {
         (self.calls.count() > 1).then(|| self.calls.sized_for_rest(first))
     }
 
@@ -125,7 +129,7 @@ impl Batch for Queue<'_> {
     }
 
     #[inline]
-    fn move_to(&mut self, part: Part, list: &mut PlainCalls, context: Context) {
+    fn move_to(&mut self, part: Part, list: &mut PointRequests, context: Context) {
         self.calls.move_to(part.start, list, context);
     }
 
@@ -135,14 +139,14 @@ impl Batch for Queue<'_> {
             .is_some_and(|it| it.enlist(self.frontend, self.calls, index, stored_key))
     }
 
-    fn fall_back(&mut self, part: Part, why: Detour) {
-        self.calls.hand_back(part.start, why);
+    fn fall_back(&mut self, part: Part, why: FallbackReason) {
+        self.calls.fall_back(part.start, why);
     }
 }
 
-impl Responder for PlainCalls {
-    fn operations(&self) -> &Each {
-        self.each()
+impl Responder for PointRequests {
+    fn operations(&self) -> &OperationBatch {
+        self.batch()
     }
 
     fn values_bytes_max(&self) -> usize {
@@ -153,7 +157,7 @@ impl Responder for PlainCalls {
         true
     }
 
-    fn take_skipped_gets(&self, answer: &EachAnswer) -> Option<Self> {
+    fn take_skipped_gets(&self, answer: &OperationBatchAnswer) -> Option<Self> {
         remote::take_skipped_gets(self, answer)
     }
 
@@ -169,13 +173,13 @@ impl Responder for PlainCalls {
 
     fn refuse(&self, index: usize, refusal: Refusal) {
         if route::has_moved(&refusal) {
-            return self.hand_back(index, Detour::Leader);
+            return Self::fall_back(self, index, FallbackReason::Leader);
         }
         Self::refuse(self, index, refusal);
     }
 
     fn fall_back(&self, index: usize) {
-        self.hand_back(index, Detour::Remote);
+        Self::fall_back(self, index, FallbackReason::Remote);
     }
 
     fn split_off(&self, index: usize) -> Self {

@@ -12,9 +12,9 @@ use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
 use crate::frontend::forwarding::spawn_in_order;
 use crate::proposals::writers::SlowedWrite;
-use pinion_capnp::raw::{Each, EachAnswer, Progress};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{Context, OperationResult, Ticket};
-use pinion_capnp_server::{AnswerRoom, CallerId, PlainCalls, RawService};
+use pinion_capnp_server::{AnswerBudget, CallerId, PointRequests, RawService};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, spawn};
 use pinion_types::{CoreId, Refusal};
@@ -35,8 +35,8 @@ pub(crate) enum Unfinished {
 /// Answers the finished calls of a list, and returns their number. The other gets fall back, and
 /// `unfinished` must end each of the other writes.
 pub(crate) fn deliver_plain(
-    calls: &PlainCalls,
-    answer: &EachAnswer,
+    calls: &PointRequests,
+    answer: &OperationBatchAnswer,
     unfinished: &mut dyn FnMut(usize, Unfinished),
 ) -> usize {
     deliver(calls, answer, unfinished)
@@ -45,7 +45,10 @@ pub(crate) fn deliver_plain(
 /// Moves the gets that an answer has skipped to a list of their own, unless it has skipped all of
 /// them or only one. A list whose other values are in memory does not wait for the disk, but the
 /// new one does. Call this before the answer is delivered.
-pub(crate) fn take_skipped_gets(calls: &PlainCalls, answer: &EachAnswer) -> Option<PlainCalls> {
+pub(crate) fn take_skipped_gets(
+    calls: &PointRequests,
+    answer: &OperationBatchAnswer,
+) -> Option<PointRequests> {
     let skipped = || (0..calls.count()).filter(|it| answer.progress[*it] == Progress::Skipped);
     let count = skipped().count();
     if !is_get(calls.operation(0)) || !(2..calls.count()).contains(&count) {
@@ -58,7 +61,7 @@ pub(crate) fn take_skipped_gets(calls: &PlainCalls, answer: &EachAnswer) -> Opti
 
 fn deliver(
     list: &impl Responder,
-    answer: &EachAnswer,
+    answer: &OperationBatchAnswer,
     unfinished: &mut dyn FnMut(usize, Unfinished),
 ) -> usize {
     let mut answered = 0;
@@ -118,7 +121,7 @@ impl<R: Responder> CoreLists<R> {
     pub(super) fn add(
         &mut self,
         frontend: &Frontend,
-        (call, batch): (&Each, &mut impl Batch<List = R>),
+        (call, batch): (&OperationBatch, &mut impl Batch<List = R>),
         (part, access): (Part, Access),
         (core, context): (CoreId, Context),
     ) -> bool {
@@ -206,14 +209,14 @@ impl<R: Responder> CoreList<R> {
 
 /// A core's answer to a list.
 struct Reply {
-    answer: EachAnswer,
+    answer: OperationBatchAnswer,
     /// The outcomes of that core's tickets.
     pending: BTreeMap<Ticket, oneshot::Receiver<Result<(), Refusal>>>,
 }
 
 impl Reply {
     fn skipped(count: usize) -> Self {
-        Self { answer: EachAnswer::skipped(count), pending: BTreeMap::new() }
+        Self { answer: OperationBatchAnswer::skipped(count), pending: BTreeMap::new() }
     }
 }
 
@@ -221,7 +224,7 @@ impl Reply {
 async fn ask(
     frontend: &Frontend,
     core: CoreId,
-    call: Each,
+    call: OperationBatch,
     bounds: Bounds,
     origin: Origin,
 ) -> Result<Reply, NoAnswer> {
@@ -234,7 +237,7 @@ async fn ask(
     frontend.core.call(core, run).await
 }
 
-fn must_wait(core: &Core, call: &Each) -> bool {
+fn must_wait(core: &Core, call: &OperationBatch) -> bool {
     let Some(write) = SlowedWrite::of(core) else { return false };
     call.operations.contexts().chunk_by(|a, b| a == b).any(|same| write.must_wait(same[0].region))
 }
@@ -242,11 +245,11 @@ fn must_wait(core: &Core, call: &Each) -> bool {
 /// Runs a list that another core has sent.
 async fn run_list(
     frontend: &Frontend,
-    call: &Each,
+    call: &OperationBatch,
     bounds: Bounds,
     (caller, begun): Origin,
 ) -> Reply {
-    let room = AnswerRoom::new(bounds.values_bytes_max);
+    let room = AnswerBudget::new(bounds.values_bytes_max);
     room.presence().caller().set_id(caller);
     let Ok(answer) = shared::run(frontend, call, &room, begun, bounds).await else {
         return Reply::skipped(call.operations.len());
@@ -266,9 +269,9 @@ async fn run_list(
 
 /// Starts each write on the single route. A list would skip the writes of a slowed region, and
 /// later writes could overtake them.
-fn start_single_writes(frontend: &Frontend, call: &Each, caller: CallerId) -> Reply {
+fn start_single_writes(frontend: &Frontend, call: &OperationBatch, caller: CallerId) -> Reply {
     let mut reply = Reply::skipped(call.operations.len());
-    let room = AnswerRoom::new(0);
+    let room = AnswerBudget::new(0);
     room.presence().caller().set_id(caller);
     for (index, progress) in reply.answer.progress.iter_mut().enumerate() {
         let (sender, outcome) = oneshot::channel();

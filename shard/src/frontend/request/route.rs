@@ -9,9 +9,9 @@ use crate::core::checks;
 use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::replica::Peer;
-use pinion_capnp::raw::Each;
+use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Context, ReadFrom};
-use pinion_capnp_server::Detour;
+use pinion_capnp_server::FallbackReason;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, Refusal, Region, RegionId};
@@ -40,7 +40,11 @@ enum Target<'a> {
 
 /// Gives each part of a batch its route. The local writes are proposed, and the lists for other
 /// cores are sent. The caller must answer the local gets, which this returns.
-pub(super) fn divide<B: Batch>(frontend: &Frontend, call: &Each, batch: &mut B) -> LocalReads {
+pub(super) fn divide<B: Batch>(
+    frontend: &Frontend,
+    call: &OperationBatch,
+    batch: &mut B,
+) -> LocalReads {
     let cores = HashMap::default();
     let spare_key = &frontend.expected_keys.stored_key;
     let mut finder = Finder { frontend, call, last: None, cores, stored_key: spare_key.take() };
@@ -52,17 +56,17 @@ pub(super) fn divide<B: Batch>(frontend: &Frontend, call: &Each, batch: &mut B) 
         let access = Access::of(call, part.clone());
         let may_start = batch.may_start(part.start, access != Access::Reads);
         if !may_start {
-            batch.fall_back(part.clone(), Detour::Order);
+            batch.fall_back(part.clone(), FallbackReason::Order);
             continue;
         }
-        let remote = |is_taken: bool| if is_taken { Ok(()) } else { Err(Detour::Remote) };
-        let taken: Result<(), Detour> = match finder.target(part.clone()) {
+        let remote = |is_taken: bool| if is_taken { Ok(()) } else { Err(FallbackReason::Remote) };
+        let taken: Result<(), FallbackReason> = match finder.target(part.clone()) {
             Target::Local(leader) => local.add(batch, part.clone(), access, leader),
             Target::Core(core, context) => {
                 remote(lists.add(frontend, (call, batch), (part.clone(), access), (core, context)))
             }
             Target::Store(stored_key) => remote(batch.forward(part.start, stored_key)),
-            Target::Single => Err(Detour::Leader),
+            Target::Single => Err(FallbackReason::Leader),
         };
         if let Err(why) = taken {
             batch.fall_back(part.clone(), why);
@@ -76,7 +80,7 @@ pub(super) fn divide<B: Batch>(frontend: &Frontend, call: &Each, batch: &mut B) 
 /// Finds the targets of one batch.
 struct Finder<'a> {
     frontend: &'a Frontend,
-    call: &'a Each,
+    call: &'a OperationBatch,
     /// The last local leader, and the context that named it. The next part is often for it too.
     last: Option<(&'a Context, Leader)>,
     /// The cores of the regions that were named and not served here. The router is slower.

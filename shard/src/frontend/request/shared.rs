@@ -26,8 +26,8 @@ use crate::proposals::writers::SlowedWrite;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{Ending, EndingSender, Endings, Peer};
 use pinion_capnp::Context;
-use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
-use pinion_capnp_server::{AnswerRoom, CallerId, Detour, TakenRoom};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit, CallerId, FallbackReason};
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::LazyCell;
@@ -61,11 +61,11 @@ impl Bounds {
 #[compiled_once(?Send)]
 pub(crate) async fn run(
     frontend: &Frontend,
-    call: &Each,
-    room: &AnswerRoom,
+    call: &OperationBatch,
+    room: &AnswerBudget,
     begun: Instant,
     bounds: Bounds,
-) -> Result<EachAnswer, Refusal> {
+) -> Result<OperationBatchAnswer, Refusal> {
     let value_bytes_max = room.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
     let collected =
         Rc::new(Collected::new(call.operations.len(), bounds.values_bytes_max, value_bytes_max));
@@ -95,8 +95,8 @@ pub(crate) async fn run(
 
 struct SharedCall<'a> {
     frontend: &'a Frontend,
-    call: &'a Each,
-    room: &'a AnswerRoom,
+    call: &'a OperationBatch,
+    room: &'a AnswerBudget,
     begun: Instant,
     collected: Rc<Collected>,
     /// One for each of `started`. `None` until the first.
@@ -105,7 +105,7 @@ struct SharedCall<'a> {
     /// The regions whose writes would hold up the others for too long.
     slowed: Vec<RegionId>,
     /// The room of the values while the call waits.
-    waiting_room: Option<TakenRoom>,
+    waiting_room: Option<AnswerPermit>,
     may_wait_for_disk: bool,
     from_disk: Option<Rc<FromDisk>>,
     counts: Counts,
@@ -262,7 +262,7 @@ impl SharedCall<'_> {
             self.frontend.core.metrics().has_waited(Stage::Read, begun);
         }
         // A store that stops waits for pending parts, and then for their callers to ask.
-        if !has_ended && !self.room.tickets().make_room(endings.open()) {
+        if !has_ended && !self.room.tickets().can_issue(endings.open()) {
             endings.wait(0).await;
         }
         self.frontend
@@ -284,7 +284,8 @@ impl SharedCall<'_> {
             Rc::new(admitted)
         });
         let kind = if call.is_batch { CallKind::RawBatch } else { CallKind::RawWrite };
-        let EachAnswer { progress, results, .. } = &mut *self.collected.answer.borrow_mut();
+        let OperationBatchAnswer { progress, results, .. } =
+            &mut *self.collected.answer.borrow_mut();
         for (number, Started { part, local }) in writes() {
             let Some(outcome) = endings.outcome(number) else {
                 let admitted = admitted.clone();
@@ -332,7 +333,7 @@ impl SharedCall<'_> {
 
     /// Counts a batch as one call, and single operations as the calls that they stand for. Skipped
     /// and pending parts are counted when they end.
-    fn count(&self, answer: &EachAnswer, refused: Option<&Refusal>, waits: Waits) {
+    fn count(&self, answer: &OperationBatchAnswer, refused: Option<&Refusal>, waits: Waits) {
         let metrics = self.frontend.core.metrics();
         let Counts { mut gets, mut writes, remote, .. } = self.counts;
         if self.call.is_batch {
@@ -375,9 +376,9 @@ impl Batch for SharedCall<'_> {
     }
 
     #[inline]
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, Detour> {
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason> {
         if self.slowed.contains(&peer.id()) {
-            return Err(Detour::Slowed);
+            return Err(FallbackReason::Slowed);
         }
         if self.started.is_empty() {
             self.frontend.core.metrics().is_for(peer.id());
@@ -412,5 +413,5 @@ impl Batch for SharedCall<'_> {
     }
 
     // Operations are skipped until they have an outcome.
-    fn fall_back(&mut self, _: Part, _: Detour) {}
+    fn fall_back(&mut self, _: Part, _: FallbackReason) {}
 }

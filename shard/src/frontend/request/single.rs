@@ -23,7 +23,7 @@ use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::reads::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Refusal, RegionId};
 
@@ -35,7 +35,7 @@ struct Moved;
 pub(crate) async fn serve(
     frontend: &Frontend,
     request: RawRequest,
-    mut room: AnswerRoom,
+    mut room: AnswerBudget,
 ) -> RawAnswer {
     // Each call in flight takes as much memory as the largest future that is not boxed. So all
     // that is rarer or larger than a call for one key has a box.
@@ -68,7 +68,7 @@ pub(crate) async fn serve(
 /// The room of a read that names no region. If the core's connections are short of memory, a store
 /// that forwards calls limits its own answers. A larger one then comes through the gateway, which
 /// waits for room.
-pub(crate) fn room_without_context(frontend: &Frontend, room: &AnswerRoom) -> AnswerRoom {
+pub(crate) fn room_without_context(frontend: &Frontend, room: &AnswerBudget) -> AnswerBudget {
     let is_limited = room.presence().is_memory_short() && route::gateway(frontend).is_some();
     room.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
 }
@@ -78,7 +78,7 @@ async fn serve_anywhere(
     frontend: &Frontend,
     gateway: &Gateway,
     request: RawRequest,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
 ) -> RawAnswer {
     if is_led_here(&frontend.core, &request.call) {
         let _admitted = frontend.admit(request_bytes(&request.call))?;
@@ -106,7 +106,7 @@ fn is_led_here(core: &Core, call: &RawCall) -> bool {
 async fn in_region(
     frontend: &Frontend,
     request: &RawRequest,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
     answer: Answer,
 ) -> RawAnswer {
     for _ in 0..ROUTE_ATTEMPTS_MAX {
@@ -173,7 +173,7 @@ fn finds_new_region(request: &RawRequest, refusal: &Refusal) -> bool {
 }
 
 /// Refuses an answer over the call's limit. A batch that writes has checked that before it wrote.
-fn check_limit(request: &RawRequest, answer: RawAnswer, room: &AnswerRoom) -> RawAnswer {
+fn check_limit(request: &RawRequest, answer: RawAnswer, room: &AnswerBudget) -> RawAnswer {
     if room.answer_limit().is_some()
         && !(matches!(request.call, RawCall::Batch { .. }) && request.call.is_write())
     {

@@ -135,7 +135,7 @@ impl Entrance {
 
 /// Lets a silent connection give its place, and waits until it has.
 async fn make_room(pool: &Pool) -> bool {
-    let Some(leaving) = pool.make_room() else { return false };
+    let Some(leaving) = pool.evict_one() else { return false };
     let begun = pinion_runtime::now();
     while pool.has(leaving) && begun.elapsed() < REST_MAX {
         pinion_runtime::sleep(LEAVE_WAIT).await;

@@ -17,14 +17,15 @@ use pinion_capnp::admin::{
     AskStandings, AskStoreSettings, AskUsage, BorderCauses, CancelOperator, ChangeAccess,
     ChangePeers, ChangeRules, ChangeSetting, CheckChange, ClientList, CloseClients, Drain,
     DrainStore, ExplainRegion, Explained, FindRegion, HealthReport, Info, Introduce, Introduced,
-    JoinRequest, Joined, LabelStore, ListClients, MaintenanceState, Mend, Mended, MergeRegions,
-    MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage, ReadRawCursor,
-    RecordRestore, Recover, RegionInfo, RegionPage, Regions, Reload, Rule, RuleOptions, Scatter,
-    SchedulerState, SecurityState, SettingState, SettingsReport, Split, SplitCause, Spread,
-    Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, TransferLeader, UsageReport,
+    JoinRequest, Joined, LabelStore, ListClients, MaintenanceState, MergeRegions, MoveToCore,
+    OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage, ReadRawCursor, RecordRestore,
+    Recover, RegionInfo, RegionPage, Regions, Reload, RepairAnswer, RepairRequest, Rule,
+    RuleOptions, Scatter, SchedulerState, SecurityState, SettingState, SettingsReport, Split,
+    SplitCause, Spread, Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores,
+    TransferLeader, UsageReport,
 };
 use pinion_capnp::identity::{Enroll, Enrolled};
-use pinion_capnp_server::{AdminService, AnswerRoom};
+use pinion_capnp_server::{AdminService, AnswerBudget};
 use pinion_runtime::Instant;
 use pinion_security::Table;
 use pinion_types::cold_sort::ColdSort as _;
@@ -153,7 +154,7 @@ impl AdminService for StoreAdmin {
     async fn close_clients(
         &self,
         CloseClients(request): CloseClients,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
     ) -> Result<ClientList, Refusal> {
         Ok(clients::serve(&self.frontend, request, Some(room)).await)
     }
@@ -284,7 +285,7 @@ impl AdminService for StoreAdmin {
         self.frontend.repairer.recover(call).await
     }
 
-    async fn mend(&self, call: Mend) -> Result<Mended, Refusal> {
+    async fn mend(&self, call: RepairRequest) -> Result<RepairAnswer, Refusal> {
         mend::serve(&self.frontend.repairer, call).await
     }
 
@@ -319,7 +320,7 @@ impl AdminService for StoreAdmin {
     async fn read_raw_cursor(
         &self,
         call: ReadRawCursor,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
     ) -> Result<RawCursorPage, Refusal> {
         raw_cursor::read(&self.frontend.core, call, room).await
     }

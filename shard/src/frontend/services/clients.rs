@@ -3,7 +3,7 @@
 use crate::frontend::Frontend;
 use futures_util::future::join_all;
 use pinion_capnp::admin::{ClientList, ListClients};
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_runtime::{compiled_once, now};
 use pinion_types::CoreId;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 pub(super) async fn serve(
     frontend: &Frontend,
     request: ListClients,
-    closed_by: Option<&AnswerRoom>,
+    closed_by: Option<&AnswerBudget>,
 ) -> ClientList {
     let closes = closed_by.is_some();
     let own = closed_by.map(|room| room.presence().caller().id().number);

@@ -3,7 +3,7 @@
 
 use crate::frontend::closes::Reason;
 use futures_util::future::{Either, select};
-use pinion_capnp_server::turn_away;
+use pinion_capnp_server::reject_connection;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::time::timeout;
@@ -92,7 +92,7 @@ async fn open(
         Err(why) => {
             *barred = Some(why.to_string());
             // The peer may have left.
-            drop(turn_away(stream, &why).await);
+            drop(reject_connection(stream, &why).await);
             Err(Unserved::Left)
         }
     }

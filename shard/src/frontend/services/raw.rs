@@ -3,9 +3,9 @@
 use crate::core::metrics::CallKind;
 use crate::frontend::Frontend;
 use crate::frontend::request::{plain, route, shared, single};
-use pinion_capnp::raw::{Each, EachAnswer, Progress};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{RawAnswer, RawRequest};
-use pinion_capnp_server::{AnswerRoom, Detour, PlainCalls, RawService, ReadyGets};
+use pinion_capnp_server::{AnswerBudget, FallbackReason, PointQueue, PointRequests, RawService};
 use pinion_types::Refusal;
 use std::pin::pin;
 
@@ -13,7 +13,7 @@ impl RawService for Frontend {
     fn call(
         &self,
         request: RawRequest,
-        room: AnswerRoom,
+        room: AnswerBudget,
     ) -> impl Future<Output = RawAnswer> + 'static {
         let frontend = self.clone();
         async move {
@@ -27,15 +27,19 @@ impl RawService for Frontend {
         }
     }
 
-    async fn run_each(&self, call: Each, room: &AnswerRoom) -> Result<EachAnswer, Refusal> {
+    async fn run_batch(
+        &self,
+        call: OperationBatch,
+        room: &AnswerBudget,
+    ) -> Result<OperationBatchAnswer, Refusal> {
         let begun = self.core.metrics().arrived();
         let answer = shared::run(self, &call, room, begun, shared::Bounds::OF_A_CALLER).await?;
         let skipped = answer.progress.iter().filter(|it| matches!(it, Progress::Skipped));
-        self.core.metrics().count_detours(Detour::Skipped, skipped.count());
+        self.core.metrics().count_detours(FallbackReason::Skipped, skipped.count());
         Ok(answer)
     }
 
-    fn count_detour(&self, why: Detour) {
+    fn count_fallback(&self, why: FallbackReason) {
         self.core.metrics().count_detours(why, 1);
     }
 
@@ -47,11 +51,11 @@ impl RawService for Frontend {
         self.core.transport().stores().advertised(store)
     }
 
-    fn ready_gets(&self) -> Option<&ReadyGets> {
+    fn point_queue(&self) -> Option<&PointQueue> {
         Some(&self.expected_keys.raw_gets)
     }
 
-    fn run_plain(&self, calls: &PlainCalls) {
+    fn run_point_requests(&self, calls: &PointRequests) {
         plain::run(self, calls);
     }
 }

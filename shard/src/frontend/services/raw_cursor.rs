@@ -9,7 +9,7 @@ use crate::reads::raw_cursors::PageLimits;
 use pinion_capnp::admin::{
     OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
 };
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, RegionId};
 
@@ -63,7 +63,7 @@ async fn open_here(
 pub(super) async fn read(
     core: &Core,
     call: ReadRawCursor,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
 ) -> Result<RawCursorPage, Refusal> {
     if usize::from(call.cursor.core.0) >= core.cores() {
         return Err(Refusal::StaleCommand);

@@ -52,16 +52,16 @@ use crate::frontend::request::route::{
 use crate::replica::Peer;
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
-    ClockReport, CommandResult, Commands, Commit, Cycle, FlatPage, Found, GcBarrier, Get, GetEach,
-    GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases, LockKeys,
-    LockOutcome, LockPage, Locks, PastTimestamp, Place, Prewrite, PrewriteComputed, Refresh,
-    RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo, TxnCommand,
-    UnlockKeys, answer_of,
+    ClockReport, CommandBatch, CommandResult, Commit, Cycle, FlatPage, Found, GcBarrier, Get,
+    GetBatch, GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases,
+    LockKeys, LockOutcome, LockPage, Locks, PastTimestamp, Prewrite, PrewriteComputed, Refresh,
+    RegionLocator, RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo,
+    TxnCommand, UnlockKeys, answer_of,
 };
 use pinion_capnp::{Ticket, TxnAnswer};
-use pinion_capnp_server::hosted::Host;
 use pinion_capnp_server::link::CleanReport;
-use pinion_capnp_server::{AnswerRoom, TxnService};
+use pinion_capnp_server::server_txn::Host;
+use pinion_capnp_server::{AnswerBudget, TxnService};
 use pinion_runtime::boxed;
 use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
@@ -93,11 +93,11 @@ enum Effect {
 }
 
 impl TxnService for Frontend {
-    async fn get(&self, call: Get, room: &AnswerRoom) -> TxnAnswer<Vec<Found>> {
+    async fn get(&self, call: Get, room: &AnswerBudget) -> TxnAnswer<Vec<Found>> {
         read_anywhere(self, call, room).await
     }
 
-    fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn Host>> {
+    fn host(&self, room: &AnswerBudget) -> Option<Rc<dyn Host>> {
         Some(self.forwarding.gateway()?.host(self.clone(), room.clone()))
     }
 
@@ -117,12 +117,12 @@ impl TxnService for Frontend {
         Some(found)
     }
 
-    async fn get_each(&self, call: GetEach, room: &AnswerRoom) -> TxnAnswer<Vec<Option<Found>>> {
+    async fn get_each(&self, call: GetBatch, room: &AnswerBudget) -> TxnAnswer<Vec<Option<Found>>> {
         // It skips the keys that do not fit a small answer.
         read_anywhere(self, call, &room.with_answer_limit(None)).await
     }
 
-    async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<FlatPage> {
+    async fn scan(&self, call: ScanCall, room: &AnswerBudget) -> TxnAnswer<FlatPage> {
         read_anywhere(self, call, room).await
     }
 
@@ -205,11 +205,15 @@ impl TxnService for Frontend {
         self.at_region(call, 0, Effect::Writes, cleanup::start).await
     }
 
-    async fn each(&self, call: Commands, room: &AnswerRoom) -> Result<Vec<CommandResult>, Refusal> {
+    async fn each(
+        &self,
+        call: CommandBatch,
+        room: &AnswerBudget,
+    ) -> Result<Vec<CommandResult>, Refusal> {
         Ok(each::run(self, call, room).await)
     }
 
-    async fn outcome(&self, ticket: Ticket, room: &AnswerRoom) -> Result<CommandResult, Refusal> {
+    async fn outcome(&self, ticket: Ticket, room: &AnswerBudget) -> Result<CommandResult, Refusal> {
         room.tickets().redeem(ticket).await
     }
 
@@ -232,7 +236,7 @@ impl TxnService for Frontend {
         anywhere(self, call, None, here).await
     }
 
-    async fn scan_locks(&self, call: Locks, room: &AnswerRoom) -> TxnAnswer<LockPage> {
+    async fn scan_locks(&self, call: Locks, room: &AnswerBudget) -> TxnAnswer<LockPage> {
         read_anywhere(self, call, room).await
     }
 
@@ -395,9 +399,9 @@ impl Frontend {
             Some(context) => {
                 router.get(context.region).ok_or(Refusal::RegionNotFound(context.region))
             }
-            None => match call.command.place() {
-                Some(Place::Of(key)) => router.find(&key).ok_or(missing),
-                Some(Place::Before(end)) => router.find_before(&end).ok_or(missing),
+            None => match call.command.locator() {
+                Some(RegionLocator::Of(key)) => router.find(&key).ok_or(missing),
+                Some(RegionLocator::Before(end)) => router.find_before(&end).ok_or(missing),
                 None => Err(Refusal::invalid(
                     "the header names no region, and the call has no key that would tell it",
                 )),

@@ -22,7 +22,7 @@ use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{
     Advanced, Event, Next, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces,
 };
-use pinion_capnp_server::{AnswerRoom, WatchService};
+use pinion_capnp_server::{AnswerBudget, WatchService};
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::pin::pin;
@@ -35,13 +35,13 @@ pub(super) struct Watches(pub(super) Frontend);
 type Outcome = Result<Advanced, Stop>;
 
 impl WatchService for Watches {
-    async fn next(&self, next: Next, room: &AnswerRoom) -> AnswerOf<Next> {
+    async fn next(&self, next: Next, room: &AnswerBudget) -> AnswerOf<Next> {
         let gateway = self.0.forwarding.gateway();
         let gateway = gateway.ok_or_else(|| Refusal::invalid("this store forwards no calls"))?;
         gateway.watch(self.0.clone(), next, room.clone()).await
     }
 
-    async fn read(&self, call: ReadPieces, room: &AnswerRoom) -> AnswerOf<ReadPieces> {
+    async fn read(&self, call: ReadPieces, room: &AnswerBudget) -> AnswerOf<ReadPieces> {
         let _room = room.take(call.2).await;
         let _admitted = self.0.admit(call.2)?;
         let core = self.core_of(&call.1);

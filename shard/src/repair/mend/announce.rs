@@ -4,7 +4,7 @@ use super::keys::{Keys, owner};
 use crate::cluster::system_region::ClusterCall;
 use crate::repair::Repairer;
 use crate::replica::locks::is_transactional;
-use pinion_capnp::admin::Mend;
+use pinion_capnp::admin::RepairRequest;
 use pinion_engine::batch::WriteBatch;
 use pinion_txn::record::OutcomeRecord;
 use pinion_types::key::Zone;
@@ -12,7 +12,7 @@ use pinion_types::{ColumnFamily, Outcome, Refusal};
 
 /// A leader ends the watches of a range. For the system region, each store enters its addresses
 /// again instead.
-pub(super) async fn announce(repairer: &Repairer, call: &Mend) -> Result<(), Refusal> {
+pub(super) async fn announce(repairer: &Repairer, call: &RepairRequest) -> Result<(), Refusal> {
     let keys = Keys::of(&call.keys)?;
     if keys.start.first().is_none_or(|zone| *zone == Zone::System.prefix()) {
         let (store, addresses) =

@@ -7,7 +7,7 @@ use crate::records::merge::MergeEntry;
 use crate::replica::Peer;
 use crate::replica::storage::raft_entry;
 use bytes::Bytes;
-use pinion_capnp::watch::LogPlace;
+use pinion_capnp::watch::LogPosition;
 use pinion_engine::log::Log;
 use pinion_raft::Entry;
 use pinion_types::{LogIndex, RegionId, Term};
@@ -32,7 +32,7 @@ pub(crate) struct Tail {
     /// The version of the region's epoch after them.
     pub(crate) version: u64,
     /// The place after the freeze or the merge.
-    pub(crate) end: LogPlace,
+    pub(crate) end: LogPosition,
     /// The source of that merge, and the version in which it was frozen.
     source: Option<(RegionId, u64)>,
     bytes: u64,
@@ -70,7 +70,7 @@ impl Tail {
         Some(Self { source: Some(source), ..Self::read(peer, log, end).await? })
     }
 
-    async fn read(peer: &Peer, log: &Log, end: LogPlace) -> Option<Self> {
+    async fn read(peer: &Peer, log: &Log, end: LogPosition) -> Option<Self> {
         let (id, high, version) = (peer.id(), peer.applied().0.next(), peer.log_end().version);
         let bytes_from = |low: LogIndex| {
             log.entry_bytes(id, low, high) + (high.0 - low.0) * ENTRY_OVERHEAD_BYTES
@@ -98,7 +98,7 @@ impl Tail {
 
     /// The entries that a reader has to read to get from its place to the end. `None` if the tail
     /// does not lead on from there.
-    pub(crate) fn after(&self, place: &LogPlace) -> Option<&[(Entry, Option<bool>)]> {
+    pub(crate) fn after(&self, place: &LogPosition) -> Option<&[(Entry, Option<bool>)]> {
         if self.source == Some((place.region, place.version)) {
             return Some(&[]);
         }
@@ -122,7 +122,7 @@ impl Tails {
     }
 
     /// The latest tail that leads on from a place.
-    pub(crate) fn find(&self, place: &LogPlace) -> Option<Tail> {
+    pub(crate) fn find(&self, place: &LogPosition) -> Option<Tail> {
         self.0.borrow().iter().rev().find(|tail| tail.after(place).is_some()).cloned()
     }
 }

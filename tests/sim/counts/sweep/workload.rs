@@ -2,7 +2,7 @@
 
 use crate::counts::bed::{Bed, key, key_at};
 use bytes::Bytes;
-use pinion_capnp::txn::hosted::Begin;
+use pinion_capnp::txn::server_txn::Begin;
 use pinion_capnp::{Client as Connection, RawRequest};
 use pinion_client::{
     ColumnFamily, Error, Operations, RawCall, RawReply, Scan, ThinClient, Transaction, TxnOptions,

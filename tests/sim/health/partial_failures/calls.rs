@@ -5,7 +5,7 @@ use super::{SECOND, Stage, Store};
 use crate::support::security::credentials;
 use futures_util::future::{join, join_all, try_join_all};
 use pinion_capnp::txn::Failure;
-use pinion_capnp::txn::hosted::{Begin, Step};
+use pinion_capnp::txn::server_txn::{Begin, Step};
 use pinion_capnp::{Client as Connection, admin};
 use pinion_client::{Changes, Cluster as Client, ColumnFamily};
 use pinion_runtime::time::timeout;

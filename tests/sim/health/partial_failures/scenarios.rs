@@ -7,7 +7,7 @@ use crate::support::store::{Life, PORT, limits};
 use futures_util::future::join_all;
 use futures_util::{AsyncReadExt as _, AsyncWriteExt as _, FutureExt as _};
 use pinion_capnp::admin::AskHealth;
-use pinion_capnp::txn::hosted::Single;
+use pinion_capnp::txn::server_txn::Single;
 use pinion_capnp::{Client as Connection, ClientError, PeerChange, PeerChangeKind};
 use pinion_client::{Cluster as Client, ColumnFamily, MergeRegions, Options, StoreId};
 use pinion_runtime::net::TcpStream;

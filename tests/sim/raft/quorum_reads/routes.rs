@@ -4,7 +4,7 @@ use crate::support::cluster::Store;
 use crate::support::scenario::FAMILY;
 use bytes::Bytes;
 use pinion_capnp::client::Client;
-use pinion_capnp::raw::{Each, Progress, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, Progress, RegionOperations};
 use pinion_capnp::txn::{GetKeys, GetTimestamps, Header, InRegion, KeysAt};
 use pinion_capnp::{
     Context, Operation, OperationKind, OperationResult, RawCall, RawReply, RawRequest, ReadFrom,
@@ -102,7 +102,7 @@ impl<'a> Reader<'a> {
     async fn read_shared(&self, context: Context, key: &[u8]) -> Option<Bytes> {
         let mut gets = RegionOperations::default();
         gets.push(context, Operation { family: FAMILY, key, kind: OperationKind::Get });
-        let call = Each::batch(gets, Duration::from_millis(10));
+        let call = OperationBatch::batch(gets, Duration::from_millis(10));
         let answer = self.connection.each(&call).await.ok()?;
         match (answer.progress[0], answer.results.at(0)) {
             (Progress::Finished, OperationResult::Value(value)) => Some(value.to_vec().into()),

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::Context;
 use pinion_capnp::txn::{
-    CommandResult, Commands, GetKeys, Header, InRegion, ResolveLocks, SharedCommand,
+    BatchedCommand, CommandBatch, CommandResult, GetKeys, Header, InRegion, ResolveLocks,
 };
 use pinion_client::{At, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::sleep;
@@ -109,9 +109,9 @@ fn each_command_has_its_own_answer_and_deadline_beside_a_stuck_region() {
             let header =
                 Header { timeout, ..header_for(&cluster.stores[0], client, region_of).await };
             let command = blind_prewrite(start_ts, &[key], CommitPath::TwoPhase);
-            SharedCommand::Prewrite(InRegion { header, command })
+            BatchedCommand::Prewrite(InRegion { header, command })
         };
-        let run = async |all| connection.ask_txn(&Commands::new(all, PATIENCE)).await.unwrap();
+        let run = async |all| connection.ask_txn(&CommandBatch::new(all, PATIENCE)).await.unwrap();
         assert_eq!(run(Vec::new()).await, []);
         run(vec![prewrite(b"c", b"c", None).await]).await;
         let command = ResolveLocks { start_ts, commit_ts: None };
@@ -120,7 +120,7 @@ fn each_command_has_its_own_answer_and_deadline_beside_a_stuck_region() {
             prewrite(b"a2", b"a", None).await,
             prewrite(b"b", b"b", None).await,
             prewrite(b"d", b"e", None).await,
-            SharedCommand::ResolveLock(InRegion {
+            BatchedCommand::ResolveLock(InRegion {
                 header: header_for(&cluster.stores[0], client, b"c").await,
                 command,
             }),

@@ -6,7 +6,7 @@ use crate::support::seeds::logged_during;
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, join};
 use pinion_capnp::admin::{ClientInfo, ClientOrder, ListClients, MoveToCore};
-use pinion_capnp::txn::hosted::{Single, Step};
+use pinion_capnp::txn::server_txn::{Single, Step};
 use pinion_capnp::txn::{GetKeys, Header, InRegion};
 use pinion_capnp::{Client as Connection, ClientError, Context, RawCall, RawRequest};
 use pinion_client::{ChangeSetting, Changes, Scan, Zone};

@@ -4,7 +4,7 @@ use super::transactions::{begin, both, get, pipeline, put, stored, value, with_h
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::txn::Failure;
-use pinion_capnp::txn::hosted::{Begin, Reply, Single, Source, Step, is_retryable};
+use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Source, Step, is_retryable};
 use pinion_client::{Changes, ComputeError, Operation, Refusal, Timestamp, TxnRefusal};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;

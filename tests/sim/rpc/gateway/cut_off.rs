@@ -6,7 +6,7 @@ use crate::support::store::limits;
 use futures_util::future::join;
 use pinion_capnp::admin::AskUsage;
 use pinion_capnp::txn::Failure::Refused;
-use pinion_capnp::txn::hosted::{Begin, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Begin, Single, Source, Step};
 use pinion_capnp::watch::Next;
 use pinion_capnp::{Context, RawRequest, ReadFrom};
 use pinion_client::{

@@ -4,7 +4,7 @@ use super::transactions::{begin, pipeline, put, with_host};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::client::RemoteHost;
-use pinion_capnp::txn::hosted::{Step, is_retryable};
+use pinion_capnp::txn::server_txn::{Step, is_retryable};
 use pinion_runtime::sleep;
 use std::cell::Cell;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::transactions::{begin, both, pipeline, stored, with_host};
 use crate::support::client::put as write;
 use futures_util::future::join_all;
 use futures_util::join;
-use pinion_capnp::txn::hosted::{Begin, Reply, Single, Step, is_retryable};
+use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Step, is_retryable};
 use pinion_client::{Condition, ThinClient};
 use pinion_runtime::{now, sleep};
 use pinion_txn::{Change, Key, Mutation};

@@ -9,7 +9,7 @@ use futures_util::future::{Either, join_all, select};
 use futures_util::join;
 use pinion_capnp::ClientError;
 use pinion_capnp::admin::{OpenRawCursor, ReadRawCursor};
-use pinion_capnp::txn::hosted::{Single, Source};
+use pinion_capnp::txn::server_txn::{Single, Source};
 use pinion_capnp::txn::{GetSafePoints, Header, InRegion};
 use pinion_client::{Credentials, LeaseId, Options, Refusal, Scan, Timestamp, TxnOptions};
 use pinion_runtime::sim::{Config, run};

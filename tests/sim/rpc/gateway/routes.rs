@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::Failure::Refused;
-use pinion_capnp::txn::hosted::{
+use pinion_capnp::txn::server_txn::{
     Answer, Begin, Reply, Reservation, ReservedCommit, Single, Source, Step, is_retryable,
 };
 use pinion_client::{

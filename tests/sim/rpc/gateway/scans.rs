@@ -5,7 +5,7 @@ use super::{Client, keys};
 use pinion_capnp::client::RemoteTransaction;
 use pinion_capnp::txn::Failure::Refused;
 use pinion_capnp::txn::ScanKeys;
-use pinion_capnp::txn::hosted::{Answer, Reply, Step};
+use pinion_capnp::txn::server_txn::{Answer, Reply, Step};
 use pinion_client::{
     Changes, Operation, Refusal, ThinClient, Timestamp, Transaction, TxnOptions, TxnRange,
     TxnRefusal, TxnScan,

@@ -7,7 +7,7 @@ use futures_util::join;
 use pinion_capnp::ClientError;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::Failure::Refused;
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step, TRANSACTIONS_MAX};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Step, TRANSACTIONS_MAX};
 use pinion_capnp::txn::{GetKeys, Header, InRegion, RefreshKeys, ScanKeys};
 use pinion_client::{At, Condition, Refusal, Timestamp, TxnRefusal, Zone};
 use pinion_runtime::sim::{Config, run};

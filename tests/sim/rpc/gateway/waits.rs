@@ -6,7 +6,7 @@ use crate::support::leases::rent;
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::client::RemoteHost;
-use pinion_capnp::txn::hosted::{Single, Step};
+use pinion_capnp::txn::server_txn::{Single, Step};
 use pinion_client::{LeaseId, TxnOptions};
 use pinion_runtime::sleep;
 use pinion_txn::lease::{LeaseAction, LeaseCall};

@@ -5,7 +5,7 @@ use super::{Cluster, Store};
 use crate::support::scenario::{LOOK_EVERY, WITHIN};
 use crate::support::store::PORT;
 use futures_util::future::join_all;
-use pinion_capnp::raw::{Each, Progress, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, Progress, RegionOperations};
 use pinion_capnp::{
     Client as Connection, ClientError, Context, Operation, OperationKind, OperationResult,
     RawReply, RawRequest,
@@ -244,7 +244,7 @@ impl<'a> Caller<'a> {
             }
             Form::PlainWithContext => join_all(requests.map(|it| send_plain(connection, it))).await,
             Form::Each | Form::EachBatch => {
-                let mut each = Each::batch(operations.clone(), PATIENCE);
+                let mut each = OperationBatch::batch(operations.clone(), PATIENCE);
                 each.is_batch = self.route.form == Form::EachBatch;
                 send_each(connection, &each, &self.skipped).await
             }
@@ -272,7 +272,11 @@ async fn send_plain(connection: &Connection, request: RawRequest) -> Outcome {
 }
 
 /// Redeems the tickets, and sends the skipped operations as calls of their own.
-async fn send_each(connection: &Connection, each: &Each, skipped: &Cell<usize>) -> Vec<Outcome> {
+async fn send_each(
+    connection: &Connection,
+    each: &OperationBatch,
+    skipped: &Cell<usize>,
+) -> Vec<Outcome> {
     let answer = match connection.each(each).await {
         Ok(answer) => answer,
         Err(error) => return vec![Err(error); each.operations.len()],

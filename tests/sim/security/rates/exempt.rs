@@ -4,7 +4,7 @@ use super::super::{FAMILY, SECOND};
 use super::{MS, counter, limit, open, retry_after, with_stores};
 use futures_util::future::join_all;
 use futures_util::join;
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source, Step};
 use pinion_capnp::txn::{Failure, ScanKeys};
 use pinion_capnp::watch::{Next, WatchFrom, WatchRange};
 use pinion_capnp::{ClientError, Operations, Scan};

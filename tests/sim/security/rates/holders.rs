@@ -4,7 +4,7 @@ use super::super::{FAMILY, SECOND};
 use super::{MS, assert_rate, count, is_done, limit, open, with_stores};
 use futures_util::future::{join_all, select};
 use pinion_capnp::Client as Connection;
-use pinion_capnp::txn::hosted::{Begin, Step};
+use pinion_capnp::txn::server_txn::{Begin, Step};
 use pinion_runtime::{now, sleep};
 use pinion_txn::Key;
 use std::pin::pin;

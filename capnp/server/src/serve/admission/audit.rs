@@ -66,9 +66,9 @@ fn rules(call: &admin::ChangeRules) -> Option<String> {
     (!matches!(call, admin::ChangeRules::None)).then(|| format!("ChangeRules {call:?}"))
 }
 
-fn mend(call: &admin::Mend) -> Option<String> {
-    let admin::Mend { step, region, keys, is_lost, .. } = call;
-    if *step == admin::MendStep::Check {
+fn mend(call: &admin::RepairRequest) -> Option<String> {
+    let admin::RepairRequest { step, region, keys, is_lost, .. } = call;
+    if *step == admin::RepairStep::Check {
         return None;
     }
     let start = shown(&keys.start);

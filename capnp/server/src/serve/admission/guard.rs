@@ -139,7 +139,7 @@ impl Guard {
     /// Checks a call by its parameters, and narrows it to what the peer may see.
     pub(in crate::serve) fn check(&self, question: u32, mut task: Task) -> Result<Task, Message> {
         match (&mut task, &*self.rights) {
-            (Task::Each(call), _) => {
+            (Task::Batch(call), _) => {
                 let operations = call.operations.operations();
                 self.check_keys(question, |keys| permits::operations(keys, operations))?;
             }
@@ -225,7 +225,7 @@ impl Guard {
             Some(Err(why)) => why.to_string(),
             None => "this server has no users".to_owned(),
         };
-        Ok(Task::Hosted(Box::pin(async move {
+        Ok(Task::ServerTxn(Box::pin(async move {
             sleep(pause).await;
             Answered::Message(rpc::denied(question, &why))
         })))

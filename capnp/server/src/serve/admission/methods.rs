@@ -20,7 +20,7 @@ use pinion_capnp::raw::method::RawMethod::{
     Scan,
 };
 use pinion_capnp::txn::TxnKv;
-use pinion_capnp::txn::hosted::wire::{TRANSACTION, TXN};
+use pinion_capnp::txn::server_txn::wire::{TRANSACTION, TXN};
 use pinion_capnp::watch;
 use pinion_security::Access;
 

@@ -11,8 +11,8 @@ use pinion_capnp::admin::Admin;
 use pinion_capnp::interface::Interface;
 use pinion_capnp::methods::PINION;
 use pinion_capnp::prefixes::{check_range, shown, verb};
-use pinion_capnp::txn::hosted::wire::TXN;
-use pinion_capnp::txn::hosted::{Single, Step};
+use pinion_capnp::txn::server_txn::wire::TXN;
+use pinion_capnp::txn::server_txn::{Single, Step};
 use pinion_capnp::txn::{LeasedEdit, TxnKv};
 use pinion_capnp::watch::Watch;
 use pinion_capnp::{OperationKind, Operations, RawCall};
@@ -166,7 +166,7 @@ pub(in crate::serve) fn single(keys: &Prefixes, call: &Single) -> Permit {
         Single::Lease(call) if call.action == LeaseAction::Reload => {
             Err("reload leases".to_owned())
         }
-        Single::Line(line) => txn_key(keys, Write, &Key::new(&line.key)),
+        Single::LockQueue(line) => txn_key(keys, Write, &Key::new(&line.key)),
         Single::Lease(_) | Single::Reserve => Ok(()),
         Single::DeleteRange(start, end) => check_range(keys, Write, start, end),
     }

@@ -132,7 +132,7 @@ impl Priority {
         };
         let bursts = bursts.clone();
         let mut call = start(task);
-        Task::Hosted(Box::pin(async move {
+        Task::ServerTxn(Box::pin(async move {
             let _burst = match (held, limit) {
                 (None, _) => None,
                 (Some((claim, lines)), None) => claim.wait(lines, &bursts).await,

@@ -20,8 +20,8 @@ mod request;
 mod retries;
 
 use super::methods::{Cancel, Rule};
-use crate::hosted::Transaction;
 use crate::serve::exports::Target;
+use crate::server_txn::Transaction;
 use capnp::Word;
 use capnp_rpc::rpc_capnp::call;
 use cost::Kind;

@@ -62,7 +62,7 @@ where
             task = self.admission.with_low_priority(call, task, core, start);
         }
         match task {
-            Task::Hosted(running) => running,
+            Task::ServerTxn(running) => running,
             task => start(task),
         }
     }

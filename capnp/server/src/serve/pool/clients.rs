@@ -1,6 +1,6 @@
 //! Lists and closes the connections of a pool for an operator.
 
-use super::{AnswerRoom, CallerId, Ending, Member, Pool};
+use super::{AnswerBudget, CallerId, Ending, Member, Pool};
 use pinion_capnp::admin::{ClientInfo, ClientList, ListClients};
 use pinion_runtime::{Instant, now};
 use pinion_types::CoreId;
@@ -59,7 +59,7 @@ impl Pool {
     }
 
     /// The room of a connection of this pool, while it is open.
-    pub fn room_of(&self, id: CallerId) -> Option<AnswerRoom> {
+    pub fn budget_of(&self, id: CallerId) -> Option<AnswerBudget> {
         self.members.borrow().get(&id.number).map(|member| member.room.clone())
     }
 }

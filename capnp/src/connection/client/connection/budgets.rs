@@ -8,7 +8,7 @@ use super::{
     ClientError, NOTE_WORDS, Pending, Question, Reply, Shared, State, Target, call_message,
 };
 use crate::Refusal;
-use crate::client::scope::{AnswerBudget, Scope};
+use crate::client::scope::{Scope, ScopeBudget};
 use crate::connection::frame::{ReceiveBuffer, Returned};
 use crate::connection::methods::{PINION, PINION_BOUND_ANSWERS};
 use crate::generated::pinion_capnp::pinion::bound_answers_params;
@@ -63,7 +63,7 @@ pub(super) struct Budgets {
 }
 
 struct BudgetedRead {
-    budget: Rc<dyn AnswerBudget>,
+    budget: Rc<dyn ScopeBudget>,
     kind: ReadKind,
     limit: u32,
     /// Bytes of the answer, once it has begun to arrive.

@@ -5,7 +5,7 @@
 //! family's byte. Keys are *lost* where all replicas have a hole.
 
 use futures_util::future::join_all;
-use pinion_capnp::admin::{Mend, MendStep, Mended, StoredPairs};
+use pinion_capnp::admin::{RepairAnswer, RepairRequest, RepairStep, StoredPairs};
 use pinion_client::{Cluster, Error, Refusal, RegionId, RegionInfo, Remains, StoreId};
 use pinion_runtime::{now, sleep};
 use pinion_types::Region;
@@ -30,7 +30,7 @@ pub(crate) type Keys = Range<Vec<u8>>;
 pub(crate) struct Replica {
     pub(crate) store: StoreId,
     pub(crate) info: RegionInfo,
-    pub(crate) state: Mended,
+    pub(crate) state: RepairAnswer,
 }
 
 /// What the stores have said of their tables.
@@ -266,7 +266,10 @@ async fn check_store(
 ) -> Result<Vec<Replica>, Error> {
     let mut replicas = Vec::new();
     for &info in regions {
-        match cluster.mend(&Mend::new(cluster.id(), store, info.region.id, MendStep::Check)).await {
+        match cluster
+            .mend(&RepairRequest::new(cluster.id(), store, info.region.id, RepairStep::Check))
+            .await
+        {
             Ok(state) => replicas.push(Replica { store, info: info.clone(), state }),
             Err(Error::Refused(Refusal::RegionNotFound(_))) => {}
             Err(error) => return Err(error),
@@ -291,8 +294,8 @@ impl Replica {
         all
     }
 
-    fn call(&self, cluster: &Cluster, step: MendStep) -> Mend {
-        let mut call = Mend::new(cluster.id(), self.store, self.info.region.id, step);
+    fn call(&self, cluster: &Cluster, step: RepairStep) -> RepairRequest {
+        let mut call = RepairRequest::new(cluster.id(), self.store, self.info.region.id, step);
         call.token = self.state.token;
         call
     }
@@ -357,7 +360,7 @@ impl Mending<'_> {
         let found = Findings::list(cluster).await?;
         let listed = found.listed.iter().filter(|(_, info)| info.region.id == self.id);
         let begun = listed.map(async |(store, info)| {
-            let call = Mend::new(cluster.id(), *store, self.id, MendStep::Begin);
+            let call = RepairRequest::new(cluster.id(), *store, self.id, RepairStep::Begin);
             Ok(Replica { store: *store, info: info.clone(), state: cluster.mend(&call).await? })
         });
         let mut replicas = join_all(begun).await.into_iter().collect::<Result<Vec<_>, Error>>()?;
@@ -421,7 +424,7 @@ impl Mending<'_> {
         // After the next step, a repeated command would not know of the loss. But a region that
         // the damage has stopped can announce it only later.
         drop(self.announce(found).await);
-        self.cluster.mend(&target.call(self.cluster, MendStep::Finish)).await?;
+        self.cluster.mend(&target.call(self.cluster, RepairStep::Finish)).await?;
         let files = target.state.damage.iter().map(|it| (target.store, it.file.clone()));
         self.outcome.replaced.extend(files);
         Ok(())
@@ -437,10 +440,10 @@ impl Mending<'_> {
     ) -> Result<(), Error> {
         while !keys.is_empty() {
             let (mut write, mut pairs) =
-                (target.call(self.cluster, MendStep::Write), BTreeMap::new());
+                (target.call(self.cluster, RepairStep::Write), BTreeMap::new());
             (write.keys, write.is_lost) = (keys.clone(), is_lost);
             for source in sources {
-                let mut read = source.call(self.cluster, MendStep::Read);
+                let mut read = source.call(self.cluster, RepairStep::Read);
                 (read.keys, read.is_lost) = (write.keys.clone(), is_lost);
                 let page = self.cluster.mend(&read).await?;
                 write.keys.end = page.resume;
@@ -467,7 +470,8 @@ impl Mending<'_> {
                 return Err(Failure::no_leader());
             }
             for &store in &stores {
-                let mut call = Mend::new(self.cluster.id(), store, self.id, MendStep::Announce);
+                let mut call =
+                    RepairRequest::new(self.cluster.id(), store, self.id, RepairStep::Announce);
                 call.keys = keys.clone();
                 self.cluster.mend(&call).await?;
             }

@@ -14,10 +14,10 @@ pub(super) struct Remote {
     pub(super) session: Rc<Shared>,
     has_signs_of_life: bool,
     pub(super) has_given_up: Cell<bool>,
-    /// See [`pinion_capnp_server::hosted::Transaction::ended_as`].
+    /// See [`pinion_capnp_server::server_txn::Transaction::ended_as`].
     pub(super) ended_as: Cell<Option<u64>>,
     pub(super) beginning: Beginning,
-    /// See [`pinion_capnp_server::hosted::Transaction::observe`].
+    /// See [`pinion_capnp_server::server_txn::Transaction::observe`].
     pub(super) observed_ts: Cell<Timestamp>,
     /// How many callers its connection has had before.
     pub(super) age: u64,

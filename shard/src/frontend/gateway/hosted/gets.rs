@@ -6,7 +6,7 @@ use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane}
 use crate::frontend::gateway::room::{FREE_BYTES_MAX, Kept};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;
-use pinion_capnp::txn::hosted::Reply;
+use pinion_capnp::txn::server_txn::Reply;
 use pinion_client::{Cluster, Read, Timestamp};
 use std::rc::Rc;
 

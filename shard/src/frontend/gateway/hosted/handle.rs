@@ -4,8 +4,8 @@ use super::caller::Remote;
 use super::plain::Route;
 use super::transaction::Setting;
 use super::{Responder, Shared, time_for};
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, ReservedCommit, Step};
-use pinion_capnp_server::hosted::{self, Progress, Promise, Transaction as _};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, ReservedCommit, Step};
+use pinion_capnp_server::server_txn::{self, Progress, Promise, Transaction as _};
 use pinion_client::{Refusal, Timestamp};
 use pinion_runtime::{Instant, now};
 use pinion_security::Rights;
@@ -90,7 +90,7 @@ impl Shared {
     }
 }
 
-impl hosted::Transaction for Handle {
+impl server_txn::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
         let caller: &Remote = self.caller();
         self.progress.note(&step);

@@ -3,7 +3,7 @@
 use super::caller::Remote;
 use super::large::{Line, SMALL_BYTES_MAX};
 use pinion_capnp::txn::{LeasedEdit, ScanKeys};
-use pinion_capnp_server::TakenRoom;
+use pinion_capnp_server::AnswerPermit;
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Key, Mutation};
@@ -32,7 +32,7 @@ pub(super) struct Holding {
     pub(super) caller: Rc<Remote>,
     bytes: Cell<usize>,
     /// The connection is charged for them, so the core's bound on its connections includes them.
-    charge: Cell<Option<TakenRoom>>,
+    charge: Cell<Option<AnswerPermit>>,
 }
 
 impl Holdings {

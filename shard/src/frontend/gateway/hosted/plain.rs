@@ -13,8 +13,8 @@ use crate::frontend::gateway::origin::commit_lane;
 use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Failure;
-use pinion_capnp::txn::hosted::{Reply, Step, is_retryable};
-use pinion_capnp_server::TakenRoom;
+use pinion_capnp::txn::server_txn::{Reply, Step, is_retryable};
+use pinion_capnp_server::AnswerPermit;
 use pinion_client::{Cluster, Draft, Read, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_txn::{Key, Mutation};
@@ -58,7 +58,7 @@ struct Open {
     needs_task: bool,
     /// Whether a list has skipped the next read.
     was_skipped: bool,
-    _charge: TakenRoom,
+    _charge: AnswerPermit,
 }
 
 /// A transaction that has no timestamp yet.

@@ -5,7 +5,7 @@
 
 use super::Shared;
 use crate::core::Core;
-use pinion_capnp::txn::hosted::{Begin, Reservation};
+use pinion_capnp::txn::server_txn::{Begin, Reservation};
 use pinion_client::Timestamp;
 use pinion_runtime::Instant;
 use std::cell::Cell;

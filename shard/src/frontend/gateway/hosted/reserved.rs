@@ -3,7 +3,7 @@
 //! Two transactions with the same start would end each other's locks. So a caller can use only a
 //! timestamp that was issued for it, and only once.
 
-use pinion_capnp::txn::hosted::TRANSACTIONS_MAX;
+use pinion_capnp::txn::server_txn::TRANSACTIONS_MAX;
 use pinion_client::{Cluster, Error, Timestamp, TxnRefusal};
 use pinion_runtime::{Instant, now};
 use std::cell::RefCell;

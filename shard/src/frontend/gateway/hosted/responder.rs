@@ -2,9 +2,9 @@
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::gateway::room::Kept;
-use pinion_capnp::txn::hosted::{Answer, Reply};
-use pinion_capnp_server::AnswerRoom;
-use pinion_capnp_server::hosted::Promise;
+use pinion_capnp::txn::server_txn::{Answer, Reply};
+use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::server_txn::Promise;
 use pinion_client::Refusal;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -24,7 +24,7 @@ struct Awaited {
 struct Slot {
     answer: Cell<Option<Answer>>,
     /// A large answer keeps its room until it is written.
-    kept: Cell<Option<Box<(Kept, AnswerRoom)>>>,
+    kept: Cell<Option<Box<(Kept, AnswerBudget)>>>,
     /// Each end wakes the other when it is dropped.
     connection: Cell<Option<Waker>>,
     worker: Cell<Option<Waker>>,
@@ -42,7 +42,7 @@ impl Responder {
     }
 
     /// Sends a reply with the room that it has.
-    pub(super) fn send_with(self, reply: Reply, kept: Option<Kept>, room: &AnswerRoom) {
+    pub(super) fn send_with(self, reply: Reply, kept: Option<Kept>, room: &AnswerBudget) {
         self.0.kept.set(kept.map(|kept| Box::new((kept, room.clone()))));
         self.send(Ok(reply));
     }

@@ -5,10 +5,10 @@
 use super::{Limit, Responder, Shared, holding, shape_of_keys};
 use crate::frontend::forwarding::{Permit, WaitsFor};
 use crate::frontend::gateway::origin::read_lane;
-use pinion_capnp::client::scope::{Lane, Scope};
-use pinion_capnp::txn::hosted::{Reply, Source};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_capnp::txn::server_txn::{Reply, Source};
 use pinion_capnp::txn::{Found, KeysAt};
-use pinion_capnp_server::hosted::Promise;
+use pinion_capnp_server::server_txn::Promise;
 use pinion_client::{Cluster, Error, Read, Snapshot, StoreId, Timestamp};
 use pinion_runtime::{Instant, spawn};
 use pinion_txn::Key;
@@ -40,8 +40,8 @@ struct Get {
 struct Group {
     cluster: Cluster,
     /// The leader of all keys, and the lane. `None` if no other get may join.
-    to: Option<(StoreId, Lane)>,
-    lane: Lane,
+    to: Option<(StoreId, TrafficClass)>,
+    lane: TrafficClass,
     keys: Vec<Key>,
     gets: Vec<Get>,
     /// The first deadline of the gets. The others go on alone then.
@@ -87,8 +87,8 @@ impl Snapshots {
     ) {
         let Shared { gateway, frontend, room, .. } = &*get.session;
         let bytes: usize = holding::of_keys(&keys);
-        let lane: Lane = read_lane(room, bytes);
-        let to: Option<(StoreId, Lane)> = shared.map(|store| (store, lane));
+        let lane: TrafficClass = read_lane(room, bytes);
+        let to: Option<(StoreId, TrafficClass)> = shared.map(|store| (store, lane));
         let mut groups = self.0.borrow_mut();
         let takes =
             |it: &&mut Group| it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX;

@@ -2,7 +2,7 @@
 
 use super::{Shared, first_key};
 use crate::core::slow_calls::ForwardTimer;
-use pinion_capnp::txn::hosted::{Single, Step};
+use pinion_capnp::txn::server_txn::{Single, Step};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use pinion_types::RegionId;
@@ -16,7 +16,7 @@ impl Shared {
     /// `None` for a call that is meant to wait.
     pub(super) fn time_single(&self, call: &Single) -> Option<ForwardTimer> {
         let (is_write, region) = match call {
-            Single::Line(_) => return None,
+            Single::LockQueue(_) => return None,
             Single::Scan(scan, _) | Single::LeasedKeys(scan) => {
                 (false, self.region_of(Some(&Key::new(&scan.start))))
             }

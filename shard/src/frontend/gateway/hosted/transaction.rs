@@ -23,7 +23,7 @@ use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::client::scope::Scope;
-use pinion_capnp::txn::hosted::{self, Answer, Begin, Reply, Step};
+use pinion_capnp::txn::server_txn::{self, Answer, Begin, Reply, Step};
 use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
@@ -120,7 +120,7 @@ pub(super) fn spawn_task(setting: Setting, first: First) -> UnboundedSender<Queu
 
 impl Ended {
     fn new(end: Failure, footprint: impl FnOnce() -> Footprint) -> Self {
-        Self { footprint: hosted::is_retryable(&end).then(footprint), end, restart: None }
+        Self { footprint: server_txn::is_retryable(&end).then(footprint), end, restart: None }
     }
 
     /// Answers steps until the transaction is dropped, or until one begins the next try.

@@ -6,7 +6,7 @@
 
 use crate::frontend::gateway::read::{Attempt, too_many_bytes};
 use pinion_capnp::{Atomicity, OperationResult, Operations, Refusal, Results};
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_client::{ClientError, Cluster, Error};
 use pinion_types::Oversized;
 use std::cell::{Cell, RefCell};
@@ -15,11 +15,11 @@ pub(super) struct BatchTries<'a> {
     operations: &'a Operations,
     atomicity: Atomicity,
     is_write: bool,
-    room: &'a AnswerRoom,
+    room: &'a AnswerBudget,
     /// `None` while no operation has its result.
     finished: RefCell<Option<Finished>>,
     /// The connection is charged for the values of finished parts.
-    charge: Cell<Option<TakenRoom>>,
+    charge: Cell<Option<AnswerPermit>>,
 }
 
 struct Finished {
@@ -33,7 +33,7 @@ impl<'a> BatchTries<'a> {
         operations: &'a Operations,
         atomicity: Atomicity,
         is_write: bool,
-        room: &'a AnswerRoom,
+        room: &'a AnswerBudget,
     ) -> Self {
         let finished = RefCell::default();
         Self { operations, atomicity, is_write, room, finished, charge: Cell::default() }

@@ -1,9 +1,9 @@
 //! The memory of one try of a forwarded read, as the leaders' connections see it.
 
 use crate::frontend::gateway::room::{Expectation, Reservation};
-use pinion_capnp::client::scope::AnswerBudget;
+use pinion_capnp::client::scope::ScopeBudget;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_runtime::{Instant, now};
 use std::cell::{Cell, RefCell};
 
@@ -11,9 +11,9 @@ pub(super) struct Budget {
     /// `None` once the try has ended.
     reservation: RefCell<Option<Reservation>>,
     expectation: Cell<Option<Expectation>>,
-    room: AnswerRoom,
+    room: AnswerBudget,
     /// The connection's charge for answers that had to be taken without room.
-    charge: Cell<Option<TakenRoom>>,
+    charge: Cell<Option<AnswerPermit>>,
     /// Whether the try may take room of the core that it has not reserved.
     may_take_core_room: bool,
     used: Cell<usize>,
@@ -30,7 +30,7 @@ impl Budget {
     pub(super) fn new(
         reservation: Reservation,
         expectation: Option<Expectation>,
-        room: AnswerRoom,
+        room: AnswerBudget,
         may_take_core_room: bool,
     ) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl Budget {
     }
 }
 
-impl AnswerBudget for Budget {
+impl ScopeBudget for Budget {
     fn try_take(&self, bytes: usize) -> bool {
         self.stop_expecting();
         self.largest_sent.update(|largest| largest.max(bytes));

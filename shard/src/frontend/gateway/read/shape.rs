@@ -2,7 +2,7 @@
 
 use crate::frontend::gateway::origin::{Kind, SMALL_BYTES_MAX};
 use pinion_capnp::ENTRY_BYTES_MAX;
-use pinion_capnp::client::scope::Lane;
+use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 
 /// Bytes that a call reserves at most for the answers of several regions.
@@ -24,7 +24,7 @@ pub(crate) struct Shape<'a> {
     pub(crate) large_bytes_min: usize,
     pub(crate) keys: usize,
     /// The lane of the first try, if the call also writes. Such a try is never given up.
-    pub(crate) write_lane: Option<Lane>,
+    pub(crate) write_lane: Option<TrafficClass>,
     /// Whether the call's transaction has locks.
     pub(crate) has_locks: bool,
 }

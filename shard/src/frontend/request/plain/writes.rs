@@ -10,7 +10,7 @@ use crate::frontend::Frontend;
 use crate::frontend::request::route::has_moved;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Ending, EndingSender, EndingSink};
-use pinion_capnp_server::{Detour, PlainCalls};
+use pinion_capnp_server::{FallbackReason, PointRequests};
 use pinion_runtime::Instant;
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::{OnceCell, RefCell};
@@ -37,7 +37,7 @@ struct OpenList {
 struct Writes {
     frontend: Frontend,
     begun: Instant,
-    calls: PlainCalls,
+    calls: PointRequests,
     /// One for each call, until it ends.
     open: Vec<Option<(RegionId, Admitted)>>,
     open_bytes: usize,
@@ -51,16 +51,16 @@ impl WriteLists {
     pub(super) fn admit(
         &mut self,
         frontend: &Frontend,
-        calls: &PlainCalls,
+        calls: &PointRequests,
         index: usize,
         region: RegionId,
-    ) -> Result<EndingSender, Detour> {
+    ) -> Result<EndingSender, FallbackReason> {
         let bytes = calls.operation(index).size_bytes();
         let slowed = self.slowed.get_or_init(|| SlowedWrite::of(&frontend.core));
         if slowed.as_ref().is_some_and(|write| !write.try_pass(&[(region, bytes)])) {
-            return Err(Detour::Slowed);
+            return Err(FallbackReason::Slowed);
         }
-        let admitted = frontend.admit(bytes).map_err(|_| Detour::Busy)?;
+        let admitted = frontend.admit(bytes).map_err(|_| FallbackReason::Busy)?;
         let list = self.lists[usize::from(calls.deadline(index).is_some())]
             .get_or_insert_with(|| OpenList::new(frontend, calls, index));
         calls.keep_with(index, list.writes.clone());
@@ -73,7 +73,7 @@ impl WriteLists {
 }
 
 impl OpenList {
-    fn new(frontend: &Frontend, calls: &PlainCalls, first: usize) -> Self {
+    fn new(frontend: &Frontend, calls: &PointRequests, first: usize) -> Self {
         let writes = Rc::new(RefCell::new(Writes {
             frontend: frontend.clone(),
             begun: frontend.core.metrics().arrived(),
@@ -105,7 +105,7 @@ impl Writes {
         let waits = || Waits::for_entry(region, begun, times.as_ref()).by(calls.caller_id(number));
         match outcome {
             Outcome::Refused(refusal) if has_moved(&refusal) => {
-                self.calls.hand_back(number, Detour::Leader);
+                self.calls.fall_back(number, FallbackReason::Leader);
             }
             Outcome::Refused(refusal) => {
                 let failure =
@@ -125,7 +125,7 @@ impl Writes {
         }
         let count = std::mem::take(&mut self.uncounted);
         metrics.called_together(CallKind::RawWrite, count, begun, None, waits());
-        let kept_bytes = self.calls.each().operations.operations().size_bytes();
+        let kept_bytes = self.calls.batch().operations.operations().size_bytes();
         if self.open_bytes > 0 && kept_bytes > 2 * self.open_bytes + ENDED_BYTES_MAX {
             self.calls.shrink();
         }

@@ -4,7 +4,7 @@ use crate::frontend::request::batch::Responder;
 use crate::frontend::request::collected::Collected;
 use crate::frontend::request::route::RETRY_AFTER;
 use crate::replica::{Ending, EndingSender};
-use pinion_capnp::raw::{Each, EachAnswer};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{Context, Operation};
 use pinion_types::{Outcome, Refusal};
 use std::cell::RefCell;
@@ -23,7 +23,7 @@ pub(super) fn may_wait_as_part(is_forwarded: bool, gets: usize) -> bool {
 /// Some parts of a call. The call waits for one ending for each part that writes, or for one that
 /// stands for all gets.
 pub(in crate::frontend::request) struct SharedList {
-    call: Each,
+    call: OperationBatch,
     /// The index of each get in the whole call.
     indexes: Vec<usize>,
     /// The ending of the part that begins at each write. A list of gets has one, which ends when
@@ -37,12 +37,16 @@ pub(in crate::frontend::request) struct SharedList {
 
 impl SharedList {
     pub(super) fn new(
-        whole: &Each,
+        whole: &OperationBatch,
         collected: Rc<Collected>,
         bytes_each: usize,
         is_forwarded: bool,
     ) -> Self {
-        let call = Each { is_batch: whole.is_batch, patience: whole.patience, ..Each::default() };
+        let call = OperationBatch {
+            is_batch: whole.is_batch,
+            patience: whole.patience,
+            ..OperationBatch::default()
+        };
         Self {
             call,
             indexes: Vec::new(),
@@ -85,7 +89,7 @@ impl SharedList {
 }
 
 impl Responder for SharedList {
-    fn operations(&self) -> &Each {
+    fn operations(&self) -> &OperationBatch {
         &self.call
     }
 
@@ -97,7 +101,7 @@ impl Responder for SharedList {
         self.call.is_batch || may_wait_as_part(self.is_forwarded, self.call.operations.len())
     }
 
-    fn take_skipped_gets(&self, _: &EachAnswer) -> Option<Self> {
+    fn take_skipped_gets(&self, _: &OperationBatchAnswer) -> Option<Self> {
         None
     }
 

@@ -17,7 +17,7 @@ use pinion_capnp::{
     Atomicity, Operation, OperationKind, OperationResult, Operations, RawAnswer, RawCall, RawReply,
     RawRequest, ReadFrom, Results,
 };
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_engine::batch::WriteBatch;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
@@ -27,7 +27,7 @@ use std::rc::Rc;
 impl Frontend {
     /// Executes a batch: as a whole if all its keys are in one region, otherwise region by region
     /// if the caller allows that.
-    pub(super) async fn batch(&self, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
+    pub(super) async fn batch(&self, request: RawRequest, room: &AnswerBudget) -> RawAnswer {
         if self.is_of_one_region(&request.call) {
             let answer = in_region(self, &request, room, Answer::Sent).await;
             if !is_border_moved(&answer) {
@@ -59,7 +59,7 @@ impl Frontend {
         &self,
         operations: &Operations,
         atomicity: Atomicity,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
     ) -> RawAnswer {
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
         if !writes && let Some(results) = get_all(self, operations, None, room).await {

@@ -8,7 +8,7 @@ use crate::frontend::Frontend;
 use crate::frontend::request::route::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::reads::disk_reads::Answer;
 use pinion_capnp::{Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_runtime::{now, sleep};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Refusal};
@@ -22,7 +22,7 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 pub(super) async fn scan_within_limit(
     frontend: &Frontend,
     mut request: RawRequest,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
 ) -> RawAnswer {
     let (RawCall::Scan(scan) | RawCall::ScanWithTtls(scan)) = &mut request.call else {
         unreachable!("the call is a scan")
@@ -37,7 +37,11 @@ pub(super) async fn scan_within_limit(
 }
 
 /// Scans one region after the other until a limit or the end of the range is reached.
-pub(super) async fn scan(frontend: &Frontend, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
+pub(super) async fn scan(
+    frontend: &Frontend,
+    request: RawRequest,
+    room: &AnswerBudget,
+) -> RawAnswer {
     let RawRequest { call, deadline, .. } = request;
     let with_ttls = call.wants_ttls();
     let (RawCall::Scan(mut scan) | RawCall::ScanWithTtls(mut scan)) = call else {
@@ -94,7 +98,7 @@ pub(super) async fn delete(
     family: ColumnFamily,
     start: Vec<u8>,
     end: Vec<u8>,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
 ) -> RawAnswer {
     let mut rest = Scan { family, start, end, ..Scan::default() };
     let mut attempts = 0;

@@ -7,7 +7,7 @@ use crate::frontend::Frontend;
 use crate::frontend::request::route::RETRY_AFTER;
 use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::{RawAnswer, RawCall, RawRequest};
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp_server::AnswerBudget;
 use pinion_types::{CoreId, Refusal, RegionId};
 
 /// Room for an answer of unknown size that is taken if it is spare.
@@ -27,7 +27,7 @@ pub(super) async fn execute(
     core: CoreId,
     region: RegionId,
     request: &RawRequest,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
 ) -> Result<Result<RawAnswer, Moved>, Refusal> {
     let is_write = request.call.is_write();
     let (mut taken, charged) = match &request.call {

@@ -15,8 +15,8 @@ use crate::frontend::Frontend;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Endings, Peer};
 use futures_util::FutureExt as _;
-use pinion_capnp::txn::{CommandResult, Header, InRegion, ResolveLocks, Resolved, SharedCommand};
-use pinion_capnp_server::Detour;
+use pinion_capnp::txn::{BatchedCommand, CommandResult, Header, InRegion, ResolveLocks, Resolved};
+use pinion_capnp_server::FallbackReason;
 use pinion_runtime::{Instant, now};
 use pinion_txn::Key;
 use pinion_txn::command::{Command, ResolveLock};
@@ -64,27 +64,27 @@ impl<'a> Starter<'a> {
     }
 
     /// Proposes a command's writes, if that needs no waiting.
-    pub(super) fn start(&mut self, command: &SharedCommand) -> Result<Proposed, Detour> {
+    pub(super) fn start(&mut self, command: &BatchedCommand) -> Result<Proposed, FallbackReason> {
         let (header, bytes) = match command {
-            SharedCommand::Prewrite(call) => {
-                (&call.header, prewrite_bytes(&call.command).or(Err(Detour::Large))?)
+            BatchedCommand::Prewrite(call) => {
+                (&call.header, prewrite_bytes(&call.command).or(Err(FallbackReason::Large))?)
             }
-            SharedCommand::ResolveLock(call) => (&call.header, 0),
-            _ => return Err(Detour::Skipped),
+            BatchedCommand::ResolveLock(call) => (&call.header, 0),
+            _ => return Err(FallbackReason::Skipped),
         };
         if header.context.is_none() {
-            return Err(Detour::Leader);
+            return Err(FallbackReason::Leader);
         }
         if bytes > FREE_BYTES {
-            return Err(Detour::Large);
+            return Err(FallbackReason::Large);
         }
-        let peer = self.frontend.txn_peer(header).or(Err(Detour::Leader))?;
+        let peer = self.frontend.txn_peer(header).or(Err(FallbackReason::Leader))?;
         let (result, admitted) = match command {
-            SharedCommand::Prewrite(call) => {
+            BatchedCommand::Prewrite(call) => {
                 let (answer, admitted) = self.propose(&peer, header, &call.command, bytes)?;
                 (CommandResult::Prewrite(Ok(answer)), admitted)
             }
-            &SharedCommand::ResolveLock(InRegion {
+            &BatchedCommand::ResolveLock(InRegion {
                 command: ResolveLocks { start_ts, commit_ts },
                 ..
             }) => {
@@ -96,7 +96,7 @@ impl<'a> Starter<'a> {
                 self.keys = cleanup.keys;
                 (CommandResult::ResolveLock(Ok(Resolved { locks, has_more: false })), admitted)
             }
-            _ => return Err(Detour::Skipped),
+            _ => return Err(FallbackReason::Skipped),
         };
         self.proposed += 1;
         let deadline = header.timeout.map(|timeout| self.begun + timeout);
@@ -109,11 +109,12 @@ impl<'a> Starter<'a> {
         header: &Header,
         command: &C,
         bytes: usize,
-    ) -> Result<(C::Answer, Admitted), Detour> {
+    ) -> Result<(C::Answer, Admitted), FallbackReason> {
         let (frontend, batch, leadership) = (self.frontend, &mut self.batch, peer.leadership());
-        let (latest_ts, heard) = frontend.cluster.latest_timestamp().ok_or(Detour::Leader)?;
+        let (latest_ts, heard) =
+            frontend.cluster.latest_timestamp().ok_or(FallbackReason::Leader)?;
         if command.keys().count() > KEYS_MAX {
-            return Err(Detour::Large);
+            return Err(FallbackReason::Large);
         }
         let may_start = self.begun < heard + TIME_AGE_MAX
             && leadership.clock.borrow().is_started()
@@ -122,15 +123,16 @@ impl<'a> Starter<'a> {
                 .is_expected(latest_named(header, command.latest_ts()), self.begun.max(heard))
             && command.keys().all(|key| peer.region().contains(key.stored()));
         if !may_start {
-            return Err(Detour::Leader);
+            return Err(FallbackReason::Leader);
         }
         leadership.clock.borrow_mut().learn_issued(header.issued_ts.max(latest_ts));
-        let latches = leadership.latches.acquire(command).now_or_never().ok_or(Detour::Conflict)?;
+        let latches =
+            leadership.latches.acquire(command).now_or_never().ok_or(FallbackReason::Conflict)?;
         let facts = command.read(&MemoryReader::new(peer)).now_or_never();
-        let mut facts = facts.and_then(Result::ok).ok_or(Detour::Disk)?;
+        let mut facts = facts.and_then(Result::ok).ok_or(FallbackReason::Disk)?;
         if let Some(write) = SlowedWrite::of(&frontend.core) {
             let written = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
-            write.try_pass(&[(peer.id(), written)]).then_some(()).ok_or(Detour::Slowed)?;
+            write.try_pass(&[(peer.id(), written)]).then_some(()).ok_or(FallbackReason::Slowed)?;
         }
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
@@ -138,8 +140,8 @@ impl<'a> Starter<'a> {
         let submitter = SharedSubmitter { frontend, batch, endings: self.endings, bytes };
         let (answer, admitted) = match attempt.propose(latches, None, submitter) {
             Decision::Proposed(answer, admitted) => (answer, admitted),
-            Decision::NotProposed(Reason::CoreRefuses(_), _) => return Err(Detour::Busy),
-            Decision::NotProposed(..) => return Err(Detour::Conflict),
+            Decision::NotProposed(Reason::CoreRefuses(_), _) => return Err(FallbackReason::Busy),
+            Decision::NotProposed(..) => return Err(FallbackReason::Conflict),
         };
         command.keys().for_each(|key| peer.count_write(key.stored()));
         Ok((answer, admitted))

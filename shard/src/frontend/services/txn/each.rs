@@ -12,8 +12,8 @@ use crate::frontend::Frontend;
 use crate::frontend::request::pending::{SlowWrite, wait_with_patience};
 use crate::replica::{Ending, Endings};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::txn::{CommandResult, Commands, SharedCommand};
-use pinion_capnp_server::{AnswerRoom, CallerId, Detour, TxnService as _};
+use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult};
+use pinion_capnp_server::{AnswerBudget, CallerId, FallbackReason, TxnService as _};
 use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
@@ -38,8 +38,8 @@ struct SharedCall<'a> {
 /// Runs the commands. Those that are much slower than the first get tickets.
 pub(super) async fn run(
     frontend: &Frontend,
-    call: Commands,
-    room: &AnswerRoom,
+    call: CommandBatch,
+    room: &AnswerBudget,
 ) -> Vec<CommandResult> {
     let (metrics, count) = (frontend.core.metrics(), call.commands.len());
     let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
@@ -56,7 +56,7 @@ pub(super) async fn run(
     let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
     running.take_outcomes(waits, room.presence().caller().id());
     // A store that stops may be gone before the caller uses its tickets.
-    if !has_ended && (frontend.core.shutdown().is_draining() || !room.tickets().make_room(count)) {
+    if !has_ended && (frontend.core.shutdown().is_draining() || !room.tickets().can_issue(count)) {
         running.wait(0).await;
     }
     let result = |part| match part {
@@ -82,9 +82,9 @@ impl Part {
 }
 
 impl SharedCall<'_> {
-    async fn start_all(&mut self, commands: Vec<SharedCommand>) {
+    async fn start_all(&mut self, commands: Vec<BatchedCommand>) {
         for command in &commands {
-            if let SharedCommand::Prewrite(call) = command {
+            if let BatchedCommand::Prewrite(call) = command {
                 call.command.keys().for_each(|key| self.frontend.expect_read(&call.header, key));
             }
         }
@@ -96,7 +96,7 @@ impl SharedCall<'_> {
                 yield_now().await;
                 slice = TimeSlice::begin(now());
             }
-            let why: Detour = match starter.start(&command) {
+            let why: FallbackReason = match starter.start(&command) {
                 Ok(proposed) => {
                     self.parts.push(Part::Proposed(proposed));
                     continue;
@@ -156,9 +156,9 @@ impl SharedCall<'_> {
 }
 
 /// Runs a command like a call of its own.
-fn start(frontend: Frontend, command: SharedCommand) -> LocalBoxFuture<'static, CommandResult> {
+fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static, CommandResult> {
     match command {
-        SharedCommand::Prewrite(mut call) => boxed(|| async move {
+        BatchedCommand::Prewrite(mut call) => boxed(|| async move {
             let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
             let waits_in_line = call.command.writer().is_some_and(|writer| writer.may_wait);
             match frontend.prewrite(call).await {
@@ -170,7 +170,7 @@ fn start(frontend: Frontend, command: SharedCommand) -> LocalBoxFuture<'static, 
                 answer => answer.map_or_else(CommandResult::Refused, CommandResult::Prewrite),
             }
         }),
-        SharedCommand::ResolveLock(call) => boxed(|| async move {
+        BatchedCommand::ResolveLock(call) => boxed(|| async move {
             let answer = frontend.resolve_lock(call).await;
             answer.map_or_else(CommandResult::Refused, CommandResult::ResolveLock)
         }),

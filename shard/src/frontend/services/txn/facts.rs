@@ -14,7 +14,7 @@ use crate::error::ShardError;
 use crate::frontend::Frontend;
 use crate::reads::disk_reads::FACTS_BYTES_MAX;
 use crate::replica::Peer;
-use pinion_capnp_server::TakenRoom;
+use pinion_capnp_server::AnswerPermit;
 use pinion_engine::table::Value;
 use pinion_engine::tree::Probe;
 use pinion_txn::command::{Command, Facts};
@@ -37,9 +37,9 @@ impl Frontend {
         &self,
         peer: &Peer,
         command: &impl Command,
-    ) -> Result<(Vec<Facts<Value>>, Option<TakenRoom>), Refusal> {
+    ) -> Result<(Vec<Facts<Value>>, Option<AnswerPermit>), Refusal> {
         let keys = command.keys().count();
-        let (mut bytes_max, mut taken) = (FREE_BYTES + keys * FREE_KEY_BYTES, None::<TakenRoom>);
+        let (mut bytes_max, mut taken) = (FREE_BYTES + keys * FREE_KEY_BYTES, None::<AnswerPermit>);
         self.prefetch_expected();
         PeerReader(peer).prefetch(command.keys());
         let list = || command.keys().cloned().collect();

@@ -13,8 +13,8 @@ use crate::frontend::request::single::room_without_context;
 use futures_util::future::{Either, LocalBoxFuture};
 use pinion_capnp::TxnAnswer;
 use pinion_capnp::interface::{Answer, Call, Method};
-use pinion_capnp::txn::{InRegion, Place, TxnKv};
-use pinion_capnp_server::AnswerRoom;
+use pinion_capnp::txn::{InRegion, RegionLocator, TxnKv};
+use pinion_capnp_server::AnswerBudget;
 use pinion_runtime::{boxed, now};
 use pinion_types::TxnRefusal;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 pub(super) fn anywhere<'a, C, F>(
     frontend: &'a Frontend,
     call: InRegion<C>,
-    room: Option<&'a AnswerRoom>,
+    room: Option<&'a AnswerBudget>,
     here: impl FnOnce(InRegion<C>) -> F + 'a,
 ) -> Either<F, LocalBoxFuture<'a, TxnAnswer<C::Answer>>>
 where
@@ -38,7 +38,7 @@ where
     F: Future<Output = TxnAnswer<C::Answer>> + 'a,
 {
     let gateway = frontend.forwarding.gateway().filter(|_| call.header.context.is_none());
-    let Some((gateway, place)) = gateway.and_then(|it| Some((it, call.command.place()?))) else {
+    let Some((gateway, place)) = gateway.and_then(|it| Some((it, call.command.locator()?))) else {
         return Either::Left(here(call));
     };
     Either::Right(boxed(|| async move {
@@ -65,7 +65,7 @@ where
 pub(super) async fn read_anywhere<C: Read + Command>(
     frontend: &Frontend,
     call: InRegion<C>,
-    room: &AnswerRoom,
+    room: &AnswerBudget,
 ) -> TxnAnswer<C::Answer>
 where
     InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
@@ -76,7 +76,7 @@ where
     anywhere(frontend, call, Some(room), |call| frontend.read_with_room(call, room)).await
 }
 
-fn may_be_led_here(core: &Core, place: &Place) -> bool {
+fn may_be_led_here(core: &Core, place: &RegionLocator) -> bool {
     core.transport().stores().is_alone()
-        || matches!(place, Place::Of(key) if serving_peer_of(core, key).is_some())
+        || matches!(place, RegionLocator::Of(key) if serving_peer_of(core, key).is_some())
 }

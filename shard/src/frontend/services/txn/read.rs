@@ -34,7 +34,7 @@ use futures_util::FutureExt as _;
 use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks,
 };
-use pinion_capnp_server::Detour;
+use pinion_capnp_server::FallbackReason;
 use pinion_engine::table::Value;
 use pinion_engine::tree::{Get, Tree, touch_gets};
 use pinion_txn::read::{self, Refreshed};
@@ -68,7 +68,7 @@ impl Frontend {
             self.read_at_once(&it, header, key, at, &mut ReadCheck::new(&self.reads))
         });
         if found.is_none() {
-            self.core.metrics().count_detours(Detour::TxnRead, 1);
+            self.core.metrics().count_detours(FallbackReason::TxnRead, 1);
         }
         found
     }
@@ -101,7 +101,7 @@ impl Frontend {
             answers.fill(None);
         }
         let skipped: usize = answers.iter().filter(|answer| answer.is_none()).count();
-        self.core.metrics().count_detours(Detour::Skipped, skipped);
+        self.core.metrics().count_detours(FallbackReason::Skipped, skipped);
         Ok(answers)
     }
 

@@ -14,7 +14,7 @@ use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand,
 };
 use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
-use pinion_capnp_server::{AnswerRoom, TakenRoom};
+use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
 /// By how much the room of a scan grows with each attempt at least, because its later pairs may be
@@ -80,7 +80,7 @@ impl Frontend {
     pub(super) async fn read_with_room<C: Read>(
         &self,
         mut call: InRegion<C>,
-        room: &AnswerRoom,
+        room: &AnswerBudget,
     ) -> TxnAnswer<C::Answer> {
         let home = self.core.id();
         let deadline = call.header.timeout.map(|timeout| self.core.metrics().arrived() + timeout);
@@ -152,7 +152,7 @@ impl Frontend {
 
 /// Takes spare room for a first attempt. Also returns how large its answer may be. A gateway
 /// raises its limit on answers only when it expects a large one, which is then read only once.
-fn first_room(room: &AnswerRoom, bytes_bound: usize) -> (Option<TakenRoom>, usize) {
+fn first_room(room: &AnswerBudget, bytes_bound: usize) -> (Option<AnswerPermit>, usize) {
     let limit = room.answer_limit().filter(|_| !room.presence().is_memory_short());
     let bytes_expected = limit.unwrap_or(0).min(bytes_bound);
     let take = |bytes: usize| Some((Some(room.try_take_spare(bytes)?), bytes));

@@ -20,7 +20,7 @@ use crate::frontend::Frontend;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Ending, Leadership, Peer, Proposal};
 use pinion_capnp::txn::Header;
-use pinion_capnp_server::TakenRoom;
+use pinion_capnp_server::AnswerPermit;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
@@ -51,7 +51,7 @@ pub(super) enum Started<A> {
         answer: A,
         ending: oneshot::Receiver<Ending>,
         /// The room of the values that were read. The entry has a copy of them.
-        room: Option<TakenRoom>,
+        room: Option<AnswerPermit>,
     },
 }
 

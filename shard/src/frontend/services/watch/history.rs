@@ -12,7 +12,7 @@ use crate::core::{Core, RETRY_AFTER};
 use crate::frontend::Frontend;
 use crate::replica::Peer;
 use futures_util::future::join;
-use pinion_capnp::watch::{LogPlace, Piece, Pieces, Stop};
+use pinion_capnp::watch::{LogPosition, Piece, Pieces, Stop};
 use pinion_runtime::{now, spawn};
 use pinion_types::{Refusal, RegionId, Timestamp};
 use std::rc::Rc;
@@ -55,7 +55,7 @@ impl<'a> History<'a> {
     /// Refuses a piece of another history. `peer` leads its region.
     pub(super) fn check(&self, peer: &Peer, piece: &Piece) -> Result<(), Stop> {
         let applied =
-            |place: &&LogPlace| place.region == peer.id() && place.entry.0 <= peer.applied().0;
+            |place: &&LogPosition| place.region == peer.id() && place.entry.0 <= peer.applied().0;
         if let Some((index, term)) = piece.log.as_ref().filter(applied).map(|place| place.entry)
             && self
                 .frontend

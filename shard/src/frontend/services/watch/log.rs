@@ -17,7 +17,7 @@ use crate::replica::Peer;
 use crate::replica::feed::Tail;
 use crate::replica::storage::raft_entry;
 use bytes::Bytes;
-use pinion_capnp::watch::{Event, EventKind, Keys, LogPlace, Piece, Stop};
+use pinion_capnp::watch::{Event, EventKind, Keys, LogPosition, Piece, Stop};
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_raft::Entry;
 use pinion_txn::record::Version;
@@ -67,12 +67,12 @@ pub(super) fn family_of(keys: Keys) -> ColumnFamily {
 }
 
 /// Whether a peer has applied all that a reader has read of its log, a part of an entry included.
-pub(super) fn has_applied(peer: &Peer, place: &LogPlace) -> bool {
+pub(super) fn has_applied(peer: &Peer, place: &LogPosition) -> bool {
     let last = if place.operations > 0 { place.entry.0.next() } else { place.entry.0 };
     place.region == peer.id() && last <= peer.applied().0
 }
 
-fn place_of(piece: &mut Piece) -> &mut LogPlace {
+fn place_of(piece: &mut Piece) -> &mut LogPosition {
     piece.log.as_mut().expect("only a piece with a place is followed")
 }
 
@@ -82,7 +82,7 @@ impl LogReader<'_> {
         let (peer, place) = (self.peer, place_of(piece));
         if place.region != peer.id() {
             let entry = peer.feed.continuation_of(place).ok_or(Stop::Lost)?;
-            *place = LogPlace::after(entry, peer.id(), &peer.region().start);
+            *place = LogPosition::after(entry, peer.id(), &peer.region().start);
         }
         if has_applied(peer, place) {
             return Ok(());
@@ -145,7 +145,7 @@ impl LogReader<'_> {
     }
 
     /// Looks for a tail on all cores: the region that has left it may have been on any.
-    async fn tail_after(&self, place: &LogPlace) -> Result<Tail, Stop> {
+    async fn tail_after(&self, place: &LogPosition) -> Result<Tail, Stop> {
         for core in [self.frontend.core.id()].into_iter().chain(self.frontend.core.other_cores()) {
             let place = place.clone();
             let find = async move |changes: RegionChanges| changes.merges().tails().find(&place);
@@ -332,7 +332,7 @@ fn divide(piece: &mut Piece, new: &[NewRegion]) -> Vec<Piece> {
         let start = region.start.as_slice().max(&piece.start).to_vec();
         if start < piece.end {
             let mut part = Piece::new(&start, &piece.end, piece.mark);
-            part.log = Some(LogPlace::after(INITIAL_POSITION, region.id, &region.start));
+            part.log = Some(LogPosition::after(INITIAL_POSITION, region.id, &region.start));
             parts.push(part);
             piece.end = start;
         }

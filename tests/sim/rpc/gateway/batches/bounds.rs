@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::support::store::PORT;
-use pinion_capnp::raw::{Each, Progress, RegionOperations};
+use pinion_capnp::raw::{OperationBatch, Progress, RegionOperations};
 use pinion_capnp::{Context, Operation, OperationKind};
 use pinion_engine::batch::WriteBatch;
 use pinion_shard::Measured;
@@ -49,7 +49,7 @@ fn calls_that_leave_the_cheap_route_are_counted_once_by_reason() {
             connection.get(FAMILY, b"b").await.unwrap();
             assert_eq!(detours(store), [("large", 2)]);
 
-            let mut call = Each::batch(RegionOperations::default(), 50 * MS);
+            let mut call = OperationBatch::batch(RegionOperations::default(), 50 * MS);
             let absent = pinion_types::RegionId(region.id.0 + 100);
             let get = Operation { family: FAMILY, key: b"a", kind: OperationKind::Get };
             call.operations.push(Context { region: absent, ..Context::default() }, get);
@@ -67,7 +67,7 @@ fn a_stopping_store_holds_no_part_of_a_list_and_answers_its_tickets() {
             let region = connect(&cluster).await.region(b"a").await.unwrap().region;
             let context =
                 Context { region: region.id, epoch: Some(region.epoch), ..Context::default() };
-            let mut call = Each::batch(RegionOperations::default(), 50 * MS);
+            let mut call = OperationBatch::batch(RegionOperations::default(), 50 * MS);
             call.is_batch = false;
             for kind in [OperationKind::Get, OperationKind::Delete] {
                 call.operations.push(context, Operation { family: FAMILY, key: b"a", kind });

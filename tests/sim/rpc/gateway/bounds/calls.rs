@@ -4,7 +4,7 @@ use super::{Bed, Connection, FAMILY, HEALTHY, Regions};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::ClientError;
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source, Step};
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, ScanKeys};
 use pinion_capnp::watch::{EventKind, Next};
 use pinion_client::{OperationResult, Operations, Results, Scan, Timestamp, WatchFrom, WatchRange};

@@ -8,7 +8,7 @@ use super::{
 };
 use futures_util::future::{join_all, select};
 use futures_util::join;
-use pinion_capnp::txn::hosted::Single;
+use pinion_capnp::txn::server_txn::Single;
 use pinion_capnp::watch::Next;
 use pinion_client::{LeaseId, WatchFrom, WatchRange};
 use pinion_runtime::{now, random_u64, sleep};

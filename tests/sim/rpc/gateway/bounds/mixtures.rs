@@ -9,7 +9,7 @@ use super::{
 use futures_util::future::{Either, join_all, select};
 use futures_util::join;
 use pinion_capnp::txn::ScanKeys;
-use pinion_capnp::txn::hosted::{Begin, Reply, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Source, Step};
 use pinion_capnp::watch::{EventKind, Next};
 use pinion_client::{Changes, OperationResult, Scan, Timestamp, WatchFrom, WatchRange};
 use pinion_runtime::sleep;

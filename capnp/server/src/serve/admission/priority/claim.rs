@@ -7,7 +7,7 @@ use super::bursts::{Burst, Bursts};
 use crate::serve::admission::methods::Hold;
 use crate::serve::work::Task;
 use crate::services::TxnCall;
-use pinion_capnp::txn::{Header, SharedCommand};
+use pinion_capnp::txn::{BatchedCommand, Header};
 use pinion_capnp::{RawCall, RawRequest};
 use pinion_runtime::{Instant, Semaphore, now};
 use pinion_txn::command::{CommitPath, Prewrite};
@@ -127,14 +127,14 @@ fn txn_hold(call: &mut TxnCall, longest: Duration, lockers: &Lockers) -> Option<
         }
         TxnCall::AtomicWrite(call) => (longest, &call.header),
         TxnCall::Get(call) => (longest, &call.header),
-        TxnCall::GetEach(call) => (longest, &call.header),
+        TxnCall::GetBatch(call) => (longest, &call.header),
         TxnCall::LockKeys(call) if call.command.has_locks => return None,
         TxnCall::LockKeys(call) => (longest, &call.header),
         TxnCall::Prewrite(call) => (of_prewrite(&call.command)?, &call.header),
         TxnCall::PrewriteComputed(call) => (of_prewrite(call.command.prewrite())?, &call.header),
-        TxnCall::Commands(call) => {
+        TxnCall::CommandBatch(call) => {
             return call.commands.iter().try_fold(longest, |least, command| {
-                let SharedCommand::Prewrite(call) = command else { return None };
+                let BatchedCommand::Prewrite(call) = command else { return None };
                 Some(least.min(within(of_prewrite(&call.command)?, call.header.timeout)))
             });
         }

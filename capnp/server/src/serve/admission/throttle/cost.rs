@@ -11,7 +11,7 @@ use pinion_capnp::interface::{MESSAGE_WORDS, Message};
 use pinion_capnp::raw::answer::error_of_answer;
 use pinion_capnp::raw::method::RawMethod;
 use pinion_capnp::rpc;
-use pinion_capnp::txn::hosted::wire::Results;
+use pinion_capnp::txn::server_txn::wire::Results;
 use std::time::Duration;
 
 /// The throttle charges a call, and decides how long it may wait, by these facts.

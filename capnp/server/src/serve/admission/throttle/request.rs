@@ -1,8 +1,8 @@
 //! A call of a limited user, and how long it may wait.
 
 use super::cost::{Cost, Kind};
-use crate::hosted::{Progress, Stage, Transaction};
 use crate::serve::exports::Target;
+use crate::server_txn::{Progress, Stage, Transaction};
 use pinion_capnp::Refusal;
 use pinion_runtime::Instant;
 use std::rc::Rc;

@@ -5,7 +5,7 @@ use crate::error::ShardError;
 use crate::frontend::Frontend;
 use crate::frontend::services::watch::{Events, version_event};
 use crate::replica::{Leadership, Peer};
-use pinion_capnp::watch::{CatchUp, LogPlace, Piece};
+use pinion_capnp::watch::{CatchUp, LogPosition, Piece};
 use pinion_txn::record::Version;
 use pinion_txn::{Cursor as _, DamagedRecord, Key, Reader as _};
 use pinion_types::{ColumnFamily, LockInfo, Timestamp, TxnRefusal};
@@ -15,7 +15,7 @@ use std::rc::Rc;
 pub(in crate::frontend::services) struct Mark {
     pub(in crate::frontend::services) ts: Timestamp,
     /// All commits up to `ts` are in the log up to here.
-    pub(in crate::frontend::services) place: LogPlace,
+    pub(in crate::frontend::services) place: LogPosition,
     /// The lock that holds the mark back, if it has expired.
     pub(in crate::frontend::services) expired_lock: Option<LockInfo>,
     leadership: Rc<Leadership>,

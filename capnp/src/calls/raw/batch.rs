@@ -93,7 +93,7 @@ impl RegionOperations {
 
 /// Operations for regions that one core leads. They form parts, which end independently.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Each {
+pub struct OperationBatch {
     /// The operations. Only the region and the epoch's version of each context are sent.
     pub operations: RegionOperations,
     /// Whether adjacent operations with the same context are one part. Otherwise each is a part.
@@ -102,7 +102,7 @@ pub struct Each {
     pub patience: Duration,
 }
 
-impl Each {
+impl OperationBatch {
     /// Operations of one call at most. The store runs them without letting other calls run.
     pub const COUNT_MAX: usize = 1024;
     /// Bytes that a client puts into a shared call at most. A larger call would save nothing.
@@ -119,9 +119,9 @@ impl Each {
     }
 }
 
-impl Call for Each {
+impl Call for OperationBatch {
     type Params = schema::raw_each_request::Owned;
-    type Answer = EachAnswer;
+    type Answer = OperationBatchAnswer;
 
     fn write(&self, mut params: schema::raw_each_request::Builder<'_>) {
         params.set_is_batch(self.is_batch);
@@ -188,7 +188,7 @@ impl Call for Each {
     }
 }
 
-/// How far the store got with an operation of [`Each`].
+/// How far the store got with an operation of [`OperationBatch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// Its part has changed nothing, and needs a call of its own.
@@ -199,24 +199,24 @@ pub enum Progress {
     Finished,
 }
 
-/// The answer to [`Each`]. Both lists have one item for each operation.
+/// The answer to [`OperationBatch`]. Both lists have one item for each operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct EachAnswer {
+pub struct OperationBatchAnswer {
     /// How far each operation got.
     pub progress: Vec<Progress>,
     /// The results. Only those of finished operations have a meaning.
     pub results: Results,
 }
 
-impl EachAnswer {
+impl OperationBatchAnswer {
     /// An answer that skips `count` operations. Their results are `Done` until they are set.
     pub fn skipped(count: usize) -> Self {
         Self { progress: vec![Progress::Skipped; count], results: Results::done(count) }
     }
 }
 
-impl Answer for EachAnswer {
+impl Answer for OperationBatchAnswer {
     type Results = schema::raw_each_answer::Owned;
 
     fn write(&self, results: schema::raw_each_answer::Builder<'_>) {
@@ -247,7 +247,7 @@ impl Answer for EachAnswer {
             schema::raw_each_answer::Results(list) => list?,
             schema::raw_each_answer::Error(error) => return Ok(Err(read_error(error?)?)),
         };
-        check_length("the number of results", list.len(), list_length(Each::COUNT_MAX))?;
+        check_length("the number of results", list.len(), list_length(OperationBatch::COUNT_MAX))?;
         let mut progress = vec![Progress::Finished; list.len() as usize];
         let mut results = Results::done(progress.len());
         for (index, entry) in list.iter().enumerate() {

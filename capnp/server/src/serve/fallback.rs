@@ -3,7 +3,7 @@
 /// Why a call has left the cheap route. The metrics count each reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Detour {
+pub enum FallbackReason {
     /// The connection's admission holds or refuses the call, or limits its answer.
     Admission,
     /// The core has no room for another call, or its disk is full.
@@ -28,7 +28,7 @@ pub enum Detour {
     TxnRead,
 }
 
-impl Detour {
+impl FallbackReason {
     /// All reasons in their order, each with its label.
     pub const ALL: [(Self, &str); 11] = [
         (Self::Admission, "admission"),

@@ -1,6 +1,6 @@
 //! How far a hosted transaction has come. That decides how a user's limit treats its next step.
 
-use pinion_capnp::txn::hosted::Step;
+use pinion_capnp::txn::server_txn::Step;
 use pinion_runtime::Instant;
 use std::cell::Cell;
 use std::time::Duration;

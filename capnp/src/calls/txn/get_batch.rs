@@ -2,7 +2,7 @@
 
 use super::answer::{Found, Payload};
 use super::error::{read_txn_error, write_txn_error};
-use super::in_region::{Header, InRegion, Place, TxnCommand};
+use super::in_region::{Header, InRegion, RegionLocator, TxnCommand};
 use super::parts::check_key;
 use super::read_list;
 use crate::convert::{DecodeError, list_length};
@@ -49,8 +49,8 @@ impl TxnCommand for KeysAt {
         InRegion::with_header(params.get_header()?, Self(gets))
     }
 
-    fn place(&self) -> Option<Place> {
-        self.0.first().map(|(key, _)| Place::of(key))
+    fn locator(&self) -> Option<RegionLocator> {
+        self.0.first().map(|(key, _)| RegionLocator::of(key))
     }
 
     fn words(&self) -> usize {

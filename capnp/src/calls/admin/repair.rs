@@ -10,7 +10,7 @@ use capnp::struct_list;
 use pinion_types::{LogIndex, RegionId, StoreId};
 use std::ops::Range;
 
-pub use schema::mend_request::Step as MendStep;
+pub use schema::mend_request::Step as RepairStep;
 
 /// Stored keys in their order, with their stored values.
 pub type StoredPairs = Vec<(Vec<u8>, Vec<u8>)>;
@@ -18,7 +18,7 @@ pub type StoredPairs = Vec<(Vec<u8>, Vec<u8>)>;
 /// One step for one replica. The schema describes the fields that each step uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Mend {
+pub struct RepairRequest {
     /// The cluster's id.
     pub cluster: u64,
     /// The store that is asked.
@@ -26,7 +26,7 @@ pub struct Mend {
     /// The region.
     pub region: RegionId,
     /// The step that the store takes.
-    pub step: MendStep,
+    pub step: RepairStep,
     /// The token of the answer to `Begin`.
     pub token: u64,
     /// Keys of one family, each as the family's byte and the stored key.
@@ -42,7 +42,7 @@ pub struct Mend {
 /// The answer to a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Mended {
+pub struct RepairAnswer {
     /// The damage of the replica's tables.
     pub damage: Vec<TableDamage>,
     /// Names the replacements of the damaged tables.
@@ -69,21 +69,21 @@ pub struct TableDamage {
     pub offset: u64,
     /// What is wrong, for people.
     pub what: String,
-    /// The keys that the part may have had, as in [`Mend::keys`]. It may be empty.
+    /// The keys that the part may have had, as in [`RepairRequest::keys`]. It may be empty.
     pub keys: Range<Vec<u8>>,
 }
 
-impl Mend {
+impl RepairRequest {
     /// A step without keys.
-    pub fn new(cluster: u64, to: StoreId, region: RegionId, step: MendStep) -> Self {
+    pub fn new(cluster: u64, to: StoreId, region: RegionId, step: RepairStep) -> Self {
         let (token, keys, is_lost, applied, pairs) = Default::default();
         Self { cluster, to, region, step, token, keys, is_lost, applied, pairs }
     }
 }
 
-impl Call for Mend {
+impl Call for RepairRequest {
     type Params = schema::mend_request::Owned;
-    type Answer = Mended;
+    type Answer = RepairAnswer;
 
     fn write(&self, mut params: schema::mend_request::Builder<'_>) {
         params.set_cluster_id(self.cluster);
@@ -116,7 +116,7 @@ impl Call for Mend {
     }
 }
 
-impl Answer for Mended {
+impl Answer for RepairAnswer {
     type Results = schema::mend_answer::Owned;
 
     fn write(&self, results: schema::mend_answer::Builder<'_>) {

@@ -7,7 +7,7 @@ pub use progress::Progress;
 pub(crate) use progress::Stage;
 
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::txn::hosted::{Answer, Begin, Single, Step};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Single, Step};
 use pinion_security::Rights;
 use pinion_types::{Refusal, Timestamp};
 use std::rc::Rc;

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::calls::txn::answer::Payload;
 use crate::calls::txn::error::{read_failure, write_failure};
-use crate::calls::txn::hosted::{Answer, Reply, Reservation, is_retryable};
+use crate::calls::txn::server_txn::{Answer, Reply, Reservation, is_retryable};
 use crate::calls::txn::{Failure, Found, Leases, TxnPage};
 use crate::connection::rpc;
 use crate::convert::{DecodeError, sight};

@@ -126,7 +126,7 @@ pub enum Single {
     /// A call about leases. The connection sets its user.
     Lease(LeaseCall),
     /// Stands in the line for a lock. The connection sets its user.
-    Line(Box<QueueCall>),
+    LockQueue(Box<QueueCall>),
     /// The first read of a transaction, which reserves its timestamp. The options have no timeout.
     FirstGet(Vec<Key>, Begin),
     /// Commits such a transaction.

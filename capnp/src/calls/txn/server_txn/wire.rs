@@ -305,7 +305,7 @@ impl Single {
                 let call: lease_request::Reader<'_> = params.get_as()?;
                 let timeout = Header::read(call.get_header()?)?.timeout;
                 match call.has_line() {
-                    true => (Self::Line(Box::new(QueueCall::read(call, limits)?)), timeout),
+                    true => (Self::LockQueue(Box::new(QueueCall::read(call, limits)?)), timeout),
                     false => (Self::Lease(LeaseCall::read(call, limits)?), timeout),
                 }
             }
@@ -337,7 +337,7 @@ impl Single {
             Self::Outcome(..) => (OUTCOME, 0),
             Self::Reserve => (RESERVE, 0),
             Self::Lease(call) => (LEASE, call.words()),
-            Self::Line(call) => (LEASE, call.words()),
+            Self::LockQueue(call) => (LEASE, call.words()),
         }
     }
 
@@ -394,7 +394,7 @@ impl Single {
                 header.write(params.init_as::<txn::reserve_params::Builder<'_>>().init_header());
             }
             Self::Lease(call) => write_lease(&call, &header, params.init_as()),
-            Self::Line(call) => write_lease(&*call, &header, params.init_as()),
+            Self::LockQueue(call) => write_lease(&*call, &header, params.init_as()),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use super::connection::{Pending, Reply, Target, read_capability};
 use super::{Client, ClientError, answer, capability};
-use crate::calls::txn::hosted::wire::{BEGIN, Results, TRANSACTION, TXN};
-use crate::calls::txn::hosted::{Answer, Begin, Single, Step};
+use crate::calls::txn::server_txn::wire::{BEGIN, Results, TRANSACTION, TXN};
+use crate::calls::txn::server_txn::{Answer, Begin, Single, Step};
 use crate::connection::methods::{PINION, PINION_HOST};
 use crate::interface::MESSAGE_WORDS;
 use capnp_rpc::rpc_capnp::payload;

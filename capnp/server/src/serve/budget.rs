@@ -5,7 +5,7 @@
 //! once. So a caller takes room before it fetches a large answer. A core bounds its reads from disk
 //! in the same way.
 
-use super::unsent::KeptRoom;
+use super::unsent::KeptPermit;
 use super::{Presence, Tickets};
 use pinion_capnp::Refusal;
 use pinion_types::Oversized;
@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Waker};
 
 /// Room for the answers that other cores send a connection. Clones share it.
 #[derive(Clone, Debug)]
-pub struct AnswerRoom(Rc<Inner>, AnswerLimit);
+pub struct AnswerBudget(Rc<Inner>, AnswerLimit);
 
 /// Bytes of the answer to one call at most, if its caller has set a limit.
 type AnswerLimit = Option<std::num::NonZeroU32>;
@@ -42,12 +42,12 @@ struct Inner {
     /// The limit for the calls that start from now on.
     next_limit: Cell<AnswerLimit>,
     /// The room of the answer that a call has just returned.
-    kept: RefCell<Option<KeptRoom>>,
+    kept: RefCell<Option<KeptPermit>>,
     /// The forwarder's state for the connection.
     caller: OnceCell<Rc<dyn Any>>,
 }
 
-impl AnswerRoom {
+impl AnswerBudget {
     /// Room for `bytes_max` bytes. One answer always has room.
     pub fn new(bytes_max: usize) -> Self {
         Self(
@@ -82,14 +82,14 @@ impl AnswerRoom {
 
     /// Waits until there is room for `bytes` more bytes, and takes it until the returned value is
     /// dropped. Callers get it in the order in which they came.
-    pub async fn take(&self, bytes: usize) -> TakenRoom {
+    pub async fn take(&self, bytes: usize) -> AnswerPermit {
         let place = Place { room: self, number: self.0.next.replace(self.0.next.get() + 1) };
         poll_fn(|context| place.poll(bytes, true, context)).await
     }
 
     /// The same for an answer that waits for nothing but room. Such answers also keep to the
     /// connection's allowance. Others do not, since one that is stuck would hold up all.
-    pub async fn take_for_ready(&self, bytes: usize) -> TakenRoom {
+    pub async fn take_for_ready(&self, bytes: usize) -> AnswerPermit {
         let Inner { next, ready, ready_max, .. } = &*self.0;
         let place = Place { room: self, number: next.replace(next.get() + 1) };
         let is_allowed = || ready.get() == 0 || ready.get() + bytes <= ready_max.get();
@@ -101,13 +101,13 @@ impl AnswerRoom {
 
     /// Takes room for an answer of at most `bytes` bytes, if it is there and nobody waits for it.
     /// Most answers are much smaller, so the connection is not charged for it.
-    pub fn try_take(&self, bytes: usize) -> Option<TakenRoom> {
+    pub fn try_take(&self, bytes: usize) -> Option<AnswerPermit> {
         (self.0.waiting.borrow().is_empty() && self.fits(bytes)).then(|| self.taken(bytes, 0))
     }
 
     /// The same for a call that may wait long. It uses only spare room, and answers that are ready
     /// do not wait for it.
-    pub fn try_take_spare(&self, bytes: usize) -> Option<TakenRoom> {
+    pub fn try_take_spare(&self, bytes: usize) -> Option<AnswerPermit> {
         let Inner { waiting, estimated, taken, max, .. } = &*self.0;
         let used = taken.get() + estimated.get();
         if !waiting.borrow().is_empty() || (used > 0 && used + bytes > *max) {
@@ -121,7 +121,7 @@ impl AnswerRoom {
 
     /// Charges the connection for the part of an answer that a call has collected. This takes no
     /// room, because the call may need that for the other parts.
-    pub fn charge(&self, bytes: usize) -> TakenRoom {
+    pub fn charge(&self, bytes: usize) -> AnswerPermit {
         self.taken(0, bytes)
     }
 
@@ -159,7 +159,7 @@ impl AnswerRoom {
     /// Keeps `room` until the socket has taken the answer that the call returns in this poll. The
     /// connection is not charged for so many `bytes` meanwhile.
     pub fn keep_until_sent(&self, bytes: usize, room: Box<dyn Any>) {
-        self.0.kept.replace(Some(KeptRoom { bytes, _room: room }));
+        self.0.kept.replace(Some(KeptPermit { bytes, _room: room }));
     }
 
     /// The forwarder's state for this connection. It must not hold the room.
@@ -189,7 +189,7 @@ impl AnswerRoom {
     }
 
     #[inline]
-    pub(super) fn take_kept(&self) -> Option<KeptRoom> {
+    pub(super) fn take_kept(&self) -> Option<KeptPermit> {
         self.0.kept.take()
     }
 
@@ -208,10 +208,10 @@ impl AnswerRoom {
         taken == 0 || taken.saturating_add(bytes) <= self.0.max
     }
 
-    fn taken(&self, bytes: usize, known: usize) -> TakenRoom {
+    fn taken(&self, bytes: usize, known: usize) -> AnswerPermit {
         self.0.taken.set(self.0.taken.get() + bytes);
         self.0.known.set(self.bytes() + known);
-        TakenRoom { room: self.clone(), bytes, known, ready: 0, estimated: 0 }
+        AnswerPermit { room: self.clone(), bytes, known, ready: 0, estimated: 0 }
     }
 
     /// Wakes the caller that has waited longest.
@@ -224,12 +224,12 @@ impl AnswerRoom {
 
 /// A caller's place among those that wait, until it is dropped.
 struct Place<'a> {
-    room: &'a AnswerRoom,
+    room: &'a AnswerBudget,
     number: u64,
 }
 
 impl Place<'_> {
-    fn poll(&self, bytes: usize, is_allowed: bool, context: &Context<'_>) -> Poll<TakenRoom> {
+    fn poll(&self, bytes: usize, is_allowed: bool, context: &Context<'_>) -> Poll<AnswerPermit> {
         let mut waiting = self.room.0.waiting.borrow_mut();
         let is_first = waiting.front().is_none_or(|(first, _)| *first == self.number);
         if is_first && is_allowed && self.room.fits(bytes) {
@@ -253,27 +253,27 @@ impl Drop for Place<'_> {
 
 /// Room for an answer, until it is dropped.
 #[derive(Debug)]
-pub struct TakenRoom {
-    room: AnswerRoom,
+pub struct AnswerPermit {
+    room: AnswerBudget,
     bytes: usize,
     known: usize,
     ready: usize,
     estimated: usize,
 }
 
-impl TakenRoom {
+impl AnswerPermit {
     /// Takes `bytes` of room in place of an estimate, without waiting: they are in memory already.
     pub fn resize(&mut self, bytes: usize) {
         *self = self.room.taken(bytes, bytes);
     }
 
     /// The room that this is a part of.
-    pub fn room(&self) -> &AnswerRoom {
+    pub fn budget(&self) -> &AnswerBudget {
         &self.room
     }
 }
 
-impl Drop for TakenRoom {
+impl Drop for AnswerPermit {
     fn drop(&mut self) {
         self.room.0.taken.set(self.room.0.taken.get() - self.bytes);
         self.room.0.known.set(self.room.bytes() - self.known);
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn only_answers_that_are_ready_share_the_allowance() {
-        let room = AnswerRoom::new(100);
+        let room = AnswerBudget::new(100);
         room.set_ready_max(10);
         let _stuck = room.take(10).now_or_never().unwrap();
         let ready = room.take_for_ready(20).now_or_never().unwrap();
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn answers_wait_for_room_and_a_single_one_never_does() {
-        let room = AnswerRoom::new(10);
+        let room = AnswerBudget::new(10);
         let large = room.take(100).now_or_never().unwrap();
         assert!(room.take(1).now_or_never().is_none());
         drop(large);
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn calls_that_wait_with_spare_room_hold_up_no_answer() {
-        let room = AnswerRoom::new(10);
+        let room = AnswerBudget::new(10);
         let stuck = room.try_take_spare(10).unwrap();
         assert!(room.try_take_spare(1).is_none());
         assert!(room.take(100).now_or_never().is_some());
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn who_waits_for_much_is_not_passed_by() {
-        let room = AnswerRoom::new(10);
+        let room = AnswerBudget::new(10);
         let small = room.try_take(1).unwrap();
         let mut much = Box::pin(room.take(10));
         assert!((&mut much).now_or_never().is_none());

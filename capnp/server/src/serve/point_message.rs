@@ -11,7 +11,7 @@ use pinion_capnp::limits::{KEY_BYTES_MAX, RequestLimits};
 use pinion_capnp::methods::RAW;
 use pinion_capnp::raw::method::RawMethod;
 use pinion_capnp::raw::request::ttl;
-use pinion_capnp::txn::hosted::wire::{TXN, TXN_GET};
+use pinion_capnp::txn::server_txn::wire::{TXN, TXN_GET};
 use pinion_capnp::{Operation, OperationKind};
 
 /// The tag of a call in a `Message`.
@@ -149,7 +149,7 @@ mod tests {
     use capnp_rpc::rpc_capnp::{call, message, message_target};
     use pinion_capnp::Context;
     use pinion_capnp::generated::raw_capnp::{get_request, put_request};
-    use pinion_capnp::raw::request::read_plain;
+    use pinion_capnp::raw::request::read_point_request;
 
     fn limits() -> RequestLimits {
         RequestLimits { key_bytes_max: 39, value_bytes_max: 19, ..RequestLimits::default() }
@@ -198,7 +198,7 @@ mod tests {
         };
         let params = call.get_params().unwrap().get_content();
         let (operation, context, timeout_ms) =
-            read_plain(method, params, &limits()).unwrap().unwrap();
+            read_point_request(method, params, &limits()).unwrap().unwrap();
         assert_eq!(context, Context::default());
         assert_eq!(read(bytes), Some((call.get_question_id(), export, (operation, timeout_ms))));
     }

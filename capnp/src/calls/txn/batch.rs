@@ -19,14 +19,14 @@ const RESULT_WORDS: usize = 8;
 /// A command that may share a call with others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum SharedCommand {
+pub enum BatchedCommand {
     /// Locks keys of a region.
     Prewrite(Prewrite),
     /// Commits or rolls back a transaction's locks in a region.
     ResolveLock(ResolveLock),
 }
 
-impl SharedCommand {
+impl BatchedCommand {
     /// Words that the command takes in a message, roughly.
     pub(crate) fn words(&self) -> usize {
         let Self::Prewrite(call) = self else { return COMMAND_WORDS };
@@ -43,24 +43,24 @@ impl SharedCommand {
 /// Commands that run concurrently and end independently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Commands {
+pub struct CommandBatch {
     /// The commands, each with its own header.
-    pub commands: Vec<SharedCommand>,
+    pub commands: Vec<BatchedCommand>,
     /// How long finished commands wait for the others.
     pub patience: Duration,
 }
 
-impl Commands {
+impl CommandBatch {
     /// Commands of one call at most.
     pub const COUNT_MAX: usize = 64;
 
     /// A call with these commands.
-    pub fn new(commands: Vec<SharedCommand>, patience: Duration) -> Self {
+    pub fn new(commands: Vec<BatchedCommand>, patience: Duration) -> Self {
         Self { commands, patience }
     }
 }
 
-impl Call for Commands {
+impl Call for CommandBatch {
     type Params = schema::each_request::Owned;
     type Answer = Vec<CommandResult>;
 
@@ -70,8 +70,8 @@ impl Call for Commands {
         for (index, command) in (0..).zip(&self.commands) {
             let entry = list.reborrow().get(index);
             match command {
-                SharedCommand::Prewrite(call) => call.write(entry.init_prewrite()),
-                SharedCommand::ResolveLock(call) => call.write(entry.init_resolve_lock()),
+                BatchedCommand::Prewrite(call) => call.write(entry.init_prewrite()),
+                BatchedCommand::ResolveLock(call) => call.write(entry.init_resolve_lock()),
             }
         }
     }
@@ -82,10 +82,10 @@ impl Call for Commands {
     ) -> Result<Self, DecodeError> {
         let read = |entry: schema::command::Reader<'_>| match entry.which()? {
             schema::command::Prewrite(call) => {
-                Call::read(call?, limits).map(SharedCommand::Prewrite)
+                Call::read(call?, limits).map(BatchedCommand::Prewrite)
             }
             schema::command::ResolveLock(call) => {
-                Call::read(call?, limits).map(SharedCommand::ResolveLock)
+                Call::read(call?, limits).map(BatchedCommand::ResolveLock)
             }
         };
         let list = params.get_commands()?;
@@ -95,11 +95,11 @@ impl Call for Commands {
     }
 
     fn words(&self) -> usize {
-        self.commands.iter().map(SharedCommand::words).sum()
+        self.commands.iter().map(BatchedCommand::words).sum()
     }
 }
 
-/// The result of a [`SharedCommand`].
+/// The result of a [`BatchedCommand`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommandResult {
@@ -170,7 +170,7 @@ impl Answer for Vec<CommandResult> {
             schema::each_answer::Error(error) => return Ok(Err(read_error(error?)?)),
         };
         let read = |entry| Ok(CommandResult::read(entry)?.unwrap_or_else(CommandResult::Refused));
-        read_list("the number of results", list.len(), Commands::COUNT_MAX, list.iter(), read)
+        read_list("the number of results", list.len(), CommandBatch::COUNT_MAX, list.iter(), read)
             .map(Ok)
     }
 

@@ -6,14 +6,16 @@ use super::admission::permits;
 use super::exports::{Exports, grant_message};
 use super::page_answer::PageAnswer;
 use super::work::{Answered, Task};
-use crate::hosted::{Host, Promise, Transaction};
+use crate::server_txn::{Host, Promise, Transaction};
 use capnp::any_pointer::Reader;
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::FutureExt as _;
 use pinion_capnp::convert::DecodeError;
 use pinion_capnp::interface::Message;
-use pinion_capnp::txn::hosted::wire::{COMMIT, LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE};
-use pinion_capnp::txn::hosted::{Answer, Begin, Single, Step, TRANSACTIONS_MAX};
+use pinion_capnp::txn::server_txn::wire::{
+    COMMIT, LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE,
+};
+use pinion_capnp::txn::server_txn::{Answer, Begin, Single, Step, TRANSACTIONS_MAX};
 use pinion_capnp::{RequestLimits, rpc};
 use pinion_txn::lease::LeaseCall;
 use std::time::Duration;
@@ -39,7 +41,7 @@ pub(super) fn begin(
     let (transaction, begun) = host.begin(options, guard.rights());
     let grant = exports.open_transaction(question, transaction);
     let answered = move |_| Answered::Message(grant_message(question, grant));
-    Ok(Task::Hosted(Box::pin(begun.map(answered))))
+    Ok(Task::ServerTxn(Box::pin(begun.map(answered))))
 }
 
 pub(super) fn single(
@@ -68,7 +70,7 @@ pub(super) fn start(
     guard.check_keys(question, |keys| permits::single(keys, &call))?;
     if let Single::AtomicLeased(_, user) | Single::Lease(LeaseCall { user, .. }) = &mut call {
         *user = guard.user();
-    } else if let Single::Line(line) = &mut call {
+    } else if let Single::LockQueue(line) = &mut call {
         line.user = guard.user();
     } else if let Single::Commit(commit) = &mut call
         && let Step::EditLeased(_, user) = &mut commit.write
@@ -110,7 +112,7 @@ fn task(question: u32, results: Results, promise: Promise) -> Task {
             Some(page) => Answered::Page(Box::new(page)),
             None => Answered::Message(results.write(question, &answer)),
         };
-    Task::Hosted(Box::pin(promise.map(answered)))
+    Task::ServerTxn(Box::pin(promise.map(answered)))
 }
 
 fn refuse(question: u32, results: Results, error: DecodeError) -> Message {

@@ -2,8 +2,8 @@
 
 use super::{LIST, PlainCall, Struct, bytes_at, follow};
 use pinion_capnp::limits::{KEY_BYTES_MAX, RequestLimits};
-use pinion_capnp::txn::hosted::wire::{TXN, TXN_GET};
-use pinion_capnp::txn::hosted::{Single, Source};
+use pinion_capnp::txn::server_txn::wire::{TXN, TXN_GET};
+use pinion_capnp::txn::server_txn::{Single, Source};
 use pinion_txn::Key;
 use pinion_types::Timestamp;
 use std::time::Duration;

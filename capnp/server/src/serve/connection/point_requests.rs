@@ -1,7 +1,7 @@
 //! A connection's use of the core's queue of plain calls. It is on the hot path.
 
 use super::{Answered, Connection, Rule, Task};
-use crate::serve::Detour;
+use crate::serve::FallbackReason;
 use crate::serve::inbox::Returned;
 use crate::serve::queue::WRITE_BYTES_MAX;
 use futures_util::io::{AsyncRead, AsyncWrite};
@@ -26,18 +26,18 @@ where
         question: u32,
         (operation, context, timeout_ms): (Operation<'_>, pinion_capnp::Context, u32),
         now: Instant,
-    ) -> Result<(), Detour> {
+    ) -> Result<(), FallbackReason> {
         if !matches!(operation.kind, OperationKind::Get) {
             if operation.size_bytes() > WRITE_BYTES_MAX {
-                return Err(Detour::Large);
+                return Err(FallbackReason::Large);
             }
             if self.has_unpolled_write {
-                return Err(Detour::Order);
+                return Err(FallbackReason::Order);
             }
             self.cork.is_reading = false;
         } else if self.room.limits_later_answers() {
             // The queue does not keep a call's limit.
-            return Err(Detour::Admission);
+            return Err(FallbackReason::Admission);
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
         let is_first = !self.plain.has_queued();
@@ -45,7 +45,7 @@ where
             || !self.admission.guard().admits_plain(operation)
             || !self.plain.push(question, (context, operation), deadline)
         {
-            return Err(Detour::Admission);
+            return Err(FallbackReason::Admission);
         }
         if is_first {
             self.membership.called(self.watch.received);
@@ -94,7 +94,7 @@ where
             match outcome {
                 Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
                 Returned::Call(request, why) => {
-                    self.plain.count_detour(why);
+                    self.plain.count_fallback(why);
                     let bytes = request_words(&request) * 8;
                     let task = Task::Raw { method, request };
                     self.start_counted(question, bytes, Rule::of_raw(method), task);
