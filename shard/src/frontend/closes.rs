@@ -23,7 +23,7 @@ const DETAIL_BYTES_MAX: usize = 256;
 
 /// Why a core has closed a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum CloseReason {
     Administrator,
     Descriptors,
     Handshake,
@@ -41,7 +41,7 @@ pub(crate) enum Reason {
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Remote {
+pub(crate) enum RemoteEnd {
     /// The address is unknown if the socket failed before it was asked.
     Socket(Option<SocketAddr>),
     /// The core's connection to itself.
@@ -51,12 +51,12 @@ pub(crate) enum Remote {
 /// The closes of one core.
 #[derive(Default)]
 pub(crate) struct Closes {
-    tallies: [Rc<Tally>; Reason::ALL.len()],
+    counters: [Rc<CloseCounter>; CloseReason::ALL.len()],
 }
 
 /// The closes for one reason.
 #[derive(Default)]
-struct Tally {
+struct CloseCounter {
     total: Cell<u64>,
     period_end: Cell<Instant>,
     /// Lines of this period.
@@ -65,7 +65,7 @@ struct Tally {
     left_out: Cell<u64>,
 }
 
-impl Reason {
+impl CloseReason {
     /// The labels of the metric, in the order of the variants.
     const ALL: [(Self, &str); 13] = [
         (Self::Administrator, "administrator"),
@@ -120,13 +120,13 @@ impl Reason {
     }
 }
 
-impl Remote {
+impl RemoteEnd {
     pub(crate) fn of(socket: &TcpStream) -> Self {
         Self::Socket(socket.peer_addr().ok())
     }
 }
 
-impl fmt::Display for Remote {
+impl fmt::Display for RemoteEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket(Some(address)) => address.fmt(f),
@@ -138,9 +138,9 @@ impl fmt::Display for Remote {
 
 impl Closes {
     /// Notes that a connection that was served has ended with an error.
-    pub(crate) fn note_end(&self, remote: Remote, error: &ConnectionError, is_stopping: bool) {
-        match Reason::of(error, is_stopping) {
-            Some(reason @ Reason::SessionEnded) => {
+    pub(crate) fn note_end(&self, remote: RemoteEnd, error: &ConnectionError, is_stopping: bool) {
+        match CloseReason::of(error, is_stopping) {
+            Some(reason @ CloseReason::SessionEnded) => {
                 self.note(remote, reason, &"its rights have changed, or its identity has expired");
             }
             Some(reason) => self.note(remote, reason, error),
@@ -149,27 +149,30 @@ impl Closes {
     }
 
     /// Counts a close, and logs it if the budget allows.
-    pub(crate) fn note(&self, remote: Remote, reason: Reason, detail: &dyn fmt::Display) {
-        let tally = &self.tallies[reason as usize];
-        tally.total.update(|total| total + 1);
+    pub(crate) fn note(&self, remote: RemoteEnd, reason: CloseReason, detail: &dyn fmt::Display) {
+        let counter = &self.counters[reason as usize];
+        counter.total.update(|total| total + 1);
         let (level, name) = (reason.level(), reason.name());
         if !log::log_enabled!(level) {
             return;
         }
-        if tally.take_line() {
+        if counter.take_line() {
             log::log!(level, "closed the connection from {remote} ({name}): {}", printable(detail));
-        } else if tally.left_out.replace(tally.left_out.get() + 1) == 0 {
-            spawn(tally.clone().report_left_out(reason));
+        } else if counter.left_out.replace(counter.left_out.get() + 1) == 0 {
+            spawn(counter.clone().report_left_out(reason));
         }
     }
 
     /// The label of each reason, and the number of closes for it since the start.
     pub(crate) fn totals(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        Reason::ALL.iter().zip(&self.tallies).map(|((_, name), tally)| (*name, tally.total.get()))
+        CloseReason::ALL
+            .iter()
+            .zip(&self.counters)
+            .map(|((_, name), counter)| (*name, counter.total.get()))
     }
 }
 
-impl Tally {
+impl CloseCounter {
     /// Takes a line from the period's budget, if one is left.
     fn take_line(&self) -> bool {
         let now = now();
@@ -182,7 +185,7 @@ impl Tally {
         has_line
     }
 
-    async fn report_left_out(self: Rc<Self>, reason: Reason) {
+    async fn report_left_out(self: Rc<Self>, reason: CloseReason) {
         sleep(self.period_end.get().since(now())).await;
         log::log!(
             reason.level(),
@@ -239,25 +242,25 @@ mod tests {
             simulation.block_on(async move {
                 for (error, label) in cases {
                     let closes = Closes::default();
-                    closes.note_end(Remote::Pipe, &error, false);
+                    closes.note_end(RemoteEnd::Pipe, &error, false);
                     let counted: Vec<_> = closes.totals().filter(|(_, total)| *total > 0).collect();
                     assert_eq!(counted, label.map(|label| (label, 1)).as_slice(), "{error}");
                 }
             });
         });
-        assert_eq!(Reason::of(&ConnectionError::Stopping, true), None);
-        assert!(Reason::ALL.iter().all(|(reason, name)| reason.name() == *name));
+        assert_eq!(CloseReason::of(&ConnectionError::Stopping, true), None);
+        assert!(CloseReason::ALL.iter().all(|(reason, name)| reason.name() == *name));
     }
 
     #[test]
     fn each_period_has_a_new_budget() {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
-                let tally = Tally::default();
+                let counter = CloseCounter::default();
                 for _ in 0..3 {
-                    assert_eq!((0..100).filter(|_| tally.take_line()).count() as u64, LINES_MAX);
+                    assert_eq!((0..100).filter(|_| counter.take_line()).count() as u64, LINES_MAX);
                     sleep(PERIOD / 2).await;
-                    assert!(!tally.take_line());
+                    assert!(!counter.take_line());
                     sleep(PERIOD / 2).await;
                 }
             });

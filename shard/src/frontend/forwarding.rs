@@ -24,7 +24,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// A forwarded call in progress, until this is dropped. A core that stops waits for it.
-pub(crate) struct Permit {
+pub(crate) struct ForwardPermit {
     /// Among all forwarded calls, and among those of its class.
     admitted: Admitted,
     in_class: Admitted,
@@ -40,7 +40,7 @@ pub(crate) enum WaitsFor {
     /// The leader of its first key, if that is known.
     Leader(Option<StoreId>),
     /// Room for its answer.
-    Room,
+    Budget,
     /// Other calls may wait for this one: it keeps a lease, or its transaction has locks. It may
     /// exceed the bound further than they do.
     Urgent,
@@ -53,7 +53,7 @@ fn bound_times(class: &Admission, is_urgent: bool) -> usize {
     1 + usize::from(class.is_below_half()) + usize::from(is_urgent)
 }
 
-impl Permit {
+impl ForwardPermit {
     /// Admits a call that [`count`] or [`count_listed`] counts.
     pub(crate) fn new(
         frontend: &Frontend,
@@ -99,7 +99,7 @@ impl Permit {
 }
 
 /// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.
-pub(crate) fn admit(frontend: &Frontend, bytes: usize) -> Result<Permit, Refusal> {
+pub(crate) fn admit(frontend: &Frontend, bytes: usize) -> Result<ForwardPermit, Refusal> {
     admit_step(frontend, bytes, false)
 }
 
@@ -109,9 +109,9 @@ pub(crate) fn admit_step(
     frontend: &Frontend,
     bytes: usize,
     has_locks: bool,
-) -> Result<Permit, Refusal> {
+) -> Result<ForwardPermit, Refusal> {
     let waits_for = if has_locks { WaitsFor::Urgent } else { WaitsFor::Other };
-    Permit::new(frontend, bytes, waits_for).inspect(|_| count(frontend))
+    ForwardPermit::new(frontend, bytes, waits_for).inspect(|_| count(frontend))
 }
 
 /// Counts a forwarded call.

@@ -19,7 +19,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a single transactional call may take. A write keeps its permit beyond its connection.
 pub(crate) const CALL_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 /// The answer to a call that has found no way to its leader. Nothing was done.
-pub(crate) const NO_WAY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
+pub(crate) const NO_ROUTE: Refusal =
+    Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
 
 /// How much longer a read with this timeout may take because it waits for room. The default timeout
 /// is for the leaders alone: a caller that reads slowly has set none.
@@ -53,7 +54,7 @@ impl LazyClient {
         let connecting = self.connecting.borrow_mut().get_or_insert_with(connect).clone();
         let patience = deadline.map_or(TIMEOUT, |deadline| deadline.since(now()).min(TIMEOUT));
         Box::pin(timeout(patience, connecting)).await;
-        self.connected(&frontend.core).ok_or(NO_WAY)
+        self.connected(&frontend.core).ok_or(NO_ROUTE)
     }
 
     /// The cluster gets a new id when it goes on without a majority, and then needs a new client.

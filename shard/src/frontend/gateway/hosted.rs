@@ -32,20 +32,20 @@ mod timing;
 mod transaction;
 
 pub(crate) use reservations::Reservations;
-pub(crate) use snapshots::Snapshots;
+pub(crate) use snapshots::SnapshotGets;
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, Permit, WaitsFor};
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::frontend::gateway::origin::{commit_lane, read_lane};
-use crate::frontend::gateway::read::{Attempt, Read, Shape};
+use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
 use crate::frontend::gateway::{Gateway, refusal};
-use caller::Remote;
+use caller::TxnCaller;
 use expiries::Expiries;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
-use holding::Holdings;
+use holding::SessionMemory;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source};
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
@@ -60,7 +60,7 @@ use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Key, Mutation};
 use reserved::Reserved;
 use responder::Responder;
-use snapshots::Terms;
+use snapshots::GetOptions;
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -76,13 +76,13 @@ const LEASED_KEYS_BYTES_MAX: usize = 1 << 20;
 const QUESTION_BYTES: usize = 1 << 10;
 
 /// What the calls of one connection share.
-pub(crate) struct Session(Rc<Shared>);
+pub(crate) struct TxnSession(Rc<SessionState>);
 
-struct Shared {
+struct SessionState {
     gateway: Gateway,
     frontend: Frontend,
     room: AnswerBudget,
-    holdings: Holdings,
+    holdings: SessionMemory,
     reserved: Reserved,
     /// How many tries of its transactions have ended.
     ends: Cell<u64>,
@@ -93,16 +93,16 @@ struct Shared {
 
 /// When a read ends.
 #[derive(Clone, Copy)]
-struct Limit {
+struct ReadDeadline {
     deadline: Instant,
-    /// See [`Read::extension`].
+    /// See [`ForwardedRead::extension`].
     extension: Duration,
 }
 
-impl Session {
+impl TxnSession {
     pub(crate) fn new(gateway: Gateway, frontend: Frontend, room: AnswerBudget) -> Self {
-        let holdings = Holdings::new(gateway.message_bytes_max);
-        Self(Rc::new(Shared {
+        let holdings = SessionMemory::new(gateway.message_bytes_max);
+        Self(Rc::new(SessionState {
             gateway,
             frontend,
             room,
@@ -115,7 +115,7 @@ impl Session {
     }
 }
 
-impl Host for Session {
+impl Host for TxnSession {
     fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise) {
         let (handle, begun) = self.0.clone().begin((options, rights), Vec::new());
         (Rc::new(handle), begun)
@@ -137,15 +137,15 @@ impl Host for Session {
     }
 }
 
-impl Session {
+impl TxnSession {
     /// Starts a call that is no part of a transaction.
     fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
-        let session: Rc<Shared> = self.0.clone();
+        let session: Rc<SessionState> = self.0.clone();
         let deadline: Instant = ForwardTimer::arrival(&session.frontend.core) + time_for(timeout);
-        let limit = Limit { deadline, extension: extension_of(timeout) };
+        let limit = ReadDeadline { deadline, extension: extension_of(timeout) };
         if let Single::Get(keys, at, source) = call {
-            return session.get(keys, Terms { at, source, has_all_keys, limit });
+            return session.get(keys, GetOptions { at, source, has_all_keys, limit });
         }
         let (responder, promise) = Responder::new(self.0.time_single(&call));
         match call {
@@ -213,7 +213,7 @@ impl Session {
     }
 }
 
-impl Shared {
+impl SessionState {
     async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
         self.gateway.of(&self.room).client.get(&self.frontend, Some(deadline)).await
     }
@@ -254,11 +254,11 @@ impl Shared {
             self.holdings.check_size(bytes)?;
             let client = &self.gateway.of(&self.room).client;
             let leader = first_key(&edits).and_then(|key| client.known_leader(key));
-            let _permit = Permit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
+            let _permit = ForwardPermit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
             forwarding::count(&self.frontend);
             let cluster = self.cluster(deadline).await?;
             let scope = Scope::new(commit_lane(Some(&self.room), bytes));
-            let caller = Remote::new(self, false);
+            let caller = TxnCaller::new(self, false);
             let writing = pin!(cluster.edit_for(
                 (Some(caller), &user),
                 &edits,
@@ -277,7 +277,7 @@ impl Shared {
         match call {
             Single::Reserve => self.reserved.issue(&cluster).await.map(Reply::Reserved),
             Single::Lease(call) => {
-                let caller = Remote::new(self.clone(), false);
+                let caller = TxnCaller::new(self.clone(), false);
                 cluster.lease_call(Some(caller), call).await.map(Leases).map(Reply::Leases)
             }
             Single::Outcome(start_ts, key) => {
@@ -312,7 +312,7 @@ impl Shared {
         mut scan: ScanKeys,
         has_all_keys: bool,
         mut responder: Responder,
-        limit: Limit,
+        limit: ReadDeadline,
     ) {
         scan.bytes_max = scan.bytes_max.min(LEASED_KEYS_BYTES_MAX);
         let list = Box::pin(async {
@@ -341,7 +341,7 @@ impl Shared {
     ) -> Answer {
         let _permit = forwarding::admit(&self.frontend, PAGE_BYTES_EXPECTED)?;
         let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
-        let caller = Remote::new(self, false);
+        let caller = TxnCaller::new(self, false);
         let page =
             cluster.delete_txn_page_for(Some(caller), start, end, deadline.since(now())).await;
         let (deleted, resume) = page.map_err(refusal::of_hosted).map_err(refusal::of_commit)?;
@@ -353,13 +353,14 @@ impl Shared {
         &self,
         mut responder: Responder,
         shape: Shape<'_>,
-        Limit { deadline, extension }: Limit,
+        ReadDeadline { deadline, extension }: ReadDeadline,
         make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
     ) -> Option<Failure> {
         let Self { gateway, frontend, room, .. } = self;
         let gateway = gateway.of(room);
-        let read = Read { gateway, frontend, room, shape, deadline, extension, wanted: None };
-        let make_try = async |Attempt { deadline, .. }| {
+        let read =
+            ForwardedRead { gateway, frontend, room, shape, deadline, extension, wanted: None };
+        let make_try = async |ReadAttempt { deadline, .. }| {
             let reply = gateway.timer.until(deadline, make_try(deadline)).await;
             reply.ok_or(Refusal::TimedOut)?
         };

@@ -8,9 +8,9 @@
 //! has surely changed nothing is sent again at once, ahead of later writes.
 
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, Permit, WaitsFor, spawn_in_order};
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor, spawn_in_order};
 use crate::frontend::gateway::client::TIMEOUT;
-use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};
+use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_lane};
 use crate::frontend::gateway::{Gateway, raw, refusal};
 use crate::frontend::request::remote::{Unfinished, deliver_plain, take_skipped_gets};
 use futures_util::future::join_all;
@@ -29,13 +29,13 @@ const CALLS_MAX: usize = 256;
 
 /// The lists that have not left yet. The task that will send them owns them.
 #[derive(Default)]
-pub(crate) struct Lists(RefCell<Weak<RefCell<Vec<List>>>>);
+pub(crate) struct ForwardBatches(RefCell<Weak<RefCell<Vec<ForwardBatch>>>>);
 
-struct List {
-    sender: Sender,
+struct ForwardBatch {
+    sender: BatchSender,
     calls: PointRequests,
-    permit: Permit,
-    /// See [`WriteLane`].
+    permit: ForwardPermit,
+    /// See [`WriteClass`].
     in_flight: Vec<Rc<()>>,
 }
 
@@ -49,7 +49,7 @@ struct Destination {
 
 /// Sends a list, and the writes that it leaves unfinished.
 #[derive(Clone)]
-struct Sender {
+struct BatchSender {
     gateway: Gateway,
     frontend: Frontend,
     cluster: Cluster,
@@ -57,7 +57,7 @@ struct Sender {
     begun: Instant,
 }
 
-impl Lists {
+impl ForwardBatches {
     /// Sends the lists now, so that a later write does not overtake them.
     pub(crate) fn send_now(&self) {
         let unsent = self.0.borrow().upgrade();
@@ -66,16 +66,16 @@ impl Lists {
         }
     }
 
-    fn unsent(&self) -> Rc<RefCell<Vec<List>>> {
+    fn unsent(&self) -> Rc<RefCell<Vec<ForwardBatch>>> {
         let known = self.0.borrow().upgrade();
         known.unwrap_or_else(|| {
-            let unsent = Rc::<RefCell<Vec<List>>>::default();
+            let unsent = Rc::<RefCell<Vec<ForwardBatch>>>::default();
             self.0.replace(Rc::downgrade(&unsent));
             let owned = unsent.clone();
             spawn(async move {
                 let lists = owned.take();
                 drop(owned);
-                join_all(lists.into_iter().map(List::run)).await;
+                join_all(lists.into_iter().map(ForwardBatch::run)).await;
             });
             unsent
         })
@@ -92,7 +92,7 @@ pub(crate) fn enlist(
 ) -> Option<()> {
     let (store, context) = gateway.client.known_region(&frontend.core, stored_key)?;
     let operation = calls.operation(index);
-    let WriteLane { lane, in_flight } =
+    let WriteClass { lane, in_flight } =
         calls.with_budget(index, |room| lane_of(operation, room))?;
     let to = Destination { store, lane, is_write: operation.kind != OperationKind::Get };
     let bytes = operation.size_bytes();
@@ -102,9 +102,9 @@ pub(crate) fn enlist(
     let list = match newest.filter(|at| lists[*at].takes(calls, index)) {
         Some(at) => lists[at].permit.add(frontend, bytes).then(|| &mut lists[at])?,
         None => {
-            let permit = Permit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
+            let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
             let cluster = gateway.client.connected(&frontend.core)?;
-            let sender = Sender {
+            let sender = BatchSender {
                 gateway: gateway.clone(),
                 frontend: frontend.clone(),
                 cluster,
@@ -112,7 +112,7 @@ pub(crate) fn enlist(
                 begun: now(),
             };
             let calls = calls.sized_for_rest(index);
-            lists.push_mut(List { sender, calls, permit, in_flight: Vec::new() })
+            lists.push_mut(ForwardBatch { sender, calls, permit, in_flight: Vec::new() })
         }
     };
     calls.forward_to(index, &mut list.calls, context);
@@ -122,20 +122,21 @@ pub(crate) fn enlist(
 
 /// `None` for a get whose value is likely too large for a list.
 #[inline]
-fn lane_of(operation: Operation<'_>, room: &AnswerBudget) -> Option<WriteLane> {
+fn lane_of(operation: Operation<'_>, room: &AnswerBudget) -> Option<WriteClass> {
     if operation.kind != OperationKind::Get {
         let is_its_key = |key: &[u8]| key == operation.key;
         return Some(Origin::of(room).write_lane(room, Some(operation.key), is_its_key));
     }
     let lane = read_lane(room, 0);
-    if lane == TrafficClass::Bulk && Origin::of(room).last_answer_bytes(Kind::Key) > SMALL_BYTES_MAX
+    if lane == TrafficClass::Bulk
+        && Origin::of(room).last_answer_bytes(ReadKind::Key) > SMALL_BYTES_MAX
     {
         return None;
     }
-    Some(WriteLane { lane, in_flight: None })
+    Some(WriteClass { lane, in_flight: None })
 }
 
-impl List {
+impl ForwardBatch {
     /// A list waits until its last deadline. Only a call with a deadline of its own ends earlier,
     /// so the two kinds do not share a list.
     fn takes(&self, calls: &PointRequests, index: usize) -> bool {
@@ -206,7 +207,7 @@ impl List {
     }
 }
 
-impl Sender {
+impl BatchSender {
     fn deadline(&self, calls: &PointRequests, index: usize) -> Instant {
         calls.deadline(index).unwrap_or(self.begun + TIMEOUT)
     }

@@ -27,7 +27,7 @@ mod room;
 mod txn_kv;
 mod watch;
 
-pub(crate) use txn_kv::Command;
+pub(crate) use txn_kv::ForwardedCommand;
 
 use crate::core::Core;
 use crate::frontend::Frontend;
@@ -43,7 +43,7 @@ use pinion_capnp_server::{AnswerBudget, PointRequests};
 use pinion_runtime::DeadlineTimer;
 use pinion_types::RegionId;
 use read::Leaders;
-use room::CoreRoom;
+use room::CoreBudget;
 use std::cell::OnceCell;
 use std::rc::Rc;
 
@@ -52,14 +52,14 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub(crate) struct Gateway {
     client: Rc<LazyClient>,
-    lists: Rc<lists::Lists>,
+    lists: Rc<lists::ForwardBatches>,
     leaders: Rc<Leaders>,
     /// It is made for the first read, when the core has accepted connections.
-    room: Rc<OnceCell<CoreRoom>>,
+    room: Rc<OnceCell<CoreBudget>>,
     /// Decides when hosted transactions begin.
     beginnings: Rc<Window>,
     reservations: Rc<hosted::Reservations>,
-    snapshots: Rc<hosted::Snapshots>,
+    snapshots: Rc<hosted::SnapshotGets>,
     timer: DeadlineTimer,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -109,8 +109,8 @@ impl Gateway {
         known.or_else(|| Some(core.router().find(stored_key)?.region.id)).unwrap_or_default()
     }
 
-    fn core_room(&self, frontend: &Frontend) -> &CoreRoom {
-        self.room.get_or_init(|| CoreRoom::new(forwarding::connections_bytes_max(frontend)))
+    fn core_room(&self, frontend: &Frontend) -> &CoreBudget {
+        self.room.get_or_init(|| CoreBudget::new(forwarding::connections_bytes_max(frontend)))
     }
 
     /// Admits and does a raw call of the connection that has this room.
@@ -129,7 +129,7 @@ impl Gateway {
 
     /// Bytes of the room that large answers have taken.
     pub(crate) fn answer_bytes(&self) -> usize {
-        self.room.get().map_or(0, CoreRoom::taken_bytes)
+        self.room.get().map_or(0, CoreBudget::taken_bytes)
     }
 
     /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
@@ -147,7 +147,7 @@ impl Gateway {
 
     /// Runs the hosted transactions of the connection that has this room.
     pub(crate) fn host(&self, frontend: Frontend, room: AnswerBudget) -> Rc<dyn Host> {
-        Rc::new(hosted::Session::new(self.clone(), frontend, room))
+        Rc::new(hosted::TxnSession::new(self.clone(), frontend, room))
     }
 
     /// Reads the next changes of a watch, for the connection that has this room.

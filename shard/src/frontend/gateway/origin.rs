@@ -3,7 +3,7 @@
 //! The core has a connection to each leader for each [`TrafficClass`], so a small message never waits
 //! behind large ones. The leader sees the lanes as connections, and lets the light one go first.
 
-use crate::frontend::gateway::room::ConnectionRoom;
+use crate::frontend::gateway::room::ConnectionBudget;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp_server::{AnswerBudget, Weight};
 use std::cell::{Cell, RefCell};
@@ -14,14 +14,14 @@ pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// Reads whose answers are likely to have similar sizes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ReadKind {
     Key,
     Keys,
     Scan,
     Watch,
 }
 
-impl Kind {
+impl ReadKind {
     pub(crate) fn of_keys(count: usize) -> Self {
         if count > 1 { Self::Keys } else { Self::Key }
     }
@@ -30,7 +30,7 @@ impl Kind {
 /// A connection whose calls are forwarded.
 #[derive(Default)]
 pub(crate) struct Origin {
-    pub(crate) room: Rc<ConnectionRoom>,
+    pub(crate) room: Rc<ConnectionBudget>,
     /// Bytes of the last answer of each kind.
     answer_bytes: [Cell<usize>; 4],
     lone_write: RefCell<LoneWrite>,
@@ -45,7 +45,7 @@ struct LoneWrite {
 }
 
 /// The lane of a raw write. It must live until the leader has answered.
-pub(crate) struct WriteLane {
+pub(crate) struct WriteClass {
     pub(crate) lane: TrafficClass,
     pub(crate) in_flight: Option<Rc<()>>,
 }
@@ -55,11 +55,11 @@ impl Origin {
         room.caller(Self::default)
     }
 
-    pub(crate) fn last_answer_bytes(&self, kind: Kind) -> usize {
+    pub(crate) fn last_answer_bytes(&self, kind: ReadKind) -> usize {
         self.answer_bytes[kind as usize].get()
     }
 
-    pub(crate) fn note_answer(&self, kind: Kind, bytes: usize) {
+    pub(crate) fn note_answer(&self, kind: ReadKind, bytes: usize) {
         self.answer_bytes[kind as usize].set(bytes);
     }
 
@@ -74,14 +74,14 @@ impl Origin {
         room: &AnswerBudget,
         small_key: Option<&[u8]>,
         writes_key: impl FnOnce(&[u8]) -> bool,
-    ) -> WriteLane {
+    ) -> WriteClass {
         let mut lone = self.lone_write.borrow_mut();
         if lone.in_flight.strong_count() > 0 && writes_key(&lone.key) {
-            return WriteLane { lane: lone.lane, in_flight: lone.in_flight.upgrade() };
+            return WriteClass { lane: lone.lane, in_flight: lone.in_flight.upgrade() };
         }
         let presence = room.presence();
         let Some(key) = small_key.filter(|_| presence.has_lone_call()) else {
-            return WriteLane { lane: TrafficClass::Writes, in_flight: None };
+            return WriteClass { lane: TrafficClass::Writes, in_flight: None };
         };
         let in_flight = Rc::new(());
         key.clone_into(&mut lone.key);
@@ -91,7 +91,7 @@ impl Origin {
             TrafficClass::Shared
         };
         lone.in_flight = Rc::downgrade(&in_flight);
-        WriteLane { lane: lone.lane, in_flight: Some(in_flight) }
+        WriteClass { lane: lone.lane, in_flight: Some(in_flight) }
     }
 }
 

@@ -4,11 +4,11 @@ mod batch;
 
 use self::batch::BatchTries;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, Permit, WaitsFor, spawn_in_order};
-use crate::frontend::gateway::client::{NO_WAY, TIMEOUT, extension_of};
-use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteLane};
-use crate::frontend::gateway::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
-use crate::frontend::gateway::room::Kept;
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor, spawn_in_order};
+use crate::frontend::gateway::client::{NO_ROUTE, TIMEOUT, extension_of};
+use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteClass};
+use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
+use crate::frontend::gateway::room::KeptReservation;
 use crate::frontend::gateway::{Gateway, refusal};
 use crate::frontend::request::single::{first_key, request_bytes};
 use futures_util::future::LocalBoxFuture;
@@ -27,7 +27,7 @@ use std::time::Duration;
 
 /// How long a read without a deadline waits for room at most. Those ahead of it may each keep
 /// their room until the write timeout.
-const ROOM_WAIT_MAX: Duration = Duration::from_hours(1);
+const BUDGET_WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// Forwards a call of the connection that has this room. A write is sent before this returns, if
 /// its leader is known.
@@ -41,8 +41,13 @@ pub(crate) fn start(
     let stored_key = Zone::Raw.stored(first_key(&request.call));
     forwarding::note_region(&frontend.core, gateway.region_of(&frontend.core, &stored_key));
     let wanted = Rc::new(());
-    let call =
-        Call { gateway, frontend, room: room.clone(), write, wanted: Rc::downgrade(&wanted) };
+    let call = ForwardedRawCall {
+        gateway,
+        frontend,
+        room: room.clone(),
+        write,
+        wanted: Rc::downgrade(&wanted),
+    };
     let task = spawn_in_order(call.run(request, stored_key));
     Box::pin(async move {
         let outcome = task.await;
@@ -55,7 +60,7 @@ pub(crate) fn start(
     })
 }
 
-fn write_lane(call: &RawCall, room: &AnswerBudget) -> WriteLane {
+fn write_lane(call: &RawCall, room: &AnswerBudget) -> WriteClass {
     let has_one_key = !matches!(call, RawCall::Batch { .. } | RawCall::DeleteRange { .. });
     let is_small = has_one_key && request_bytes(call) <= SMALL_BYTES_MAX;
     let writes_key = |key: &[u8]| match call {
@@ -68,20 +73,20 @@ fn write_lane(call: &RawCall, room: &AnswerBudget) -> WriteLane {
     Origin::of(room).write_lane(room, is_small.then(|| first_key(call)), writes_key)
 }
 
-struct Call {
+struct ForwardedRawCall {
     gateway: Gateway,
     frontend: Frontend,
     room: AnswerBudget,
-    write: Option<WriteLane>,
+    write: Option<WriteClass>,
     wanted: Weak<()>,
 }
 
-impl Call {
+impl ForwardedRawCall {
     async fn run(
         self,
         request: RawRequest,
         stored_key: Vec<u8>,
-    ) -> Result<(RawReply, Option<Kept>), Refusal> {
+    ) -> Result<(RawReply, Option<KeptReservation>), Refusal> {
         if let RawCall::Batch { operations, .. } = &request.call {
             let bytes = operations.iter().map(RegionOperations::message_bytes_of).sum();
             refusal::check_size(bytes, self.gateway.message_bytes_max)?;
@@ -91,7 +96,7 @@ impl Call {
         }
         let leader = self.gateway.client.known_leader(&stored_key);
         let bytes = request_bytes(&request.call);
-        let _permit = Permit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
+        let _permit = ForwardPermit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
         forwarding::count(&self.frontend);
         let lane = self.write.as_ref().map(|write| write.lane);
         let lane =
@@ -103,7 +108,7 @@ impl Call {
         &self,
         request: &RawRequest,
         stored_key: &[u8],
-    ) -> Result<(RawReply, Option<Kept>), Refusal> {
+    ) -> Result<(RawReply, Option<KeptReservation>), Refusal> {
         let Self { gateway, frontend, room, .. } = self;
         let is_write = self.write.is_some();
         let bytes = request_bytes(&request.call);
@@ -117,7 +122,7 @@ impl Call {
             ),
             _ => (Shape::of_keys(stored_key, 1, bytes), None),
         };
-        let read = Read {
+        let read = ForwardedRead {
             gateway,
             frontend,
             room,
@@ -126,11 +131,11 @@ impl Call {
             extension: match request.deadline {
                 Some(_) => Duration::ZERO,
                 None if is_write => extension_of(None),
-                None => ROOM_WAIT_MAX,
+                None => BUDGET_WAIT_MAX,
             },
             wanted: Some(self.wanted.clone()),
         };
-        let make_try = async |attempt: Attempt| {
+        let make_try = async |attempt: ReadAttempt| {
             let deadline = if attempt.is_first { request.deadline } else { Some(attempt.deadline) };
             let cluster = client_until(gateway, frontend, deadline, is_write).await?;
             match &batch {
@@ -213,7 +218,7 @@ async fn client_until(
     let cluster = gateway.client.get(frontend, deadline).await?;
     match deadline.map(|deadline| deadline.since(now())) {
         None => Ok(cluster),
-        Some(Duration::ZERO) if is_write => Err(NO_WAY),
+        Some(Duration::ZERO) if is_write => Err(NO_ROUTE),
         Some(Duration::ZERO) => Err(Refusal::TimedOut),
         Some(left) => Ok(cluster.with_timeout(left)),
     }
@@ -231,7 +236,7 @@ fn results_for_caller(mut results: Results) -> Results {
     for index in 0..results.len() {
         if matches!(results.at(index), OperationResult::Error(it) if refusal::is_about_the_way(it))
         {
-            results.set_error(index, NO_WAY);
+            results.set_error(index, NO_ROUTE);
         }
     }
     results
@@ -246,7 +251,7 @@ mod tests {
         let mut results = Results::done(2);
         results.set_error(0, Refusal::ShuttingDown);
         results.set_error(1, Refusal::Undetermined);
-        let expected = [&NO_WAY, &Refusal::Undetermined].map(OperationResult::Error);
+        let expected = [&NO_ROUTE, &Refusal::Undetermined].map(OperationResult::Error);
         assert!(results_for_caller(results).iter().eq(expected));
     }
 }

@@ -16,13 +16,13 @@ mod shape;
 pub(crate) use self::leaders::Leaders;
 pub(crate) use self::shape::{KEY_OVERHEAD_BYTES, Shape};
 
-use self::budget::Budget;
+use self::budget::TryBudget;
 use self::shape::RESERVED_BYTES_MAX;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, Permit, WaitsFor};
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::Gateway;
-use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
-use crate::frontend::gateway::room::{FREE_BYTES_MAX, Kept, Reservation};
+use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_lane};
+use crate::frontend::gateway::room::{FREE_BYTES_MAX, KeptReservation, Reservation};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::VALUES_BYTES_MAX;
@@ -47,7 +47,7 @@ const PATIENCE_TIMES_MAX: u32 = 4;
 const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
 
 /// A call, before its first try.
-pub(crate) struct Read<'a> {
+pub(crate) struct ForwardedRead<'a> {
     pub(crate) gateway: &'a Gateway,
     pub(crate) frontend: &'a Frontend,
     pub(crate) room: &'a AnswerBudget,
@@ -59,9 +59,9 @@ pub(crate) struct Read<'a> {
     pub(crate) wanted: Option<Weak<()>>,
 }
 
-/// [`Read::run`] passes this to the function that makes a try.
+/// [`ForwardedRead::run`] passes this to the function that makes a try.
 #[derive(Clone, Copy)]
-pub(crate) struct Attempt {
+pub(crate) struct ReadAttempt {
     pub(crate) deadline: Instant,
     pub(crate) is_first: bool,
     /// No later try gets more room.
@@ -83,7 +83,7 @@ enum Plan {
 
 /// A try that has what it needs.
 struct Try {
-    budget: Rc<Budget>,
+    budget: Rc<TryBudget>,
     /// The leader of the first key when the try began.
     leader: Option<StoreId>,
     begun: Instant,
@@ -91,23 +91,23 @@ struct Try {
     limit: usize,
     is_reserved: bool,
     is_last: bool,
-    _permit: Permit,
+    _permit: ForwardPermit,
 }
 
 /// The tries of a call, without the type of its answer. A try returns the bytes of the answer.
-struct Tries<'a> {
-    start: &'a dyn Fn(Attempt) -> LocalBoxFuture<'a, Result<usize, Error>>,
+struct ReadTries<'a> {
+    start: &'a dyn Fn(ReadAttempt) -> LocalBoxFuture<'a, Result<usize, Error>>,
     discard_answer: &'a dyn Fn(),
 }
 
-impl Read<'_> {
+impl ForwardedRead<'_> {
     /// Makes tries until an answer has room. `bytes_of` says how large an answer is in a message.
     /// It must run in a task: a connection does not poll its calls while its peer reads nothing.
     pub(crate) async fn run<T>(
         self,
-        make_try: impl AsyncFn(Attempt) -> Result<T, Error>,
+        make_try: impl AsyncFn(ReadAttempt) -> Result<T, Error>,
         bytes_of: impl Fn(&T) -> usize,
-    ) -> Result<(T, Kept), Error> {
+    ) -> Result<(T, KeptReservation), Error> {
         let answer = Cell::new(None);
         let one_try = async |attempt| {
             let found = make_try(attempt).await?;
@@ -116,12 +116,12 @@ impl Read<'_> {
             Ok(bytes)
         };
         let start = |attempt| boxed(|| one_try(attempt)) as LocalBoxFuture<'_, _>;
-        let tries = Tries { start: &start, discard_answer: &|| drop(answer.take()) };
+        let tries = ReadTries { start: &start, discard_answer: &|| drop(answer.take()) };
         let kept = boxed(|| self.run_tries(&tries)).await?;
         Ok((answer.take().expect("the last try has succeeded"), kept))
     }
 
-    async fn run_tries(mut self, tries: &Tries<'_>) -> Result<Kept, Error> {
+    async fn run_tries(mut self, tries: &ReadTries<'_>) -> Result<KeptReservation, Error> {
         let origin = Origin::of(self.room);
         let mut plan = Plan::First;
         let mut patience = PATIENCE;
@@ -131,7 +131,8 @@ impl Read<'_> {
             if plan == Plan::First {
                 forwarding::count(self.frontend);
             }
-            let attempt = Attempt { deadline: self.deadline, is_first, is_last: current.is_last };
+            let attempt =
+                ReadAttempt { deadline: self.deadline, is_first, is_last: current.is_last };
             let outcome = self.drive(&current, (tries.start)(attempt), patience).await;
             let budget = &current.budget;
             let mut reservation = budget.take_reservation();
@@ -166,7 +167,7 @@ impl Read<'_> {
     /// Whether the answer of a try is delivered. If so, the reservation has room for it.
     fn accepts(&self, current: &Try, reservation: &mut Reservation, bytes: usize) -> bool {
         // A watch goes on without the regions whose events had no room. Those must get their turn.
-        let is_partial = self.shape.kind == Kind::Watch && current.budget.missed() > 0;
+        let is_partial = self.shape.kind == ReadKind::Watch && current.budget.missed() > 0;
         if is_partial && !current.is_reserved {
             return false;
         }
@@ -186,9 +187,9 @@ impl Read<'_> {
         self.gateway.client.known_leader(self.shape.stored_key)
     }
 
-    fn admit(&self, waits_for: WaitsFor) -> Result<Permit, Refusal> {
+    fn admit(&self, waits_for: WaitsFor) -> Result<ForwardPermit, Refusal> {
         let waits_for = if self.shape.has_locks { WaitsFor::Urgent } else { waits_for };
-        Permit::new(self.frontend, self.shape.request_bytes, waits_for)
+        ForwardPermit::new(self.frontend, self.shape.request_bytes, waits_for)
     }
 
     /// Admits a try, and gives it its room. A first try waits for nothing.
@@ -227,7 +228,7 @@ impl Read<'_> {
         Ok(Try {
             leader,
             begun: now(),
-            budget: Rc::new(Budget::new(
+            budget: Rc::new(TryBudget::new(
                 reservation,
                 expectation,
                 self.room.clone(),
@@ -248,7 +249,7 @@ impl Read<'_> {
         reservation: &mut Reservation,
         bytes: usize,
     ) -> Result<bool, Refusal> {
-        let _permit = self.admit(WaitsFor::Room)?;
+        let _permit = self.admit(WaitsFor::Budget)?;
         let leader = self.leader();
         let begun = now();
         let is_gone = || self.wanted.as_ref().is_some_and(|it| it.strong_count() == 0);

@@ -1,6 +1,6 @@
 //! The client's errors in the words of the wire.
 
-use crate::frontend::gateway::client::NO_WAY;
+use crate::frontend::gateway::client::NO_ROUTE;
 use crate::frontend::request::route::Reroute;
 use pinion_capnp::txn::Failure;
 use pinion_client::{ClientError, Error, Refusal, TxnRefusal};
@@ -27,7 +27,7 @@ pub(crate) fn of_forwarded(error: Error, is_write: bool) -> Refusal {
             last
         }
         // Other refusals, such as `shuttingDown`, would seem to be about this store.
-        Error::TimedOut { .. } => NO_WAY,
+        Error::TimedOut { .. } => NO_ROUTE,
         // The exception `unimplemented` would seem so too. The text names the older store.
         Error::Failed(unknown @ ClientError::Unimplemented(_)) => {
             Refusal::invalid(unknown.to_string())
@@ -88,7 +88,7 @@ fn not_done(refusal: Refusal) -> Refusal {
             log::warn!("a forwarded write was not done: {why}");
             Refusal::invalid("nothing was written, because of an internal error: see the log")
         }
-        refusal if refusal.may_be_done() => NO_WAY,
+        refusal if refusal.may_be_done() => NO_ROUTE,
         refusal => refusal,
     }
 }

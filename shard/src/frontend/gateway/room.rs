@@ -33,7 +33,7 @@ const WINDOW_BYTES_MIN: usize = 256 << 10;
 const WINDOW_PART_MAX: usize = 4;
 
 /// The room that the connections of a core share.
-pub(crate) struct CoreRoom {
+pub(crate) struct CoreBudget {
     all: Rc<Quota>,
     /// The part for connections with several calls in flight.
     pipelined: Rc<Quota>,
@@ -42,7 +42,7 @@ pub(crate) struct CoreRoom {
 
 /// The room of one connection.
 #[derive(Default)]
-pub(crate) struct ConnectionRoom {
+pub(crate) struct ConnectionBudget {
     /// For small answers that are asked for again, and for those that arrive at the first try. A
     /// call may keep the latter while it waits for further regions, so no call waits for them.
     small: Rc<Quota>,
@@ -70,14 +70,14 @@ pub(crate) struct Reservation {
 }
 
 /// The room of an answer that is on its way to its connection.
-pub(crate) struct Kept {
+pub(crate) struct KeptReservation {
     reservation: Reservation,
-    connection: Rc<ConnectionRoom>,
+    connection: Rc<ConnectionBudget>,
     /// The pool of the core's connections counts what the core's room does not.
     _charge: Option<AnswerPermit>,
 }
 
-impl CoreRoom {
+impl CoreBudget {
     /// The room is two thirds of what the core's connections may hold.
     pub(crate) fn new(connections_bytes_max: usize) -> Self {
         let bytes = connections_bytes_max / 3 * 2;
@@ -89,7 +89,11 @@ impl CoreRoom {
     }
 
     /// An empty reservation for a call of the connection that has these rooms.
-    pub(crate) fn reserve(&self, connection: &ConnectionRoom, room: &AnswerBudget) -> Reservation {
+    pub(crate) fn reserve(
+        &self,
+        connection: &ConnectionBudget,
+        room: &AnswerBudget,
+    ) -> Reservation {
         connection.small.set_max(room.allowance());
         connection.unreserved.set_max(room.allowance());
         let window = (connection.delivered.get() / WINDOW_GROWTH_PART).max(WINDOW_BYTES_MIN);
@@ -107,7 +111,7 @@ impl CoreRoom {
     /// expected ones.
     pub(crate) fn expect(
         &self,
-        connection: &ConnectionRoom,
+        connection: &ConnectionBudget,
         reservation: &Reservation,
         bytes: usize,
     ) -> Option<Expectation> {
@@ -120,7 +124,7 @@ impl CoreRoom {
     }
 }
 
-impl ConnectionRoom {
+impl ConnectionBudget {
     /// Expects a small answer of `bytes`, if that would have room beside the other expected ones.
     pub(crate) fn expect_small(&self, bytes: usize) -> Option<Expectation> {
         let is_free = self.unreserved.is_free(self.expected_small.get(), bytes);
@@ -162,7 +166,7 @@ impl Reservation {
     /// wanted any more.
     pub(crate) async fn wait_for(
         &mut self,
-        connection: &ConnectionRoom,
+        connection: &ConnectionBudget,
         bytes: usize,
         is_wanted: &dyn Fn() -> bool,
     ) -> bool {
@@ -215,11 +219,11 @@ impl Reservation {
     pub(crate) fn keep(
         mut self,
         bytes: usize,
-        connection: Rc<ConnectionRoom>,
+        connection: Rc<ConnectionBudget>,
         room: &AnswerBudget,
-    ) -> Kept {
+    ) -> KeptReservation {
         let charge = self.cover(bytes, room);
-        Kept { reservation: self, connection, _charge: charge }
+        KeptReservation { reservation: self, connection, _charge: charge }
     }
 
     /// All callers take them in this order, so none waits for a share of a caller behind it.
@@ -230,7 +234,7 @@ impl Reservation {
     }
 }
 
-impl Kept {
+impl KeptReservation {
     /// Gives the room to the connection, which keeps it until the answer is sent. The call must
     /// return its answer in the same poll.
     pub(crate) fn hand_over(self, room: &AnswerBudget) {

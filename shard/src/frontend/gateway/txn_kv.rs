@@ -2,11 +2,11 @@
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, Permit, WaitsFor};
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::frontend::gateway::origin::commit_lane;
-use crate::frontend::gateway::read::{Attempt, Read, Shape};
-use crate::frontend::gateway::room::Kept;
+use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
+use crate::frontend::gateway::room::KeptReservation;
 use crate::frontend::gateway::{Gateway, refusal};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Scope;
@@ -28,7 +28,7 @@ use std::rc::{Rc, Weak};
 /// Bytes that the context and the frame add to a call's parameters, at most.
 const ENVELOPE_BYTES: usize = 512;
 
-type Outcome<'a, T> = LocalBoxFuture<'a, Result<T, Error>>;
+type RelayFuture<'a, T> = LocalBoxFuture<'a, Result<T, Error>>;
 
 /// When a call ends, and when its waiting for locks does.
 #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ pub(crate) struct Deadlines {
 }
 
 /// How a command is forwarded.
-pub(crate) trait Command: TxnCommand + Clone {
+pub(crate) trait ForwardedCommand: TxnCommand + Clone {
     const KIND: Relayed;
 
     /// What a read of `bytes` from this stored key on asks for.
@@ -51,14 +51,14 @@ pub(crate) trait Command: TxnCommand + Clone {
         &'a self,
         _: &'a Cluster,
         _: Deadlines,
-    ) -> Option<Outcome<'a, Self::Answer>> {
+    ) -> Option<RelayFuture<'a, Self::Answer>> {
         None
     }
 }
 
 macro_rules! for_one_region {
     ($kind:ident: $($command:ty),*) => {
-        $(impl Command for $command {
+        $(impl ForwardedCommand for $command {
             const KIND: Relayed = Relayed::$kind;
         })*
     };
@@ -69,7 +69,7 @@ for_one_region!(Write: Prewrite, Commit, CheckTxnStatus, CheckSecondaryLocks, He
 for_one_region!(Write: ComputedPrewrite, LockKeys, HeldLocks<false>, HeldLocks<true>);
 for_one_region!(Rollback: BatchRollback);
 
-impl Command for ScanKeys {
+impl ForwardedCommand for ScanKeys {
     const KIND: Relayed = Relayed::Read;
 
     fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
@@ -77,7 +77,7 @@ impl Command for ScanKeys {
     }
 }
 
-impl Command for GetKeys {
+impl ForwardedCommand for GetKeys {
     const KIND: Relayed = Relayed::Read;
 
     fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
@@ -88,7 +88,7 @@ impl Command for GetKeys {
         &'a self,
         cluster: &'a Cluster,
         deadlines: Deadlines,
-    ) -> Option<Outcome<'a, Self::Answer>> {
+    ) -> Option<RelayFuture<'a, Self::Answer>> {
         Some(Box::pin(async move {
             let snapshot = cluster.snapshot(self.read_ts.map_or(At::Now, At::Timestamp)).await?;
             snapshot.with_deadline(deadlines.call).versions(&self.keys).await
@@ -96,14 +96,14 @@ impl Command for GetKeys {
     }
 }
 
-impl Command for AtomicWrite {
+impl ForwardedCommand for AtomicWrite {
     const KIND: Relayed = Relayed::Write;
 
     fn over_regions<'a>(
         &'a self,
         cluster: &'a Cluster,
         deadlines: Deadlines,
-    ) -> Option<Outcome<'a, Self::Answer>> {
+    ) -> Option<RelayFuture<'a, Self::Answer>> {
         let [timeout, lock_wait] = [deadlines.call, deadlines.locks].map(|it| it.since(now()));
         // `TxnKv` takes the records of leases, in one region or in several.
         let cluster = cluster.with_lease_records();
@@ -113,7 +113,7 @@ impl Command for AtomicWrite {
 
 impl Gateway {
     /// Admits a call of `TxnKv`, and does it wherever its region is led. `room` is for its answer.
-    pub(crate) fn forward<C: Command>(
+    pub(crate) fn forward<C: ForwardedCommand>(
         &self,
         frontend: Frontend,
         call: InRegion<C>,
@@ -177,29 +177,32 @@ struct Forwarded {
 
 impl Forwarded {
     /// Forwards a call with a small answer.
-    async fn send<C: Command>(self, call: InRegion<C>) -> Result<(C::Answer, Option<Kept>), Error>
+    async fn send<C: ForwardedCommand>(
+        self,
+        call: InRegion<C>,
+    ) -> Result<(C::Answer, Option<KeptReservation>), Error>
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     {
         let leader = self.gateway.client.known_leader(&self.stored_key);
-        let _permit = Permit::new(&self.frontend, self.bytes, WaitsFor::Leader(leader))?;
+        let _permit = ForwardPermit::new(&self.frontend, self.bytes, WaitsFor::Leader(leader))?;
         forwarding::count(&self.frontend);
         let mut sending = relay(&self.cluster, call, self.deadlines);
         Ok((Scope::new(commit_lane(None, self.bytes)).run(sending.as_mut()).await?, None))
     }
 
     /// Forwards a read whose answer needs room.
-    async fn read<C: Command>(
+    async fn read<C: ForwardedCommand>(
         self,
         call: InRegion<C>,
         room: AnswerBudget,
         wanted: Weak<()>,
-    ) -> Result<(C::Answer, Option<Kept>), Error>
+    ) -> Result<(C::Answer, Option<KeptReservation>), Error>
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
         Result<C::Answer, TxnRefusal>: Answer,
     {
-        let read = Read {
+        let read = ForwardedRead {
             gateway: &self.gateway,
             frontend: &self.frontend,
             room: &room,
@@ -208,7 +211,7 @@ impl Forwarded {
             extension: extension_of(call.header.timeout),
             wanted: Some(wanted),
         };
-        let make_try = async |attempt: Attempt| {
+        let make_try = async |attempt: ReadAttempt| {
             let deadlines = Deadlines { call: attempt.deadline, ..self.deadlines };
             let mut call = call.clone();
             call.header.lock_wait = deadlines.locks.since(now());
@@ -227,11 +230,11 @@ fn stored_key(place: Option<RegionLocator>) -> Vec<u8> {
 }
 
 /// Sends a call to its leader, or divides it if its keys are in several regions.
-fn relay<C: Command>(
+fn relay<C: ForwardedCommand>(
     cluster: &Cluster,
     mut call: InRegion<C>,
     deadlines: Deadlines,
-) -> Outcome<'_, C::Answer>
+) -> RelayFuture<'_, C::Answer>
 where
     InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
 {

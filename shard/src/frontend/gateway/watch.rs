@@ -4,9 +4,9 @@ use crate::frontend::Frontend;
 use crate::frontend::forwarding;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::frontend::gateway::hosted::for_caller;
-use crate::frontend::gateway::origin::Kind;
-use crate::frontend::gateway::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
-use crate::frontend::gateway::room::Kept;
+use crate::frontend::gateway::origin::ReadKind;
+use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
+use crate::frontend::gateway::room::KeptReservation;
 use crate::frontend::gateway::{Gateway, refusal};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
@@ -88,13 +88,20 @@ impl WatchRead {
         deadline: Instant,
         extension: Duration,
         wanted: Weak<()>,
-    ) -> Result<(WatchBatch, Kept), Error> {
+    ) -> Result<(WatchBatch, KeptReservation), Error> {
         let Self { gateway, frontend, room, watcher, hides_bounds } = &self;
         let shape = Shape::of_keys(watcher.first_key(), 1, REQUEST_BYTES);
-        let shape = Shape { kind: Kind::Watch, ..shape };
-        let read =
-            Read { gateway, frontend, room, shape, deadline, extension, wanted: Some(wanted) };
-        let make_try = async |attempt: Attempt| {
+        let shape = Shape { kind: ReadKind::Watch, ..shape };
+        let read = ForwardedRead {
+            gateway,
+            frontend,
+            room,
+            shape,
+            deadline,
+            extension,
+            wanted: Some(wanted),
+        };
+        let make_try = async |attempt: ReadAttempt| {
             // A try whose answer is discarded must not move the position.
             let mut watcher = watcher.duplicate();
             let batch = gateway.timer.until(attempt.deadline, watcher.read()).await;

@@ -13,9 +13,9 @@ pub(super) type Part = Range<usize>;
 
 /// The callers of a batch, while it is divided among the routes. Operations are named by their
 /// indexes.
-pub(super) trait Batch {
+pub(super) trait BatchSource {
     /// The operations of one destination on the remote route.
-    type List: Responder;
+    type SubBatch: BatchResponder;
 
     /// Whether a get may wait for a leader that has no lease. The gets of the batch then wait too.
     const WAITS_FOR_LEADERS: bool;
@@ -31,13 +31,13 @@ pub(super) trait Batch {
     fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason>;
 
     /// An empty list for operations from `first` on. `None` if a list would save nothing.
-    fn new_list(&mut self, first: usize, is_write: bool) -> Option<Self::List>;
+    fn new_list(&mut self, first: usize, is_write: bool) -> Option<Self::SubBatch>;
 
     /// The connection that an operation has come from, and when it came.
     fn origin(&self, index: usize) -> (CallerId, Instant);
 
     /// Moves a part to the end of a list, where it has this context.
-    fn move_to(&mut self, part: Part, list: &mut Self::List, context: Context);
+    fn move_to(&mut self, part: Part, list: &mut Self::SubBatch, context: Context);
 
     /// Gives the operation to the core's gateway. Returns `false` if that does not take it.
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool;
@@ -48,7 +48,7 @@ pub(super) trait Batch {
 
 /// A list of operations that answers their callers, by the indexes in the list. Each operation
 /// gets one outcome.
-pub(super) trait Responder: Sized + 'static {
+pub(super) trait BatchResponder: Sized + 'static {
     fn operations(&self) -> &OperationBatch;
 
     /// Bytes of the values that the list's answer may have.

@@ -4,7 +4,7 @@
 use super::collected::Collected;
 use super::lookup::Lookup;
 use super::shared::VALUES_BYTES_MAX;
-use super::single::ROOM_AT_FIRST;
+use super::single::INITIAL_BUDGET_BYTES;
 use crate::core::waits::Stage;
 use crate::frontend::Frontend;
 use crate::reads::Reads;
@@ -20,10 +20,10 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 /// The gets that a lookup has missed, each with its index in the call.
-pub(super) type Missed = Vec<(usize, ColdGet)>;
+pub(super) type MissedGets = Vec<(usize, ColdGet)>;
 
 /// The call owns this. When it is dropped, no further get starts.
-pub(super) struct FromDisk {
+pub(super) struct DiskGets {
     collected: Rc<Collected>,
     /// The gets that have yet to start, with their numbers.
     unstarted: RefCell<std::iter::Enumerate<std::vec::IntoIter<(usize, ColdGet)>>>,
@@ -32,17 +32,17 @@ pub(super) struct FromDisk {
     answered: Cell<usize>,
     /// Charges the connection for the list itself.
     charge: AnswerPermit,
-    /// The room of the values beyond those of a small answer, in steps of [`ROOM_AT_FIRST`].
+    /// The room of the values beyond those of a small answer, in steps of [`INITIAL_BUDGET_BYTES`].
     steps: RefCell<Vec<AnswerPermit>>,
 }
 
-impl FromDisk {
+impl DiskGets {
     /// Starts the gets, each with an ending of `ending`. `None` if the values that the call has
     /// already may not wait in memory.
     pub(super) fn start(
         reads: &Reads,
         (collected, room): (&Rc<Collected>, &AnswerBudget),
-        missed: Missed,
+        missed: MissedGets,
         mut ending: impl FnMut() -> EndingSender,
     ) -> Option<Rc<Self>> {
         let mut list = Self {
@@ -75,8 +75,8 @@ impl FromDisk {
     fn take_room(&self, bytes: usize) -> bool {
         let needed = self.collected.answer.borrow().results.size_bytes() + bytes;
         let mut steps = self.steps.borrow_mut();
-        while SMALL_ANSWER_BYTES_MAX + steps.len() * ROOM_AT_FIRST < needed {
-            let Some(step) = self.charge.budget().try_take_spare(ROOM_AT_FIRST) else {
+        while SMALL_ANSWER_BYTES_MAX + steps.len() * INITIAL_BUDGET_BYTES < needed {
+            let Some(step) = self.charge.budget().try_take_spare(INITIAL_BUDGET_BYTES) else {
                 return false;
             };
             steps.push(step);
@@ -91,7 +91,7 @@ impl FromDisk {
     }
 }
 
-impl ColdList for FromDisk {
+impl ColdList for DiskGets {
     fn next(&self) -> Option<(usize, ColdGet)> {
         self.unstarted.borrow_mut().next().map(|(number, (_, get))| (number, get))
     }
@@ -134,7 +134,7 @@ pub(super) async fn get_all(
     }
     frontend.core.metrics().is_for(lookup.first_region()?);
     let mut collected = Collected::new(gets.len(), usize::MAX, usize::MAX);
-    let (mut found, mut missed) = (0, Missed::new());
+    let (mut found, mut missed) = (0, MissedGets::new());
     lookup.run_for_list(false, &mut missed, |index, value| {
         found += usize::from(collected.add(index, value));
     });
@@ -147,7 +147,7 @@ pub(super) async fn get_all(
     }
     *collected.bytes_max.get_mut() = room.answer_limit().unwrap_or(VALUES_BYTES_MAX);
     let (collected, endings) = (Rc::new(collected), Endings::with_capacity(missed.len()));
-    let list = FromDisk::start(&frontend.reads, (&collected, room), missed, || endings.sender())?;
+    let list = DiskGets::start(&frontend.reads, (&collected, room), missed, || endings.sender())?;
     frontend.core.metrics().wait(Stage::Read, endings.wait(0)).await;
     (found + list.answered() == gets.len()).then(|| collected.take().results)
 }

@@ -3,7 +3,7 @@
 //! Writes are proposed at once. Gets are gathered and then looked up together, in memory only. A
 //! get whose leader has yet to be confirmed by a quorum is *held* until then.
 
-use super::batch::{Access, Batch, Part, is_get, operations_of};
+use super::batch::{Access, BatchSource, Part, is_get, operations_of};
 use super::lookup::{KEY_BYTES_EXPECTED, Lookup};
 use crate::core::quotas::QuotaCheck;
 use crate::core::waits::Stage;
@@ -68,7 +68,7 @@ impl Leader {
 pub(super) struct Local<'a> {
     call: &'a OperationBatch,
     check: ReadCheck<'a>,
-    writer: Writer<'a>,
+    writer: LocalWriter<'a>,
     reads: LocalReads,
 }
 
@@ -88,13 +88,13 @@ pub(super) struct LocalReads {
 
 impl<'a> Local<'a> {
     pub(super) fn new(frontend: &'a Frontend, call: &'a OperationBatch) -> Self {
-        let writer = Writer::new(frontend, call);
+        let writer = LocalWriter::new(frontend, call);
         Self { call, check: ReadCheck::new(&frontend.reads), writer, reads: LocalReads::default() }
     }
 
     /// Takes a part whose keys are in the leader's region. Fails if it must fall back.
     #[inline]
-    pub(super) fn add<B: Batch>(
+    pub(super) fn add<B: BatchSource>(
         &mut self,
         batch: &mut B,
         part: Part,
@@ -176,20 +176,20 @@ impl LocalReads {
 }
 
 /// Proposes the writes of a batch's parts. Each part is one command.
-pub(super) struct Writer<'a> {
+pub(super) struct LocalWriter<'a> {
     frontend: &'a Frontend,
     call: &'a OperationBatch,
     /// `None` until the first write.
-    buffers: Option<Buffers>,
+    buffers: Option<LocalWriterBuffers>,
 }
 
-struct Buffers {
+struct LocalWriterBuffers {
     has_disk_space: bool,
     command: WriteBatch,
     stored_key: Vec<u8>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> LocalWriter<'a> {
     pub(super) fn new(frontend: &'a Frontend, call: &'a OperationBatch) -> Self {
         Self { frontend, call, buffers: None }
     }
@@ -198,13 +198,13 @@ impl<'a> Writer<'a> {
     #[inline]
     pub(super) fn propose(
         &mut self,
-        batch: &mut impl Batch,
+        batch: &mut impl BatchSource,
         part: Part,
         peer: &Rc<Peer>,
     ) -> Result<(), FallbackReason> {
         let operations = || operations_of(self.call, part.clone());
-        let Buffers { has_disk_space, command, stored_key } =
-            self.buffers.get_or_insert_with(|| Buffers {
+        let LocalWriterBuffers { has_disk_space, command, stored_key } =
+            self.buffers.get_or_insert_with(|| LocalWriterBuffers {
                 has_disk_space: self.frontend.core.check_writes().is_ok(),
                 command: command_for(part.len(), operations().map(|it| it.size_bytes()).sum()),
                 stored_key: Vec::with_capacity(KEY_BYTES_EXPECTED),

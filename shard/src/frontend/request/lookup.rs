@@ -1,6 +1,6 @@
 //! Raw gets of many regions in memory, without a future or an allocation for each.
 
-use super::from_disk::Missed;
+use super::from_disk::MissedGets;
 use super::route::{has_raw_key, serving_peer, serving_peer_of};
 use crate::core::Core;
 use crate::reads::cold_gets::ColdGet;
@@ -20,7 +20,7 @@ const KEPT_GETS_MAX: usize = 64;
 
 thread_local! {
     /// The empty lists of an earlier lookup.
-    static SPARE: Cell<(Vec<u8>, Vec<ReadRegion>, Vec<Wanted>)> = Cell::default();
+    static SPARE: Cell<(Vec<u8>, Vec<ReadRegion>, Vec<LookupGet>)> = Cell::default();
 }
 
 /// Gets that are looked up together. If anything waits between `add` and `run`, the caller must
@@ -30,7 +30,7 @@ pub(super) struct Lookup {
     /// The stored keys, one after the other.
     keys: Vec<u8>,
     regions: Vec<ReadRegion>,
-    gets: Vec<Wanted>,
+    gets: Vec<LookupGet>,
 }
 
 struct ReadRegion {
@@ -40,7 +40,7 @@ struct ReadRegion {
     version: u64,
 }
 
-struct Wanted {
+struct LookupGet {
     index: usize,
     region: usize,
     family: ColumnFamily,
@@ -72,7 +72,12 @@ impl Lookup {
             self.regions.push(ReadRegion { peer: peer.clone(), tree: peer.tree(), version });
         }
         let region = self.regions.len() - 1;
-        self.gets.push(Wanted { index, region, family: get.family, key: start..self.keys.len() });
+        self.gets.push(LookupGet {
+            index,
+            region,
+            family: get.family,
+            key: start..self.keys.len(),
+        });
     }
 
     pub(super) fn len(&self) -> usize {
@@ -133,7 +138,7 @@ impl Lookup {
     pub(super) fn run_for_list(
         &self,
         is_single: bool,
-        missed: &mut Missed,
+        missed: &mut MissedGets,
         found: impl FnMut(usize, Option<&[u8]>),
     ) {
         let add = |index, get| {
@@ -149,7 +154,7 @@ impl Lookup {
         if self.is_empty() {
             return;
         }
-        let key_of = |wanted: &Wanted| &self.keys[wanted.key.clone()];
+        let key_of = |wanted: &LookupGet| &self.keys[wanted.key.clone()];
         let gets = self.gets.iter();
         let gets = gets.map(|it| Get::new(&self.regions[it.region].tree, it.family, key_of(it)));
         get_many(gets, |position, cached| {

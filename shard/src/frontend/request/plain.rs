@@ -3,13 +3,13 @@
 
 mod writes;
 
-use self::writes::WriteLists;
-use super::batch::{Batch, Part, Responder};
+use self::writes::WriteGroups;
+use super::batch::{BatchResponder, BatchSource, Part};
 use super::local::LocalReads;
 use super::lookup::Lookup;
 use super::remote;
 use super::route::{self, gateway};
-use super::single::ROOM_AT_FIRST;
+use super::single::INITIAL_BUDGET_BYTES;
 use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 /// Runs the queue. The calls that stay open fall back.
 pub(crate) fn run(frontend: &Frontend, calls: &PointRequests) {
-    let mut queue = Queue { frontend, calls, gets: None, writes: WriteLists::default() };
+    let mut queue = PointQueue { frontend, calls, gets: None, writes: WriteGroups::default() };
     let mut reads = route::divide(frontend, calls.batch(), &mut queue);
     let Some(admitted) = queue.gets else { return };
     let begun = frontend.core.metrics().arrived();
@@ -87,16 +87,16 @@ fn answer_gets(
 }
 
 /// One run of the queue.
-struct Queue<'a> {
+struct PointQueue<'a> {
     frontend: &'a Frontend,
     calls: &'a PointRequests,
     /// The local gets are admitted as one call.
     gets: Option<Admitted>,
-    writes: WriteLists,
+    writes: WriteGroups,
 }
 
-impl Batch for Queue<'_> {
-    type List = PointRequests;
+impl BatchSource for PointQueue<'_> {
+    type SubBatch = PointRequests;
 
     // The gets are of many callers.
     const WAITS_FOR_LEADERS: bool = false;
@@ -144,13 +144,13 @@ impl Batch for Queue<'_> {
     }
 }
 
-impl Responder for PointRequests {
+impl BatchResponder for PointRequests {
     fn operations(&self) -> &OperationBatch {
         self.batch()
     }
 
     fn values_bytes_max(&self) -> usize {
-        ROOM_AT_FIRST
+        INITIAL_BUDGET_BYTES
     }
 
     fn may_wait_for_disk(&self) -> bool {

@@ -4,7 +4,7 @@
 //! This file sends the lists for other cores. The gateway sends those for other stores, and
 //! delivers their answers with [`deliver_plain`].
 
-use super::batch::{Access, Batch, Part, Responder, is_get, operations_of};
+use super::batch::{Access, BatchResponder, BatchSource, Part, is_get, operations_of};
 use super::shared::{self, Bounds};
 use crate::core::Core;
 use crate::core::admission::Admitted;
@@ -60,7 +60,7 @@ pub(crate) fn take_skipped_gets(
 }
 
 fn deliver(
-    list: &impl Responder,
+    list: &impl BatchResponder,
     answer: &OperationBatchAnswer,
     unfinished: &mut dyn FnMut(usize, Unfinished),
 ) -> usize {
@@ -96,32 +96,32 @@ fn deliver(
 }
 
 /// The lists of one batch for the other cores of this store.
-pub(super) struct CoreLists<R>(Vec<CoreList<R>>);
+pub(super) struct CoreBatches<R>(Vec<CoreBatch<R>>);
 
-struct CoreList<R> {
+struct CoreBatch<R> {
     core: CoreId,
     is_write: bool,
     calls: R,
     /// It bounds what waits for a stalled core.
     admitted: Admitted,
-    origin: Origin,
+    origin: BatchOrigin,
 }
 
 /// The connection of a list's first call, and when that came.
-type Origin = (CallerId, Instant);
+type BatchOrigin = (CallerId, Instant);
 
-impl<R> Default for CoreLists<R> {
+impl<R> Default for CoreBatches<R> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<R: Responder> CoreLists<R> {
+impl<R: BatchResponder> CoreBatches<R> {
     /// Moves a part to the list of a core. Returns `false` if it must fall back.
     pub(super) fn add(
         &mut self,
         frontend: &Frontend,
-        (call, batch): (&OperationBatch, &mut impl Batch<List = R>),
+        (call, batch): (&OperationBatch, &mut impl BatchSource<SubBatch = R>),
         (part, access): (Part, Access),
         (core, context): (CoreId, Context),
     ) -> bool {
@@ -138,7 +138,7 @@ impl<R: Responder> CoreLists<R> {
             let (mut caller, begun) = batch.origin(part.start);
             caller.core.get_or_insert(frontend.core.id());
             batch.move_to(part, &mut calls, context);
-            self.0.push(CoreList { core, is_write, calls, admitted, origin: (caller, begun) });
+            self.0.push(CoreBatch { core, is_write, calls, admitted, origin: (caller, begun) });
             return true;
         };
         // Two adjacent parts with one context would become one part.
@@ -158,7 +158,7 @@ impl<R: Responder> CoreLists<R> {
     }
 }
 
-impl<R: Responder> CoreList<R> {
+impl<R: BatchResponder> CoreBatch<R> {
     async fn run(self, frontend: Frontend) {
         let mut list = self;
         for may_repeat in [true, false] {
@@ -182,7 +182,7 @@ impl<R: Responder> CoreList<R> {
                 (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
                 return None;
             }
-            Err(_) => Reply::skipped(count),
+            Err(_) => CoreReply::skipped(count),
         };
         let skipped = may_repeat.then(|| calls.take_skipped_gets(&reply.answer)).flatten();
         deliver(calls, &reply.answer, &mut |index, unfinished| match unfinished {
@@ -208,13 +208,13 @@ impl<R: Responder> CoreList<R> {
 }
 
 /// A core's answer to a list.
-struct Reply {
+struct CoreReply {
     answer: OperationBatchAnswer,
     /// The outcomes of that core's tickets.
     pending: BTreeMap<Ticket, oneshot::Receiver<Result<(), Refusal>>>,
 }
 
-impl Reply {
+impl CoreReply {
     fn skipped(count: usize) -> Self {
         Self { answer: OperationBatchAnswer::skipped(count), pending: BTreeMap::new() }
     }
@@ -226,8 +226,8 @@ async fn ask(
     core: CoreId,
     call: OperationBatch,
     bounds: Bounds,
-    origin: Origin,
-) -> Result<Reply, NoAnswer> {
+    origin: BatchOrigin,
+) -> Result<CoreReply, NoAnswer> {
     let run = async move |frontend: Frontend| {
         if !call.is_batch && call.is_write() && must_wait(&frontend.core, &call) {
             return start_single_writes(&frontend, &call, origin.0);
@@ -247,12 +247,12 @@ async fn run_list(
     frontend: &Frontend,
     call: &OperationBatch,
     bounds: Bounds,
-    (caller, begun): Origin,
-) -> Reply {
+    (caller, begun): BatchOrigin,
+) -> CoreReply {
     let room = AnswerBudget::new(bounds.values_bytes_max);
     room.presence().caller().set_id(caller);
     let Ok(answer) = shared::run(frontend, call, &room, begun, bounds).await else {
-        return Reply::skipped(call.operations.len());
+        return CoreReply::skipped(call.operations.len());
     };
     let mut pending = BTreeMap::new();
     for progress in &answer.progress {
@@ -264,13 +264,13 @@ async fn run_list(
             outcome
         });
     }
-    Reply { answer, pending }
+    CoreReply { answer, pending }
 }
 
 /// Starts each write on the single route. A list would skip the writes of a slowed region, and
 /// later writes could overtake them.
-fn start_single_writes(frontend: &Frontend, call: &OperationBatch, caller: CallerId) -> Reply {
-    let mut reply = Reply::skipped(call.operations.len());
+fn start_single_writes(frontend: &Frontend, call: &OperationBatch, caller: CallerId) -> CoreReply {
+    let mut reply = CoreReply::skipped(call.operations.len());
     let room = AnswerBudget::new(0);
     room.presence().caller().set_id(caller);
     for (index, progress) in reply.answer.progress.iter_mut().enumerate() {

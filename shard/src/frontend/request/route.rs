@@ -1,8 +1,8 @@
 //! Finds the route of each operation, and says when a call must be routed again.
 
-use super::batch::{Access, Batch, Part, operations_of, part_at};
+use super::batch::{Access, BatchSource, Part, operations_of, part_at};
 use super::local::{Leader, Local, LocalReads};
-use super::remote::CoreLists;
+use super::remote::CoreBatches;
 use crate::core::Core;
 use crate::core::admission::Admitted;
 use crate::core::checks;
@@ -29,7 +29,7 @@ pub(crate) const ROUTE_ATTEMPTS_MAX: usize = 200;
 pub(crate) const ROUTE_WAIT: Duration = Duration::from_millis(5);
 
 /// Where a part of a batch goes.
-enum Target<'a> {
+enum RouteTarget<'a> {
     Local(&'a mut Leader),
     /// Another core of this store has the region with this context.
     Core(CoreId, Context),
@@ -40,16 +40,17 @@ enum Target<'a> {
 
 /// Gives each part of a batch its route. The local writes are proposed, and the lists for other
 /// cores are sent. The caller must answer the local gets, which this returns.
-pub(super) fn divide<B: Batch>(
+pub(super) fn divide<B: BatchSource>(
     frontend: &Frontend,
     call: &OperationBatch,
     batch: &mut B,
 ) -> LocalReads {
     let cores = HashMap::default();
     let spare_key = &frontend.expected_keys.stored_key;
-    let mut finder = Finder { frontend, call, last: None, cores, stored_key: spare_key.take() };
+    let mut finder =
+        TargetFinder { frontend, call, last: None, cores, stored_key: spare_key.take() };
     let mut local = Local::new(frontend, call);
-    let mut lists = CoreLists::default();
+    let mut lists = CoreBatches::default();
     let mut part = 0..0;
     while part.end < call.operations.len() {
         part = part_at(call, part.end);
@@ -61,12 +62,12 @@ pub(super) fn divide<B: Batch>(
         }
         let remote = |is_taken: bool| if is_taken { Ok(()) } else { Err(FallbackReason::Remote) };
         let taken: Result<(), FallbackReason> = match finder.target(part.clone()) {
-            Target::Local(leader) => local.add(batch, part.clone(), access, leader),
-            Target::Core(core, context) => {
+            RouteTarget::Local(leader) => local.add(batch, part.clone(), access, leader),
+            RouteTarget::Core(core, context) => {
                 remote(lists.add(frontend, (call, batch), (part.clone(), access), (core, context)))
             }
-            Target::Store(stored_key) => remote(batch.forward(part.start, stored_key)),
-            Target::Single => Err(FallbackReason::Leader),
+            RouteTarget::Store(stored_key) => remote(batch.forward(part.start, stored_key)),
+            RouteTarget::Single => Err(FallbackReason::Leader),
         };
         if let Err(why) = taken {
             batch.fall_back(part.clone(), why);
@@ -78,7 +79,7 @@ pub(super) fn divide<B: Batch>(
 }
 
 /// Finds the targets of one batch.
-struct Finder<'a> {
+struct TargetFinder<'a> {
     frontend: &'a Frontend,
     call: &'a OperationBatch,
     /// The last local leader, and the context that named it. The next part is often for it too.
@@ -88,9 +89,9 @@ struct Finder<'a> {
     stored_key: Vec<u8>,
 }
 
-impl Finder<'_> {
+impl TargetFinder<'_> {
     #[inline]
-    fn target(&mut self, part: Part) -> Target<'_> {
+    fn target(&mut self, part: Part) -> RouteTarget<'_> {
         let Self { frontend, call, .. } = *self;
         let context = &call.operations.contexts()[part.start];
         let has_context = context.region != RegionId(0);
@@ -111,9 +112,9 @@ impl Finder<'_> {
             self.last = peer.filter(|peer| has_keys(peer)).map(|peer| (context, Leader::new(peer)));
         }
         match &mut self.last {
-            Some((_, leader)) => Target::Local(leader),
+            Some((_, leader)) => RouteTarget::Local(leader),
             None if has_context => other_core_named(frontend, context, &mut self.cores),
-            None if gateway(frontend).is_some() => Target::Store(&self.stored_key),
+            None if gateway(frontend).is_some() => RouteTarget::Store(&self.stored_key),
             None => other_core_of(&frontend.core, &self.stored_key),
         }
     }
@@ -123,26 +124,26 @@ fn other_core_named(
     frontend: &Frontend,
     context: &Context,
     cores: &mut HashMap<RegionId, Option<CoreId>>,
-) -> Target<'static> {
+) -> RouteTarget<'static> {
     let look_up = || frontend.core.router().get(context.region).map(|route| route.core);
     match *cores.entry(context.region).or_insert_with(look_up) {
         Some(core) if core != frontend.core.id() && context.read_from == ReadFrom::Leader => {
-            Target::Core(core, *context)
+            RouteTarget::Core(core, *context)
         }
-        _ => Target::Single,
+        _ => RouteTarget::Single,
     }
 }
 
-fn other_core_of(core: &Core, stored_key: &[u8]) -> Target<'static> {
+fn other_core_of(core: &Core, stored_key: &[u8]) -> RouteTarget<'static> {
     match core.router().find(stored_key) {
         Some(route) if route.core != core.id() => {
             let epoch = Some(route.region.epoch);
-            Target::Core(
+            RouteTarget::Core(
                 route.core,
                 Context { region: route.region.id, epoch, ..Context::default() },
             )
         }
-        _ => Target::Single,
+        _ => RouteTarget::Single,
     }
 }
 

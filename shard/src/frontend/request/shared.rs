@@ -10,14 +10,14 @@
 
 mod list;
 
-use self::list::{SharedList, may_wait_as_part};
-use super::batch::{Batch, Part, is_get, operations_of, part_at};
+use self::list::{RawSubBatch, may_wait_as_part};
+use super::batch::{BatchSource, Part, is_get, operations_of, part_at};
 use super::collected::Collected;
-use super::from_disk::{FromDisk, Missed};
-use super::local::{LocalReads, Writer};
+use super::from_disk::{DiskGets, MissedGets};
+use super::local::{LocalReads, LocalWriter};
 use super::pending::{SlowWrite, wait_with_patience};
 use super::route::{self, serving_peer};
-use super::single::ROOM_AT_FIRST;
+use super::single::INITIAL_BUDGET_BYTES;
 use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::{Stage, Waits};
@@ -69,7 +69,7 @@ pub(crate) async fn run(
     let value_bytes_max = room.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
     let collected =
         Rc::new(Collected::new(call.operations.len(), bounds.values_bytes_max, value_bytes_max));
-    let mut running = SharedCall {
+    let mut running = RawBatchCall {
         frontend,
         call,
         room,
@@ -93,7 +93,7 @@ pub(crate) async fn run(
     Ok(answer)
 }
 
-struct SharedCall<'a> {
+struct RawBatchCall<'a> {
     frontend: &'a Frontend,
     call: &'a OperationBatch,
     room: &'a AnswerBudget,
@@ -101,18 +101,18 @@ struct SharedCall<'a> {
     collected: Rc<Collected>,
     /// One for each of `started`. `None` until the first.
     endings: Option<Endings>,
-    started: Vec<Started>,
+    started: Vec<StartedPart>,
     /// The regions whose writes would hold up the others for too long.
     slowed: Vec<RegionId>,
     /// The room of the values while the call waits.
     waiting_room: Option<AnswerPermit>,
     may_wait_for_disk: bool,
-    from_disk: Option<Rc<FromDisk>>,
+    from_disk: Option<Rc<DiskGets>>,
     counts: Counts,
 }
 
 /// What the call waits for: the writes of a part, the gets of another core, or a get from disk.
-struct Started {
+struct StartedPart {
     /// It is empty for gets.
     part: Part,
     /// The region, if this core has proposed the part.
@@ -131,7 +131,7 @@ struct Counts {
     cold: usize,
 }
 
-impl SharedCall<'_> {
+impl RawBatchCall<'_> {
     async fn execute(&mut self) -> Result<(), Refusal> {
         let Self { frontend, call, .. } = *self;
         let bytes = call.operations.message_bytes() + call.operations.len() * OPERATION_BYTES;
@@ -177,8 +177,8 @@ impl SharedCall<'_> {
         if self.waiting_room.is_some() {
             return;
         }
-        let spare = self.room.try_take_spare(ROOM_AT_FIRST);
-        let bytes = if spare.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX };
+        let spare = self.room.try_take_spare(INITIAL_BUDGET_BYTES);
+        let bytes = if spare.is_some() { INITIAL_BUDGET_BYTES } else { SMALL_ANSWER_BYTES_MAX };
         self.collected.bytes_max.update(|bytes_max| bytes_max.min(bytes));
         self.waiting_room = Some(spare.unwrap_or_else(|| self.room.charge(0)));
     }
@@ -189,7 +189,7 @@ impl SharedCall<'_> {
         if has_gets && (self.endings.is_some() || !reads.mixed.is_empty()) {
             self.limit_waiting_values();
         }
-        let mut missed = Missed::new();
+        let mut missed = MissedGets::new();
         for gets in [&reads.ready, &reads.held] {
             gets.run_for_list(!self.call.is_batch, &mut missed, |index, value| {
                 self.counts.gets += usize::from(self.collected.add(index, value));
@@ -199,7 +199,7 @@ impl SharedCall<'_> {
         if !missed.is_empty() && reads.mixed.is_empty() {
             self.read_from_disk(missed);
         }
-        let mut writer = Writer::new(self.frontend, self.call);
+        let mut writer = LocalWriter::new(self.frontend, self.call);
         for (part, peer) in reads.mixed {
             if self.has_all_values(part.clone()) {
                 // A part that is not proposed stays skipped.
@@ -209,7 +209,7 @@ impl SharedCall<'_> {
     }
 
     /// Starts the reads of the missed gets, unless the other callers should not wait for them.
-    fn read_from_disk(&mut self, missed: Missed) {
+    fn read_from_disk(&mut self, missed: MissedGets) {
         let Self { frontend, call, room, .. } = *self;
         let is_part = may_wait_as_part(self.is_forwarded(), missed.len());
         let all = call.operations.len() - if is_part { self.counts.remote } else { 0 };
@@ -221,7 +221,7 @@ impl SharedCall<'_> {
         self.started.reserve(count);
         self.endings.get_or_insert_with(|| Endings::with_capacity(count));
         let ending = || self.start(0..0, None);
-        self.from_disk = FromDisk::start(&frontend.reads, (&collected, room), missed, ending);
+        self.from_disk = DiskGets::start(&frontend.reads, (&collected, room), missed, ending);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
     }
 
@@ -243,7 +243,7 @@ impl SharedCall<'_> {
             self.started.reserve_exact(rest);
             Endings::with_capacity(rest)
         });
-        self.started.push(Started { part, local });
+        self.started.push(StartedPart { part, local });
         endings.sender()
     }
 
@@ -286,7 +286,7 @@ impl SharedCall<'_> {
         let kind = if call.is_batch { CallKind::RawBatch } else { CallKind::RawWrite };
         let OperationBatchAnswer { progress, results, .. } =
             &mut *self.collected.answer.borrow_mut();
-        for (number, Started { part, local }) in writes() {
+        for (number, StartedPart { part, local }) in writes() {
             let Some(outcome) = endings.outcome(number) else {
                 let admitted = admitted.clone();
                 let ending = endings.forward(number);
@@ -356,8 +356,8 @@ impl SharedCall<'_> {
     }
 }
 
-impl Batch for SharedCall<'_> {
-    type List = SharedList;
+impl BatchSource for RawBatchCall<'_> {
+    type SubBatch = RawSubBatch;
 
     const WAITS_FOR_LEADERS: bool = true;
 
@@ -386,15 +386,15 @@ impl Batch for SharedCall<'_> {
         Ok(self.start(part, Some(peer.id())))
     }
 
-    fn new_list(&mut self, _: usize, is_write: bool) -> Option<SharedList> {
+    fn new_list(&mut self, _: usize, is_write: bool) -> Option<RawSubBatch> {
         if !is_write {
             self.limit_waiting_values();
         }
         let bytes_each = self.collected.bytes_max.get() / self.call.operations.len();
-        Some(SharedList::new(self.call, self.collected.clone(), bytes_each, self.is_forwarded()))
+        Some(RawSubBatch::new(self.call, self.collected.clone(), bytes_each, self.is_forwarded()))
     }
 
-    fn move_to(&mut self, part: Part, list: &mut SharedList, context: Context) {
+    fn move_to(&mut self, part: Part, list: &mut RawSubBatch, context: Context) {
         self.counts.remote += part.len();
         let operations = part.clone().zip(operations_of(self.call, part.clone()));
         if is_get(self.call.operations.operations().at(part.start)) {

@@ -11,7 +11,7 @@ mod ranges;
 mod swap;
 mod task;
 
-pub(crate) use task::ROOM_AT_FIRST;
+pub(crate) use task::INITIAL_BUDGET_BYTES;
 
 use super::from_disk::get_all;
 use super::route::{

@@ -1,7 +1,7 @@
 //! Connections of clients and of other stores.
 
 use crate::frontend::Frontend;
-use crate::frontend::closes::{Reason, Remote};
+use crate::frontend::closes::{CloseReason, RemoteEnd};
 use crate::frontend::services::server::CoreServer;
 use crate::frontend::services::spread::Spreader;
 use crate::frontend::services::tunnel;
@@ -22,7 +22,7 @@ const REST_MAX: Duration = Duration::from_secs(1);
 const LEAVE_WAIT: Duration = Duration::from_millis(1);
 
 /// A core's listener and its connections.
-struct Door {
+struct Listener {
     frontend: Frontend,
     server: Rc<CoreServer>,
     places: Places,
@@ -34,7 +34,7 @@ struct Door {
     waiting: Option<WaitingStep>,
 }
 
-impl Door {
+impl Listener {
     /// The place of a connection that was accepted. If none is free, another connection that is
     /// silent gives its own: one of this core, or else one of another core.
     async fn place(&self) -> Option<Place> {
@@ -104,7 +104,7 @@ impl Door {
 }
 
 /// Gives each connection that has a place to whoever serves it.
-struct Entrance {
+struct Acceptor {
     frontend: Frontend,
     server: Rc<CoreServer>,
     spreader: Option<Rc<Spreader>>,
@@ -113,7 +113,7 @@ struct Entrance {
     waiting: Rc<()>,
 }
 
-impl Entrance {
+impl Acceptor {
     fn let_in(&self, stream: TcpStream, place: Place) {
         match self.spreader.clone() {
             Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, place))),
@@ -150,7 +150,7 @@ impl Frontend {
         server: Rc<CoreServer>,
         places: Places,
     ) {
-        let entrance = Entrance {
+        let entrance = Acceptor {
             frontend: self.clone(),
             server: server.clone(),
             spreader: Spreader::new(&self, server.clone()),
@@ -161,7 +161,7 @@ impl Frontend {
         let patience = self.core.engine().patience().clone();
         let frontend = self.clone();
         let mut door =
-            Door { frontend, server, places, in_a_row: 0, refused: 0, patience, waiting: None };
+            Listener { frontend, server, places, in_a_row: 0, refused: 0, patience, waiting: None };
         let mut closing = std::pin::pin!(self.core.shutdown().until_closing());
         loop {
             let accepted = {
@@ -176,7 +176,7 @@ impl Frontend {
                     let Some(place) = door.place().await else {
                         let why = io::Error::other("the store has no place for more");
                         let closes = &self.connections.closes;
-                        closes.note(Remote::of(&stream), Reason::Descriptors, &why);
+                        closes.note(RemoteEnd::of(&stream), CloseReason::Descriptors, &why);
                         drop(stream);
                         door.rest(&why).await;
                         continue;

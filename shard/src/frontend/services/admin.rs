@@ -48,7 +48,7 @@ pub(crate) struct StoreAdmin {
     version: &'static str,
     addresses: Rc<[String]>,
     started: Instant,
-    estimates: Rc<super::usage::UserTurns>,
+    estimates: Rc<super::usage::UserPermits>,
     /// The core whose port the caller has connected to.
     port: CoreId,
 }

@@ -1,7 +1,7 @@
 //! The connections of a core that are not served yet. They are bounded in number and in time, and
 //! the oldest gives way, so that those who never finish keep nobody out.
 
-use crate::frontend::closes::Reason;
+use crate::frontend::closes::CloseReason;
 use futures_util::future::{Either, select};
 use pinion_capnp_server::reject_connection;
 use pinion_runtime::mailbox::oneshot;
@@ -22,7 +22,7 @@ pub(super) enum Unserved {
     /// The peer or the network has ended it.
     Left,
     /// The store has closed it, with this detail for the log.
-    Closed(Reason, String),
+    Closed(CloseReason, String),
 }
 
 /// Dropping a sender ends its handshake.
@@ -54,15 +54,15 @@ impl Handshakes {
                 Either::Left((Some(Err(unserved)), _)) => unserved,
                 Either::Left((None, _)) => {
                     let detail = format!("no handshake within {HANDSHAKE_MAX:?}");
-                    Unserved::Closed(Reason::Handshake, detail)
+                    Unserved::Closed(CloseReason::Handshake, detail)
                 }
                 Either::Right(_) => {
                     let detail = "the store has too many connections, and this was the oldest \
                                   handshake";
-                    Unserved::Closed(Reason::Descriptors, detail.to_owned())
+                    Unserved::Closed(CloseReason::Descriptors, detail.to_owned())
                 }
             };
-            Err(barred.map_or(unserved, |why| Unserved::Closed(Reason::Refused, why)))
+            Err(barred.map_or(unserved, |why| Unserved::Closed(CloseReason::Refused, why)))
         }
     }
 
@@ -84,7 +84,7 @@ async fn open(
         Err(error) => {
             let why = Error::within(&error).ok_or(Unserved::Left)?.to_string();
             gate.audit().record(Event::LoginFailed, "", address, &why);
-            return Err(Unserved::Closed(Reason::Handshake, why));
+            return Err(Unserved::Closed(CloseReason::Handshake, why));
         }
     };
     match Session::open(gate, proof, address) {

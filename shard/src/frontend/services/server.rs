@@ -5,7 +5,7 @@ use crate::cluster::own_client::LocalServer;
 use crate::cluster::pipe::Pipe;
 use crate::core::slow_calls::SlowLog;
 use crate::frontend::Frontend;
-use crate::frontend::closes::Remote;
+use crate::frontend::closes::RemoteEnd;
 use crate::frontend::services::admin::StoreAdmin;
 use crate::frontend::services::handshakes::{Handshakes, Unserved};
 use crate::options::AcceptLimits;
@@ -55,7 +55,7 @@ impl CoreServer {
         &self,
         stream: Either<Stream, Pipe>,
         session: Option<Session>,
-        remote: Remote,
+        remote: RemoteEnd,
         port: CoreId,
     ) {
         let (frontend, admin) = (|| self.frontend.clone(), self.admin.on_port_of(port));
@@ -67,8 +67,8 @@ impl CoreServer {
             watch: Watches(frontend()),
         });
         let (address, store) = match remote {
-            Remote::Socket(address) => (address, StoreId(0)),
-            Remote::Pipe => (None, self.frontend.core.store()),
+            RemoteEnd::Socket(address) => (address, StoreId(0)),
+            RemoteEnd::Pipe => (None, self.frontend.core.store()),
         };
         let origin = Origin { address, store, session };
         let served = serve(stream, origin, services, self.limits.clone(), &self.pool);
@@ -81,7 +81,7 @@ impl CoreServer {
     /// Serves a socket that was accepted on the port of a core. `held` lives as long as it does.
     pub(super) fn take(self: Rc<Self>, socket: TcpStream, port: CoreId, held: Box<dyn Send>) {
         let gate = self.frontend.core.gate().cloned();
-        let remote = Remote::of(&socket);
+        let remote = RemoteEnd::of(&socket);
         let handshake = self.handshakes.borrow_mut().begin(gate, socket);
         spawn(async move {
             match handshake.await {
@@ -112,7 +112,7 @@ impl LocalServer for CoreServer {
     fn open_pipe(self: Rc<Self>) -> Pipe {
         let (near, far) = Pipe::pair();
         spawn(async move {
-            self.serve(Either::Right(far), None, Remote::Pipe, self.frontend.core.id()).await;
+            self.serve(Either::Right(far), None, RemoteEnd::Pipe, self.frontend.core.id()).await;
         });
         near
     }

@@ -34,10 +34,10 @@ pub(super) struct Spreader {
     frontend: Frontend,
     server: Rc<CoreServer>,
     /// One for each core. Each connection that was given to the core holds a clone.
-    seats: Vec<Arc<Seat>>,
+    seats: Vec<Arc<CoreShare>>,
 }
 
-struct Seat {
+struct CoreShare {
     core: CoreId,
     /// The core has not answered in time, and has not run since.
     is_stalled: AtomicBool,
@@ -46,7 +46,7 @@ struct Seat {
 impl Spreader {
     /// `None` unless this is the first of several cores.
     pub(super) fn new(frontend: &Frontend, server: Rc<CoreServer>) -> Option<Rc<Self>> {
-        let seat = |core| Arc::new(Seat { core, is_stalled: AtomicBool::new(false) });
+        let seat = |core| Arc::new(CoreShare { core, is_stalled: AtomicBool::new(false) });
         let seats: Vec<_> = frontend.core.all_cores().map(seat).collect();
         let spreads = frontend.core.id() == CoreId(0) && seats.len() > 1;
         spreads.then(|| Rc::new(Self { frontend: frontend.clone(), server, seats }))
@@ -72,7 +72,7 @@ impl Spreader {
     }
 
     /// The core with the fewest connections that answers and has room.
-    async fn choose(&self) -> Option<Arc<Seat>> {
+    async fn choose(&self) -> Option<Arc<CoreShare>> {
         let mut asked = Vec::new();
         while asked.len() < OFFERS_MAX {
             let running = self.seats.iter().filter(|seat| !seat.is_stalled.load(Relaxed));

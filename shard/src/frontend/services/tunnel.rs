@@ -2,7 +2,7 @@
 
 use crate::core::Core;
 use crate::frontend::Frontend;
-use crate::frontend::closes::{Reason, Remote};
+use crate::frontend::closes::{CloseReason, RemoteEnd};
 use crate::frontend::services::spread::peek_until;
 use crate::places::Places;
 use crate::transport::Dialer;
@@ -49,11 +49,15 @@ pub(super) async fn serve(
 ) {
     let closes = &frontend.connections.closes;
     if frontend.core.transport().ticket() != Some(preamble.ticket) {
-        return closes.note(Remote::of(&near), Reason::Refused, &"a tunnel with a wrong ticket");
+        return closes.note(
+            RemoteEnd::of(&near),
+            CloseReason::Refused,
+            &"a tunnel with a wrong ticket",
+        );
     }
     let Some(_place) = places.take() else {
         let detail = "the store has no descriptor for a tunnel";
-        return closes.note(Remote::of(&near), Reason::Descriptors, &detail);
+        return closes.note(RemoteEnd::of(&near), CloseReason::Descriptors, &detail);
     };
     if let Err(error) = pass_on(&frontend.core, preamble, near).await {
         log::debug!("a tunnel to store {} has ended: {error}", preamble.store);

@@ -34,7 +34,7 @@ mod reader;
 mod room;
 mod run;
 
-pub(super) use self::read::changes::{Mark, read_versions};
+pub(super) use self::read::changes::{ResolvedTs, read_versions};
 pub(super) use self::read::replica::read_index_at;
 pub(super) use self::read::values::read_value;
 

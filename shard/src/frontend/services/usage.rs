@@ -33,11 +33,11 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const RANGES_BYTES_MAX: usize = 2 << 20;
 
 /// A core serves the calls of users one at a time. The cluster's own calls do not wait for them.
-pub(super) type UserTurns = Semaphore<1>;
+pub(super) type UserPermits = Semaphore<1>;
 
 /// How a store has last answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum AnswerState {
     Answered,
     Asked,
     Failed,
@@ -47,7 +47,7 @@ enum State {
 #[compiled_once(?Send)]
 pub(super) async fn estimate(
     frontend: &Frontend,
-    turns: &UserTurns,
+    turns: &UserPermits,
     call: AskUsage,
 ) -> Result<UsageReport, Refusal> {
     let _admitted = frontend.admit(call.ranges.iter().map(bytes_of).sum())?;
@@ -61,8 +61,8 @@ pub(super) async fn estimate(
     let mut report = tally.into_report(call.ranges);
     for (store, state) in stores.into_iter().filter(|_| !report.missing.is_empty()) {
         match state {
-            State::Answered => {}
-            State::Asked | State::Failed => report.silent_stores.push(store),
+            AnswerState::Answered => {}
+            AnswerState::Asked | AnswerState::Failed => report.silent_stores.push(store),
         }
     }
     Ok(report)
@@ -73,12 +73,12 @@ async fn gather(
     frontend: &Frontend,
     tally: &mut Tally,
     asked_for: &AskUsage,
-) -> Vec<(StoreId, State)> {
+) -> Vec<(StoreId, AnswerState)> {
     let (transport, deadline) = (frontend.core.transport(), now() + ROUNDS_MAX);
     let all = transport.stores().others().into_iter().chain([frontend.core.store()]);
-    let mut stores: Vec<_> = all.map(|store| (store, State::Answered)).collect();
-    let is_awaited = |(store, state): &(StoreId, State)| {
-        *state == State::Asked && !transport.reachability().is_down(*store)
+    let mut stores: Vec<_> = all.map(|store| (store, AnswerState::Answered)).collect();
+    let is_awaited = |(store, state): &(StoreId, AnswerState)| {
+        *state == AnswerState::Asked && !transport.reachability().is_down(*store)
     };
     let (mut asked, mut leaders_only) = (FuturesUnordered::new(), true);
     while !tally.open().is_empty() && now() < deadline {
@@ -90,8 +90,8 @@ async fn gather(
         let usage = AskUsage { ranges, waste_sample_bytes, is_of_user: false, ..*asked_for };
         let call = Rc::new(Measure { usage, leaders_only });
         for (index, (store, state)) in stores.iter_mut().enumerate() {
-            if matches!(state, State::Answered | State::Failed) {
-                *state = State::Asked;
+            if matches!(state, AnswerState::Answered | AnswerState::Failed) {
+                *state = AnswerState::Asked;
                 let (store, call) = (*store, call.clone());
                 asked.push(async move { (index, ask(frontend, store, &call).await) });
             }
@@ -104,9 +104,9 @@ async fn gather(
             stores[index].1 = match answer {
                 Ok(report) => {
                     has_grown |= tally.add(report);
-                    State::Answered
+                    AnswerState::Answered
                 }
-                Err(_) => State::Failed,
+                Err(_) => AnswerState::Failed,
             };
             if should_yield() {
                 yield_now().await;

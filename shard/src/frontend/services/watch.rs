@@ -32,7 +32,7 @@ use std::rc::Rc;
 pub(super) struct Watches(pub(super) Frontend);
 
 /// What became of a piece.
-type Outcome = Result<Advanced, Stop>;
+type PieceOutcome = Result<Advanced, Stop>;
 
 impl WatchService for Watches {
     async fn next(&self, next: Next, room: &AnswerBudget) -> AnswerOf<Next> {
@@ -94,7 +94,7 @@ fn leader_of(
     frontend: &Frontend,
     region: RegionId,
     piece: &Piece,
-) -> Result<Rc<Peer>, Box<Outcome>> {
+) -> Result<Rc<Peer>, Box<PieceOutcome>> {
     let refused = |refusal: Refusal| Box::new(Err(refusal.into()));
     let Some(peer) = frontend.core.peer(region).filter(|peer| !peer.is_gone()) else {
         let core = frontend.core.router().get(region).map(|route| route.core);

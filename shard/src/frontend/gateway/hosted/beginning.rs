@@ -5,7 +5,7 @@
 //! need both. The window adds the connection's backlog, behind which the commit will wait. The
 //! client's own windows guard the leaders.
 
-use super::Shared;
+use super::SessionState;
 use pinion_capnp::overload::{Started, Work, target};
 use pinion_client::Refusal;
 use pinion_runtime::Instant;
@@ -20,7 +20,7 @@ const QUEUED_CALLS_MAX: usize = 4;
 
 /// The place of one transaction in the core's window.
 #[derive(Default)]
-pub(super) struct Beginning {
+pub(super) struct BeginPermit {
     /// Its timeout and deadline. `None` if its caller has set none, and after its first try.
     time: Cell<Option<(Duration, Instant)>>,
     started: Cell<Option<Started>>,
@@ -30,9 +30,14 @@ pub(super) struct Beginning {
     is_complete: Cell<bool>,
 }
 
-impl Beginning {
+impl BeginPermit {
     /// Starts the transaction if the window has room.
-    pub(super) fn arrive(&self, session: &Shared, timeout: Option<Duration>, deadline: Instant) {
+    pub(super) fn arrive(
+        &self,
+        session: &SessionState,
+        timeout: Option<Duration>,
+        deadline: Instant,
+    ) {
         let Some(timeout) = timeout else { return };
         self.time.set(Some((timeout, deadline)));
         self.started.set(session.gateway.beginnings.try_start());
@@ -49,7 +54,7 @@ impl Beginning {
 
     /// Notes a call of the transaction.
     #[inline]
-    pub(super) fn note_call(&self, session: &Shared) {
+    pub(super) fn note_call(&self, session: &SessionState) {
         if let Some(count) = self.queued_calls.get().filter(|count| *count < QUEUED_CALLS_MAX) {
             self.queued_calls.set(Some(count + 1));
             session.room.presence().queued_calls().update(|all| all + 1);
@@ -59,20 +64,20 @@ impl Beginning {
     /// Notes that the transaction has sent its last call. The connection counts its calls again:
     /// a long pipeline would otherwise open more transactions than a connection may have.
     #[inline]
-    pub(super) fn note_last_call(&self, session: &Shared) {
+    pub(super) fn note_last_call(&self, session: &SessionState) {
         self.is_complete.set(true);
         self.count_calls(session);
     }
 
     #[inline]
-    fn count_calls(&self, session: &Shared) {
+    fn count_calls(&self, session: &SessionState) {
         if let Some(count) = self.queued_calls.take() {
             session.room.presence().queued_calls().update(|all| all - count);
         }
     }
 
     /// Waits until the transaction may ask for its timestamp. Returns whether it had to wait.
-    pub(super) async fn wait(&self, session: &Shared) -> Result<bool, Refusal> {
+    pub(super) async fn wait(&self, session: &SessionState) -> Result<bool, Refusal> {
         let Some((timeout, deadline)) = self.time.get() else { return Ok(false) };
         if self.started.get().is_some() {
             return Ok(false);
@@ -87,7 +92,7 @@ impl Beginning {
     }
 
     /// Notes that the transaction has its timestamp, or has failed.
-    pub(super) fn end(&self, session: &Shared, has_timestamp: bool) {
+    pub(super) fn end(&self, session: &SessionState, has_timestamp: bool) {
         self.count_calls(session);
         let Some((timeout, _)) = self.time.take() else { return };
         let Some(started) = self.started.take() else { return };

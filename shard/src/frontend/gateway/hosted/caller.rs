@@ -1,7 +1,7 @@
 //! What a transaction's task and its connection know of each other.
 
-use super::Shared;
-use super::beginning::Beginning;
+use super::SessionState;
+use super::beginning::BeginPermit;
 use crate::frontend::forwarding;
 use pinion_client::{Caller, Timestamp};
 use pinion_runtime::Instant;
@@ -10,21 +10,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The caller of one transaction or atomic write.
-pub(super) struct Remote {
-    pub(super) session: Rc<Shared>,
+pub(super) struct TxnCaller {
+    pub(super) session: Rc<SessionState>,
     has_signs_of_life: bool,
     pub(super) has_given_up: Cell<bool>,
     /// See [`pinion_capnp_server::server_txn::Transaction::ended_as`].
     pub(super) ended_as: Cell<Option<u64>>,
-    pub(super) beginning: Beginning,
+    pub(super) beginning: BeginPermit,
     /// See [`pinion_capnp_server::server_txn::Transaction::observe`].
     pub(super) observed_ts: Cell<Timestamp>,
     /// How many callers its connection has had before.
     pub(super) age: u64,
 }
 
-impl Remote {
-    pub(super) fn new(session: Rc<Shared>, has_signs_of_life: bool) -> Rc<Self> {
+impl TxnCaller {
+    pub(super) fn new(session: Rc<SessionState>, has_signs_of_life: bool) -> Rc<Self> {
         Rc::new(Self {
             age: session.callers.replace(session.callers.get() + 1),
             observed_ts: Cell::default(),
@@ -32,7 +32,7 @@ impl Remote {
             has_signs_of_life,
             has_given_up: Cell::new(false),
             ended_as: Cell::new(None),
-            beginning: Beginning::default(),
+            beginning: BeginPermit::default(),
         })
     }
 
@@ -42,7 +42,7 @@ impl Remote {
     }
 }
 
-impl Caller for Remote {
+impl Caller for TxnCaller {
     fn silence(&self) -> Option<Duration> {
         let presence = self.session.room.presence();
         // A connection that does not read hears nothing.

@@ -1,6 +1,6 @@
 //! Ends the plain transactions of a connection whose callers are silent beyond their deadlines.
 
-use super::plain::Route;
+use super::plain::TxnRunner;
 use pinion_runtime::{Instant, now, sleep, spawn};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,12 +13,12 @@ const TICK: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(super) struct Expiries {
     /// The oldest first.
-    routes: RefCell<VecDeque<Weak<Route>>>,
+    routes: RefCell<VecDeque<Weak<TxnRunner>>>,
     ticks: Cell<bool>,
 }
 
 impl Expiries {
-    pub(super) fn add(self: &Rc<Self>, route: &Rc<Route>) {
+    pub(super) fn add(self: &Rc<Self>, route: &Rc<TxnRunner>) {
         let mut routes = self.routes.borrow_mut();
         while routes.pop_front_if(|oldest| oldest.strong_count() == 0).is_some() {}
         routes.push_back(Rc::downgrade(route));
@@ -32,7 +32,7 @@ impl Expiries {
             sleep(TICK).await;
             let time: Instant = now();
             let stays =
-                |route: &Weak<Route>| route.upgrade().is_some_and(|it| it.end_if_late(time));
+                |route: &Weak<TxnRunner>| route.upgrade().is_some_and(|it| it.end_if_late(time));
             self.routes.borrow_mut().retain(stays);
         }
         self.ticks.set(false);

@@ -1,19 +1,19 @@
 //! Gets of a few keys as rows of lists, and the room for their answers.
 
-use super::{Responder, Shared, holding};
-use crate::frontend::forwarding::{self, Permit, WaitsFor};
-use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
-use crate::frontend::gateway::room::{FREE_BYTES_MAX, Kept};
+use super::{Responder, SessionState, holding};
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
+use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_lane};
+use crate::frontend::gateway::room::{FREE_BYTES_MAX, KeptReservation};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;
 use pinion_capnp::txn::server_txn::Reply;
 use pinion_client::{Cluster, Read, Timestamp};
 use std::rc::Rc;
 
-impl Shared {
+impl SessionState {
     /// Whether the connection's last answer for so many keys would have fitted a list.
     pub(super) fn expects_small_answer(&self, keys: usize) -> bool {
-        Origin::of(&self.room).last_answer_bytes(Kind::of_keys(keys)) <= SMALL_BYTES_MAX
+        Origin::of(&self.room).last_answer_bytes(ReadKind::of_keys(keys)) <= SMALL_BYTES_MAX
     }
 
     /// Answers a read from lists. `end` gets what is left to do, if anything.
@@ -27,7 +27,7 @@ impl Shared {
         let bytes: usize = read.keys().map(holding::of_key).sum();
         let leader = read.keys().next().and_then(|key| cluster.known_leader(key.stored()));
         let waits_for: WaitsFor = WaitsFor::Leader(leader.map(|(store, _)| store));
-        let Ok(permit) = Permit::new(&self.frontend, bytes, waits_for) else {
+        let Ok(permit) = ForwardPermit::new(&self.frontend, bytes, waits_for) else {
             return end(Some((read, responder)));
         };
         let session: Rc<Self> = self.clone();
@@ -49,12 +49,12 @@ impl Shared {
         responder: Responder,
     ) -> Result<(), Responder> {
         let Some(found) = found else { return Err(responder) };
-        let kind: Kind = Kind::of_keys(found.len());
+        let kind: ReadKind = ReadKind::of_keys(found.len());
         let reply: Reply = Reply::Found(found, read_ts);
         let bytes: usize = reply.size_bytes();
         let origin: Rc<Origin> = Origin::of(&self.room);
         origin.note_answer(kind, bytes);
-        let mut kept: Option<Kept> = None;
+        let mut kept: Option<KeptReservation> = None;
         if bytes > FREE_BYTES_MAX {
             let core = self.gateway.core_room(&self.frontend);
             let mut reservation = core.reserve(&origin.room, &self.room);

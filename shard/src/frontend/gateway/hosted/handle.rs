@@ -1,9 +1,9 @@
 //! The connection's end of a hosted transaction, and the calls that are a part of one.
 
-use super::caller::Remote;
-use super::plain::Route;
-use super::transaction::Setting;
-use super::{Responder, Shared, time_for};
+use super::caller::TxnCaller;
+use super::plain::TxnRunner;
+use super::transaction::TxnSettings;
+use super::{Responder, SessionState, time_for};
 use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, ReservedCommit, Step};
 use pinion_capnp_server::server_txn::{self, Progress, Promise, Transaction as _};
 use pinion_client::{Refusal, Timestamp};
@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 pub(super) struct Handle {
-    route: Rc<Route>,
+    route: Rc<TxnRunner>,
     /// Whether the step that ends the transaction is queued.
     is_ending: Cell<bool>,
     /// Whether that step is a commit.
@@ -25,7 +25,7 @@ pub(super) struct Handle {
     progress: Progress,
 }
 
-impl Shared {
+impl SessionState {
     /// Begins a transaction that has read these keys. The promise ends when it has its snapshot, or
     /// has failed.
     pub(super) fn begin(
@@ -34,14 +34,14 @@ impl Shared {
         read_keys: Vec<Key>,
     ) -> (Handle, Promise) {
         let (responder, begun) = Responder::new(Some(self.timer(false, RegionId(0))));
-        let caller: Rc<Remote> = Remote::new(self, options.has_signs_of_life);
+        let caller: Rc<TxnCaller> = TxnCaller::new(self, options.has_signs_of_life);
         let deadline: Instant = now() + time_for(options.timeout);
         // With a reservation it has had its turn.
         let timeout = options.timeout.filter(|_| options.reservation.is_none());
         caller.beginning.arrive(&caller.session, timeout, deadline);
         let handle = Handle {
-            route: Route::begin(
-                Setting { caller, options, rights, deadline },
+            route: TxnRunner::begin(
+                TxnSettings { caller, options, rights, deadline },
                 responder,
                 read_keys,
             ),
@@ -92,7 +92,7 @@ impl Shared {
 
 impl server_txn::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
-        let caller: &Remote = self.caller();
+        let caller: &TxnCaller = self.caller();
         self.progress.note(&step);
         caller.beginning.note_call(&caller.session);
         match step {
@@ -136,14 +136,14 @@ impl server_txn::Transaction for Handle {
 }
 
 impl Handle {
-    fn caller(&self) -> &Remote {
+    fn caller(&self) -> &TxnCaller {
         &self.route.setting.caller
     }
 
     /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
     /// queued behind it.
     fn give_up(&self) {
-        let caller: &Remote = self.caller();
+        let caller: &TxnCaller = self.caller();
         caller.beginning.note_last_call(&caller.session);
         self.is_ending.set(true);
         caller.has_given_up.set(!self.commits.get());

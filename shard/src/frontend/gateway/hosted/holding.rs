@@ -1,7 +1,7 @@
 //! The memory that the open transactions of a connection hold.
 
-use super::caller::Remote;
-use super::large::{Line, SMALL_BYTES_MAX};
+use super::caller::TxnCaller;
+use super::large::{MemoryQueue, SMALL_BYTES_MAX};
 use pinion_capnp::txn::{LeasedEdit, ScanKeys};
 use pinion_capnp_server::AnswerPermit;
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
@@ -21,26 +21,26 @@ const ENTRY_BYTES: usize = 128;
 pub(super) const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(20) };
 
 /// The bytes of all transactions of a connection.
-pub(super) struct Holdings {
+pub(super) struct SessionMemory {
     bytes: Cell<usize>,
     bytes_max: usize,
-    pub(super) line: Line,
+    pub(super) line: MemoryQueue,
 }
 
 /// The bytes of one transaction, until it is dropped.
-pub(super) struct Holding {
-    pub(super) caller: Rc<Remote>,
+pub(super) struct TxnMemory {
+    pub(super) caller: Rc<TxnCaller>,
     bytes: Cell<usize>,
     /// The connection is charged for them, so the core's bound on its connections includes them.
     charge: Cell<Option<AnswerPermit>>,
 }
 
-impl Holdings {
+impl SessionMemory {
     pub(super) fn new(message_bytes_max: usize) -> Self {
         Self {
             bytes: Cell::new(0),
             bytes_max: BYTES_MAX.min(message_bytes_max),
-            line: Line::default(),
+            line: MemoryQueue::default(),
         }
     }
 
@@ -54,12 +54,12 @@ impl Holdings {
     }
 }
 
-impl Holding {
-    pub(super) fn new(caller: &Rc<Remote>) -> Self {
+impl TxnMemory {
+    pub(super) fn new(caller: &Rc<TxnCaller>) -> Self {
         Self { caller: caller.clone(), bytes: Cell::new(0), charge: Cell::new(None) }
     }
 
-    pub(super) fn all(&self) -> &Holdings {
+    pub(super) fn all(&self) -> &SessionMemory {
         &self.caller.session.holdings
     }
 
@@ -69,7 +69,7 @@ impl Holding {
 
     /// Whether the connection has room for so many more bytes of this transaction.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        let all: &Holdings = self.all();
+        let all: &SessionMemory = self.all();
         let excess: usize = (all.bytes.get() + bytes).saturating_sub(all.bytes_max);
         excess == 0
             || (self.bytes() + bytes <= SMALL_BYTES_MAX.min(all.bytes_max)
@@ -116,7 +116,7 @@ impl Holding {
     }
 }
 
-impl Drop for Holding {
+impl Drop for TxnMemory {
     fn drop(&mut self) {
         self.release(self.bytes());
         self.all().line.leave(self.caller.age);

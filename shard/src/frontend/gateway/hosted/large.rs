@@ -3,8 +3,8 @@
 //! A write without room waits, but only while another large transaction makes progress: that one
 //! may be waiting for this one, in a caller that nests them.
 
-use super::holding::{BUSY, Holding};
-use crate::frontend::forwarding::{self, Permit};
+use super::holding::{BUSY, TxnMemory};
+use crate::frontend::forwarding::{self, ForwardPermit};
 use futures_channel::oneshot;
 use pinion_client::{Refusal, TxnRefusal};
 use pinion_runtime::time::timeout;
@@ -25,9 +25,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// The large transactions by their age, the oldest first.
 #[derive(Default)]
-pub(super) struct Line(RefCell<BTreeMap<u64, Place>>);
+pub(super) struct MemoryQueue(RefCell<BTreeMap<u64, LargeTxn>>);
 
-struct Place {
+struct LargeTxn {
     /// When it last got memory. `None` while it commits, and when it is about to end.
     moved: Option<Instant>,
     /// Since when it has left free room to an older one.
@@ -39,17 +39,17 @@ struct Place {
     wake: Option<oneshot::Sender<()>>,
 }
 
-enum Turn {
+enum QueueDecision {
     Go,
     Refused,
     Wait(Duration, oneshot::Receiver<()>),
 }
 
-impl Line {
+impl MemoryQueue {
     /// Notes that a large transaction has got memory.
     pub(super) fn note_progress(&self, age: u64) {
         let mut places = self.0.borrow_mut();
-        let place: &mut Place = places.entry(age).or_insert_with(Place::new);
+        let place: &mut LargeTxn = places.entry(age).or_insert_with(LargeTxn::new);
         place.moved = Some(now());
         place.has_bytes = true;
     }
@@ -78,40 +78,40 @@ impl Line {
     }
 
     /// `is_full` says that the connection reads no further calls.
-    fn look(&self, age: u64, has_room: bool, is_full: bool) -> Turn {
+    fn look(&self, age: u64, has_room: bool, is_full: bool) -> QueueDecision {
         let mut places = self.0.borrow_mut();
-        let own: &mut Place = places.entry(age).or_insert_with(Place::new);
+        let own: &mut LargeTxn = places.entry(age).or_insert_with(LargeTxn::new);
         if own.is_refused {
-            return Turn::Refused;
+            return QueueDecision::Refused;
         }
         own.is_waiting = true;
         let is_first: bool = !places.range(..age).any(|(_, place)| place.is_waiting);
         if is_first && has_room {
             // If all grew in step, the oldest would soon need the memory of the others again.
-            let is_writing = |it: &Place| it.moved.is_some() && it.makes_progress();
+            let is_writing = |it: &LargeTxn| it.moved.is_some() && it.makes_progress();
             let is_behind: bool = places.range(..age).any(|(_, place)| is_writing(place));
-            let own: &mut Place = places.entry(age).or_insert_with(Place::new);
+            let own: &mut LargeTxn = places.entry(age).or_insert_with(LargeTxn::new);
             if !is_behind || own.yields_since.get_or_insert_with(now).elapsed() >= PATIENCE {
-                return Turn::Go;
+                return QueueDecision::Go;
             }
         } else if is_first {
             let is_behind: bool = places.range(..age).any(|(_, place)| place.makes_progress());
             let is_room_coming: bool = places.values().any(|place| place.moved.is_none());
             // The writes of waiters keep the connection from reading those that could end.
             let is_in_way =
-                |it: &Place| !is_room_coming && (is_full || (it.has_bytes && !is_behind));
-            let has_progress: bool = places.values().any(Place::makes_progress);
+                |it: &LargeTxn| !is_room_coming && (is_full || (it.has_bytes && !is_behind));
+            let has_progress: bool = places.values().any(LargeTxn::makes_progress);
             let mut younger = places.range_mut(age + 1..).rev().map(|(_, place)| place);
             match younger.find(|place| place.is_waiting && is_in_way(place)) {
                 Some(youngest) => youngest.refuse(),
                 None if has_progress => {}
                 // Its write decides: that may replace what it holds.
-                None => return Turn::Go,
+                None => return QueueDecision::Go,
             }
         }
         let (wake, woken) = oneshot::channel();
-        places.entry(age).or_insert_with(Place::new).wake = Some(wake);
-        Turn::Wait(if is_first { LOOK_EVERY } else { PATIENCE }, woken)
+        places.entry(age).or_insert_with(LargeTxn::new).wake = Some(wake);
+        QueueDecision::Wait(if is_first { LOOK_EVERY } else { PATIENCE }, woken)
     }
 
     fn stop_waiting(&self, age: u64) {
@@ -123,7 +123,7 @@ impl Line {
     }
 }
 
-impl Place {
+impl LargeTxn {
     fn new() -> Self {
         Self {
             moved: Some(now()),
@@ -147,7 +147,7 @@ impl Place {
     }
 }
 
-impl Holding {
+impl TxnMemory {
     /// Whether a write of so many bytes has to [wait for its turn](Self::wait_for_turn).
     pub(super) fn needs_turn(&self, bytes: usize) -> bool {
         self.bytes() + bytes > SMALL_BYTES_MAX
@@ -161,7 +161,7 @@ impl Holding {
         &self,
         has_locks: bool,
         deadline: Instant,
-    ) -> Result<Permit, Refusal> {
+    ) -> Result<ForwardPermit, Refusal> {
         let has_commit = || self.all().line.0.borrow().values().any(|place| place.moved.is_none());
         loop {
             match forwarding::admit_step(&self.caller.session.frontend, self.bytes(), has_locks) {
@@ -179,7 +179,7 @@ impl Holding {
         has_locks: bool,
         deadline: Instant,
     ) -> Result<(), TxnRefusal> {
-        let line: &Line = &self.all().line;
+        let line: &MemoryQueue = &self.all().line;
         let age: u64 = self.caller.age;
         let end: Instant = if has_locks { deadline.min(now() + HOLDER_WAIT_MAX) } else { deadline };
         loop {
@@ -194,11 +194,11 @@ impl Holding {
                 self.has_room(bytes),
                 self.caller.session.room.presence().is_full(),
             ) {
-                Turn::Refused => return Err(BUSY.into()),
-                Turn::Wait(time, woken) if now() < end => {
+                QueueDecision::Refused => return Err(BUSY.into()),
+                QueueDecision::Wait(time, woken) if now() < end => {
                     timeout(time.min(end.since(now())), woken).await;
                 }
-                Turn::Go | Turn::Wait(..) => {
+                QueueDecision::Go | QueueDecision::Wait(..) => {
                     line.stop_waiting(age);
                     return Ok(());
                 }

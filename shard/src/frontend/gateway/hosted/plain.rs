@@ -4,11 +4,11 @@
 //! a row goes on with the next steps. Only the core's window refuses anything here. For
 //! all else the transaction gets its [task](super::transaction), which takes the step anew.
 
-use super::caller::Remote;
-use super::holding::{self, Holding};
-use super::transaction::{self, First, Queued, Setting, TASK_BYTES, answer_after};
-use super::{Responder, Shared, for_caller};
-use crate::frontend::forwarding::{self, Permit};
+use super::caller::TxnCaller;
+use super::holding::{self, TxnMemory};
+use super::transaction::{self, FirstTry, Queued, TASK_BYTES, TxnSettings, answer_after};
+use super::{Responder, SessionState, for_caller};
+use crate::frontend::forwarding::{self, ForwardPermit};
 use crate::frontend::gateway::origin::commit_lane;
 use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;
@@ -24,34 +24,34 @@ use std::pin::pin;
 use std::rc::Rc;
 
 /// The way that the steps of one transaction take.
-pub(super) struct Route {
-    pub(super) setting: Setting,
-    state: RefCell<State>,
+pub(super) struct TxnRunner {
+    pub(super) setting: TxnSettings,
+    state: RefCell<RunnerState>,
     /// A step may end while it starts, and a long pipeline of those must not fill the stack.
     is_advancing: Cell<bool>,
 }
 
-struct State {
-    stage: Stage,
+struct RunnerState {
+    stage: TxnStage,
     /// The steps that have not started.
     steps: VecDeque<Queued>,
 }
 
 #[expect(clippy::large_enum_variant, reason = "most transactions are open for most of their time")]
-enum Stage {
+enum TxnStage {
     /// It waits for its timestamp, or for the end of its commit.
     Waiting,
-    Open(Open),
+    Open(TasklessTxn),
     /// It has the answer to later steps.
     Ended(Failure),
     /// A task takes its steps.
     Running(UnboundedSender<Queued>),
 }
 
-struct Open {
+struct TasklessTxn {
     cluster: Cluster,
     draft: Draft,
-    holding: Holding,
+    holding: TxnMemory,
     /// Reads that are under way. Any other step waits for them.
     reads: usize,
     /// Whether it gets its task when those have ended.
@@ -71,25 +71,25 @@ struct Opening {
 
 /// A step that must start without a borrow of the state, because it may end at once.
 #[expect(clippy::large_enum_variant, reason = "it is only returned")]
-enum Start {
+enum NextStep {
     Read(Cluster, Read, Responder),
-    Commit(Open, Permit, Responder),
+    Commit(TasklessTxn, ForwardPermit, Responder),
 }
 
-impl Route {
+impl TxnRunner {
     /// Begins a transaction that has read these keys. `begun` gets its answer when the transaction
     /// has its snapshot, or has failed.
-    pub(super) fn begin(setting: Setting, begun: Responder, read_keys: Vec<Key>) -> Rc<Self> {
-        let state = RefCell::new(State { stage: Stage::Waiting, steps: VecDeque::new() });
+    pub(super) fn begin(setting: TxnSettings, begun: Responder, read_keys: Vec<Key>) -> Rc<Self> {
+        let state = RefCell::new(RunnerState { stage: TxnStage::Waiting, steps: VecDeque::new() });
         let route: Rc<Self> = Rc::new(Self { setting, state, is_advancing: Cell::new(false) });
-        let Setting { caller, options, deadline, .. } = &route.setting;
+        let TxnSettings { caller, options, deadline, .. } = &route.setting;
         let is_plain: bool = !options.is_pessimistic
             && !options.from_replica
             && (options.start_ts.is_none() || options.reservation.is_some())
             && read_keys.len() <= Draft::KEYS_MAX
             && now() < *deadline;
         if !is_plain {
-            route.start_task(First::Begin(begun, read_keys));
+            route.start_task(FirstTry::Begin(begun, read_keys));
         } else if caller.beginning.must_wait() {
             spawn(route.clone().wait_for_turn(begun));
         } else {
@@ -101,7 +101,7 @@ impl Route {
     /// Waits in the core's window. Under overload most transactions do, and many are refused, so
     /// neither may cost the task of a transaction.
     async fn wait_for_turn(self: Rc<Self>, mut begun: Responder) {
-        let Setting { caller, deadline, .. } = &self.setting;
+        let TxnSettings { caller, deadline, .. } = &self.setting;
         let waiting = pin!(async { Ok(caller.beginning.wait(&caller.session).await?) });
         match caller.session.while_wanted(&mut begun, *deadline, waiting).await {
             Ok(has_waited) => self.take_start(Opening { begun, read_keys: Vec::new(), has_waited }),
@@ -114,8 +114,8 @@ impl Route {
     }
 
     fn take_start(self: &Rc<Self>, opening: Opening) {
-        let Setting { caller, options, deadline, .. } = &self.setting;
-        let session: &Shared = &caller.session;
+        let TxnSettings { caller, options, deadline, .. } = &self.setting;
+        let session: &SessionState = &caller.session;
         let cluster = session.gateway.of(&session.room).client.connected(&session.frontend.core);
         let admit =
             |cluster| Some((cluster, forwarding::admit(&session.frontend, TASK_BYTES).ok()?));
@@ -136,7 +136,7 @@ impl Route {
     /// Takes a step, after all earlier ones.
     pub(super) fn push(self: &Rc<Self>, step: Queued) {
         let mut state = self.state.borrow_mut();
-        if let Stage::Running(task) = &state.stage {
+        if let TxnStage::Running(task) = &state.stage {
             return drop(task.unbounded_send(step));
         }
         state.steps.push_back(step);
@@ -147,8 +147,8 @@ impl Route {
     /// Gives a transaction its task if its time is over, and returns whether it may need one later.
     pub(super) fn end_if_late(self: &Rc<Self>, now: Instant) -> bool {
         match &mut self.state.borrow_mut().stage {
-            Stage::Open(open) if now >= self.setting.deadline => open.needs_task = true,
-            stage => return matches!(stage, Stage::Open(_)),
+            TxnStage::Open(open) if now >= self.setting.deadline => open.needs_task = true,
+            stage => return matches!(stage, TxnStage::Open(_)),
         }
         self.advance();
         false
@@ -158,15 +158,15 @@ impl Route {
     fn open(self: &Rc<Self>, start: Option<(Cluster, (Timestamp, Instant))>, opening: Opening) {
         let Opening { begun, read_keys, has_waited } = opening;
         let Some((cluster, start)) = start else {
-            return self.start_task(First::Begin(begun, read_keys));
+            return self.start_task(FirstTry::Begin(begun, read_keys));
         };
-        let Setting { caller, options, rights, deadline } = &self.setting;
-        let session: &Shared = &caller.session;
+        let TxnSettings { caller, options, rights, deadline } = &self.setting;
+        let session: &SessionState = &caller.session;
         caller.beginning.end(session, true);
         let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
         let mut draft: Draft = cluster.draft(start, strict, Some(*deadline));
         draft.set_serializable(options.is_serializable);
-        let holding: Holding = Holding::new(caller);
+        let holding: TxnMemory = TxnMemory::new(caller);
         if !read_keys.is_empty() {
             holding.count(holding::of_keys(&read_keys));
             for key in &read_keys {
@@ -176,7 +176,7 @@ impl Route {
         if has_waited || !read_keys.is_empty() {
             draft.wait_in_no_window();
         }
-        self.state.borrow_mut().stage = Stage::Open(Open {
+        self.state.borrow_mut().stage = TxnStage::Open(TasklessTxn {
             cluster: for_caller(cluster, rights.has_all_keys()),
             draft,
             holding,
@@ -196,10 +196,12 @@ impl Route {
             return;
         }
         loop {
-            let next: Option<Start> = self.next_start(&mut self.state.borrow_mut());
+            let next: Option<NextStep> = self.next_start(&mut self.state.borrow_mut());
             match next {
-                Some(Start::Read(cluster, read, responder)) => self.read(&cluster, read, responder),
-                Some(Start::Commit(open, permit, responder)) => {
+                Some(NextStep::Read(cluster, read, responder)) => {
+                    self.read(&cluster, read, responder)
+                }
+                Some(NextStep::Commit(open, permit, responder)) => {
                     self.commit(open, permit, responder);
                 }
                 None => return self.is_advancing.set(false),
@@ -208,23 +210,23 @@ impl Route {
     }
 
     /// Does the steps that need no list.
-    fn next_start(&self, state: &mut State) -> Option<Start> {
-        let session: &Shared = &self.setting.caller.session;
+    fn next_start(&self, state: &mut RunnerState) -> Option<NextStep> {
+        let session: &SessionState = &self.setting.caller.session;
         loop {
-            let open: &mut Open = match &mut state.stage {
-                Stage::Open(open) => open,
-                Stage::Ended(end) => {
+            let open: &mut TasklessTxn = match &mut state.stage {
+                TxnStage::Open(open) => open,
+                TxnStage::Ended(end) => {
                     match state.steps.pop_front()? {
                         Ok((Step::Restart, responder)) if is_retryable(end) => {
                             self.setting.caller.ended_as.set(None);
-                            state.start_task(&self.setting, First::Again(responder));
+                            state.start_task(&self.setting, FirstTry::Again(responder));
                         }
                         Ok((step, responder)) => responder.send(answer_after(end, &step)),
                         Err(_) => {}
                     }
                     continue;
                 }
-                Stage::Waiting | Stage::Running(_) => return None,
+                TxnStage::Waiting | TxnStage::Running(_) => return None,
             };
             if open.needs_task {
                 if open.reads == 0 {
@@ -237,7 +239,9 @@ impl Route {
             let left: Queued = match next {
                 late if now() >= self.setting.deadline => late,
                 Ok((Step::Get(keys), responder)) => match open.begin_read(session, &keys) {
-                    Some(read) => return Some(Start::Read(open.cluster.clone(), read, responder)),
+                    Some(read) => {
+                        return Some(NextStep::Read(open.cluster.clone(), read, responder));
+                    }
                     None => Ok((Step::Get(keys), responder)),
                 },
                 Ok((Step::Write(mutations), responder)) if open.takes(&mutations) => {
@@ -250,7 +254,7 @@ impl Route {
                         if step == Step::CommitSerializable {
                             open.draft.set_serializable(true);
                         }
-                        return Some(Start::Commit(state.stage.take_open(), permit, responder));
+                        return Some(NextStep::Commit(state.stage.take_open(), permit, responder));
                     }
                     Ok((step, responder))
                 }
@@ -265,7 +269,7 @@ impl Route {
         let route: Rc<Self> = self.clone();
         self.setting.caller.session.list_read(cluster, read, responder, move |left| {
             let mut state = route.state.borrow_mut();
-            let State { stage: Stage::Open(open), steps } = &mut *state else {
+            let RunnerState { stage: TxnStage::Open(open), steps } = &mut *state else {
                 unreachable!("a transaction stays open while it reads")
             };
             open.reads -= 1;
@@ -284,9 +288,9 @@ impl Route {
         });
     }
 
-    fn commit(self: &Rc<Self>, open: Open, permit: Permit, responder: Responder) {
-        let Open { cluster, mut draft, holding, .. } = open;
-        let caller: &Rc<Remote> = &self.setting.caller;
+    fn commit(self: &Rc<Self>, open: TasklessTxn, permit: ForwardPermit, responder: Responder) {
+        let TasklessTxn { cluster, mut draft, holding, .. } = open;
+        let caller: &Rc<TxnCaller> = &self.setting.caller;
         if !cluster.try_observe(caller.observed_ts.get()) {
             draft.make_strict();
         }
@@ -297,43 +301,43 @@ impl Route {
                 responder.send(Ok(Reply::Committed(commit_ts)));
                 route.end(TxnRefusal::Committed(commit_ts).into());
             }
-            Err(it) => route.start_task(First::Commit(it, holding, permit, responder)),
+            Err(it) => route.start_task(FirstTry::Commit(it, holding, permit, responder)),
         };
         scope.enter(|| cluster.commit_draft(draft, end));
     }
 
     fn end(self: &Rc<Self>, end: Failure) {
         self.setting.caller.note_end();
-        self.state.borrow_mut().stage = Stage::Ended(end);
+        self.state.borrow_mut().stage = TxnStage::Ended(end);
         self.advance();
     }
 
-    fn hand_over(&self, state: &mut State) {
-        let Open { cluster, draft, holding, was_skipped, .. } = state.stage.take_open();
+    fn hand_over(&self, state: &mut RunnerState) {
+        let TasklessTxn { cluster, draft, holding, was_skipped, .. } = state.stage.take_open();
         let transaction: Box<Transaction> = cluster.transaction_of(draft);
         if was_skipped {
             transaction.read_next_alone();
         }
-        state.start_task(&self.setting, First::Open(transaction, holding));
+        state.start_task(&self.setting, FirstTry::Open(transaction, holding));
     }
 
-    fn start_task(&self, first: First) {
+    fn start_task(&self, first: FirstTry) {
         self.state.borrow_mut().start_task(&self.setting, first);
     }
 }
 
-impl State {
-    fn start_task(&mut self, setting: &Setting, first: First) {
+impl RunnerState {
+    fn start_task(&mut self, setting: &TxnSettings, first: FirstTry) {
         let task: UnboundedSender<Queued> = transaction::spawn_task(setting.clone(), first);
         for step in std::mem::take(&mut self.steps) {
             drop(task.unbounded_send(step));
         }
-        self.stage = Stage::Running(task);
+        self.stage = TxnStage::Running(task);
     }
 }
 
-impl Stage {
-    fn take_open(&mut self) -> Open {
+impl TxnStage {
+    fn take_open(&mut self) -> TasklessTxn {
         match std::mem::replace(self, Self::Waiting) {
             Self::Open(open) => open,
             _ => unreachable!("the transaction is open"),
@@ -341,8 +345,8 @@ impl Stage {
     }
 }
 
-impl Open {
-    fn begin_read(&mut self, session: &Shared, keys: &[Key]) -> Option<Read> {
+impl TasklessTxn {
+    fn begin_read(&mut self, session: &SessionState, keys: &[Key]) -> Option<Read> {
         let bytes: usize = holding::of_keys(keys);
         let may_list: bool =
             self.holding.has_room(bytes) && session.expects_small_answer(keys.len());

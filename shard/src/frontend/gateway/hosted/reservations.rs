@@ -3,7 +3,7 @@
 //! Most reads never lead to a commit, so the store keeps one bit for each. The caller keeps the
 //! rest, with a keyed hash that only this process can make. Any core takes it, and only once.
 
-use super::Shared;
+use super::SessionState;
 use crate::core::Core;
 use pinion_capnp::txn::server_txn::{Begin, Reservation};
 use pinion_client::Timestamp;
@@ -47,7 +47,7 @@ impl Reservations {
     }
 }
 
-impl Shared {
+impl SessionState {
     /// Uses up the reservation of a transaction. Returns its start, and when that was asked for.
     pub(super) fn redeem(&self, options: &Begin) -> Option<(Timestamp, Instant)> {
         let Reservation([ts, asked, number, proof]) = options.reservation?;

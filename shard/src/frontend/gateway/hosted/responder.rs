@@ -1,7 +1,7 @@
 //! The way back to a call's connection. Both ends are on one core, so it needs no atomics.
 
 use crate::core::slow_calls::ForwardTimer;
-use crate::frontend::gateway::room::Kept;
+use crate::frontend::gateway::room::KeptReservation;
 use pinion_capnp::txn::server_txn::{Answer, Reply};
 use pinion_capnp_server::AnswerBudget;
 use pinion_capnp_server::server_txn::Promise;
@@ -12,19 +12,19 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-pub(super) struct Responder(Rc<Slot>);
+pub(super) struct Responder(Rc<AnswerSlot>);
 
 /// The connection has it until the call is answered.
-struct Awaited {
-    slot: Rc<Slot>,
+struct AnswerFuture {
+    slot: Rc<AnswerSlot>,
     _timer: Option<ForwardTimer>,
 }
 
 #[derive(Default)]
-struct Slot {
+struct AnswerSlot {
     answer: Cell<Option<Answer>>,
     /// A large answer keeps its room until it is written.
-    kept: Cell<Option<Box<(Kept, AnswerBudget)>>>,
+    kept: Cell<Option<Box<(KeptReservation, AnswerBudget)>>>,
     /// Each end wakes the other when it is dropped.
     connection: Cell<Option<Waker>>,
     worker: Cell<Option<Waker>>,
@@ -33,8 +33,8 @@ struct Slot {
 impl Responder {
     /// The timer ends with the promise.
     pub(super) fn new(timer: Option<ForwardTimer>) -> (Self, Promise) {
-        let slot: Rc<Slot> = Rc::default();
-        (Self(slot.clone()), Box::pin(Awaited { slot, _timer: timer }))
+        let slot: Rc<AnswerSlot> = Rc::default();
+        (Self(slot.clone()), Box::pin(AnswerFuture { slot, _timer: timer }))
     }
 
     pub(super) fn send(self, answer: Answer) {
@@ -42,7 +42,12 @@ impl Responder {
     }
 
     /// Sends a reply with the room that it has.
-    pub(super) fn send_with(self, reply: Reply, kept: Option<Kept>, room: &AnswerBudget) {
+    pub(super) fn send_with(
+        self,
+        reply: Reply,
+        kept: Option<KeptReservation>,
+        room: &AnswerBudget,
+    ) {
         self.0.kept.set(kept.map(|kept| Box::new((kept, room.clone()))));
         self.send(Ok(reply));
     }
@@ -59,7 +64,7 @@ impl Responder {
     }
 }
 
-impl Future for Awaited {
+impl Future for AnswerFuture {
     type Output = Answer;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
@@ -68,7 +73,7 @@ impl Future for Awaited {
             return Poll::Pending;
         }
         if let Some(both) = self.slot.kept.take() {
-            Kept::hand_over(both.0, &both.1);
+            KeptReservation::hand_over(both.0, &both.1);
         }
         // Work ends without an answer only with its core.
         Poll::Ready(self.slot.answer.take().unwrap_or_else(|| Err(Refusal::Undetermined.into())))
@@ -82,7 +87,7 @@ impl Drop for Responder {
     }
 }
 
-impl Drop for Awaited {
+impl Drop for AnswerFuture {
     fn drop(&mut self) {
         self.slot.worker.take().into_iter().for_each(Waker::wake);
     }

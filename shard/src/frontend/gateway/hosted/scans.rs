@@ -1,6 +1,6 @@
 //! The scans that the caller of a hosted transaction has begun with `Transaction.beginScan`.
 
-use super::holding::{self, Holding};
+use super::holding::{self, TxnMemory};
 use pinion_client::{OpenScan, Refusal, Transaction, TxnRefusal};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ impl Scans {
     pub(super) fn begin(
         &self,
         transaction: &Transaction,
-        holding: &Holding,
+        holding: &TxnMemory,
         id: u32,
         (start, end): (&[u8], &[u8]),
     ) -> Result<(), TxnRefusal> {
@@ -31,7 +31,7 @@ impl Scans {
         Ok(())
     }
 
-    pub(super) fn end(&self, holding: &Holding, id: u32) {
+    pub(super) fn end(&self, holding: &TxnMemory, id: u32) {
         if let Some((_, bytes)) = self.open.borrow_mut().remove(&id) {
             holding.release(bytes);
         }
@@ -44,7 +44,7 @@ impl Scans {
 
     /// Counts the changes that the transaction keeps for scans. If there is no room for `wanted`
     /// more bytes, it first frees those that no scan needs.
-    pub(super) fn count(&self, transaction: &Transaction, holding: &Holding, wanted: usize) {
+    pub(super) fn count(&self, transaction: &Transaction, holding: &TxnMemory, wanted: usize) {
         if self.replaced_bytes.get() > 0 && !holding.has_room(wanted) {
             transaction.sweep_scans();
         }

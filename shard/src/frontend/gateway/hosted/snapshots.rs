@@ -2,8 +2,8 @@
 //! after all of them have arrived. A get that it does not answer takes the way of all
 //! [reads](crate::frontend::gateway::read).
 
-use super::{Limit, Responder, Shared, holding, shape_of_keys};
-use crate::frontend::forwarding::{Permit, WaitsFor};
+use super::{ReadDeadline, Responder, SessionState, holding, shape_of_keys};
+use crate::frontend::forwarding::{ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::read_lane;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::server_txn::{Reply, Source};
@@ -17,44 +17,44 @@ use std::rc::Rc;
 
 /// The groups of a gateway that still take gets, the oldest first.
 #[derive(Default)]
-pub(crate) struct Snapshots(RefCell<Vec<Group>>);
+pub(crate) struct SnapshotGets(RefCell<Vec<SnapshotGetBatch>>);
 
 /// A call of `Txn.get`, without its keys.
 #[derive(Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct GetOptions {
     /// 0 is the snapshot of now.
     pub(super) at: Timestamp,
     pub(super) source: Source,
     pub(super) has_all_keys: bool,
-    pub(super) limit: Limit,
+    pub(super) limit: ReadDeadline,
 }
 
-struct Get {
-    session: Rc<Shared>,
-    terms: Terms,
+struct SnapshotGet {
+    session: Rc<SessionState>,
+    terms: GetOptions,
     /// How many of its group's keys are its own.
     count: usize,
     responder: Responder,
 }
 
-struct Group {
+struct SnapshotGetBatch {
     cluster: Cluster,
     /// The leader of all keys, and the lane. `None` if no other get may join.
     to: Option<(StoreId, TrafficClass)>,
     lane: TrafficClass,
     keys: Vec<Key>,
-    gets: Vec<Get>,
+    gets: Vec<SnapshotGet>,
     /// The first deadline of the gets. The others go on alone then.
     deadline: Instant,
-    permit: Permit,
+    permit: ForwardPermit,
 }
 
 /// The snapshot that a group has taken, and whether a list has skipped the get.
-type Taken = Option<(Timestamp, bool)>;
+type TakenSnapshot = Option<(Timestamp, bool)>;
 
-impl Shared {
+impl SessionState {
     /// Starts a get.
-    pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, terms: Terms) -> Promise {
+    pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, terms: GetOptions) -> Promise {
         let gateway = self.gateway.of(&self.room);
         let known = |key: &Key| gateway.client.known_region(&self.frontend.core, key.stored());
         let first = keys.first().and_then(known);
@@ -69,7 +69,7 @@ impl Shared {
         // A get must not wait for the leader of another one.
         let has_one_leader = || keys.iter().skip(1).all(|key| known(key).map(|it| it.0) == leader);
         let shared: Option<StoreId> = leader.filter(|_| may_list && is_newest && has_one_leader());
-        let get = Get { session: self.clone(), terms, count: keys.len(), responder };
+        let get = SnapshotGet { session: self.clone(), terms, count: keys.len(), responder };
         match may_list {
             true => gateway.snapshots.add(keys, get, (leader, shared)),
             false => get.start_alone(keys, None),
@@ -78,20 +78,21 @@ impl Shared {
     }
 }
 
-impl Snapshots {
+impl SnapshotGets {
     fn add(
         self: &Rc<Self>,
         keys: Vec<Key>,
-        get: Get,
+        get: SnapshotGet,
         (leader, shared): (Option<StoreId>, Option<StoreId>),
     ) {
-        let Shared { gateway, frontend, room, .. } = &*get.session;
+        let SessionState { gateway, frontend, room, .. } = &*get.session;
         let bytes: usize = holding::of_keys(&keys);
         let lane: TrafficClass = read_lane(room, bytes);
         let to: Option<(StoreId, TrafficClass)> = shared.map(|store| (store, lane));
         let mut groups = self.0.borrow_mut();
-        let takes =
-            |it: &&mut Group| it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX;
+        let takes = |it: &&mut SnapshotGetBatch| {
+            it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX
+        };
         if let Some(group) = to.and_then(|_| groups.iter_mut().rev().find(takes))
             && group.permit.add(frontend, bytes)
         {
@@ -99,15 +100,16 @@ impl Snapshots {
             group.keys.extend(keys);
             return group.gets.push(get);
         }
-        let admit =
-            |cluster| Some((cluster, Permit::new(frontend, bytes, WaitsFor::Leader(leader)).ok()?));
+        let admit = |cluster| {
+            Some((cluster, ForwardPermit::new(frontend, bytes, WaitsFor::Leader(leader)).ok()?))
+        };
         let Some((cluster, permit)) =
             gateway.of(room).client.connected(&frontend.core).and_then(admit)
         else {
             return get.start_alone(keys, None);
         };
         let deadline: Instant = get.terms.limit.deadline;
-        let group = Group { cluster, to, lane, keys, gets: vec![get], deadline, permit };
+        let group = SnapshotGetBatch { cluster, to, lane, keys, gets: vec![get], deadline, permit };
         if to.is_none() {
             drop(groups);
             return group.take_snapshot();
@@ -115,13 +117,13 @@ impl Snapshots {
         groups.push(group);
         let all: Rc<Self> = self.clone();
         spawn(async move {
-            let oldest: Group = all.0.borrow_mut().remove(0);
+            let oldest: SnapshotGetBatch = all.0.borrow_mut().remove(0);
             oldest.take_snapshot();
         });
     }
 }
 
-impl Group {
+impl SnapshotGetBatch {
     /// All of its gets have asked for the same snapshot.
     fn take_snapshot(self) {
         let at: Timestamp = self.gets[0].terms.at;
@@ -152,12 +154,12 @@ impl Group {
                 let own = first..first + get.count;
                 first = own.end;
                 let found: Option<Vec<Found>> = read.take_found_in(own.clone());
-                let Get { session, terms, count, responder } = get;
+                let SnapshotGet { session, terms, count, responder } = get;
                 let Err(responder) = session.answer_found(found, issued, responder) else {
                     continue;
                 };
                 let keys: Vec<Key> = read.keys().skip(own.start).take(count).cloned().collect();
-                Get { session, terms, count, responder }
+                SnapshotGet { session, terms, count, responder }
                     .start_alone(keys, Some((issued, read.was_listed())));
             }
         };
@@ -165,10 +167,11 @@ impl Group {
     }
 }
 
-impl Get {
-    fn start_alone(self, keys: Vec<Key>, taken: Taken) {
-        let Self { session, terms: Terms { at, source, has_all_keys, limit }, responder, .. } =
-            self;
+impl SnapshotGet {
+    fn start_alone(self, keys: Vec<Key>, taken: TakenSnapshot) {
+        let Self {
+            session, terms: GetOptions { at, source, has_all_keys, limit }, responder, ..
+        } = self;
         spawn(async move {
             let get = async |deadline: Instant| {
                 let snapshot: Snapshot = match taken {

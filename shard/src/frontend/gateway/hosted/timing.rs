@@ -1,6 +1,6 @@
 //! Times hosted calls for the log of slow calls. A call's region is that of its first key.
 
-use super::{Shared, first_key};
+use super::{SessionState, first_key};
 use crate::core::slow_calls::ForwardTimer;
 use pinion_capnp::txn::server_txn::{Single, Step};
 use pinion_txn::Key;
@@ -8,7 +8,7 @@ use pinion_txn::compute::Edit;
 use pinion_types::RegionId;
 use std::cell::Cell;
 
-impl Shared {
+impl SessionState {
     pub(super) fn timer(&self, is_write: bool, region: RegionId) -> ForwardTimer {
         ForwardTimer::begin(&self.frontend.core, is_write, region)
     }

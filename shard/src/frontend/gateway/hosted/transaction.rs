@@ -8,14 +8,14 @@
 //!
 //! The queue is bounded by the connection: each step in it is a call in flight.
 
-use super::caller::Remote;
-use super::holding::{self, Holding};
+use super::caller::TxnCaller;
+use super::holding::{self, TxnMemory};
 use super::scans::Scans;
 use super::{
-    Limit, Responder, Shared, edits_of, for_caller, range_of, shape_of_keys, shape_of_scan,
-    unknown_call, without_leases,
+    ReadDeadline, Responder, SessionState, edits_of, for_caller, range_of, shape_of_keys,
+    shape_of_scan, unknown_call, without_leases,
 };
-use crate::frontend::forwarding::{self, Permit};
+use crate::frontend::forwarding::{self, ForwardPermit};
 use crate::frontend::gateway::origin::commit_lane;
 use crate::frontend::gateway::read::Shape;
 use crate::frontend::gateway::refusal;
@@ -43,29 +43,29 @@ pub(super) type Queued = Result<(Step, Responder), Refusal>;
 
 /// What holds for all tries of a transaction.
 #[derive(Clone)]
-pub(super) struct Setting {
-    pub(super) caller: Rc<Remote>,
+pub(super) struct TxnSettings {
+    pub(super) caller: Rc<TxnCaller>,
     pub(super) options: Begin,
     pub(super) rights: Rc<Rights>,
     pub(super) deadline: Instant,
 }
 
 /// How far the first try has come without a task.
-pub(super) enum First {
+pub(super) enum FirstTry {
     /// It has no timestamp yet. The keys count as read.
     Begin(Responder, Vec<Key>),
     /// It was refused before it had one, and is restarted.
     Again(Responder),
-    Open(Box<Transaction>, Holding),
+    Open(Box<Transaction>, TxnMemory),
     /// Its commit is admitted, and may be under way.
-    Commit(Box<Transaction>, Holding, Permit, Responder),
+    Commit(Box<Transaction>, TxnMemory, ForwardPermit, Responder),
 }
 
 /// A transaction that has begun and not ended.
-struct Open<'a> {
-    session: &'a Shared,
+struct TaskTxn<'a> {
+    session: &'a SessionState,
     transaction: Transaction,
-    holding: Holding,
+    holding: TxnMemory,
     scans: Scans,
     deadline: Instant,
     is_pessimistic: bool,
@@ -82,10 +82,10 @@ struct Ended {
 }
 
 /// Starts the task, and returns its queue.
-pub(super) fn spawn_task(setting: Setting, first: First) -> UnboundedSender<Queued> {
+pub(super) fn spawn_task(setting: TxnSettings, first: FirstTry) -> UnboundedSender<Queued> {
     let (queue, mut steps) = unbounded();
     drop(spawn(async move {
-        let Setting { caller, .. } = &setting;
+        let TxnSettings { caller, .. } = &setting;
         let session = &*caller.session;
         let _charge = session.room.charge(TASK_BYTES);
         let mut next = Some((first, None));
@@ -93,14 +93,18 @@ pub(super) fn spawn_task(setting: Setting, first: First) -> UnboundedSender<Queu
             caller.ended_as.set(None);
             let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
             let opened = match first {
-                First::Begin(begun, read) => Open::begin(&setting, begun, read, footprint).await,
-                First::Again(begun) => {
-                    let footprint = Some(Footprint::default());
-                    boxed(|| Open::begin(&setting, begun, Vec::new(), footprint)).await
+                FirstTry::Begin(begun, read) => {
+                    TaskTxn::begin(&setting, begun, read, footprint).await
                 }
-                First::Open(transaction, holding) => Ok(Open::new(&setting, *transaction, holding)),
-                First::Commit(transaction, holding, permit, responder) => {
-                    let open = Open::new(&setting, *transaction, holding);
+                FirstTry::Again(begun) => {
+                    let footprint = Some(Footprint::default());
+                    boxed(|| TaskTxn::begin(&setting, begun, Vec::new(), footprint)).await
+                }
+                FirstTry::Open(transaction, holding) => {
+                    Ok(TaskTxn::new(&setting, *transaction, holding))
+                }
+                FirstTry::Commit(transaction, holding, permit, responder) => {
+                    let open = TaskTxn::new(&setting, *transaction, holding);
                     let ended = boxed(|| open.commit_admitted(permit)).await;
                     responder.send(answer_after(&ended.end, &Step::Commit));
                     Err(ended)
@@ -112,7 +116,8 @@ pub(super) fn spawn_task(setting: Setting, first: First) -> UnboundedSender<Queu
             };
             caller.note_end();
             let restart = ended.answer_until_restart(session, &mut steps).await;
-            next = restart.map(|(begun, footprint)| (First::Begin(begun, Vec::new()), footprint));
+            next =
+                restart.map(|(begun, footprint)| (FirstTry::Begin(begun, Vec::new()), footprint));
         }
     }));
     queue
@@ -126,7 +131,7 @@ impl Ended {
     /// Answers steps until the transaction is dropped, or until one begins the next try.
     async fn answer_until_restart(
         mut self,
-        session: &Shared,
+        session: &SessionState,
         steps: &mut UnboundedReceiver<Queued>,
     ) -> Option<(Responder, Option<Footprint>)> {
         let _charge = self.footprint.as_ref().map(|kept| session.room.charge(kept.byte_len()));
@@ -143,10 +148,10 @@ impl Ended {
     }
 }
 
-impl<'a> Open<'a> {
+impl<'a> TaskTxn<'a> {
     /// Goes on with a try that has its snapshot.
-    fn new(setting: &'a Setting, mut transaction: Transaction, holding: Holding) -> Self {
-        let Setting { caller, options, rights, deadline } = setting;
+    fn new(setting: &'a TxnSettings, mut transaction: Transaction, holding: TxnMemory) -> Self {
+        let TxnSettings { caller, options, rights, deadline } = setting;
         transaction.serve(caller.clone(), None);
         transaction.act_for(rights.clone());
         let is_pessimistic = options.is_pessimistic;
@@ -162,15 +167,15 @@ impl<'a> Open<'a> {
 
     /// Begins a try. All but the first have a footprint, and wait in line for its keys.
     async fn begin(
-        setting: &'a Setting,
+        setting: &'a TxnSettings,
         mut begun: Responder,
         read_keys: Vec<Key>,
         footprint: Option<Footprint>,
     ) -> Result<Self, Ended> {
-        let &Setting { ref caller, options, ref rights, deadline } = setting;
+        let &TxnSettings { ref caller, options, ref rights, deadline } = setting;
         let (mut transaction, is_first) = (None, footprint.is_none());
         let session = &*caller.session;
-        let holding = Holding::new(caller);
+        let holding = TxnMemory::new(caller);
         let opened = {
             let opening = pin!(async {
                 let has_waited = caller.beginning.wait(session).await?;
@@ -395,8 +400,8 @@ impl<'a> Open<'a> {
         Ok(self.reply(|read_ts| Reply::FlatPage(Box::new(page), read_ts)))
     }
 
-    fn limit(&self) -> Limit {
-        Limit { deadline: self.deadline, extension: Duration::ZERO }
+    fn limit(&self) -> ReadDeadline {
+        ReadDeadline { deadline: self.deadline, extension: Duration::ZERO }
     }
 
     /// Answers a request for the free keys of a range, and returns its error.
@@ -465,11 +470,11 @@ impl<'a> Open<'a> {
         }
     }
 
-    async fn commit_admitted(mut self, _permit: Permit) -> Ended {
+    async fn commit_admitted(mut self, _permit: ForwardPermit) -> Ended {
         if now() >= self.deadline && !self.transaction.is_committing() {
             return self.end(Refusal::TimedOut.into());
         }
-        let caller: &Remote = &self.holding.caller;
+        let caller: &TxnCaller = &self.holding.caller;
         self.transaction.follow_commit(caller.observed_ts.get());
         self.session.holdings.line.note_commit(caller.age);
         let scope = Scope::new(commit_lane(Some(&self.session.room), self.holding.bytes()));

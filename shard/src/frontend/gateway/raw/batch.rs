@@ -4,7 +4,7 @@
 //! nothing: those that had no room, and the others too if the batch only reads. It does not wait
 //! again for a region that has failed.
 
-use crate::frontend::gateway::read::{Attempt, too_many_bytes};
+use crate::frontend::gateway::read::{ReadAttempt, too_many_bytes};
 use pinion_capnp::{Atomicity, OperationResult, Operations, Refusal, Results};
 use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_client::{ClientError, Cluster, Error};
@@ -40,7 +40,11 @@ impl<'a> BatchTries<'a> {
     }
 
     /// Runs the operations that have no result yet.
-    pub(super) async fn run(&self, cluster: &Cluster, attempt: Attempt) -> Result<Results, Error> {
+    pub(super) async fn run(
+        &self,
+        cluster: &Cluster,
+        attempt: ReadAttempt,
+    ) -> Result<Results, Error> {
         let mut results = cluster.run_batch(self.rest(), self.atomicity).await?;
         let missed = results.iter().find_map(missed_bytes);
         if missed.is_none() && self.finished.borrow().is_none() {

@@ -7,7 +7,7 @@ use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_runtime::{Instant, now};
 use std::cell::{Cell, RefCell};
 
-pub(super) struct Budget {
+pub(super) struct TryBudget {
     /// `None` once the try has ended.
     reservation: RefCell<Option<Reservation>>,
     expectation: Cell<Option<Expectation>>,
@@ -26,7 +26,7 @@ pub(super) struct Budget {
     largest_sent: Cell<usize>,
 }
 
-impl Budget {
+impl TryBudget {
     pub(super) fn new(
         reservation: Reservation,
         expectation: Option<Expectation>,
@@ -91,7 +91,7 @@ impl Budget {
     }
 }
 
-impl ScopeBudget for Budget {
+impl ScopeBudget for TryBudget {
     fn try_take(&self, bytes: usize) -> bool {
         self.stop_expecting();
         self.largest_sent.update(|largest| largest.max(bytes));

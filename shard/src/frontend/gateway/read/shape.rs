@@ -1,6 +1,6 @@
 //! The description of a forwarded read, and the room that its answer may need.
 
-use crate::frontend::gateway::origin::{Kind, SMALL_BYTES_MAX};
+use crate::frontend::gateway::origin::{ReadKind, SMALL_BYTES_MAX};
 use pinion_capnp::ENTRY_BYTES_MAX;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
@@ -16,7 +16,7 @@ const FRAME_BYTES: usize = 256;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Shape<'a> {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ReadKind,
     /// The stored form of its first key.
     pub(crate) stored_key: &'a [u8],
     pub(crate) request_bytes: usize,
@@ -32,7 +32,7 @@ pub(crate) struct Shape<'a> {
 impl<'a> Shape<'a> {
     pub(crate) fn of_keys(stored_key: &'a [u8], keys: usize, request_bytes: usize) -> Self {
         Self {
-            kind: Kind::of_keys(keys),
+            kind: ReadKind::of_keys(keys),
             stored_key,
             request_bytes,
             large_bytes_min: 0,
@@ -45,7 +45,11 @@ impl<'a> Shape<'a> {
     /// A page grows region by region, so a large one gets room for its bound.
     pub(crate) fn of_scan(stored_key: &'a [u8], bytes_max: usize, request_bytes: usize) -> Self {
         let large_bytes_min = bytes_max + bytes_max / 4;
-        Self { kind: Kind::Scan, large_bytes_min, ..Self::of_keys(stored_key, 1, request_bytes) }
+        Self {
+            kind: ReadKind::Scan,
+            large_bytes_min,
+            ..Self::of_keys(stored_key, 1, request_bytes)
+        }
     }
 
     /// The room for a try after one that has needed `needed` bytes, `largest` of them for one

@@ -23,7 +23,7 @@ pub(super) struct Share {
 }
 
 /// A caller's place in the queue, until this is dropped.
-struct Place<'a> {
+struct QuotaTicket<'a> {
     quota: &'a Quota,
     number: u64,
 }
@@ -90,7 +90,7 @@ impl Share {
     pub(super) async fn wait_for(&mut self, bytes: usize) {
         let quota = self.quota.clone();
         let place =
-            Place { quota: &quota, number: quota.arrivals.replace(quota.arrivals.get() + 1) };
+            QuotaTicket { quota: &quota, number: quota.arrivals.replace(quota.arrivals.get() + 1) };
         let turn = poll_fn(|context| {
             let mut waiting = quota.waiting.borrow_mut();
             let is_first =
@@ -112,7 +112,7 @@ impl Drop for Share {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QuotaTicket<'_> {
     fn drop(&mut self) {
         self.quota.waiting.borrow_mut().remove(&self.number);
         self.quota.wake_first();

@@ -22,19 +22,19 @@ const ENDED_BYTES_MAX: usize = 8 << 10;
 /// The writes of one run of the queue. Those with a deadline have a list of their own, or a write
 /// without one would keep them admitted.
 #[derive(Default)]
-pub(super) struct WriteLists {
-    lists: [Option<OpenList>; 2],
+pub(super) struct WriteGroups {
+    lists: [Option<OpenWriteGroup>; 2],
     /// Whether the core is behind. It cannot fall behind during the run.
     slowed: OnceCell<Option<SlowedWrite>>,
 }
 
 /// A list that still takes writes.
-struct OpenList {
-    writes: Rc<RefCell<Writes>>,
+struct OpenWriteGroup {
+    writes: Rc<RefCell<PendingWrites>>,
     sink: Rc<dyn EndingSink>,
 }
 
-struct Writes {
+struct PendingWrites {
     frontend: Frontend,
     begun: Instant,
     calls: PointRequests,
@@ -45,7 +45,7 @@ struct Writes {
     uncounted: usize,
 }
 
-impl WriteLists {
+impl WriteGroups {
     /// Moves a write to a list, unless it would wait or be refused.
     #[inline]
     pub(super) fn admit(
@@ -62,7 +62,7 @@ impl WriteLists {
         }
         let admitted = frontend.admit(bytes).map_err(|_| FallbackReason::Busy)?;
         let list = self.lists[usize::from(calls.deadline(index).is_some())]
-            .get_or_insert_with(|| OpenList::new(frontend, calls, index));
+            .get_or_insert_with(|| OpenWriteGroup::new(frontend, calls, index));
         calls.keep_with(index, list.writes.clone());
         let mut writes = list.writes.borrow_mut();
         calls.move_to(index, &mut writes.calls, *calls.context(index));
@@ -72,9 +72,9 @@ impl WriteLists {
     }
 }
 
-impl OpenList {
+impl OpenWriteGroup {
     fn new(frontend: &Frontend, calls: &PointRequests, first: usize) -> Self {
-        let writes = Rc::new(RefCell::new(Writes {
+        let writes = Rc::new(RefCell::new(PendingWrites {
             frontend: frontend.clone(),
             begun: frontend.core.metrics().arrived(),
             calls: calls.sized_for_rest(first),
@@ -87,7 +87,7 @@ impl OpenList {
     }
 }
 
-impl EndingSink for Weak<RefCell<Writes>> {
+impl EndingSink for Weak<RefCell<PendingWrites>> {
     fn end(&self, number: usize, ending: Ending) {
         if let Some(writes) = self.upgrade() {
             writes.borrow_mut().end(number, ending);
@@ -95,7 +95,7 @@ impl EndingSink for Weak<RefCell<Writes>> {
     }
 }
 
-impl Writes {
+impl PendingWrites {
     fn end(&mut self, number: usize, Ending { outcome, times }: Ending) {
         let (region, _admitted) = self.open[number].take().expect("a write ends once");
         self.open_bytes -= self.calls.operation(number).size_bytes();
@@ -132,7 +132,7 @@ impl Writes {
     }
 }
 
-impl Drop for Writes {
+impl Drop for PendingWrites {
     fn drop(&mut self) {
         if self.uncounted > 0 {
             let metrics = self.frontend.core.metrics();

@@ -1,6 +1,6 @@
 //! The operations of a `Raw.each` that another core runs.
 
-use crate::frontend::request::batch::Responder;
+use crate::frontend::request::batch::BatchResponder;
 use crate::frontend::request::collected::Collected;
 use crate::frontend::request::route::RETRY_AFTER;
 use crate::replica::{Ending, EndingSender};
@@ -22,7 +22,7 @@ pub(super) fn may_wait_as_part(is_forwarded: bool, gets: usize) -> bool {
 
 /// Some parts of a call. The call waits for one ending for each part that writes, or for one that
 /// stands for all gets.
-pub(in crate::frontend::request) struct SharedList {
+pub(in crate::frontend::request) struct RawSubBatch {
     call: OperationBatch,
     /// The index of each get in the whole call.
     indexes: Vec<usize>,
@@ -35,7 +35,7 @@ pub(in crate::frontend::request) struct SharedList {
     is_forwarded: bool,
 }
 
-impl SharedList {
+impl RawSubBatch {
     pub(super) fn new(
         whole: &OperationBatch,
         collected: Rc<Collected>,
@@ -88,7 +88,7 @@ impl SharedList {
     }
 }
 
-impl Responder for SharedList {
+impl BatchResponder for RawSubBatch {
     fn operations(&self) -> &OperationBatch {
         &self.call
     }

@@ -11,10 +11,10 @@ use pinion_capnp_server::AnswerBudget;
 use pinion_types::{CoreId, Refusal, RegionId};
 
 /// Room for an answer of unknown size that is taken if it is spare.
-pub(crate) const ROOM_AT_FIRST: usize = 64 << 10;
+pub(crate) const INITIAL_BUDGET_BYTES: usize = 64 << 10;
 
 /// The message in which the core of a region answers a call.
-enum Sent {
+enum RawTaskAnswer {
     Answer(Result<RawAnswer, Moved>),
     /// The answer is not sent, because the connection has no room for so many bytes yet.
     TooLarge(usize),
@@ -34,9 +34,10 @@ pub(super) async fn execute(
         // The connection was charged when the scan came. Its one last pair may be larger.
         RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => (None, scan.bytes_max),
         RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::DeleteRange { .. } => (None, 0),
-        _ => (room.try_take_spare(ROOM_AT_FIRST), 0),
+        _ => (room.try_take_spare(INITIAL_BUDGET_BYTES), 0),
     };
-    let room_bytes = if taken.is_some() { ROOM_AT_FIRST } else { charged + SMALL_ANSWER_BYTES_MAX };
+    let room_bytes =
+        if taken.is_some() { INITIAL_BUDGET_BYTES } else { charged + SMALL_ANSWER_BYTES_MAX };
     let mut bytes_max = room_bytes.min(room.answer_limit().unwrap_or(usize::MAX));
     // The other core admits a write too. Otherwise only the number of cores would bound the writes
     // that wait there.
@@ -48,27 +49,29 @@ pub(super) async fn execute(
             let admitted = needs_admission
                 .then(|| frontend.core.admission().admit(request_bytes(&request.call)));
             if matches!(admitted, Some(None)) {
-                return Sent::Answer(Ok(Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })));
+                return RawTaskAnswer::Answer(Ok(Err(Refusal::ServerBusy {
+                    retry_after: RETRY_AFTER,
+                })));
             }
             // A canceled call frees its room in the connection, but this task keeps the answer
             // until the write is done. So the core bounds such answers too.
             let mut _held = None;
-            if is_write && bytes_max > ROOM_AT_FIRST {
+            if is_write && bytes_max > INITIAL_BUDGET_BYTES {
                 _held = Some(frontend.reads.budgets().hold_answer(bytes_max).await);
             }
             let execution = Execution::in_task(request.deadline, bytes_max);
             let answer = frontend.execute_for(region, &request, &execution).await;
             match execution.given_up().unwrap_or_else(|| answer.as_ref().map_or(0, answer_bytes)) {
-                bytes if bytes > bytes_max => Sent::TooLarge(bytes),
-                _ => Sent::Answer(answer),
+                bytes if bytes > bytes_max => RawTaskAnswer::TooLarge(bytes),
+                _ => RawTaskAnswer::Answer(answer),
             }
         });
         // `shuttingDown` means that nothing was done. A core that has stopped may have proposed
         // the write.
         let refusal = if is_write { NoAnswer::for_write } else { NoAnswer::for_read };
         match sent.await.map_err(refusal)? {
-            Sent::Answer(answer) => return Ok(answer),
-            Sent::TooLarge(bytes) => {
+            RawTaskAnswer::Answer(answer) => return Ok(answer),
+            RawTaskAnswer::TooLarge(bytes) => {
                 room.check_answer(bytes)?;
                 drop(taken.take());
                 taken = Some(room.take_for_ready(bytes).await);

@@ -12,25 +12,25 @@ use pinion_types::ColumnFamily;
 use std::cell::{Cell, OnceCell};
 
 /// The read-ahead of one call.
-pub(super) struct Ahead<'a> {
+pub(super) struct ReadAhead<'a> {
     reads: &'a SmallReads,
     /// Lists the call's keys, in the order in which they are read.
     list: &'a dyn Fn() -> Vec<Key>,
     keys: OnceCell<Vec<Key>>,
     /// The place of the last key that needed the disk.
     place: Cell<usize>,
-    windows: [Window; ColumnFamily::ALL.len()],
+    windows: [ReadAheadWindow; ColumnFamily::ALL.len()],
 }
 
 /// The keys that were last read together in one family.
 #[derive(Default)]
-struct Window {
+struct ReadAheadWindow {
     /// The place after them. No key is read ahead twice.
     end: Cell<usize>,
     held: Cell<Option<Held>>,
 }
 
-impl<'a> Ahead<'a> {
+impl<'a> ReadAhead<'a> {
     pub(super) fn new(frontend: &'a Frontend, list: &'a dyn Fn() -> Vec<Key>) -> Self {
         let reads = frontend.reads.small_reads();
         Self {

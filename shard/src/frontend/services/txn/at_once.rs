@@ -6,8 +6,8 @@
 
 use super::cleanup::add_locked_keys;
 use super::facts::FREE_BYTES;
-use super::proposal::{Attempt, Decision, Reason, Submitter};
-use super::reader::{Batch, MemoryReader};
+use super::proposal::{Attempt, Decision, NotProposedReason, Submitter};
+use super::reader::{CommandWrites, MemoryReader};
 use super::run::{KEY_BYTES_EXPECTED, TIME_AGE_MAX};
 use super::{CALL_BYTES, RETRY_AFTER, latest_named, prewrite_bytes};
 use crate::core::admission::Admitted;
@@ -33,13 +33,13 @@ pub(super) struct Starter<'a> {
     endings: &'a Endings,
     begun: Instant,
     proposed: usize,
-    batch: Batch<'a>,
+    batch: CommandWrites<'a>,
     /// The keys of the last cleanup.
     keys: Vec<Key>,
 }
 
 /// A command that only waits for its entry.
-pub(super) struct Proposed {
+pub(super) struct ProposedItem {
     /// The result if the entry is applied.
     pub(super) result: CommandResult,
     /// Its number among the endings.
@@ -49,7 +49,7 @@ pub(super) struct Proposed {
     pub(super) admitted: Admitted,
 }
 
-impl Proposed {
+impl ProposedItem {
     /// What became of the entry. `None` if the caller still waits for it.
     pub(super) fn outcome(&self, endings: &Endings) -> Option<Result<(), Refusal>> {
         let timed_out = || (now() >= self.deadline?).then_some(Err(Refusal::TimedOut));
@@ -59,12 +59,15 @@ impl Proposed {
 
 impl<'a> Starter<'a> {
     pub(super) fn new(frontend: &'a Frontend, endings: &'a Endings, begun: Instant) -> Self {
-        let batch = Batch::new(&frontend.core, 2 * KEY_BYTES_EXPECTED);
+        let batch = CommandWrites::new(&frontend.core, 2 * KEY_BYTES_EXPECTED);
         Self { frontend, endings, begun, proposed: 0, batch, keys: Vec::new() }
     }
 
     /// Proposes a command's writes, if that needs no waiting.
-    pub(super) fn start(&mut self, command: &BatchedCommand) -> Result<Proposed, FallbackReason> {
+    pub(super) fn start(
+        &mut self,
+        command: &BatchedCommand,
+    ) -> Result<ProposedItem, FallbackReason> {
         let (header, bytes) = match command {
             BatchedCommand::Prewrite(call) => {
                 (&call.header, prewrite_bytes(&call.command).or(Err(FallbackReason::Large))?)
@@ -100,7 +103,13 @@ impl<'a> Starter<'a> {
         };
         self.proposed += 1;
         let deadline = header.timeout.map(|timeout| self.begun + timeout);
-        Ok(Proposed { result, number: self.proposed - 1, region: peer.id(), deadline, admitted })
+        Ok(ProposedItem {
+            result,
+            number: self.proposed - 1,
+            region: peer.id(),
+            deadline,
+            admitted,
+        })
     }
 
     fn propose<C: Command>(
@@ -137,10 +146,12 @@ impl<'a> Starter<'a> {
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
         let attempt = Attempt { frontend, peer, leadership: &leadership, command, facts: &facts };
-        let submitter = SharedSubmitter { frontend, batch, endings: self.endings, bytes };
+        let submitter = BatchSubmitter { frontend, batch, endings: self.endings, bytes };
         let (answer, admitted) = match attempt.propose(latches, None, submitter) {
             Decision::Proposed(answer, admitted) => (answer, admitted),
-            Decision::NotProposed(Reason::CoreRefuses(_), _) => return Err(FallbackReason::Busy),
+            Decision::NotProposed(NotProposedReason::CoreRefuses(_), _) => {
+                return Err(FallbackReason::Busy);
+            }
             Decision::NotProposed(..) => return Err(FallbackReason::Conflict),
         };
         command.keys().for_each(|key| peer.count_write(key.stored()));
@@ -149,19 +160,19 @@ impl<'a> Starter<'a> {
 }
 
 /// Proposes a small command of a shared call. It uses the call's batch and its list of outcomes.
-struct SharedSubmitter<'a, 'b> {
+struct BatchSubmitter<'a, 'b> {
     frontend: &'a Frontend,
-    batch: &'b mut Batch<'a>,
+    batch: &'b mut CommandWrites<'a>,
     endings: &'a Endings,
     /// The size of the command's keys and values.
     bytes: usize,
 }
 
-impl<'a> Submitter<'a> for SharedSubmitter<'a, '_> {
+impl<'a> Submitter<'a> for BatchSubmitter<'a, '_> {
     type Permit = Admitted;
     type Receipt = Admitted;
 
-    fn batch(&mut self) -> &mut Batch<'a> {
+    fn batch(&mut self) -> &mut CommandWrites<'a> {
         self.batch
     }
 

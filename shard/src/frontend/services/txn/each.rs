@@ -4,7 +4,7 @@
 //! Most commands are [proposed at once](super::at_once), and the call waits for their entries
 //! together. The others get a future each, as do those whose entries take long.
 
-use super::at_once::{Proposed, Starter};
+use super::at_once::{ProposedItem, Starter};
 use crate::core::Core;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
@@ -22,16 +22,16 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll};
 
-enum Part {
-    Proposed(Proposed),
+enum ItemState {
+    Proposed(ProposedItem),
     Running(LocalBoxFuture<'static, CommandResult>),
     Done(CommandResult),
 }
 
-struct SharedCall<'a> {
+struct TxnBatchCall<'a> {
     frontend: &'a Frontend,
     begun: Instant,
-    parts: Vec<Part>,
+    parts: Vec<ItemState>,
     endings: Endings,
 }
 
@@ -43,10 +43,10 @@ pub(super) async fn run(
 ) -> Vec<CommandResult> {
     let (metrics, count) = (frontend.core.metrics(), call.commands.len());
     let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
-    let mut running = SharedCall { frontend, begun, parts, endings: Endings::default() };
+    let mut running = TxnBatchCall { frontend, begun, parts, endings: Endings::default() };
     let waiting = async {
         running.start_all(call.commands).await;
-        let deadline = running.parts.iter().filter_map(Part::deadline).min();
+        let deadline = running.parts.iter().filter_map(ItemState::deadline).min();
         let wait = async |open_max| running.wait(open_max).await;
         let has_ended =
             wait_with_patience(&frontend.core, count, call.patience, deadline, wait).await;
@@ -60,14 +60,14 @@ pub(super) async fn run(
         running.wait(0).await;
     }
     let result = |part| match part {
-        Part::Done(result) => result,
-        Part::Running(rest) => CommandResult::Pending(room.tickets().issue(rest)),
-        Part::Proposed(_) => unreachable!("the outcomes were taken"),
+        ItemState::Done(result) => result,
+        ItemState::Running(rest) => CommandResult::Pending(room.tickets().issue(rest)),
+        ItemState::Proposed(_) => unreachable!("the outcomes were taken"),
     };
     running.parts.into_iter().map(result).collect()
 }
 
-impl Part {
+impl ItemState {
     fn deadline(&self) -> Option<Instant> {
         if let Self::Proposed(proposed) = self { proposed.deadline } else { None }
     }
@@ -81,7 +81,7 @@ impl Part {
     }
 }
 
-impl SharedCall<'_> {
+impl TxnBatchCall<'_> {
     async fn start_all(&mut self, commands: Vec<BatchedCommand>) {
         for command in &commands {
             if let BatchedCommand::Prewrite(call) = command {
@@ -98,13 +98,13 @@ impl SharedCall<'_> {
             }
             let why: FallbackReason = match starter.start(&command) {
                 Ok(proposed) => {
-                    self.parts.push(Part::Proposed(proposed));
+                    self.parts.push(ItemState::Proposed(proposed));
                     continue;
                 }
                 Err(why) => why,
             };
             self.frontend.core.metrics().count_detours(why, 1);
-            let mut part = Part::Running(start(self.frontend.clone(), command));
+            let mut part = ItemState::Running(start(self.frontend.clone(), command));
             let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
             self.parts.push(part);
         }
@@ -127,17 +127,17 @@ impl SharedCall<'_> {
         let waits = waits.by(caller);
         let (metrics, mut done) = (self.frontend.core.metrics(), 0);
         for part in &mut self.parts {
-            *part = match std::mem::replace(part, Part::Done(CommandResult::Skipped)) {
-                Part::Proposed(proposed) => match proposed.outcome(&self.endings) {
+            *part = match std::mem::replace(part, ItemState::Done(CommandResult::Skipped)) {
+                ItemState::Proposed(proposed) => match proposed.outcome(&self.endings) {
                     Some(Ok(())) => {
                         done += 1;
-                        Part::Done(proposed.result)
+                        ItemState::Done(proposed.result)
                     }
                     Some(Err(refusal)) => {
                         metrics.called(CallKind::TxnWrite, self.begun, Some(&refusal), waits);
-                        Part::Done(CommandResult::Refused(refusal))
+                        ItemState::Done(CommandResult::Refused(refusal))
                     }
-                    None => Part::Running(finish(
+                    None => ItemState::Running(finish(
                         self.frontend.core.clone(),
                         (self.begun, caller),
                         proposed,
@@ -182,10 +182,10 @@ fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static,
 fn finish(
     core: Core,
     (begun, caller): (Instant, CallerId),
-    proposed: Proposed,
+    proposed: ProposedItem,
     endings: &Endings,
 ) -> LocalBoxFuture<'static, CommandResult> {
-    let Proposed { result, number, region, deadline, admitted } = proposed;
+    let ProposedItem { result, number, region, deadline, admitted } = proposed;
     let counted_as = Some((CallKind::TxnWrite, region));
     let write = SlowWrite { ending: endings.forward(number), begun, caller, deadline, counted_as };
     Box::pin(async move {

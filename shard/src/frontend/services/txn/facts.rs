@@ -8,7 +8,7 @@
 //! A commit that shares a latch also copies the values that the commits before it write. Those
 //! take no room here: they were admitted with their own calls.
 
-use super::ahead::Ahead;
+use super::ahead::ReadAhead;
 use super::reader::{PeerReader, TreeCursor};
 use crate::error::ShardError;
 use crate::frontend::Frontend;
@@ -45,7 +45,7 @@ impl Frontend {
         let list = || command.keys().cloned().collect();
         loop {
             let (read, got) = {
-                let ahead = Ahead::new(self, &list);
+                let ahead = ReadAhead::new(self, &list);
                 let reader = BoundedReader::new(peer, &ahead, Some(self), bytes_max);
                 (command.read(&reader).await, reader.bytes.get())
             };
@@ -94,7 +94,7 @@ pub(super) fn get_bytes_max(keys: usize, answer_bytes: usize) -> usize {
 /// Reads a region, and fails when the values have too many bytes.
 pub(super) struct BoundedReader<'a> {
     region: PeerReader<'a>,
-    ahead: &'a Ahead<'a>,
+    ahead: &'a ReadAhead<'a>,
     /// The core whose turns it takes to read from disk. `None` if the caller has a turn.
     turns: Option<&'a Frontend>,
     bytes: Cell<usize>,
@@ -104,7 +104,7 @@ pub(super) struct BoundedReader<'a> {
 impl<'a> BoundedReader<'a> {
     pub(super) fn new(
         peer: &'a Peer,
-        ahead: &'a Ahead<'a>,
+        ahead: &'a ReadAhead<'a>,
         turns: Option<&'a Frontend>,
         bytes_max: usize,
     ) -> Self {

@@ -4,10 +4,10 @@
 //! alone. The gateway gets all others, and those that meet a lock or keys of another region.
 
 use super::LOCK_WAIT_MAX;
-use super::room::Read;
+use super::room::BudgetedRead;
 use crate::core::Core;
 use crate::frontend::Frontend;
-use crate::frontend::gateway::Command;
+use crate::frontend::gateway::ForwardedCommand;
 use crate::frontend::request::route::{has_moved, serving_peer_of};
 use crate::frontend::request::single::room_without_context;
 use futures_util::future::{Either, LocalBoxFuture};
@@ -32,7 +32,7 @@ pub(super) fn anywhere<'a, C, F>(
     here: impl FnOnce(InRegion<C>) -> F + 'a,
 ) -> Either<F, LocalBoxFuture<'a, TxnAnswer<C::Answer>>>
 where
-    C: Command,
+    C: ForwardedCommand,
     InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     Result<C::Answer, TxnRefusal>: Answer,
     F: Future<Output = TxnAnswer<C::Answer>> + 'a,
@@ -62,7 +62,7 @@ where
 }
 
 /// The same for a read whose answer may be large.
-pub(super) async fn read_anywhere<C: Read + Command>(
+pub(super) async fn read_anywhere<C: BudgetedRead + ForwardedCommand>(
     frontend: &Frontend,
     call: InRegion<C>,
     room: &AnswerBudget,

@@ -7,7 +7,7 @@
 //! Hot path. What must not happen here: an allocation beside those of the [`Submitter`].
 
 use super::pessimistic;
-use super::reader::Batch;
+use super::reader::CommandWrites;
 use crate::core::quotas::QuotaCheck;
 use crate::error::ShardError;
 use crate::frontend::Frontend;
@@ -41,7 +41,7 @@ pub(super) trait Submitter<'a> {
     type Receipt;
 
     /// The batch for the command's writes. It is empty at first.
-    fn batch(&mut self) -> &mut Batch<'a>;
+    fn batch(&mut self) -> &mut CommandWrites<'a>;
 
     /// Admits the command. This is the last check, so an admitted command is always proposed.
     fn admit(&self, peer: &Peer) -> Result<Self::Permit, Refusal>;
@@ -55,11 +55,11 @@ pub(super) enum Decision<A, R> {
     /// The command has this answer if its entry is applied.
     Proposed(A, R),
     /// Nothing was written, and the caller gets its latches back.
-    NotProposed(Reason<A>, LatchGuard),
+    NotProposed(NotProposedReason<A>, LatchGuard),
 }
 
 /// Why a command was not proposed.
-pub(super) enum Reason<A> {
+pub(super) enum NotProposedReason<A> {
     /// The command writes nothing, and has this answer.
     NoWrites(A),
     /// The rules of transactions refuse the command, or need something first.
@@ -84,27 +84,32 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         let batch = submitter.batch();
         let decided = match command.decide(facts, &mut leadership.clock.borrow_mut(), batch) {
             Ok(decided) => decided,
-            Err(undecided) => return Decision::NotProposed(Reason::Undecided(undecided), latches),
+            Err(undecided) => {
+                return Decision::NotProposed(NotProposedReason::Undecided(undecided), latches);
+            }
         };
         if batch.0.is_empty() {
-            return Decision::NotProposed(Reason::NoWrites(decided.answer), latches);
+            return Decision::NotProposed(NotProposedReason::NoWrites(decided.answer), latches);
         }
         if let Err(refusal) = frontend.core.check_failure() {
-            return Decision::NotProposed(Reason::CoreRefuses(refusal.into()), latches);
+            return Decision::NotProposed(NotProposedReason::CoreRefuses(refusal.into()), latches);
         }
         if let Some(lock) = pessimistic::obstacle(leadership, command, turn) {
-            return Decision::NotProposed(Reason::Queued(lock), latches);
+            return Decision::NotProposed(NotProposedReason::Queued(lock), latches);
         }
         if command.adds_data()
             && let Err(refusal) = self.check_disk().and_then(|()| self.check_lock_memory(batch))
         {
-            return Decision::NotProposed(Reason::CoreRefuses(refusal), latches);
+            return Decision::NotProposed(NotProposedReason::CoreRefuses(refusal), latches);
         }
         let has_value_records = batch.has_value_records();
         let permit = match submitter.admit(peer) {
             Ok(permit) => permit,
             Err(refusal) => {
-                return Decision::NotProposed(Reason::CoreRefuses(refusal.into()), latches);
+                return Decision::NotProposed(
+                    NotProposedReason::CoreRefuses(refusal.into()),
+                    latches,
+                );
             }
         };
         latches.set_value_records(has_value_records);
@@ -133,7 +138,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     }
 
     /// Refuses new locks if the core's locks take too much memory. Every replica keeps them.
-    fn check_lock_memory(&self, batch: &Batch<'_>) -> Result<(), TxnRefusal> {
+    fn check_lock_memory(&self, batch: &CommandWrites<'_>) -> Result<(), TxnRefusal> {
         let used_bytes = self.frontend.core.regions().locks_bytes();
         let bytes_max = self.frontend.core.limits().locks_bytes_max;
         let share_bytes = pessimistic::share_of(bytes_max);

@@ -15,7 +15,7 @@ pub(super) mod values;
 
 use self::page::read_page;
 use self::replica::Follower;
-use super::ahead::Ahead;
+use super::ahead::ReadAhead;
 use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
 use super::reader::{MemoryReader, PeerReader};
@@ -205,7 +205,7 @@ impl Frontend {
         let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         let turn = self.reads.budgets().turn_to_read_versions(keys.len()).await;
         let list = || keys.to_vec();
-        let (ahead, leadership) = (Ahead::new(self, &list), peer.leadership());
+        let (ahead, leadership) = (ReadAhead::new(self, &list), peer.leadership());
         for key in keys {
             // The newest version may be large and not visible, so the answer is counted apart.
             let reader = match turn {
@@ -298,7 +298,7 @@ impl Frontend {
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());
             let list = || keys.to_vec();
-            let ahead = Ahead::new(self, &list);
+            let ahead = ReadAhead::new(self, &list);
             let reader =
                 BoundedReader::new(peer, &ahead, turn.is_none().then_some(self), bytes_max);
             let known = leadership.latches.add_outcomes(&header.known, keys);

@@ -190,9 +190,9 @@ impl Cursor for TreeCursor {
 }
 
 /// The writes of a command as a batch, and the formats that they may have.
-pub(super) struct Batch<'a>(pub(super) WriteBatch, &'a Formats);
+pub(super) struct CommandWrites<'a>(pub(super) WriteBatch, &'a Formats);
 
-impl<'a> Batch<'a> {
+impl<'a> CommandWrites<'a> {
     pub(super) fn new(core: &'a Core, capacity_bytes: usize) -> Self {
         Self(WriteBatch::with_capacity(capacity_bytes), core.engine().formats())
     }
@@ -213,7 +213,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-impl WriteSink for Batch<'_> {
+impl WriteSink for CommandWrites<'_> {
     fn put(&mut self, family: ColumnFamily, key: &[u8], value: [&[u8]; 2]) {
         self.0.put_parts(family, key, value);
     }

@@ -8,7 +8,7 @@ use super::facts::{has_read_too_much, read_bytes_max};
 use super::{Effect, Started};
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
-use crate::frontend::request::single::ROOM_AT_FIRST;
+use crate::frontend::request::single::INITIAL_BUDGET_BYTES;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand,
@@ -19,16 +19,16 @@ use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
 /// By how much the room of a scan grows with each attempt at least, because its later pairs may be
 /// larger than the first.
-const SCAN_ROOM_FACTOR: usize = 2;
+const SCAN_BUDGET_FACTOR: usize = 2;
 /// By how much the room of a get of several keys grows with each attempt. Too small: more is read
 /// twice. Too large: connections are charged for memory that they do not use.
-const GET_ROOM_FACTOR: usize = 4;
+const GET_BUDGET_FACTOR: usize = 4;
 /// Bytes of the largest key and a small value. A page ends with the pair that passes its limit, and
 /// is read once more if that pair is larger.
 const PAIR_BYTES_MAX: usize = 80 << 10;
 
 /// A read that does not know the size of its answer in advance.
-pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
+pub(super) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
     /// Whether the read stops as soon as its answer is too large. Then it may run in its connection
     /// although it waits for the disk.
     const STOPS_EARLY: bool = false;
@@ -69,7 +69,7 @@ pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
 }
 
 /// The message in which the core of a region answers a read.
-enum Sent<C: Read> {
+enum TxnTaskAnswer<C: BudgetedRead> {
     Answer(C::Answer),
     /// The connection has no room for so many bytes yet, and gets its call back.
     TooLarge(usize, Box<InRegion<C>>),
@@ -77,7 +77,7 @@ enum Sent<C: Read> {
 
 impl Frontend {
     /// Does a read on the core of its region.
-    pub(super) async fn read_with_room<C: Read>(
+    pub(super) async fn read_with_room<C: BudgetedRead>(
         &self,
         mut call: InRegion<C>,
         room: &AnswerBudget,
@@ -86,7 +86,7 @@ impl Frontend {
         let deadline = call.header.timeout.map(|timeout| self.core.metrics().arrived() + timeout);
         let limit = room.answer_limit().unwrap_or(usize::MAX);
         let (mut taken, room_bytes) = first_room(room, call.command.bytes_bound());
-        let mut charged = (room_bytes > ROOM_AT_FIRST).then(|| room.charge(room_bytes));
+        let mut charged = (room_bytes > INITIAL_BUDGET_BYTES).then(|| room.charge(room_bytes));
         let mut bytes_max = room_bytes.min(limit);
         loop {
             let sent =
@@ -111,8 +111,8 @@ impl Frontend {
                     sent.await.map_err(NoAnswer::for_read)?.map(Started::Done)
                 });
             match sent.await? {
-                Ok(Sent::Answer(answer)) => return Ok(Ok(answer)),
-                Ok(Sent::TooLarge(bytes, again)) => {
+                Ok(TxnTaskAnswer::Answer(answer)) => return Ok(Ok(answer)),
+                Ok(TxnTaskAnswer::TooLarge(bytes, again)) => {
                     // The wanted room is an estimate, so the answer may still be within the limit.
                     if bytes_max == limit {
                         room.check_answer(bytes)?;
@@ -132,21 +132,21 @@ impl Frontend {
         }
     }
 
-    async fn read_at_most<C: Read>(
+    async fn read_at_most<C: BudgetedRead>(
         &self,
         header: &Header,
         command: &C,
         bytes_max: usize,
-    ) -> Result<Sent<C>, TxnRefusal> {
+    ) -> Result<TxnTaskAnswer<C>, TxnRefusal> {
         let room = match command.run(self, header, bytes_max).await {
             Ok(answer) => match C::answer_bytes(&answer) {
                 bytes if bytes > bytes_max => command.room_after(&answer, bytes),
-                _ => return Ok(Sent::Answer(answer)),
+                _ => return Ok(TxnTaskAnswer::Answer(answer)),
             },
             Err(refusal) => command.room_wanted(&refusal).ok_or(refusal)?,
         };
         let call = InRegion { header: header.clone(), command: command.clone() };
-        Ok(Sent::TooLarge(room, Box::new(call)))
+        Ok(TxnTaskAnswer::TooLarge(room, Box::new(call)))
     }
 }
 
@@ -156,11 +156,12 @@ fn first_room(room: &AnswerBudget, bytes_bound: usize) -> (Option<AnswerPermit>,
     let limit = room.answer_limit().filter(|_| !room.presence().is_memory_short());
     let bytes_expected = limit.unwrap_or(0).min(bytes_bound);
     let take = |bytes: usize| Some((Some(room.try_take_spare(bytes)?), bytes));
-    let taken = take(bytes_expected.max(ROOM_AT_FIRST)).or_else(|| take(ROOM_AT_FIRST));
+    let taken =
+        take(bytes_expected.max(INITIAL_BUDGET_BYTES)).or_else(|| take(INITIAL_BUDGET_BYTES));
     taken.unwrap_or((None, SMALL_ANSWER_BYTES_MAX))
 }
 
-impl Read for GetKeys {
+impl BudgetedRead for GetKeys {
     const FREE_BYTES: usize = SMALL_TXN_VALUE_BYTES_MAX;
 
     async fn run(
@@ -178,7 +179,7 @@ impl Read for GetKeys {
         };
         let (got, limit) = (usize::try_from(*got).ok()?, read_bytes_max(self.keys.len()));
         // The keys that were not read yet may have large values too.
-        let room = (got * self.keys.len().min(GET_ROOM_FACTOR)).min(limit);
+        let room = (got * self.keys.len().min(GET_BUDGET_FACTOR)).min(limit);
         (has_read_too_much(refusal) && got <= limit).then_some(room)
     }
 
@@ -191,7 +192,7 @@ impl Read for GetKeys {
     }
 }
 
-impl Read for KeysAt {
+impl BudgetedRead for KeysAt {
     const STOPS_EARLY: bool = true;
 
     async fn run(
@@ -212,7 +213,7 @@ impl Read for KeysAt {
     }
 }
 
-impl Read for ScanKeys {
+impl BudgetedRead for ScanKeys {
     const STOPS_EARLY: bool = true;
 
     async fn run(
@@ -240,11 +241,11 @@ impl Read for ScanKeys {
     fn room_after(&self, page: &FlatPage, bytes: usize) -> usize {
         let pair_bytes = bytes.div_ceil(page.pairs().len().max(1));
         let full_bytes = self.limit.saturating_mul(pair_bytes + pair_bytes / 8);
-        full_bytes.max(bytes * SCAN_ROOM_FACTOR).min(self.bytes_bound()).max(bytes)
+        full_bytes.max(bytes * SCAN_BUDGET_FACTOR).min(self.bytes_bound()).max(bytes)
     }
 }
 
-impl Read for ScanLocks {
+impl BudgetedRead for ScanLocks {
     async fn run(
         &self,
         frontend: &Frontend,

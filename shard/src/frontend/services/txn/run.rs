@@ -11,8 +11,8 @@
 //!   range, and come before it in the log. If Raft refuses one of them, the successor is refused
 //!   too. The same holds for a command that rests on a cleanup in flight.
 
-use super::proposal::{Attempt, Decision, Reason, Submitter};
-use super::reader::Batch;
+use super::proposal::{Attempt, Decision, NotProposedReason, Submitter};
+use super::reader::CommandWrites;
 use super::{RETRY_AFTER, pessimistic};
 use crate::core::checks;
 use crate::core::waits::Stage;
@@ -81,13 +81,13 @@ enum Tried<A> {
 }
 
 /// Proposes a command of any size. Its outcome arrives on a channel of its own.
-struct OrdinarySubmitter<'a>(Batch<'a>);
+struct OrdinarySubmitter<'a>(CommandWrites<'a>);
 
 impl<'a> Submitter<'a> for OrdinarySubmitter<'a> {
     type Permit = ();
     type Receipt = oneshot::Receiver<Ending>;
 
-    fn batch(&mut self) -> &mut Batch<'a> {
+    fn batch(&mut self) -> &mut CommandWrites<'a> {
         &mut self.0
     }
 
@@ -189,7 +189,7 @@ impl Frontend {
             }
             let attempt = Attempt { frontend: self, peer, leadership, command, facts };
             let submitter =
-                OrdinarySubmitter(Batch::new(&self.core, facts.len() * KEY_BYTES_EXPECTED));
+                OrdinarySubmitter(CommandWrites::new(&self.core, facts.len() * KEY_BYTES_EXPECTED));
             let reason = match attempt.propose(latches, turn.as_ref(), submitter) {
                 Decision::Proposed(answer, ending) => return Ok(Tried::Proposed(answer, ending)),
                 Decision::NotProposed(reason, returned) => {
@@ -199,12 +199,16 @@ impl Frontend {
             };
             let refused = match reason {
                 // The answer rests on what is here, like that of a read.
-                Reason::NoWrites(answer) => Ok(answer),
-                Reason::Queued(lock) => return Ok(Tried::Queued(lock)),
-                Reason::CoreRefuses(refusal) => return Err(refusal),
-                Reason::Undecided(Undecided::Refused(refusal)) => Err(refusal),
-                Reason::Undecided(Undecided::Blocked(lock)) => return Ok(Tried::Blocked(lock)),
-                Reason::Undecided(Undecided::NeedsTimestamp) if questions == QUESTIONS_MAX => {
+                NotProposedReason::NoWrites(answer) => Ok(answer),
+                NotProposedReason::Queued(lock) => return Ok(Tried::Queued(lock)),
+                NotProposedReason::CoreRefuses(refusal) => return Err(refusal),
+                NotProposedReason::Undecided(Undecided::Refused(refusal)) => Err(refusal),
+                NotProposedReason::Undecided(Undecided::Blocked(lock)) => {
+                    return Ok(Tried::Blocked(lock));
+                }
+                NotProposedReason::Undecided(Undecided::NeedsTimestamp)
+                    if questions == QUESTIONS_MAX =>
+                {
                     let issued_ts = leadership.clock.borrow().issued_ts();
                     return Err(match command.latest_ts() > issued_ts.next() {
                         // The caller has named a timestamp of the next second.
@@ -213,7 +217,7 @@ impl Frontend {
                         false => Refusal::ServerBusy { retry_after: RETRY_AFTER }.into(),
                     });
                 }
-                Reason::Undecided(Undecided::NeedsTimestamp) => {
+                NotProposedReason::Undecided(Undecided::NeedsTimestamp) => {
                     leadership.hear(self.cluster.timestamp().await?);
                     questions += 1;
                     continue;

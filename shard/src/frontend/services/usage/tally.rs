@@ -19,7 +19,7 @@ const MISSING_MAX: usize = 64;
 const SAMPLES_MAX: usize = 4 * UsageReport::SAMPLES_MAX;
 const ZONES: [Zone; 2] = [Zone::Raw, Zone::Transactional];
 
-type Keys = Range<Vec<u8>>;
+type UsageRange = Range<Vec<u8>>;
 
 pub(super) struct Tally {
     /// The stored keys at which cells begin and end, sorted.
@@ -28,13 +28,13 @@ pub(super) struct Tally {
     amounts: Vec<Amount>,
     has_followers: Vec<bool>,
     /// The parts of cells without an answer, sorted.
-    open: Vec<Keys>,
+    open: Vec<UsageRange>,
     /// Callers' keys.
     samples: Vec<Vec<u8>>,
 }
 
 impl Tally {
-    pub(super) fn new(ranges: &[Keys]) -> Self {
+    pub(super) fn new(ranges: &[UsageRange]) -> Self {
         let mut borders = Vec::new();
         for range in ranges {
             for zone in ZONES {
@@ -63,7 +63,7 @@ impl Tally {
     }
 
     /// The stored keys that no store has answered for.
-    pub(super) fn open(&self) -> &[Keys] {
+    pub(super) fn open(&self) -> &[UsageRange] {
         &self.open
     }
 
@@ -98,7 +98,7 @@ impl Tally {
     }
 
     /// The answer for the ranges that the tally was made for.
-    pub(super) fn into_report(mut self, ranges: Vec<Keys>) -> UsageReport {
+    pub(super) fn into_report(mut self, ranges: Vec<UsageRange>) -> UsageReport {
         thin_out(&mut self.samples);
         self.samples.cold_sort();
         let mut is_visible = vec![false; self.samples.len()];
@@ -143,20 +143,20 @@ impl Tally {
         self.borders.partition_point(|border| **border <= *stored) - 1
     }
 
-    fn cells(&self, zone: Zone, range: &Keys) -> Range<usize> {
+    fn cells(&self, zone: Zone, range: &UsageRange) -> Range<usize> {
         within(&self.borders, &stored(zone, range))
     }
 }
 
 /// The stored keys of a zone for a range of callers' keys.
-fn stored(zone: Zone, range: &Keys) -> Keys {
+fn stored(zone: Zone, range: &UsageRange) -> UsageRange {
     let end =
         if range.end.is_empty() { zone.end().to_vec() } else { zone.stored_start(&range.end) };
     zone.stored_start(&range.start)..end
 }
 
 /// The places of the sorted keys that lie in a range. An empty end is no end.
-fn within(keys: &[Vec<u8>], range: &Keys) -> Range<usize> {
+fn within(keys: &[Vec<u8>], range: &UsageRange) -> Range<usize> {
     let end = keys.partition_point(|key| range.end.is_empty() || *key < range.end);
     keys.partition_point(|key| *key < range.start)..end
 }
@@ -173,7 +173,7 @@ fn caller_key(sample: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn keys(start: &str, end: &str) -> Keys {
+    fn keys(start: &str, end: &str) -> UsageRange {
         start.into()..end.into()
     }
 

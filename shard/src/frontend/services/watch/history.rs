@@ -5,7 +5,7 @@
 //! *witness*: a timestamp that was issued after the entry's term had begun. If the witness is of
 //! this history, then so is the term.
 
-use super::Outcome;
+use super::PieceOutcome;
 use crate::cluster::system_region::ClusterCall;
 use crate::coordinator::spans_of;
 use crate::core::{Core, RETRY_AFTER};
@@ -76,7 +76,7 @@ impl<'a> History<'a> {
 
     /// Gives the places in the outcomes of the call's pieces their witnesses. While the oracle does
     /// not answer, a piece keeps the one that it has.
-    pub(super) fn witnessed(self, mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
+    pub(super) fn witnessed(self, mut outcomes: Vec<PieceOutcome>) -> Vec<PieceOutcome> {
         for (&(region, came_with), outcome) in self.pieces.iter().zip(&mut outcomes) {
             // A piece of another core comes back unchecked.
             let is_own = came_with == Timestamp::ZERO || self.has(came_with) == Some(true);

@@ -33,7 +33,7 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// Whether an entry has had its effect, if that is known, and the version of the region's epoch at
 /// the end of its log.
-type Effect = (Option<bool>, u64);
+type EntryEffect = (Option<bool>, u64);
 
 /// Where following a log has ended.
 pub(super) enum End {
@@ -46,7 +46,7 @@ pub(super) enum End {
 }
 
 /// An operation that concerns a piece.
-enum Change<'a> {
+enum WatchedChange<'a> {
     Raw(Event),
     Version(Key, Version<&'a [u8]>),
 }
@@ -163,7 +163,7 @@ impl LogReader<'_> {
         &self,
         piece: &mut Piece,
         entry: &Entry,
-        effect: Effect,
+        effect: EntryEffect,
         events: &mut Events,
     ) -> Result<Option<End>, Stop> {
         events.count_work(entry.data.len());
@@ -209,7 +209,7 @@ impl LogReader<'_> {
         &self,
         piece: &mut Piece,
         entry: &Entry,
-        (had_effect, version): Effect,
+        (had_effect, version): EntryEffect,
         events: &mut Events,
     ) -> Result<ControlFlow<Result<End, Stop>>, ShardError> {
         if entry.kind.is_conf_change() || entry.data.is_empty() {
@@ -263,8 +263,8 @@ impl LogReader<'_> {
                 return Ok(Break(Ok(End::Paused)));
             }
             events.push(match change {
-                Change::Raw(event) => event,
-                Change::Version(key, version) => {
+                WatchedChange::Raw(event) => event,
+                WatchedChange::Version(key, version) => {
                     // A split or a sweep may have taken the value record. The reader then goes on
                     // with the versions, which also tell whether it is too old or meets damage.
                     let Ok(event) = version_event(self.peer, &key, &version).await else {
@@ -282,7 +282,7 @@ impl LogReader<'_> {
         &self,
         piece: &Piece,
         operation: Operation<'a>,
-    ) -> Result<Option<Change<'a>>, ShardError> {
+    ) -> Result<Option<WatchedChange<'a>>, ShardError> {
         let watched = family_of(self.keys);
         let has =
             |family, key: &[u8]| family == watched && *piece.start <= *key && *key < *piece.end;
@@ -292,23 +292,23 @@ impl LogReader<'_> {
                 let damaged = |error| DamagedRecord { key: key.to_vec(), error };
                 let version = Version::newest(value).map_err(damaged)?;
                 let key = Key::parse(key).filter(|_| version.commit_ts > piece.mark);
-                key.map(|(key, _)| Change::Version(key, version))
+                key.map(|(key, _)| WatchedChange::Version(key, version))
             }
             (Keys::Raw(_), Operation::Put { family, key, value }) if has(family, key) => {
                 let opened = value::open(value).ok_or(ShardError::MalformedValue)?;
                 let value = Bytes::copy_from_slice(&value[opened.value_offset..]);
                 let mut event = Event::new(caller_key(key), EventKind::Put(value));
                 event.expiry_ms = opened.expiry_ms;
-                Some(Change::Raw(event))
+                Some(WatchedChange::Raw(event))
             }
             (Keys::Raw(_), Operation::Delete { family, key }) if has(family, key) => {
-                Some(Change::Raw(Event::new(caller_key(key), EventKind::Delete)))
+                Some(WatchedChange::Raw(Event::new(caller_key(key), EventKind::Delete)))
             }
             (Keys::Raw(_), Operation::DeleteRange { family, start, end }) if family == watched => {
                 let start = start.max(&piece.start);
                 let end = if end.is_empty() { &piece.end } else { end.min(&piece.end) };
                 let kind = EventKind::DeleteRange(caller_key(end));
-                (start < end).then(|| Change::Raw(Event::new(caller_key(start), kind)))
+                (start < end).then(|| WatchedChange::Raw(Event::new(caller_key(start), kind)))
             }
             _ => None,
         })

@@ -3,10 +3,10 @@
 use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split};
-use super::{Outcome, advanced, is_within, leader_of};
+use super::{PieceOutcome, advanced, is_within, leader_of};
 use crate::core::RETRY_AFTER;
 use crate::frontend::Frontend;
-use crate::frontend::services::txn::{Mark, read_versions};
+use crate::frontend::services::txn::{ResolvedTs, read_versions};
 use crate::replica::Peer;
 use futures_util::future::join_all;
 use pinion_capnp::watch::{CatchUp, Keys, Piece, PieceResults, ReadPieces, Stop};
@@ -33,7 +33,7 @@ enum Prepared {
 struct Ready {
     peer: Rc<Peer>,
     piece: Piece,
-    mark: Option<Mark>,
+    mark: Option<ResolvedTs>,
 }
 
 pub(super) async fn read(
@@ -112,7 +112,7 @@ async fn prepare(
         (false, _) if needs_tree => return Err(peer.epoch_not_match().into()),
         (_, false) if needs_tree => return Err(BUSY.into()),
         (true, true) if has_marks => {
-            mark = Some(Mark::take(frontend, peer, &piece, at.ok_or(BUSY)?).await?);
+            mark = Some(ResolvedTs::take(frontend, peer, &piece, at.ok_or(BUSY)?).await?);
         }
         _ => {}
     }
@@ -140,7 +140,12 @@ fn unplaced(piece: &Piece) -> Piece {
     Piece::new(&piece.start, &piece.end, piece.mark)
 }
 
-async fn read_piece(frontend: &Frontend, keys: Keys, ready: Ready, events: &mut Events) -> Outcome {
+async fn read_piece(
+    frontend: &Frontend,
+    keys: Keys,
+    ready: Ready,
+    events: &mut Events,
+) -> PieceOutcome {
     let Ready { peer, mut piece, mark } = ready;
     let lost_at = peer.with_locks(LockTable::lost_at);
     if has_marks(keys, &piece) && piece.mark < lost_at {
@@ -178,7 +183,7 @@ async fn read_piece(frontend: &Frontend, keys: Keys, ready: Ready, events: &mut 
 }
 
 /// Reads a raw piece whose place is in no log any more.
-async fn read_tail(reader: &LogReader<'_>, mut piece: Piece, events: &mut Events) -> Outcome {
+async fn read_tail(reader: &LogReader<'_>, mut piece: Piece, events: &mut Events) -> PieceOutcome {
     let count = events.count();
     let pieces = match reader.follow_tail(&mut piece, events).await {
         Ok(End::Split(parts)) => after_split(piece, parts),

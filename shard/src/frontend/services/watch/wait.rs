@@ -4,7 +4,7 @@
 use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split, family_of, has_applied};
-use super::{Outcome, advanced, leader_of};
+use super::{PieceOutcome, advanced, leader_of};
 use crate::core::Core;
 use crate::frontend::Frontend;
 use crate::replica::feed::{Registered, Waiter, Woken};
@@ -16,7 +16,7 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 /// A piece that waits, or else its outcome.
-type Parked = Result<(Piece, Registered), Box<Outcome>>;
+type Parked = Result<(Piece, Registered), Box<PieceOutcome>>;
 
 pub(super) async fn wait(
     frontend: &Frontend,
@@ -63,7 +63,7 @@ async fn park(
     Err(Box::new(Ok(advanced(&frontend.core, pieces, true))))
 }
 
-fn outcome(core: &Core, parked: Parked) -> Outcome {
+fn outcome(core: &Core, parked: Parked) -> PieceOutcome {
     let (mut piece, registered) = match parked {
         Ok(parked) => parked,
         Err(outcome) => return *outcome,

@@ -12,7 +12,7 @@ use pinion_types::{ColumnFamily, LockInfo, Timestamp, TxnRefusal};
 use std::rc::Rc;
 
 /// A timestamp at or below which a range gets no further commit.
-pub(in crate::frontend::services) struct Mark {
+pub(in crate::frontend::services) struct ResolvedTs {
     pub(in crate::frontend::services) ts: Timestamp,
     /// All commits up to `ts` are in the log up to here.
     pub(in crate::frontend::services) place: LogPosition,
@@ -21,7 +21,7 @@ pub(in crate::frontend::services) struct Mark {
     leadership: Rc<Leadership>,
 }
 
-impl Mark {
+impl ResolvedTs {
     /// Reads a piece's range at `at`, which is issued, without looking at any key. The piece must
     /// lie within the region.
     pub(in crate::frontend::services) async fn take(
@@ -52,7 +52,7 @@ impl Mark {
 pub(in crate::frontend::services) async fn read_versions(
     peer: &Peer,
     (piece, from): (&Piece, CatchUp),
-    now: &Mark,
+    now: &ResolvedTs,
     events: &mut Events,
 ) -> Result<Option<CatchUp>, TxnRefusal> {
     finish_read(peer, &now.leadership, piece.mark)?;
