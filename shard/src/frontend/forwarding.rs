@@ -120,16 +120,16 @@ pub(crate) fn count(frontend: &Frontend) {
 }
 
 /// Counts so many calls of a list that have their answers now.
-pub(crate) fn count_listed(
+pub(crate) fn count_batched(
     frontend: &Frontend,
     is_write: bool,
-    (list, calls): (&PointRequests, usize),
+    (batch, calls): (&PointRequests, usize),
     begun: Instant,
     refusal: Option<&Refusal>,
 ) {
     let kind = if is_write { CallKind::RawWrite } else { CallKind::RawGet };
     frontend.forwarding.count(calls);
-    let waits = Waits::forwarded(list.context(0).region).by(list.caller_id(0));
+    let waits = Waits::forwarded(batch.context(0).region).by(batch.caller_id(0));
     frontend.core.metrics().called_together(kind, calls, begun, refusal, waits);
 }
 

@@ -16,14 +16,14 @@
 //! - The calls of a connection of low priority go through a second client, whose connections have
 //!   a low priority too.
 
+mod batches;
+mod budget;
 mod client;
-mod hosted;
-mod lists;
 mod origin;
 mod raw;
 mod read;
 mod refusal;
-mod room;
+mod server_txn;
 mod txn_kv;
 mod watch;
 
@@ -32,6 +32,7 @@ pub(crate) use txn_kv::ForwardedCommand;
 use crate::core::Core;
 use crate::frontend::Frontend;
 use crate::frontend::forwarding;
+use budget::CoreBudget;
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::AnswerOf;
@@ -43,7 +44,6 @@ use pinion_capnp_server::{AnswerBudget, PointRequests};
 use pinion_runtime::DeadlineTimer;
 use pinion_types::RegionId;
 use read::Leaders;
-use room::CoreBudget;
 use std::cell::OnceCell;
 use std::rc::Rc;
 
@@ -52,14 +52,14 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub(crate) struct Gateway {
     client: Rc<LazyClient>,
-    lists: Rc<lists::ForwardBatches>,
+    batches: Rc<batches::ForwardBatches>,
     leaders: Rc<Leaders>,
     /// It is made for the first read, when the core has accepted connections.
-    room: Rc<OnceCell<CoreBudget>>,
+    budget: Rc<OnceCell<CoreBudget>>,
     /// Decides when hosted transactions begin.
-    beginnings: Rc<Window>,
-    reservations: Rc<hosted::Reservations>,
-    snapshots: Rc<hosted::SnapshotGets>,
+    begin_window: Rc<Window>,
+    reservations: Rc<server_txn::Reservations>,
+    snapshots: Rc<server_txn::SnapshotGets>,
     timer: DeadlineTimer,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -72,10 +72,10 @@ impl Gateway {
     pub(crate) fn new(limits: &Limits) -> Self {
         let gateway = Self {
             client: Rc::default(),
-            lists: Rc::default(),
+            batches: Rc::default(),
             leaders: Rc::default(),
-            room: Rc::default(),
-            beginnings: Rc::default(),
+            budget: Rc::default(),
+            begin_window: Rc::default(),
             reservations: Rc::default(),
             snapshots: Rc::default(),
             timer: DeadlineTimer::default(),
@@ -85,7 +85,7 @@ impl Gateway {
         let client = Rc::new(LazyClient::of_low_priority());
         let low = Some(Rc::new(Self {
             client,
-            lists: Rc::default(),
+            batches: Rc::default(),
             snapshots: Rc::default(),
             ..gateway.clone()
         }));
@@ -94,8 +94,8 @@ impl Gateway {
 
     /// The gateway for the calls of the connection that has this room.
     #[inline]
-    fn of(&self, room: &AnswerBudget) -> &Self {
-        self.with_priority(room.presence().forwards_as_low())
+    fn of(&self, budget: &AnswerBudget) -> &Self {
+        self.with_priority(budget.presence().forwards_as_low())
     }
 
     #[inline]
@@ -109,8 +109,8 @@ impl Gateway {
         known.or_else(|| Some(core.router().find(stored_key)?.region.id)).unwrap_or_default()
     }
 
-    fn core_room(&self, frontend: &Frontend) -> &CoreBudget {
-        self.room.get_or_init(|| CoreBudget::new(forwarding::connections_bytes_max(frontend)))
+    fn core_budget(&self, frontend: &Frontend) -> &CoreBudget {
+        self.budget.get_or_init(|| CoreBudget::new(forwarding::connections_bytes_max(frontend)))
     }
 
     /// Admits and does a raw call of the connection that has this room.
@@ -118,36 +118,36 @@ impl Gateway {
         &self,
         frontend: Frontend,
         request: RawRequest,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> LocalBoxFuture<'static, RawAnswer> {
-        let gateway = self.of(room);
+        let gateway = self.of(budget);
         if request.call.is_write() {
-            gateway.lists.send_now();
+            gateway.batches.send_now();
         }
-        raw::start(gateway.clone(), frontend, request, room.clone())
+        raw::start(gateway.clone(), frontend, request, budget.clone())
     }
 
     /// Bytes of the room that large answers have taken.
     pub(crate) fn answer_bytes(&self) -> usize {
-        self.room.get().map_or(0, CoreBudget::taken_bytes)
+        self.budget.get().map_or(0, CoreBudget::taken_bytes)
     }
 
     /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
     /// to be an ordinary call.
-    pub(crate) fn enlist(
+    pub(crate) fn add_to_batch(
         &self,
         frontend: &Frontend,
         calls: &PointRequests,
         index: usize,
         key: &[u8],
     ) -> bool {
-        let gateway = calls.with_budget(index, |room| self.of(room));
-        lists::enlist(gateway, frontend, calls, index, key).is_some()
+        let gateway = calls.with_budget(index, |budget| self.of(budget));
+        batches::add_to_batch(gateway, frontend, calls, index, key).is_some()
     }
 
     /// Runs the hosted transactions of the connection that has this room.
-    pub(crate) fn host(&self, frontend: Frontend, room: AnswerBudget) -> Rc<dyn Host> {
-        Rc::new(hosted::TxnSession::new(self.clone(), frontend, room))
+    pub(crate) fn txn_session(&self, frontend: Frontend, budget: AnswerBudget) -> Rc<dyn Host> {
+        Rc::new(server_txn::TxnSession::new(self.clone(), frontend, budget))
     }
 
     /// Reads the next changes of a watch, for the connection that has this room.
@@ -155,8 +155,8 @@ impl Gateway {
         &self,
         frontend: Frontend,
         next: Next,
-        room: AnswerBudget,
+        budget: AnswerBudget,
     ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
-        Box::pin(watch::next(self.of(&room), frontend, next, room))
+        Box::pin(watch::next(self.of(&budget), frontend, next, budget))
     }
 }

@@ -3,7 +3,7 @@
 //! The core has a connection to each leader for each [`TrafficClass`], so a small message never waits
 //! behind large ones. The leader sees the lanes as connections, and lets the light one go first.
 
-use crate::frontend::gateway::room::ConnectionBudget;
+use crate::frontend::gateway::budget::ConnectionBudget;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp_server::{AnswerBudget, Weight};
 use std::cell::{Cell, RefCell};
@@ -30,7 +30,7 @@ impl ReadKind {
 /// A connection whose calls are forwarded.
 #[derive(Default)]
 pub(crate) struct Origin {
-    pub(crate) room: Rc<ConnectionBudget>,
+    pub(crate) budget: Rc<ConnectionBudget>,
     /// Bytes of the last answer of each kind.
     answer_bytes: [Cell<usize>; 4],
     lone_write: RefCell<LoneWrite>,
@@ -40,19 +40,19 @@ pub(crate) struct Origin {
 #[derive(Default)]
 struct LoneWrite {
     key: Vec<u8>,
-    lane: TrafficClass,
+    traffic_class: TrafficClass,
     in_flight: Weak<()>,
 }
 
 /// The lane of a raw write. It must live until the leader has answered.
 pub(crate) struct WriteClass {
-    pub(crate) lane: TrafficClass,
+    pub(crate) traffic_class: TrafficClass,
     pub(crate) in_flight: Option<Rc<()>>,
 }
 
 impl Origin {
-    pub(crate) fn of(room: &AnswerBudget) -> Rc<Self> {
-        room.caller(Self::default)
+    pub(crate) fn of(budget: &AnswerBudget) -> Rc<Self> {
+        budget.caller(Self::default)
     }
 
     pub(crate) fn last_answer_bytes(&self, kind: ReadKind) -> usize {
@@ -69,36 +69,39 @@ impl Origin {
     /// but for a small one whose connection has no other call in flight. Later writes of its key
     /// follow it.
     #[inline]
-    pub(crate) fn write_lane(
+    pub(crate) fn write_class(
         &self,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
         small_key: Option<&[u8]>,
         writes_key: impl FnOnce(&[u8]) -> bool,
     ) -> WriteClass {
         let mut lone = self.lone_write.borrow_mut();
         if lone.in_flight.strong_count() > 0 && writes_key(&lone.key) {
-            return WriteClass { lane: lone.lane, in_flight: lone.in_flight.upgrade() };
+            return WriteClass {
+                traffic_class: lone.traffic_class,
+                in_flight: lone.in_flight.upgrade(),
+            };
         }
-        let presence = room.presence();
+        let presence = budget.presence();
         let Some(key) = small_key.filter(|_| presence.has_lone_call()) else {
-            return WriteClass { lane: TrafficClass::Writes, in_flight: None };
+            return WriteClass { traffic_class: TrafficClass::Writes, in_flight: None };
         };
         let in_flight = Rc::new(());
         key.clone_into(&mut lone.key);
-        lone.lane = if presence.weight() == Weight::Light {
+        lone.traffic_class = if presence.weight() == Weight::Light {
             TrafficClass::Light
         } else {
             TrafficClass::Shared
         };
         lone.in_flight = Rc::downgrade(&in_flight);
-        WriteClass { lane: lone.lane, in_flight: Some(in_flight) }
+        WriteClass { traffic_class: lone.traffic_class, in_flight: Some(in_flight) }
     }
 }
 
 /// The lane of a read of `request_bytes` that expects a small answer.
 #[inline]
-pub(crate) fn read_lane(room: &AnswerBudget, request_bytes: usize) -> TrafficClass {
-    match room.presence().weight() {
+pub(crate) fn read_class(budget: &AnswerBudget, request_bytes: usize) -> TrafficClass {
+    match budget.presence().weight() {
         _ if request_bytes > SMALL_BYTES_MAX => TrafficClass::Bulk,
         Weight::Light => TrafficClass::Light,
         Weight::Bulky => TrafficClass::Bulk,
@@ -107,8 +110,8 @@ pub(crate) fn read_lane(room: &AnswerBudget, request_bytes: usize) -> TrafficCla
 }
 
 /// The lane of the calls with which a transaction writes `bytes`. They need no order.
-pub(crate) fn commit_lane(room: Option<&AnswerBudget>, bytes: usize) -> TrafficClass {
-    match room.map(|room| room.presence().weight()) {
+pub(crate) fn commit_class(budget: Option<&AnswerBudget>, bytes: usize) -> TrafficClass {
+    match budget.map(|budget| budget.presence().weight()) {
         _ if bytes > SMALL_BYTES_MAX => TrafficClass::Writes,
         Some(Weight::Light) => TrafficClass::Light,
         _ => TrafficClass::Shared,

@@ -5,10 +5,10 @@ mod batch;
 use self::batch::BatchTries;
 use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor, spawn_in_order};
+use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{NO_ROUTE, TIMEOUT, extension_of};
 use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteClass};
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
-use crate::frontend::gateway::room::KeptReservation;
 use crate::frontend::gateway::{Gateway, refusal};
 use crate::frontend::request::single::{first_key, request_bytes};
 use futures_util::future::LocalBoxFuture;
@@ -35,16 +35,16 @@ pub(crate) fn start(
     gateway: Gateway,
     frontend: Frontend,
     request: RawRequest,
-    room: AnswerBudget,
+    budget: AnswerBudget,
 ) -> LocalBoxFuture<'static, RawAnswer> {
-    let write = request.call.is_write().then(|| write_lane(&request.call, &room));
+    let write = request.call.is_write().then(|| write_class(&request.call, &budget));
     let stored_key = Zone::Raw.stored(first_key(&request.call));
     forwarding::note_region(&frontend.core, gateway.region_of(&frontend.core, &stored_key));
     let wanted = Rc::new(());
     let call = ForwardedRawCall {
         gateway,
         frontend,
-        room: room.clone(),
+        budget: budget.clone(),
         write,
         wanted: Rc::downgrade(&wanted),
     };
@@ -54,13 +54,13 @@ pub(crate) fn start(
         drop(wanted);
         let (reply, kept) = outcome?;
         if let Some(kept) = kept {
-            kept.hand_over(&room);
+            kept.hand_over(&budget);
         }
         Ok(reply)
     })
 }
 
-fn write_lane(call: &RawCall, room: &AnswerBudget) -> WriteClass {
+fn write_class(call: &RawCall, budget: &AnswerBudget) -> WriteClass {
     let has_one_key = !matches!(call, RawCall::Batch { .. } | RawCall::DeleteRange { .. });
     let is_small = has_one_key && request_bytes(call) <= SMALL_BYTES_MAX;
     let writes_key = |key: &[u8]| match call {
@@ -70,13 +70,13 @@ fn write_lane(call: &RawCall, room: &AnswerBudget) -> WriteClass {
         }
         _ => first_key(call) == key,
     };
-    Origin::of(room).write_lane(room, is_small.then(|| first_key(call)), writes_key)
+    Origin::of(budget).write_class(budget, is_small.then(|| first_key(call)), writes_key)
 }
 
 struct ForwardedRawCall {
     gateway: Gateway,
     frontend: Frontend,
-    room: AnswerBudget,
+    budget: AnswerBudget,
     write: Option<WriteClass>,
     wanted: Weak<()>,
 }
@@ -98,10 +98,10 @@ impl ForwardedRawCall {
         let bytes = request_bytes(&request.call);
         let _permit = ForwardPermit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
         forwarding::count(&self.frontend);
-        let lane = self.write.as_ref().map(|write| write.lane);
-        let lane =
-            lane.unwrap_or_else(|| crate::frontend::gateway::origin::read_lane(&self.room, bytes));
-        Ok((send(&self.gateway, &self.frontend, request, lane).await?, None))
+        let traffic_class = self.write.as_ref().map(|write| write.traffic_class);
+        let traffic_class = traffic_class
+            .unwrap_or_else(|| crate::frontend::gateway::origin::read_class(&self.budget, bytes));
+        Ok((send(&self.gateway, &self.frontend, request, traffic_class).await?, None))
     }
 
     async fn read(
@@ -109,7 +109,7 @@ impl ForwardedRawCall {
         request: &RawRequest,
         stored_key: &[u8],
     ) -> Result<(RawReply, Option<KeptReservation>), Refusal> {
-        let Self { gateway, frontend, room, .. } = self;
+        let Self { gateway, frontend, budget, .. } = self;
         let is_write = self.write.is_some();
         let bytes = request_bytes(&request.call);
         let (shape, batch) = match &request.call {
@@ -118,15 +118,18 @@ impl ForwardedRawCall {
             }
             RawCall::Batch { operations, atomicity } => (
                 Shape::of_keys(stored_key, operations.len(), bytes),
-                Some(BatchTries::new(operations, *atomicity, is_write, room)),
+                Some(BatchTries::new(operations, *atomicity, is_write, budget)),
             ),
             _ => (Shape::of_keys(stored_key, 1, bytes), None),
         };
         let read = ForwardedRead {
             gateway,
             frontend,
-            room,
-            shape: Shape { write_lane: self.write.as_ref().map(|write| write.lane), ..shape },
+            budget,
+            shape: Shape {
+                write_class: self.write.as_ref().map(|write| write.traffic_class),
+                ..shape
+            },
             deadline: request.deadline.unwrap_or_else(|| now() + TIMEOUT),
             extension: match request.deadline {
                 Some(_) => Duration::ZERO,
@@ -184,7 +187,7 @@ pub(crate) async fn send(
     gateway: &Gateway,
     frontend: &Frontend,
     request: RawRequest,
-    lane: TrafficClass,
+    traffic_class: TrafficClass,
 ) -> RawAnswer {
     let is_write = request.call.is_write();
     let cluster = client_until(gateway, frontend, request.deadline, is_write).await?;
@@ -192,13 +195,13 @@ pub(crate) async fn send(
         let mut regions_done: usize = 0;
         let deleting =
             boxed(|| cluster.delete_range_counting(*family, start, end, &mut regions_done));
-        let outcome: Result<(), Error> = Scope::new(lane).run(pin!(deleting)).await;
+        let outcome: Result<(), Error> = Scope::new(traffic_class).run(pin!(deleting)).await;
         return match outcome {
             Ok(()) => Ok(RawReply::Done),
             Err(error) => Err(refusal::of_range_deletion(error, regions_done)),
         };
     }
-    match Scope::new(lane).run(pin!(call(&cluster, request.call))).await {
+    match Scope::new(traffic_class).run(pin!(call(&cluster, request.call))).await {
         Ok(reply) => Ok(for_caller(reply)),
         Err(error) => Err(refusal::of_forwarded(error, is_write)),
     }
@@ -234,7 +237,7 @@ fn for_caller(reply: RawReply) -> RawReply {
 /// Replaces the refusals that the caller would take for this store's.
 fn results_for_caller(mut results: Results) -> Results {
     for index in 0..results.len() {
-        if matches!(results.at(index), OperationResult::Error(it) if refusal::is_about_the_way(it))
+        if matches!(results.at(index), OperationResult::Error(it) if refusal::is_routing_error(it))
         {
             results.set_error(index, NO_ROUTE);
         }

@@ -9,20 +9,20 @@
 //! 4. If they fall silent after all, the call gives the room back after [`PATIENCE`], and begins
 //!    anew. So do the calls that wait for room for the same leader.
 
-mod budget;
 mod leaders;
 mod shape;
+mod try_budget;
 
 pub(crate) use self::leaders::Leaders;
 pub(crate) use self::shape::{KEY_OVERHEAD_BYTES, Shape};
 
-use self::budget::TryBudget;
 use self::shape::RESERVED_BYTES_MAX;
+use self::try_budget::TryBudget;
 use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::Gateway;
-use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_lane};
-use crate::frontend::gateway::room::{FREE_BYTES_MAX, KeptReservation, Reservation};
+use crate::frontend::gateway::budget::{FREE_BYTES_MAX, KeptReservation, Reservation};
+use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_class};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::VALUES_BYTES_MAX;
@@ -50,7 +50,7 @@ const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct ForwardedRead<'a> {
     pub(crate) gateway: &'a Gateway,
     pub(crate) frontend: &'a Frontend,
-    pub(crate) room: &'a AnswerBudget,
+    pub(crate) budget: &'a AnswerBudget,
     pub(crate) shape: Shape<'a>,
     pub(crate) deadline: Instant,
     /// How far the deadline may move for the time in which the call waits for room.
@@ -83,11 +83,11 @@ enum Plan {
 
 /// A try that has what it needs.
 struct Try {
-    budget: Rc<TryBudget>,
+    try_budget: Rc<TryBudget>,
     /// The leader of the first key when the try began.
     leader: Option<StoreId>,
     begun: Instant,
-    lane: TrafficClass,
+    traffic_class: TrafficClass,
     limit: usize,
     is_reserved: bool,
     is_last: bool,
@@ -122,7 +122,7 @@ impl ForwardedRead<'_> {
     }
 
     async fn run_tries(mut self, tries: &ReadTries<'_>) -> Result<KeptReservation, Error> {
-        let origin = Origin::of(self.room);
+        let origin = Origin::of(self.budget);
         let mut plan = Plan::First;
         let mut patience = PATIENCE;
         loop {
@@ -134,8 +134,8 @@ impl ForwardedRead<'_> {
             let attempt =
                 ReadAttempt { deadline: self.deadline, is_first, is_last: current.is_last };
             let outcome = self.drive(&current, (tries.start)(attempt), patience).await;
-            let budget = &current.budget;
-            let mut reservation = budget.take_reservation();
+            let try_budget = &current.try_budget;
+            let mut reservation = try_budget.take_reservation();
             let needed = match outcome {
                 None => {
                     plan = Plan::Small;
@@ -144,21 +144,21 @@ impl ForwardedRead<'_> {
                 }
                 Some(Ok(bytes)) if self.accepts(&current, &mut reservation, bytes) => {
                     origin.note_answer(self.shape.kind, bytes);
-                    return Ok(reservation.keep(bytes, origin.room.clone(), self.room));
+                    return Ok(reservation.keep(bytes, origin.budget.clone(), self.budget));
                 }
-                Some(Ok(bytes)) => bytes.max(budget.used()),
-                Some(Err(Error::Failed(ClientError::NoRoom(_)))) if budget.missed() > 0 => {
-                    budget.used()
+                Some(Ok(bytes)) => bytes.max(try_budget.used()),
+                Some(Err(Error::Failed(ClientError::NoRoom(_)))) if try_budget.missed() > 0 => {
+                    try_budget.used()
                 }
                 Some(Err(error)) => return Err(error),
             };
             (tries.discard_answer)();
-            let needed = needed.saturating_add(budget.missed());
+            let needed = needed.saturating_add(try_budget.missed());
             if current.is_last {
                 return Err(too_many_bytes(needed).into());
             }
             origin.note_answer(self.shape.kind, needed.min(RESERVED_BYTES_MAX));
-            plan = self.plan_to_reserve(needed, budget.largest_missed());
+            plan = self.plan_to_reserve(needed, try_budget.largest_missed());
             patience =
                 patience.max((2 * current.begun.elapsed()).min(PATIENCE_TIMES_MAX * PATIENCE));
         }
@@ -167,19 +167,19 @@ impl ForwardedRead<'_> {
     /// Whether the answer of a try is delivered. If so, the reservation has room for it.
     fn accepts(&self, current: &Try, reservation: &mut Reservation, bytes: usize) -> bool {
         // A watch goes on without the regions whose events had no room. Those must get their turn.
-        let is_partial = self.shape.kind == ReadKind::Watch && current.budget.missed() > 0;
+        let is_partial = self.shape.kind == ReadKind::Watch && current.try_budget.missed() > 0;
         if is_partial && !current.is_reserved {
             return false;
         }
         // The leaders' messages had room, and the answer has the same values.
-        bytes <= 2 * current.budget.used()
+        bytes <= 2 * current.try_budget.used()
             || current.is_last
-            || self.shape.write_lane.is_some()
+            || self.shape.write_class.is_some()
             || reservation.try_grow(bytes)
     }
 
     fn plan_to_reserve(&self, needed: usize, largest: usize) -> Plan {
-        let (bytes, is_last) = self.shape.room_for(needed, largest);
+        let (bytes, is_last) = self.shape.budget_for(needed, largest);
         Plan::Reserve { bytes, is_last }
     }
 
@@ -194,32 +194,35 @@ impl ForwardedRead<'_> {
 
     /// Admits a try, and gives it its room. A first try waits for nothing.
     async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<Try, Error> {
-        let core = self.gateway.core_room(self.frontend);
-        let mut reservation = core.reserve(&origin.room, self.room);
+        let core = self.gateway.core_budget(self.frontend);
+        let mut reservation = core.reserve(&origin.budget, self.budget);
         let expected = origin.last_answer_bytes(self.shape.kind);
         let mut expectation = None;
-        if plan == Plan::First && self.shape.write_lane.is_none() && expected > SMALL_BYTES_MAX {
-            expectation = core.expect(&origin.room, &reservation, expected);
+        if plan == Plan::First && self.shape.write_class.is_none() && expected > SMALL_BYTES_MAX {
+            expectation = core.expect(&origin.budget, &reservation, expected);
         }
         let mut accepted = expectation.as_ref().map(|_| expected);
         if let Plan::Reserve { bytes, .. } = plan {
-            if Box::pin(self.wait_for_room(origin, &mut reservation, bytes)).await? {
+            if Box::pin(self.wait_for_budget(origin, &mut reservation, bytes)).await? {
                 accepted = Some(bytes);
             } else {
-                reservation = core.reserve(&origin.room, self.room);
+                reservation = core.reserve(&origin.budget, self.budget);
                 plan = Plan::Small;
             }
         }
-        let (lane, limit) = match (accepted, self.shape.write_lane) {
+        let (traffic_class, limit) = match (accepted, self.shape.write_class) {
             // Its answer cannot be discarded, so the limit must be what it can count on.
-            (None, Some(lane)) => {
-                expectation = origin.room.expect_small(SMALL_BYTES_MAX);
-                (lane, if expectation.is_some() { SMALL_BYTES_MAX } else { FREE_BYTES_MAX })
+            (None, Some(traffic_class)) => {
+                expectation = origin.budget.expect_small(SMALL_BYTES_MAX);
+                (
+                    traffic_class,
+                    if expectation.is_some() { SMALL_BYTES_MAX } else { FREE_BYTES_MAX },
+                )
             }
-            (None, None) => (read_lane(self.room, self.shape.request_bytes), SMALL_BYTES_MAX),
+            (None, None) => (read_class(self.budget, self.shape.request_bytes), SMALL_BYTES_MAX),
             (Some(bytes), Some(_)) => (TrafficClass::Bulk, bytes),
             (Some(bytes), None) if bytes <= SMALL_BYTES_MAX => {
-                (read_lane(self.room, self.shape.request_bytes), SMALL_BYTES_MAX)
+                (read_class(self.budget, self.shape.request_bytes), SMALL_BYTES_MAX)
             }
             // The answer may have grown. Few different limits need few messages.
             (Some(bytes), None) => (TrafficClass::Bulk, (2 * bytes).next_power_of_two()),
@@ -228,13 +231,13 @@ impl ForwardedRead<'_> {
         Ok(Try {
             leader,
             begun: now(),
-            budget: Rc::new(TryBudget::new(
+            try_budget: Rc::new(TryBudget::new(
                 reservation,
                 expectation,
-                self.room.clone(),
+                self.budget.clone(),
                 plan != Plan::Small,
             )),
-            lane,
+            traffic_class,
             limit,
             is_reserved: matches!(plan, Plan::Reserve { .. }),
             is_last: matches!(plan, Plan::Reserve { is_last: true, .. }),
@@ -243,7 +246,7 @@ impl ForwardedRead<'_> {
     }
 
     /// Returns `false` if the call's leader has fallen silent in the meantime.
-    async fn wait_for_room(
+    async fn wait_for_budget(
         &mut self,
         origin: &Origin,
         reservation: &mut Reservation,
@@ -254,14 +257,14 @@ impl ForwardedRead<'_> {
         let begun = now();
         let is_gone = || self.wanted.as_ref().is_some_and(|it| it.strong_count() == 0);
         let is_wanted = || !is_gone() && !self.gateway.leaders.was_silent_since(leader, begun);
-        let waiting = reservation.wait_for(&origin.room, bytes, &is_wanted);
-        let has_room = self.gateway.timer.until(self.deadline + self.extension, waiting).await;
-        let has_room = has_room.filter(|_| !is_gone()).ok_or(Refusal::TimedOut)?;
+        let waiting = reservation.wait_for(&origin.budget, bytes, &is_wanted);
+        let has_budget = self.gateway.timer.until(self.deadline + self.extension, waiting).await;
+        let has_budget = has_budget.filter(|_| !is_gone()).ok_or(Refusal::TimedOut)?;
         let later = (self.deadline + begun.elapsed()).max(now() + RESERVED_TRY_MIN);
         let more = later.since(self.deadline).min(self.extension);
         self.extension = self.extension.saturating_sub(more);
         self.deadline = self.deadline + more;
-        Ok(has_room)
+        Ok(has_budget)
     }
 
     /// Runs a try. `None` if it was given up.
@@ -271,33 +274,33 @@ impl ForwardedRead<'_> {
         mut work: LocalBoxFuture<'_, Result<usize, Error>>,
         patience: Duration,
     ) -> Option<Result<usize, Error>> {
-        let Try { budget, lane, limit, .. } = current;
-        let scope = Scope::new(*lane).with_limit(*limit).with_budget(budget.clone());
+        let Try { try_budget, traffic_class, limit, .. } = current;
+        let scope = Scope::new(*traffic_class).with_limit(*limit).with_budget(try_budget.clone());
         let mut work = pin!(scope.run(work.as_mut()));
-        let may_give_up = self.shape.write_lane.is_none();
+        let may_give_up = self.shape.write_class.is_none();
         let mut is_first_silence = true;
         let mut since = current.begun;
         loop {
             if let Some(outcome) = self.gateway.timer.until(since + patience, work.as_mut()).await {
                 return Some(outcome);
             }
-            if budget.heard_at() > since {
-                since = budget.heard_at();
+            if try_budget.heard_at() > since {
+                since = try_budget.heard_at();
                 continue;
             }
             since = now();
             // The silent region may also be one that the call reads later.
-            let is_leader_silent = budget.used() == 0 || self.leader() != current.leader;
+            let is_leader_silent = try_budget.used() == 0 || self.leader() != current.leader;
             if std::mem::take(&mut is_first_silence) && current.is_reserved && is_leader_silent {
                 self.gateway.leaders.note_silence(current.leader);
             }
             if !may_give_up {
                 // If the answer comes after all, its connection is charged for it.
-                budget.release();
+                try_budget.release();
                 continue;
             }
-            budget.stop_expecting();
-            if current.is_reserved || budget.has_core_room() {
+            try_budget.stop_expecting();
+            if current.is_reserved || try_budget.has_core_budget() {
                 return None;
             }
         }

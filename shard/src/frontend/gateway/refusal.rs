@@ -51,7 +51,7 @@ fn is_cut_off(error: &Error) -> bool {
 
 /// The refusal of a hosted transaction's call. Only `undetermined` stands for a commit that may be
 /// done; [`of_commit`] tells that to a caller.
-pub(crate) fn of_hosted(error: Error) -> Failure {
+pub(crate) fn of_server_txn(error: Error) -> Failure {
     match error {
         Error::Txn(refusal) => refusal.into(),
         Error::Compute(error) => Failure::Compute(error),
@@ -95,7 +95,7 @@ fn not_done(refusal: Refusal) -> Refusal {
 
 /// Whether a refusal says only that the gateway has asked the wrong store or region. A caller may
 /// hear that a region has no leader.
-pub(crate) fn is_about_the_way(refusal: &Refusal) -> bool {
+pub(crate) fn is_routing_error(refusal: &Refusal) -> bool {
     Reroute::of(refusal).is_some_and(|why| why != Reroute::Leader)
 }
 
@@ -129,18 +129,19 @@ mod tests {
         ] {
             let expected = error.is_undetermined();
             assert_eq!(of_forwarded(error.clone(), true).may_be_done(), expected, "{error}");
-            let Failure::Refused(TxnRefusal::Store(hosted)) = of_commit(of_hosted(error.clone()))
+            let Failure::Refused(TxnRefusal::Store(failure)) =
+                of_commit(of_server_txn(error.clone()))
             else {
                 panic!("{error} is no failure of a store");
             };
-            assert_eq!(ClientError::from(hosted).may_be_committed(), expected, "{error}");
+            assert_eq!(ClientError::from(failure).may_be_committed(), expected, "{error}");
         }
     }
 
     #[test]
     fn the_refusal_of_an_older_leader_keeps_its_name() {
         let unknown = Error::Failed(ClientError::Unimplemented("store 2 has version 0.1".into()));
-        let text = of_commit(of_hosted(unknown)).to_string();
+        let text = of_commit(of_server_txn(unknown)).to_string();
         assert!(text.contains("store 2 has version 0.1"), "{text}");
     }
 }

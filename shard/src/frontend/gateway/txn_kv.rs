@@ -3,10 +3,10 @@
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
+use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
-use crate::frontend::gateway::origin::commit_lane;
+use crate::frontend::gateway::origin::commit_class;
 use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
-use crate::frontend::gateway::room::KeptReservation;
 use crate::frontend::gateway::{Gateway, refusal};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Scope;
@@ -117,7 +117,7 @@ impl Gateway {
         &self,
         frontend: Frontend,
         call: InRegion<C>,
-        room: Option<AnswerPermit>,
+        budget: Option<AnswerPermit>,
     ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
@@ -130,9 +130,9 @@ impl Gateway {
             let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
             let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
             let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
-            let room = room.map(|taken| taken.budget().clone());
-            let gateway = match &room {
-                Some(room) => self.of(room).clone(),
+            let budget = budget.map(|taken| taken.budget().clone());
+            let gateway = match &budget {
+                Some(budget) => self.of(budget).clone(),
                 None => self.with_priority(Scope::is_low_priority()).clone(),
             };
             let stored_key = stored_key(call.command.locator());
@@ -142,8 +142,8 @@ impl Gateway {
             let wanted = Rc::new(());
             let forwarded = Forwarded { gateway, frontend, cluster, stored_key, bytes, deadlines };
             // In a task: a commit must end even if its connection does, or is not polled.
-            let task = match room.clone().filter(|_| C::KIND == Relayed::Read) {
-                Some(room) => spawn(forwarded.read(call, room, Rc::downgrade(&wanted))),
+            let task = match budget.clone().filter(|_| C::KIND == Relayed::Read) {
+                Some(budget) => spawn(forwarded.read(call, budget, Rc::downgrade(&wanted))),
                 None => spawn(forwarded.send(call)),
             };
             let outcome = if has_timeout {
@@ -153,8 +153,8 @@ impl Gateway {
             };
             answer_of(match outcome {
                 Ok((answer, kept)) => {
-                    if let Some((kept, room)) = kept.zip(room) {
-                        kept.hand_over(&room);
+                    if let Some((kept, budget)) = kept.zip(budget) {
+                        kept.hand_over(&budget);
                     }
                     Ok(answer)
                 }
@@ -188,14 +188,14 @@ impl Forwarded {
         let _permit = ForwardPermit::new(&self.frontend, self.bytes, WaitsFor::Leader(leader))?;
         forwarding::count(&self.frontend);
         let mut sending = relay(&self.cluster, call, self.deadlines);
-        Ok((Scope::new(commit_lane(None, self.bytes)).run(sending.as_mut()).await?, None))
+        Ok((Scope::new(commit_class(None, self.bytes)).run(sending.as_mut()).await?, None))
     }
 
     /// Forwards a read whose answer needs room.
     async fn read<C: ForwardedCommand>(
         self,
         call: InRegion<C>,
-        room: AnswerBudget,
+        budget: AnswerBudget,
         wanted: Weak<()>,
     ) -> Result<(C::Answer, Option<KeptReservation>), Error>
     where
@@ -205,7 +205,7 @@ impl Forwarded {
         let read = ForwardedRead {
             gateway: &self.gateway,
             frontend: &self.frontend,
-            room: &room,
+            budget: &budget,
             shape: call.command.shape(&self.stored_key, self.bytes),
             deadline: self.deadlines.call,
             extension: extension_of(call.header.timeout),
@@ -222,8 +222,8 @@ impl Forwarded {
     }
 }
 
-fn stored_key(place: Option<RegionLocator>) -> Vec<u8> {
-    match place {
+fn stored_key(locator: Option<RegionLocator>) -> Vec<u8> {
+    match locator {
         Some(RegionLocator::Of(key) | RegionLocator::Before(key)) => key,
         None => Vec::new(),
     }

@@ -2,11 +2,11 @@
 
 use crate::frontend::Frontend;
 use crate::frontend::forwarding;
+use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
-use crate::frontend::gateway::hosted::for_caller;
 use crate::frontend::gateway::origin::ReadKind;
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
-use crate::frontend::gateway::room::KeptReservation;
+use crate::frontend::gateway::server_txn::for_caller;
 use crate::frontend::gateway::{Gateway, refusal};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
@@ -24,7 +24,7 @@ pub(crate) async fn next(
     gateway: &Gateway,
     frontend: Frontend,
     next: Next,
-    room: AnswerBudget,
+    budget: AnswerBudget,
 ) -> AnswerOf<Next> {
     let timeout = next.timeout.unwrap_or(TIMEOUT).min(CALL_TIMEOUT_MAX);
     let deadline = now() + timeout + next.wait;
@@ -54,13 +54,13 @@ pub(crate) async fn next(
             let read = WatchRead {
                 gateway: gateway.clone(),
                 frontend,
-                room: room.clone(),
+                budget: budget.clone(),
                 watcher,
                 hides_bounds: next.hides_bounds,
             };
             let reading = read.run(deadline, extension_of(next.timeout), Rc::downgrade(&wanted));
             spawn(reading).await.map(|(batch, kept)| {
-                kept.hand_over(&room);
+                kept.hand_over(&budget);
                 batch
             })
         }
@@ -77,7 +77,7 @@ pub(crate) async fn next(
 struct WatchRead {
     gateway: Gateway,
     frontend: Frontend,
-    room: AnswerBudget,
+    budget: AnswerBudget,
     watcher: Watcher,
     hides_bounds: bool,
 }
@@ -89,13 +89,13 @@ impl WatchRead {
         extension: Duration,
         wanted: Weak<()>,
     ) -> Result<(WatchBatch, KeptReservation), Error> {
-        let Self { gateway, frontend, room, watcher, hides_bounds } = &self;
+        let Self { gateway, frontend, budget, watcher, hides_bounds } = &self;
         let shape = Shape::of_keys(watcher.first_key(), 1, REQUEST_BYTES);
         let shape = Shape { kind: ReadKind::Watch, ..shape };
         let read = ForwardedRead {
             gateway,
             frontend,
-            room,
+            budget,
             shape,
             deadline,
             extension,

@@ -31,13 +31,13 @@ pub(super) trait BatchSource {
     fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason>;
 
     /// An empty list for operations from `first` on. `None` if a list would save nothing.
-    fn new_list(&mut self, first: usize, is_write: bool) -> Option<Self::SubBatch>;
+    fn new_sub_batch(&mut self, first: usize, is_write: bool) -> Option<Self::SubBatch>;
 
     /// The connection that an operation has come from, and when it came.
     fn origin(&self, index: usize) -> (CallerId, Instant);
 
     /// Moves a part to the end of a list, where it has this context.
-    fn move_to(&mut self, part: Part, list: &mut Self::SubBatch, context: Context);
+    fn move_to(&mut self, part: Part, sub_batch: &mut Self::SubBatch, context: Context);
 
     /// Gives the operation to the core's gateway. Returns `false` if that does not take it.
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool;

@@ -1,9 +1,9 @@
 //! The gets of one call that wait for the disk: those of a `Raw.each`, or of a batch that only
 //! reads. The core's [`ColdGets`](crate::reads::cold_gets::ColdGets) reads their blocks.
 
+use super::batch_call::VALUES_BYTES_MAX;
 use super::collected::Collected;
 use super::lookup::Lookup;
-use super::shared::VALUES_BYTES_MAX;
 use super::single::INITIAL_BUDGET_BYTES;
 use crate::core::waits::Stage;
 use crate::frontend::Frontend;
@@ -41,29 +41,29 @@ impl DiskGets {
     /// already may not wait in memory.
     pub(super) fn start(
         reads: &Reads,
-        (collected, room): (&Rc<Collected>, &AnswerBudget),
+        (collected, budget): (&Rc<Collected>, &AnswerBudget),
         missed: MissedGets,
-        mut ending: impl FnMut() -> EndingSender,
+        mut sender: impl FnMut() -> EndingSender,
     ) -> Option<Rc<Self>> {
-        let mut list = Self {
+        let mut disk_gets = Self {
             collected: collected.clone(),
             unstarted: RefCell::default(),
             gets: RefCell::default(),
             answered: Cell::new(0),
-            charge: room.charge(size_of_val(missed.as_slice())),
+            charge: budget.charge(size_of_val(missed.as_slice())),
             steps: RefCell::default(),
         };
-        if !list.take_room(0) {
+        if !disk_gets.take_budget(0) {
             return None;
         }
-        *list.gets.get_mut() = missed.iter().map(|(index, _)| (*index, ending())).collect();
-        *list.unstarted.get_mut() = missed.into_iter().enumerate();
-        let list = Rc::new(list);
-        let weak: Weak<Self> = Rc::downgrade(&list);
+        *disk_gets.gets.get_mut() = missed.iter().map(|(index, _)| (*index, sender())).collect();
+        *disk_gets.unstarted.get_mut() = missed.into_iter().enumerate();
+        let disk_gets = Rc::new(disk_gets);
+        let weak: Weak<Self> = Rc::downgrade(&disk_gets);
         if !reads.cold_gets().add_list(weak) {
-            list.skip_unstarted();
+            disk_gets.skip_unstarted();
         }
-        Some(list)
+        Some(disk_gets)
     }
 
     /// The number of gets that have their results.
@@ -72,7 +72,7 @@ impl DiskGets {
     }
 
     /// Takes spare room for the call's values and `bytes` more.
-    fn take_room(&self, bytes: usize) -> bool {
+    fn take_budget(&self, bytes: usize) -> bool {
         let needed = self.collected.answer.borrow().results.size_bytes() + bytes;
         let mut steps = self.steps.borrow_mut();
         while SMALL_ANSWER_BYTES_MAX + steps.len() * INITIAL_BUDGET_BYTES < needed {
@@ -99,7 +99,7 @@ impl ColdList for DiskGets {
     fn answer(&self, number: usize, value: Option<&[u8]>) -> bool {
         let index = self.gets.borrow()[number].0;
         let bytes = value.map_or(0, <[u8]>::len);
-        let is_added = self.take_room(bytes) && self.collected.add(index, value);
+        let is_added = self.take_budget(bytes) && self.collected.add(index, value);
         // Further values would probably be read in vain too.
         if !is_added {
             self.skip_unstarted();
@@ -120,7 +120,7 @@ pub(super) async fn get_all(
     frontend: &Frontend,
     gets: &Operations,
     context: Option<&Context>,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> Option<Results> {
     // With a context, region 0 is no region.
     if gets.len() > OperationBatch::COUNT_MAX || context.is_some_and(|it| it.region == RegionId(0))
@@ -135,7 +135,7 @@ pub(super) async fn get_all(
     frontend.core.metrics().is_for(lookup.first_region()?);
     let mut collected = Collected::new(gets.len(), usize::MAX, usize::MAX);
     let (mut found, mut missed) = (0, MissedGets::new());
-    lookup.run_for_list(false, &mut missed, |index, value| {
+    lookup.run_for_batch(false, &mut missed, |index, value| {
         found += usize::from(collected.add(index, value));
     });
     drop(lookup);
@@ -145,9 +145,10 @@ pub(super) async fn get_all(
     if missed.is_empty() {
         return Some(collected.take().results);
     }
-    *collected.bytes_max.get_mut() = room.answer_limit().unwrap_or(VALUES_BYTES_MAX);
-    let (collected, endings) = (Rc::new(collected), Endings::with_capacity(missed.len()));
-    let list = DiskGets::start(&frontend.reads, (&collected, room), missed, || endings.sender())?;
-    frontend.core.metrics().wait(Stage::Read, endings.wait(0)).await;
-    (found + list.answered() == gets.len()).then(|| collected.take().results)
+    *collected.bytes_max.get_mut() = budget.answer_limit().unwrap_or(VALUES_BYTES_MAX);
+    let (collected, outcomes) = (Rc::new(collected), Endings::with_capacity(missed.len()));
+    let disk_gets =
+        DiskGets::start(&frontend.reads, (&collected, budget), missed, || outcomes.sender())?;
+    frontend.core.metrics().wait(Stage::Read, outcomes.wait(0)).await;
+    (found + disk_gets.answered() == gets.len()).then(|| collected.take().results)
 }

@@ -216,8 +216,8 @@ impl<'a> LocalWriter<'a> {
             && let Err(refusal) = quotas.operations(&mut operations())
         {
             // A part that fell back could be accepted later, after the writes that follow it.
-            let mut ending = batch.admit_writes(part, peer)?;
-            ending.send(Ending { outcome: Outcome::Refused(refusal), times: None });
+            let mut sender = batch.admit_writes(part, peer)?;
+            sender.send(Ending { outcome: Outcome::Refused(refusal), times: None });
             return Ok(());
         }
         command.clear();
@@ -227,8 +227,8 @@ impl<'a> LocalWriter<'a> {
         if !peer.takes_part(command.as_bytes()) {
             return Err(FallbackReason::Large);
         }
-        let ending = batch.admit_writes(part, peer)?;
-        peer.propose_part(command.as_bytes(), ending, None);
+        let sender = batch.admit_writes(part, peer)?;
+        peer.propose_part(command.as_bytes(), sender, None);
         self.frontend.proposer.enqueue_proposal(peer);
         Ok(())
     }

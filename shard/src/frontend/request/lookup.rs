@@ -135,7 +135,7 @@ impl Lookup {
     }
 
     /// The same with a list for those gets.
-    pub(super) fn run_for_list(
+    pub(super) fn run_for_batch(
         &self,
         is_single: bool,
         missed: &mut MissedGets,
@@ -208,9 +208,9 @@ impl Lookup {
         self.regions.clear();
         self.gets.clear();
         let Self { keys, regions, gets } = self;
-        let lists = (std::mem::take(keys), std::mem::take(regions), std::mem::take(gets));
+        let buffers = (std::mem::take(keys), std::mem::take(regions), std::mem::take(gets));
         // A thread that is ending frees the lists.
-        let _ = SPARE.try_with(|spare| spare.set(lists));
+        let _ = SPARE.try_with(|spare| spare.set(buffers));
     }
 }
 

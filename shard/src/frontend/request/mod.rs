@@ -42,13 +42,13 @@
 //! | the socket | the sends of other ready connections | one turn of the core | 0011 |
 
 mod batch;
+pub(crate) mod batch_call;
 mod collected;
 mod from_disk;
 mod local;
 pub(crate) mod lookup;
 pub(crate) mod pending;
-pub(crate) mod plain;
+pub(crate) mod point;
 pub(crate) mod remote;
 pub(crate) mod route;
-pub(crate) mod shared;
 pub(crate) mod single;

@@ -31,7 +31,7 @@ pub(crate) async fn wait_with_patience(
 
 /// A write that has outlasted the patience of its call.
 pub(crate) struct SlowWrite {
-    pub(crate) ending: oneshot::Receiver<Ending>,
+    pub(crate) result: oneshot::Receiver<Ending>,
     pub(crate) begun: Instant,
     pub(crate) caller: CallerId,
     pub(crate) deadline: Option<Instant>,
@@ -43,12 +43,12 @@ impl SlowWrite {
     /// Waits for the write's entry.
     #[compiled_once(?Send)]
     pub(crate) async fn finish(self, core: &Core) -> Result<(), Refusal> {
-        let Self { ending, begun, caller, deadline, counted_as } = self;
+        let Self { result, begun, caller, deadline, counted_as } = self;
         let metrics = core.metrics();
         let waiting = pin!(async {
             counted_as.inspect(|(_, region)| metrics.is_for(*region));
-            let ending = until(core, deadline, ending).await.ok_or(Refusal::TimedOut)?;
-            match metrics.proposed(ending.map_err(|_| Refusal::Undetermined)?) {
+            let result = until(core, deadline, result).await.ok_or(Refusal::TimedOut)?;
+            match metrics.proposed(result.map_err(|_| Refusal::Undetermined)?) {
                 Outcome::Refused(refusal) => Err(refusal),
                 _ => Ok(()),
             }

@@ -5,7 +5,7 @@
 //! delivers their answers with [`deliver_plain`].
 
 use super::batch::{Access, BatchResponder, BatchSource, Part, is_get, operations_of};
-use super::shared::{self, Bounds};
+use super::batch_call::{self, Bounds};
 use crate::core::Core;
 use crate::core::admission::Admitted;
 use crate::core::mailbox::NoAnswer;
@@ -34,7 +34,7 @@ pub(crate) enum Unfinished {
 
 /// Answers the finished calls of a list, and returns their number. The other gets fall back, and
 /// `unfinished` must end each of the other writes.
-pub(crate) fn deliver_plain(
+pub(crate) fn deliver_point_requests(
     calls: &PointRequests,
     answer: &OperationBatchAnswer,
     unfinished: &mut dyn FnMut(usize, Unfinished),
@@ -60,30 +60,32 @@ pub(crate) fn take_skipped_gets(
 }
 
 fn deliver(
-    list: &impl BatchResponder,
+    sub_batch: &impl BatchResponder,
     answer: &OperationBatchAnswer,
     unfinished: &mut dyn FnMut(usize, Unfinished),
 ) -> usize {
     let mut answered = 0;
     // A list has only gets or only writes.
-    let has_gets = is_get(list.operations().operations.operations().at(0));
+    let has_gets = is_get(sub_batch.operations().operations.operations().at(0));
     for (index, outcome) in answer.progress.iter().zip(answer.results.iter()).enumerate() {
         if has_gets {
             let is_answered = match outcome {
-                (Progress::Finished, OperationResult::Value(it)) => list.value(index, Some(it)),
-                (Progress::Finished, OperationResult::NotFound) => list.value(index, None),
+                (Progress::Finished, OperationResult::Value(it)) => {
+                    sub_batch.value(index, Some(it))
+                }
+                (Progress::Finished, OperationResult::NotFound) => sub_batch.value(index, None),
                 _ => false,
             };
             if is_answered {
                 answered += 1;
             } else {
-                list.fall_back(index);
+                sub_batch.fall_back(index);
             }
             continue;
         }
         match outcome {
             (Progress::Finished, OperationResult::Done) => {
-                list.done(index);
+                sub_batch.done(index);
                 answered += 1;
             }
             (Progress::Skipped, _) => unfinished(index, Unfinished::Skipped),
@@ -132,8 +134,8 @@ impl<R: BatchResponder> CoreBatches<R> {
         let is_write = access == Access::Writes;
         let bytes = operations_of(call, part.clone()).map(|it| it.size_bytes()).sum();
         let known = self.0.iter_mut().find(|it| (it.core, it.is_write) == (core, is_write));
-        let Some(list) = known else {
-            let Some(mut calls) = batch.new_list(part.start, is_write) else { return false };
+        let Some(sub_batch) = known else {
+            let Some(mut calls) = batch.new_sub_batch(part.start, is_write) else { return false };
             let Ok(admitted) = frontend.admit(bytes) else { return false };
             let (mut caller, begun) = batch.origin(part.start);
             caller.core.get_or_insert(frontend.core.id());
@@ -142,28 +144,28 @@ impl<R: BatchResponder> CoreBatches<R> {
             return true;
         };
         // Two adjacent parts with one context would become one part.
-        let previous = list.calls.operations().operations.contexts().last();
+        let previous = sub_batch.calls.operations().operations.contexts().last();
         let is_taken =
-            !(call.is_batch && previous == Some(&context)) && list.admitted.add(bytes, 1);
+            !(call.is_batch && previous == Some(&context)) && sub_batch.admitted.add(bytes, 1);
         if is_taken {
-            batch.move_to(part, &mut list.calls, context);
+            batch.move_to(part, &mut sub_batch.calls, context);
         }
         is_taken
     }
 
     pub(super) fn send(self, frontend: &Frontend) {
-        for list in self.0 {
-            spawn_in_order(list.run(frontend.clone()));
+        for sub_batch in self.0 {
+            spawn_in_order(sub_batch.run(frontend.clone()));
         }
     }
 }
 
 impl<R: BatchResponder> CoreBatch<R> {
     async fn run(self, frontend: Frontend) {
-        let mut list = self;
+        let mut sub_batch = self;
         for may_repeat in [true, false] {
-            let Some(skipped) = list.send(&frontend, may_repeat).await else { return };
-            list.calls = skipped;
+            let Some(skipped) = sub_batch.send(&frontend, may_repeat).await else { return };
+            sub_batch.calls = skipped;
         }
     }
 
@@ -232,7 +234,7 @@ async fn ask(
         if !call.is_batch && call.is_write() && must_wait(&frontend.core, &call) {
             return start_single_writes(&frontend, &call, origin.0);
         }
-        run_list(&frontend, &call, bounds, origin).await
+        run_sub_batch(&frontend, &call, bounds, origin).await
     };
     frontend.core.call(core, run).await
 }
@@ -243,15 +245,15 @@ fn must_wait(core: &Core, call: &OperationBatch) -> bool {
 }
 
 /// Runs a list that another core has sent.
-async fn run_list(
+async fn run_sub_batch(
     frontend: &Frontend,
     call: &OperationBatch,
     bounds: Bounds,
     (caller, begun): BatchOrigin,
 ) -> CoreReply {
-    let room = AnswerBudget::new(bounds.values_bytes_max);
-    room.presence().caller().set_id(caller);
-    let Ok(answer) = shared::run(frontend, call, &room, begun, bounds).await else {
+    let budget = AnswerBudget::new(bounds.values_bytes_max);
+    budget.presence().caller().set_id(caller);
+    let Ok(answer) = batch_call::run(frontend, call, &budget, begun, bounds).await else {
         return CoreReply::skipped(call.operations.len());
     };
     let mut pending = BTreeMap::new();
@@ -259,8 +261,10 @@ async fn run_list(
         let Progress::Pending(ticket) = *progress else { continue };
         pending.entry(ticket).or_insert_with(|| {
             let (sender, outcome) = oneshot::channel();
-            let room = room.clone();
-            spawn(async move { drop(sender.send(room.tickets().redeem(ticket).await.flatten())) });
+            let budget = budget.clone();
+            spawn(
+                async move { drop(sender.send(budget.tickets().redeem(ticket).await.flatten())) },
+            );
             outcome
         });
     }
@@ -271,12 +275,12 @@ async fn run_list(
 /// later writes could overtake them.
 fn start_single_writes(frontend: &Frontend, call: &OperationBatch, caller: CallerId) -> CoreReply {
     let mut reply = CoreReply::skipped(call.operations.len());
-    let room = AnswerBudget::new(0);
-    room.presence().caller().set_id(caller);
+    let budget = AnswerBudget::new(0);
+    budget.presence().caller().set_id(caller);
     for (index, progress) in reply.answer.progress.iter_mut().enumerate() {
         let (sender, outcome) = oneshot::channel();
         let ticket = Ticket(index as u64);
-        let write = RawService::call(frontend, call.operations.request(index), room.clone());
+        let write = RawService::call(frontend, call.operations.request(index), budget.clone());
         spawn_in_order(async move { drop(sender.send(write.await.map(drop))) });
         *progress = Progress::Pending(ticket);
         reply.pending.insert(ticket, outcome);

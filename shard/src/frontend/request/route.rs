@@ -50,7 +50,7 @@ pub(super) fn divide<B: BatchSource>(
     let mut finder =
         TargetFinder { frontend, call, last: None, cores, stored_key: spare_key.take() };
     let mut local = Local::new(frontend, call);
-    let mut lists = CoreBatches::default();
+    let mut core_batches = CoreBatches::default();
     let mut part = 0..0;
     while part.end < call.operations.len() {
         part = part_at(call, part.end);
@@ -63,9 +63,12 @@ pub(super) fn divide<B: BatchSource>(
         let remote = |is_taken: bool| if is_taken { Ok(()) } else { Err(FallbackReason::Remote) };
         let taken: Result<(), FallbackReason> = match finder.target(part.clone()) {
             RouteTarget::Local(leader) => local.add(batch, part.clone(), access, leader),
-            RouteTarget::Core(core, context) => {
-                remote(lists.add(frontend, (call, batch), (part.clone(), access), (core, context)))
-            }
+            RouteTarget::Core(core, context) => remote(core_batches.add(
+                frontend,
+                (call, batch),
+                (part.clone(), access),
+                (core, context),
+            )),
             RouteTarget::Store(stored_key) => remote(batch.forward(part.start, stored_key)),
             RouteTarget::Single => Err(FallbackReason::Leader),
         };
@@ -74,7 +77,7 @@ pub(super) fn divide<B: BatchSource>(
         }
     }
     spare_key.set(finder.stored_key);
-    lists.send(frontend);
+    core_batches.send(frontend);
     local.into_reads()
 }
 

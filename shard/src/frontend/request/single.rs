@@ -35,42 +35,42 @@ struct Moved;
 pub(crate) async fn serve(
     frontend: &Frontend,
     request: RawRequest,
-    mut room: AnswerBudget,
+    mut budget: AnswerBudget,
 ) -> RawAnswer {
     // Each call in flight takes as much memory as the largest future that is not boxed. So all
     // that is rarer or larger than a call for one key has a box.
     let has_context = request.context.is_some();
     if !has_context {
-        room = room_without_context(frontend, &room);
+        budget = budget_without_context(frontend, &budget);
         if let Some(gateway) = route::gateway(frontend) {
-            return Box::pin(serve_anywhere(frontend, gateway, request, &room)).await;
+            return Box::pin(serve_anywhere(frontend, gateway, request, &budget)).await;
         }
     }
     let _admitted = frontend.admit(request_bytes(&request.call))?;
     match request.call {
         RawCall::Scan(_) | RawCall::ScanWithTtls(_)
-            if has_context && room.answer_limit().is_some() =>
+            if has_context && budget.answer_limit().is_some() =>
         {
-            Box::pin(ranges::scan_within_limit(frontend, request, &room)).await
+            Box::pin(ranges::scan_within_limit(frontend, request, &budget)).await
         }
-        _ if has_context => in_region(frontend, &request, &room, Answer::Sent).await,
+        _ if has_context => in_region(frontend, &request, &budget, Answer::Sent).await,
         RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
-            Box::pin(ranges::scan(frontend, request, &room)).await
+            Box::pin(ranges::scan(frontend, request, &budget)).await
         }
         RawCall::DeleteRange { family, start, end } => {
-            Box::pin(ranges::delete(frontend, family, start, end, &room)).await
+            Box::pin(ranges::delete(frontend, family, start, end, &budget)).await
         }
-        RawCall::Batch { .. } => Box::pin(frontend.batch(request, &room)).await,
-        _ => in_region(frontend, &request, &room, Answer::Sent).await,
+        RawCall::Batch { .. } => Box::pin(frontend.batch(request, &budget)).await,
+        _ => in_region(frontend, &request, &budget, Answer::Sent).await,
     }
 }
 
 /// The room of a read that names no region. If the core's connections are short of memory, a store
 /// that forwards calls limits its own answers. A larger one then comes through the gateway, which
 /// waits for room.
-pub(crate) fn room_without_context(frontend: &Frontend, room: &AnswerBudget) -> AnswerBudget {
-    let is_limited = room.presence().is_memory_short() && route::gateway(frontend).is_some();
-    room.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
+pub(crate) fn budget_without_context(frontend: &Frontend, budget: &AnswerBudget) -> AnswerBudget {
+    let is_limited = budget.presence().is_memory_short() && route::gateway(frontend).is_some();
+    budget.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
 }
 
 /// Does a call here if this core leads all of its keys in one region, and otherwise forwards it.
@@ -78,16 +78,16 @@ async fn serve_anywhere(
     frontend: &Frontend,
     gateway: &Gateway,
     request: RawRequest,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> RawAnswer {
     if is_led_here(&frontend.core, &request.call) {
         let _admitted = frontend.admit(request_bytes(&request.call))?;
-        match Box::pin(in_region(frontend, &request, room, Answer::Sent)).await {
-            Err(refusal) if has_moved(&refusal) || room.is_over_limit(&refusal) => {}
+        match Box::pin(in_region(frontend, &request, budget, Answer::Sent)).await {
+            Err(refusal) if has_moved(&refusal) || budget.is_over_limit(&refusal) => {}
             answer => return answer,
         }
     }
-    gateway.raw(frontend.clone(), request, room).await
+    gateway.raw(frontend.clone(), request, budget).await
 }
 
 fn is_led_here(core: &Core, call: &RawCall) -> bool {
@@ -106,33 +106,33 @@ fn is_led_here(core: &Core, call: &RawCall) -> bool {
 async fn in_region(
     frontend: &Frontend,
     request: &RawRequest,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
     answer: Answer,
 ) -> RawAnswer {
     for _ in 0..ROUTE_ATTEMPTS_MAX {
         let (region, core) = locate(&frontend.core, request)?;
         if (answer, core) == (Answer::Sent, frontend.core.id())
             && let Some(gets) = batch::gets_for_leader(request)
-            && let Some(results) = get_all(frontend, gets, request.context.as_deref(), room).await
+            && let Some(results) = get_all(frontend, gets, request.context.as_deref(), budget).await
         {
-            return check_limit(request, Ok(RawReply::Results(results)), room);
+            return check_limit(request, Ok(RawReply::Results(results)), budget);
         }
-        let execution = Execution::in_connection(answer, room.answer_limit());
+        let execution = Execution::in_connection(answer, budget.answer_limit());
         let mut outcome = None;
         if core == frontend.core.id() {
             let executed = frontend.execute_for(region, request, &execution).await;
             match execution.given_up() {
-                Some(bytes) => room.check_answer(bytes)?,
+                Some(bytes) => budget.check_answer(bytes)?,
                 None => outcome = Some(executed),
             }
         }
         let outcome = match outcome {
             Some(outcome) => outcome,
-            None => Box::pin(task::execute(frontend, core, region, request, room)).await?,
+            None => Box::pin(task::execute(frontend, core, region, request, budget)).await?,
         };
         match outcome {
             Ok(Err(refusal)) if finds_new_region(request, &refusal) => {}
-            Ok(answer) => return check_limit(request, answer, room),
+            Ok(answer) => return check_limit(request, answer, budget),
             Err(Moved) => {}
         }
         check_may_settle(&frontend.core, region)?;
@@ -173,11 +173,11 @@ fn finds_new_region(request: &RawRequest, refusal: &Refusal) -> bool {
 }
 
 /// Refuses an answer over the call's limit. A batch that writes has checked that before it wrote.
-fn check_limit(request: &RawRequest, answer: RawAnswer, room: &AnswerBudget) -> RawAnswer {
-    if room.answer_limit().is_some()
+fn check_limit(request: &RawRequest, answer: RawAnswer, budget: &AnswerBudget) -> RawAnswer {
+    if budget.answer_limit().is_some()
         && !(matches!(request.call, RawCall::Batch { .. }) && request.call.is_write())
     {
-        room.check_answer(answer_bytes(&answer))?;
+        budget.check_answer(answer_bytes(&answer))?;
     }
     answer
 }

@@ -25,7 +25,7 @@ const LEAVE_WAIT: Duration = Duration::from_millis(1);
 struct Listener {
     frontend: Frontend,
     server: Rc<CoreServer>,
-    places: Places,
+    permits: Places,
     /// How many connections in a row found no place, and how many in all.
     in_a_row: u32,
     refused: u64,
@@ -37,36 +37,36 @@ struct Listener {
 impl Listener {
     /// The place of a connection that was accepted. If none is free, another connection that is
     /// silent gives its own: one of this core, or else one of another core.
-    async fn place(&self) -> Option<Place> {
-        if let Some(place) = self.free_place() {
-            return Some(place);
+    async fn acquire_permit(&self) -> Option<Place> {
+        if let Some(permit) = self.try_permit() {
+            return Some(permit);
         }
-        if self.server.has_room() && self.server.end_handshake() {
+        if self.server.has_capacity() && self.server.end_handshake() {
             pinion_runtime::sleep(LEAVE_WAIT).await;
-            if let Some(place) = self.free_place() {
-                return Some(place);
+            if let Some(permit) = self.try_permit() {
+                return Some(permit);
             }
         }
         // A pipe that ends frees no place.
         while self.end_silent().await {
-            if let Some(place) = self.free_place() {
-                return Some(place);
+            if let Some(permit) = self.try_permit() {
+                return Some(permit);
             }
         }
         None
     }
 
     async fn end_silent(&self) -> bool {
-        make_room(&self.server.pool).await || self.make_room_elsewhere().await
+        evict_one(&self.server.pool).await || self.evict_elsewhere().await
     }
 
-    fn free_place(&self) -> Option<Place> {
-        if self.server.has_room() { self.places.take() } else { None }
+    fn try_permit(&self) -> Option<Place> {
+        if self.server.has_capacity() { self.permits.take() } else { None }
     }
 
     /// Asks the other cores in turn to end a silent connection. Returns whether one did.
-    async fn make_room_elsewhere(&self) -> bool {
-        if !self.server.has_room() {
+    async fn evict_elsewhere(&self) -> bool {
+        if !self.server.has_capacity() {
             return false;
         }
         for core in self.frontend.core.other_cores() {
@@ -77,7 +77,7 @@ impl Listener {
                     return true;
                 }
                 let Some(pool) = connections.pool.get() else { return false };
-                make_room(pool).await
+                evict_one(pool).await
             });
             if matches!(timeout(REST_MAX, asked).await, Some(Ok(true))) {
                 return true;
@@ -108,33 +108,33 @@ struct Acceptor {
     frontend: Frontend,
     server: Rc<CoreServer>,
     spreader: Option<Rc<Spreader>>,
-    places: Places,
+    permits: Places,
     /// Each connection whose first bytes are waited for holds a clone.
     waiting: Rc<()>,
 }
 
 impl Acceptor {
-    fn let_in(&self, stream: TcpStream, place: Place) {
+    fn admit(&self, stream: TcpStream, permit: Place) {
         match self.spreader.clone() {
-            Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, place))),
-            None => self.server.clone().take(stream, self.frontend.core.id(), Box::new(place)),
+            Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, permit))),
+            None => self.server.clone().take(stream, self.frontend.core.id(), Box::new(permit)),
         }
     }
 
     /// The same while other stores may open tunnels through this one.
-    async fn sort(self: Rc<Self>, stream: TcpStream, place: Place) {
+    async fn sort(self: Rc<Self>, stream: TcpStream, permit: Place) {
         let waiting = self.waiting.clone();
         let preamble = tunnel::preamble_of(&stream, Rc::strong_count(&waiting)).await;
         drop(waiting);
         match preamble {
-            Some(preamble) => tunnel::serve(&self.frontend, preamble, stream, &self.places).await,
-            None => self.let_in(stream, place),
+            Some(preamble) => tunnel::serve(&self.frontend, preamble, stream, &self.permits).await,
+            None => self.admit(stream, permit),
         }
     }
 }
 
 /// Lets a silent connection give its place, and waits until it has.
-async fn make_room(pool: &Pool) -> bool {
+async fn evict_one(pool: &Pool) -> bool {
     let Some(leaving) = pool.evict_one() else { return false };
     let begun = pinion_runtime::now();
     while pool.has(leaving) && begun.elapsed() < REST_MAX {
@@ -146,54 +146,61 @@ async fn make_room(pool: &Pool) -> bool {
 impl Frontend {
     pub(crate) async fn accept_all(
         self,
-        listener: TcpListener,
+        socket: TcpListener,
         server: Rc<CoreServer>,
-        places: Places,
+        permits: Places,
     ) {
-        let entrance = Acceptor {
+        let acceptor = Acceptor {
             frontend: self.clone(),
             server: server.clone(),
             spreader: Spreader::new(&self, server.clone()),
-            places: places.clone(),
+            permits: permits.clone(),
             waiting: Rc::default(),
         };
-        let entrance = Rc::new(entrance);
+        let acceptor = Rc::new(acceptor);
         let patience = self.core.engine().patience().clone();
         let frontend = self.clone();
-        let mut door =
-            Listener { frontend, server, places, in_a_row: 0, refused: 0, patience, waiting: None };
+        let mut listener = Listener {
+            frontend,
+            server,
+            permits,
+            in_a_row: 0,
+            refused: 0,
+            patience,
+            waiting: None,
+        };
         let mut closing = std::pin::pin!(self.core.shutdown().until_closing());
         loop {
             let accepted = {
-                let accept = std::pin::pin!(listener.accept());
+                let accept = std::pin::pin!(socket.accept());
                 match select(accept, &mut closing).await {
                     Either::Left((accepted, _)) => accepted,
                     Either::Right(_) => return,
                 }
             };
-            let (stream, place) = match accepted {
+            let (stream, permit) = match accepted {
                 Ok(stream) => {
-                    let Some(place) = door.place().await else {
+                    let Some(permit) = listener.acquire_permit().await else {
                         let why = io::Error::other("the store has no place for more");
                         let closes = &self.connections.closes;
                         closes.note(RemoteEnd::of(&stream), CloseReason::Descriptors, &why);
                         drop(stream);
-                        door.rest(&why).await;
+                        listener.rest(&why).await;
                         continue;
                     };
-                    (stream, place)
+                    (stream, permit)
                 }
                 Err(error) => {
-                    door.end_silent().await;
-                    door.rest(&error).await;
+                    listener.end_silent().await;
+                    listener.rest(&error).await;
                     continue;
                 }
             };
-            door.in_a_row = 0;
-            door.waiting = None;
+            listener.in_a_row = 0;
+            listener.waiting = None;
             match self.core.transport().ticket() {
-                Some(_) => drop(pinion_runtime::spawn(entrance.clone().sort(stream, place))),
-                None => entrance.let_in(stream, place),
+                Some(_) => drop(pinion_runtime::spawn(acceptor.clone().sort(stream, permit))),
+                None => acceptor.admit(stream, permit),
             }
         }
     }

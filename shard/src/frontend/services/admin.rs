@@ -154,9 +154,9 @@ impl AdminService for StoreAdmin {
     async fn close_clients(
         &self,
         CloseClients(request): CloseClients,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> Result<ClientList, Refusal> {
-        Ok(clients::serve(&self.frontend, request, Some(room)).await)
+        Ok(clients::serve(&self.frontend, request, Some(budget)).await)
     }
 
     async fn scrub(&self, _: StartScrub) -> Result<(), Refusal> {
@@ -320,9 +320,9 @@ impl AdminService for StoreAdmin {
     async fn read_raw_cursor(
         &self,
         call: ReadRawCursor,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> Result<RawCursorPage, Refusal> {
-        raw_cursor::read(&self.frontend.core, call, room).await
+        raw_cursor::read(&self.frontend.core, call, budget).await
     }
 
     async fn check_change(&self, change: CheckChange) -> Result<u64, Refusal> {

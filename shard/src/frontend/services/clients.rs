@@ -19,7 +19,7 @@ pub(super) async fn serve(
     closed_by: Option<&AnswerBudget>,
 ) -> ClientList {
     let closes = closed_by.is_some();
-    let own = closed_by.map(|room| room.presence().caller().id().number);
+    let own = closed_by.map(|budget| budget.presence().caller().id().number);
     let mut all = of_core(frontend, &request, closes, own);
     let deadline = now() + ANSWER_MAX;
     let ask = async |core: CoreId| {

@@ -2,7 +2,7 @@
 
 use crate::core::metrics::CallKind;
 use crate::frontend::Frontend;
-use crate::frontend::request::{plain, route, shared, single};
+use crate::frontend::request::{batch_call, point, route, single};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{RawAnswer, RawRequest};
 use pinion_capnp_server::{AnswerBudget, FallbackReason, PointQueue, PointRequests, RawService};
@@ -13,14 +13,14 @@ impl RawService for Frontend {
     fn call(
         &self,
         request: RawRequest,
-        room: AnswerBudget,
+        budget: AnswerBudget,
     ) -> impl Future<Output = RawAnswer> + 'static {
         let frontend = self.clone();
         async move {
             let kind = CallKind::of(&request.call);
             let begun = frontend.core.metrics().arrived();
-            let caller = room.presence().caller().id();
-            let serving = pin!(single::serve(&frontend, request, room));
+            let caller = budget.presence().caller().id();
+            let serving = pin!(single::serve(&frontend, request, budget));
             let (answer, waits) = frontend.core.metrics().watch(begun, serving).await;
             frontend.core.metrics().called(kind, begun, answer.as_ref().err(), waits.by(caller));
             answer
@@ -30,10 +30,11 @@ impl RawService for Frontend {
     async fn run_batch(
         &self,
         call: OperationBatch,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> Result<OperationBatchAnswer, Refusal> {
         let begun = self.core.metrics().arrived();
-        let answer = shared::run(self, &call, room, begun, shared::Bounds::OF_A_CALLER).await?;
+        let answer =
+            batch_call::run(self, &call, budget, begun, batch_call::Bounds::OF_A_CALLER).await?;
         let skipped = answer.progress.iter().filter(|it| matches!(it, Progress::Skipped));
         self.core.metrics().count_detours(FallbackReason::Skipped, skipped.count());
         Ok(answer)
@@ -56,6 +57,6 @@ impl RawService for Frontend {
     }
 
     fn run_point_requests(&self, calls: &PointRequests) {
-        plain::run(self, calls);
+        point::run(self, calls);
     }
 }

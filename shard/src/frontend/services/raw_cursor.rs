@@ -63,7 +63,7 @@ async fn open_here(
 pub(super) async fn read(
     core: &Core,
     call: ReadRawCursor,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> Result<RawCursorPage, Refusal> {
     if usize::from(call.cursor.core.0) >= core.cores() {
         return Err(Refusal::StaleCommand);
@@ -72,7 +72,7 @@ pub(super) async fn read(
         0 => PAGE_BYTES_MAX,
         bytes => bytes.min(PAGE_BYTES_MAX),
     };
-    let _taken = room.take(bytes).await;
+    let _taken = budget.take(bytes).await;
     let read = async move |frontend: Frontend| {
         let _admitted = frontend.admit(0)?;
         let limits = PageLimits { bytes, entries: PAGE_ENTRIES_MAX };

@@ -98,7 +98,7 @@ impl CoreServer {
     }
 
     /// Whether the core may have another connection.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.pool.len() < CONNECTIONS_MAX
     }
 

@@ -34,7 +34,7 @@ pub(super) struct Spreader {
     frontend: Frontend,
     server: Rc<CoreServer>,
     /// One for each core. Each connection that was given to the core holds a clone.
-    seats: Vec<Arc<CoreShare>>,
+    shares: Vec<Arc<CoreShare>>,
 }
 
 struct CoreShare {
@@ -46,19 +46,20 @@ struct CoreShare {
 impl Spreader {
     /// `None` unless this is the first of several cores.
     pub(super) fn new(frontend: &Frontend, server: Rc<CoreServer>) -> Option<Rc<Self>> {
-        let seat = |core| Arc::new(CoreShare { core, is_stalled: AtomicBool::new(false) });
-        let seats: Vec<_> = frontend.core.all_cores().map(seat).collect();
-        let spreads = frontend.core.id() == CoreId(0) && seats.len() > 1;
-        spreads.then(|| Rc::new(Self { frontend: frontend.clone(), server, seats }))
+        let share = |core| Arc::new(CoreShare { core, is_stalled: AtomicBool::new(false) });
+        let shares: Vec<_> = frontend.core.all_cores().map(share).collect();
+        let spreads = frontend.core.id() == CoreId(0) && shares.len() > 1;
+        spreads.then(|| Rc::new(Self { frontend: frontend.clone(), server, shares }))
     }
 
     /// Finds a connection its core.
-    pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, place: Place) {
+    pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, permit: Place) {
         let own = self.frontend.core.id();
         let is_crowded = Rc::strong_count(&self) > WAITING_MAX;
         let patience = if is_crowded { Duration::ZERO } else { OPENING_MAX };
-        let seat = if routes(&socket, patience).await { None } else { self.choose().await };
-        let (core, held) = (seat.as_ref().map_or(own, |seat| seat.core), Box::new((place, seat)));
+        let share = if routes(&socket, patience).await { None } else { self.choose().await };
+        let (core, held) =
+            (share.as_ref().map_or(own, |share| share.core), Box::new((permit, share)));
         match if core == own { Err(socket) } else { socket.detach() } {
             Err(socket) => self.server.clone().take(socket, own, held),
             Ok(socket) => self.frontend.core.tell(core, move |frontend: &Frontend| {
@@ -75,21 +76,21 @@ impl Spreader {
     async fn choose(&self) -> Option<Arc<CoreShare>> {
         let mut asked = Vec::new();
         while asked.len() < OFFERS_MAX {
-            let running = self.seats.iter().filter(|seat| !seat.is_stalled.load(Relaxed));
-            let others = running.filter(|seat| !asked.contains(&seat.core));
-            let seat = others.min_by_key(|seat| Arc::strong_count(seat))?.clone();
-            let core = seat.core;
-            let has_room = async |frontend: Frontend| {
-                frontend.connections.server().is_some_and(|server| server.has_room())
+            let running = self.shares.iter().filter(|share| !share.is_stalled.load(Relaxed));
+            let others = running.filter(|share| !asked.contains(&share.core));
+            let share = others.min_by_key(|share| Arc::strong_count(share))?.clone();
+            let core = share.core;
+            let has_capacity = async |frontend: Frontend| {
+                frontend.connections.server().is_some_and(|server| server.has_capacity())
             };
-            match timeout(ANSWER_MAX, self.frontend.core.call(core, has_room)).await {
-                Some(Ok(true)) => return Some(seat),
+            match timeout(ANSWER_MAX, self.frontend.core.call(core, has_capacity)).await {
+                Some(Ok(true)) => return Some(share),
                 Some(Ok(false)) => {}
-                _ if seat.is_stalled.swap(true, Relaxed) => {}
+                _ if share.is_stalled.swap(true, Relaxed) => {}
                 _ => self
                     .frontend
                     .core
-                    .tell(core, move |_: &Core| seat.is_stalled.store(false, Relaxed)),
+                    .tell(core, move |_: &Core| share.is_stalled.store(false, Relaxed)),
             }
             asked.push(core);
         }

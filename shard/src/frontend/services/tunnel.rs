@@ -45,7 +45,7 @@ pub(super) async fn serve(
     frontend: &Frontend,
     preamble: Preamble,
     near: TcpStream,
-    places: &Places,
+    permits: &Places,
 ) {
     let closes = &frontend.connections.closes;
     if frontend.core.transport().ticket() != Some(preamble.ticket) {
@@ -55,7 +55,7 @@ pub(super) async fn serve(
             &"a tunnel with a wrong ticket",
         );
     }
-    let Some(_place) = places.take() else {
+    let Some(_permit) = permits.take() else {
         let detail = "the store has no descriptor for a tunnel";
         return closes.note(RemoteEnd::of(&near), CloseReason::Descriptors, &detail);
     };

@@ -20,8 +20,9 @@
 mod ahead;
 mod at_once;
 mod atomic_write;
+mod batch_call;
+mod budget;
 mod cleanup;
-mod each;
 mod facts;
 mod forward;
 mod grace;
@@ -31,7 +32,6 @@ mod pieces;
 mod proposal;
 mod read;
 mod reader;
-mod room;
 mod run;
 
 pub(super) use self::read::changes::{ResolvedTs, read_versions};
@@ -93,12 +93,12 @@ enum Effect {
 }
 
 impl TxnService for Frontend {
-    async fn get(&self, call: Get, room: &AnswerBudget) -> TxnAnswer<Vec<Found>> {
-        read_anywhere(self, call, room).await
+    async fn get(&self, call: Get, budget: &AnswerBudget) -> TxnAnswer<Vec<Found>> {
+        read_anywhere(self, call, budget).await
     }
 
-    fn host(&self, room: &AnswerBudget) -> Option<Rc<dyn Host>> {
-        Some(self.forwarding.gateway()?.host(self.clone(), room.clone()))
+    fn host(&self, budget: &AnswerBudget) -> Option<Rc<dyn Host>> {
+        Some(self.forwarding.gateway()?.txn_session(self.clone(), budget.clone()))
     }
 
     fn expect_read(&self, header: &Header, key: &Key) {
@@ -117,13 +117,17 @@ impl TxnService for Frontend {
         Some(found)
     }
 
-    async fn get_each(&self, call: GetBatch, room: &AnswerBudget) -> TxnAnswer<Vec<Option<Found>>> {
+    async fn get_each(
+        &self,
+        call: GetBatch,
+        budget: &AnswerBudget,
+    ) -> TxnAnswer<Vec<Option<Found>>> {
         // It skips the keys that do not fit a small answer.
-        read_anywhere(self, call, &room.with_answer_limit(None)).await
+        read_anywhere(self, call, &budget.with_answer_limit(None)).await
     }
 
-    async fn scan(&self, call: ScanCall, room: &AnswerBudget) -> TxnAnswer<FlatPage> {
-        read_anywhere(self, call, room).await
+    async fn scan(&self, call: ScanCall, budget: &AnswerBudget) -> TxnAnswer<FlatPage> {
+        read_anywhere(self, call, budget).await
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
@@ -208,13 +212,17 @@ impl TxnService for Frontend {
     async fn each(
         &self,
         call: CommandBatch,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> Result<Vec<CommandResult>, Refusal> {
-        Ok(each::run(self, call, room).await)
+        Ok(batch_call::run(self, call, budget).await)
     }
 
-    async fn outcome(&self, ticket: Ticket, room: &AnswerBudget) -> Result<CommandResult, Refusal> {
-        room.tickets().redeem(ticket).await
+    async fn outcome(
+        &self,
+        ticket: Ticket,
+        budget: &AnswerBudget,
+    ) -> Result<CommandResult, Refusal> {
+        budget.tickets().redeem(ticket).await
     }
 
     async fn heartbeat(&self, call: Heartbeat) -> TxnAnswer<u64> {
@@ -236,8 +244,8 @@ impl TxnService for Frontend {
         anywhere(self, call, None, here).await
     }
 
-    async fn scan_locks(&self, call: Locks, room: &AnswerBudget) -> TxnAnswer<LockPage> {
-        read_anywhere(self, call, room).await
+    async fn scan_locks(&self, call: Locks, budget: &AnswerBudget) -> TxnAnswer<LockPage> {
+        read_anywhere(self, call, budget).await
     }
 
     async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {

@@ -47,13 +47,13 @@ enum AnswerState {
 #[compiled_once(?Send)]
 pub(super) async fn estimate(
     frontend: &Frontend,
-    turns: &UserPermits,
+    permits: &UserPermits,
     call: AskUsage,
 ) -> Result<UsageReport, Refusal> {
     let _admitted = frontend.admit(call.ranges.iter().map(bytes_of).sum())?;
     let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-    let _turn = match call.is_of_user && !call.ranges.is_empty() {
-        true => Some(timeout(WAIT_MAX, turns.acquire()).await.ok_or(busy)?),
+    let _permit = match call.is_of_user && !call.ranges.is_empty() {
+        true => Some(timeout(WAIT_MAX, permits.acquire()).await.ok_or(busy)?),
         false => None,
     };
     let mut tally = Tally::new(&call.ranges);
@@ -140,12 +140,12 @@ fn bytes_of(range: &Range<Vec<u8>>) -> usize {
 /// How many of these ranges go into one message; at least the first.
 fn fitting(ranges: &mut dyn Iterator<Item = &Range<Vec<u8>>>) -> usize {
     let mut bytes = 0;
-    let has_room = |range: &&Range<Vec<u8>>| {
-        let has_room = bytes < RANGES_BYTES_MAX;
+    let fits = |range: &&Range<Vec<u8>>| {
+        let fits = bytes < RANGES_BYTES_MAX;
         bytes += bytes_of(range);
-        has_room
+        fits
     };
-    ranges.take_while(has_room).count()
+    ranges.take_while(fits).count()
 }
 
 /// Keeps evenly spaced samples if there are too many.

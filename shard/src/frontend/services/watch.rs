@@ -35,19 +35,19 @@ pub(super) struct Watches(pub(super) Frontend);
 type PieceOutcome = Result<Advanced, Stop>;
 
 impl WatchService for Watches {
-    async fn next(&self, next: Next, room: &AnswerBudget) -> AnswerOf<Next> {
+    async fn next(&self, next: Next, budget: &AnswerBudget) -> AnswerOf<Next> {
         let gateway = self.0.forwarding.gateway();
         let gateway = gateway.ok_or_else(|| Refusal::invalid("this store forwards no calls"))?;
-        gateway.watch(self.0.clone(), next, room.clone()).await
+        gateway.watch(self.0.clone(), next, budget.clone()).await
     }
 
-    async fn read(&self, call: ReadPieces, room: &AnswerBudget) -> AnswerOf<ReadPieces> {
-        let _room = room.take(call.2).await;
+    async fn read(&self, call: ReadPieces, budget: &AnswerBudget) -> AnswerOf<ReadPieces> {
+        let _permit = budget.take(call.2).await;
         let _admitted = self.0.admit(call.2)?;
         let core = self.core_of(&call.1);
         let read = async move |frontend: Frontend| read::read(&frontend, call).await;
         let results = self.on_core(core, read).await?;
-        room.check_answer(results.1.iter().map(Event::byte_len).sum())?;
+        budget.check_answer(results.1.iter().map(Event::byte_len).sum())?;
         Ok(results)
     }
 
@@ -111,8 +111,8 @@ fn leader_of(
     if !peer.region().contains(piece.routing_key()) {
         return Err(refused(peer.epoch_not_match()));
     }
-    let own_place = piece.log.as_ref().filter(|place| place.region == region);
-    peer.note_reader(own_place.map_or(peer.applied().0, |place| place.entry.0));
+    let own_position = piece.log.as_ref().filter(|position| position.region == region);
+    peer.note_reader(own_position.map_or(peer.applied().0, |position| position.entry.0));
     Ok(peer)
 }
 

@@ -15,7 +15,7 @@ pub(super) struct BatchTries<'a> {
     operations: &'a Operations,
     atomicity: Atomicity,
     is_write: bool,
-    room: &'a AnswerBudget,
+    budget: &'a AnswerBudget,
     /// `None` while no operation has its result.
     finished: RefCell<Option<Finished>>,
     /// The connection is charged for the values of finished parts.
@@ -33,10 +33,10 @@ impl<'a> BatchTries<'a> {
         operations: &'a Operations,
         atomicity: Atomicity,
         is_write: bool,
-        room: &'a AnswerBudget,
+        budget: &'a AnswerBudget,
     ) -> Self {
         let finished = RefCell::default();
-        Self { operations, atomicity, is_write, room, finished, charge: Cell::default() }
+        Self { operations, atomicity, is_write, budget, finished, charge: Cell::default() }
     }
 
     /// Runs the operations that have no result yet.
@@ -60,7 +60,7 @@ impl<'a> BatchTries<'a> {
         let missed = missed.filter(|_| !attempt.is_last);
         let finished = self.merge(&results, missed.is_some());
         let Some(bytes) = missed else { return Ok(finished.results) };
-        self.charge.set(Some(self.room.charge(finished.results.size_bytes())));
+        self.charge.set(Some(self.budget.charge(finished.results.size_bytes())));
         self.finished.replace(Some(finished));
         Err(Error::Failed(ClientError::NoRoom(bytes)))
     }

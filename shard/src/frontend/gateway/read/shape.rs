@@ -24,7 +24,7 @@ pub(crate) struct Shape<'a> {
     pub(crate) large_bytes_min: usize,
     pub(crate) keys: usize,
     /// The lane of the first try, if the call also writes. Such a try is never given up.
-    pub(crate) write_lane: Option<TrafficClass>,
+    pub(crate) write_class: Option<TrafficClass>,
     /// Whether the call's transaction has locks.
     pub(crate) has_locks: bool,
 }
@@ -37,7 +37,7 @@ impl<'a> Shape<'a> {
             request_bytes,
             large_bytes_min: 0,
             keys,
-            write_lane: None,
+            write_class: None,
             has_locks: false,
         }
     }
@@ -54,7 +54,7 @@ impl<'a> Shape<'a> {
 
     /// The room for a try after one that has needed `needed` bytes, `largest` of them for one
     /// message. Also returns whether no later try would get more.
-    pub(super) fn room_for(&self, needed: usize, largest: usize) -> (usize, bool) {
+    pub(super) fn budget_for(&self, needed: usize, largest: usize) -> (usize, bool) {
         let with_overhead = |bytes: usize| {
             let bytes = bytes.min(ENTRY_BYTES_MAX);
             bytes + bytes / OVERHEAD_PART + self.keys * KEY_OVERHEAD_BYTES + FRAME_BYTES
@@ -63,6 +63,6 @@ impl<'a> Shape<'a> {
         let bytes_max = RESERVED_BYTES_MAX.max(with_overhead(largest)).max(bytes_min);
         let bytes = with_overhead(needed).clamp(bytes_min, bytes_max);
         // Each try of a batch that writes ends some parts, so it needs no last one.
-        (bytes, bytes == bytes_max && self.write_lane.is_none())
+        (bytes, bytes == bytes_max && self.write_class.is_none())
     }
 }

@@ -27,9 +27,9 @@ use std::rc::Rc;
 impl Frontend {
     /// Executes a batch: as a whole if all its keys are in one region, otherwise region by region
     /// if the caller allows that.
-    pub(super) async fn batch(&self, request: RawRequest, room: &AnswerBudget) -> RawAnswer {
+    pub(super) async fn batch(&self, request: RawRequest, budget: &AnswerBudget) -> RawAnswer {
         if self.is_of_one_region(&request.call) {
-            let answer = in_region(self, &request, room, Answer::Sent).await;
+            let answer = in_region(self, &request, budget, Answer::Sent).await;
             if !is_border_moved(&answer) {
                 return answer;
             }
@@ -37,7 +37,7 @@ impl Frontend {
         let RawCall::Batch { operations, atomicity } = request.call else {
             return Err(Refusal::Internal("a batch was something else".to_owned()));
         };
-        self.batch_by_region(&operations, atomicity, room).await
+        self.batch_by_region(&operations, atomicity, budget).await
     }
 
     /// Whether all keys of a batch are in one region, as far as this core knows.
@@ -59,14 +59,14 @@ impl Frontend {
         &self,
         operations: &Operations,
         atomicity: Atomicity,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> RawAnswer {
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
-        if !writes && let Some(results) = get_all(self, operations, None, room).await {
+        if !writes && let Some(results) = get_all(self, operations, None, budget).await {
             return Ok(RawReply::Results(results));
         }
         let mut results = Results::new(operations.len());
-        let mut charge = room.charge(0);
+        let mut charge = budget.charge(0);
         let mut rest: Vec<usize> = (0..operations.len()).collect();
         for _ in 0..ROUTE_ATTEMPTS_MAX {
             let parts = self.by_region(operations, &rest)?;
@@ -78,7 +78,7 @@ impl Frontend {
                 if pinion_runtime::should_yield() {
                     pinion_runtime::yield_now().await;
                 }
-                (in_region(self, &RawRequest::new(call), room, Answer::Kept).await, indexes)
+                (in_region(self, &RawRequest::new(call), budget, Answer::Kept).await, indexes)
             };
             let mut answers: FuturesUnordered<_> = parts.into_iter().map(execute).collect();
             rest.clear();
@@ -91,7 +91,7 @@ impl Frontend {
                 } else {
                     merge(&mut results, &indexes, answer);
                 }
-                drop(std::mem::replace(&mut charge, room.charge(results.size_bytes())));
+                drop(std::mem::replace(&mut charge, budget.charge(results.size_bytes())));
             }
             if rest.is_empty() {
                 return Ok(RawReply::Results(results));
@@ -110,15 +110,15 @@ impl Frontend {
     ) -> Result<Vec<Vec<usize>>, Refusal> {
         let router = self.core.router();
         let mut parts: Vec<Vec<usize>> = Vec::new();
-        let mut places: HashMap<RegionId, usize> = HashMap::default();
+        let mut part_indexes: HashMap<RegionId, usize> = HashMap::default();
         for &index in indexes {
             let key = Zone::Raw.stored(operations.at(index).key);
             let route = router.find(&key).ok_or(Refusal::NoRegionForKey)?;
-            let place = *places.entry(route.region.id).or_insert_with(|| {
+            let index_of_part = *part_indexes.entry(route.region.id).or_insert_with(|| {
                 parts.push(Vec::new());
                 parts.len() - 1
             });
-            parts[place].push(index);
+            parts[index_of_part].push(index);
         }
         Ok(parts)
     }
@@ -154,7 +154,7 @@ impl Frontend {
             let snapshot = peer.tree().snapshot_without_garbage();
             let stamp_ms = peer.stamp_ms();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
-            let _turn = self.reads.budgets().turn_to_read(execution, bytes).await?;
+            let _permit = self.reads.budgets().turn_to_read(execution, bytes).await?;
             for gets in on_disk.chunks(KEYS_TOGETHER) {
                 let keys = gets.iter().map(|(_, family, key)| (*family, key.as_slice())).collect();
                 let _held = self.reads.small_reads().read_ahead(&peer.tree(), keys).await;
@@ -226,14 +226,14 @@ fn read_cached(
         lookup.add(peer, index, get);
     }
     let mut results = Results::done(operations.len());
-    let mut has_room = Ok(());
+    let mut has_budget = Ok(());
     lookup.run(|index, value| {
-        if has_room.is_ok() {
+        if has_budget.is_ok() {
             set_value(&mut results, index, value);
-            has_room = execution.check_growing(results.size_bytes());
+            has_budget = execution.check_growing(results.size_bytes());
         }
     });
-    has_room.map(|()| results)
+    has_budget.map(|()| results)
 }
 
 fn set_found(results: &mut Results, index: usize, found: Result<Option<ReadValue>, ShardError>) {

@@ -22,16 +22,16 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 pub(super) async fn scan_within_limit(
     frontend: &Frontend,
     mut request: RawRequest,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> RawAnswer {
     let (RawCall::Scan(scan) | RawCall::ScanWithTtls(scan)) = &mut request.call else {
         unreachable!("the call is a scan")
     };
     let Scan { limit: pairs_max, bytes_max, .. } = *scan;
-    scan.bytes_max = bytes_max.min(room.answer_limit().unwrap_or(usize::MAX));
-    let reply = in_region(frontend, &request, room, Answer::Sent).await?;
+    scan.bytes_max = bytes_max.min(budget.answer_limit().unwrap_or(usize::MAX));
+    let reply = in_region(frontend, &request, budget, Answer::Sent).await?;
     if matches!(&reply, RawReply::Page(it) if it.resume.is_some() && it.pairs.len() < pairs_max) {
-        room.check_answer(bytes_max)?;
+        budget.check_answer(bytes_max)?;
     }
     Ok(reply)
 }
@@ -40,7 +40,7 @@ pub(super) async fn scan_within_limit(
 pub(super) async fn scan(
     frontend: &Frontend,
     request: RawRequest,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> RawAnswer {
     let RawRequest { call, deadline, .. } = request;
     let with_ttls = call.wants_ttls();
@@ -64,7 +64,7 @@ pub(super) async fn scan(
         }
         let request =
             RawRequest { context: None, deadline, call: RawCall::of_scan(part, with_ttls) };
-        let got = match in_region(frontend, &request, room, Answer::Sent).await {
+        let got = match in_region(frontend, &request, budget, Answer::Sent).await {
             Ok(RawReply::Page(got)) => got,
             Ok(_) => {
                 return Err(Refusal::Internal("a scan was answered with something else".into()));
@@ -98,7 +98,7 @@ pub(super) async fn delete(
     family: ColumnFamily,
     start: Vec<u8>,
     end: Vec<u8>,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> RawAnswer {
     let mut rest = Scan { family, start, end, ..Scan::default() };
     let mut attempts = 0;
@@ -107,7 +107,7 @@ pub(super) async fn delete(
         let is_last = ends_at(&rest, &border);
         let end = if is_last { rest.end.clone() } else { border.clone() };
         let call = RawCall::DeleteRange { family, start: rest.start.clone(), end };
-        match in_region(frontend, &RawRequest::new(call), room, Answer::Sent).await {
+        match in_region(frontend, &RawRequest::new(call), budget, Answer::Sent).await {
             Ok(_) if is_last => return Ok(RawReply::Done),
             Ok(_) => rest.start = border,
             Err(refusal) => wait_after_split(refusal, &mut attempts).await?,

@@ -27,18 +27,18 @@ pub(super) async fn execute(
     core: CoreId,
     region: RegionId,
     request: &RawRequest,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> Result<Result<RawAnswer, Moved>, Refusal> {
     let is_write = request.call.is_write();
     let (mut taken, charged) = match &request.call {
         // The connection was charged when the scan came. Its one last pair may be larger.
         RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => (None, scan.bytes_max),
         RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::DeleteRange { .. } => (None, 0),
-        _ => (room.try_take_spare(INITIAL_BUDGET_BYTES), 0),
+        _ => (budget.try_take_spare(INITIAL_BUDGET_BYTES), 0),
     };
-    let room_bytes =
+    let budget_bytes =
         if taken.is_some() { INITIAL_BUDGET_BYTES } else { charged + SMALL_ANSWER_BYTES_MAX };
-    let mut bytes_max = room_bytes.min(room.answer_limit().unwrap_or(usize::MAX));
+    let mut bytes_max = budget_bytes.min(budget.answer_limit().unwrap_or(usize::MAX));
     // The other core admits a write too. Otherwise only the number of cores would bound the writes
     // that wait there.
     let needs_admission = is_write && core != frontend.core.id();
@@ -72,9 +72,9 @@ pub(super) async fn execute(
         match sent.await.map_err(refusal)? {
             RawTaskAnswer::Answer(answer) => return Ok(answer),
             RawTaskAnswer::TooLarge(bytes) => {
-                room.check_answer(bytes)?;
+                budget.check_answer(bytes)?;
                 drop(taken.take());
-                taken = Some(room.take_for_ready(bytes).await);
+                taken = Some(budget.take_for_ready(bytes).await);
                 bytes_max = bytes;
             }
         }

@@ -18,7 +18,7 @@ pub(super) struct ReadAhead<'a> {
     list: &'a dyn Fn() -> Vec<Key>,
     keys: OnceCell<Vec<Key>>,
     /// The place of the last key that needed the disk.
-    place: Cell<usize>,
+    index: Cell<usize>,
     windows: [ReadAheadWindow; ColumnFamily::ALL.len()],
 }
 
@@ -37,7 +37,7 @@ impl<'a> ReadAhead<'a> {
             reads,
             list,
             keys: OnceCell::new(),
-            place: Cell::new(0),
+            index: Cell::new(0),
             windows: Default::default(),
         }
     }
@@ -50,11 +50,11 @@ impl<'a> ReadAhead<'a> {
         read: &SmallRead,
     ) -> Option<Option<Value>> {
         let (keys, window) = (self.keys_from(key), &self.windows[usize::from(family.as_byte())]);
-        if keys.len() > 1 && self.place.get() >= window.end.get() {
+        if keys.len() > 1 && self.index.get() >= window.end.get() {
             window.held.take();
             let keys = keys.iter().take(KEYS_TOGETHER).map(|key| (family, key.stored()));
             if let Some(held) = self.reads.read_ahead(tree, keys.collect()).await {
-                window.end.set(self.place.get() + KEYS_TOGETHER);
+                window.end.set(self.index.get() + KEYS_TOGETHER);
                 window.held.set(Some(held));
                 return tree.get_cached(family, key);
             }
@@ -64,11 +64,11 @@ impl<'a> ReadAhead<'a> {
 
     /// The keys from a stored key on; none if it has a timestamp.
     fn keys_from(&self, stored: &[u8]) -> &[Key] {
-        let rest = &self.keys.get_or_init(self.list)[self.place.get()..];
+        let rest = &self.keys.get_or_init(self.list)[self.index.get()..];
         let Some(passed) = rest.iter().position(|key| stored.starts_with(key.stored())) else {
             return &[];
         };
-        self.place.update(|place| place + passed);
+        self.index.update(|index| index + passed);
         if rest[passed].stored() == stored { &rest[passed..] } else { &[] }
     }
 }

@@ -30,7 +30,7 @@ const KEYS_MAX: usize = 32;
 /// Starts the commands of one call.
 pub(super) struct Starter<'a> {
     frontend: &'a Frontend,
-    endings: &'a Endings,
+    outcomes: &'a Endings,
     begun: Instant,
     proposed: usize,
     batch: CommandWrites<'a>,
@@ -51,16 +51,16 @@ pub(super) struct ProposedItem {
 
 impl ProposedItem {
     /// What became of the entry. `None` if the caller still waits for it.
-    pub(super) fn outcome(&self, endings: &Endings) -> Option<Result<(), Refusal>> {
+    pub(super) fn outcome(&self, outcomes: &Endings) -> Option<Result<(), Refusal>> {
         let timed_out = || (now() >= self.deadline?).then_some(Err(Refusal::TimedOut));
-        endings.outcome(self.number).or_else(timed_out)
+        outcomes.outcome(self.number).or_else(timed_out)
     }
 }
 
 impl<'a> Starter<'a> {
-    pub(super) fn new(frontend: &'a Frontend, endings: &'a Endings, begun: Instant) -> Self {
+    pub(super) fn new(frontend: &'a Frontend, outcomes: &'a Endings, begun: Instant) -> Self {
         let batch = CommandWrites::new(&frontend.core, 2 * KEY_BYTES_EXPECTED);
-        Self { frontend, endings, begun, proposed: 0, batch, keys: Vec::new() }
+        Self { frontend, outcomes, begun, proposed: 0, batch, keys: Vec::new() }
     }
 
     /// Proposes a command's writes, if that needs no waiting.
@@ -146,7 +146,7 @@ impl<'a> Starter<'a> {
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
         let attempt = Attempt { frontend, peer, leadership: &leadership, command, facts: &facts };
-        let submitter = BatchSubmitter { frontend, batch, endings: self.endings, bytes };
+        let submitter = BatchSubmitter { frontend, batch, outcomes: self.outcomes, bytes };
         let (answer, admitted) = match attempt.propose(latches, None, submitter) {
             Decision::Proposed(answer, admitted) => (answer, admitted),
             Decision::NotProposed(NotProposedReason::CoreRefuses(_), _) => {
@@ -163,7 +163,7 @@ impl<'a> Starter<'a> {
 struct BatchSubmitter<'a, 'b> {
     frontend: &'a Frontend,
     batch: &'b mut CommandWrites<'a>,
-    endings: &'a Endings,
+    outcomes: &'a Endings,
     /// The size of the command's keys and values.
     bytes: usize,
 }
@@ -185,7 +185,7 @@ impl<'a> Submitter<'a> for BatchSubmitter<'a, '_> {
     }
 
     fn submit(self, peer: &Peer, latches: LatchGuard, admitted: Admitted) -> Admitted {
-        peer.propose_part(self.batch.0.as_bytes(), self.endings.sender(), Some(latches));
+        peer.propose_part(self.batch.0.as_bytes(), self.outcomes.sender(), Some(latches));
         admitted
     }
 }

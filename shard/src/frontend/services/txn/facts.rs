@@ -62,8 +62,8 @@ impl Frontend {
             let limit = read_bytes_max(keys);
             check_read_bytes(got, limit).map_err(|error| error.refusal())?;
             bytes_max = (2 * got + keys * KEY_BYTES).min(limit);
-            let room = bytes_max.min(FACTS_BYTES_MAX / 2).max(bytes_max / 2);
-            taken = Some(self.reads.budgets().facts().take(room).await);
+            let budget = bytes_max.min(FACTS_BYTES_MAX / 2).max(bytes_max / 2);
+            taken = Some(self.reads.budgets().facts().take(budget).await);
         }
     }
 }
@@ -96,7 +96,7 @@ pub(super) struct BoundedReader<'a> {
     region: PeerReader<'a>,
     ahead: &'a ReadAhead<'a>,
     /// The core whose turns it takes to read from disk. `None` if the caller has a turn.
-    turns: Option<&'a Frontend>,
+    permits: Option<&'a Frontend>,
     bytes: Cell<usize>,
     bytes_max: usize,
 }
@@ -105,10 +105,10 @@ impl<'a> BoundedReader<'a> {
     pub(super) fn new(
         peer: &'a Peer,
         ahead: &'a ReadAhead<'a>,
-        turns: Option<&'a Frontend>,
+        permits: Option<&'a Frontend>,
         bytes_max: usize,
     ) -> Self {
-        Self { region: PeerReader(peer), ahead, turns, bytes: Cell::new(0), bytes_max }
+        Self { region: PeerReader(peer), ahead, permits, bytes: Cell::new(0), bytes_max }
     }
 
     /// Reads a value that is not in memory, and its length.
@@ -123,15 +123,15 @@ impl<'a> BoundedReader<'a> {
         {
             return Ok(with_length(value));
         }
-        match self.turns {
+        match self.permits {
             None => self.region.get(family, key).await.map(with_length),
-            Some(frontend) => self.get_in_turn(frontend, family, key).await,
+            Some(frontend) => self.get_with_permit(frontend, family, key).await,
         }
     }
 
     /// Reads a value and its length from disk, in a task: a command's connection might not give the
     /// turn back. The task drops a value that is too large.
-    async fn get_in_turn(
+    async fn get_with_permit(
         &self,
         frontend: &Frontend,
         family: ColumnFamily,
@@ -140,7 +140,7 @@ impl<'a> BoundedReader<'a> {
         let (frontend, tree, key) = (frontend.clone(), self.region.0.tree(), key.to_vec());
         let left = self.bytes_max.saturating_sub(self.bytes.get());
         let read = pinion_runtime::spawn(async move {
-            let _turn = frontend.reads.budgets().turn_to_read_record().await;
+            let _permit = frontend.reads.budgets().turn_to_read_record().await;
             let (value, bytes) = with_length(tree.get(family, &key).await?);
             Ok((value.filter(|_| bytes <= left), bytes))
         });

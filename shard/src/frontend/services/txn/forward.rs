@@ -4,12 +4,12 @@
 //! alone. The gateway gets all others, and those that meet a lock or keys of another region.
 
 use super::LOCK_WAIT_MAX;
-use super::room::BudgetedRead;
+use super::budget::BudgetedRead;
 use crate::core::Core;
 use crate::frontend::Frontend;
 use crate::frontend::gateway::ForwardedCommand;
 use crate::frontend::request::route::{has_moved, serving_peer_of};
-use crate::frontend::request::single::room_without_context;
+use crate::frontend::request::single::budget_without_context;
 use futures_util::future::{Either, LocalBoxFuture};
 use pinion_capnp::TxnAnswer;
 use pinion_capnp::interface::{Answer, Call, Method};
@@ -28,7 +28,7 @@ const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 pub(super) fn anywhere<'a, C, F>(
     frontend: &'a Frontend,
     call: InRegion<C>,
-    room: Option<&'a AnswerBudget>,
+    budget: Option<&'a AnswerBudget>,
     here: impl FnOnce(InRegion<C>) -> F + 'a,
 ) -> Either<F, LocalBoxFuture<'a, TxnAnswer<C::Answer>>>
 where
@@ -38,23 +38,24 @@ where
     F: Future<Output = TxnAnswer<C::Answer>> + 'a,
 {
     let gateway = frontend.forwarding.gateway().filter(|_| call.header.context.is_none());
-    let Some((gateway, place)) = gateway.and_then(|it| Some((it, call.command.locator()?))) else {
+    let Some((gateway, locator)) = gateway.and_then(|it| Some((it, call.command.locator()?)))
+    else {
         return Either::Left(here(call));
     };
     Either::Right(boxed(|| async move {
         let (mut call, begun) = (call, now());
         let lock_wait = call.header.lock_wait.min(LOCK_WAIT_MAX);
-        if may_be_led_here(&frontend.core, &place) {
+        if may_be_led_here(&frontend.core, &locator) {
             call.header.lock_wait = lock_wait.min(OWN_LOCK_WAIT_MAX);
             match here(call.clone()).await {
                 Ok(Err(TxnRefusal::Locked(_))) => {}
                 Err(refusal) if has_moved(&refusal) => {}
-                Err(refusal) if room.is_some_and(|room| room.is_over_limit(&refusal)) => {}
+                Err(refusal) if budget.is_some_and(|budget| budget.is_over_limit(&refusal)) => {}
                 answer => return answer,
             }
         }
         // The gateway takes room when it knows the size of the answer.
-        let taken = room.map(|room| room.charge(0));
+        let taken = budget.map(|budget| budget.charge(0));
         call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
         call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));
         gateway.forward(frontend.clone(), call, taken).await
@@ -65,18 +66,18 @@ where
 pub(super) async fn read_anywhere<C: BudgetedRead + ForwardedCommand>(
     frontend: &Frontend,
     call: InRegion<C>,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> TxnAnswer<C::Answer>
 where
     InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     Result<C::Answer, TxnRefusal>: Answer,
 {
-    let own = call.header.context.is_none().then(|| room_without_context(frontend, room));
-    let room = own.as_ref().unwrap_or(room);
-    anywhere(frontend, call, Some(room), |call| frontend.read_with_room(call, room)).await
+    let own = call.header.context.is_none().then(|| budget_without_context(frontend, budget));
+    let budget = own.as_ref().unwrap_or(budget);
+    anywhere(frontend, call, Some(budget), |call| frontend.read_with_budget(call, budget)).await
 }
 
-fn may_be_led_here(core: &Core, place: &RegionLocator) -> bool {
+fn may_be_led_here(core: &Core, locator: &RegionLocator) -> bool {
     core.transport().stores().is_alone()
-        || matches!(place, RegionLocator::Of(key) if serving_peer_of(core, key).is_some())
+        || matches!(locator, RegionLocator::Of(key) if serving_peer_of(core, key).is_some())
 }

@@ -30,8 +30,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const REPORT_SPACING: Duration = Duration::from_millis(1);
 
 /// The part of a core's room for locks that one transaction may take.
-pub(super) fn share_of(room: usize) -> usize {
-    room / 4 * 3
+pub(super) fn share_of(budget: usize) -> usize {
+    budget / 4 * 3
 }
 
 /// The refusal of a transaction whose locks take more than its share.
@@ -55,7 +55,7 @@ pub(super) async fn lock_keys(
             checks::key_in_region(&peer.region(), key.stored())?;
         }
         let leadership = peer.leadership();
-        check_room(&frontend.core, lock)?;
+        check_lock_budget(&frontend.core, lock)?;
         match acquire(&frontend.core, &leadership.lock_queues, lock, &mut wait_ends).await {
             Some((key, Acquired::Queued(owner))) if now() >= wait_ends => {
                 return Ok(Started::Done(LockOutcome::Waiting(key.clone(), owner)));
@@ -93,7 +93,7 @@ pub(super) async fn claim(
     let peer = frontend.txn_peer(header)?;
     let (leadership, start_ts, mut taken) = (peer.leadership(), claim.start_ts, Vec::new());
     let wanted = claim.keys.iter().take(claim.count).cloned().collect();
-    check_room(&frontend.core, &LockKeys::new(start_ts, start_ts, wanted))?;
+    check_lock_budget(&frontend.core, &LockKeys::new(start_ts, start_ts, wanted))?;
     let is_free = |key: &Key| {
         // Whoever takes a key resolves the prewritten lock of a client that is gone.
         let prewritten = peer.with_locks(|locks| locks.get(key).map(|lock| lock.info(key)));
@@ -134,19 +134,19 @@ async fn acquire<'a>(
         let ask = |task: &Waker| queues.acquire(lock.start_ts, is_holder, key, now_ms(), task);
         let mut acquired = ask(Waker::noop());
         if let Acquired::Queued(_) = acquired {
-            let turn = poll_fn(|context| {
+            let granted = poll_fn(|context| {
                 acquired = ask(context.waker());
                 if let Acquired::Queued(_) = acquired { Poll::Pending } else { Poll::Ready(()) }
             });
             let waiting = async {
                 if !is_holder || lock.report_after_ms == 0 {
-                    return core.timer().until(recheck.min(*wait_ends), turn).await;
+                    return core.timer().until(recheck.min(*wait_ends), granted).await;
                 }
                 let holders = u32::try_from(queues.holders_waiting(key)).unwrap_or(u32::MAX);
                 let wanted = Duration::from_millis(lock.report_after_ms.into());
                 *wait_ends = (now() + wanted.max(REPORT_SPACING * holders)).min(*wait_ends);
                 // The ticks of the watch are too coarse for this wait.
-                timeout(recheck.min(*wait_ends).since(now()), turn).await
+                timeout(recheck.min(*wait_ends).since(now()), granted).await
             };
             core.metrics().wait(Stage::Lock, waiting).await;
         }
@@ -158,20 +158,20 @@ async fn acquire<'a>(
 }
 
 /// Pessimistic locks get half as much memory as prewritten ones.
-fn check_room(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
-    let (room, roster) = (core.limits().locks_bytes_max / 2, core.regions().roster());
+fn check_lock_budget(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
+    let (budget, roster) = (core.limits().locks_bytes_max / 2, core.regions().roster());
     let wanted: usize = lock.keys.iter().map(LockQueues::bytes_of_key).sum();
-    if roster.lock_queues_bytes() + wanted <= share_of(room) {
+    if roster.lock_queues_bytes() + wanted <= share_of(budget) {
         return Ok(());
     }
     let peers = core.peers();
     let leaders = peers.iter().filter(|peer| peer.serves());
     let held = leaders.map(|peer| peer.leadership().lock_queues.bytes_of(lock.start_ts));
     let own = held.sum::<usize>() + wanted;
-    if own > share_of(room) {
-        return Err(too_many_locks(share_of(room), own));
+    if own > share_of(budget) {
+        return Err(too_many_locks(share_of(budget), own));
     }
-    let is_full = || roster.lock_queues_bytes() + wanted > room;
+    let is_full = || roster.lock_queues_bytes() + wanted > budget;
     if is_full() {
         for peer in &peers {
             peer.sweep_lock_queues(now_ms());
@@ -182,7 +182,7 @@ fn check_room(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
         true if own > wanted => {
             let what = Oversized::other("the bytes of all pessimistic locks on a core");
             let got = (roster.lock_queues_bytes() + wanted) as u64;
-            Err(TxnRefusal::TooLarge { what, limit: room as u64, got })
+            Err(TxnRefusal::TooLarge { what, limit: budget as u64, got })
         }
         true => Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into()),
         false => Ok(()),
@@ -212,11 +212,11 @@ pub(super) async fn report_wait(cluster: &ClusterState, wait: Wait) -> Result<Cy
 pub(super) fn obstacle(
     leadership: &Leadership,
     command: &impl Command,
-    turn: Option<&WriterTicket>,
+    ticket: Option<&WriterTicket>,
 ) -> Option<LockInfo> {
     let queues = &leadership.lock_queues;
     let writer = command.writer().filter(|_| !queues.is_empty())?;
-    queues.obstacle(writer.start_ts, command.keys(), turn, now_ms())
+    queues.obstacle(writer.start_ts, command.keys(), ticket, now_ms())
 }
 
 /// Passes on the locks of the keys that a command has just proposed to write.
@@ -227,23 +227,23 @@ pub(super) fn pass_on(leadership: &Leadership, command: &impl Command) {
 }
 
 /// Waits until a writer may pass a pessimistic lock, or until the leadership has ended.
-pub(super) async fn wait_for_turn(
+pub(super) async fn wait_for_ticket(
     core: &Core,
     (peer, leadership): (&Peer, &Leadership),
     writer: Option<Writer>,
     lock: LockInfo,
     patience_ends: Instant,
 ) -> Result<WriterTicket, TxnRefusal> {
-    let turn = leadership.lock_queues.enter(Key::new(&lock.key));
+    let ticket = leadership.lock_queues.enter(Key::new(&lock.key));
     while writer.is_some_and(|writer| writer.may_wait) && now() < patience_ends {
-        let granted = poll_fn(|context| match turn.has_come(now_ms(), context.waker()) {
+        let granted = poll_fn(|context| match ticket.has_come(now_ms(), context.waker()) {
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
         let waiting = core.timer().until(patience_ends.min(now() + LOOK_EVERY), granted);
         let has_come = core.metrics().wait(Stage::Lock, waiting).await.is_some();
         if has_come || !peer.is_led_by(leadership) {
-            return Ok(turn);
+            return Ok(ticket);
         }
     }
     Err(TxnRefusal::Locked(lock))

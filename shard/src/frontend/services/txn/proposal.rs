@@ -77,7 +77,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     pub(super) fn propose<'b, P: Submitter<'b>>(
         self,
         latches: LatchGuard,
-        turn: Option<&WriterTicket>,
+        ticket: Option<&WriterTicket>,
         mut submitter: P,
     ) -> Decision<C::Answer, P::Receipt> {
         let Self { frontend, peer, leadership, command, facts } = self;
@@ -94,7 +94,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         if let Err(refusal) = frontend.core.check_failure() {
             return Decision::NotProposed(NotProposedReason::CoreRefuses(refusal.into()), latches);
         }
-        if let Some(lock) = pessimistic::obstacle(leadership, command, turn) {
+        if let Some(lock) = pessimistic::obstacle(leadership, command, ticket) {
             return Decision::NotProposed(NotProposedReason::Queued(lock), latches);
         }
         if command.adds_data()

@@ -16,10 +16,10 @@ pub(super) mod values;
 use self::page::read_page;
 use self::replica::Follower;
 use super::ahead::ReadAhead;
+use super::budget::{lock_bytes, value_bytes};
 use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
 use super::reader::{MemoryReader, PeerReader};
-use super::room::{lock_bytes, value_bytes};
 use super::run::{patience_ends, wait_for_lock};
 use crate::core::Core;
 use crate::core::checks;
@@ -76,7 +76,7 @@ impl Frontend {
     /// Answers the gets that [need no waiting](Self::read_at_once), until their values have
     /// `bytes_max` bytes. The keys may be of any region that this core leads. With quorum reads
     /// the answers wait for one round.
-    pub(super) async fn txn_get_each(
+    pub(super) async fn txn_get_batch(
         &self,
         header: &Header,
         KeysAt(gets): &KeysAt,
@@ -203,12 +203,12 @@ impl Frontend {
     ) -> Result<Vec<Found>, TxnRefusal> {
         PeerReader(peer).prefetch(keys.iter());
         let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        let turn = self.reads.budgets().turn_to_read_versions(keys.len()).await;
+        let permit = self.reads.budgets().turn_to_read_versions(keys.len()).await;
         let list = || keys.to_vec();
         let (ahead, leadership) = (ReadAhead::new(self, &list), peer.leadership());
         for key in keys {
             // The newest version may be large and not visible, so the answer is counted apart.
-            let reader = match turn {
+            let reader = match permit {
                 Some(_) => BoundedReader::new(peer, &ahead, None, usize::MAX),
                 None => BoundedReader::new(peer, &ahead, Some(self), bytes_max),
             };
@@ -293,17 +293,17 @@ impl Frontend {
             if !(peer.needs_quorum() && peer.is_readable_by_lease()) {
                 self.reads.wait_until_readable(peer).await?;
             }
-            let turn = self.reads.budgets().turn_to_read_versions(keys.len()).await;
+            let permit = self.reads.budgets().turn_to_read_versions(keys.len()).await;
             check_led(peer, leadership)?;
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());
             let list = || keys.to_vec();
             let ahead = ReadAhead::new(self, &list);
             let reader =
-                BoundedReader::new(peer, &ahead, turn.is_none().then_some(self), bytes_max);
+                BoundedReader::new(peer, &ahead, permit.is_none().then_some(self), bytes_max);
             let known = leadership.latches.add_outcomes(&header.known, keys);
             let found = read::get_newest(&reader, keys, floor, &known).await;
-            drop((turn, ahead));
+            drop((permit, ahead));
             // An entry may have deleted a value record after its reference was read.
             if matches!(found, Err(ShardError::TxnRecord(_))) {
                 break;

@@ -49,9 +49,9 @@ pub(super) enum Started<A> {
     Proposed {
         /// The answer if the entry is applied.
         answer: A,
-        ending: oneshot::Receiver<Ending>,
+        result: oneshot::Receiver<Ending>,
         /// The room of the values that were read. The entry has a copy of them.
-        room: Option<AnswerPermit>,
+        permit: Option<AnswerPermit>,
     },
 }
 
@@ -59,8 +59,8 @@ impl<A> Started<A> {
     pub(super) fn map<B>(self, change: impl FnOnce(A) -> B) -> Started<B> {
         match self {
             Self::Done(answer) => Started::Done(change(answer)),
-            Self::Proposed { answer, ending, room } => {
-                Started::Proposed { answer: change(answer), ending, room }
+            Self::Proposed { answer, result, permit } => {
+                Started::Proposed { answer: change(answer), result, permit }
             }
         }
     }
@@ -108,11 +108,11 @@ impl Frontend {
         &self,
         started: Result<Started<A>, TxnRefusal>,
     ) -> Result<A, TxnRefusal> {
-        let (answer, ending, _room) = match started? {
+        let (answer, result, _permit) = match started? {
             Started::Done(answer) => return Ok(answer),
-            Started::Proposed { answer, ending, room } => (answer, ending, room),
+            Started::Proposed { answer, result, permit } => (answer, result, permit),
         };
-        match ending.await.map(|ending| self.core.metrics().proposed(ending)) {
+        match result.await.map(|result| self.core.metrics().proposed(result)) {
             Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
             Ok(_) => Ok(answer),
             Err(_) => Err(Refusal::Undetermined.into()),
@@ -133,7 +133,7 @@ impl Frontend {
             write.wait(region, bytes).await?;
         }
         let patience_ends = patience_ends(header);
-        let mut turn = None;
+        let mut ticket = None;
         loop {
             let peer = self.txn_peer(header)?;
             for key in command.keys() {
@@ -146,23 +146,23 @@ impl Frontend {
                 self.learn_time(&leadership).await?;
             }
             let latches = self.past_deferred(&peer, leadership.latches.acquire(command)).await;
-            let (mut facts, room) = self.read_facts(&peer, command).await?;
+            let (mut facts, permit) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
-            match self.decide(&peer, &leadership, latches, command, &facts, turn.take()).await? {
+            match self.decide(&peer, &leadership, latches, command, &facts, ticket.take()).await? {
                 Tried::Queued(lock) => {
-                    drop((facts, room));
+                    drop((facts, permit));
                     let (at, writer) = ((&*peer, &*leadership), command.writer());
                     let come =
-                        pessimistic::wait_for_turn(&self.core, at, writer, lock, patience_ends);
-                    turn = Some(Box::pin(come).await?);
+                        pessimistic::wait_for_ticket(&self.core, at, writer, lock, patience_ends);
+                    ticket = Some(Box::pin(come).await?);
                 }
                 Tried::Done(answer) => return Ok(Started::Done(answer)),
-                Tried::Proposed(answer, ending) => {
-                    return Ok(Started::Proposed { answer, ending, room });
+                Tried::Proposed(answer, result) => {
+                    return Ok(Started::Proposed { answer, result, permit });
                 }
                 Tried::Changed => {}
                 Tried::Blocked(lock) => {
-                    drop((facts, room));
+                    drop((facts, permit));
                     let released = wait_for_lock(&peer, &lock, patience_ends);
                     if !Box::pin(self.core.metrics().wait(Stage::Lock, released)).await {
                         return Err(TxnRefusal::Locked(lock));
@@ -180,7 +180,7 @@ impl Frontend {
         mut latches: LatchGuard,
         command: &C,
         facts: &[Facts<V>],
-        turn: Option<WriterTicket>,
+        ticket: Option<WriterTicket>,
     ) -> Result<Tried<C::Answer>, TxnRefusal> {
         let mut questions = 0;
         loop {
@@ -190,8 +190,8 @@ impl Frontend {
             let attempt = Attempt { frontend: self, peer, leadership, command, facts };
             let submitter =
                 OrdinarySubmitter(CommandWrites::new(&self.core, facts.len() * KEY_BYTES_EXPECTED));
-            let reason = match attempt.propose(latches, turn.as_ref(), submitter) {
-                Decision::Proposed(answer, ending) => return Ok(Tried::Proposed(answer, ending)),
+            let reason = match attempt.propose(latches, ticket.as_ref(), submitter) {
+                Decision::Proposed(answer, result) => return Ok(Tried::Proposed(answer, result)),
                 Decision::NotProposed(reason, returned) => {
                     latches = returned;
                     reason
@@ -223,7 +223,7 @@ impl Frontend {
                     continue;
                 }
             };
-            drop(turn);
+            drop(ticket);
             if !latches.release().await {
                 return Ok(Tried::Changed);
             }

@@ -29,7 +29,7 @@ impl Events {
     }
 
     /// Whether it takes another event.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_budget(&self) -> bool {
         self.bytes_left > 0
     }
 
@@ -39,7 +39,7 @@ impl Events {
     }
 
     pub(in crate::frontend::services) fn is_full(&self) -> bool {
-        !self.has_room() || !self.may_work()
+        !self.has_budget() || !self.may_work()
     }
 
     pub(in crate::frontend::services) fn push(&mut self, event: Event) {

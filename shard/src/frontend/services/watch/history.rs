@@ -54,9 +54,11 @@ impl<'a> History<'a> {
 
     /// Refuses a piece of another history. `peer` leads its region.
     pub(super) fn check(&self, peer: &Peer, piece: &Piece) -> Result<(), Stop> {
-        let applied =
-            |place: &&LogPosition| place.region == peer.id() && place.entry.0 <= peer.applied().0;
-        if let Some((index, term)) = piece.log.as_ref().filter(applied).map(|place| place.entry)
+        let applied = |position: &&LogPosition| {
+            position.region == peer.id() && position.entry.0 <= peer.applied().0
+        };
+        if let Some((index, term)) =
+            piece.log.as_ref().filter(applied).map(|position| position.entry)
             && self
                 .frontend
                 .core
@@ -83,8 +85,8 @@ impl<'a> History<'a> {
             let peer = self.frontend.core.peer(region).filter(|peer| is_own && peer.is_leader());
             let Ok(advanced) = outcome else { continue };
             let own = peer.and_then(|peer| witness_of(&self.frontend.core, &peer));
-            for place in advanced.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
-                place.witness = own.unwrap_or(came_with);
+            for position in advanced.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
+                position.witness = own.unwrap_or(came_with);
             }
         }
         outcomes
@@ -99,7 +101,7 @@ impl<'a> History<'a> {
 }
 
 fn witness_in(piece: &Piece) -> Timestamp {
-    piece.log.as_ref().map_or(Timestamp::ZERO, |place| place.witness)
+    piece.log.as_ref().map_or(Timestamp::ZERO, |position| position.witness)
 }
 
 /// The timestamps that tie a piece to a history.

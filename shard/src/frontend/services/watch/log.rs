@@ -67,24 +67,24 @@ pub(super) fn family_of(keys: Keys) -> ColumnFamily {
 }
 
 /// Whether a peer has applied all that a reader has read of its log, a part of an entry included.
-pub(super) fn has_applied(peer: &Peer, place: &LogPosition) -> bool {
-    let last = if place.operations > 0 { place.entry.0.next() } else { place.entry.0 };
-    place.region == peer.id() && last <= peer.applied().0
+pub(super) fn has_applied(peer: &Peer, position: &LogPosition) -> bool {
+    let last = if position.operations > 0 { position.entry.0.next() } else { position.entry.0 };
+    position.region == peer.id() && last <= peer.applied().0
 }
 
-fn place_of(piece: &mut Piece) -> &mut LogPosition {
+fn position_of(piece: &mut Piece) -> &mut LogPosition {
     piece.log.as_mut().expect("only a piece with a place is followed")
 }
 
 impl LogReader<'_> {
     /// Brings the piece's place to this peer's log, and waits until that is applied so far.
     pub(super) async fn enter(&self, piece: &mut Piece) -> Result<(), Stop> {
-        let (peer, place) = (self.peer, place_of(piece));
-        if place.region != peer.id() {
-            let entry = peer.feed.continuation_of(place).ok_or(Stop::Lost)?;
-            *place = LogPosition::after(entry, peer.id(), &peer.region().start);
+        let (peer, position) = (self.peer, position_of(piece));
+        if position.region != peer.id() {
+            let entry = peer.feed.continuation_of(position).ok_or(Stop::Lost)?;
+            *position = LogPosition::after(entry, peer.id(), &peer.region().start);
         }
-        if has_applied(peer, place) {
+        if has_applied(peer, position) {
             return Ok(());
         }
         if !peer.leads() {
@@ -92,14 +92,14 @@ impl LogReader<'_> {
         }
         self.frontend.reads.wait_until_readable(peer).await?;
         // The cluster has gone back to an earlier state.
-        if has_applied(peer, place) { Ok(()) } else { Err(Stop::Lost) }
+        if has_applied(peer, position) { Ok(()) } else { Err(Stop::Lost) }
     }
 
     /// Delivers the changes after the piece's place, and moves that. After an error too, the place
     /// is that of the last event.
     pub(super) async fn follow(&self, piece: &mut Piece, events: &mut Events) -> Result<End, Stop> {
         loop {
-            let (index, term) = place_of(piece).entry;
+            let (index, term) = position_of(piece).entry;
             if (index, term) == self.peer.applied() {
                 piece.log = Some(self.peer.log_end());
                 return if is_within(piece, self.peer) {
@@ -134,8 +134,8 @@ impl LogReader<'_> {
         piece: &mut Piece,
         events: &mut Events,
     ) -> Result<End, Stop> {
-        let tail = self.tail_after(place_of(piece)).await?;
-        for (entry, had_effect) in tail.after(place_of(piece)).ok_or(Stop::Lost)? {
+        let tail = self.tail_after(position_of(piece)).await?;
+        for (entry, had_effect) in tail.after(position_of(piece)).ok_or(Stop::Lost)? {
             if let Some(end) = self.pass(piece, entry, (*had_effect, tail.version), events).await? {
                 return Ok(end);
             }
@@ -145,10 +145,10 @@ impl LogReader<'_> {
     }
 
     /// Looks for a tail on all cores: the region that has left it may have been on any.
-    async fn tail_after(&self, place: &LogPosition) -> Result<Tail, Stop> {
+    async fn tail_after(&self, position: &LogPosition) -> Result<Tail, Stop> {
         for core in [self.frontend.core.id()].into_iter().chain(self.frontend.core.other_cores()) {
-            let place = place.clone();
-            let find = async move |changes: RegionChanges| changes.merges().tails().find(&place);
+            let position = position.clone();
+            let find = async move |changes: RegionChanges| changes.merges().tails().find(&position);
             if let Some(tail) =
                 self.frontend.core.call(core, find).await.map_err(NoAnswer::for_read)?
             {
@@ -173,8 +173,8 @@ impl LogReader<'_> {
             Break(Ok(End::Split(parts))) => Some(End::Split(parts)),
             Break(end) => return end.map(Some),
         };
-        let place = place_of(piece);
-        (place.entry, place.operations) = ((entry.index, entry.term), 0);
+        let position = position_of(piece);
+        (position.entry, position.operations) = ((entry.index, entry.term), 0);
         Ok(end)
     }
 
@@ -253,13 +253,13 @@ impl LogReader<'_> {
         is_certain: bool,
         events: &mut Events,
     ) -> Result<ControlFlow<Result<End, Stop>>, ShardError> {
-        let first = place_of(piece).operations;
+        let first = position_of(piece).operations;
         for (number, operation) in (0..).zip(operations).skip_while(|(at, _)| *at < first) {
             let Some(change) = self.change_of(piece, operation)? else { continue };
             if !is_certain {
                 return Ok(Break(Err(Stop::Lost)));
             }
-            if !events.has_room() {
+            if !events.has_budget() {
                 return Ok(Break(Ok(End::Paused)));
             }
             events.push(match change {
@@ -273,7 +273,7 @@ impl LogReader<'_> {
                     event
                 }
             });
-            place_of(piece).operations = number + 1;
+            position_of(piece).operations = number + 1;
         }
         Ok(Continue(()))
     }

@@ -33,7 +33,7 @@ enum Prepared {
 struct Ready {
     peer: Rc<Peer>,
     piece: Piece,
-    mark: Option<ResolvedTs>,
+    resolved: Option<ResolvedTs>,
 }
 
 pub(super) async fn read(
@@ -42,7 +42,7 @@ pub(super) async fn read(
 ) -> PieceResults {
     let history = History::of(frontend, &pieces).await;
     let deadline = now() + PATIENCE;
-    let issued = match pieces.iter().any(|(_, piece)| has_marks(keys, piece)) {
+    let issued = match pieces.iter().any(|(_, piece)| has_resolved_ts(keys, piece)) {
         true => frontend
             .core
             .timer()
@@ -67,7 +67,7 @@ pub(super) async fn read(
                 read_tail(&LogReader { frontend, peer: &peer, keys }, piece, &mut events).await
             }
             Ok(Prepared::Ready(ready)) => {
-                let is_fenced = ready.mark.is_some();
+                let is_fenced = ready.resolved.is_some();
                 read_piece(frontend, keys, ready, &mut events).await.map(|mut advanced| {
                     advanced.is_fenced = is_fenced;
                     advanced
@@ -80,7 +80,7 @@ pub(super) async fn read(
 }
 
 /// A transactional watch first gets its places in the logs, and then its first mark.
-fn has_marks(keys: Keys, piece: &Piece) -> bool {
+fn has_resolved_ts(keys: Keys, piece: &Piece) -> bool {
     keys == Keys::Transactional && piece.mark > Timestamp::ZERO
 }
 
@@ -91,9 +91,9 @@ async fn prepare(
     at: Option<Timestamp>,
 ) -> Result<Prepared, Stop> {
     let LogReader { frontend, peer, keys } = *reader;
-    let has_marks = has_marks(keys, &piece);
+    let has_resolved_ts = has_resolved_ts(keys, &piece);
     if piece.log.is_some() {
-        let is_moved = piece.log.as_ref().is_some_and(|place| place.region != peer.id());
+        let is_moved = piece.log.as_ref().is_some_and(|position| position.region != peer.id());
         let restarts = piece.catch_up.is_some() && (is_moved || !is_within(&piece, peer));
         match reader.enter(&mut piece).await {
             // The log has fewer entries than the reader has seen.
@@ -101,27 +101,29 @@ async fn prepare(
             Err(Stop::Lost) if keys != Keys::Transactional => {
                 return Ok(Prepared::Merged(peer.clone(), piece));
             }
-            Err(Stop::Lost) if has_marks => return Ok(Prepared::Changed(unplaced(&piece))),
-            _ if restarts => return Ok(Prepared::Changed(unplaced(&piece))),
+            Err(Stop::Lost) if has_resolved_ts => {
+                return Ok(Prepared::Changed(without_position(&piece)));
+            }
+            _ if restarts => return Ok(Prepared::Changed(without_position(&piece))),
             entered => entered?,
         }
     }
     let needs_tree = piece.log.is_none() || piece.catch_up.is_some();
-    let mut mark = None;
+    let mut resolved = None;
     match (is_within(&piece, peer), peer.serves()) {
         (false, _) if needs_tree => return Err(peer.epoch_not_match().into()),
         (_, false) if needs_tree => return Err(BUSY.into()),
-        (true, true) if has_marks => {
-            mark = Some(ResolvedTs::take(frontend, peer, &piece, at.ok_or(BUSY)?).await?);
+        (true, true) if has_resolved_ts => {
+            resolved = Some(ResolvedTs::take(frontend, peer, &piece, at.ok_or(BUSY)?).await?);
         }
         _ => {}
     }
-    match (&piece.log, &mark) {
+    match (&piece.log, &resolved) {
         (Some(_), _) => {}
-        (None, Some(mark)) => {
+        (None, Some(resolved)) => {
             let mut catch_up = CatchUp::default();
-            (catch_up.key, catch_up.mark) = (piece.start.clone(), mark.ts);
-            (piece.log, piece.catch_up) = (Some(mark.place.clone()), Some(catch_up));
+            (catch_up.key, catch_up.mark) = (piece.start.clone(), resolved.ts);
+            (piece.log, piece.catch_up) = (Some(resolved.position.clone()), Some(catch_up));
         }
         (None, None) => {
             frontend.reads.wait_until_readable(peer).await?;
@@ -132,11 +134,11 @@ async fn prepare(
             return Ok(Prepared::Changed(piece));
         }
     }
-    Ok(Prepared::Ready(Ready { peer: peer.clone(), piece, mark }))
+    Ok(Prepared::Ready(Ready { peer: peer.clone(), piece, resolved }))
 }
 
 /// A transactional piece whose changes after its mark must come from the versions.
-fn unplaced(piece: &Piece) -> Piece {
+fn without_position(piece: &Piece) -> Piece {
     Piece::new(&piece.start, &piece.end, piece.mark)
 }
 
@@ -146,12 +148,12 @@ async fn read_piece(
     ready: Ready,
     events: &mut Events,
 ) -> PieceOutcome {
-    let Ready { peer, mut piece, mark } = ready;
+    let Ready { peer, mut piece, resolved } = ready;
     let lost_at = peer.with_locks(LockTable::lost_at);
-    if has_marks(keys, &piece) && piece.mark < lost_at {
+    if has_resolved_ts(keys, &piece) && piece.mark < lost_at {
         return Err(TxnRefusal::TooOld(lost_at).into());
     }
-    if let (Some(from), Some(now)) = (piece.catch_up.take(), &mark) {
+    if let (Some(from), Some(now)) = (piece.catch_up.take(), &resolved) {
         let complete = from.mark;
         piece.catch_up = read_versions(&peer, (&piece, from), now, events).await?;
         if piece.catch_up.is_some() {
@@ -165,20 +167,22 @@ async fn read_piece(
     let (pieces, has_more) = match ended {
         Ok(End::Split(parts)) => (after_split(piece, parts), true),
         Ok(end) => {
-            let index = piece.log.as_ref().map(|place| place.entry.0);
-            if let Some(mark) = mark.as_ref().filter(|mark| Some(mark.place.entry.0) <= index) {
-                piece.mark = piece.mark.max(mark.ts);
+            let index = piece.log.as_ref().map(|position| position.entry.0);
+            if let Some(resolved) =
+                resolved.as_ref().filter(|resolved| Some(resolved.position.entry.0) <= index)
+            {
+                piece.mark = piece.mark.max(resolved.ts);
             }
             (vec![piece], matches!(end, End::Paused))
         }
-        Err(Stop::Lost) if keys == Keys::Transactional => (vec![unplaced(&piece)], true),
+        Err(Stop::Lost) if keys == Keys::Transactional => (vec![without_position(&piece)], true),
         // The reader gets the events first, and the error with its next call.
         Err(_) if events.count() > count => (vec![piece], true),
         Err(Stop::Lost) => return read_tail(&reader, piece, events).await,
         Err(stop) => return Err(stop),
     };
     let mut advanced = advanced(&frontend.core, pieces, has_more);
-    advanced.expired_lock = mark.and_then(|mark| mark.expired_lock);
+    advanced.expired_lock = resolved.and_then(|resolved| resolved.expired_lock);
     Ok(advanced)
 }
 

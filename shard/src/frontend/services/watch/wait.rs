@@ -47,7 +47,8 @@ async fn park(
     let peer = leader_of(frontend, region, &piece)?;
     history.check(&peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
     let mut end = None;
-    if piece.log.as_ref().is_some_and(|place| has_applied(&peer, place)) && piece.catch_up.is_none()
+    if piece.log.as_ref().is_some_and(|position| has_applied(&peer, position))
+        && piece.catch_up.is_none()
     {
         // A read meets the same error, and knows what to do about it.
         end = LogReader { frontend, peer: &peer, keys }.follow(&mut piece, no_events).await.ok();
@@ -70,8 +71,8 @@ fn outcome(core: &Core, parked: Parked) -> PieceOutcome {
     };
     let woken = registered.woken(Waker::noop());
     match (woken, &mut piece.log) {
-        (Some(Woken::After(entry)), Some(place)) => place.entry = entry,
-        (_, place) => *place = Some(registered.peer().log_end()),
+        (Some(Woken::After(entry)), Some(position)) => position.entry = entry,
+        (_, position) => *position = Some(registered.peer().log_end()),
     }
     Ok(advanced(core, vec![piece], woken.is_some()))
 }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 pub(in crate::frontend::services) struct ResolvedTs {
     pub(in crate::frontend::services) ts: Timestamp,
     /// All commits up to `ts` are in the log up to here.
-    pub(in crate::frontend::services) place: LogPosition,
+    pub(in crate::frontend::services) position: LogPosition,
     /// The lock that holds the mark back, if it has expired.
     pub(in crate::frontend::services) expired_lock: Option<LockInfo>,
     leadership: Rc<Leadership>,
@@ -43,7 +43,7 @@ impl ResolvedTs {
             lock.as_ref().map(|lock| Timestamp(lock.min_commit_ts.0.saturating_sub(1)));
         let ts = at.min(below_lock.unwrap_or(at));
         let expired_lock = lock.filter(|lock| lock.is_expired(at));
-        Ok(Self { ts, place: peer.log_end(), expired_lock, leadership })
+        Ok(Self { ts, position: peer.log_end(), expired_lock, leadership })
     }
 }
 

@@ -75,7 +75,7 @@ async fn with_values(
         FlatPage::with_capacity(page.pairs().len(), page.pairs().size_bytes() + value_bytes);
     let bounds = PageBounds::of_count(page.pairs().len());
     for (index, pair) in page.iter().enumerate() {
-        match values.next_if(|(_, (place, ..))| *place == index) {
+        match values.next_if(|(_, (unread_index, ..))| *unread_index == index) {
             Some((value, _)) => filled.push(bounds, FlatPair { value: &value, ..pair }),
             None => filled.push(bounds, pair),
         }

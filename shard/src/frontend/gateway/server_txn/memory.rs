@@ -24,7 +24,7 @@ pub(super) const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::fr
 pub(super) struct SessionMemory {
     bytes: Cell<usize>,
     bytes_max: usize,
-    pub(super) line: MemoryQueue,
+    pub(super) queue: MemoryQueue,
 }
 
 /// The bytes of one transaction, until it is dropped.
@@ -40,7 +40,7 @@ impl SessionMemory {
         Self {
             bytes: Cell::new(0),
             bytes_max: BYTES_MAX.min(message_bytes_max),
-            line: MemoryQueue::default(),
+            queue: MemoryQueue::default(),
         }
     }
 
@@ -60,7 +60,7 @@ impl TxnMemory {
     }
 
     pub(super) fn all(&self) -> &SessionMemory {
-        &self.caller.session.holdings
+        &self.caller.session.memory
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -68,18 +68,18 @@ impl TxnMemory {
     }
 
     /// Whether the connection has room for so many more bytes of this transaction.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
+    pub(super) fn has_budget(&self, bytes: usize) -> bool {
         let all: &SessionMemory = self.all();
         let excess: usize = (all.bytes.get() + bytes).saturating_sub(all.bytes_max);
         excess == 0
             || (self.bytes() + bytes <= SMALL_BYTES_MAX.min(all.bytes_max)
                 && excess <= all.bytes_max / PASSING_PART
-                && all.line.has_waiters())
+                && all.queue.has_waiters())
     }
 
     pub(super) fn add(&self, bytes: usize) -> Result<(), TxnRefusal> {
         self.all().check_size(self.bytes() + bytes)?;
-        if !self.has_room(bytes) {
+        if !self.has_budget(bytes) {
             return Err(BUSY.into());
         }
         self.count(bytes);
@@ -102,9 +102,9 @@ impl TxnMemory {
     pub(super) fn count(&self, bytes: usize) {
         self.bytes.update(|own| own + bytes);
         self.all().bytes.update(|all| all + bytes);
-        self.charge.set(Some(self.caller.session.room.charge(self.bytes())));
+        self.charge.set(Some(self.caller.session.budget.charge(self.bytes())));
         if self.bytes() > SMALL_BYTES_MAX {
-            self.all().line.note_progress(self.caller.age);
+            self.all().queue.note_progress(self.caller.age);
         }
     }
 
@@ -119,7 +119,7 @@ impl TxnMemory {
 impl Drop for TxnMemory {
     fn drop(&mut self) {
         self.release(self.bytes());
-        self.all().line.leave(self.caller.age);
+        self.all().queue.leave(self.caller.age);
     }
 }
 

@@ -57,7 +57,7 @@ impl SessionState {
     }
 
     fn region_of_stored(&self, key: Option<&[u8]>) -> RegionId {
-        key.map(|key| self.gateway.of(&self.room).region_of(&self.frontend.core, key))
+        key.map(|key| self.gateway.of(&self.budget).region_of(&self.frontend.core, key))
             .unwrap_or_default()
     }
 }

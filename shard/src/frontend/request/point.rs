@@ -25,7 +25,7 @@ use std::time::Duration;
 
 /// Runs the queue. The calls that stay open fall back.
 pub(crate) fn run(frontend: &Frontend, calls: &PointRequests) {
-    let mut queue = PointQueue { frontend, calls, gets: None, writes: WriteGroups::default() };
+    let mut queue = QueueRun { frontend, calls, gets: None, writes: WriteGroups::default() };
     let mut reads = route::divide(frontend, calls.batch(), &mut queue);
     let Some(admitted) = queue.gets else { return };
     let begun = frontend.core.metrics().arrived();
@@ -87,7 +87,7 @@ fn answer_gets(
 }
 
 /// One run of the queue.
-struct PointQueue<'a> {
+struct QueueRun<'a> {
     frontend: &'a Frontend,
     calls: &'a PointRequests,
     /// The local gets are admitted as one call.
@@ -95,7 +95,7 @@ struct PointQueue<'a> {
     writes: WriteGroups,
 }
 
-impl BatchSource for PointQueue<'_> {
+impl BatchSource for QueueRun<'_> {
     type SubBatch = PointRequests;
 
     // The gets are of many callers.
@@ -120,7 +120,7 @@ impl BatchSource for PointQueue<'_> {
         self.writes.admit(self.frontend, self.calls, part.start, peer.id())
     }
 
-    fn new_list(&mut self, first: usize, _: bool) -> Option<PointRequests> {
+    fn new_sub_batch(&mut self, first: usize, _: bool) -> Option<PointRequests> {
         (self.calls.count() > 1).then(|| self.calls.sized_for_rest(first))
     }
 
@@ -129,14 +129,14 @@ impl BatchSource for PointQueue<'_> {
     }
 
     #[inline]
-    fn move_to(&mut self, part: Part, list: &mut PointRequests, context: Context) {
-        self.calls.move_to(part.start, list, context);
+    fn move_to(&mut self, part: Part, sub_batch: &mut PointRequests, context: Context) {
+        self.calls.move_to(part.start, sub_batch, context);
     }
 
     #[inline]
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool {
         gateway(self.frontend)
-            .is_some_and(|it| it.enlist(self.frontend, self.calls, index, stored_key))
+            .is_some_and(|it| it.add_to_batch(self.frontend, self.calls, index, stored_key))
     }
 
     fn fall_back(&mut self, part: Part, why: FallbackReason) {

@@ -57,12 +57,12 @@ pub(super) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
     }
 
     /// If the read has given up for lack of room, the room for the next attempt.
-    fn room_wanted(&self, _: &TxnRefusal) -> Option<usize> {
+    fn budget_wanted(&self, _: &TxnRefusal) -> Option<usize> {
         None
     }
 
     /// The room for the next attempt, after this answer of `bytes` bytes had none.
-    fn room_after(&self, _: &Self::Answer, bytes: usize) -> usize {
+    fn budget_after(&self, _: &Self::Answer, bytes: usize) -> usize {
         // With some more room, an answer that grows all the time is not read for ever.
         bytes + bytes / 8
     }
@@ -77,17 +77,18 @@ enum TxnTaskAnswer<C: BudgetedRead> {
 
 impl Frontend {
     /// Does a read on the core of its region.
-    pub(super) async fn read_with_room<C: BudgetedRead>(
+    pub(super) async fn read_with_budget<C: BudgetedRead>(
         &self,
         mut call: InRegion<C>,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> TxnAnswer<C::Answer> {
         let home = self.core.id();
         let deadline = call.header.timeout.map(|timeout| self.core.metrics().arrived() + timeout);
-        let limit = room.answer_limit().unwrap_or(usize::MAX);
-        let (mut taken, room_bytes) = first_room(room, call.command.bytes_bound());
-        let mut charged = (room_bytes > INITIAL_BUDGET_BYTES).then(|| room.charge(room_bytes));
-        let mut bytes_max = room_bytes.min(limit);
+        let limit = budget.answer_limit().unwrap_or(usize::MAX);
+        let (mut taken, budget_bytes) = first_permit(budget, call.command.bytes_bound());
+        let mut charged =
+            (budget_bytes > INITIAL_BUDGET_BYTES).then(|| budget.charge(budget_bytes));
+        let mut bytes_max = budget_bytes.min(limit);
         loop {
             let sent =
                 self.at_region(call, 0, Effect::Reads, async move |frontend, header, command| {
@@ -115,13 +116,15 @@ impl Frontend {
                 Ok(TxnTaskAnswer::TooLarge(bytes, again)) => {
                     // The wanted room is an estimate, so the answer may still be within the limit.
                     if bytes_max == limit {
-                        room.check_answer(bytes)?;
+                        budget.check_answer(bytes)?;
                     }
                     let bytes = bytes.min(limit);
                     drop((taken.take(), charged.take()));
                     let waited = match deadline {
-                        Some(deadline) => self.core.timer().until(deadline, room.take(bytes)).await,
-                        None => Some(room.take(bytes).await),
+                        Some(deadline) => {
+                            self.core.timer().until(deadline, budget.take(bytes)).await
+                        }
+                        None => Some(budget.take(bytes).await),
                     };
                     taken = Some(waited.ok_or(Refusal::TimedOut)?);
                     (call, bytes_max) = (*again, bytes);
@@ -138,24 +141,24 @@ impl Frontend {
         command: &C,
         bytes_max: usize,
     ) -> Result<TxnTaskAnswer<C>, TxnRefusal> {
-        let room = match command.run(self, header, bytes_max).await {
+        let budget = match command.run(self, header, bytes_max).await {
             Ok(answer) => match C::answer_bytes(&answer) {
-                bytes if bytes > bytes_max => command.room_after(&answer, bytes),
+                bytes if bytes > bytes_max => command.budget_after(&answer, bytes),
                 _ => return Ok(TxnTaskAnswer::Answer(answer)),
             },
-            Err(refusal) => command.room_wanted(&refusal).ok_or(refusal)?,
+            Err(refusal) => command.budget_wanted(&refusal).ok_or(refusal)?,
         };
         let call = InRegion { header: header.clone(), command: command.clone() };
-        Ok(TxnTaskAnswer::TooLarge(room, Box::new(call)))
+        Ok(TxnTaskAnswer::TooLarge(budget, Box::new(call)))
     }
 }
 
 /// Takes spare room for a first attempt. Also returns how large its answer may be. A gateway
 /// raises its limit on answers only when it expects a large one, which is then read only once.
-fn first_room(room: &AnswerBudget, bytes_bound: usize) -> (Option<AnswerPermit>, usize) {
-    let limit = room.answer_limit().filter(|_| !room.presence().is_memory_short());
+fn first_permit(budget: &AnswerBudget, bytes_bound: usize) -> (Option<AnswerPermit>, usize) {
+    let limit = budget.answer_limit().filter(|_| !budget.presence().is_memory_short());
     let bytes_expected = limit.unwrap_or(0).min(bytes_bound);
-    let take = |bytes: usize| Some((Some(room.try_take_spare(bytes)?), bytes));
+    let take = |bytes: usize| Some((Some(budget.try_take_spare(bytes)?), bytes));
     let taken =
         take(bytes_expected.max(INITIAL_BUDGET_BYTES)).or_else(|| take(INITIAL_BUDGET_BYTES));
     taken.unwrap_or((None, SMALL_ANSWER_BYTES_MAX))
@@ -173,14 +176,14 @@ impl BudgetedRead for GetKeys {
         frontend.txn_get(header, self, bytes_max).await
     }
 
-    fn room_wanted(&self, refusal: &TxnRefusal) -> Option<usize> {
+    fn budget_wanted(&self, refusal: &TxnRefusal) -> Option<usize> {
         let TxnRefusal::Store(refusal @ Refusal::TooLarge { got, .. }) = refusal else {
             return None;
         };
         let (got, limit) = (usize::try_from(*got).ok()?, read_bytes_max(self.keys.len()));
         // The keys that were not read yet may have large values too.
-        let room = (got * self.keys.len().min(GET_BUDGET_FACTOR)).min(limit);
-        (has_read_too_much(refusal) && got <= limit).then_some(room)
+        let budget = (got * self.keys.len().min(GET_BUDGET_FACTOR)).min(limit);
+        (has_read_too_much(refusal) && got <= limit).then_some(budget)
     }
 
     fn needs_task(&self) -> bool {
@@ -201,7 +204,7 @@ impl BudgetedRead for KeysAt {
         header: &Header,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        frontend.txn_get_each(header, self, bytes_max).await
+        frontend.txn_get_batch(header, self, bytes_max).await
     }
 
     fn needs_task(&self) -> bool {
@@ -238,7 +241,7 @@ impl BudgetedRead for ScanKeys {
         self.bytes_max + PAIR_BYTES_MAX
     }
 
-    fn room_after(&self, page: &FlatPage, bytes: usize) -> usize {
+    fn budget_after(&self, page: &FlatPage, bytes: usize) -> usize {
         let pair_bytes = bytes.div_ceil(page.pairs().len().max(1));
         let full_bytes = self.limit.saturating_mul(pair_bytes + pair_bytes / 8);
         full_bytes.max(bytes * SCAN_BUDGET_FACTOR).min(self.bytes_bound()).max(bytes)

@@ -10,9 +10,9 @@
 use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor, spawn_in_order};
 use crate::frontend::gateway::client::TIMEOUT;
-use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_lane};
+use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_class};
 use crate::frontend::gateway::{Gateway, raw, refusal};
-use crate::frontend::request::remote::{Unfinished, deliver_plain, take_skipped_gets};
+use crate::frontend::request::remote::{Unfinished, deliver_point_requests, take_skipped_gets};
 use futures_util::future::join_all;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, RegionOperations};
@@ -43,7 +43,7 @@ struct ForwardBatch {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Destination {
     store: StoreId,
-    lane: TrafficClass,
+    traffic_class: TrafficClass,
     is_write: bool,
 }
 
@@ -61,8 +61,8 @@ impl ForwardBatches {
     /// Sends the lists now, so that a later write does not overtake them.
     pub(crate) fn send_now(&self) {
         let unsent = self.0.borrow().upgrade();
-        for list in unsent.map(|lists| lists.take()).unwrap_or_default() {
-            spawn_in_order(list.run());
+        for batch in unsent.map(|batches| batches.take()).unwrap_or_default() {
+            spawn_in_order(batch.run());
         }
     }
 
@@ -73,9 +73,9 @@ impl ForwardBatches {
             self.0.replace(Rc::downgrade(&unsent));
             let owned = unsent.clone();
             spawn(async move {
-                let lists = owned.take();
+                let batches = owned.take();
                 drop(owned);
-                join_all(lists.into_iter().map(ForwardBatch::run)).await;
+                join_all(batches.into_iter().map(ForwardBatch::run)).await;
             });
             unsent
         })
@@ -83,7 +83,7 @@ impl ForwardBatches {
 }
 
 /// Moves a call to the list of its leader, if that is known and the call is admitted.
-pub(crate) fn enlist(
+pub(crate) fn add_to_batch(
     gateway: &Gateway,
     frontend: &Frontend,
     calls: &PointRequests,
@@ -92,15 +92,15 @@ pub(crate) fn enlist(
 ) -> Option<()> {
     let (store, context) = gateway.client.known_region(&frontend.core, stored_key)?;
     let operation = calls.operation(index);
-    let WriteClass { lane, in_flight } =
-        calls.with_budget(index, |room| lane_of(operation, room))?;
-    let to = Destination { store, lane, is_write: operation.kind != OperationKind::Get };
+    let WriteClass { traffic_class, in_flight } =
+        calls.with_budget(index, |budget| class_of(operation, budget))?;
+    let to = Destination { store, traffic_class, is_write: operation.kind != OperationKind::Get };
     let bytes = operation.size_bytes();
-    let unsent = gateway.lists.unsent();
-    let mut lists = unsent.borrow_mut();
-    let newest = lists.iter().rposition(|list| list.sender.to == to);
-    let list = match newest.filter(|at| lists[*at].takes(calls, index)) {
-        Some(at) => lists[at].permit.add(frontend, bytes).then(|| &mut lists[at])?,
+    let unsent = gateway.batches.unsent();
+    let mut batches = unsent.borrow_mut();
+    let newest = batches.iter().rposition(|batch| batch.sender.to == to);
+    let batch = match newest.filter(|at| batches[*at].takes(calls, index)) {
+        Some(at) => batches[at].permit.add(frontend, bytes).then(|| &mut batches[at])?,
         None => {
             let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
             let cluster = gateway.client.connected(&frontend.core)?;
@@ -112,28 +112,28 @@ pub(crate) fn enlist(
                 begun: now(),
             };
             let calls = calls.sized_for_rest(index);
-            lists.push_mut(ForwardBatch { sender, calls, permit, in_flight: Vec::new() })
+            batches.push_mut(ForwardBatch { sender, calls, permit, in_flight: Vec::new() })
         }
     };
-    calls.forward_to(index, &mut list.calls, context);
-    list.in_flight.extend(in_flight);
+    calls.forward_to(index, &mut batch.calls, context);
+    batch.in_flight.extend(in_flight);
     Some(())
 }
 
 /// `None` for a get whose value is likely too large for a list.
 #[inline]
-fn lane_of(operation: Operation<'_>, room: &AnswerBudget) -> Option<WriteClass> {
+fn class_of(operation: Operation<'_>, budget: &AnswerBudget) -> Option<WriteClass> {
     if operation.kind != OperationKind::Get {
         let is_its_key = |key: &[u8]| key == operation.key;
-        return Some(Origin::of(room).write_lane(room, Some(operation.key), is_its_key));
+        return Some(Origin::of(budget).write_class(budget, Some(operation.key), is_its_key));
     }
-    let lane = read_lane(room, 0);
-    if lane == TrafficClass::Bulk
-        && Origin::of(room).last_answer_bytes(ReadKind::Key) > SMALL_BYTES_MAX
+    let traffic_class = read_class(budget, 0);
+    if traffic_class == TrafficClass::Bulk
+        && Origin::of(budget).last_answer_bytes(ReadKind::Key) > SMALL_BYTES_MAX
     {
         return None;
     }
-    Some(WriteClass { lane, in_flight: None })
+    Some(WriteClass { traffic_class, in_flight: None })
 }
 
 impl ForwardBatch {
@@ -150,9 +150,9 @@ impl ForwardBatch {
         let Self { sender, calls, .. } = &self;
         // A call of its own is never skipped, so a lone caller needs one round trip.
         if calls.count() == 1 && sender.to.is_write {
-            return sender.write_alone(calls).await;
+            return sender.write_single(calls).await;
         }
-        if calls.count() == 1 && calls.with_budget(0, |room| room.presence().has_lone_call()) {
+        if calls.count() == 1 && calls.with_budget(0, |budget| budget.presence().has_lone_call()) {
             return calls.fall_back(0, FallbackReason::Remote);
         }
         for may_repeat in [true, false] {
@@ -174,7 +174,7 @@ impl ForwardBatch {
             let sending =
                 pin!(sender.cluster.try_list(sender.to.store, calls.batch(), first..=last));
             // The leader skips the gets of larger values.
-            Scope::new(sender.to.lane).with_limit(SMALL_BYTES_MAX).run(sending).await
+            Scope::new(sender.to.traffic_class).with_limit(SMALL_BYTES_MAX).run(sending).await
         };
         match sent {
             Ok(Some((answer, connection))) => {
@@ -194,7 +194,7 @@ impl ForwardBatch {
     /// Answers the finished calls. Each other write goes on in a task of its own.
     fn deliver(&mut self, answer: &OperationBatchAnswer, connection: Option<&Connection>) {
         let Self { sender, calls, permit, .. } = self;
-        let answered = deliver_plain(calls, answer, &mut |index, unfinished| {
+        let answered = deliver_point_requests(calls, answer, &mut |index, unfinished| {
             let permit = permit.split_off(&sender.frontend, calls.operation(index).size_bytes());
             let write = calls.split_off(index);
             let finishing = sender.clone().finish_write(write, unfinished, connection.cloned());
@@ -219,13 +219,13 @@ impl BatchSender {
         connection: Option<Connection>,
     ) {
         let outcome = match (unfinished, connection) {
-            (Unfinished::Skipped, _) => return self.write_alone(&call).await,
+            (Unfinished::Skipped, _) => return self.write_single(&call).await,
             (Unfinished::Refused(refusal), _) => Err(ClientError::Refused(refusal)),
             (Unfinished::Pending(ticket), Some(connection)) => {
                 let at = (self.to.store, call.context(0).region);
                 let deadline = self.deadline(&call, 0);
                 let outcome = pin!(self.cluster.pending_outcome(at, &connection, ticket, deadline));
-                Scope::new(self.to.lane).run(outcome).await
+                Scope::new(self.to.traffic_class).run(outcome).await
             }
             _ => Err(Refusal::Undetermined.into()),
         };
@@ -234,14 +234,14 @@ impl BatchSender {
             Err(error) if error.may_be_done() => {
                 self.refuse(&call, &refusal::of_forwarded(Error::Undetermined(error), true));
             }
-            Err(_) => self.write_alone(&call).await,
+            Err(_) => self.write_single(&call).await,
         }
     }
 
     /// Forwards the only write of a list, with all its tries.
-    async fn write_alone(&self, call: &PointRequests) {
+    async fn write_single(&self, call: &PointRequests) {
         let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
-        match raw::send(&self.gateway, &self.frontend, request, self.to.lane).await {
+        match raw::send(&self.gateway, &self.frontend, request, self.to.traffic_class).await {
             Ok(_) => self.acknowledge(call),
             Err(refusal) => self.refuse(call, &refusal),
         }
@@ -257,11 +257,11 @@ impl BatchSender {
         self.count(calls, calls.count(), Some(refusal));
     }
 
-    fn count(&self, list: &PointRequests, calls: usize, refusal: Option<&Refusal>) {
-        forwarding::count_listed(
+    fn count(&self, batch: &PointRequests, calls: usize, refusal: Option<&Refusal>) {
+        forwarding::count_batched(
             &self.frontend,
             self.to.is_write,
-            (list, calls),
+            (batch, calls),
             self.begun,
             refusal,
         );

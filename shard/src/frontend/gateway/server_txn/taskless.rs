@@ -5,11 +5,11 @@
 //! all else the transaction gets its [task](super::transaction), which takes the step anew.
 
 use super::caller::TxnCaller;
-use super::holding::{self, TxnMemory};
+use super::memory::{self, TxnMemory};
 use super::transaction::{self, FirstTry, Queued, TASK_BYTES, TxnSettings, answer_after};
 use super::{Responder, SessionState, for_caller};
 use crate::frontend::forwarding::{self, ForwardPermit};
-use crate::frontend::gateway::origin::commit_lane;
+use crate::frontend::gateway::origin::commit_class;
 use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Failure;
@@ -25,7 +25,7 @@ use std::rc::Rc;
 
 /// The way that the steps of one transaction take.
 pub(super) struct TxnRunner {
-    pub(super) setting: TxnSettings,
+    pub(super) settings: TxnSettings,
     state: RefCell<RunnerState>,
     /// A step may end while it starts, and a long pipeline of those must not fill the stack.
     is_advancing: Cell<bool>,
@@ -51,7 +51,7 @@ enum TxnStage {
 struct TasklessTxn {
     cluster: Cluster,
     draft: Draft,
-    holding: TxnMemory,
+    memory: TxnMemory,
     /// Reads that are under way. Any other step waits for them.
     reads: usize,
     /// Whether it gets its task when those have ended.
@@ -79,34 +79,34 @@ enum NextStep {
 impl TxnRunner {
     /// Begins a transaction that has read these keys. `begun` gets its answer when the transaction
     /// has its snapshot, or has failed.
-    pub(super) fn begin(setting: TxnSettings, begun: Responder, read_keys: Vec<Key>) -> Rc<Self> {
+    pub(super) fn begin(settings: TxnSettings, begun: Responder, read_keys: Vec<Key>) -> Rc<Self> {
         let state = RefCell::new(RunnerState { stage: TxnStage::Waiting, steps: VecDeque::new() });
-        let route: Rc<Self> = Rc::new(Self { setting, state, is_advancing: Cell::new(false) });
-        let TxnSettings { caller, options, deadline, .. } = &route.setting;
-        let is_plain: bool = !options.is_pessimistic
+        let runner: Rc<Self> = Rc::new(Self { settings, state, is_advancing: Cell::new(false) });
+        let TxnSettings { caller, options, deadline, .. } = &runner.settings;
+        let is_taskless: bool = !options.is_pessimistic
             && !options.from_replica
             && (options.start_ts.is_none() || options.reservation.is_some())
             && read_keys.len() <= Draft::KEYS_MAX
             && now() < *deadline;
-        if !is_plain {
-            route.start_task(FirstTry::Begin(begun, read_keys));
-        } else if caller.beginning.must_wait() {
-            spawn(route.clone().wait_for_turn(begun));
+        if !is_taskless {
+            runner.start_task(FirstTry::Begin(begun, read_keys));
+        } else if caller.begin_permit.must_wait() {
+            spawn(runner.clone().wait_in_window(begun));
         } else {
-            route.take_start(Opening { begun, read_keys, has_waited: false });
+            runner.take_start(Opening { begun, read_keys, has_waited: false });
         }
-        route
+        runner
     }
 
     /// Waits in the core's window. Under overload most transactions do, and many are refused, so
     /// neither may cost the task of a transaction.
-    async fn wait_for_turn(self: Rc<Self>, mut begun: Responder) {
-        let TxnSettings { caller, deadline, .. } = &self.setting;
-        let waiting = pin!(async { Ok(caller.beginning.wait(&caller.session).await?) });
+    async fn wait_in_window(self: Rc<Self>, mut begun: Responder) {
+        let TxnSettings { caller, deadline, .. } = &self.settings;
+        let waiting = pin!(async { Ok(caller.begin_permit.wait(&caller.session).await?) });
         match caller.session.while_wanted(&mut begun, *deadline, waiting).await {
             Ok(has_waited) => self.take_start(Opening { begun, read_keys: Vec::new(), has_waited }),
             Err(end) => {
-                caller.beginning.end(&caller.session, false);
+                caller.begin_permit.end(&caller.session, false);
                 begun.send(Ok(Reply::Done));
                 self.end(end);
             }
@@ -114,9 +114,9 @@ impl TxnRunner {
     }
 
     fn take_start(self: &Rc<Self>, opening: Opening) {
-        let TxnSettings { caller, options, deadline, .. } = &self.setting;
+        let TxnSettings { caller, options, deadline, .. } = &self.settings;
         let session: &SessionState = &caller.session;
-        let cluster = session.gateway.of(&session.room).client.connected(&session.frontend.core);
+        let cluster = session.gateway.of(&session.budget).client.connected(&session.frontend.core);
         let admit =
             |cluster| Some((cluster, forwarding::admit(&session.frontend, TASK_BYTES).ok()?));
         let Some((cluster, permit)) = cluster.and_then(admit) else {
@@ -125,11 +125,11 @@ impl TxnRunner {
         if options.reservation.is_some() {
             return self.open(session.redeem(options).map(|start| (cluster, start)), opening);
         }
-        let route: Rc<Self> = self.clone();
+        let runner: Rc<Self> = self.clone();
         let asked: Instant = now();
         cluster.clone().list_timestamp(*deadline, move |issued| {
             drop(permit);
-            route.open(issued.and_then(Result::ok).map(|ts| (cluster, (ts, asked))), opening);
+            runner.open(issued.and_then(Result::ok).map(|ts| (cluster, (ts, asked))), opening);
         });
     }
 
@@ -147,7 +147,7 @@ impl TxnRunner {
     /// Gives a transaction its task if its time is over, and returns whether it may need one later.
     pub(super) fn end_if_late(self: &Rc<Self>, now: Instant) -> bool {
         match &mut self.state.borrow_mut().stage {
-            TxnStage::Open(open) if now >= self.setting.deadline => open.needs_task = true,
+            TxnStage::Open(open) if now >= self.settings.deadline => open.needs_task = true,
             stage => return matches!(stage, TxnStage::Open(_)),
         }
         self.advance();
@@ -160,15 +160,15 @@ impl TxnRunner {
         let Some((cluster, start)) = start else {
             return self.start_task(FirstTry::Begin(begun, read_keys));
         };
-        let TxnSettings { caller, options, rights, deadline } = &self.setting;
+        let TxnSettings { caller, options, rights, deadline } = &self.settings;
         let session: &SessionState = &caller.session;
-        caller.beginning.end(session, true);
+        caller.begin_permit.end(session, true);
         let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
         let mut draft: Draft = cluster.draft(start, strict, Some(*deadline));
         draft.set_serializable(options.is_serializable);
-        let holding: TxnMemory = TxnMemory::new(caller);
+        let memory: TxnMemory = TxnMemory::new(caller);
         if !read_keys.is_empty() {
-            holding.count(holding::of_keys(&read_keys));
+            memory.count(memory::of_keys(&read_keys));
             for key in &read_keys {
                 draft.note_read(key);
             }
@@ -179,11 +179,11 @@ impl TxnRunner {
         self.state.borrow_mut().stage = TxnStage::Open(TasklessTxn {
             cluster: for_caller(cluster, rights.has_all_keys()),
             draft,
-            holding,
+            memory,
             reads: 0,
             needs_task: false,
             was_skipped: false,
-            _charge: session.room.charge(TASK_BYTES),
+            _charge: session.budget.charge(TASK_BYTES),
         });
         session.expiries.add(self);
         begun.send(Ok(Reply::Done));
@@ -211,15 +211,15 @@ impl TxnRunner {
 
     /// Does the steps that need no list.
     fn next_start(&self, state: &mut RunnerState) -> Option<NextStep> {
-        let session: &SessionState = &self.setting.caller.session;
+        let session: &SessionState = &self.settings.caller.session;
         loop {
             let open: &mut TasklessTxn = match &mut state.stage {
                 TxnStage::Open(open) => open,
                 TxnStage::Ended(end) => {
                     match state.steps.pop_front()? {
                         Ok((Step::Restart, responder)) if is_retryable(end) => {
-                            self.setting.caller.ended_as.set(None);
-                            state.start_task(&self.setting, FirstTry::Again(responder));
+                            self.settings.caller.ended_as.set(None);
+                            state.start_task(&self.settings, FirstTry::Again(responder));
                         }
                         Ok((step, responder)) => responder.send(answer_after(end, &step)),
                         Err(_) => {}
@@ -237,7 +237,7 @@ impl TxnRunner {
             let is_read = |next: &Queued| matches!(next, Ok((Step::Get(_), _)));
             let next: Queued = state.steps.pop_front_if(|next| open.reads == 0 || is_read(next))?;
             let left: Queued = match next {
-                late if now() >= self.setting.deadline => late,
+                late if now() >= self.settings.deadline => late,
                 Ok((Step::Get(keys), responder)) => match open.begin_read(session, &keys) {
                     Some(read) => {
                         return Some(NextStep::Read(open.cluster.clone(), read, responder));
@@ -250,7 +250,7 @@ impl TxnRunner {
                     continue;
                 }
                 Ok((step @ (Step::Commit | Step::CommitSerializable), responder)) => {
-                    if let Ok(permit) = forwarding::admit(&session.frontend, open.holding.bytes()) {
+                    if let Ok(permit) = forwarding::admit(&session.frontend, open.memory.bytes()) {
                         if step == Step::CommitSerializable {
                             open.draft.set_serializable(true);
                         }
@@ -266,9 +266,9 @@ impl TxnRunner {
     }
 
     fn read(self: &Rc<Self>, cluster: &Cluster, read: Read, responder: Responder) {
-        let route: Rc<Self> = self.clone();
-        self.setting.caller.session.list_read(cluster, read, responder, move |left| {
-            let mut state = route.state.borrow_mut();
+        let runner: Rc<Self> = self.clone();
+        self.settings.caller.session.read_in_batch(cluster, read, responder, move |left| {
+            let mut state = runner.state.borrow_mut();
             let RunnerState { stage: TxnStage::Open(open), steps } = &mut *state else {
                 unreachable!("a transaction stays open while it reads")
             };
@@ -279,56 +279,56 @@ impl TxnRunner {
                     open.needs_task = true;
                     open.was_skipped |= read.was_listed();
                     let keys: Vec<Key> = read.into_keys();
-                    open.holding.release(holding::of_keys(&keys));
+                    open.memory.release(memory::of_keys(&keys));
                     steps.push_front(Ok((Step::Get(keys), responder)));
                 }
             }
             drop(state);
-            route.advance();
+            runner.advance();
         });
     }
 
     fn commit(self: &Rc<Self>, open: TasklessTxn, permit: ForwardPermit, responder: Responder) {
-        let TasklessTxn { cluster, mut draft, holding, .. } = open;
-        let caller: &Rc<TxnCaller> = &self.setting.caller;
+        let TasklessTxn { cluster, mut draft, memory, .. } = open;
+        let caller: &Rc<TxnCaller> = &self.settings.caller;
         if !cluster.try_observe(caller.observed_ts.get()) {
             draft.make_strict();
         }
-        let scope: Scope = Scope::new(commit_lane(Some(&caller.session.room), holding.bytes()));
-        let route: Rc<Self> = self.clone();
+        let scope: Scope = Scope::new(commit_class(Some(&caller.session.budget), memory.bytes()));
+        let runner: Rc<Self> = self.clone();
         let end = move |end: Result<Timestamp, Box<Transaction>>| match end {
             Ok(commit_ts) => {
                 responder.send(Ok(Reply::Committed(commit_ts)));
-                route.end(TxnRefusal::Committed(commit_ts).into());
+                runner.end(TxnRefusal::Committed(commit_ts).into());
             }
-            Err(it) => route.start_task(FirstTry::Commit(it, holding, permit, responder)),
+            Err(it) => runner.start_task(FirstTry::Commit(it, memory, permit, responder)),
         };
         scope.enter(|| cluster.commit_draft(draft, end));
     }
 
     fn end(self: &Rc<Self>, end: Failure) {
-        self.setting.caller.note_end();
+        self.settings.caller.note_end();
         self.state.borrow_mut().stage = TxnStage::Ended(end);
         self.advance();
     }
 
     fn hand_over(&self, state: &mut RunnerState) {
-        let TasklessTxn { cluster, draft, holding, was_skipped, .. } = state.stage.take_open();
+        let TasklessTxn { cluster, draft, memory, was_skipped, .. } = state.stage.take_open();
         let transaction: Box<Transaction> = cluster.transaction_of(draft);
         if was_skipped {
             transaction.read_next_alone();
         }
-        state.start_task(&self.setting, FirstTry::Open(transaction, holding));
+        state.start_task(&self.settings, FirstTry::Open(transaction, memory));
     }
 
     fn start_task(&self, first: FirstTry) {
-        self.state.borrow_mut().start_task(&self.setting, first);
+        self.state.borrow_mut().start_task(&self.settings, first);
     }
 }
 
 impl RunnerState {
-    fn start_task(&mut self, setting: &TxnSettings, first: FirstTry) {
-        let task: UnboundedSender<Queued> = transaction::spawn_task(setting.clone(), first);
+    fn start_task(&mut self, settings: &TxnSettings, first: FirstTry) {
+        let task: UnboundedSender<Queued> = transaction::spawn_task(settings.clone(), first);
         for step in std::mem::take(&mut self.steps) {
             drop(task.unbounded_send(step));
         }
@@ -347,29 +347,29 @@ impl TxnStage {
 
 impl TasklessTxn {
     fn begin_read(&mut self, session: &SessionState, keys: &[Key]) -> Option<Read> {
-        let bytes: usize = holding::of_keys(keys);
-        let may_list: bool =
-            self.holding.has_room(bytes) && session.expects_small_answer(keys.len());
-        let read: Read = may_list.then(|| self.draft.read(keys.iter().cloned()))??;
-        self.holding.count(bytes);
+        let bytes: usize = memory::of_keys(keys);
+        let may_batch: bool =
+            self.memory.has_budget(bytes) && session.expects_small_answer(keys.len());
+        let read: Read = may_batch.then(|| self.draft.read(keys.iter().cloned()))??;
+        self.memory.count(bytes);
         self.reads += 1;
         Some(read)
     }
 
     fn takes(&self, mutations: &[Mutation]) -> bool {
         self.draft.takes(mutations)
-            && self.holding.has_room(mutations.iter().map(holding::of_mutation).sum())
+            && self.memory.has_budget(mutations.iter().map(memory::of_mutation).sum())
     }
 
     fn write(&mut self, mutations: Vec<Mutation>) {
         let mut bytes: usize = 0;
         let mut replaced: usize = 0;
         for mutation in mutations {
-            replaced += holding::replaced_by(&mutation, self.draft.written_bytes(&mutation.key));
-            bytes += holding::of_mutation(&mutation);
+            replaced += memory::replaced_by(&mutation, self.draft.written_bytes(&mutation.key));
+            bytes += memory::of_mutation(&mutation);
             self.draft.write(mutation);
         }
-        self.holding.count(bytes);
-        self.holding.release(replaced);
+        self.memory.count(bytes);
+        self.memory.release(replaced);
     }
 }

@@ -1,6 +1,6 @@
 //! The memory of one try of a forwarded read, as the leaders' connections see it.
 
-use crate::frontend::gateway::room::{Expectation, Reservation};
+use crate::frontend::gateway::budget::{Expectation, Reservation};
 use pinion_capnp::client::scope::ScopeBudget;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp_server::{AnswerBudget, AnswerPermit};
@@ -11,11 +11,11 @@ pub(super) struct TryBudget {
     /// `None` once the try has ended.
     reservation: RefCell<Option<Reservation>>,
     expectation: Cell<Option<Expectation>>,
-    room: AnswerBudget,
+    budget: AnswerBudget,
     /// The connection's charge for answers that had to be taken without room.
     charge: Cell<Option<AnswerPermit>>,
     /// Whether the try may take room of the core that it has not reserved.
-    may_take_core_room: bool,
+    may_take_core_budget: bool,
     used: Cell<usize>,
     /// When the try began, or when its last answer did.
     heard_at: Cell<Instant>,
@@ -30,15 +30,15 @@ impl TryBudget {
     pub(super) fn new(
         reservation: Reservation,
         expectation: Option<Expectation>,
-        room: AnswerBudget,
-        may_take_core_room: bool,
+        budget: AnswerBudget,
+        may_take_core_budget: bool,
     ) -> Self {
         Self {
             reservation: RefCell::new(Some(reservation)),
             expectation: Cell::new(expectation),
-            room,
+            budget,
             charge: Cell::new(None),
-            may_take_core_room,
+            may_take_core_budget,
             used: Cell::new(0),
             heard_at: Cell::new(now()),
             missed: Cell::new(0),
@@ -63,8 +63,8 @@ impl TryBudget {
         self.largest_missed.get()
     }
 
-    pub(super) fn has_core_room(&self) -> bool {
-        self.reservation.borrow().as_ref().is_some_and(Reservation::has_core_room)
+    pub(super) fn has_core_budget(&self) -> bool {
+        self.reservation.borrow().as_ref().is_some_and(Reservation::has_core_budget)
     }
 
     pub(super) fn stop_expecting(&self) {
@@ -80,7 +80,7 @@ impl TryBudget {
     pub(super) fn release(&self) {
         if let Some(reservation) = &mut *self.reservation.borrow_mut() {
             reservation.set(0);
-            self.charge.set(Some(self.room.charge(self.held())));
+            self.charge.set(Some(self.budget.charge(self.held())));
         }
     }
 
@@ -97,7 +97,7 @@ impl ScopeBudget for TryBudget {
         self.largest_sent.update(|largest| largest.max(bytes));
         let total = self.used() + bytes;
         let is_taken = self.reservation.borrow_mut().as_mut().is_some_and(|reservation| {
-            (self.may_take_core_room || !Reservation::needs_core_room(total))
+            (self.may_take_core_budget || !Reservation::needs_core_budget(total))
                 && reservation.try_grow(total)
         });
         if is_taken {
@@ -114,7 +114,7 @@ impl ScopeBudget for TryBudget {
         if let Some(reservation) = &mut *self.reservation.borrow_mut()
             && self.used() > reservation.bytes()
         {
-            self.charge.set(reservation.cover(self.held(), &self.room));
+            self.charge.set(reservation.cover(self.held(), &self.budget));
         }
     }
 

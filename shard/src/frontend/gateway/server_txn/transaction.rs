@@ -9,14 +9,14 @@
 //! The queue is bounded by the connection: each step in it is a call in flight.
 
 use super::caller::TxnCaller;
-use super::holding::{self, TxnMemory};
+use super::memory::{self, TxnMemory};
 use super::scans::Scans;
 use super::{
     ReadDeadline, Responder, SessionState, edits_of, for_caller, range_of, shape_of_keys,
     shape_of_scan, unknown_call, without_leases,
 };
 use crate::frontend::forwarding::{self, ForwardPermit};
-use crate::frontend::gateway::origin::commit_lane;
+use crate::frontend::gateway::origin::commit_class;
 use crate::frontend::gateway::read::Shape;
 use crate::frontend::gateway::refusal;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -65,7 +65,7 @@ pub(super) enum FirstTry {
 struct TaskTxn<'a> {
     session: &'a SessionState,
     transaction: Transaction,
-    holding: TxnMemory,
+    memory: TxnMemory,
     scans: Scans,
     deadline: Instant,
     is_pessimistic: bool,
@@ -82,29 +82,30 @@ struct Ended {
 }
 
 /// Starts the task, and returns its queue.
-pub(super) fn spawn_task(setting: TxnSettings, first: FirstTry) -> UnboundedSender<Queued> {
+pub(super) fn spawn_task(settings: TxnSettings, first: FirstTry) -> UnboundedSender<Queued> {
     let (queue, mut steps) = unbounded();
     drop(spawn(async move {
-        let TxnSettings { caller, .. } = &setting;
+        let TxnSettings { caller, .. } = &settings;
         let session = &*caller.session;
-        let _charge = session.room.charge(TASK_BYTES);
+        let _charge = session.budget.charge(TASK_BYTES);
         let mut next = Some((first, None));
         while let Some((first, footprint)) = next {
             caller.ended_as.set(None);
-            let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
+            let _kept =
+                footprint.as_ref().map(|it: &Footprint| session.budget.charge(it.byte_len()));
             let opened = match first {
                 FirstTry::Begin(begun, read) => {
-                    TaskTxn::begin(&setting, begun, read, footprint).await
+                    TaskTxn::begin(&settings, begun, read, footprint).await
                 }
                 FirstTry::Again(begun) => {
                     let footprint = Some(Footprint::default());
-                    boxed(|| TaskTxn::begin(&setting, begun, Vec::new(), footprint)).await
+                    boxed(|| TaskTxn::begin(&settings, begun, Vec::new(), footprint)).await
                 }
-                FirstTry::Open(transaction, holding) => {
-                    Ok(TaskTxn::new(&setting, *transaction, holding))
+                FirstTry::Open(transaction, memory) => {
+                    Ok(TaskTxn::new(&settings, *transaction, memory))
                 }
-                FirstTry::Commit(transaction, holding, permit, responder) => {
-                    let open = TaskTxn::new(&setting, *transaction, holding);
+                FirstTry::Commit(transaction, memory, permit, responder) => {
+                    let open = TaskTxn::new(&settings, *transaction, memory);
                     let ended = boxed(|| open.commit_admitted(permit)).await;
                     responder.send(answer_after(&ended.end, &Step::Commit));
                     Err(ended)
@@ -134,7 +135,7 @@ impl Ended {
         session: &SessionState,
         steps: &mut UnboundedReceiver<Queued>,
     ) -> Option<(Responder, Option<Footprint>)> {
-        let _charge = self.footprint.as_ref().map(|kept| session.room.charge(kept.byte_len()));
+        let _charge = self.footprint.as_ref().map(|kept| session.budget.charge(kept.byte_len()));
         while self.restart.is_none() {
             match steps.next().await? {
                 Ok((Step::Restart, responder)) if self.footprint.is_some() => {
@@ -150,15 +151,15 @@ impl Ended {
 
 impl<'a> TaskTxn<'a> {
     /// Goes on with a try that has its snapshot.
-    fn new(setting: &'a TxnSettings, mut transaction: Transaction, holding: TxnMemory) -> Self {
-        let TxnSettings { caller, options, rights, deadline } = setting;
+    fn new(settings: &'a TxnSettings, mut transaction: Transaction, memory: TxnMemory) -> Self {
+        let TxnSettings { caller, options, rights, deadline } = settings;
         transaction.serve(caller.clone(), None);
         transaction.act_for(rights.clone());
         let is_pessimistic = options.is_pessimistic;
         Self {
             session: &caller.session,
             transaction,
-            holding,
+            memory,
             scans: Scans::default(),
             deadline: *deadline,
             is_pessimistic,
@@ -167,18 +168,18 @@ impl<'a> TaskTxn<'a> {
 
     /// Begins a try. All but the first have a footprint, and wait in line for its keys.
     async fn begin(
-        setting: &'a TxnSettings,
+        settings: &'a TxnSettings,
         mut begun: Responder,
         read_keys: Vec<Key>,
         footprint: Option<Footprint>,
     ) -> Result<Self, Ended> {
-        let &TxnSettings { ref caller, options, ref rights, deadline } = setting;
+        let &TxnSettings { ref caller, options, ref rights, deadline } = settings;
         let (mut transaction, is_first) = (None, footprint.is_none());
         let session = &*caller.session;
-        let holding = TxnMemory::new(caller);
+        let memory = TxnMemory::new(caller);
         let opened = {
             let opening = pin!(async {
-                let has_waited = caller.beginning.wait(session).await?;
+                let has_waited = caller.begin_permit.wait(session).await?;
                 let permit = forwarding::admit(&session.frontend, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
                 let cluster = for_caller(session.cluster(deadline).await?, rights.has_all_keys());
@@ -189,7 +190,7 @@ impl<'a> TaskTxn<'a> {
                 } else {
                     cluster.begin(strict).await?
                 };
-                caller.beginning.end(session, true);
+                caller.begin_permit.end(session, true);
                 let new = transaction.insert(new.with_deadline(deadline));
                 if has_waited || !read_keys.is_empty() {
                     new.wait_in_no_window();
@@ -204,23 +205,23 @@ impl<'a> TaskTxn<'a> {
                 new.set_pessimistic(options.is_pessimistic);
                 new.act_for(rights.clone());
                 new.set_from_replicas(options.from_replica);
-                holding.add(holding::of_keys(&read_keys)).map_err(Error::Txn)?;
+                memory.add(memory::of_keys(&read_keys)).map_err(Error::Txn)?;
                 new.note_read(read_keys);
                 let Some(footprint) = footprint else { return Ok(()) };
                 // Like any wait in line, this one counts only against its own connection.
                 drop(permit);
                 boxed(|| new.follow(footprint)).await?;
-                holding.add(new.kept_bytes()).map_err(Error::Txn)
+                memory.add(new.kept_bytes()).map_err(Error::Txn)
             });
             match now() < deadline {
                 true => session.while_wanted(&mut begun, deadline, opening).await,
                 false => Err(Refusal::TimedOut.into()),
             }
         };
-        caller.beginning.end(session, false);
+        caller.begin_permit.end(session, false);
         begun.send(if is_first { Ok(Reply::Done) } else { opened.clone().map(|()| Reply::Done) });
         match (opened, transaction) {
-            (Ok(()), Some(transaction)) => Ok(Self::new(setting, transaction, holding)),
+            (Ok(()), Some(transaction)) => Ok(Self::new(settings, transaction, memory)),
             (opened, transaction) => {
                 let end = opened.expect_err("a transaction has begun");
                 Err(Ended::new(end, || {
@@ -254,7 +255,7 @@ impl<'a> TaskTxn<'a> {
                 },
                 Step::BeginScan(id, ref start, ref end) => {
                     let range = (&start[..], &end[..]);
-                    let begun = self.scans.begin(&self.transaction, &self.holding, id, range);
+                    let begun = self.scans.begin(&self.transaction, &self.memory, id, range);
                     if let Err(refusal) = begun {
                         return self.answer_last(refusal.into(), &step, responder);
                     }
@@ -262,7 +263,7 @@ impl<'a> TaskTxn<'a> {
                     continue;
                 }
                 Step::EndScan(id) => {
-                    self.scans.end(&self.holding, id);
+                    self.scans.end(&self.memory, id);
                     responder.send(Ok(Reply::Done));
                     continue;
                 }
@@ -310,7 +311,7 @@ impl<'a> TaskTxn<'a> {
         let other = poll_fn(|context| {
             while let Poll::Ready(queued) = steps.poll_next_unpin(context) {
                 match queued {
-                    Some(Ok((step, responder))) if self.is_plain_read(&step) => {
+                    Some(Ok((step, responder))) if self.is_nonlocking_read(&step) => {
                         reads.push(boxed(|| self.read(step, responder)));
                     }
                     Some(other) => return Poll::Ready(other.map_err(Failure::from)),
@@ -325,7 +326,7 @@ impl<'a> TaskTxn<'a> {
         other.unwrap_or(Err(Refusal::TimedOut.into()))
     }
 
-    fn is_plain_read(&self, step: &Step) -> bool {
+    fn is_nonlocking_read(&self, step: &Step) -> bool {
         matches!(step, Step::Scan(_) | Step::ContinueScan(..))
             || (matches!(step, Step::Get(_)) && !self.is_pessimistic)
     }
@@ -345,14 +346,14 @@ impl<'a> TaskTxn<'a> {
             step => (step, None),
         };
         let bytes = match &step {
-            Step::Get(keys) if !self.is_pessimistic => holding::of_keys(keys),
+            Step::Get(keys) if !self.is_pessimistic => memory::of_keys(keys),
             // The transaction keeps a lock and a check for each key.
-            Step::Get(keys) | Step::Lock(keys) => 3 * holding::of_keys(keys),
-            Step::Scan(scan) => holding::of_range(scan),
+            Step::Get(keys) | Step::Lock(keys) => 3 * memory::of_keys(keys),
+            Step::Scan(scan) => memory::of_range(scan),
             _ => unreachable!("the step is a read"),
         };
-        self.scans.count(&self.transaction, &self.holding, bytes);
-        if let Err(refusal) = self.holding.add(bytes) {
+        self.scans.count(&self.transaction, &self.memory, bytes);
+        if let Err(refusal) = self.memory.add(bytes) {
             responder.send(Err(refusal.clone().into()));
             return Some(refusal.into());
         }
@@ -361,7 +362,7 @@ impl<'a> TaskTxn<'a> {
             let mut locking = boxed(|| async {
                 let before = self.transaction.kept_bytes();
                 self.transaction.wait_for_locks(keys).await?;
-                self.holding.add(self.transaction.kept_bytes() - before).map_err(Error::Txn)
+                self.memory.add(self.transaction.kept_bytes() - before).map_err(Error::Txn)
             });
             let locking = pin!(self.session.lock_scope(bytes).run(locking.as_mut()));
             let locked = self.session.while_wanted(&mut responder, self.deadline, locking).await;
@@ -396,7 +397,7 @@ impl<'a> TaskTxn<'a> {
         let begun = scan_id.map(|id| self.scans.get(id)).transpose()?;
         let page = self.transaction.scan_flat(&range_of(scan), begun.as_ref()).await?;
         // The transaction remembers where the page has ended.
-        self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
+        self.memory.count(page.resume.as_ref().map_or(0, Vec::len));
         Ok(self.reply(|read_ts| Reply::FlatPage(Box::new(page), read_ts)))
     }
 
@@ -407,11 +408,11 @@ impl<'a> TaskTxn<'a> {
     /// Answers a request for the free keys of a range, and returns its error.
     async fn lock_free(&self, scan: &ScanKeys, mut responder: Responder) -> Option<Failure> {
         let mut locking = boxed(|| async {
-            let _permit = forwarding::admit(&self.session.frontend, holding::of_range(scan))?;
+            let _permit = forwarding::admit(&self.session.frontend, memory::of_range(scan))?;
             let before = self.transaction.kept_bytes();
             let keys = self.transaction.lock_free_keys(&range_of(scan)).await?;
-            let kept = 3 * holding::of_keys(&keys) + self.transaction.kept_bytes() - before;
-            self.holding.add(kept).map_err(Error::Txn)?;
+            let kept = 3 * memory::of_keys(&keys) + self.transaction.kept_bytes() - before;
+            self.memory.add(kept).map_err(Error::Txn)?;
             Ok(keys)
         });
         let locking = pin!(self.session.lock_scope(0).run(locking.as_mut()));
@@ -447,24 +448,24 @@ impl<'a> TaskTxn<'a> {
 
     /// Takes changes one by one, so that it does not matter how they are packed into calls.
     async fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
-        let bytes: usize = edits.iter().map(holding::of_edit).sum();
-        self.scans.count(&self.transaction, &self.holding, bytes);
-        if self.holding.needs_turn(bytes) {
+        let bytes: usize = edits.iter().map(memory::of_edit).sum();
+        self.scans.count(&self.transaction, &self.memory, bytes);
+        if self.memory.must_wait(bytes) {
             boxed(|| {
-                self.holding.wait_for_turn(bytes, self.transaction.has_locks(), self.deadline)
+                self.memory.wait_for_memory(bytes, self.transaction.has_locks(), self.deadline)
             })
             .await?;
         }
         edits.into_iter().try_for_each(|edit| {
-            self.holding.add_edit(&self.transaction, &edit)?;
-            self.transaction.edit_leased(edit, user).map_err(refusal::of_hosted)
+            self.memory.add_edit(&self.transaction, &edit)?;
+            self.transaction.edit_leased(edit, user).map_err(refusal::of_server_txn)
         })?;
-        self.scans.count(&self.transaction, &self.holding, 0);
+        self.scans.count(&self.transaction, &self.memory, 0);
         Ok(())
     }
 
     async fn commit(self) -> Ended {
-        match self.holding.admit_commit(self.transaction.has_locks(), self.deadline).await {
+        match self.memory.admit_commit(self.transaction.has_locks(), self.deadline).await {
             Ok(permit) => self.commit_admitted(permit).await,
             Err(refusal) => self.end(refusal.into()),
         }
@@ -474,15 +475,15 @@ impl<'a> TaskTxn<'a> {
         if now() >= self.deadline && !self.transaction.is_committing() {
             return self.end(Refusal::TimedOut.into());
         }
-        let caller: &TxnCaller = &self.holding.caller;
+        let caller: &TxnCaller = &self.memory.caller;
         self.transaction.follow_commit(caller.observed_ts.get());
-        self.session.holdings.line.note_commit(caller.age);
-        let scope = Scope::new(commit_lane(Some(&self.session.room), self.holding.bytes()));
+        self.session.memory.queue.note_commit(caller.age);
+        let scope = Scope::new(commit_class(Some(&self.session.budget), self.memory.bytes()));
         match scope.run(pin!(self.transaction.commit_or_footprint())).await {
             Ok(commit_ts) => {
                 Ended::new(TxnRefusal::Committed(commit_ts).into(), Footprint::default)
             }
-            Err((error, footprint)) => Ended::new(refusal::of_hosted(error), || footprint),
+            Err((error, footprint)) => Ended::new(refusal::of_server_txn(error), || footprint),
         }
     }
 }

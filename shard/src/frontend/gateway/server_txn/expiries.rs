@@ -1,6 +1,6 @@
 //! Ends the plain transactions of a connection whose callers are silent beyond their deadlines.
 
-use super::plain::TxnRunner;
+use super::taskless::TxnRunner;
 use pinion_runtime::{Instant, now, sleep, spawn};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,27 +13,27 @@ const TICK: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(super) struct Expiries {
     /// The oldest first.
-    routes: RefCell<VecDeque<Weak<TxnRunner>>>,
+    runners: RefCell<VecDeque<Weak<TxnRunner>>>,
     ticks: Cell<bool>,
 }
 
 impl Expiries {
-    pub(super) fn add(self: &Rc<Self>, route: &Rc<TxnRunner>) {
-        let mut routes = self.routes.borrow_mut();
-        while routes.pop_front_if(|oldest| oldest.strong_count() == 0).is_some() {}
-        routes.push_back(Rc::downgrade(route));
+    pub(super) fn add(self: &Rc<Self>, runner: &Rc<TxnRunner>) {
+        let mut runners = self.runners.borrow_mut();
+        while runners.pop_front_if(|oldest| oldest.strong_count() == 0).is_some() {}
+        runners.push_back(Rc::downgrade(runner));
         if !self.ticks.replace(true) {
             spawn(self.clone().tick());
         }
     }
 
     async fn tick(self: Rc<Self>) {
-        while !self.routes.borrow().is_empty() {
+        while !self.runners.borrow().is_empty() {
             sleep(TICK).await;
             let time: Instant = now();
             let stays =
-                |route: &Weak<TxnRunner>| route.upgrade().is_some_and(|it| it.end_if_late(time));
-            self.routes.borrow_mut().retain(stays);
+                |runner: &Weak<TxnRunner>| runner.upgrade().is_some_and(|it| it.end_if_late(time));
+            self.runners.borrow_mut().retain(stays);
         }
         self.ticks.set(false);
     }

@@ -40,7 +40,7 @@ impl BeginPermit {
     ) {
         let Some(timeout) = timeout else { return };
         self.time.set(Some((timeout, deadline)));
-        self.started.set(session.gateway.beginnings.try_start());
+        self.started.set(session.gateway.begin_window.try_start());
         if self.started.get().is_none() {
             self.queued_calls.set(Some(0));
             self.note_call(session);
@@ -57,7 +57,7 @@ impl BeginPermit {
     pub(super) fn note_call(&self, session: &SessionState) {
         if let Some(count) = self.queued_calls.get().filter(|count| *count < QUEUED_CALLS_MAX) {
             self.queued_calls.set(Some(count + 1));
-            session.room.presence().queued_calls().update(|all| all + 1);
+            session.budget.presence().queued_calls().update(|all| all + 1);
         }
     }
 
@@ -72,7 +72,7 @@ impl BeginPermit {
     #[inline]
     fn count_calls(&self, session: &SessionState) {
         if let Some(count) = self.queued_calls.take() {
-            session.room.presence().queued_calls().update(|all| all - count);
+            session.budget.presence().queued_calls().update(|all| all - count);
         }
     }
 
@@ -84,8 +84,8 @@ impl BeginPermit {
         }
         let work = Work { deadline, trips: TRIPS };
         let gateway = &session.gateway;
-        let connection = session.room.presence().caller().id().number;
-        self.started.set(gateway.beginnings.clone().wait(connection, work, &gateway.timer).await);
+        let connection = session.budget.presence().caller().id().number;
+        self.started.set(gateway.begin_window.clone().wait(connection, work, &gateway.timer).await);
         self.count_calls(session);
         // Another try within the same time would meet the same line.
         self.started.get().map(|_| true).ok_or(Refusal::ServerBusy { retry_after: timeout })
@@ -96,9 +96,9 @@ impl BeginPermit {
         self.count_calls(session);
         let Some((timeout, _)) = self.time.take() else { return };
         let Some(started) = self.started.take() else { return };
-        let window = &session.gateway.beginnings;
+        let window = &session.gateway.begin_window;
         if has_timestamp {
-            let presence = session.room.presence();
+            let presence = session.budget.presence();
             let backlog = if self.is_complete.get() { Duration::ZERO } else { presence.backlog() };
             let target = target(timeout, TRIPS);
             // One connection that has stalled by itself must not close the window for all.

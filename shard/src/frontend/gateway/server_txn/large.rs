@@ -3,7 +3,7 @@
 //! A write without room waits, but only while another large transaction makes progress: that one
 //! may be waiting for this one, in a caller that nests them.
 
-use super::holding::{BUSY, TxnMemory};
+use super::memory::{BUSY, TxnMemory};
 use crate::frontend::forwarding::{self, ForwardPermit};
 use futures_channel::oneshot;
 use pinion_client::{Refusal, TxnRefusal};
@@ -48,21 +48,21 @@ enum QueueDecision {
 impl MemoryQueue {
     /// Notes that a large transaction has got memory.
     pub(super) fn note_progress(&self, age: u64) {
-        let mut places = self.0.borrow_mut();
-        let place: &mut LargeTxn = places.entry(age).or_insert_with(LargeTxn::new);
-        place.moved = Some(now());
-        place.has_bytes = true;
+        let mut txns = self.0.borrow_mut();
+        let txn: &mut LargeTxn = txns.entry(age).or_insert_with(LargeTxn::new);
+        txn.moved = Some(now());
+        txn.has_bytes = true;
     }
 
     /// Notes that a transaction ends without its caller's help.
     pub(super) fn note_commit(&self, age: u64) {
-        if let Some(place) = self.0.borrow_mut().get_mut(&age) {
-            place.moved = None;
+        if let Some(txn) = self.0.borrow_mut().get_mut(&age) {
+            txn.moved = None;
         }
     }
 
     pub(super) fn has_waiters(&self) -> bool {
-        self.0.borrow().values().any(|place| place.is_waiting)
+        self.0.borrow().values().any(|txn| txn.is_waiting)
     }
 
     pub(super) fn leave(&self, age: u64) {
@@ -72,37 +72,37 @@ impl MemoryQueue {
     }
 
     fn wake_first(&self) {
-        if let Some(first) = self.0.borrow_mut().values_mut().find(|place| place.is_waiting) {
+        if let Some(first) = self.0.borrow_mut().values_mut().find(|txn| txn.is_waiting) {
             first.wake = None;
         }
     }
 
     /// `is_full` says that the connection reads no further calls.
-    fn look(&self, age: u64, has_room: bool, is_full: bool) -> QueueDecision {
-        let mut places = self.0.borrow_mut();
-        let own: &mut LargeTxn = places.entry(age).or_insert_with(LargeTxn::new);
+    fn look(&self, age: u64, has_budget: bool, is_full: bool) -> QueueDecision {
+        let mut txns = self.0.borrow_mut();
+        let own: &mut LargeTxn = txns.entry(age).or_insert_with(LargeTxn::new);
         if own.is_refused {
             return QueueDecision::Refused;
         }
         own.is_waiting = true;
-        let is_first: bool = !places.range(..age).any(|(_, place)| place.is_waiting);
-        if is_first && has_room {
+        let is_first: bool = !txns.range(..age).any(|(_, txn)| txn.is_waiting);
+        if is_first && has_budget {
             // If all grew in step, the oldest would soon need the memory of the others again.
             let is_writing = |it: &LargeTxn| it.moved.is_some() && it.makes_progress();
-            let is_behind: bool = places.range(..age).any(|(_, place)| is_writing(place));
-            let own: &mut LargeTxn = places.entry(age).or_insert_with(LargeTxn::new);
+            let is_behind: bool = txns.range(..age).any(|(_, txn)| is_writing(txn));
+            let own: &mut LargeTxn = txns.entry(age).or_insert_with(LargeTxn::new);
             if !is_behind || own.yields_since.get_or_insert_with(now).elapsed() >= PATIENCE {
                 return QueueDecision::Go;
             }
         } else if is_first {
-            let is_behind: bool = places.range(..age).any(|(_, place)| place.makes_progress());
-            let is_room_coming: bool = places.values().any(|place| place.moved.is_none());
+            let is_behind: bool = txns.range(..age).any(|(_, txn)| txn.makes_progress());
+            let is_memory_coming: bool = txns.values().any(|txn| txn.moved.is_none());
             // The writes of waiters keep the connection from reading those that could end.
             let is_in_way =
-                |it: &LargeTxn| !is_room_coming && (is_full || (it.has_bytes && !is_behind));
-            let has_progress: bool = places.values().any(LargeTxn::makes_progress);
-            let mut younger = places.range_mut(age + 1..).rev().map(|(_, place)| place);
-            match younger.find(|place| place.is_waiting && is_in_way(place)) {
+                |it: &LargeTxn| !is_memory_coming && (is_full || (it.has_bytes && !is_behind));
+            let has_progress: bool = txns.values().any(LargeTxn::makes_progress);
+            let mut younger = txns.range_mut(age + 1..).rev().map(|(_, txn)| txn);
+            match younger.find(|txn| txn.is_waiting && is_in_way(txn)) {
                 Some(youngest) => youngest.refuse(),
                 None if has_progress => {}
                 // Its write decides: that may replace what it holds.
@@ -110,14 +110,14 @@ impl MemoryQueue {
             }
         }
         let (wake, woken) = oneshot::channel();
-        places.entry(age).or_insert_with(LargeTxn::new).wake = Some(wake);
+        txns.entry(age).or_insert_with(LargeTxn::new).wake = Some(wake);
         QueueDecision::Wait(if is_first { LOOK_EVERY } else { PATIENCE }, woken)
     }
 
     fn stop_waiting(&self, age: u64) {
-        if let Some(place) = self.0.borrow_mut().get_mut(&age) {
-            place.is_waiting = false;
-            place.moved = Some(now());
+        if let Some(txn) = self.0.borrow_mut().get_mut(&age) {
+            txn.is_waiting = false;
+            txn.moved = Some(now());
         }
         self.wake_first();
     }
@@ -149,10 +149,10 @@ impl LargeTxn {
 
 impl TxnMemory {
     /// Whether a write of so many bytes has to [wait for its turn](Self::wait_for_turn).
-    pub(super) fn needs_turn(&self, bytes: usize) -> bool {
+    pub(super) fn must_wait(&self, bytes: usize) -> bool {
         self.bytes() + bytes > SMALL_BYTES_MAX
             && self.all().check_size(self.bytes() + bytes).is_ok()
-            && (!self.has_room(bytes) || self.all().line.has_waiters())
+            && (!self.has_budget(bytes) || self.all().queue.has_waiters())
     }
 
     /// Admits the commit. Without room in the core it waits while another large commit of the
@@ -162,7 +162,7 @@ impl TxnMemory {
         has_locks: bool,
         deadline: Instant,
     ) -> Result<ForwardPermit, Refusal> {
-        let has_commit = || self.all().line.0.borrow().values().any(|place| place.moved.is_none());
+        let has_commit = || self.all().queue.0.borrow().values().any(|txn| txn.moved.is_none());
         loop {
             match forwarding::admit_step(&self.caller.session.frontend, self.bytes(), has_locks) {
                 Err(_) if !has_locks && now() < deadline && has_commit() => sleep(LOOK_EVERY).await,
@@ -173,13 +173,13 @@ impl TxnMemory {
 
     /// Waits until there is room for so many bytes, or until none is to be expected. The
     /// transaction must end after an error.
-    pub(super) async fn wait_for_turn(
+    pub(super) async fn wait_for_memory(
         &self,
         bytes: usize,
         has_locks: bool,
         deadline: Instant,
     ) -> Result<(), TxnRefusal> {
-        let line: &MemoryQueue = &self.all().line;
+        let queue: &MemoryQueue = &self.all().queue;
         let age: u64 = self.caller.age;
         let end: Instant = if has_locks { deadline.min(now() + HOLDER_WAIT_MAX) } else { deadline };
         loop {
@@ -189,17 +189,17 @@ impl TxnMemory {
             if self.caller.has_given_up.get() {
                 return Err(TxnRefusal::RolledBack);
             }
-            match line.look(
+            match queue.look(
                 age,
-                self.has_room(bytes),
-                self.caller.session.room.presence().is_full(),
+                self.has_budget(bytes),
+                self.caller.session.budget.presence().is_full(),
             ) {
                 QueueDecision::Refused => return Err(BUSY.into()),
                 QueueDecision::Wait(time, woken) if now() < end => {
                     timeout(time.min(end.since(now())), woken).await;
                 }
                 QueueDecision::Go | QueueDecision::Wait(..) => {
-                    line.stop_waiting(age);
+                    queue.stop_waiting(age);
                     return Ok(());
                 }
             }

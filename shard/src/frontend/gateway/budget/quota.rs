@@ -74,8 +74,8 @@ impl Share {
     /// Whether the share may have `bytes` now. An empty one does not pass callers that wait.
     pub(super) fn may_grow_to(&self, bytes: usize) -> bool {
         let quota = &self.quota;
-        let has_turn = self.bytes > 0 || quota.waiting.borrow().is_empty();
-        has_turn && quota.fits(quota.taken() - self.bytes, bytes)
+        let is_next = self.bytes > 0 || quota.waiting.borrow().is_empty();
+        is_next && quota.fits(quota.taken() - self.bytes, bytes)
     }
 
     /// Changes the share, whether or not the quota has room.
@@ -89,19 +89,19 @@ impl Share {
     /// Waits until an empty share may have `bytes`, and takes them.
     pub(super) async fn wait_for(&mut self, bytes: usize) {
         let quota = self.quota.clone();
-        let place =
+        let ticket =
             QuotaTicket { quota: &quota, number: quota.arrivals.replace(quota.arrivals.get() + 1) };
-        let turn = poll_fn(|context| {
+        let granted = poll_fn(|context| {
             let mut waiting = quota.waiting.borrow_mut();
             let is_first =
-                waiting.first_key_value().is_none_or(|(first, _)| *first == place.number);
+                waiting.first_key_value().is_none_or(|(first, _)| *first == ticket.number);
             if is_first && quota.fits(quota.taken(), bytes) {
                 return Poll::Ready(());
             }
-            waiting.insert(place.number, context.waker().clone());
+            waiting.insert(ticket.number, context.waker().clone());
             Poll::Pending
         });
-        turn.await;
+        granted.await;
         self.set(bytes);
     }
 }

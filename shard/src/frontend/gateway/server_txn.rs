@@ -15,19 +15,19 @@
 //! No work runs in a call's future. A connection does not poll its calls while its peer takes no
 //! answers, and a commit must neither pause with its locks nor end with its connection.
 
-mod beginning;
+mod admission;
 mod caller;
 mod expiries;
 mod gets;
 mod handle;
-mod holding;
 mod large;
-mod plain;
+mod memory;
 mod reservations;
 mod reserved;
 mod responder;
 mod scans;
 mod snapshots;
+mod taskless;
 mod timing;
 mod transaction;
 
@@ -38,14 +38,14 @@ use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
-use crate::frontend::gateway::origin::{commit_lane, read_lane};
+use crate::frontend::gateway::origin::{commit_class, read_class};
 use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
 use crate::frontend::gateway::{Gateway, refusal};
 use caller::TxnCaller;
 use expiries::Expiries;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
-use holding::SessionMemory;
+use memory::SessionMemory;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source};
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
@@ -81,8 +81,8 @@ pub(crate) struct TxnSession(Rc<SessionState>);
 struct SessionState {
     gateway: Gateway,
     frontend: Frontend,
-    room: AnswerBudget,
-    holdings: SessionMemory,
+    budget: AnswerBudget,
+    memory: SessionMemory,
     reserved: Reserved,
     /// How many tries of its transactions have ended.
     ends: Cell<u64>,
@@ -100,13 +100,13 @@ struct ReadDeadline {
 }
 
 impl TxnSession {
-    pub(crate) fn new(gateway: Gateway, frontend: Frontend, room: AnswerBudget) -> Self {
-        let holdings = SessionMemory::new(gateway.message_bytes_max);
+    pub(crate) fn new(gateway: Gateway, frontend: Frontend, budget: AnswerBudget) -> Self {
+        let memory = SessionMemory::new(gateway.message_bytes_max);
         Self(Rc::new(SessionState {
             gateway,
             frontend,
-            room,
-            holdings,
+            budget,
+            memory,
             reserved: Reserved::default(),
             ends: Cell::new(0),
             callers: Cell::new(0),
@@ -182,7 +182,7 @@ impl TxnSession {
                 session.read(responder, Shape::of_scan(&[], 0, QUESTION_BYTES), limit, ask).await;
             })),
             Single::LockQueue(call) => {
-                drop(spawn(session.stand_in_line(*call, responder, deadline)));
+                drop(spawn(session.wait_in_queue(*call, responder, deadline)));
             }
             // These have small answers, and must not wait for the room of slow reads.
             _ => drop(spawn(async move {
@@ -190,10 +190,10 @@ impl TxnSession {
                     call,
                     Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. })
                 );
-                let lane = if is_keep_alive {
+                let traffic_class = if is_keep_alive {
                     TrafficClass::Light
                 } else {
-                    commit_lane(Some(&session.room), 0)
+                    commit_class(Some(&session.budget), 0)
                 };
                 let mut ask = Box::pin(async {
                     // Like the step of a lock's owner, a keep-alive must get past waiters that
@@ -202,10 +202,10 @@ impl TxnSession {
                         forwarding::admit_step(&session.frontend, QUESTION_BYTES, is_keep_alive)?;
                     session.ask(call, deadline).await
                 });
-                let ask = Scope::new(lane).run(ask.as_mut());
+                let ask = Scope::new(traffic_class).run(ask.as_mut());
                 let answer = session.gateway.timer.until(deadline, ask).await;
                 responder.send(
-                    answer.unwrap_or(Err(Refusal::TimedOut.into())).map_err(refusal::of_hosted),
+                    answer.unwrap_or(Err(Refusal::TimedOut.into())).map_err(refusal::of_server_txn),
                 );
             })),
         }
@@ -215,7 +215,7 @@ impl TxnSession {
 
 impl SessionState {
     async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
-        self.gateway.of(&self.room).client.get(&self.frontend, Some(deadline)).await
+        self.gateway.of(&self.budget).client.get(&self.frontend, Some(deadline)).await
     }
 
     async fn snapshot(
@@ -250,14 +250,14 @@ impl SessionState {
         deadline: Instant,
     ) {
         let write = async move {
-            let bytes = edits.iter().map(holding::of_edit).sum();
-            self.holdings.check_size(bytes)?;
-            let client = &self.gateway.of(&self.room).client;
+            let bytes = edits.iter().map(memory::of_edit).sum();
+            self.memory.check_size(bytes)?;
+            let client = &self.gateway.of(&self.budget).client;
             let leader = first_key(&edits).and_then(|key| client.known_leader(key));
             let _permit = ForwardPermit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
             forwarding::count(&self.frontend);
             let cluster = self.cluster(deadline).await?;
-            let scope = Scope::new(commit_lane(Some(&self.room), bytes));
+            let scope = Scope::new(commit_class(Some(&self.budget), bytes));
             let caller = TxnCaller::new(self, false);
             let writing = pin!(cluster.edit_for(
                 (Some(caller), &user),
@@ -266,7 +266,10 @@ impl SessionState {
                 TIMEOUT
             ));
             let written = scope.run(writing).await;
-            written.map(Reply::Committed).map_err(refusal::of_hosted).map_err(refusal::of_commit)
+            written
+                .map(Reply::Committed)
+                .map_err(refusal::of_server_txn)
+                .map_err(refusal::of_commit)
         };
         drop(spawn(write.map(|answer| responder.send(answer))));
     }
@@ -289,7 +292,7 @@ impl SessionState {
     }
 
     /// Asks for the waiters of a lock. A call that waits holds nothing that other calls need.
-    async fn stand_in_line(
+    async fn wait_in_queue(
         self: Rc<Self>,
         mut call: QueueCall,
         mut responder: Responder,
@@ -344,7 +347,7 @@ impl SessionState {
         let caller = TxnCaller::new(self, false);
         let page =
             cluster.delete_txn_page_for(Some(caller), start, end, deadline.since(now())).await;
-        let (deleted, resume) = page.map_err(refusal::of_hosted).map_err(refusal::of_commit)?;
+        let (deleted, resume) = page.map_err(refusal::of_server_txn).map_err(refusal::of_commit)?;
         Ok(Reply::Deleted(deleted, resume))
     }
 
@@ -356,10 +359,10 @@ impl SessionState {
         ReadDeadline { deadline, extension }: ReadDeadline,
         make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
     ) -> Option<Failure> {
-        let Self { gateway, frontend, room, .. } = self;
-        let gateway = gateway.of(room);
+        let Self { gateway, frontend, budget, .. } = self;
+        let gateway = gateway.of(budget);
         let read =
-            ForwardedRead { gateway, frontend, room, shape, deadline, extension, wanted: None };
+            ForwardedRead { gateway, frontend, budget, shape, deadline, extension, wanted: None };
         let make_try = async |ReadAttempt { deadline, .. }| {
             let reply = gateway.timer.until(deadline, make_try(deadline)).await;
             reply.ok_or(Refusal::TimedOut)?
@@ -367,7 +370,7 @@ impl SessionState {
         let reading = pin!(read.run(make_try, Reply::size_bytes));
         match self.while_wanted(&mut responder, deadline + extension, reading).await {
             Ok((reply, kept)) => {
-                responder.send_with(reply, Some(kept), room);
+                responder.send_with(reply, Some(kept), budget);
                 None
             }
             Err(failure) => {
@@ -379,7 +382,7 @@ impl SessionState {
 
     /// The scope of a step that takes locks, and may bring small values.
     fn lock_scope(&self, request_bytes: usize) -> Scope {
-        Scope::new(read_lane(&self.room, request_bytes))
+        Scope::new(read_class(&self.budget, request_bytes))
     }
 
     /// Runs work that changes nothing, until the deadline or the end of the connection.
@@ -390,7 +393,7 @@ impl SessionState {
         work: impl Future<Output = Result<T, Error>> + Unpin,
     ) -> Result<T, Failure> {
         match self.gateway.timer.until(deadline, select(work, responder.cancellation())).await {
-            Some(Either::Left((outcome, _))) => outcome.map_err(refusal::of_hosted),
+            Some(Either::Left((outcome, _))) => outcome.map_err(refusal::of_server_txn),
             Some(Either::Right(_)) => Err(TxnRefusal::RolledBack.into()),
             None => Err(Refusal::TimedOut.into()),
         }
@@ -403,11 +406,11 @@ pub(crate) fn for_caller(cluster: Cluster, has_all_keys: bool) -> Cluster {
 }
 
 fn shape_of_keys(keys: &[Key]) -> Shape<'_> {
-    Shape::of_keys(keys.first().map_or(&[], Key::stored), keys.len(), holding::of_keys(keys))
+    Shape::of_keys(keys.first().map_or(&[], Key::stored), keys.len(), memory::of_keys(keys))
 }
 
 fn shape_of_scan<'a>(start: &'a Key, scan: &ScanKeys) -> Shape<'a> {
-    Shape::of_scan(start.stored(), scan.bytes_max, holding::of_range(scan))
+    Shape::of_scan(start.stored(), scan.bytes_max, memory::of_range(scan))
 }
 
 /// The stored key of the first edit.

@@ -65,8 +65,8 @@ fn hash(core: &Core, facts: [u64; 3]) -> u64 {
 /// The word of a reservation, and the round that the word has while the reservation is valid.
 fn word_of(number: u64) -> (&'static AtomicU64, u64) {
     let word: u64 = number / WORD_BITS;
-    let place: usize = usize::try_from(word % WORDS as u64).expect("the ring is small");
-    (&RING[place], (word / WORDS as u64) & u64::from(u32::MAX))
+    let index: usize = usize::try_from(word % WORDS as u64).expect("the ring is small");
+    (&RING[index], (word / WORDS as u64) & u64::from(u32::MAX))
 }
 
 fn take(number: u64) -> bool {

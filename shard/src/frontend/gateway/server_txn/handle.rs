@@ -1,7 +1,7 @@
 //! The connection's end of a hosted transaction, and the calls that are a part of one.
 
 use super::caller::TxnCaller;
-use super::plain::TxnRunner;
+use super::taskless::TxnRunner;
 use super::transaction::TxnSettings;
 use super::{Responder, SessionState, time_for};
 use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, ReservedCommit, Step};
@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 pub(super) struct Handle {
-    route: Rc<TxnRunner>,
+    runner: Rc<TxnRunner>,
     /// Whether the step that ends the transaction is queued.
     is_ending: Cell<bool>,
     /// Whether that step is a commit.
@@ -38,9 +38,9 @@ impl SessionState {
         let deadline: Instant = now() + time_for(options.timeout);
         // With a reservation it has had its turn.
         let timeout = options.timeout.filter(|_| options.reservation.is_none());
-        caller.beginning.arrive(&caller.session, timeout, deadline);
+        caller.begin_permit.arrive(&caller.session, timeout, deadline);
         let handle = Handle {
-            route: TxnRunner::begin(
+            runner: TxnRunner::begin(
                 TxnSettings { caller, options, rights, deadline },
                 responder,
                 read_keys,
@@ -54,11 +54,15 @@ impl SessionState {
     }
 
     /// Reads as a new transaction does, and reserves the timestamp of that.
-    pub(super) fn first_get(self: Rc<Self>, terms: (Begin, Rc<Rights>), keys: Vec<Key>) -> Promise {
+    pub(super) fn first_get(
+        self: Rc<Self>,
+        options: (Begin, Rc<Rights>),
+        keys: Vec<Key>,
+    ) -> Promise {
         let asked: Instant = now();
-        let (handle, begun) = self.clone().begin(terms, Vec::new());
+        let (handle, begun) = self.clone().begin(options, Vec::new());
         // The connection counts the one call.
-        handle.caller().beginning.note_last_call(&self);
+        handle.caller().begin_permit.note_last_call(&self);
         let reading: Promise = handle.call(Step::Get(keys));
         Box::pin(async move {
             let answer: Answer = reading.await;
@@ -94,10 +98,10 @@ impl server_txn::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
         let caller: &TxnCaller = self.caller();
         self.progress.note(&step);
-        caller.beginning.note_call(&caller.session);
+        caller.begin_permit.note_call(&caller.session);
         match step {
             Step::Commit | Step::CommitSerializable => {
-                caller.beginning.note_last_call(&caller.session);
+                caller.begin_permit.note_last_call(&caller.session);
                 self.commits.set(self.commits.get() | !self.is_ending.replace(true));
             }
             Step::Rollback => self.give_up(),
@@ -111,14 +115,14 @@ impl server_txn::Transaction for Handle {
             _ => {}
         }
         let (responder, promise) = Responder::new(caller.session.time_step(&step, &self.changed));
-        self.route.push(Ok((step, responder)));
+        self.runner.push(Ok((step, responder)));
         promise
     }
 
     fn fail(&self, refusal: Refusal) {
         self.progress.end();
         if !self.is_ending.replace(true) {
-            self.route.push(Err(refusal));
+            self.runner.push(Err(refusal));
         }
     }
 
@@ -137,14 +141,14 @@ impl server_txn::Transaction for Handle {
 
 impl Handle {
     fn caller(&self) -> &TxnCaller {
-        &self.route.setting.caller
+        &self.runner.settings.caller
     }
 
     /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
     /// queued behind it.
     fn give_up(&self) {
         let caller: &TxnCaller = self.caller();
-        caller.beginning.note_last_call(&caller.session);
+        caller.begin_permit.note_last_call(&caller.session);
         self.is_ending.set(true);
         caller.has_given_up.set(!self.commits.get());
     }

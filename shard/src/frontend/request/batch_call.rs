@@ -8,9 +8,9 @@
 //! 4. The call waits for its writes, for the other cores and for the disk, with
 //!    [patience](super::pending).
 
-mod list;
+mod sub_batch;
 
-use self::list::{RawSubBatch, may_wait_as_part};
+use self::sub_batch::{RawSubBatch, may_wait_as_part};
 use super::batch::{BatchSource, Part, is_get, operations_of, part_at};
 use super::collected::Collected;
 use super::from_disk::{DiskGets, MissedGets};
@@ -62,33 +62,33 @@ impl Bounds {
 pub(crate) async fn run(
     frontend: &Frontend,
     call: &OperationBatch,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
     begun: Instant,
     bounds: Bounds,
 ) -> Result<OperationBatchAnswer, Refusal> {
-    let value_bytes_max = room.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
+    let value_bytes_max = budget.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
     let collected =
         Rc::new(Collected::new(call.operations.len(), bounds.values_bytes_max, value_bytes_max));
     let mut running = RawBatchCall {
         frontend,
         call,
-        room,
+        budget,
         begun,
         collected,
-        endings: None,
+        outcomes: None,
         started: Vec::new(),
         slowed: Vec::new(),
-        waiting_room: None,
+        waiting_permit: None,
         may_wait_for_disk: bounds.may_wait_for_disk,
         from_disk: None,
         counts: Counts::default(),
     };
     let (outcome, waits) = frontend.core.metrics().watch(begun, pin!(running.execute())).await;
     let answer = running.collected.take();
-    running.count(&answer, outcome.as_ref().err(), waits.by(room.presence().caller().id()));
+    running.count(&answer, outcome.as_ref().err(), waits.by(budget.presence().caller().id()));
     outcome?;
     if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
-        room.check_answer(answer.results.size_bytes())?;
+        budget.check_answer(answer.results.size_bytes())?;
     }
     Ok(answer)
 }
@@ -96,16 +96,16 @@ pub(crate) async fn run(
 struct RawBatchCall<'a> {
     frontend: &'a Frontend,
     call: &'a OperationBatch,
-    room: &'a AnswerBudget,
+    budget: &'a AnswerBudget,
     begun: Instant,
     collected: Rc<Collected>,
     /// One for each of `started`. `None` until the first.
-    endings: Option<Endings>,
+    outcomes: Option<Endings>,
     started: Vec<StartedPart>,
     /// The regions whose writes would hold up the others for too long.
     slowed: Vec<RegionId>,
     /// The room of the values while the call waits.
-    waiting_room: Option<AnswerPermit>,
+    waiting_permit: Option<AnswerPermit>,
     may_wait_for_disk: bool,
     from_disk: Option<Rc<DiskGets>>,
     counts: Counts,
@@ -152,9 +152,9 @@ impl RawBatchCall<'_> {
             reads.confirm(frontend, call.patience).await;
         }
         self.read(reads);
-        if let Some(endings) = self.endings.take() {
-            self.wait_for(&endings).await;
-            self.take_outcomes(&endings, admitted);
+        if let Some(outcomes) = self.outcomes.take() {
+            self.wait_for(&outcomes).await;
+            self.take_outcomes(&outcomes, admitted);
         }
         self.skip_incomplete_parts();
         Ok(())
@@ -174,24 +174,24 @@ impl RawBatchCall<'_> {
 
     /// Lowers the bound on the values to what may stay in memory while the call waits.
     fn limit_waiting_values(&mut self) {
-        if self.waiting_room.is_some() {
+        if self.waiting_permit.is_some() {
             return;
         }
-        let spare = self.room.try_take_spare(INITIAL_BUDGET_BYTES);
+        let spare = self.budget.try_take_spare(INITIAL_BUDGET_BYTES);
         let bytes = if spare.is_some() { INITIAL_BUDGET_BYTES } else { SMALL_ANSWER_BYTES_MAX };
         self.collected.bytes_max.update(|bytes_max| bytes_max.min(bytes));
-        self.waiting_room = Some(spare.unwrap_or_else(|| self.room.charge(0)));
+        self.waiting_permit = Some(spare.unwrap_or_else(|| self.budget.charge(0)));
     }
 
     /// Looks up the local gets, and proposes the parts that have waited for them.
     fn read(&mut self, reads: LocalReads) {
         let has_gets = !reads.ready.is_empty() || !reads.held.is_empty();
-        if has_gets && (self.endings.is_some() || !reads.mixed.is_empty()) {
+        if has_gets && (self.outcomes.is_some() || !reads.mixed.is_empty()) {
             self.limit_waiting_values();
         }
         let mut missed = MissedGets::new();
         for gets in [&reads.ready, &reads.held] {
-            gets.run_for_list(!self.call.is_batch, &mut missed, |index, value| {
+            gets.run_for_batch(!self.call.is_batch, &mut missed, |index, value| {
                 self.counts.gets += usize::from(self.collected.add(index, value));
             });
         }
@@ -210,7 +210,7 @@ impl RawBatchCall<'_> {
 
     /// Starts the reads of the missed gets, unless the other callers should not wait for them.
     fn read_from_disk(&mut self, missed: MissedGets) {
-        let Self { frontend, call, room, .. } = *self;
+        let Self { frontend, call, budget, .. } = *self;
         let is_part = may_wait_as_part(self.is_forwarded(), missed.len());
         let all = call.operations.len() - if is_part { self.counts.remote } else { 0 };
         let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * all;
@@ -219,15 +219,15 @@ impl RawBatchCall<'_> {
         }
         let (collected, count) = (self.collected.clone(), missed.len());
         self.started.reserve(count);
-        self.endings.get_or_insert_with(|| Endings::with_capacity(count));
-        let ending = || self.start(0..0, None);
-        self.from_disk = DiskGets::start(&frontend.reads, (&collected, room), missed, ending);
+        self.outcomes.get_or_insert_with(|| Endings::with_capacity(count));
+        let result = || self.start(0..0, None);
+        self.from_disk = DiskGets::start(&frontend.reads, (&collected, budget), missed, result);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
     }
 
     /// Only a store that forwards limits the answers to its lists.
     fn is_forwarded(&self) -> bool {
-        self.room.answer_limit().is_some()
+        self.budget.answer_limit().is_some()
     }
 
     fn has_all_values(&self, part: Part) -> bool {
@@ -239,22 +239,22 @@ impl RawBatchCall<'_> {
 
     fn start(&mut self, part: Part, local: Option<RegionId>) -> EndingSender {
         let rest = if self.call.is_batch { 0 } else { self.call.operations.len() - part.start };
-        let endings = self.endings.get_or_insert_with(|| {
+        let outcomes = self.outcomes.get_or_insert_with(|| {
             self.started.reserve_exact(rest);
             Endings::with_capacity(rest)
         });
         self.started.push(StartedPart { part, local });
-        endings.sender()
+        outcomes.sender()
     }
 
     /// Waits for all that has started, or until a finished or skipped part has waited long enough.
-    async fn wait_for(&mut self, endings: &Endings) {
+    async fn wait_for(&mut self, outcomes: &Endings) {
         let local = self.started.iter().filter(|started| started.local.is_some());
         let waiting = self.counts.remote
             + self.counts.cold
             + local.map(|started| started.part.len()).sum::<usize>();
         let count = self.started.len() + usize::from(waiting < self.call.operations.len());
-        let wait = async |open_max| endings.wait(open_max).await;
+        let wait = async |open_max| outcomes.wait(open_max).await;
         let begun = (self.counts.cold > 0 && !self.call.is_write()).then(now);
         let has_ended =
             wait_with_patience(&self.frontend.core, count, self.call.patience, None, wait).await;
@@ -262,22 +262,22 @@ impl RawBatchCall<'_> {
             self.frontend.core.metrics().has_waited(Stage::Read, begun);
         }
         // A store that stops waits for pending parts, and then for their callers to ask.
-        if !has_ended && !self.room.tickets().can_issue(endings.open()) {
-            endings.wait(0).await;
+        if !has_ended && !self.budget.tickets().can_issue(outcomes.open()) {
+            outcomes.wait(0).await;
         }
         self.frontend
             .core
             .metrics()
-            .proposed(Ending { outcome: Outcome::Done, times: endings.times() });
+            .proposed(Ending { outcome: Outcome::Done, times: outcomes.times() });
     }
 
     /// Sets the results of the writes. Those that are still under way get tickets, and stay
     /// admitted until they end.
-    fn take_outcomes(&mut self, endings: &Endings, mut admitted: Admitted) {
+    fn take_outcomes(&mut self, outcomes: &Endings, mut admitted: Admitted) {
         let Self { frontend, call, begun, .. } = *self;
         let writes = || self.started.iter().enumerate().filter(|(_, it)| !it.part.is_empty());
         let admitted = LazyCell::new(|| {
-            let pending = writes().filter(|(number, _)| endings.outcome(*number).is_none());
+            let pending = writes().filter(|(number, _)| outcomes.outcome(*number).is_none());
             let pending = pending.flat_map(|(_, it)| operations_of(call, it.part.clone()));
             let bytes = pending.map(|it| RegionOperations::message_bytes_of(it) + OPERATION_BYTES);
             admitted.shrink_to(bytes.sum());
@@ -287,14 +287,14 @@ impl RawBatchCall<'_> {
         let OperationBatchAnswer { progress, results, .. } =
             &mut *self.collected.answer.borrow_mut();
         for (number, StartedPart { part, local }) in writes() {
-            let Some(outcome) = endings.outcome(number) else {
+            let Some(outcome) = outcomes.outcome(number) else {
                 let admitted = admitted.clone();
-                let ending = endings.forward(number);
+                let result = outcomes.forward(number);
                 let counted_as = local.map(|region| (kind, region));
-                let caller = self.room.presence().caller().id();
-                let write = SlowWrite { ending, begun, caller, deadline: None, counted_as };
+                let caller = self.budget.presence().caller().id();
+                let write = SlowWrite { result, begun, caller, deadline: None, counted_as };
                 let frontend = frontend.clone();
-                let ticket = self.room.tickets().issue(async move {
+                let ticket = self.budget.tickets().issue(async move {
                     let _admitted = admitted;
                     write.finish(&frontend.core).await
                 });
@@ -362,7 +362,7 @@ impl BatchSource for RawBatchCall<'_> {
     const WAITS_FOR_LEADERS: bool = true;
 
     fn origin(&self, _: usize) -> (CallerId, Instant) {
-        (self.room.presence().caller().id(), self.begun)
+        (self.budget.presence().caller().id(), self.begun)
     }
 
     #[inline]
@@ -386,7 +386,7 @@ impl BatchSource for RawBatchCall<'_> {
         Ok(self.start(part, Some(peer.id())))
     }
 
-    fn new_list(&mut self, _: usize, is_write: bool) -> Option<RawSubBatch> {
+    fn new_sub_batch(&mut self, _: usize, is_write: bool) -> Option<RawSubBatch> {
         if !is_write {
             self.limit_waiting_values();
         }
@@ -394,17 +394,17 @@ impl BatchSource for RawBatchCall<'_> {
         Some(RawSubBatch::new(self.call, self.collected.clone(), bytes_each, self.is_forwarded()))
     }
 
-    fn move_to(&mut self, part: Part, list: &mut RawSubBatch, context: Context) {
+    fn move_to(&mut self, part: Part, sub_batch: &mut RawSubBatch, context: Context) {
         self.counts.remote += part.len();
         let operations = part.clone().zip(operations_of(self.call, part.clone()));
         if is_get(self.call.operations.operations().at(part.start)) {
-            if list.is_empty() {
-                list.expect(self.start(part.start..part.start, None));
+            if sub_batch.is_empty() {
+                sub_batch.expect(self.start(part.start..part.start, None));
             }
-            operations.for_each(|(index, get)| list.push_get(index, context, get));
+            operations.for_each(|(index, get)| sub_batch.push_get(index, context, get));
         } else {
-            list.expect(self.start(part, None));
-            operations.for_each(|(_, write)| list.push_write(context, write));
+            sub_batch.expect(self.start(part, None));
+            operations.for_each(|(_, write)| sub_batch.push_write(context, write));
         }
     }
 

@@ -23,7 +23,7 @@ const ENDED_BYTES_MAX: usize = 8 << 10;
 /// without one would keep them admitted.
 #[derive(Default)]
 pub(super) struct WriteGroups {
-    lists: [Option<OpenWriteGroup>; 2],
+    groups: [Option<OpenWriteGroup>; 2],
     /// Whether the core is behind. It cannot fall behind during the run.
     slowed: OnceCell<Option<SlowedWrite>>,
 }
@@ -61,14 +61,14 @@ impl WriteGroups {
             return Err(FallbackReason::Slowed);
         }
         let admitted = frontend.admit(bytes).map_err(|_| FallbackReason::Busy)?;
-        let list = self.lists[usize::from(calls.deadline(index).is_some())]
+        let group = self.groups[usize::from(calls.deadline(index).is_some())]
             .get_or_insert_with(|| OpenWriteGroup::new(frontend, calls, index));
-        calls.keep_with(index, list.writes.clone());
-        let mut writes = list.writes.borrow_mut();
+        calls.keep_with(index, group.writes.clone());
+        let mut writes = group.writes.borrow_mut();
         calls.move_to(index, &mut writes.calls, *calls.context(index));
         writes.open_bytes += bytes;
         writes.open.push(Some((region, admitted)));
-        Ok(EndingSender::new(list.sink.clone(), writes.open.len() - 1))
+        Ok(EndingSender::new(group.sink.clone(), writes.open.len() - 1))
     }
 }
 
@@ -88,9 +88,9 @@ impl OpenWriteGroup {
 }
 
 impl EndingSink for Weak<RefCell<PendingWrites>> {
-    fn end(&self, number: usize, ending: Ending) {
+    fn end(&self, number: usize, result: Ending) {
         if let Some(writes) = self.upgrade() {
-            writes.borrow_mut().end(number, ending);
+            writes.borrow_mut().end(number, result);
         }
     }
 }

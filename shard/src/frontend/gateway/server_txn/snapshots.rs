@@ -2,9 +2,9 @@
 //! after all of them have arrived. A get that it does not answer takes the way of all
 //! [reads](crate::frontend::gateway::read).
 
-use super::{ReadDeadline, Responder, SessionState, holding, shape_of_keys};
+use super::{ReadDeadline, Responder, SessionState, memory, shape_of_keys};
 use crate::frontend::forwarding::{ForwardPermit, WaitsFor};
-use crate::frontend::gateway::origin::read_lane;
+use crate::frontend::gateway::origin::read_class;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::server_txn::{Reply, Source};
 use pinion_capnp::txn::{Found, KeysAt};
@@ -31,7 +31,7 @@ pub(super) struct GetOptions {
 
 struct SnapshotGet {
     session: Rc<SessionState>,
-    terms: GetOptions,
+    options: GetOptions,
     /// How many of its group's keys are its own.
     count: usize,
     responder: Responder,
@@ -41,7 +41,7 @@ struct SnapshotGetBatch {
     cluster: Cluster,
     /// The leader of all keys, and the lane. `None` if no other get may join.
     to: Option<(StoreId, TrafficClass)>,
-    lane: TrafficClass,
+    traffic_class: TrafficClass,
     keys: Vec<Key>,
     gets: Vec<SnapshotGet>,
     /// The first deadline of the gets. The others go on alone then.
@@ -54,25 +54,26 @@ type TakenSnapshot = Option<(Timestamp, bool)>;
 
 impl SessionState {
     /// Starts a get.
-    pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, terms: GetOptions) -> Promise {
-        let gateway = self.gateway.of(&self.room);
+    pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, options: GetOptions) -> Promise {
+        let gateway = self.gateway.of(&self.budget);
         let known = |key: &Key| gateway.client.known_region(&self.frontend.core, key.stored());
         let first = keys.first().and_then(known);
         let region = first.map_or_else(|| self.region_of(keys.first()), |(_, it)| it.region);
         let (responder, promise) = Responder::new(Some(self.timer(false, region)));
         let leader: Option<StoreId> = first.map(|(store, _)| store);
-        let is_newest: bool = terms.at == Timestamp::ZERO;
-        let may_list: bool = keys.len() <= Read::KEYS_MAX
-            && !terms.source.from_replica
-            && (!is_newest || self.needs_newest(terms.source))
+        let is_newest: bool = options.at == Timestamp::ZERO;
+        let may_batch: bool = keys.len() <= Read::KEYS_MAX
+            && !options.source.from_replica
+            && (!is_newest || self.needs_newest(options.source))
             && self.expects_small_answer(keys.len());
         // A get must not wait for the leader of another one.
         let has_one_leader = || keys.iter().skip(1).all(|key| known(key).map(|it| it.0) == leader);
-        let shared: Option<StoreId> = leader.filter(|_| may_list && is_newest && has_one_leader());
-        let get = SnapshotGet { session: self.clone(), terms, count: keys.len(), responder };
-        match may_list {
-            true => gateway.snapshots.add(keys, get, (leader, shared)),
-            false => get.start_alone(keys, None),
+        let common_leader: Option<StoreId> =
+            leader.filter(|_| may_batch && is_newest && has_one_leader());
+        let get = SnapshotGet { session: self.clone(), options, count: keys.len(), responder };
+        match may_batch {
+            true => gateway.snapshots.add(keys, get, (leader, common_leader)),
+            false => get.fall_back(keys, None),
         }
         promise
     }
@@ -83,38 +84,46 @@ impl SnapshotGets {
         self: &Rc<Self>,
         keys: Vec<Key>,
         get: SnapshotGet,
-        (leader, shared): (Option<StoreId>, Option<StoreId>),
+        (leader, common_leader): (Option<StoreId>, Option<StoreId>),
     ) {
-        let SessionState { gateway, frontend, room, .. } = &*get.session;
-        let bytes: usize = holding::of_keys(&keys);
-        let lane: TrafficClass = read_lane(room, bytes);
-        let to: Option<(StoreId, TrafficClass)> = shared.map(|store| (store, lane));
-        let mut groups = self.0.borrow_mut();
+        let SessionState { gateway, frontend, budget, .. } = &*get.session;
+        let bytes: usize = memory::of_keys(&keys);
+        let traffic_class: TrafficClass = read_class(budget, bytes);
+        let to: Option<(StoreId, TrafficClass)> = common_leader.map(|store| (store, traffic_class));
+        let mut batches = self.0.borrow_mut();
         let takes = |it: &&mut SnapshotGetBatch| {
             it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX
         };
-        if let Some(group) = to.and_then(|_| groups.iter_mut().rev().find(takes))
-            && group.permit.add(frontend, bytes)
+        if let Some(batch) = to.and_then(|_| batches.iter_mut().rev().find(takes))
+            && batch.permit.add(frontend, bytes)
         {
-            group.deadline = group.deadline.min(get.terms.limit.deadline);
-            group.keys.extend(keys);
-            return group.gets.push(get);
+            batch.deadline = batch.deadline.min(get.options.limit.deadline);
+            batch.keys.extend(keys);
+            return batch.gets.push(get);
         }
         let admit = |cluster| {
             Some((cluster, ForwardPermit::new(frontend, bytes, WaitsFor::Leader(leader)).ok()?))
         };
         let Some((cluster, permit)) =
-            gateway.of(room).client.connected(&frontend.core).and_then(admit)
+            gateway.of(budget).client.connected(&frontend.core).and_then(admit)
         else {
-            return get.start_alone(keys, None);
+            return get.fall_back(keys, None);
         };
-        let deadline: Instant = get.terms.limit.deadline;
-        let group = SnapshotGetBatch { cluster, to, lane, keys, gets: vec![get], deadline, permit };
+        let deadline: Instant = get.options.limit.deadline;
+        let batch = SnapshotGetBatch {
+            cluster,
+            to,
+            traffic_class,
+            keys,
+            gets: vec![get],
+            deadline,
+            permit,
+        };
         if to.is_none() {
-            drop(groups);
-            return group.take_snapshot();
+            drop(batches);
+            return batch.take_snapshot();
         }
-        groups.push(group);
+        batches.push(batch);
         let all: Rc<Self> = self.clone();
         spawn(async move {
             let oldest: SnapshotGetBatch = all.0.borrow_mut().remove(0);
@@ -126,7 +135,7 @@ impl SnapshotGets {
 impl SnapshotGetBatch {
     /// All of its gets have asked for the same snapshot.
     fn take_snapshot(self) {
-        let at: Timestamp = self.gets[0].terms.at;
+        let at: Timestamp = self.gets[0].options.at;
         if at != Timestamp::ZERO && self.cluster.knows_as_issued(at) {
             return self.read(at);
         }
@@ -137,14 +146,14 @@ impl SnapshotGetBatch {
                 let mut keys = self.keys.into_iter();
                 for get in self.gets {
                     let own: Vec<Key> = keys.by_ref().take(get.count).collect();
-                    get.start_alone(own, None);
+                    get.fall_back(own, None);
                 }
             }
         });
     }
 
     fn read(self, issued: Timestamp) {
-        let Self { cluster, lane, keys, gets, deadline, permit, .. } = self;
+        let Self { cluster, traffic_class, keys, gets, deadline, permit, .. } = self;
         // Later commits of the connections follow the snapshot.
         cluster.try_observe(issued);
         let answer = move |mut read: Read, _| {
@@ -154,23 +163,27 @@ impl SnapshotGetBatch {
                 let own = first..first + get.count;
                 first = own.end;
                 let found: Option<Vec<Found>> = read.take_found_in(own.clone());
-                let SnapshotGet { session, terms, count, responder } = get;
+                let SnapshotGet { session, options, count, responder } = get;
                 let Err(responder) = session.answer_found(found, issued, responder) else {
                     continue;
                 };
                 let keys: Vec<Key> = read.keys().skip(own.start).take(count).cloned().collect();
-                SnapshotGet { session, terms, count, responder }
-                    .start_alone(keys, Some((issued, read.was_listed())));
+                SnapshotGet { session, options, count, responder }
+                    .fall_back(keys, Some((issued, read.was_listed())));
             }
         };
-        Scope::new(lane).enter(|| cluster.list_read(Read::new(keys, issued, deadline), answer));
+        Scope::new(traffic_class)
+            .enter(|| cluster.list_read(Read::new(keys, issued, deadline), answer));
     }
 }
 
 impl SnapshotGet {
-    fn start_alone(self, keys: Vec<Key>, taken: TakenSnapshot) {
+    fn fall_back(self, keys: Vec<Key>, taken: TakenSnapshot) {
         let Self {
-            session, terms: GetOptions { at, source, has_all_keys, limit }, responder, ..
+            session,
+            options: GetOptions { at, source, has_all_keys, limit },
+            responder,
+            ..
         } = self;
         spawn(async move {
             let get = async |deadline: Instant| {

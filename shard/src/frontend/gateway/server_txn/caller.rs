@@ -1,7 +1,7 @@
 //! What a transaction's task and its connection know of each other.
 
 use super::SessionState;
-use super::beginning::BeginPermit;
+use super::admission::BeginPermit;
 use crate::frontend::forwarding;
 use pinion_client::{Caller, Timestamp};
 use pinion_runtime::Instant;
@@ -16,7 +16,7 @@ pub(super) struct TxnCaller {
     pub(super) has_given_up: Cell<bool>,
     /// See [`pinion_capnp_server::server_txn::Transaction::ended_as`].
     pub(super) ended_as: Cell<Option<u64>>,
-    pub(super) beginning: BeginPermit,
+    pub(super) begin_permit: BeginPermit,
     /// See [`pinion_capnp_server::server_txn::Transaction::observe`].
     pub(super) observed_ts: Cell<Timestamp>,
     /// How many callers its connection has had before.
@@ -32,7 +32,7 @@ impl TxnCaller {
             has_signs_of_life,
             has_given_up: Cell::new(false),
             ended_as: Cell::new(None),
-            beginning: BeginPermit::default(),
+            begin_permit: BeginPermit::default(),
         })
     }
 
@@ -44,14 +44,14 @@ impl TxnCaller {
 
 impl Caller for TxnCaller {
     fn silence(&self) -> Option<Duration> {
-        let presence = self.session.room.presence();
+        let presence = self.session.budget.presence();
         // A connection that does not read hears nothing.
         let heard = presence.heard().filter(|_| !presence.is_crowded());
         self.has_signs_of_life.then(|| heard.map_or(Duration::ZERO, Instant::elapsed))
     }
 
     fn is_crowded(&self) -> bool {
-        self.session.room.presence().is_crowded()
+        self.session.budget.presence().is_crowded()
             || forwarding::is_half_full(&self.session.frontend)
     }
 

@@ -31,40 +31,41 @@ enum ItemState {
 struct TxnBatchCall<'a> {
     frontend: &'a Frontend,
     begun: Instant,
-    parts: Vec<ItemState>,
-    endings: Endings,
+    items: Vec<ItemState>,
+    outcomes: Endings,
 }
 
 /// Runs the commands. Those that are much slower than the first get tickets.
 pub(super) async fn run(
     frontend: &Frontend,
     call: CommandBatch,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
 ) -> Vec<CommandResult> {
     let (metrics, count) = (frontend.core.metrics(), call.commands.len());
-    let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
-    let mut running = TxnBatchCall { frontend, begun, parts, endings: Endings::default() };
+    let (begun, items) = (metrics.arrived(), Vec::with_capacity(count));
+    let mut running = TxnBatchCall { frontend, begun, items, outcomes: Endings::default() };
     let waiting = async {
         running.start_all(call.commands).await;
-        let deadline = running.parts.iter().filter_map(ItemState::deadline).min();
+        let deadline = running.items.iter().filter_map(ItemState::deadline).min();
         let wait = async |open_max| running.wait(open_max).await;
         let has_ended =
             wait_with_patience(&frontend.core, count, call.patience, deadline, wait).await;
-        metrics.proposed(Ending { outcome: Outcome::Done, times: running.endings.times() });
+        metrics.proposed(Ending { outcome: Outcome::Done, times: running.outcomes.times() });
         has_ended
     };
     let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
-    running.take_outcomes(waits, room.presence().caller().id());
+    running.take_outcomes(waits, budget.presence().caller().id());
     // A store that stops may be gone before the caller uses its tickets.
-    if !has_ended && (frontend.core.shutdown().is_draining() || !room.tickets().can_issue(count)) {
+    if !has_ended && (frontend.core.shutdown().is_draining() || !budget.tickets().can_issue(count))
+    {
         running.wait(0).await;
     }
-    let result = |part| match part {
+    let result = |item| match item {
         ItemState::Done(result) => result,
-        ItemState::Running(rest) => CommandResult::Pending(room.tickets().issue(rest)),
+        ItemState::Running(rest) => CommandResult::Pending(budget.tickets().issue(rest)),
         ItemState::Proposed(_) => unreachable!("the outcomes were taken"),
     };
-    running.parts.into_iter().map(result).collect()
+    running.items.into_iter().map(result).collect()
 }
 
 impl ItemState {
@@ -89,7 +90,7 @@ impl TxnBatchCall<'_> {
             }
         }
         self.frontend.prefetch_expected();
-        let mut starter = Starter::new(self.frontend, &self.endings, self.begun);
+        let mut starter = Starter::new(self.frontend, &self.outcomes, self.begun);
         let mut slice = TimeSlice::begin(now());
         for command in commands {
             if slice.is_over() {
@@ -98,24 +99,24 @@ impl TxnBatchCall<'_> {
             }
             let why: FallbackReason = match starter.start(&command) {
                 Ok(proposed) => {
-                    self.parts.push(ItemState::Proposed(proposed));
+                    self.items.push(ItemState::Proposed(proposed));
                     continue;
                 }
                 Err(why) => why,
             };
             self.frontend.core.metrics().count_detours(why, 1);
-            let mut part = ItemState::Running(start(self.frontend.clone(), command));
-            let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
-            self.parts.push(part);
+            let mut item = ItemState::Running(start(self.frontend.clone(), command));
+            let _ = futures_util::poll!(poll_fn(|context| item.poll(context)));
+            self.items.push(item);
         }
     }
 
     /// Runs all commands until at most `open_max` of them have not ended.
     async fn wait(&mut self, open_max: usize) {
         poll_fn(|context| {
-            let polled = self.parts.iter_mut().map(|part| part.poll(context));
+            let polled = self.items.iter_mut().map(|item| item.poll(context));
             match open_max.checked_sub(polled.filter(Poll::is_pending).count()) {
-                Some(left) => pin!(self.endings.wait(left)).poll(context),
+                Some(left) => pin!(self.outcomes.wait(left)).poll(context),
                 None => Poll::Pending,
             }
         })
@@ -126,9 +127,9 @@ impl TxnBatchCall<'_> {
     fn take_outcomes(&mut self, waits: Waits, caller: CallerId) {
         let waits = waits.by(caller);
         let (metrics, mut done) = (self.frontend.core.metrics(), 0);
-        for part in &mut self.parts {
-            *part = match std::mem::replace(part, ItemState::Done(CommandResult::Skipped)) {
-                ItemState::Proposed(proposed) => match proposed.outcome(&self.endings) {
+        for item in &mut self.items {
+            *item = match std::mem::replace(item, ItemState::Done(CommandResult::Skipped)) {
+                ItemState::Proposed(proposed) => match proposed.outcome(&self.outcomes) {
                     Some(Ok(())) => {
                         done += 1;
                         ItemState::Done(proposed.result)
@@ -141,16 +142,16 @@ impl TxnBatchCall<'_> {
                         self.frontend.core.clone(),
                         (self.begun, caller),
                         proposed,
-                        &self.endings,
+                        &self.outcomes,
                     )),
                 },
                 other => other,
             };
         }
         metrics.called_together(CallKind::TxnWrite, done, self.begun, None, waits);
-        if self.endings.open() > 0 {
+        if self.outcomes.open() > 0 {
             // The futures wait for these endings now, each until its own deadline.
-            self.endings = Endings::default();
+            self.outcomes = Endings::default();
         }
     }
 }
@@ -160,10 +161,10 @@ fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static,
     match command {
         BatchedCommand::Prewrite(mut call) => boxed(|| async move {
             let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
-            let waits_in_line = call.command.writer().is_some_and(|writer| writer.may_wait);
+            let waits_in_queue = call.command.writer().is_some_and(|writer| writer.may_wait);
             match frontend.prewrite(call).await {
                 Ok(Err(TxnRefusal::Locked(lock)))
-                    if would_wait && (waits_in_line || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
+                    if would_wait && (waits_in_queue || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
                 {
                     CommandResult::Skipped
                 }
@@ -183,11 +184,11 @@ fn finish(
     core: Core,
     (begun, caller): (Instant, CallerId),
     proposed: ProposedItem,
-    endings: &Endings,
+    outcomes: &Endings,
 ) -> LocalBoxFuture<'static, CommandResult> {
     let ProposedItem { result, number, region, deadline, admitted } = proposed;
     let counted_as = Some((CallKind::TxnWrite, region));
-    let write = SlowWrite { ending: endings.forward(number), begun, caller, deadline, counted_as };
+    let write = SlowWrite { result: outcomes.forward(number), begun, caller, deadline, counted_as };
     Box::pin(async move {
         let outcome = write.finish(&core).await;
         drop(admitted);

@@ -92,13 +92,13 @@ impl CoreBudget {
     pub(crate) fn reserve(
         &self,
         connection: &ConnectionBudget,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> Reservation {
-        connection.small.set_max(room.allowance());
-        connection.unreserved.set_max(room.allowance());
+        connection.small.set_max(budget.allowance());
+        connection.unreserved.set_max(budget.allowance());
         let window = (connection.delivered.get() / WINDOW_GROWTH_PART).max(WINDOW_BYTES_MIN);
         connection.window.set_max(window.min(self.all.max() / WINDOW_PART_MAX));
-        let is_pipelined = !room.presence().has_lone_call();
+        let is_pipelined = !budget.presence().has_lone_call();
         Reservation {
             small: Share::empty(&connection.unreserved),
             window: Share::empty(&connection.window),
@@ -154,11 +154,11 @@ impl Reservation {
         self.small.bytes().max(self.core.bytes()).max(FREE_BYTES_MAX)
     }
 
-    pub(crate) fn needs_core_room(bytes: usize) -> bool {
+    pub(crate) fn needs_core_budget(bytes: usize) -> bool {
         bytes > OWN_BYTES_MAX
     }
 
-    pub(crate) fn has_core_room(&self) -> bool {
+    pub(crate) fn has_core_budget(&self) -> bool {
         self.core.bytes() > 0
     }
 
@@ -189,23 +189,23 @@ impl Reservation {
         if bytes <= self.bytes() {
             return true;
         }
-        let has_room = if bytes <= OWN_BYTES_MAX {
+        let has_budget = if bytes <= OWN_BYTES_MAX {
             self.small.may_grow_to(bytes)
         } else {
             self.large_shares().all(|share| share.may_grow_to(bytes))
         };
-        if has_room {
+        if has_budget {
             self.set(bytes);
         }
-        has_room
+        has_budget
     }
 
     /// Covers an answer of `bytes` that is in memory whether or not it has room. It takes no more
     /// of the core's room than it has, and charges the connection for the rest.
-    pub(crate) fn cover(&mut self, bytes: usize, room: &AnswerBudget) -> Option<AnswerPermit> {
+    pub(crate) fn cover(&mut self, bytes: usize, budget: &AnswerBudget) -> Option<AnswerPermit> {
         self.set(bytes.min(self.core.bytes().max(OWN_BYTES_MAX)));
         (bytes > self.core.bytes().max(FREE_BYTES_MAX))
-            .then(|| room.charge(bytes - self.core.bytes()))
+            .then(|| budget.charge(bytes - self.core.bytes()))
     }
 
     /// Changes to `bytes`, whether or not there is room.
@@ -220,9 +220,9 @@ impl Reservation {
         mut self,
         bytes: usize,
         connection: Rc<ConnectionBudget>,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> KeptReservation {
-        let charge = self.cover(bytes, room);
+        let charge = self.cover(bytes, budget);
         KeptReservation { reservation: self, connection, _charge: charge }
     }
 
@@ -237,11 +237,11 @@ impl Reservation {
 impl KeptReservation {
     /// Gives the room to the connection, which keeps it until the answer is sent. The call must
     /// return its answer in the same poll.
-    pub(crate) fn hand_over(self, room: &AnswerBudget) {
+    pub(crate) fn hand_over(self, budget: &AnswerBudget) {
         let bytes = self.reservation.core.bytes();
         if bytes > 0 {
             self.connection.delivered.update(|delivered| delivered.saturating_add(bytes));
-            room.keep_until_sent(bytes, Box::new(self.reservation));
+            budget.keep_until_sent(bytes, Box::new(self.reservation));
         }
     }
 }

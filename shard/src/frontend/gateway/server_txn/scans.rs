@@ -1,6 +1,6 @@
 //! The scans that the caller of a hosted transaction has begun with `Transaction.beginScan`.
 
-use super::holding::{self, TxnMemory};
+use super::memory::{self, TxnMemory};
 use pinion_client::{OpenScan, Refusal, Transaction, TxnRefusal};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,21 +19,21 @@ impl Scans {
     pub(super) fn begin(
         &self,
         transaction: &Transaction,
-        holding: &TxnMemory,
+        memory: &TxnMemory,
         id: u32,
         (start, end): (&[u8], &[u8]),
     ) -> Result<(), TxnRefusal> {
-        self.end(holding, id);
-        let bytes = holding::of_bounds(start, end);
-        self.count(transaction, holding, bytes);
-        holding.add(bytes)?;
+        self.end(memory, id);
+        let bytes = memory::of_bounds(start, end);
+        self.count(transaction, memory, bytes);
+        memory.add(bytes)?;
         self.open.borrow_mut().insert(id, (transaction.begin_scan(start, end), bytes));
         Ok(())
     }
 
-    pub(super) fn end(&self, holding: &TxnMemory, id: u32) {
+    pub(super) fn end(&self, memory: &TxnMemory, id: u32) {
         if let Some((_, bytes)) = self.open.borrow_mut().remove(&id) {
-            holding.release(bytes);
+            memory.release(bytes);
         }
     }
 
@@ -44,15 +44,15 @@ impl Scans {
 
     /// Counts the changes that the transaction keeps for scans. If there is no room for `wanted`
     /// more bytes, it first frees those that no scan needs.
-    pub(super) fn count(&self, transaction: &Transaction, holding: &TxnMemory, wanted: usize) {
-        if self.replaced_bytes.get() > 0 && !holding.has_room(wanted) {
+    pub(super) fn count(&self, transaction: &Transaction, memory: &TxnMemory, wanted: usize) {
+        if self.replaced_bytes.get() > 0 && !memory.has_budget(wanted) {
             transaction.sweep_scans();
         }
         let bytes = transaction.bytes_for_scans();
         let counted = self.replaced_bytes.replace(bytes);
         if bytes != counted {
-            holding.release(counted);
-            holding.count(bytes);
+            memory.release(counted);
+            memory.count(bytes);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Gets of a few keys as rows of lists, and the room for their answers.
 
-use super::{Responder, SessionState, holding};
+use super::{Responder, SessionState, memory};
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
-use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_lane};
-use crate::frontend::gateway::room::{FREE_BYTES_MAX, KeptReservation};
+use crate::frontend::gateway::budget::{FREE_BYTES_MAX, KeptReservation};
+use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_class};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;
 use pinion_capnp::txn::server_txn::Reply;
@@ -13,18 +13,18 @@ use std::rc::Rc;
 impl SessionState {
     /// Whether the connection's last answer for so many keys would have fitted a list.
     pub(super) fn expects_small_answer(&self, keys: usize) -> bool {
-        Origin::of(&self.room).last_answer_bytes(ReadKind::of_keys(keys)) <= SMALL_BYTES_MAX
+        Origin::of(&self.budget).last_answer_bytes(ReadKind::of_keys(keys)) <= SMALL_BYTES_MAX
     }
 
     /// Answers a read from lists. `end` gets what is left to do, if anything.
-    pub(super) fn list_read(
+    pub(super) fn read_in_batch(
         self: &Rc<Self>,
         cluster: &Cluster,
         read: Read,
         responder: Responder,
         end: impl FnOnce(Option<(Read, Responder)>) + 'static,
     ) {
-        let bytes: usize = read.keys().map(holding::of_key).sum();
+        let bytes: usize = read.keys().map(memory::of_key).sum();
         let leader = read.keys().next().and_then(|key| cluster.known_leader(key.stored()));
         let waits_for: WaitsFor = WaitsFor::Leader(leader.map(|(store, _)| store));
         let Ok(permit) = ForwardPermit::new(&self.frontend, bytes, waits_for) else {
@@ -38,7 +38,7 @@ impl SessionState {
                 session.answer_found(read.take_found_in(0..count), read.read_ts(), responder);
             end(answered.err().map(|responder| (read, responder)));
         };
-        Scope::new(read_lane(&self.room, bytes)).enter(|| cluster.list_read(read, answer));
+        Scope::new(read_class(&self.budget, bytes)).enter(|| cluster.list_read(read, answer));
     }
 
     /// Answers a read that has found all versions, if there is room for them now.
@@ -52,19 +52,19 @@ impl SessionState {
         let kind: ReadKind = ReadKind::of_keys(found.len());
         let reply: Reply = Reply::Found(found, read_ts);
         let bytes: usize = reply.size_bytes();
-        let origin: Rc<Origin> = Origin::of(&self.room);
+        let origin: Rc<Origin> = Origin::of(&self.budget);
         origin.note_answer(kind, bytes);
         let mut kept: Option<KeptReservation> = None;
         if bytes > FREE_BYTES_MAX {
-            let core = self.gateway.core_room(&self.frontend);
-            let mut reservation = core.reserve(&origin.room, &self.room);
+            let core = self.gateway.core_budget(&self.frontend);
+            let mut reservation = core.reserve(&origin.budget, &self.budget);
             if !reservation.try_grow(bytes) {
                 return Err(responder);
             }
-            kept = Some(reservation.keep(bytes, origin.room.clone(), &self.room));
+            kept = Some(reservation.keep(bytes, origin.budget.clone(), &self.budget));
         }
         forwarding::count(&self.frontend);
-        responder.send_with(reply, kept, &self.room);
+        responder.send_with(reply, kept, &self.budget);
         Ok(())
     }
 }

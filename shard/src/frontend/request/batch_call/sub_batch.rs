@@ -28,7 +28,7 @@ pub(in crate::frontend::request) struct RawSubBatch {
     indexes: Vec<usize>,
     /// The ending of the part that begins at each write. A list of gets has one, which ends when
     /// the list is dropped.
-    endings: RefCell<Vec<Option<EndingSender>>>,
+    senders: RefCell<Vec<Option<EndingSender>>>,
     collected: Rc<Collected>,
     /// The list's share of the answer's bytes, for each operation.
     bytes_each: usize,
@@ -50,7 +50,7 @@ impl RawSubBatch {
         Self {
             call,
             indexes: Vec::new(),
-            endings: RefCell::default(),
+            senders: RefCell::default(),
             collected,
             bytes_each,
             is_forwarded,
@@ -71,19 +71,19 @@ impl RawSubBatch {
     }
 
     /// Adds the ending of the operations that are pushed next.
-    pub(super) fn expect(&mut self, ending: EndingSender) {
-        let endings = self.endings.get_mut();
-        endings.resize_with(self.call.operations.len(), || None);
-        endings.push(Some(ending));
+    pub(super) fn expect(&mut self, sender: EndingSender) {
+        let senders = self.senders.get_mut();
+        senders.resize_with(self.call.operations.len(), || None);
+        senders.push(Some(sender));
     }
 
-    fn take_ending(&self, index: usize) -> Option<EndingSender> {
-        self.endings.borrow_mut().get_mut(index)?.take()
+    fn take_sender(&self, index: usize) -> Option<EndingSender> {
+        self.senders.borrow_mut().get_mut(index)?.take()
     }
 
     fn end(&self, index: usize, outcome: Outcome) {
-        if let Some(mut ending) = self.take_ending(index) {
-            ending.send(Ending { outcome, times: None });
+        if let Some(mut sender) = self.take_sender(index) {
+            sender.send(Ending { outcome, times: None });
         }
     }
 }
@@ -125,8 +125,8 @@ impl BatchResponder for RawSubBatch {
     }
 
     fn split_off(&self, index: usize) -> Self {
-        let mut alone = Self::new(&self.call, self.collected.clone(), 0, false);
-        alone.endings.get_mut().push(self.take_ending(index));
-        alone
+        let mut single = Self::new(&self.call, self.collected.clone(), 0, false);
+        single.senders.get_mut().push(self.take_sender(index));
+        single
     }
 }

@@ -1,7 +1,7 @@
 //! The way back to a call's connection. Both ends are on one core, so it needs no atomics.
 
 use crate::core::slow_calls::ForwardTimer;
-use crate::frontend::gateway::room::KeptReservation;
+use crate::frontend::gateway::budget::KeptReservation;
 use pinion_capnp::txn::server_txn::{Answer, Reply};
 use pinion_capnp_server::AnswerBudget;
 use pinion_capnp_server::server_txn::Promise;
@@ -46,9 +46,9 @@ impl Responder {
         self,
         reply: Reply,
         kept: Option<KeptReservation>,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) {
-        self.0.kept.set(kept.map(|kept| Box::new((kept, room.clone()))));
+        self.0.kept.set(kept.map(|kept| Box::new((kept, budget.clone()))));
         self.send(Ok(reply));
     }
 
