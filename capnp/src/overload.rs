@@ -72,7 +72,7 @@ pub struct Window {
     peak: Cell<(Duration, Instant)>,
     /// The target of the last change of the size.
     target: Cell<Option<Duration>>,
-    lines: RefCell<Lines>,
+    queues: RefCell<WaitQueues>,
     /// Whether a task looks for stuck calls.
     is_watched: Cell<bool>,
 }
@@ -102,10 +102,10 @@ struct SlowTail {
 }
 
 #[derive(Default)]
-struct Lines {
+struct WaitQueues {
     by_name: HashMap<u64, VecDeque<Waiter>>,
     /// The names of the lines, in the order of their turns. No line is empty.
-    turns: VecDeque<u64>,
+    rotation: VecDeque<u64>,
     /// The first deadline among the newest waiters, who are enough to fill a window. A single one
     /// with much time must not make a whole burst give way.
     newest_deadline: Instant,
@@ -146,7 +146,7 @@ impl Default for Window {
             commits: Track::default(),
             peak: Cell::default(),
             target: Cell::default(),
-            lines: RefCell::default(),
+            queues: RefCell::default(),
             is_watched: Cell::new(false),
         }
     }
@@ -157,7 +157,7 @@ impl Window {
     #[inline]
     pub fn try_start(&self) -> Option<Started> {
         // Whoever makes room lets the waiters start, so there are none now.
-        self.has_room().then(|| self.start(false, now()))
+        self.has_space().then(|| self.start(false, now()))
     }
 
     /// Counts the commit of work that has begun. It never waits.
@@ -170,12 +170,12 @@ impl Window {
     #[compiled_once(?Send)]
     pub async fn wait(
         self: Rc<Self>,
-        line: u64,
+        queue: u64,
         work: Work,
         timer: &DeadlineTimer,
     ) -> Option<Started> {
         let (sender, receiver) = oneshot::channel();
-        self.lines.borrow_mut().push(line, Waiter { work, sender });
+        self.queues.borrow_mut().push(queue, Waiter { work, sender });
         self.start_waiters();
         if !self.is_watched.replace(true) {
             spawn(self.clone().watch_for_stuck_calls());
@@ -318,7 +318,7 @@ impl Window {
     }
 
     #[inline]
-    fn has_room(&self) -> bool {
+    fn has_space(&self) -> bool {
         self.open() * PARTS < self.size.get()
     }
 
@@ -331,16 +331,16 @@ impl Window {
 
     /// Fills the window from the lines.
     fn start_waiters(&self) {
-        let mut lines = self.lines.borrow_mut();
+        let mut queues = self.queues.borrow_mut();
         let now = now();
-        let newest_left = lines.newest_deadline.since(now);
+        let newest_left = queues.newest_deadline.since(now);
         let latency = self.latency().max(self.peak_at(now));
         let is_wanted = |Waiter { work, sender }: &Waiter| {
             let left = work.deadline.since(now);
             !sender.is_canceled() && !gives_way(left, latency * work.trips, newest_left)
         };
-        while self.has_room()
-            && let Some(waiter) = lines.take_next(is_wanted)
+        while self.has_space()
+            && let Some(waiter) = queues.take_next(is_wanted)
         {
             // The waiter was just seen to be there.
             let _ = waiter.sender.send(self.start(false, now));
@@ -351,7 +351,7 @@ impl Window {
     /// for a region without a leader, or for a store that is gone, and others may not.
     async fn watch_for_stuck_calls(self: Rc<Self>) {
         let tracks = [&self.beginnings, &self.commits];
-        while !self.lines.borrow().turns.is_empty() {
+        while !self.queues.borrow().rotation.is_empty() {
             let before = tracks.map(|track| (track.closed.get(), track.open()));
             let latency: Duration = tracks.iter().map(|track| track.latency.get()).sum();
             sleep((2 * latency).clamp(STUCK_AFTER_MIN, STUCK_AFTER_MAX)).await;
@@ -365,7 +365,7 @@ impl Window {
             }
             self.start_waiters();
         }
-        self.lines.take();
+        self.queues.take();
         self.is_watched.set(false);
     }
 }
@@ -400,7 +400,7 @@ impl Track {
     }
 }
 
-impl Lines {
+impl WaitQueues {
     fn push(&mut self, name: u64, waiter: Waiter) {
         let (count, first) = self.newer.take().unwrap_or((0, waiter.work.deadline));
         let first = first.min(waiter.work.deadline);
@@ -409,23 +409,23 @@ impl Lines {
         } else {
             self.newest_deadline = first;
         }
-        let line = self.by_name.entry(name).or_default();
-        if line.is_empty() {
-            self.turns.push_back(name);
+        let queue = self.by_name.entry(name).or_default();
+        if queue.is_empty() {
+            self.rotation.push_back(name);
         }
-        line.push_back(waiter);
+        queue.push_back(waiter);
     }
 
     /// Takes the next waiter that is wanted, and drops those before it in their lines.
     fn take_next(&mut self, is_wanted: impl Fn(&Waiter) -> bool) -> Option<Waiter> {
         loop {
-            let name = self.turns.pop_front()?;
-            let line = self.by_name.get_mut(&name)?;
-            let next = std::iter::from_fn(|| line.pop_front()).find(&is_wanted);
-            if line.is_empty() {
+            let name = self.rotation.pop_front()?;
+            let queue = self.by_name.get_mut(&name)?;
+            let next = std::iter::from_fn(|| queue.pop_front()).find(&is_wanted);
+            if queue.is_empty() {
                 self.by_name.remove(&name);
             } else {
-                self.turns.push_back(name);
+                self.rotation.push_back(name);
             }
             if next.is_some() {
                 return next;

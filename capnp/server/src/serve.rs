@@ -32,8 +32,8 @@ mod dispatch;
 mod exports;
 mod failed_answers;
 mod fallback;
-mod farewell;
 mod inbox;
+mod linger;
 mod page_answer;
 mod point_message;
 mod pool;
@@ -178,19 +178,19 @@ where
     T: TxnService,
     W: WatchService,
 {
-    let room = AnswerBudget::new(limits.answer_bytes_max);
-    room.presence().caller().connect(address, store);
-    room.presence().caller().identify(session.as_ref());
-    let start = |question, task| work::start(&services, &room, question, task);
+    let budget = AnswerBudget::new(limits.answer_bytes_max);
+    budget.presence().caller().connect(address, store);
+    budget.presence().caller().identify(session.as_ref());
+    let start = |question, task| work::start(&services, &budget, question, task);
     let judge = |hello: &LinkHello, known_formats: u64| {
         services.link.hello(hello)?;
         services.link.compare_formats(hello.from, known_formats)
     };
-    let plain = queue::QueueEnd::new(services.clone(), room.clone());
-    let membership = pool.join(&room);
-    let mut connection = Connection::new(stream, limits, membership, &room, plain, start, judge);
+    let points = queue::QueueEnd::new(services.clone(), budget.clone());
+    let membership = pool.join(&budget);
+    let mut connection = Connection::new(stream, limits, membership, &budget, points, start, judge);
     connection.admission = Admission::new(session);
-    connection.exports.host = services.txn.host(&room);
+    connection.exports.host = services.txn.host(&budget);
     let services = services.clone();
     let addresses: Addresses = Rc::new(move |store| services.raw.address_of(store));
     let ended = poll_fn(|context| addresses::lend(&addresses, || connection.poll(context))).await;
@@ -199,7 +199,7 @@ where
         pinion_runtime::sleep(pool::CLOSE_WAIT).await;
     } else if matches!(ended, Err(ConnectionError::Closed)) {
         let (mut stream, unsent) = connection.into_unsent();
-        Box::pin(farewell::finish(&mut stream, unsent)).await;
+        Box::pin(linger::finish(&mut stream, unsent)).await;
     }
     ended
 }

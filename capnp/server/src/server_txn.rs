@@ -7,14 +7,14 @@ pub use progress::Progress;
 pub(crate) use progress::Stage;
 
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::txn::server_txn::{Answer, Begin, Single, Step};
+use pinion_capnp::txn::server_txn::{Begin, ServerTxnResult, Single, Step};
 use pinion_security::Rights;
 use pinion_types::{Refusal, Timestamp};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// An answer that is under way. Dropping it says that the connection has ended.
-pub type Promise = LocalBoxFuture<'static, Answer>;
+pub type Promise = LocalBoxFuture<'static, ServerTxnResult>;
 
 /// Runs the hosted transactions of one connection.
 pub trait Host {

@@ -26,7 +26,7 @@ macro_rules! service {
             pub trait $service:ident by $calls:ident in $module:ident { $($more:tt)* }
         }
         $($(#[$method_doc:meta])*
-        @$number:literal $method:ident($call:ident $(, $room:ident)?)
+        @$number:literal $method:ident($call:ident $(, $budget:ident)?)
         $(or $second_method:ident($second:ident) if $is_second:ident)?
         $({ $($rule:tt)* })?;)*
     ) => {
@@ -36,9 +36,9 @@ macro_rules! service {
             fn $method(
                 &self,
                 call: $module::$call,
-                $($room: &$crate::AnswerBudget,)?
+                $($budget: &$crate::AnswerBudget,)?
             ) -> impl Future<Output = pinion_capnp::interface::AnswerOf<$module::$call>> {
-                let _ = (call, $($room)?);
+                let _ = (call, $($budget)?);
                 std::future::ready(Err($crate::services::not_served(stringify!($method))))
             })*
 
@@ -87,15 +87,15 @@ macro_rules! service {
                 self,
                 question: u32,
                 service: &'a impl $service,
-                room: &'a $crate::AnswerBudget,
+                budget: &'a $crate::AnswerBudget,
             ) -> futures_util::future::LocalBoxFuture<'a, pinion_capnp::interface::Message> {
                 use pinion_capnp::interface::write_answer;
                 // Some interfaces have no call that needs it.
-                let _ = room;
+                let _ = budget;
                 match self {
                     $(Self::$call(call) => pinion_runtime::boxed(|| async move {
-                        $(let $room = room;)?
-                        let answer = service.$method(call $(, $room)?).await;
+                        $(let $budget = budget;)?
+                        let answer = service.$method(call $(, $budget)?).await;
                         write_answer(question, &answer)
                     }),)*
                     $($(Self::$second(call) => pinion_runtime::boxed(|| async move {

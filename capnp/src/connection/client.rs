@@ -35,7 +35,7 @@ use crate::generated::raw_capnp;
 use crate::interface::{Answer, Interface, MESSAGE_WORDS, Method};
 use crate::{OperationKind, RawCall, RawReply, RawRequest, Refusal};
 use capnp_rpc::rpc_capnp::payload;
-use connection::{ReadKind, Reply, Shared, Target, read_capability};
+use connection::{ReadKind, Response, Shared, Target, read_capability};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{now, sleep, spawn};
@@ -238,9 +238,9 @@ impl Client {
         let limits = shared.call(self.pinion, sharing::LIMITS, MESSAGE_WORDS, |_| {})?;
         shared.share_up_to(sharing::check_limits(&limits.await.and_then(answer))?);
         shared.allow_bounds(self.pinion);
-        for (place, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
+        for (slot, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
             if let Some(pending) = pending {
-                *place = capability(pending.await?)?;
+                *slot = capability(pending.await?)?;
             }
         }
         Ok(self)
@@ -259,8 +259,8 @@ impl Client {
 
     /// Lets the errors of calls that the store does not know name the store and its version.
     pub fn name_store(&self, info: &StoreInfo) {
-        let place = info.addresses.first().map(|it| format!(" at {it}")).unwrap_or_default();
-        let name = format!("store {}{place} has version {}", info.store, info.version);
+        let at_address = info.addresses.first().map(|it| format!(" at {it}")).unwrap_or_default();
+        let name = format!("store {}{at_address} has version {}", info.store, info.version);
         self.handle.0.name_store(name);
     }
 
@@ -331,7 +331,7 @@ impl Client {
             None => send()?,
         };
         match self.wait(pending).await? {
-            Reply::Raw(reply) => check_results(&request.call, &reply).map(|()| reply),
+            Response::Raw(reply) => check_results(&request.call, &reply).map(|()| reply),
             other => Err(mismatch(&other)),
         }
     }
@@ -352,7 +352,7 @@ impl Client {
         Ok(BulkLoad::new(self.handle.clone(), loader, family))
     }
 
-    async fn wait(&self, pending: Pending) -> Result<Reply, ClientError> {
+    async fn wait(&self, pending: Pending) -> Result<Response, ClientError> {
         let Some(timeout) = self.timeout else { return pending.await };
         let mut pending = pin!(pending);
         let mut timer = pin!(sleep(timeout + GRACE));
@@ -408,9 +408,9 @@ fn txn_read_kind(method: u16) -> Option<ReadKind> {
     }
 }
 
-fn capability(reply: Reply) -> Result<u32, ClientError> {
+fn capability(reply: Response) -> Result<u32, ClientError> {
     match reply {
-        Reply::Capability(id) => Ok(id),
+        Response::Capability(id) => Ok(id),
         other => Err(mismatch(&other)),
     }
 }
@@ -434,19 +434,19 @@ fn raw_target(method: RawMethod) -> Target {
     Target { interface: RAW, method: method.number(), read: read_raw }
 }
 
-fn read_results<A: Answer>(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
-    Ok(Reply::Answer(Box::new(A::read(payload.get_content().get_as()?)??)))
+fn read_results<A: Answer>(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
+    Ok(Response::Answer(Box::new(A::read(payload.get_content().get_as()?)??)))
 }
 
-fn read_raw(method: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+fn read_raw(method: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     let method = RawMethod::of(method).expect("a method is read by the number that it was sent by");
-    Ok(Reply::Raw(read_answer(method, payload.get_content())??))
+    Ok(Response::Raw(read_answer(method, payload.get_content())??))
 }
 
 /// The answer that a call was replied to with.
-fn answer<A: 'static>(reply: Reply) -> Result<A, ClientError> {
+fn answer<A: 'static>(reply: Response) -> Result<A, ClientError> {
     match reply {
-        Reply::Answer(answer) => match answer.downcast() {
+        Response::Answer(answer) => match answer.downcast() {
             Ok(answer) => Ok(*answer),
             Err(other) => Err(mismatch(&other)),
         },

@@ -65,10 +65,10 @@ mod tests {
         let preamble = Preamble { ticket: u128::MAX / 7, store: StoreId(9), core: CoreId(300) };
         let bytes = preamble.encode();
         assert_eq!((bytes.len(), Preamble::decode(&bytes)), (Preamble::BYTES, Some(preamble)));
-        for place in 0..bytes.len() {
-            assert_eq!(Preamble::decode(&bytes[..place]), None);
+        for offset in 0..bytes.len() {
+            assert_eq!(Preamble::decode(&bytes[..offset]), None);
             let mut changed = bytes.clone();
-            changed[place] ^= 1;
+            changed[offset] ^= 1;
             assert_ne!(Preamble::decode(&changed), Some(preamble));
         }
     }

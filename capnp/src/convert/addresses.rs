@@ -14,8 +14,8 @@ thread_local! {
     static LENT: RefCell<Option<Addresses>> = const { RefCell::new(None) };
 }
 
-/// Runs `turn`, whose answers name these addresses.
-pub fn lend<T>(addresses: &Addresses, turn: impl FnOnce() -> T) -> T {
+/// Runs `work`, whose answers name these addresses.
+pub fn lend<T>(addresses: &Addresses, work: impl FnOnce() -> T) -> T {
     struct TakeBack;
     impl Drop for TakeBack {
         fn drop(&mut self) {
@@ -24,7 +24,7 @@ pub fn lend<T>(addresses: &Addresses, turn: impl FnOnce() -> T) -> T {
     }
     LENT.set(Some(addresses.clone()));
     let _take_back = TakeBack;
-    turn()
+    work()
 }
 
 pub(super) fn of(store: StoreId) -> Option<String> {

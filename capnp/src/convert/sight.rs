@@ -21,16 +21,16 @@ thread_local! {
 }
 
 /// Ends the loan when it is dropped.
-pub struct Turn;
+pub struct Loan;
 
-impl Drop for Turn {
+impl Drop for Loan {
     #[inline]
     fn drop(&mut self) {
         LENT.set(None);
     }
 }
 
-/// Until the [`Turn`] ends, errors are written for somebody with these rights.
+/// Until the [`Loan`] ends, errors are written for somebody with these rights.
 #[inline]
 pub fn lend(rights: &Rc<Rights>) {
     LENT.set((!rights.is_monitor()).then(|| rights.clone()));

@@ -10,7 +10,7 @@ use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnOptions, TxnPage
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Step, message_bytes};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Step, message_bytes};
 use pinion_capnp::txn::{Failure, Found, LeasedEdit, ScanKeys};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, spawn};
@@ -204,7 +204,7 @@ impl Hosted {
 
 /// What the answer to a call of `Txn` or `Transaction` means for its caller.
 pub(crate) fn outcome(
-    answer: Result<Answer, ClientError>,
+    answer: Result<ServerTxnResult, ClientError>,
     is_commit: bool,
 ) -> Result<Reply, Error> {
     match flatten(answer) {
@@ -216,7 +216,7 @@ pub(crate) fn outcome(
 }
 
 /// Makes a refusal of the store an error of the call.
-fn flatten(answer: Result<Answer, ClientError>) -> Result<Answer, ClientError> {
+fn flatten(answer: Result<ServerTxnResult, ClientError>) -> Result<ServerTxnResult, ClientError> {
     match answer? {
         Err(Failure::Refused(TxnRefusal::Store(refusal))) => Err(refusal.into()),
         answer => Ok(answer),

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::ValueEnum;
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Single, Source, Step};
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, ScanKeys};
 use pinion_capnp::watch::{EventKind, Next, WatchFrom, WatchRange};
 use pinion_capnp::{Client as Connection, OperationResult, Operations, Results, Scan};
@@ -179,7 +179,7 @@ fn bytes_of_found(found: &[Found]) -> usize {
     found.iter().filter_map(|found| found.value.as_deref()).map(<[u8]>::len).sum()
 }
 
-fn bytes_of_answer(answer: Answer) -> Result<usize> {
+fn bytes_of_answer(answer: ServerTxnResult) -> Result<usize> {
     match answer.map_err(failure)? {
         Reply::Found(found, _) => Ok(bytes_of_found(&found)),
         Reply::Page(page, _) => Ok(page.pairs.iter().map(|pair| pair.value.len()).sum()),

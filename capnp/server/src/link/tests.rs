@@ -279,10 +279,10 @@ fn damaged_messages_are_refused_or_read_as_others() {
         let mut random = Random(seed);
         let mut bytes = encoded_message(&random.region_message());
         for _ in 0..=random.below(6) {
-            let place = random.below(bytes.len());
-            bytes[place] = match random.below(3) {
+            let offset = random.below(bytes.len());
+            bytes[offset] = match random.below(3) {
                 0 => 0xff,
-                1 => bytes[place] ^ (1 << random.below(8)),
+                1 => bytes[offset] ^ (1 << random.below(8)),
                 _ => u8::try_from(random.below(256)).unwrap(),
             };
         }
@@ -314,17 +314,17 @@ fn a_kind_that_the_schema_does_not_have_is_malformed() {
     // meaning.
     let mut bytes = encoded_message(&message);
     let good = decoded_message(&bytes).unwrap().unwrap();
-    let places: Vec<usize> = (0..bytes.len())
+    let offsets: Vec<usize> = (0..bytes.len())
         .step_by(8)
-        .filter(|&place| {
-            let before = bytes[place];
-            bytes[place] = 14;
+        .filter(|&offset| {
+            let before = bytes[offset];
+            bytes[offset] = 14;
             let outcome = decoded_message(&bytes);
-            bytes[place] = before;
+            bytes[offset] = before;
             matches!(outcome, Some(Err(DecodeError::Malformed(_))))
         })
         .collect();
-    assert!(!places.is_empty(), "{good:?}");
+    assert!(!offsets.is_empty(), "{good:?}");
 }
 
 #[test]

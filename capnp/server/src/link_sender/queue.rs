@@ -168,9 +168,9 @@ impl ClassQueue {
         {
             return;
         }
-        let place = |of: &RegionMessage| (receiver(of), of.message.term, of.message.index);
+        let position = |of: &RegionMessage| (receiver(of), of.message.term, of.message.index);
         let is_replaced =
-            |old: &Queued| is_empty_append(&old.message) && place(&old.message) == place(new);
+            |old: &Queued| is_empty_append(&old.message) && position(&old.message) == position(new);
         let from_end = self.messages.iter().rev().take(REPLACED_AMONG).position(is_replaced);
         if let Some(old) =
             from_end.and_then(|at| self.messages.remove(self.messages.len() - 1 - at))
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_no_room_for_comes_back() {
+    fn a_message_that_does_not_fit_comes_back() {
         let mut queue = Queue::default();
         let limits = LinkLimits {
             queue_bytes_max: 10_000,

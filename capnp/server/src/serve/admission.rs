@@ -4,7 +4,7 @@
 //!
 //! | rule | what waits or fails | module |
 //! | --- | --- | --- |
-//! | fairness | a heavy connection waits for its turn, and is not read meanwhile | [`turns`] |
+//! | fairness | a heavy connection waits for its turn, and is not read meanwhile | [`fairness`] |
 //! | rates | a message above its user's limit waits unread, and is then refused | [`throttle`] |
 //! | rights | a call that the session may not make is denied | [`guard`], [`permits`] |
 //! | priority | the future of a call of low priority waits for a burst | [`priority`] |
@@ -19,7 +19,7 @@ pub(super) mod permits;
 mod priority;
 mod throttle;
 
-pub(super) use fairness::Turns;
+pub(super) use fairness::FairQueue;
 pub use priority::Activity;
 pub use throttle::HeldBack;
 pub(super) use throttle::{Arrival, Resumed};
@@ -65,8 +65,12 @@ impl Admission {
     /// Brings the rights and the limit up to date. Until the result is dropped, errors are written
     /// for those rights.
     #[inline]
-    pub(super) fn begin_turn(&mut self, presence: &Presence, now: Instant) -> Option<sight::Turn> {
-        let sight = self.guard.begin_turn(now);
+    pub(super) fn begin_iteration(
+        &mut self,
+        presence: &Presence,
+        now: Instant,
+    ) -> Option<sight::Loan> {
+        let sight = self.guard.begin_iteration(now);
         self.review_limit(presence);
         sight
     }
@@ -95,18 +99,18 @@ impl Admission {
     #[inline]
     pub(super) fn may_run(
         &mut self,
-        turns: &Rc<Turns>,
+        fair_queue: &Rc<FairQueue>,
         now: Instant,
         busy_percent: u32,
         context: &mut Context<'_>,
     ) -> bool {
-        turns.may_run(&mut self.usage, now, busy_percent, context)
+        fair_queue.may_run(&mut self.usage, now, busy_percent, context)
     }
 
     /// Ends a turn that began at `begun`.
     #[inline]
-    pub(super) fn has_run(&mut self, turns: &Turns, begun: Instant) {
-        turns.has_run(&mut self.usage, begun);
+    pub(super) fn has_run(&mut self, fair_queue: &FairQueue, begun: Instant) {
+        fair_queue.has_run(&mut self.usage, begun);
     }
 
     /// Adds a call to the connection's load.
@@ -143,14 +147,14 @@ impl Admission {
 
     /// Pays for a plain call of so many bytes, if it may start now.
     #[inline]
-    pub(super) fn pay_plain(&mut self, bytes: usize, now: Instant) -> bool {
-        self.throttle.as_mut().is_none_or(|throttle| throttle.pay_plain(bytes, now))
+    pub(super) fn pay_point(&mut self, bytes: usize, now: Instant) -> bool {
+        self.throttle.as_mut().is_none_or(|throttle| throttle.pay_point(bytes, now))
     }
 
-    /// Undoes [`Self::pay_plain`] for a call that the queue has not taken.
-    pub(super) fn undo_plain(&mut self, bytes: usize) {
+    /// Undoes [`Self::pay_point`] for a call that the queue has not taken.
+    pub(super) fn undo_point(&mut self, bytes: usize) {
         if let Some(throttle) = &mut self.throttle {
-            throttle.undo_plain(bytes);
+            throttle.undo_point(bytes);
         }
     }
 
@@ -212,7 +216,7 @@ impl Admission {
 
     /// Settles with the user's buckets, and reports the calls that were held back.
     #[inline(never)]
-    pub(super) fn end_limited_turn(
+    pub(super) fn end_limited_iteration(
         &mut self,
         (presence, membership): (&Presence, &Membership),
         (calls_in_flight, is_at_bound): (usize, bool),
@@ -247,7 +251,7 @@ impl Admission {
     pub(super) fn review_priority(
         &mut self,
         presence: &Presence,
-        turns: &Turns,
+        fair_queue: &FairQueue,
         has_forwarded: impl FnOnce() -> bool,
     ) -> bool {
         let is_low = presence.caller().is_low_priority();
@@ -255,7 +259,7 @@ impl Admission {
             return false;
         }
         self.usage.is_low_priority = is_low;
-        self.priority.review(presence, &turns.bursts, has_forwarded())
+        self.priority.review(presence, &fair_queue.bursts, has_forwarded())
     }
 
     /// Ends a change of priority that has waited long enough.
@@ -293,11 +297,11 @@ impl Admission {
         &mut self,
         (question, bytes, rule): (u32, usize, Rule),
         mut task: Task,
-        (turns, forwards): (&Turns, bool),
+        (fair_queue, forwards): (&FairQueue, bool),
         start: impl FnOnce(Task) -> Pin<Box<F>>,
     ) -> Task {
         let sizes = (bytes, self.usage.bytes_per_call());
-        let claim = self.priority.claim(&mut task, rule.hold, sizes, &turns.bursts);
-        self.priority.hold((question, task), claim, (&turns.bursts, forwards), start)
+        let claim = self.priority.claim(&mut task, rule.hold, sizes, &fair_queue.bursts);
+        self.priority.hold((question, task), claim, (&fair_queue.bursts, forwards), start)
     }
 }

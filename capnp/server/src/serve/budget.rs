@@ -83,17 +83,17 @@ impl AnswerBudget {
     /// Waits until there is room for `bytes` more bytes, and takes it until the returned value is
     /// dropped. Callers get it in the order in which they came.
     pub async fn take(&self, bytes: usize) -> AnswerPermit {
-        let place = Place { room: self, number: self.0.next.replace(self.0.next.get() + 1) };
-        poll_fn(|context| place.poll(bytes, true, context)).await
+        let waiter = Waiter { budget: self, number: self.0.next.replace(self.0.next.get() + 1) };
+        poll_fn(|context| waiter.poll(bytes, true, context)).await
     }
 
     /// The same for an answer that waits for nothing but room. Such answers also keep to the
     /// connection's allowance. Others do not, since one that is stuck would hold up all.
     pub async fn take_for_ready(&self, bytes: usize) -> AnswerPermit {
         let Inner { next, ready, ready_max, .. } = &*self.0;
-        let place = Place { room: self, number: next.replace(next.get() + 1) };
+        let waiter = Waiter { budget: self, number: next.replace(next.get() + 1) };
         let is_allowed = || ready.get() == 0 || ready.get() + bytes <= ready_max.get();
-        let mut taken = poll_fn(|context| place.poll(bytes, is_allowed(), context)).await;
+        let mut taken = poll_fn(|context| waiter.poll(bytes, is_allowed(), context)).await;
         ready.update(|ready| ready + bytes);
         taken.ready = bytes;
         taken
@@ -156,10 +156,10 @@ impl AnswerBudget {
         )
     }
 
-    /// Keeps `room` until the socket has taken the answer that the call returns in this poll. The
+    /// Keeps `permit` until the socket has taken the answer that the call returns in this poll. The
     /// connection is not charged for so many `bytes` meanwhile.
-    pub fn keep_until_sent(&self, bytes: usize, room: Box<dyn Any>) {
-        self.0.kept.replace(Some(KeptPermit { bytes, _room: room }));
+    pub fn keep_until_sent(&self, bytes: usize, permit: Box<dyn Any>) {
+        self.0.kept.replace(Some(KeptPermit { bytes, _permit: permit }));
     }
 
     /// The forwarder's state for this connection. It must not hold the room.
@@ -211,7 +211,7 @@ impl AnswerBudget {
     fn taken(&self, bytes: usize, known: usize) -> AnswerPermit {
         self.0.taken.set(self.0.taken.get() + bytes);
         self.0.known.set(self.bytes() + known);
-        AnswerPermit { room: self.clone(), bytes, known, ready: 0, estimated: 0 }
+        AnswerPermit { budget: self.clone(), bytes, known, ready: 0, estimated: 0 }
     }
 
     /// Wakes the caller that has waited longest.
@@ -223,17 +223,17 @@ impl AnswerBudget {
 }
 
 /// A caller's place among those that wait, until it is dropped.
-struct Place<'a> {
-    room: &'a AnswerBudget,
+struct Waiter<'a> {
+    budget: &'a AnswerBudget,
     number: u64,
 }
 
-impl Place<'_> {
+impl Waiter<'_> {
     fn poll(&self, bytes: usize, is_allowed: bool, context: &Context<'_>) -> Poll<AnswerPermit> {
-        let mut waiting = self.room.0.waiting.borrow_mut();
+        let mut waiting = self.budget.0.waiting.borrow_mut();
         let is_first = waiting.front().is_none_or(|(first, _)| *first == self.number);
-        if is_first && is_allowed && self.room.fits(bytes) {
-            return Poll::Ready(self.room.taken(bytes, bytes));
+        if is_first && is_allowed && self.budget.fits(bytes) {
+            return Poll::Ready(self.budget.taken(bytes, bytes));
         }
         let waker = context.waker().clone();
         match waiting.iter_mut().find(|(number, _)| *number == self.number) {
@@ -244,17 +244,17 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.room.0.waiting.borrow_mut().retain(|(number, _)| *number != self.number);
-        self.room.wake_first();
+        self.budget.0.waiting.borrow_mut().retain(|(number, _)| *number != self.number);
+        self.budget.wake_first();
     }
 }
 
 /// Room for an answer, until it is dropped.
 #[derive(Debug)]
 pub struct AnswerPermit {
-    room: AnswerBudget,
+    budget: AnswerBudget,
     bytes: usize,
     known: usize,
     ready: usize,
@@ -264,22 +264,22 @@ pub struct AnswerPermit {
 impl AnswerPermit {
     /// Takes `bytes` of room in place of an estimate, without waiting: they are in memory already.
     pub fn resize(&mut self, bytes: usize) {
-        *self = self.room.taken(bytes, bytes);
+        *self = self.budget.taken(bytes, bytes);
     }
 
     /// The room that this is a part of.
     pub fn budget(&self) -> &AnswerBudget {
-        &self.room
+        &self.budget
     }
 }
 
 impl Drop for AnswerPermit {
     fn drop(&mut self) {
-        self.room.0.taken.set(self.room.0.taken.get() - self.bytes);
-        self.room.0.known.set(self.room.bytes() - self.known);
-        self.room.0.ready.update(|ready| ready - self.ready);
-        self.room.0.estimated.update(|estimated| estimated - self.estimated);
-        self.room.wake_first();
+        self.budget.0.taken.set(self.budget.0.taken.get() - self.bytes);
+        self.budget.0.known.set(self.budget.bytes() - self.known);
+        self.budget.0.ready.update(|ready| ready - self.ready);
+        self.budget.0.estimated.update(|estimated| estimated - self.estimated);
+        self.budget.wake_first();
     }
 }
 
@@ -290,50 +290,50 @@ mod tests {
 
     #[test]
     fn only_answers_that_are_ready_share_the_allowance() {
-        let room = AnswerBudget::new(100);
-        room.set_ready_max(10);
-        let _stuck = room.take(10).now_or_never().unwrap();
-        let ready = room.take_for_ready(20).now_or_never().unwrap();
-        assert!(room.take_for_ready(1).now_or_never().is_none());
-        assert!(room.take(10).now_or_never().is_some());
+        let budget = AnswerBudget::new(100);
+        budget.set_ready_max(10);
+        let _stuck = budget.take(10).now_or_never().unwrap();
+        let ready = budget.take_for_ready(20).now_or_never().unwrap();
+        assert!(budget.take_for_ready(1).now_or_never().is_none());
+        assert!(budget.take(10).now_or_never().is_some());
         drop(ready);
-        assert!(room.take_for_ready(1).now_or_never().is_some());
+        assert!(budget.take_for_ready(1).now_or_never().is_some());
     }
 
     #[test]
-    fn answers_wait_for_room_and_a_single_one_never_does() {
-        let room = AnswerBudget::new(10);
-        let large = room.take(100).now_or_never().unwrap();
-        assert!(room.take(1).now_or_never().is_none());
+    fn answers_wait_for_budget_and_a_single_one_never_does() {
+        let budget = AnswerBudget::new(10);
+        let large = budget.take(100).now_or_never().unwrap();
+        assert!(budget.take(1).now_or_never().is_none());
         drop(large);
-        let some = [room.take(4), room.take(6)].map(|taken| taken.now_or_never().unwrap());
-        assert!(room.take(1).now_or_never().is_none());
-        assert_eq!(room.bytes(), 10);
+        let some = [budget.take(4), budget.take(6)].map(|taken| taken.now_or_never().unwrap());
+        assert!(budget.take(1).now_or_never().is_none());
+        assert_eq!(budget.bytes(), 10);
         drop(some);
-        assert_eq!(room.bytes(), 0);
+        assert_eq!(budget.bytes(), 0);
     }
 
     #[test]
-    fn calls_that_wait_with_spare_room_hold_up_no_answer() {
-        let room = AnswerBudget::new(10);
-        let stuck = room.try_take_spare(10).unwrap();
-        assert!(room.try_take_spare(1).is_none());
-        assert!(room.take(100).now_or_never().is_some());
+    fn calls_that_wait_with_spare_budget_hold_up_no_answer() {
+        let budget = AnswerBudget::new(10);
+        let stuck = budget.try_take_spare(10).unwrap();
+        assert!(budget.try_take_spare(1).is_none());
+        assert!(budget.take(100).now_or_never().is_some());
         drop(stuck);
-        assert!(room.try_take_spare(10).is_some());
+        assert!(budget.try_take_spare(10).is_some());
     }
 
     #[test]
     fn who_waits_for_much_is_not_passed_by() {
-        let room = AnswerBudget::new(10);
-        let small = room.try_take(1).unwrap();
-        let mut much = Box::pin(room.take(10));
+        let budget = AnswerBudget::new(10);
+        let small = budget.try_take(1).unwrap();
+        let mut much = Box::pin(budget.take(10));
         assert!((&mut much).now_or_never().is_none());
-        assert!(room.take(1).now_or_never().is_none() && room.try_take(1).is_none());
+        assert!(budget.take(1).now_or_never().is_none() && budget.try_take(1).is_none());
         drop(small);
         let taken = (&mut much).now_or_never().unwrap();
-        assert!(room.try_take(1).is_none());
+        assert!(budget.try_take(1).is_none());
         drop(taken);
-        assert!(room.try_take(1).is_some());
+        assert!(budget.try_take(1).is_some());
     }
 }

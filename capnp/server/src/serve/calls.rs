@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 /// Places that are kept while no call is in flight.
-const PLACES_KEPT: usize = 64;
+const SLOTS_KEPT: usize = 64;
 /// Places that have their bits from the beginning, at most.
-const FIRST_PLACES_MAX: usize = 16 << 10;
+const FIRST_SLOTS_MAX: usize = 16 << 10;
 
 /// Calls in flight, each known by its question. Each counts with the memory of a future `F`.
 pub(super) struct Calls<F: Future> {
-    places: Vec<Place<F::Output>>,
+    slots: Vec<Slot<F::Output>>,
     free: Vec<usize>,
     by_question: HashMap<u32, usize>,
     /// Places of calls that were never polled, in the order of the calls.
@@ -43,7 +43,7 @@ pub(super) struct Calls<F: Future> {
     dependent: usize,
 }
 
-pub(super) struct Place<T> {
+pub(super) struct Slot<T> {
     future: Option<LocalBoxFuture<'static, T>>,
     waker: Waker,
     question: u32,
@@ -65,16 +65,16 @@ struct Woken {
 }
 
 impl Woken {
-    fn new(places: usize) -> Arc<Self> {
-        let bits = (0..places.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
+    fn new(slots: usize) -> Arc<Self> {
+        let bits = (0..slots.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
         Arc::new(Self { bits, task: AtomicWaker::new() })
     }
 
-    /// Adds the woken ones of the first `places` to `due`.
+    /// Adds the woken ones of the first `slots` to `due`.
     #[inline]
-    fn collect(&self, places: usize, context: &Context<'_>, due: &mut Vec<usize>) {
+    fn collect(&self, slots: usize, context: &Context<'_>, due: &mut Vec<usize>) {
         self.task.register(context.waker());
-        for (word, bits) in self.bits.iter().take(places.div_ceil(64)).enumerate() {
+        for (word, bits) in self.bits.iter().take(slots.div_ceil(64)).enumerate() {
             if bits.load(Ordering::Acquire) == 0 {
                 continue;
             }
@@ -87,15 +87,15 @@ impl Woken {
     }
 }
 
-struct PlaceWaker {
+struct SlotWaker {
     woken: Arc<Woken>,
-    place: usize,
+    slot: usize,
 }
 
-impl ArcWake for PlaceWaker {
+impl ArcWake for SlotWaker {
     fn wake_by_ref(waker: &Arc<Self>) {
-        let bit = 1 << (waker.place % 64);
-        let before = waker.woken.bits[waker.place / 64].fetch_or(bit, Ordering::AcqRel);
+        let bit = 1 << (waker.slot % 64);
+        let before = waker.woken.bits[waker.slot / 64].fetch_or(bit, Ordering::AcqRel);
         if before & bit == 0 {
             waker.woken.task.wake();
         }
@@ -106,13 +106,13 @@ impl<F: Future> Calls<F> {
     /// Expects at most `max` calls at a time.
     pub(super) fn new(max: usize) -> Self {
         Self {
-            places: Vec::new(),
+            slots: Vec::new(),
             free: Vec::new(),
             by_question: HashMap::default(),
             fresh: Vec::new(),
             due: Vec::new(),
             postponed: Vec::new(),
-            woken: Woken::new(max.min(FIRST_PLACES_MAX)),
+            woken: Woken::new(max.min(FIRST_SLOTS_MAX)),
             outgrown: Vec::new(),
             reserved: 0,
             dependent: 0,
@@ -132,7 +132,7 @@ impl<F: Future> Calls<F> {
 
     /// Bytes of memory that the calls take: those that they are charged, their futures and places.
     pub(super) fn held_bytes(&self) -> usize {
-        self.bytes + self.len() * size_of::<F>() + size_of_val(self.places.as_slice())
+        self.bytes + self.len() * size_of::<F>() + size_of_val(self.slots.as_slice())
     }
 
     /// The part of the [`bytes`](Self::bytes) that is reserved for answers.
@@ -148,8 +148,8 @@ impl<F: Future> Calls<F> {
     /// Notes that the call which was just started may wait for later calls.
     pub(super) fn mark_dependent(&mut self) {
         if let Some(&index) = self.fresh.last() {
-            self.places[index].dependent = self.places[index].bytes;
-            self.dependent += self.places[index].bytes;
+            self.slots[index].dependent = self.slots[index].bytes;
+            self.dependent += self.slots[index].bytes;
         }
     }
 
@@ -158,8 +158,8 @@ impl<F: Future> Calls<F> {
         if bytes > 0
             && let Some(&index) = self.by_question.get(&question)
         {
-            self.places[index].bytes += bytes;
-            self.places[index].reserved += bytes;
+            self.slots[index].bytes += bytes;
+            self.slots[index].reserved += bytes;
             self.bytes += bytes;
             self.reserved += bytes;
         }
@@ -167,11 +167,11 @@ impl<F: Future> Calls<F> {
 
     /// Gives back all places but `kept`, if no call is in flight.
     pub(super) fn shrink(&mut self, kept: usize) {
-        if !self.by_question.is_empty() || self.places.len() <= kept {
+        if !self.by_question.is_empty() || self.slots.len() <= kept {
             return;
         }
-        self.places.truncate(kept);
-        self.places.shrink_to_fit();
+        self.slots.truncate(kept);
+        self.slots.shrink_to_fit();
         self.free.retain(|&index| index < kept);
         self.fresh.clear();
         self.due.clear();
@@ -191,36 +191,36 @@ impl<F: Future> Calls<F> {
         question: u32,
         bytes: usize,
         future: LocalBoxFuture<'static, F::Output>,
-    ) -> &mut Place<F::Output> {
-        let index = self.free.pop().unwrap_or_else(|| self.add_place());
-        let place = &mut self.places[index];
-        place.question = question;
-        place.bytes = bytes;
-        place.may_cancel = true;
-        place.may_postpone = true;
-        place.future = Some(future);
+    ) -> &mut Slot<F::Output> {
+        let index = self.free.pop().unwrap_or_else(|| self.add_slot());
+        let slot = &mut self.slots[index];
+        slot.question = question;
+        slot.bytes = bytes;
+        slot.may_cancel = true;
+        slot.may_postpone = true;
+        slot.future = Some(future);
         self.bytes += bytes;
         let before = self.by_question.insert(question, index);
         assert!(before.is_none(), "question {question} is in flight already");
         self.fresh.push(index);
-        place
+        slot
     }
 
     /// Drops a call that the peer has finished, if that is allowed. Says whether it was dropped.
     pub(super) fn finish(&mut self, question: u32) -> bool {
         let index = self.by_question.get(&question);
-        index.is_some_and(|&index| self.places[index].may_cancel) && self.cancel(question)
+        index.is_some_and(|&index| self.slots[index].may_cancel) && self.cancel(question)
     }
 
-    fn add_place(&mut self) -> usize {
-        let place = self.places.len();
-        if place == self.woken.bits.len() * 64 {
+    fn add_slot(&mut self) -> usize {
+        let slot = self.slots.len();
+        if slot == self.woken.bits.len() * 64 {
             // The calls in flight keep their wakers.
-            self.outgrown.push(std::mem::replace(&mut self.woken, Woken::new(2 * place + 1)));
+            self.outgrown.push(std::mem::replace(&mut self.woken, Woken::new(2 * slot + 1)));
         }
-        self.places.push(Place {
+        self.slots.push(Slot {
             future: None,
-            waker: waker(Arc::new(PlaceWaker { woken: self.woken.clone(), place })),
+            waker: waker(Arc::new(SlotWaker { woken: self.woken.clone(), slot })),
             question: 0,
             may_cancel: true,
             may_postpone: true,
@@ -229,7 +229,7 @@ impl<F: Future> Calls<F> {
             dependent: 0,
             bytes: 0,
         });
-        place
+        slot
     }
 
     /// Whether every call has been polled since it was added or found woken.
@@ -239,7 +239,7 @@ impl<F: Future> Calls<F> {
 
     /// The questions in flight.
     pub(super) fn questions(&self) -> impl Iterator<Item = u32> {
-        self.places.iter().filter(|place| place.future.is_some()).map(|place| place.question)
+        self.slots.iter().filter(|slot| slot.future.is_some()).map(|slot| slot.question)
     }
 
     /// Drops a call. Says whether it was in flight.
@@ -250,20 +250,20 @@ impl<F: Future> Calls<F> {
     }
 
     fn remove(&mut self, index: usize) {
-        let place = &mut self.places[index];
-        place.future = None;
-        self.bytes -= place.bytes;
-        self.dependent -= std::mem::take(&mut place.dependent);
-        self.reserved -= std::mem::take(&mut place.reserved);
-        self.by_question.remove(&place.question);
-        if std::mem::take(&mut place.is_postponed) {
+        let slot = &mut self.slots[index];
+        slot.future = None;
+        self.bytes -= slot.bytes;
+        self.dependent -= std::mem::take(&mut slot.dependent);
+        self.reserved -= std::mem::take(&mut slot.reserved);
+        self.by_question.remove(&slot.question);
+        if std::mem::take(&mut slot.is_postponed) {
             self.postponed.retain(|&postponed| postponed != index);
         }
         // A call canceled before its first turn leaves its place in `fresh`, where it must not be
         // found twice.
         self.fresh.retain(|&fresh| fresh != index);
         self.free.push(index);
-        self.shrink(PLACES_KEPT);
+        self.shrink(SLOTS_KEPT);
     }
 
     /// The next call that is done: its question and its result. New calls are polled first, in
@@ -272,10 +272,10 @@ impl<F: Future> Calls<F> {
     pub(super) fn poll_next(
         &mut self,
         context: &mut Context<'_>,
-        has_room: bool,
+        has_space: bool,
     ) -> Poll<(u32, F::Output)> {
-        while has_room && let Some(index) = self.postponed.pop() {
-            self.places[index].is_postponed = false;
+        while has_space && let Some(index) = self.postponed.pop() {
+            self.slots[index].is_postponed = false;
             self.due.push(index);
         }
         loop {
@@ -284,16 +284,16 @@ impl<F: Future> Calls<F> {
             }
             while let Some(index) = self.due.pop() {
                 // A waker may outlive its place.
-                let Some(place) = self.places.get_mut(index) else { continue };
-                let Some(future) = place.future.as_mut().map(Pin::as_mut) else { continue };
-                if !has_room && place.may_postpone {
-                    if !std::mem::replace(&mut place.is_postponed, true) {
+                let Some(slot) = self.slots.get_mut(index) else { continue };
+                let Some(future) = slot.future.as_mut().map(Pin::as_mut) else { continue };
+                if !has_space && slot.may_postpone {
+                    if !std::mem::replace(&mut slot.is_postponed, true) {
                         self.postponed.push(index);
                     }
                     continue;
                 }
-                if let Poll::Ready(output) = future.poll(&mut Context::from_waker(&place.waker)) {
-                    let question = place.question;
+                if let Poll::Ready(output) = future.poll(&mut Context::from_waker(&slot.waker)) {
+                    let question = slot.question;
                     self.remove(index);
                     return Poll::Ready((question, output));
                 }
@@ -308,9 +308,9 @@ impl<F: Future> Calls<F> {
         if !self.due.is_empty() {
             return true;
         }
-        self.woken.collect(self.places.len(), context, &mut self.due);
+        self.woken.collect(self.slots.len(), context, &mut self.due);
         for woken in &self.outgrown {
-            woken.collect(self.places.len(), context, &mut self.due);
+            woken.collect(self.slots.len(), context, &mut self.due);
         }
         !self.due.is_empty()
     }
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_for_answers_only_calls_with_latches_go_on() {
+    fn without_space_for_answers_only_calls_with_latches_go_on() {
         let mut calls = Calls::new(100);
         for question in 1..=4 {
             calls.start(question, 10, Box::pin(std::future::ready(()))).may_postpone =
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn only_woken_calls_are_polled_and_places_are_used_again() {
+    fn only_woken_calls_are_polled_and_slots_are_used_again() {
         let mut calls = Calls::new(200);
         for round in 0..3 {
             let senders: Vec<_> = (0..200)
@@ -375,11 +375,11 @@ mod tests {
                 assert_eq!(poll(&mut calls), Poll::Ready((question, Ok(round))));
             }
         }
-        assert_eq!(calls.places.len(), PLACES_KEPT);
+        assert_eq!(calls.slots.len(), SLOTS_KEPT);
     }
 
     #[test]
-    fn a_waker_that_outlives_its_place_does_no_harm() {
+    fn a_waker_that_outlives_its_slot_does_no_harm() {
         let mut calls = Calls::new(200);
         let wakers = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
         for question in 0..200 {
@@ -396,7 +396,7 @@ mod tests {
         assert!(poll(&mut calls).is_pending());
         let busy_bytes = calls.held_bytes();
         (0..200).for_each(|question| assert!(calls.cancel(question)));
-        assert_eq!((calls.len(), calls.places.len()), (0, PLACES_KEPT));
+        assert_eq!((calls.len(), calls.slots.len()), (0, SLOTS_KEPT));
         assert!(calls.held_bytes() < busy_bytes / 3);
         calls.shrink(0);
         assert_eq!(calls.held_bytes(), 0);
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_canceled_call_is_dropped_and_its_place_is_free() {
+    fn a_canceled_call_is_dropped_and_its_slot_is_free() {
         let mut calls = Calls::new(64);
         let (sender, receiver) = oneshot::channel::<()>();
         calls.start(1, 7, Box::pin(receiver));

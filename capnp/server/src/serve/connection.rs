@@ -64,7 +64,7 @@ pub(super) struct Connection<S, F: Future, M, J> {
     /// Says whether a link may be opened.
     pub(super) judge: J,
     pub(super) calls: Calls<F>,
-    pub(super) plain: QueueEnd,
+    pub(super) points: QueueEnd,
     /// Whether an ordinary raw write may not have been polled yet. A write in the queue would
     /// overtake it.
     has_unpolled_write: bool,
@@ -74,7 +74,7 @@ pub(super) struct Connection<S, F: Future, M, J> {
     watch: Watch,
     pub(super) membership: Membership,
     /// Room for the answers that other cores send.
-    pub(super) room: AnswerBudget,
+    pub(super) budget: AnswerBudget,
     unsent: Unsent,
     acknowledgements: Acknowledgements,
     cork: Cork,
@@ -92,8 +92,8 @@ where
         stream: S,
         limits: Rc<Limits>,
         membership: Membership,
-        room: &AnswerBudget,
-        plain: QueueEnd,
+        budget: &AnswerBudget,
+        points: QueueEnd,
         start: M,
         judge: J,
     ) -> Self {
@@ -108,7 +108,7 @@ where
             start,
             judge,
             calls: Calls::new(limits.calls_in_flight_max),
-            plain,
+            points,
             has_unpolled_write: false,
             exports: Exports::new(),
             failed: FailedAnswers::default(),
@@ -121,7 +121,7 @@ where
                 unsent_since: None,
             },
             membership,
-            room: room.clone(),
+            budget: budget.clone(),
             unsent: Unsent::default(),
             limits,
             acknowledgements: Acknowledgements::default(),
@@ -133,7 +133,7 @@ where
     /// One turn. Ready when the connection is over.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let now = now();
-        let _sight = self.admission.begin_turn(self.room.presence(), now);
+        let _sight = self.admission.begin_iteration(self.budget.presence(), now);
         let membership = self.membership.check(context);
         if self.membership.update_limits(&mut self.limits) {
             self.watch.check = now;
@@ -146,38 +146,39 @@ where
         let is_link = self.exports.has_link();
         let is_free = is_link || membership.is_err();
         let busy_percent = self.limits.busy_percent;
-        if !is_free && !self.admission.may_run(self.membership.turns(), now, busy_percent, context)
+        if !is_free
+            && !self.admission.may_run(self.membership.fair_queue(), now, busy_percent, context)
         {
             return Poll::Pending;
         }
-        self.membership.begin_turn(now);
+        self.membership.begin_iteration(now);
         let calls_before = self.admission.recent_calls();
         self.set_bounds(if is_link { usize::MAX } else { self.membership.allowance() });
         self.review_priority();
-        let turn = match membership {
+        let polled = match membership {
             Ok(()) => match self.poll_rounds(context, now) {
                 Poll::Pending if self.is_to_stop() || self.has_ended_session(now) => {
                     self.give_up_calls();
                     Poll::Ready(Err(ConnectionError::Stopping))
                 }
-                turn => turn,
+                polled => polled,
             },
             Err(error) => Poll::Ready(Err(error)),
         };
         self.membership.count_calls(self.admission.recent_calls() - calls_before);
         if self.admission.is_limited() {
-            self.end_limited_turn(context, now);
+            self.end_limited_iteration(context, now);
         }
         if !is_link && self.membership.is_pool_tight() {
             self.receive.shrink();
             self.send.shrink();
-            self.plain.inbox.borrow_mut().shrink();
+            self.points.inbox.borrow_mut().shrink();
         }
         self.report_held();
         if !is_link {
-            self.admission.has_run(self.membership.turns(), now);
+            self.admission.has_run(self.membership.fair_queue(), now);
         }
-        match turn {
+        match polled {
             Poll::Ready(Err(error)) => {
                 self.say_why(context, &error);
                 Poll::Ready(Err(error))
@@ -185,8 +186,8 @@ where
             Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
             Poll::Pending => {
                 self.poll_priority_change(context);
-                self.offer_room();
-                self.plain.inbox.borrow_mut().end_turn(context);
+                self.offer_space();
+                self.points.inbox.borrow_mut().end_iteration(context);
                 self.poll_watch(context, now)
             }
         }
@@ -195,14 +196,14 @@ where
     fn set_bounds(&mut self, allowance: usize) {
         self.bytes_in_flight_max = self.limits.bytes_in_flight_max.min(allowance);
         self.answer_bytes_max = self.limits.answer_bytes_max.min(allowance / ANSWERS_PART);
-        self.room.set_ready_max(self.answer_bytes_max);
-        self.room.presence().set_memory_short(self.membership.is_pool_tight());
+        self.budget.set_ready_max(self.answer_bytes_max);
+        self.budget.presence().set_memory_short(self.membership.is_pool_tight());
     }
 
     fn is_to_stop(&self) -> bool {
         self.membership.is_pool_closed()
             && self.send.is_empty()
-            && !self.has_plain_work()
+            && !self.has_point_work()
             && self.calls.are_all_waiting()
             && !self.admission.has_held_calls()
             && !self.exports.has_link()
@@ -211,8 +212,9 @@ where
     /// Whether a session that takes no new work has finished what it had begun, or had its time.
     fn has_ended_session(&self, now: Instant) -> bool {
         self.admission.guard().ending_since().is_some_and(|since| {
-            let holds_nothing = !self.exports.has_opened() && self.room.tickets().held_bytes() == 0;
-            let is_late = now.since(since) >= ENDING_MAX && !self.has_plain_work();
+            let holds_nothing =
+                !self.exports.has_opened() && self.budget.tickets().held_bytes() == 0;
+            let is_late = now.since(since) >= ENDING_MAX && !self.has_point_work();
             is_late || (self.is_quiet() && holds_nothing)
         })
     }
@@ -220,7 +222,7 @@ where
     /// Answers the calls in flight with an exception. The `Abort` that follows says that unanswered
     /// calls were not executed, and these may have been.
     fn give_up_calls(&mut self) {
-        let mut inbox = self.plain.inbox.borrow_mut();
+        let mut inbox = self.points.inbox.borrow_mut();
         let questions: Vec<_> = self.calls.questions().chain(inbox.questions()).collect();
         inbox.reset();
         for question in questions {
@@ -236,7 +238,7 @@ where
     /// Whether all calls that have begun are answered.
     fn is_quiet(&self) -> bool {
         self.calls_in_flight() + self.admission.waiting_bytes() + self.send.len() == 0
-            && !self.has_plain_work()
+            && !self.has_point_work()
     }
 
     fn poll_rounds(
@@ -245,10 +247,10 @@ where
         now: Instant,
     ) -> Poll<Result<(), ConnectionError>> {
         let slice = TimeSlice::begin(now);
-        self.plain.inbox.borrow_mut().begin_turn(now);
+        self.points.inbox.borrow_mut().begin_iteration(now);
         // These calls have waited for other connections once, and do not wait again.
-        let has_waited = self.plain.has_queued();
-        self.collect_plain();
+        let has_waited = self.points.has_queued();
+        self.collect_points();
         for round in 0..ROUNDS_MAX {
             let started = self.start_calls(now)?;
             let received = self.poll_receive(context, now)?;
@@ -258,7 +260,7 @@ where
             if round == 0 && !has_waited && self.waits_for_others(now) {
                 break;
             }
-            self.collect_plain();
+            self.collect_points();
             let collected = self.collect_answers(context, slice);
             let is_due = !self.send.is_empty()
                 && !self.acknowledgements.wait(context, now)
@@ -289,12 +291,12 @@ where
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<bool, ConnectionError> {
-        self.room.presence().set_full(self.is_full(), now);
+        self.budget.presence().set_full(self.is_full(), now);
         let holds_too_much = self.admission.waiting_bytes() >= self.bytes_in_flight_max;
         if self.is_at_bound() || holds_too_much {
             // A peer that is not read is not silent.
             if self.has_used_allowance() || holds_too_much {
-                self.room.presence().hear(now);
+                self.budget.presence().hear(now);
             }
             self.watch.held_back = now;
             return Ok(false);
@@ -308,11 +310,11 @@ where
             }
             Poll::Ready(Ok((count, read_at))) => {
                 self.receive.filled(count);
-                self.room.presence().set_backlog(now.since(read_at.unwrap_or(now)));
+                self.budget.presence().set_backlog(now.since(read_at.unwrap_or(now)));
                 self.membership.received(count);
                 self.admission.count_bytes(count);
                 self.watch.received = now;
-                self.room.presence().hear(now);
+                self.budget.presence().hear(now);
                 Ok(true)
             }
             Poll::Ready(Err(error)) => Err(error.into()),
@@ -337,19 +339,19 @@ where
             + self.ahead.held_bytes()
             + self.send.capacity().saturating_sub(self.unsent.bytes())
             + (self.calls.held_bytes() - uncounted)
-            + self.room.bytes()
+            + self.budget.bytes()
             + self.admission.waiting_bytes()
-            + self.room.tickets().held_bytes()
-            + self.plain.inbox.borrow().held_bytes()
+            + self.budget.tickets().held_bytes()
+            + self.points.inbox.borrow().held_bytes()
     }
 
     pub(super) fn calls_in_flight(&self) -> usize {
-        self.calls.len() + self.plain.inbox.borrow().len()
+        self.calls.len() + self.points.inbox.borrow().len()
     }
 
     /// Whether plain calls have yet to run, or their outcomes to be collected.
-    fn has_plain_work(&self) -> bool {
-        self.plain.has_queued() || self.plain.inbox.borrow().has_outcomes()
+    fn has_point_work(&self) -> bool {
+        self.points.has_queued() || self.points.inbox.borrow().has_outcomes()
     }
 
     pub(super) fn is_at_bound(&self) -> bool {
@@ -358,14 +360,14 @@ where
 
     fn is_full(&self) -> bool {
         self.calls_in_flight()
-            >= self.limits.calls_in_flight_max + self.room.presence().queued_calls().get()
-            || self.calls.bytes() + self.plain.inbox.borrow().bytes()
+            >= self.limits.calls_in_flight_max + self.budget.presence().queued_calls().get()
+            || self.calls.bytes() + self.points.inbox.borrow().bytes()
                 >= self.limits.bytes_in_flight_max
     }
 
     /// Transactions and watches do not count: the call that they wait for may be the next one.
     fn has_used_allowance(&self) -> bool {
-        self.calls.independent_bytes() + self.plain.inbox.borrow().bytes()
+        self.calls.independent_bytes() + self.points.inbox.borrow().bytes()
             >= self.bytes_in_flight_max
     }
 
@@ -426,7 +428,7 @@ where
         }
         // The writes in the queue came first.
         if task.is_raw_write() {
-            self.collect_plain();
+            self.collect_points();
         }
         self.start_counted(question, bytes, rule, task);
     }
@@ -439,9 +441,9 @@ where
         let may_cancel = rule.may_cancel(&task);
         let is_dependent = matches!(task, Task::Txn(_) | Task::ServerTxn(_) | Task::Watch(_));
         let future = self.future_of((question, bytes, rule), task);
-        let place = self.calls.start(question, bytes, future);
-        place.may_postpone = may_postpone;
-        place.may_cancel = may_cancel;
+        let slot = self.calls.start(question, bytes, future);
+        slot.may_postpone = may_postpone;
+        slot.may_cancel = may_cancel;
         if is_dependent {
             self.calls.mark_dependent();
         }
@@ -454,14 +456,14 @@ where
         let (answers, unsent) = (self.cork.answers, self.send.len());
         loop {
             // A scan that is postponed counts with its bound, which is more than its page takes.
-            let room = self.answer_bytes_max + self.first_scan_bytes();
-            let has_room = self.send.len() < room.min(self.limits.answer_bytes_max);
-            let Poll::Ready((question, answered)) = self.calls.poll_next(context, has_room) else {
+            let space = self.answer_bytes_max + self.first_scan_bytes();
+            let has_space = self.send.len() < space.min(self.limits.answer_bytes_max);
+            let Poll::Ready((question, answered)) = self.calls.poll_next(context, has_space) else {
                 break;
             };
             answered.push_to(&mut self.send, question);
-            if let Some(room) = self.room.take_kept() {
-                self.unsent.keep(room, self.send.len(), now());
+            if let Some(permit) = self.budget.take_kept() {
+                self.unsent.keep(permit, self.send.len(), now());
             }
             self.cork.answers += 1;
             if std::mem::replace(&mut any, true) && slice.is_over() {

@@ -5,7 +5,7 @@ use super::admission::methods::Rule;
 use super::admission::{Arrival, Resumed, permits};
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
-use super::point_message::PlainCall;
+use super::point_message::PointMessage;
 use super::work::{Answered, Loader, Task};
 use super::{ConnectionError, server_txn};
 use crate::link::{Link, LinkCall};
@@ -32,7 +32,7 @@ use pinion_capnp::raw::method::RawMethod;
 use pinion_capnp::raw::request::{read_pairs, read_point_request, read_request};
 use pinion_capnp::txn::TxnKv;
 use pinion_capnp::txn::server_txn::wire::{
-    BEGIN, LOCK, LOCK_FREE, REGIONS, Results, TRANSACTION, TXN, WRITE,
+    BEGIN, LOCK, LOCK_FREE, REGIONS, ResultsKind, TRANSACTION, TXN, WRITE,
 };
 use pinion_capnp::watch::Watch;
 use pinion_capnp::{Context, LinkHello, Operations, RawCall, Refusal, RequestLimits, Ticket, rpc};
@@ -65,35 +65,35 @@ where
     /// Queues the message if it is a plain call that passes all checks. Any other message needs
     /// [`Self::handle`].
     pub(super) fn queue_message(&mut self, message: &[u8], now: Instant) -> bool {
-        let Some(call) = PlainCall::read(message) else { return false };
+        let Some(call) = PointMessage::read(message) else { return false };
         let Some((operation, timeout_ms)) = call.raw(&self.limits.request) else {
             return self.start_txn_get(&call, message.len());
         };
-        let PlainCall { question, export, .. } = call;
+        let PointMessage { question, export, .. } = call;
         let may_start = matches!(self.exports.imported(export), Some(Target::Raw))
             && self.check_question(question).is_ok()
-            && self.admission.pay_plain(message.len(), now);
+            && self.admission.pay_point(message.len(), now);
         if !may_start {
             return false;
         }
-        let plain = (operation, Context::default(), timeout_ms);
-        let is_queued = self.queue_plain(question, plain, now).is_ok();
+        let point = (operation, Context::default(), timeout_ms);
+        let is_queued = self.queue_point(question, point, now).is_ok();
         if !is_queued {
-            self.admission.undo_plain(message.len());
+            self.admission.undo_point(message.len());
         }
         is_queued
     }
 
     /// Starts the call if it is a small `Txn.get` that no user's limit has to judge.
     #[inline(never)]
-    fn start_txn_get(&mut self, call: &PlainCall<'_>, bytes: usize) -> bool {
-        let PlainCall { question, export, method, .. } = *call;
+    fn start_txn_get(&mut self, call: &PointMessage<'_>, bytes: usize) -> bool {
+        let PointMessage { question, export, method, .. } = *call;
         let Some(Target::Host(host)) = self.exports.imported(export) else { return false };
         let may_start: bool = !self.admission.is_limited() && self.check_question(question).is_ok();
         let get = may_start.then(|| call.txn_get(&self.limits.request)).flatten();
         let Some((get, rule)) = get.zip(Rule::of(method)) else { return false };
         let guard: &Guard = self.admission.guard();
-        let start = |()| server_txn::start(&*host, guard, (question, Results::Get), get);
+        let start = |()| server_txn::start(&*host, guard, (question, ResultsKind::Get), get);
         match guard.admit(question, method).and_then(start) {
             Ok(task) => self.start(question, bytes, rule, task),
             Err(answer) => {
@@ -118,11 +118,11 @@ where
             message::Finish(finish) => {
                 let finish = finish?;
                 let question = finish.get_question_id();
-                if self.plain.inbox.borrow().contains(question) {
-                    self.collect_plain();
+                if self.points.inbox.borrow().contains(question) {
+                    self.collect_points();
                 }
                 if self.calls.finish(question)
-                    || self.plain.inbox.borrow_mut().finish(question)
+                    || self.points.inbox.borrow_mut().finish(question)
                     || self.admission.cancel(question)
                 {
                     self.send.push(&rpc::canceled(question));
@@ -166,7 +166,7 @@ where
 
     fn check_question(&mut self, question: u32) -> Result<(), ConnectionError> {
         if self.calls.contains(question)
-            || self.plain.inbox.borrow().contains(question)
+            || self.points.inbox.borrow().contains(question)
             || self.exports.has_answer(question)
         {
             return Err(ConnectionError::Protocol(format!(
@@ -309,11 +309,12 @@ where
         let task = match (target, method) {
             (Target::Pinion, (PINION, PINION_LOGIN)) => {
                 let login = read_call(id, params, limits)?;
-                self.admission.try_token(self.room.presence(), |guard| guard.log_in(id, &login))?
+                self.admission
+                    .try_token(self.budget.presence(), |guard| guard.log_in(id, &login))?
             }
             (Target::Pinion, (PINION, PINION_ENROLL)) => {
                 let call = read_call(id, params, limits)?;
-                self.admission.try_token(self.room.presence(), |guard| guard.enroll(id, call))?
+                self.admission.try_token(self.budget.presence(), |guard| guard.enroll(id, call))?
             }
             (Target::Pinion, (PINION, method)) => return self.hand_out(id, method, params),
             (Target::Raw, (RAW, BULK_LOAD)) => {
@@ -399,9 +400,9 @@ where
     ) -> Result<(), Message> {
         let id = question.id;
         let method = RawMethod::of(method).ok_or_else(|| rpc::no_such_method(id))?;
-        if let Ok(Some(plain)) = read_point_request(method, params, &self.limits.request) {
-            let Err(why) = self.queue_plain(id, plain, question.now) else { return Ok(()) };
-            self.plain.count_fallback(why);
+        if let Ok(Some(point)) = read_point_request(method, params, &self.limits.request) {
+            let Err(why) = self.queue_point(id, point, question.now) else { return Ok(()) };
+            self.points.count_fallback(why);
         }
         let limits = self.admission.narrow(&self.limits.request);
         let request = read_request(method, params, &limits, question.now);
@@ -413,12 +414,12 @@ where
         // A forwarded scan takes room when its page is ready, and holds none while it waits.
         let answer_bytes = match &request.call {
             RawCall::Scan(_) | RawCall::ScanWithTtls(_)
-                if request.context.is_none() && self.plain.service_forwards() =>
+                if request.context.is_none() && self.points.service_forwards() =>
             {
                 0
             }
             RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => self
-                .room
+                .budget
                 .for_new_call()
                 .answer_limit()
                 .map_or(scan.bytes_max, |limit| limit.min(scan.bytes_max)),
@@ -454,12 +455,12 @@ where
                 let params: pinion::bound_answers_params::Reader<'_> =
                     params.get_as().map_err(|error| rpc::malformed(question, &error))?;
                 // Earlier gets that the queue hands back now start without this limit.
-                self.collect_plain();
-                self.room.limit_later_answers(params.get_bytes_max());
+                self.collect_points();
+                self.budget.limit_later_answers(params.get_bytes_max());
                 self.send.push(&rpc::empty(question));
             }
             PINION_DESCRIBE => {
-                let caller = self.room.presence().caller();
+                let caller = self.budget.presence().caller();
                 let described = caller.read_description(params, &self.admission.guard().rights());
                 described.map_err(|error| rpc::malformed(question, &error))?;
                 self.send.push(&rpc::empty(question));
@@ -505,7 +506,7 @@ where
             self.failed.note(question, &rpc::refusal(question, refusal), true);
         }
         self.grant(question, Grant::Link(judged?));
-        self.room.presence().caller().mark_as_link(StoreId(hello.get_from_store_id()));
+        self.budget.presence().caller().mark_as_link(StoreId(hello.get_from_store_id()));
         Ok(())
     }
 
@@ -540,9 +541,9 @@ fn begin_load(
                 refuse(question, error)
             })?;
             guard.check_keys(question, |keys| permits::operations(keys, &operations))?;
-            Ok(Task::Chunk { loader: loader.clone(), turn: loader.turn(), operations })
+            Ok(Task::Chunk { loader: loader.clone(), order: loader.next_order(), operations })
         }
-        LOADER_DONE => Ok(Task::LoadDone { loader: loader.clone(), turn: loader.turn() }),
+        LOADER_DONE => Ok(Task::LoadDone { loader: loader.clone(), order: loader.next_order() }),
         _ => Err(rpc::no_such_method(question)),
     }
 }

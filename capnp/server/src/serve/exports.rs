@@ -163,7 +163,7 @@ impl Exports {
 
     /// Whether the peer may begin a transaction. Some libraries release no capability, so this
     /// forgets all but the last [`TRANSACTIONS_MAX`] of those that have ended.
-    pub(super) fn make_room_for_transaction(&mut self) -> bool {
+    pub(super) fn free_transaction_slot(&mut self) -> bool {
         if self.transactions < TRANSACTIONS_MAX {
             return true;
         }

@@ -37,13 +37,13 @@ pub(super) struct Inbox {
     answers: SendBuffer,
     answer_count: usize,
     /// No more gets are answered once `answers` has so many bytes.
-    pub(super) room_bytes: usize,
+    pub(super) space_bytes: usize,
     /// Calls that other stores have yet to answer.
     pub(super) forwarded: usize,
     /// Gets that wait for the disk.
     pub(super) on_disk: usize,
     /// The connection's room.
-    pub(super) room: Option<AnswerBudget>,
+    pub(super) budget: Option<AnswerBudget>,
     /// These calls are in flight until the connection takes them.
     returned: Vec<(CallId, Returned)>,
     has_returned_write: bool,
@@ -102,8 +102,8 @@ impl Inbox {
     }
 
     #[inline]
-    pub(super) fn has_room(&self) -> bool {
-        self.answers.len() < self.room_bytes
+    pub(super) fn has_space(&self) -> bool {
+        self.answers.len() < self.space_bytes
     }
 
     #[inline]
@@ -191,7 +191,7 @@ impl Inbox {
     }
 
     /// Begins a turn of the connection, and refuses the calls whose deadlines have passed.
-    pub(super) fn begin_turn(&mut self, now: Instant) {
+    pub(super) fn begin_iteration(&mut self, now: Instant) {
         self.task = None;
         if self.first_deadline.is_none_or(|first| now < first) {
             return;
@@ -207,7 +207,7 @@ impl Inbox {
     }
 
     /// Ends a turn. The task is woken by the next outcome or deadline.
-    pub(super) fn end_turn(&mut self, context: &mut Context<'_>) {
+    pub(super) fn end_iteration(&mut self, context: &mut Context<'_>) {
         if self.has_outcomes() {
             return context.waker().wake_by_ref();
         }
@@ -231,7 +231,8 @@ impl Inbox {
     /// Forgets all calls, and gives the memory back.
     pub(super) fn reset(&mut self) {
         let Self { last_serial, forwarded, on_disk, .. } = *self;
-        *self = Self { last_serial, forwarded, on_disk, room: self.room.take(), ..Self::default() };
+        *self =
+            Self { last_serial, forwarded, on_disk, budget: self.budget.take(), ..Self::default() };
     }
 }
 

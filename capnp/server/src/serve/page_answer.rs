@@ -146,7 +146,7 @@ mod tests {
     use pinion_capnp::raw::answer::raw_answer;
     use pinion_capnp::raw::method::RawMethod;
     use pinion_capnp::txn::FlatPair;
-    use pinion_capnp::txn::server_txn::wire::Results;
+    use pinion_capnp::txn::server_txn::wire::ResultsKind;
 
     fn any_page(random: &mut fastrand::Rng) -> FlatPage {
         let mut bytes = |max: usize| vec![random.u8(1..); random.usize(..max)];
@@ -188,7 +188,7 @@ mod tests {
             if random.bool() {
                 reply = Reply::Started(Timestamp(random.u64(..)), Box::new(reply));
             }
-            let built = Results::Scan.write(77, &Ok(reply.clone()));
+            let built = ResultsKind::Scan.write(77, &Ok(reply.clone()));
             assert_same(&PageAnswer::take_from(&mut reply).unwrap(), &built);
         }
     }

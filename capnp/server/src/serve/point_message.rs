@@ -25,7 +25,7 @@ const BYTES: u32 = 2;
 type Word = [u8; 8];
 
 /// A call on an imported capability.
-pub(super) struct PlainCall<'a> {
+pub(super) struct PointMessage<'a> {
     pub(super) question: u32,
     /// The capability that is called.
     pub(super) export: u32,
@@ -33,7 +33,7 @@ pub(super) struct PlainCall<'a> {
     params: Struct<'a>,
 }
 
-impl<'a> PlainCall<'a> {
+impl<'a> PointMessage<'a> {
     /// Reads one whole message, with its header.
     #[inline]
     pub(super) fn read(message: &'a [u8]) -> Option<Self> {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     fn read(bytes: &[u8]) -> Option<(u32, u32, (Operation<'_>, u32))> {
-        let call = PlainCall::read(bytes)?;
+        let call = PointMessage::read(bytes)?;
         Some((call.question, call.export, call.raw(&limits())?))
     }
 
@@ -211,8 +211,8 @@ mod tests {
             assert!(read(&bytes).is_some());
             while read(&bytes).is_some() {
                 assert_that_the_library_agrees(&bytes);
-                let place = random.usize(8..bytes.len());
-                bytes[place] ^= if random.bool() { 1 << random.u8(..8) } else { random.u8(..) };
+                let offset = random.usize(8..bytes.len());
+                bytes[offset] ^= if random.bool() { 1 << random.u8(..8) } else { random.u8(..) };
             }
         }
     }

@@ -15,7 +15,7 @@
 mod clients;
 mod closed;
 
-use super::admission::Turns;
+use super::admission::FairQueue;
 use super::caller::Meter;
 use super::{AnswerBudget, CallerId, ConnectionError, HeldBack};
 use closed::Closed;
@@ -56,7 +56,7 @@ pub struct Pool {
     exempt: Cell<Option<u64>>,
     traffic: Cell<Traffic>,
     held_back: Cell<HeldBack>,
-    turns: Rc<Turns>,
+    fair_queue: Rc<FairQueue>,
     /// When the connection began its turn that runs.
     iteration_began: Cell<Instant>,
     /// The number of that connection, or 0 between turns.
@@ -82,14 +82,14 @@ struct Member {
     called: Cell<Option<Instant>>,
     bytes: Cell<usize>,
     /// Why the connection is to end.
-    ends: Cell<Option<Ending>>,
+    ends: Cell<Option<CloseReason>>,
     task: RefCell<Option<Waker>>,
-    room: AnswerBudget,
+    budget: AnswerBudget,
     meter: Meter,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum CloseReason {
     Crowded(Crowded),
     /// An administrator has closed the connection.
     Closed,
@@ -119,7 +119,7 @@ impl Pool {
             exempt: Cell::new(None),
             traffic: Cell::default(),
             held_back: Cell::default(),
-            turns: Rc::default(),
+            fair_queue: Rc::default(),
             iteration_began: Cell::default(),
             running: Cell::new(0),
             is_closed: Cell::new(false),
@@ -171,7 +171,7 @@ impl Pool {
 
     /// Lets calls of low priority wait for the callers of all cores that have a clone of this.
     pub fn share_activity(&self, activity: super::Activity) {
-        self.turns.bursts.share(activity);
+        self.fair_queue.bursts.share(activity);
     }
 
     /// Whether a connection is still open that [`evict_one`](Self::evict_one) has named.
@@ -194,7 +194,7 @@ impl Pool {
             is_over.then_some((member.called.get().is_some(), since, *id))
         });
         let (.., least) = silent.min()?;
-        members.get(&least)?.end(Ending::Crowded(Crowded::Descriptors));
+        members.get(&least)?.end(CloseReason::Crowded(Crowded::Descriptors));
         Some(least)
     }
 
@@ -202,25 +202,25 @@ impl Pool {
     /// learns that its later calls were not executed, as from HTTP/2's GOAWAY. Takes 100 ms.
     pub async fn close(&self) {
         self.is_closed.set(true);
-        self.turns.bursts.end();
+        self.fair_queue.bursts.end();
         let task = |member: &Rc<Member>| member.task.take();
         self.members.borrow().values().filter_map(task).for_each(Waker::wake);
         pinion_runtime::sleep(CLOSE_WAIT).await;
     }
 
-    pub(super) fn join(self: &Rc<Self>, room: &AnswerBudget) -> Membership {
+    pub(super) fn join(self: &Rc<Self>, budget: &AnswerBudget) -> Membership {
         if self.next.get() == 0 {
             self.next.set(u64::try_from(wall_clock().as_micros()).unwrap_or(0).max(1));
         }
         let id = self.next.replace(self.next.get() + 1);
-        room.presence().caller().set_id(CallerId { number: id, core: None });
+        budget.presence().caller().set_id(CallerId { number: id, core: None });
         let member = Rc::new(Member {
             opened: now(),
             called: Cell::new(None),
             bytes: Cell::new(0),
             ends: Cell::new(None),
             task: RefCell::default(),
-            room: room.clone(),
+            budget: budget.clone(),
             meter: Meter::default(),
         });
         self.members.borrow_mut().insert(id, member.clone());
@@ -235,14 +235,14 @@ impl Pool {
         if staying_bytes > self.bytes_max
             && let Some(largest) = staying().max_by_key(|member| member.bytes.get())
         {
-            largest.end(Ending::Crowded(Crowded::Memory));
+            largest.end(CloseReason::Crowded(Crowded::Memory));
             self.evictions.set(self.evictions.get() + 1);
         }
     }
 }
 
 impl Member {
-    fn end(&self, why: Ending) {
+    fn end(&self, why: CloseReason) {
         self.ends.set(Some(why));
         if let Some(task) = self.task.take() {
             task.wake();
@@ -279,7 +279,7 @@ impl Membership {
     }
 
     /// The connection begins a turn.
-    pub(super) fn begin_turn(&self, now: Instant) {
+    pub(super) fn begin_iteration(&self, now: Instant) {
         self.pool.iteration_began.set(now);
         self.pool.running.set(self.id);
         self.member.meter.advance(now);
@@ -306,8 +306,8 @@ impl Membership {
     }
 
     /// The turns of all connections.
-    pub(super) fn turns(&self) -> &Rc<Turns> {
-        &self.pool.turns
+    pub(super) fn fair_queue(&self) -> &Rc<FairQueue> {
+        &self.pool.fair_queue
     }
 
     /// Notes that the connection has called.
@@ -361,8 +361,8 @@ impl Membership {
     pub(super) fn check(&self, context: &Context<'_>) -> Result<(), ConnectionError> {
         match self.member.ends.get() {
             None => {}
-            Some(Ending::Crowded(why)) => return Err(why.into()),
-            Some(Ending::Closed) => return Err(ConnectionError::Closed),
+            Some(CloseReason::Crowded(why)) => return Err(why.into()),
+            Some(CloseReason::Closed) => return Err(ConnectionError::Closed),
         }
         let mut task = self.member.task.borrow_mut();
         if !task.as_ref().is_some_and(|task| task.will_wake(context.waker())) {
@@ -377,8 +377,10 @@ impl Drop for Membership {
         self.hold_as_link(0);
         self.pool.members.borrow_mut().remove(&self.id);
         let Self { pool, id, member, .. } = self;
-        let is_client = member.room.presence().caller().store().is_none();
-        if is_client && member.meter.total().calls > 0 && member.ends.get() != Some(Ending::Closed)
+        let is_client = member.budget.presence().caller().store().is_none();
+        if is_client
+            && member.meter.total().calls > 0
+            && member.ends.get() != Some(CloseReason::Closed)
         {
             // The runtime and its clock may be gone when a connection is dropped.
             pool.closed.borrow_mut().add(*id, member, pool.iteration_began.get());
@@ -393,8 +395,8 @@ mod tests {
 
     fn ends(membership: &Membership) -> Option<Crowded> {
         match membership.member.ends.get()? {
-            Ending::Crowded(why) => Some(why),
-            Ending::Closed => panic!("nobody has closed it"),
+            CloseReason::Crowded(why) => Some(why),
+            CloseReason::Closed => panic!("nobody has closed it"),
         }
     }
 
@@ -442,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_never_called_gives_its_place_first() {
+    fn a_connection_that_never_called_gives_its_slot_first() {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
                 let pool = Pool::new(100);

@@ -31,10 +31,10 @@ const PATIENCE: Duration = Duration::from_millis(10);
 
 /// The gets, puts and deletes that the connections of a core have received and not run yet.
 #[derive(Default)]
-pub struct PointQueue(RefCell<Queue>);
+pub struct PointQueue(RefCell<QueueInner>);
 
 #[derive(Default)]
-struct Queue {
+struct QueueInner {
     calls: PointRequests,
     /// The connection that has last asked whether it should wait for others.
     last: Weak<RefCell<Inbox>>,
@@ -45,17 +45,17 @@ struct Queue {
 #[derive(Default)]
 pub struct PointRequests {
     batch: OperationBatch,
-    callers: Vec<Caller>,
+    callers: Vec<ReplyTo>,
 }
 
 /// A get that has left its list, and waits for the disk. Its owner must answer it or hand it back.
 pub struct PointGet {
-    caller: Caller,
+    caller: ReplyTo,
     context: Context,
 }
 
 #[derive(Clone)]
-struct Caller {
+struct ReplyTo {
     inbox: Rc<RefCell<Inbox>>,
     id: CallId,
     deadline: Option<Instant>,
@@ -120,13 +120,13 @@ impl PointRequests {
     /// Shows `look` the room of the call's connection.
     #[inline]
     pub fn with_budget<T>(&self, index: usize, look: impl FnOnce(&AnswerBudget) -> T) -> T {
-        look(self.callers[index].inbox.borrow().room.as_ref().expect("a connection has a room"))
+        look(self.callers[index].inbox.borrow().budget.as_ref().expect("a connection has a budget"))
     }
 
     /// The call's connection.
     #[inline]
     pub fn caller_id(&self, index: usize) -> CallerId {
-        self.with_budget(index, |room| room.presence().caller().id())
+        self.with_budget(index, |budget| budget.presence().caller().id())
     }
 
     /// Whether the list still has to end the call.
@@ -174,16 +174,16 @@ impl PointRequests {
 
     /// Moves an open call to the end of another list, where it has this context.
     #[inline]
-    pub fn move_to(&self, index: usize, list: &mut Self, context: Context) {
-        list.batch.operations.push(context, self.operation(index));
-        list.callers.push(self.callers[index].clone());
+    pub fn move_to(&self, index: usize, target: &mut Self, context: Context) {
+        target.batch.operations.push(context, self.operation(index));
+        target.callers.push(self.callers[index].clone());
         assert!(self.callers[index].is_open.take(), "a call is in one list at a time");
     }
 
     /// The same for a list that goes to another store.
-    pub fn forward_to(&self, index: usize, list: &mut Self, context: Context) {
-        self.move_to(index, list, context);
-        if let Some(caller) = list.callers.last_mut() {
+    pub fn forward_to(&self, index: usize, target: &mut Self, context: Context) {
+        self.move_to(index, target, context);
+        if let Some(caller) = target.callers.last_mut() {
             caller.is_forwarded = true;
             caller.inbox.borrow_mut().forwarded += 1;
         }
@@ -262,11 +262,11 @@ impl Drop for PointGet {
     }
 }
 
-impl Caller {
+impl ReplyTo {
     #[inline]
     fn answer(&self, value: Option<&[u8]>) -> bool {
         let fits =
-            self.inbox.borrow().has_room() && value.is_none_or(|it| it.len() <= VALUE_BYTES_MAX);
+            self.inbox.borrow().has_space() && value.is_none_or(|it| it.len() <= VALUE_BYTES_MAX);
         fits && self.close(|inbox| inbox.answer(self.id, value))
     }
 
@@ -319,9 +319,9 @@ pub(super) struct QueueEnd {
 }
 
 impl QueueEnd {
-    pub(super) fn new(service: Rc<dyn Runner>, room: AnswerBudget) -> Self {
+    pub(super) fn new(service: Rc<dyn Runner>, budget: AnswerBudget) -> Self {
         let inbox = Rc::<RefCell<Inbox>>::default();
-        inbox.borrow_mut().room = Some(room);
+        inbox.borrow_mut().budget = Some(budget);
         Self { service, inbox, queued_at: None }
     }
 
@@ -347,7 +347,7 @@ impl QueueEnd {
         let calls = &mut queue.0.borrow_mut().calls;
         self.queued_at = Some(calls.count());
         calls.batch.operations.push(context, operation);
-        calls.callers.push(Caller {
+        calls.callers.push(ReplyTo {
             inbox: self.inbox.clone(),
             id: self.inbox.borrow_mut().expect(question, operation, deadline),
             deadline,

@@ -13,9 +13,9 @@ use futures_util::FutureExt as _;
 use pinion_capnp::convert::DecodeError;
 use pinion_capnp::interface::Message;
 use pinion_capnp::txn::server_txn::wire::{
-    COMMIT, LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE,
+    COMMIT, LOCK, LOCK_FREE, ResultsKind, TRANSACTION, TXN, WRITE,
 };
-use pinion_capnp::txn::server_txn::{Answer, Begin, Single, Step, TRANSACTIONS_MAX};
+use pinion_capnp::txn::server_txn::{Begin, ServerTxnResult, Single, Step, TRANSACTIONS_MAX};
 use pinion_capnp::{RequestLimits, rpc};
 use pinion_txn::lease::LeaseCall;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) fn begin(
     params: Reader<'_>,
 ) -> Started {
     let options = Begin::read(params).map_err(|error| rpc::malformed(question, &error))?;
-    if !exports.make_room_for_transaction() {
+    if !exports.free_transaction_slot() {
         let reason = format!(
             "this connection holds {TRANSACTIONS_MAX} transactions that are open: end some"
         );
@@ -53,7 +53,7 @@ pub(super) fn single(
     limits: &RequestLimits,
     waited: Duration,
 ) -> Started {
-    let results = Results::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
+    let results = ResultsKind::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
     let (call, timeout) =
         Single::read(method, params, limits).map_err(|error| refuse(question, results, error))?;
     let timeout = timeout.map(|timeout| timeout.saturating_sub(waited));
@@ -64,14 +64,14 @@ pub(super) fn single(
 pub(super) fn start(
     host: &dyn Host,
     guard: &Guard,
-    (question, results): (u32, Results),
+    (question, results): (u32, ResultsKind),
     (mut call, timeout): (Single, Option<Duration>),
 ) -> Started {
     guard.check_keys(question, |keys| permits::single(keys, &call))?;
     if let Single::AtomicLeased(_, user) | Single::Lease(LeaseCall { user, .. }) = &mut call {
         *user = guard.user();
-    } else if let Single::LockQueue(line) = &mut call {
-        line.user = guard.user();
+    } else if let Single::LockQueue(queue_call) = &mut call {
+        queue_call.user = guard.user();
     } else if let Single::Commit(commit) = &mut call
         && let Step::EditLeased(_, user) = &mut commit.write
     {
@@ -89,7 +89,7 @@ pub(super) fn step(
     limits: &RequestLimits,
 ) -> Started {
     let results =
-        Results::of((TRANSACTION, method)).ok_or_else(|| rpc::no_such_method(question))?;
+        ResultsKind::of((TRANSACTION, method)).ok_or_else(|| rpc::no_such_method(question))?;
     let mut step = Step::read(method, params, limits).map_err(|error| {
         if let (DecodeError::Refused(refusal), WRITE | LOCK | LOCK_FREE) = (&error, method) {
             transaction.fail(refusal.clone());
@@ -106,16 +106,19 @@ pub(super) fn step(
     Ok(task(question, results, transaction.call(step)))
 }
 
-fn task(question: u32, results: Results, promise: Promise) -> Task {
-    let answered =
-        move |mut answer: Answer| match answer.as_mut().ok().and_then(PageAnswer::take_from) {
-            Some(page) => Answered::Page(Box::new(page)),
-            None => Answered::Message(results.write(question, &answer)),
-        };
+fn task(question: u32, results: ResultsKind, promise: Promise) -> Task {
+    let answered = move |mut answer: ServerTxnResult| match answer
+        .as_mut()
+        .ok()
+        .and_then(PageAnswer::take_from)
+    {
+        Some(page) => Answered::Page(Box::new(page)),
+        None => Answered::Message(results.write(question, &answer)),
+    };
     Task::ServerTxn(Box::pin(promise.map(answered)))
 }
 
-fn refuse(question: u32, results: Results, error: DecodeError) -> Message {
+fn refuse(question: u32, results: ResultsKind, error: DecodeError) -> Message {
     match error {
         DecodeError::Malformed(error) => rpc::malformed(question, &error),
         DecodeError::Refused(refusal) => results.write(question, &Err(refusal.into())),

@@ -43,8 +43,8 @@ pub(super) enum Task {
     Raw { method: RawMethod, request: RawRequest },
     Batch(Box<OperationBatch>),
     Outcome(Ticket),
-    Chunk { loader: Rc<Loader>, turn: Turn, operations: Operations },
-    LoadDone { loader: Rc<Loader>, turn: Turn },
+    Chunk { loader: Rc<Loader>, order: ChunkOrder, operations: Operations },
+    LoadDone { loader: Rc<Loader>, order: ChunkOrder },
     Admin(Box<AdminCall>),
     Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
@@ -153,7 +153,7 @@ pub(super) struct Loader {
 
 /// A call's place in its stream: it waits for the one before it, and its own end lets the next one
 /// go.
-pub(super) struct Turn {
+pub(super) struct ChunkOrder {
     previous: Option<oneshot::Receiver<()>>,
     _done: oneshot::Sender<()>,
 }
@@ -170,9 +170,9 @@ impl Loader {
     }
 
     /// The next place in the stream.
-    pub(super) fn turn(&self) -> Turn {
+    pub(super) fn next_order(&self) -> ChunkOrder {
         let (sender, receiver) = oneshot::channel();
-        Turn { previous: self.last.replace(Some(receiver)), _done: sender }
+        ChunkOrder { previous: self.last.replace(Some(receiver)), _done: sender }
     }
 
     /// Ends the stream. Only the first failure counts.
@@ -185,7 +185,7 @@ impl Loader {
     }
 }
 
-impl Turn {
+impl ChunkOrder {
     async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {
             // The call before this one drops its sender when it ends.
@@ -197,7 +197,7 @@ impl Turn {
 /// The future of the call `question`. It is polled after all calls that came with it are started.
 pub(super) fn start<R, A, L, T, W>(
     services: &Rc<Services<R, A, L, T, W>>,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
     question: u32,
     task: Task,
 ) -> Pin<Box<impl Future<Output = Answered> + use<R, A, L, T, W>>>
@@ -214,8 +214,8 @@ where
         services.txn.expect_read(header, key);
     }
     let services = services.clone();
-    let room = room.for_new_call();
-    boxed(|| run(services, room, question, task))
+    let budget = budget.for_new_call();
+    boxed(|| run(services, budget, question, task))
 }
 
 /// Does the call `question`: the message that answers it.
@@ -224,7 +224,7 @@ where
 /// this future is as large as the largest one in it.
 async fn run<R, A, L, T, W>(
     services: Rc<Services<R, A, L, T, W>>,
-    room: AnswerBudget,
+    budget: AnswerBudget,
     question: u32,
     task: Task,
 ) -> Answered
@@ -238,7 +238,7 @@ where
     Answered::Message(match task {
         Task::Raw { method, request } => {
             let deadline = request.deadline;
-            let call = pin!(services.raw.call(request, room));
+            let call = pin!(services.raw.call(request, budget));
             let answer = match deadline {
                 None => call.await,
                 Some(deadline) => within(deadline, call).await,
@@ -257,43 +257,43 @@ where
             }
         }
         Task::Batch(call) => {
-            let answer = boxed(|| services.raw.run_batch(*call, &room)).await;
+            let answer = boxed(|| services.raw.run_batch(*call, &budget)).await;
             if let Ok(answer) = &answer {
-                room.presence().note_skipped_parts(&answer.progress);
+                budget.presence().note_skipped_parts(&answer.progress);
             }
             write_answer(question, &answer)
         }
         Task::Outcome(ticket) => {
-            write_answer::<()>(question, &room.tickets().redeem(ticket).await.flatten())
+            write_answer::<()>(question, &budget.tickets().redeem(ticket).await.flatten())
         }
-        Task::Chunk { loader, mut turn, operations } => {
-            turn.wait().await;
-            match Box::pin(write_chunk(&services.raw, &room, &loader, operations)).await {
+        Task::Chunk { loader, mut order, operations } => {
+            order.wait().await;
+            match Box::pin(write_chunk(&services.raw, &budget, &loader, operations)).await {
                 Ok(()) => rpc::empty(question),
                 Err(refusal) => rpc::refusal(question, &refusal),
             }
         }
-        Task::LoadDone { loader, mut turn } => {
-            turn.wait().await;
+        Task::LoadDone { loader, mut order } => {
+            order.wait().await;
             load_answer(question, &loader.outcome())
         }
         Task::ServerTxn(answer) => return answer.await,
         Task::Guarded(call) => boxed(|| call.run(question, &services.admin)).await,
-        Task::Admin(call) => call.run(question, &services.admin, &room).await,
-        Task::Link(call) => call.run(question, &services.link, &room).await,
-        Task::Watch(call) => call.run(question, &services.watch, &room).await,
+        Task::Admin(call) => call.run(question, &services.admin, &budget).await,
+        Task::Link(call) => call.run(question, &services.link, &budget).await,
+        Task::Watch(call) => call.run(question, &services.watch, &budget).await,
         Task::Txn(call) => {
             if let TxnCall::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)
-                && room.check_answer(found.value.as_ref().map_or(0, Bytes::len)).is_ok()
+                && budget.check_answer(found.value.as_ref().map_or(0, Bytes::len)).is_ok()
             {
                 let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
                 return Answered::Message(write_answer(question, &answer));
             }
             if matches!(*call, TxnCall::ScanCall(_)) {
-                return boxed(|| scan(&services.txn, &room, question, call)).await;
+                return boxed(|| scan(&services.txn, &budget, question, call)).await;
             }
-            call.run(question, &services.txn, &room).await
+            call.run(question, &services.txn, &budget).await
         }
     })
 }
@@ -301,12 +301,12 @@ where
 /// Does the call `TxnKv.scan`.
 async fn scan(
     service: &impl TxnService,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
     question: u32,
     call: Box<TxnCall>,
 ) -> Answered {
     let TxnCall::ScanCall(call) = *call else { unreachable!("the call is a scan") };
-    let refused: AnswerOf<ScanCall> = match service.scan(call, room).await {
+    let refused: AnswerOf<ScanCall> = match service.scan(call, budget).await {
         Ok(Ok(page)) => return Answered::Page(Box::new(PageAnswer::of_region(page))),
         Ok(Err(refusal)) => Ok(Err(refusal)),
         Err(refusal) => Err(refusal),
@@ -336,7 +336,7 @@ async fn within(deadline: Instant, call: impl Future<Output = RawAnswer>) -> Raw
 /// Writes a chunk, waiting while the store is busy; keeps the stream's first failure.
 async fn write_chunk<R: RawService>(
     raw: &R,
-    room: &AnswerBudget,
+    budget: &AnswerBudget,
     loader: &Loader,
     operations: Operations,
 ) -> Result<(), Refusal> {
@@ -347,7 +347,7 @@ async fn write_chunk<R: RawService>(
         let call =
             RawCall::Batch { operations: operations.clone(), atomicity: Atomicity::PerRegion };
         tries += 1;
-        match chunk_outcome(raw.call(RawRequest::new(call), room.clone()).await) {
+        match chunk_outcome(raw.call(RawRequest::new(call), budget.clone()).await) {
             Err(Refusal::ServerBusy { retry_after }) if tries < BUSY_TRIES_MAX => {
                 sleep(retry_after).await;
             }

@@ -11,11 +11,11 @@ use pinion_capnp::{RawAnswer, RawRequest, Refusal};
 /// answers in one send all that are ready.
 pub trait RawService: 'static {
     /// Does the call and answers it with the reply that belongs to it. A large answer that another
-    /// core sends needs `room` first.
+    /// core sends needs `budget` first.
     fn call(
         &self,
         request: RawRequest,
-        room: AnswerBudget,
+        budget: AnswerBudget,
     ) -> impl Future<Output = RawAnswer> + 'static;
 
     /// Runs operations of many regions. The default skips them all. The ticket of a pending write
@@ -23,9 +23,9 @@ pub trait RawService: 'static {
     fn run_batch(
         &self,
         call: OperationBatch,
-        room: &AnswerBudget,
+        budget: &AnswerBudget,
     ) -> impl Future<Output = Result<OperationBatchAnswer, Refusal>> {
-        let _ = room;
+        let _ = budget;
         std::future::ready(Ok(OperationBatchAnswer::skipped(call.operations.len())))
     }
 

@@ -15,8 +15,8 @@ pinion_capnp::txn_kv_methods!(service, {
     /// transactions refused the call; the outer one, that the store did.
     pub trait TxnService by TxnCall in txn {
         /// Serves the interface `Txn` to the connection that has this room, if the store can.
-        fn host(&self, room: &AnswerBudget) -> Option<Rc<dyn server_txn::Host>> {
-            let _ = room;
+        fn host(&self, budget: &AnswerBudget) -> Option<Rc<dyn server_txn::Host>> {
+            let _ = budget;
             None
         }
 

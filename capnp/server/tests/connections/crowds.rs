@@ -32,14 +32,14 @@ fn halves_of_messages_take_no_more_than_the_pool_has() {
         let address = listener.local_addr();
         let pool = Pool::new(POOL_BYTES_MAX);
         let ends: Rc<RefCell<Vec<_>>> = Rc::default();
-        let (door, ended, memory) = (pool.clone(), ends.clone(), Memory::new());
+        let (listener_pool, ended, memory) = (pool.clone(), ends.clone(), Memory::new());
         spawn(async move {
             loop {
                 let stream = listener.accept().await.unwrap();
                 let (raw, admin) = (memory.clone(), memory.clone());
                 let services =
                     Services { raw, admin, link: NoLinks, txn: NoTxns, watch: NoWatches };
-                let (pool, ended) = (door.clone(), ended.clone());
+                let (pool, ended) = (listener_pool.clone(), ended.clone());
                 spawn(async move {
                     let end = serve(
                         stream,
@@ -156,14 +156,19 @@ fn an_upload_that_stops_gives_its_memory_back_and_a_slow_one_goes_on() {
     sim::run(sim::Config::new(1), |simulation| {
         let (host, pool) = (simulation.add_host("store"), Pool::new(POOL_BYTES_MAX));
         let (address, end) = (host.address(20160), Rc::new(RefCell::new(None)));
-        let (door, ended) = (pool.clone(), end.clone());
+        let (listener_pool, ended) = (pool.clone(), end.clone());
         host.spawn_core(CoreId(0), async move {
             let stream = TcpListener::bind(address).unwrap().accept().await.unwrap();
             let (raw, admin) = (Memory::new(), Memory::new());
             let services = Services { raw, admin, link: NoLinks, txn: NoTxns, watch: NoWatches };
-            let end =
-                serve(stream, Origin::default(), services.into(), Limits::default().into(), &door)
-                    .await;
+            let end = serve(
+                stream,
+                Origin::default(),
+                services.into(),
+                Limits::default().into(),
+                &listener_pool,
+            )
+            .await;
             ended.replace(end.err());
         });
         simulation.run_for(Duration::from_millis(1));

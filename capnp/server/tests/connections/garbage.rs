@@ -135,11 +135,11 @@ fn damaged(random: &mut Random, messages: &[Vec<u8>]) -> Vec<u8> {
         .flat_map(|_| messages[random.below(messages.len())].clone())
         .collect();
     for _ in 0..random.below(6) {
-        let place = random.below(bytes.len());
-        bytes[place] = match random.below(4) {
+        let offset = random.below(bytes.len());
+        bytes[offset] = match random.below(4) {
             0 => 0,
             1 => 0xff,
-            2 => bytes[place] ^ (1 << random.below(8)),
+            2 => bytes[offset] ^ (1 << random.below(8)),
             _ => u8::try_from(random.below(256)).unwrap_or(0),
         };
     }

@@ -188,8 +188,8 @@ fn a_heartbeat_overtakes_megabytes_of_entries() {
         pair.sender.send(message(MessageKind::Heartbeat, 100, 0));
         pair.run_for_ms(5000);
         let arrived = indexes(&pair.receiver.take_messages());
-        let place = arrived.iter().position(|&index| index == 100).unwrap();
-        assert!(place <= 5, "{arrived:?}");
+        let position = arrived.iter().position(|&index| index == 100).unwrap();
+        assert!(position <= 5, "{arrived:?}");
         assert_eq!(arrived.len(), 13);
     });
 }

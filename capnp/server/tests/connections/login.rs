@@ -24,7 +24,7 @@ fn login(token: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_wrong_token_keeps_no_place_that_another_caller_needs() {
+fn a_wrong_token_keeps_no_slot_that_another_caller_needs() {
     let test = async {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let mut stranger = TcpStream::connect(listener.local_addr()).await.unwrap();

@@ -62,23 +62,23 @@ pub enum OperationKind<'a> {
 pub struct Operations {
     /// Key and value of each, one after the other.
     bytes: Vec<u8>,
-    items: Vec<Item>,
+    items: Vec<PackedOperation>,
     has_short_ttl: bool,
 }
 
 /// Where an operation's bytes end; they begin where the one before it ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Item {
+struct PackedOperation {
     key_end: u32,
     end: u32,
     family: ColumnFamily,
-    kind: Kind,
+    kind: PackedKind,
     /// 0 for none.
     ttl_ms: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum PackedKind {
     Get,
     Put,
     Delete,
@@ -120,18 +120,18 @@ impl Operations {
         self.bytes.extend_from_slice(key);
         let key_end = self.position();
         let (kind, ttl_ms) = match kind {
-            OperationKind::Get => (Kind::Get, 0),
-            OperationKind::Delete => (Kind::Delete, 0),
+            OperationKind::Get => (PackedKind::Get, 0),
+            OperationKind::Delete => (PackedKind::Delete, 0),
             OperationKind::Put { value, ttl } => {
                 self.bytes.extend_from_slice(value);
                 let whole_ms = ttl.map_or(0, |ttl| {
                     self.has_short_ttl |= ttl < TTL_MIN;
                     ttl_ms(ttl)
                 });
-                (Kind::Put, whole_ms)
+                (PackedKind::Put, whole_ms)
             }
         };
-        self.items.push(Item { key_end, end: self.position(), family, kind, ttl_ms });
+        self.items.push(PackedOperation { key_end, end: self.position(), family, kind, ttl_ms });
     }
 
     /// Removes all operations and keeps the memory.
@@ -189,12 +189,12 @@ impl Operations {
     }
 
     #[inline]
-    fn operation(&self, start: u32, item: Item) -> Operation<'_> {
+    fn operation(&self, start: u32, item: PackedOperation) -> Operation<'_> {
         let key = &self.bytes[start as usize..item.key_end as usize];
         let kind = match item.kind {
-            Kind::Get => OperationKind::Get,
-            Kind::Delete => OperationKind::Delete,
-            Kind::Put => OperationKind::Put {
+            PackedKind::Get => OperationKind::Get,
+            PackedKind::Delete => OperationKind::Delete,
+            PackedKind::Put => OperationKind::Put {
                 value: &self.bytes[item.key_end as usize..item.end as usize],
                 ttl: (item.ttl_ms > 0).then(|| Duration::from_millis(item.ttl_ms)),
             },

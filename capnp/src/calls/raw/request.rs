@@ -75,7 +75,7 @@ pub fn read_point_request<'a>(
     params: any_pointer::Reader<'a>,
     limits: &RequestLimits,
 ) -> Result<Option<(Operation<'a>, Context, u32)>, DecodeError> {
-    macro_rules! plain {
+    macro_rules! point {
         ($reader:expr, $key:expr, $kind:expr) => {{
             let family = read_family($reader.get_family())?;
             let context = match $reader.has_context() {
@@ -89,16 +89,16 @@ pub fn read_point_request<'a>(
     Ok(match method {
         RawMethod::Get => {
             let reader: schema::get_request::Reader<'a> = params.get_as()?;
-            plain!(reader, check.any_key(reader.get_key()?)?, OperationKind::Get)
+            point!(reader, check.any_key(reader.get_key()?)?, OperationKind::Get)
         }
         RawMethod::Delete => {
             let reader: schema::delete_request::Reader<'a> = params.get_as()?;
-            plain!(reader, check.any_key(reader.get_key()?)?, OperationKind::Delete)
+            point!(reader, check.any_key(reader.get_key()?)?, OperationKind::Delete)
         }
         RawMethod::Put => {
             let reader: schema::put_request::Reader<'a> = params.get_as()?;
             let (value, ttl) = (check.value(reader.get_value()?)?, ttl(reader.get_ttl_ms()));
-            plain!(reader, check.key(reader.get_key()?)?, OperationKind::Put { value, ttl })
+            point!(reader, check.key(reader.get_key()?)?, OperationKind::Put { value, ttl })
         }
         _ => None,
     })

@@ -27,11 +27,11 @@ pub enum OperationResult<'a> {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Results {
     bytes: Vec<u8>,
-    items: Vec<Item>,
+    items: Vec<PackedResult>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
-enum Item {
+enum PackedResult {
     Done,
     NotFound,
     Value { start: u32, end: u32 },
@@ -41,12 +41,12 @@ enum Item {
 impl Results {
     /// `count` results, each `NotFound` until it is set.
     pub fn new(count: usize) -> Self {
-        Self { bytes: Vec::new(), items: vec![Item::NotFound; count] }
+        Self { bytes: Vec::new(), items: vec![PackedResult::NotFound; count] }
     }
 
     /// `count` results, each `Done` until it is set.
     pub fn done(count: usize) -> Self {
-        Self { bytes: Vec::new(), items: vec![Item::Done; count] }
+        Self { bytes: Vec::new(), items: vec![PackedResult::Done; count] }
     }
 
     /// Makes room for `bytes` more bytes of values.
@@ -56,12 +56,12 @@ impl Results {
 
     /// The write at `index` is durable.
     pub fn set_done(&mut self, index: usize) {
-        self.items[index] = Item::Done;
+        self.items[index] = PackedResult::Done;
     }
 
     /// The key at `index` is not there.
     pub fn set_not_found(&mut self, index: usize) {
-        self.items[index] = Item::NotFound;
+        self.items[index] = PackedResult::NotFound;
     }
 
     /// The key at `index` has this value. Copies it. A value that does not fit beside the others is
@@ -80,12 +80,12 @@ impl Results {
         }
         let start = position(&self.bytes);
         self.bytes.extend_from_slice(value);
-        self.items[index] = Item::Value { start, end: position(&self.bytes) };
+        self.items[index] = PackedResult::Value { start, end: position(&self.bytes) };
     }
 
     /// The operation at `index` was not done.
     pub fn set_error(&mut self, index: usize, error: Refusal) {
-        self.items[index] = Item::Error(Box::new(error));
+        self.items[index] = PackedResult::Error(Box::new(error));
     }
 
     /// How many results there are.
@@ -120,20 +120,20 @@ impl Results {
     /// The first error among them.
     pub fn first_error(&self) -> Option<&Refusal> {
         self.items.iter().find_map(|item| match item {
-            Item::Error(error) => Some(&**error),
+            PackedResult::Error(error) => Some(&**error),
             _ => None,
         })
     }
 
     #[inline]
-    fn result<'a>(&'a self, item: &'a Item) -> OperationResult<'a> {
+    fn result<'a>(&'a self, item: &'a PackedResult) -> OperationResult<'a> {
         match item {
-            Item::Done => OperationResult::Done,
-            Item::NotFound => OperationResult::NotFound,
-            Item::Value { start, end } => {
+            PackedResult::Done => OperationResult::Done,
+            PackedResult::NotFound => OperationResult::NotFound,
+            PackedResult::Value { start, end } => {
                 OperationResult::Value(&self.bytes[*start as usize..*end as usize])
             }
-            Item::Error(error) => OperationResult::Error(error),
+            PackedResult::Error(error) => OperationResult::Error(error),
         }
     }
 }

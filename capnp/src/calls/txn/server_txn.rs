@@ -161,7 +161,7 @@ pub enum Reply {
 }
 
 /// A call's reply, or why it has none.
-pub type Answer = Result<Reply, Failure>;
+pub type ServerTxnResult = Result<Reply, Failure>;
 
 /// Bytes that a change takes in a message, roughly.
 pub fn message_bytes(edit: &Edit) -> usize {

@@ -128,7 +128,7 @@ impl Piece {
 
     /// The stored key by which a call finds the piece's region.
     pub fn routing_key(&self) -> &[u8] {
-        self.log.as_ref().map_or(&self.start, |place| &place.region_start)
+        self.log.as_ref().map_or(&self.start, |log| &log.region_start)
     }
 
     /// Bytes that it takes in a message, roughly.
@@ -145,7 +145,7 @@ impl Piece {
             && self.routing_key() <= &self.start[..]
             && self.start < self.end
             && self.end[..] <= zone.end()[..]
-            && self.log.as_ref().is_none_or(|place| place.entry.0.0 < u64::MAX / 2)
+            && self.log.as_ref().is_none_or(|log| log.entry.0.0 < u64::MAX / 2)
             && self.catch_up.as_ref().is_none_or(|it| may_catch_up && it.key >= self.start);
         if is_valid { Ok(()) } else { Err(Refusal::invalid("a piece of the watch is malformed")) }
     }
@@ -154,15 +154,15 @@ impl Piece {
         builder.set_start(&self.start);
         builder.set_end(&self.end);
         builder.set_mark(self.mark.0);
-        if let Some(place) = &self.log {
+        if let Some(log) = &self.log {
             let mut builder = builder.reborrow().init_log();
-            builder.set_region(place.region.0);
-            builder.set_region_start(&place.region_start);
-            builder.set_version(place.version);
-            builder.set_index(place.entry.0.0);
-            builder.set_term(place.entry.1.0);
-            builder.set_operations(place.operations);
-            builder.set_witness_ts(place.witness.0);
+            builder.set_region(log.region.0);
+            builder.set_region_start(&log.region_start);
+            builder.set_version(log.version);
+            builder.set_index(log.entry.0.0);
+            builder.set_term(log.entry.1.0);
+            builder.set_operations(log.operations);
+            builder.set_witness_ts(log.witness.0);
         }
         if let Some(catch_up) = &self.catch_up {
             let mut builder = builder.init_catch_up();
@@ -176,14 +176,14 @@ impl Piece {
         let (start, end) = (stored(reader.get_start()?)?, stored(reader.get_end()?)?);
         let mut piece = Self::new(start, end, Timestamp(reader.get_mark()));
         if reader.has_log() {
-            let place = reader.get_log()?;
-            let entry = (LogIndex(place.get_index()), Term(place.get_term()));
-            let start = stored(place.get_region_start()?)?;
+            let log = reader.get_log()?;
+            let entry = (LogIndex(log.get_index()), Term(log.get_term()));
+            let start = stored(log.get_region_start()?)?;
             piece.log = Some(LogPosition {
-                version: place.get_version(),
-                operations: place.get_operations(),
-                witness: Timestamp(place.get_witness_ts()),
-                ..LogPosition::after(entry, RegionId(place.get_region()), start)
+                version: log.get_version(),
+                operations: log.get_operations(),
+                witness: Timestamp(log.get_witness_ts()),
+                ..LogPosition::after(entry, RegionId(log.get_region()), start)
             });
         }
         if reader.has_catch_up() {
@@ -309,9 +309,9 @@ mod tests {
             let position = position(&mut random);
             let mut bytes = position.encode();
             assert_eq!(Position::decode(&bytes), Ok(position));
-            let place = random.usize(..bytes.len());
-            assert!(Position::decode(&bytes[..place]).is_err());
-            bytes[place] ^= random.u8(1..);
+            let offset = random.usize(..bytes.len());
+            assert!(Position::decode(&bytes[..offset]).is_err());
+            bytes[offset] ^= random.u8(1..);
             assert!(Position::decode(&bytes).is_err());
             // A caller can make up any bytes with a right checksum.
             bytes.truncate(bytes.len() - 4);

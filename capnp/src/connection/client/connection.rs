@@ -37,13 +37,13 @@ const CALLS_MAX: usize = 1 << 16;
 /// Bytes of an answer at most: what a server may put in one, with room.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of answers that a forwarder's connection reads before their callers get to take them.
-const TURN_BYTES_MAX: usize = 256 << 10;
+const POLL_BYTES_MAX: usize = 256 << 10;
 /// Words of a message that only says something about another one.
 const NOTE_WORDS: usize = 32;
 
 /// What a call returned.
 #[derive(Debug)]
-pub enum Reply {
+pub enum Response {
     /// A raw call's reply, in place: raw calls are many.
     Raw(RawReply),
     /// A capability.
@@ -66,7 +66,7 @@ pub(crate) struct Target {
     pub(crate) interface: u64,
     pub(crate) method: u16,
     /// Is given the number of the method and the results. A refusal is an error.
-    pub(crate) read: fn(u16, payload::Reader<'_>) -> Result<Reply, ClientError>,
+    pub(crate) read: fn(u16, payload::Reader<'_>) -> Result<Response, ClientError>,
 }
 
 /// What the callers and the connection's task share.
@@ -107,7 +107,7 @@ enum Question {
         kind: Kind,
         parts: Vec<u32>,
     },
-    Answered(Result<Reply, ClientError>),
+    Answered(Result<Response, ClientError>),
     /// The caller gave up; the answer is still to come.
     Abandoned,
 }
@@ -267,7 +267,7 @@ impl State {
             _ if group.questions.len() < parts_min => {
                 group.raw.operations.clear();
                 for id in std::mem::take(&mut group.questions) {
-                    self.answer_part(id, Ok(Reply::Unsent));
+                    self.answer_part(id, Ok(Response::Unsent));
                 }
             }
             [id] => {
@@ -290,16 +290,16 @@ impl State {
     }
 
     /// Gives each part of a shared call its reply.
-    fn answer_parts(&mut self, kind: Kind, parts: &[u32], reply: Result<Reply, ClientError>) {
+    fn answer_parts(&mut self, kind: Kind, parts: &[u32], reply: Result<Response, ClientError>) {
         let replies = split_reply(kind, parts.len(), reply);
-        let taken = replies.iter().filter(|reply| !matches!(reply, Ok(Reply::Skipped))).count();
+        let taken = replies.iter().filter(|reply| !matches!(reply, Ok(Response::Skipped))).count();
         self.backoffs[kind as usize].note_outcome(parts.len(), taken);
         for (&id, reply) in parts.iter().zip(replies) {
             self.answer_part(id, reply);
         }
     }
 
-    fn answer_part(&mut self, id: u32, reply: Result<Reply, ClientError>) {
+    fn answer_part(&mut self, id: u32, reply: Result<Response, ClientError>) {
         let question = &mut self.questions[id as usize];
         match question {
             Question::Waiting { target: None, waker } => {
@@ -431,7 +431,7 @@ fn read_return(
     target: Target,
     returned: return_::Reader<'_>,
     store: Option<&str>,
-) -> Result<Reply, ClientError> {
+) -> Result<Response, ClientError> {
     match returned.which()? {
         return_::Results(payload) => (target.read)(target.method, payload?),
         return_::Exception(exception) => Err(match (read_exception(exception?)?, store) {
@@ -448,12 +448,15 @@ fn read_return(
 }
 
 /// The one capability that an answer carries.
-pub(super) fn read_capability(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+pub(super) fn read_capability(
+    _: u16,
+    payload: payload::Reader<'_>,
+) -> Result<Response, ClientError> {
     let table = payload.get_cap_table()?;
     let first = table.try_get(0).map(cap_descriptor::Reader::which).transpose()?;
     match first {
         Some(cap_descriptor::SenderHosted(id) | cap_descriptor::SenderPromise(id)) => {
-            Ok(Reply::Capability(id))
+            Ok(Response::Capability(id))
         }
         _ => {
             Err(ClientError::Protocol("an answer without the capability that was asked for".into()))
@@ -477,7 +480,7 @@ pub struct Pending {
 }
 
 impl Future for Pending {
-    type Output = Result<Reply, ClientError>;
+    type Output = Result<Response, ClientError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut state = self.shared.0.borrow_mut();
@@ -552,7 +555,7 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
     for kind in Kind::ALL {
         state.send_group(kind);
     }
-    let mut turn_bytes = 0;
+    let mut polled_bytes = 0;
     loop {
         while !state.outbox.is_empty() {
             match Pin::new(&mut *stream).poll_write(context, state.outbox.pending()) {
@@ -577,7 +580,7 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
             }
             Poll::Ready(Ok(count)) => {
                 receive.filled(count);
-                turn_bytes += count;
+                polled_bytes += count;
             }
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
         }
@@ -588,7 +591,7 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
             receive.take(length);
             state.budgets.end_message();
         }
-        if state.budgets.is_used() && turn_bytes >= TURN_BYTES_MAX {
+        if state.budgets.is_used() && polled_bytes >= POLL_BYTES_MAX {
             context.waker().wake_by_ref();
             break;
         }

@@ -1,6 +1,6 @@
 //! Tells the store who this client is.
 
-use super::connection::{Reply, Target};
+use super::connection::{Response, Target};
 use super::{Client, ClientError};
 use crate::connection::methods::{PINION, PINION_DESCRIBE};
 use crate::generated::pinion_capnp::pinion::describe_params;
@@ -28,7 +28,7 @@ impl Client {
         let target = Target {
             interface: PINION,
             method: PINION_DESCRIBE,
-            read: |_, _| Ok(Reply::Answer(Box::new(()))),
+            read: |_, _| Ok(Response::Answer(Box::new(()))),
         };
         let sent = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |params| {
             let mut params: describe_params::Builder<'_> = params.init_as();

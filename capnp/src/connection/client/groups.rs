@@ -5,7 +5,7 @@
 //! question of its own that the server never sees. A part that stays alone leaves as an ordinary
 //! call.
 
-use super::connection::{Reply, Target, call_message};
+use super::connection::{Response, Target, call_message};
 use super::{ClientError, answer, raw_target, read_results, target_of};
 use crate::calls::raw::request::{method_of, request_words, write_request};
 use crate::calls::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
@@ -127,8 +127,8 @@ impl Group {
 pub(super) fn split_reply(
     kind: Kind,
     count: usize,
-    reply: Result<Reply, ClientError>,
-) -> Vec<Result<Reply, ClientError>> {
+    reply: Result<Response, ClientError>,
+) -> Vec<Result<Response, ClientError>> {
     let replies = reply.and_then(|reply| {
         let replies: Vec<_> = match kind {
             Kind::Gets | Kind::Writes => {
@@ -142,7 +142,7 @@ pub(super) fn split_reply(
         check_count(count, replies.len()).map(|()| replies)
     });
     replies.unwrap_or_else(|error| {
-        let reply = || if skips_all(&error) { Ok(Reply::Skipped) } else { Err(error.clone()) };
+        let reply = || if skips_all(&error) { Ok(Response::Skipped) } else { Err(error.clone()) };
         std::iter::repeat_with(reply).take(count).collect()
     })
 }
@@ -168,25 +168,25 @@ pub(super) fn check_count(asked: usize, answered: usize) -> Result<(), ClientErr
     }
 }
 
-fn raw_reply(outcome: (Progress, OperationResult<'_>)) -> Result<Reply, ClientError> {
+fn raw_reply(outcome: (Progress, OperationResult<'_>)) -> Result<Response, ClientError> {
     Ok(match outcome {
-        (Progress::Skipped, _) => Reply::Skipped,
-        (Progress::Pending(ticket), _) => Reply::Pending(ticket),
-        (_, OperationResult::Done) => Reply::Raw(RawReply::Done),
-        (_, OperationResult::NotFound) => Reply::Raw(RawReply::Value(None)),
+        (Progress::Skipped, _) => Response::Skipped,
+        (Progress::Pending(ticket), _) => Response::Pending(ticket),
+        (_, OperationResult::Done) => Response::Raw(RawReply::Done),
+        (_, OperationResult::NotFound) => Response::Raw(RawReply::Value(None)),
         (_, OperationResult::Value(value)) => {
-            Reply::Raw(RawReply::Value(Some(Bytes::copy_from_slice(value))))
+            Response::Raw(RawReply::Value(Some(Bytes::copy_from_slice(value))))
         }
         (_, OperationResult::Error(refusal)) => return Err(refusal.clone().into()),
     })
 }
 
-pub(super) fn command_reply(result: CommandResult) -> Result<Reply, ClientError> {
+pub(super) fn command_reply(result: CommandResult) -> Result<Response, ClientError> {
     Ok(match result {
-        CommandResult::Skipped => Reply::Skipped,
-        CommandResult::Pending(ticket) => Reply::Pending(ticket),
+        CommandResult::Skipped => Response::Skipped,
+        CommandResult::Pending(ticket) => Response::Pending(ticket),
         CommandResult::Refused(refusal) => return Err(refusal.into()),
-        CommandResult::Prewrite(answer) => Reply::Answer(Box::new(answer)),
-        CommandResult::ResolveLock(answer) => Reply::Answer(Box::new(answer)),
+        CommandResult::Prewrite(answer) => Response::Answer(Box::new(answer)),
+        CommandResult::ResolveLock(answer) => Response::Answer(Box::new(answer)),
     })
 }

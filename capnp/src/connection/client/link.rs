@@ -1,6 +1,6 @@
 //! The asking end of a link: one connection to one core of another store. It retries nothing.
 
-use super::connection::{self, Pending, Reply, Shared, Target, read_capability};
+use super::connection::{self, Pending, Response, Shared, Target, read_capability};
 use super::identity::{check_store, proved_store};
 use super::{ClientError, answer, capability};
 use crate::calls::hello::{LinkHello, write_hello};
@@ -106,12 +106,12 @@ impl<I: Interface> LinkConnection<I> {
 }
 
 /// Reads the link, or why there is none.
-fn read_link(method: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+fn read_link(method: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     let results = payload.get_content().get_as::<link_answer::Reader<'_>>()?;
     match results.which()? {
         link_answer::Link(_) => {
             let link = capability(read_capability(method, payload)?)?;
-            Ok(Reply::Answer(Box::new((link, results.get_formats()))))
+            Ok(Response::Answer(Box::new((link, results.get_formats()))))
         }
         link_answer::Error(error) => Err(read_error(error?)?.into()),
     }

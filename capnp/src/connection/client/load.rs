@@ -1,6 +1,6 @@
 //! A stream of writes from this end.
 
-use super::connection::{Pending, Reply, Target};
+use super::connection::{Pending, Response, Target};
 use super::{ClientError, Handle, mismatch};
 use crate::Operations;
 use crate::calls::raw::request::write_pairs;
@@ -18,13 +18,13 @@ use std::rc::Rc;
 const WINDOW_BYTES: usize = 4 << 20;
 
 const PUT: Target =
-    Target { interface: LOADER, method: LOADER_PUT, read: |_, _| Ok(Reply::Loaded(0)) };
+    Target { interface: LOADER, method: LOADER_PUT, read: |_, _| Ok(Response::Loaded(0)) };
 const DONE: Target = Target { interface: LOADER, method: LOADER_DONE, read: read_done };
 
 /// How many pairs were written, or why the load ended early.
-fn read_done(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+fn read_done(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     match payload.get_content().get_as::<load_answer::Reader<'_>>()?.which()? {
-        load_answer::Pairs(pairs) => Ok(Reply::Loaded(pairs)),
+        load_answer::Pairs(pairs) => Ok(Response::Loaded(pairs)),
         load_answer::Error(error) => Err(read_error(error?)?.into()),
     }
 }
@@ -75,7 +75,7 @@ impl BulkLoad {
             let _ = self.take_one().await;
         }
         match pending.await? {
-            Reply::Loaded(pairs) => Ok(pairs),
+            Response::Loaded(pairs) => Ok(pairs),
             other => Err(mismatch(&other)),
         }
     }

@@ -1,9 +1,9 @@
 //! Hosted transactions from this end, with promise pipelining.
 
-use super::connection::{Pending, Reply, Target, read_capability};
+use super::connection::{Pending, Response, Target, read_capability};
 use super::{Client, ClientError, answer, capability};
-use crate::calls::txn::server_txn::wire::{BEGIN, Results, TRANSACTION, TXN};
-use crate::calls::txn::server_txn::{Answer, Begin, Single, Step};
+use crate::calls::txn::server_txn::wire::{BEGIN, ResultsKind, TRANSACTION, TXN};
+use crate::calls::txn::server_txn::{Begin, ServerTxnResult, Single, Step};
 use crate::connection::methods::{PINION, PINION_HOST};
 use crate::interface::MESSAGE_WORDS;
 use capnp_rpc::rpc_capnp::payload;
@@ -52,7 +52,7 @@ impl RemoteHost {
     }
 
     /// Makes a call without a transaction.
-    pub async fn call(&self, call: Single) -> Result<Answer, ClientError> {
+    pub async fn call(&self, call: Single) -> Result<ServerTxnResult, ClientError> {
         let (method, words) = call.method();
         let target = Target { interface: TXN, method, read: read_answer::<TXN> };
         let Client { handle, timeout, .. } = &self.client;
@@ -70,7 +70,10 @@ impl RemoteTransaction {
     }
 
     /// Sends a step at once. The future only waits for its answer.
-    pub fn call(&self, step: &Step) -> impl Future<Output = Result<Answer, ClientError>> + use<> {
+    pub fn call(
+        &self,
+        step: &Step,
+    ) -> impl Future<Output = Result<ServerTxnResult, ClientError>> + use<> {
         let (method, words) = step.method();
         let target = Target { interface: TRANSACTION, method, read: read_answer::<TRANSACTION> };
         let pending = match self.unsent.get() {
@@ -92,7 +95,7 @@ impl Drop for RemoteTransaction {
 fn read_answer<const INTERFACE: u64>(
     method: u16,
     payload: payload::Reader<'_>,
-) -> Result<Reply, ClientError> {
-    let results = Results::of((INTERFACE, method)).expect("this end has sent the method");
-    Ok(Reply::Answer(Box::new(results.read(payload.get_content())?)))
+) -> Result<Response, ClientError> {
+    let results = ResultsKind::of((INTERFACE, method)).expect("this end has sent the method");
+    Ok(Response::Answer(Box::new(results.read(payload.get_content())?)))
 }

@@ -1,7 +1,7 @@
 //! The calls of a client that may share one call with others. They have the results of ordinary
 //! calls: this module sends a skipped part again, and asks for the outcome of a pending one.
 
-use super::connection::{ReadKind, Reply, Target};
+use super::connection::{ReadKind, Response, Target};
 use super::groups::{ANY_PARTS, EACH, Kind, check_count, command_reply, skips_all};
 use super::scope::Scope;
 use super::{Client, ClientError, answer, mismatch};
@@ -90,10 +90,10 @@ impl Client {
             group.raw.operations.push(*context, operation);
         })?;
         match part.await? {
-            Reply::Raw(reply) => Ok(PartReply::Finished(reply)),
-            Reply::Pending(ticket) => Ok(PartReply::Pending(ticket)),
-            Reply::Skipped => Ok(PartReply::Skipped),
-            Reply::Unsent => Ok(PartReply::Unsent),
+            Response::Raw(reply) => Ok(PartReply::Finished(reply)),
+            Response::Pending(ticket) => Ok(PartReply::Pending(ticket)),
+            Response::Skipped => Ok(PartReply::Skipped),
+            Response::Unsent => Ok(PartReply::Unsent),
             other => Err(mismatch(&other)),
         }
     }
@@ -205,10 +205,10 @@ impl Client {
                 .0
                 .join(kind, txn, bytes, ANY_PARTS, |group| group.commands.push(command))?;
             let reply = match part.await? {
-                Reply::Pending(ticket) => command_reply(self.ask_txn(&ticket).await?)?,
+                Response::Pending(ticket) => command_reply(self.ask_txn(&ticket).await?)?,
                 reply => reply,
             };
-            if !matches!(reply, Reply::Skipped) {
+            if !matches!(reply, Response::Skipped) {
                 return answer(reply);
             }
         }
@@ -235,24 +235,24 @@ fn as_part(request: &RawRequest) -> Option<(&Context, Operation<'_>)> {
         }
         _ => return None,
     };
-    let plain =
+    let bare =
         Context { region: context.region, epoch: Some(context.epoch?), ..Context::default() };
-    (*context == plain && context.region.0 != 0)
+    (*context == bare && context.region.0 != 0)
         .then_some((context, Operation { family, key, kind }))
 }
 
 /// Reads how many bytes the parts of a shared call may have. Their sizes are estimates, so they get
 /// half of a message.
-fn read_limits(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+fn read_limits(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     let limits: pinion_capnp::pinion::limits_results::Reader<'_> =
         payload.get_content().get_as()?;
     let bytes = usize::try_from(limits.get_message_bytes_max() / 2).unwrap_or(usize::MAX);
     let shared_bytes_max = bytes.min(OperationBatch::BYTES_MAX);
     let bounds_answers = limits.get_bounds_answers();
-    Ok(Reply::Answer(Box::new(StoreLimits { shared_bytes_max, bounds_answers })))
+    Ok(Response::Answer(Box::new(StoreLimits { shared_bytes_max, bounds_answers })))
 }
 
 /// Reads a refusal as data, so that it differs from a failure of the call that asked.
-fn read_outcome(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
-    Ok(Reply::Answer(Box::new(read_done(payload.get_content().get_as()?)?)))
+fn read_outcome(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
+    Ok(Response::Answer(Box::new(read_done(payload.get_content().get_as()?)?)))
 }

@@ -1,7 +1,7 @@
 //! Refuses a call that is larger than the store's messages. The store would close the connection,
 //! and the caller would try again without learning why.
 
-use super::connection::{Reply, Target};
+use super::connection::{Response, Target};
 use super::{Client, ClientError, answer};
 use crate::connection::methods::{PINION, PINION_LIMITS};
 use crate::connection::rpc;
@@ -41,8 +41,8 @@ impl Client {
     }
 }
 
-fn read_limit(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+fn read_limit(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     let limits: limits_results::Reader<'_> = payload.get_content().get_as()?;
     let bytes = usize::try_from(limits.get_message_bytes_max()).unwrap_or(usize::MAX);
-    Ok(Reply::Answer(Box::new(bytes)))
+    Ok(Response::Answer(Box::new(bytes)))
 }

@@ -47,7 +47,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use memory::SessionMemory;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Single, Source};
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
 use pinion_capnp_server::AnswerBudget;
 use pinion_capnp_server::server_txn::{Host, Promise, Transaction};
@@ -341,7 +341,7 @@ impl SessionState {
         end: &[u8],
         has_all_keys: bool,
         deadline: Instant,
-    ) -> Answer {
+    ) -> ServerTxnResult {
         let _permit = forwarding::admit(&self.frontend, PAGE_BYTES_EXPECTED)?;
         let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
         let caller = TxnCaller::new(self, false);

@@ -5,7 +5,7 @@ use super::{Client, Cluster, Connection, Store, connect, refusal};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::client::RemoteHost;
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Single, Step};
 use pinion_capnp::txn::{Header, InRegion};
 use pinion_client::{
     At, Changes, Condition, ErrorKind, Operation, Timestamp, TxnOptions, TxnRefusal,
@@ -87,7 +87,7 @@ impl Writers {
     }
 }
 
-fn committed(answer: &Answer) -> Timestamp {
+fn committed(answer: &ServerTxnResult) -> Timestamp {
     let Ok(Reply::Committed(commit_ts)) = answer else { panic!("{answer:?}") };
     *commit_ts
 }

@@ -12,7 +12,7 @@ use futures_util::join;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::Failure::Refused;
 use pinion_capnp::txn::server_txn::{
-    Answer, Begin, Reply, Reservation, ReservedCommit, Single, Source, Step, is_retryable,
+    Begin, Reply, Reservation, ReservedCommit, ServerTxnResult, Single, Source, Step, is_retryable,
 };
 use pinion_client::{
     At, ChangeSetting, Changes, Error, ErrorKind, MoveToCore, Options, Timestamp, Transaction,
@@ -98,14 +98,19 @@ async fn commit_reserved(
     reservation: Reservation,
     (read_keys, changes): (Vec<Key>, Vec<Mutation>),
     observed_ts: Timestamp,
-) -> Answer {
+) -> ServerTxnResult {
     let options = reserved(reservation);
     let commit = ReservedCommit { options, read_keys, write: Step::Write(changes), observed_ts };
     host.call(Single::Commit(Box::new(commit))).await.unwrap()
 }
 
 /// Plays a turn once, and returns the answer to its commit.
-async fn play_turn(route: Route, host: &RemoteHost, rival: &Client, turn: &Turn) -> Answer {
+async fn play_turn(
+    route: Route,
+    host: &RemoteHost,
+    rival: &Client,
+    turn: &Turn,
+) -> ServerTxnResult {
     let keys: Vec<_> = turn.keys.iter().map(|key| Key::new(key.as_bytes())).collect();
     let (begun, read) = match route {
         Route::Reserved => {

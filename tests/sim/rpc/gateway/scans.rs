@@ -5,7 +5,7 @@ use super::{Client, keys};
 use pinion_capnp::client::RemoteTransaction;
 use pinion_capnp::txn::Failure::Refused;
 use pinion_capnp::txn::ScanKeys;
-use pinion_capnp::txn::server_txn::{Answer, Reply, Step};
+use pinion_capnp::txn::server_txn::{Reply, ServerTxnResult, Step};
 use pinion_client::{
     Changes, Operation, Refusal, ThinClient, Timestamp, Transaction, TxnOptions, TxnRange,
     TxnRefusal, TxnScan,
@@ -149,7 +149,7 @@ fn page(id: u32, start: &str) -> Step {
     Step::ContinueScan(id, Box::new(scan))
 }
 
-fn is_invalid(answer: &Answer) -> bool {
+fn is_invalid(answer: &ServerTxnResult) -> bool {
     matches!(answer, Err(Refused(TxnRefusal::Store(Refusal::InvalidArgument(_)))))
 }
 
@@ -170,7 +170,7 @@ fn a_store_refuses_a_page_that_it_cannot_show_as_it_was() {
 }
 
 /// Begins a scan at `start`, and replaces the megabyte of the key `b`, until that fails.
-async fn replace_under_scans(to: &RemoteTransaction, start: &str, ends: bool) -> Answer {
+async fn replace_under_scans(to: &RemoteTransaction, start: &str, ends: bool) -> ServerTxnResult {
     let value = Change::Put(vec![0; 1 << 20].into());
     for id in 1..=20 {
         let write = Step::Write(vec![Mutation::new(Key::new(b"b"), value.clone())]);

@@ -7,7 +7,9 @@ use futures_util::join;
 use pinion_capnp::ClientError;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::Failure::Refused;
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Step, TRANSACTIONS_MAX};
+use pinion_capnp::txn::server_txn::{
+    Begin, Reply, ServerTxnResult, Single, Step, TRANSACTIONS_MAX,
+};
 use pinion_capnp::txn::{GetKeys, Header, InRegion, RefreshKeys, ScanKeys};
 use pinion_client::{At, Condition, Refusal, Timestamp, TxnRefusal, Zone};
 use pinion_runtime::sim::{Config, run};
@@ -60,12 +62,12 @@ pub(super) fn begin(host: &RemoteHost) -> RemoteTransaction {
 pub(super) async fn pipeline<const N: usize>(
     to: &RemoteTransaction,
     steps: [Step; N],
-) -> [Answer; N] {
+) -> [ServerTxnResult; N] {
     let answers = join_all(steps.map(|step| to.call(&step))).await;
     answers.into_iter().map(Result::unwrap).collect::<Vec<_>>().try_into().unwrap()
 }
 
-pub(super) fn value(answer: &Answer) -> Option<&[u8]> {
+pub(super) fn value(answer: &ServerTxnResult) -> Option<&[u8]> {
     let Ok(Reply::Found(found, _)) = answer else { panic!("{answer:?}") };
     found[0].value.as_deref()
 }

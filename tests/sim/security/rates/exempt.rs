@@ -4,7 +4,7 @@ use super::super::{FAMILY, SECOND};
 use super::{MS, counter, limit, open, retry_after, with_stores};
 use futures_util::future::join_all;
 use futures_util::join;
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Single, Source, Step};
 use pinion_capnp::txn::{Failure, ScanKeys};
 use pinion_capnp::watch::{Next, WatchFrom, WatchRange};
 use pinion_capnp::{ClientError, Operations, Scan};
@@ -23,7 +23,7 @@ fn lease(action: LeaseAction) -> Single {
 }
 
 #[track_caller]
-fn assert_busy(answer: Result<Answer, ClientError>) {
+fn assert_busy(answer: Result<ServerTxnResult, ClientError>) {
     let Ok(Err(Failure::Refused(TxnRefusal::Store(refusal)))) = answer else {
         panic!("{answer:?}")
     };

@@ -18,7 +18,7 @@ macro_rules! audits {
     (
         $function:ident
         $($(#[$doc:meta])*
-        @$number:literal $method:ident($call:ident $(, $room:ident)?)
+        @$number:literal $method:ident($call:ident $(, $budget:ident)?)
         {
             need: $need:ident $(($access:ident))?
             $(, counted: $counted:ident)?

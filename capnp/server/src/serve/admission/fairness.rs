@@ -46,13 +46,13 @@ const PERIOD: Duration = Duration::from_millis(2);
 
 /// The turns of a core's connections.
 #[derive(Default)]
-pub(in crate::serve) struct Turns {
+pub(in crate::serve) struct FairQueue {
     heaviest: Cell<Load>,
     /// Until when a light connection is active.
     contended_until: Cell<Instant>,
     /// Time of the heavy connections in this round.
     used: Cell<Duration>,
-    waiting: RefCell<VecDeque<(Waker, Rc<Cell<Place>>)>>,
+    waiting: RefCell<VecDeque<(Waker, Rc<Cell<QueueState>>)>>,
     /// Whether a task runs rounds.
     has_rounds: Cell<bool>,
     /// When the present period began or begins, and the core's processor time at the end of the
@@ -72,12 +72,12 @@ pub(super) struct Usage {
     first_call: Option<Instant>,
     /// When its turn began, if that is part of a round.
     in_round: Option<Instant>,
-    place: Rc<Cell<Place>>,
+    state: Rc<Cell<QueueState>>,
 }
 
 /// Where a connection is in the queue for the rounds.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Place {
+enum QueueState {
     #[default]
     Outside,
     Waiting,
@@ -141,7 +141,7 @@ impl Usage {
     }
 }
 
-impl Turns {
+impl FairQueue {
     /// Whether a connection may run now. If not, its task is woken when it may. `busy_percent` is
     /// the heavy connections' share of the time.
     pub(super) fn may_run(
@@ -153,22 +153,24 @@ impl Turns {
     ) -> bool {
         usage.load = usage.load.at(now);
         self.heaviest.update(|heaviest| heaviest.at(now));
-        match usage.place.get() {
-            Place::Waiting => return false,
-            Place::First => usage.place.set(Place::Outside),
-            Place::Outside if now >= self.contended_until.get() || self.is_light(usage) => {
+        match usage.state.get() {
+            QueueState::Waiting => return false,
+            QueueState::First => usage.state.set(QueueState::Outside),
+            QueueState::Outside if now >= self.contended_until.get() || self.is_light(usage) => {
                 return true;
             }
-            Place::Outside if self.has_rounds.get() || self.is_round_over(now, busy_percent) => {
-                usage.place.set(Place::Waiting);
-                self.waiting.borrow_mut().push_back((context.waker().clone(), usage.place.clone()));
+            QueueState::Outside
+                if self.has_rounds.get() || self.is_round_over(now, busy_percent) =>
+            {
+                usage.state.set(QueueState::Waiting);
+                self.waiting.borrow_mut().push_back((context.waker().clone(), usage.state.clone()));
                 self.busy_percent.set(busy_percent);
                 if !self.has_rounds.replace(true) {
                     pinion_runtime::spawn(self.clone().run_rounds());
                 }
                 return false;
             }
-            Place::Outside => {}
+            QueueState::Outside => {}
         }
         usage.in_round = Some(now);
         true
@@ -224,10 +226,10 @@ impl Turns {
             }
             self.used.set(Duration::ZERO);
             loop {
-                let Some((task, place)) = self.waiting.borrow_mut().pop_front() else {
+                let Some((task, state)) = self.waiting.borrow_mut().pop_front() else {
                     return self.has_rounds.set(false);
                 };
-                place.set(Place::First);
+                state.set(QueueState::First);
                 task.wake();
                 after_ready_tasks().await;
                 if self.is_round_over(now(), self.busy_percent.get()) {
@@ -255,10 +257,10 @@ mod tests {
     use std::task::Poll;
 
     /// Runs a turn with so many calls, which takes 100 us. Returns whether it had to wait.
-    async fn turn(turns: &Rc<Turns>, usage: &mut Usage, calls: usize) -> bool {
+    async fn iterate(fair_queue: &Rc<FairQueue>, usage: &mut Usage, calls: usize) -> bool {
         let mut has_waited = false;
         poll_fn(|context| {
-            let may_run = turns.may_run(usage, now(), 100, context);
+            let may_run = fair_queue.may_run(usage, now(), 100, context);
             has_waited |= !may_run;
             if may_run { Poll::Ready(()) } else { Poll::Pending }
         })
@@ -266,7 +268,7 @@ mod tests {
         let begun = now();
         (0..calls).for_each(|_| usage.add_call(true));
         sleep(Duration::from_micros(100)).await;
-        turns.has_run(usage, begun);
+        fair_queue.has_run(usage, begun);
         has_waited
     }
 
@@ -274,11 +276,11 @@ mod tests {
     fn waits(calls: [usize; 2]) -> [bool; 2] {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async move {
-                let (turns, mut usages) = (Rc::default(), <[Usage; 2]>::default());
+                let (fair_queue, mut usages) = (Rc::default(), <[Usage; 2]>::default());
                 let mut waits = [false; 2];
                 for _ in 0..200 {
                     for (number, usage) in usages.iter_mut().enumerate() {
-                        waits[number] |= turn(&turns, usage, calls[number]).await;
+                        waits[number] |= iterate(&fair_queue, usage, calls[number]).await;
                     }
                     sleep(Duration::from_millis(2)).await;
                 }

@@ -55,10 +55,10 @@ impl Guard {
 
     /// Brings the rights up to date. Until the result is dropped, errors are written for them.
     #[inline]
-    pub(super) fn begin_turn(&mut self, now: Instant) -> Option<sight::Turn> {
+    pub(super) fn begin_iteration(&mut self, now: Instant) -> Option<sight::Loan> {
         self.session.as_mut()?.review(now);
         self.take_rights();
-        Some(sight::Turn)
+        Some(sight::Loan)
     }
 
     fn take_rights(&mut self) {
@@ -111,7 +111,7 @@ impl Guard {
 
     /// Whether a raw get, put or delete would pass all checks. No denial is counted.
     #[inline]
-    pub(in crate::serve) fn admits_plain(&self, operation: Operation<'_>) -> bool {
+    pub(in crate::serve) fn admits_point(&self, operation: Operation<'_>) -> bool {
         let method = RawMethod::of_operation(operation.kind);
         let access = if method == RawMethod::Get { Access::Read } else { Access::Write };
         let has_rights = || {

@@ -166,7 +166,7 @@ pub(in crate::serve) fn single(keys: &Prefixes, call: &Single) -> Permit {
         Single::Lease(call) if call.action == LeaseAction::Reload => {
             Err("reload leases".to_owned())
         }
-        Single::LockQueue(line) => txn_key(keys, Write, &Key::new(&line.key)),
+        Single::LockQueue(queue_call) => txn_key(keys, Write, &Key::new(&queue_call.key)),
         Single::Lease(_) | Single::Reserve => Ok(()),
         Single::DeleteRange(start, end) => check_range(keys, Write, start, end),
     }

@@ -19,7 +19,7 @@ pub(super) use bursts::Bursts;
 use super::methods::Hold;
 use crate::serve::Presence;
 use crate::serve::work::{Answered, Task};
-use claim::{Claim, Lines};
+use claim::{Claim, HoldQueues};
 use pinion_capnp::Refusal;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::raw::answer::raw_answer;
@@ -42,7 +42,7 @@ pub(super) struct Priority {
     /// Whether new calls are held in this turn.
     is_held: bool,
     /// Each held call has a clone.
-    lines: Option<Rc<Lines>>,
+    queues: Option<Rc<HoldQueues>>,
     /// The timer of a change that waits. The two priorities are forwarded over different
     /// connections, so no call starts until the earlier ones have ended.
     change: Option<Pin<Box<dyn Future<Output = ()>>>>,
@@ -51,7 +51,7 @@ pub(super) struct Priority {
 impl Priority {
     /// Whether a call waits for a burst.
     pub(super) fn has_held_calls(&self) -> bool {
-        self.lines.as_ref().is_some_and(|lines| Rc::strong_count(lines) > 1)
+        self.queues.as_ref().is_some_and(|queues| Rc::strong_count(queues) > 1)
     }
 
     #[inline]
@@ -124,8 +124,8 @@ impl Priority {
         if claim.is_none() && !needs_scope {
             return task;
         }
-        let lines = self.lines.get_or_insert_default();
-        let held = claim.map(|claim| (claim, lines.clone()));
+        let queues = self.queues.get_or_insert_default();
+        let held = claim.map(|claim| (claim, queues.clone()));
         let limit = match &task {
             Task::Raw { method, request } => request.deadline.map(|deadline| (*method, deadline)),
             _ => None,
@@ -135,10 +135,10 @@ impl Priority {
         Task::ServerTxn(Box::pin(async move {
             let _burst = match (held, limit) {
                 (None, _) => None,
-                (Some((claim, lines)), None) => claim.wait(lines, &bursts).await,
+                (Some((claim, queues)), None) => claim.wait(queues, &bursts).await,
                 // A write may stand behind calls without a deadline. It must not start late.
-                (Some((claim, lines)), Some((method, deadline))) => {
-                    let burst = timeout(deadline.since(now()), claim.wait(lines, &bursts)).await;
+                (Some((claim, queues)), Some((method, deadline))) => {
+                    let burst = timeout(deadline.since(now()), claim.wait(queues, &bursts)).await;
                     let Some(burst) = burst.filter(|_| now() < deadline) else {
                         let late = Err(Refusal::TimedOut);
                         return Answered::Message(raw_answer(question, method, &late));

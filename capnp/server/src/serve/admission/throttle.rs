@@ -31,7 +31,7 @@ use pinion_runtime::{Instant, sleep};
 use pinion_security::Session;
 use pinion_security::rates::Buckets;
 use pinion_types::map::HashSet;
-use request::{Need, Request, WAIT_MAX};
+use request::{Request, Requirement, WAIT_MAX};
 use retries::Retries;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -74,12 +74,12 @@ pub(super) struct Throttle {
     /// Transactions whose next waiting step may need no credit any more.
     advanced: Vec<Rc<dyn Transaction>>,
     next_sweep: Instant,
-    timer: Option<(Instant, Timer)>,
+    timer: Option<(Instant, Sleep)>,
     /// Counts since the end of the last turn.
     held_back: HeldBack,
 }
 
-type Timer = Pin<Box<dyn Future<Output = ()>>>;
+type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 
 struct Waiting {
     request: Request,
@@ -135,7 +135,7 @@ impl Throttle {
 
     /// Pays for a plain call, if it may start now.
     #[inline]
-    pub(super) fn pay_plain(&mut self, bytes: usize, now: Instant) -> bool {
+    pub(super) fn pay_point(&mut self, bytes: usize, now: Instant) -> bool {
         let may_start = self.waiting.is_empty() && self.credit.is_available(now);
         if may_start {
             self.retries.note_start(|| self.credit.passing_cost(1, bytes));
@@ -144,8 +144,8 @@ impl Throttle {
         may_start
     }
 
-    /// Undoes [`pay_plain`](Self::pay_plain) for a call that the queue has not taken.
-    pub(super) fn undo_plain(&mut self, bytes: usize) {
+    /// Undoes [`pay_point`](Self::pay_point) for a call that the queue has not taken.
+    pub(super) fn undo_point(&mut self, bytes: usize) {
         self.credit.undo(bytes);
     }
 
@@ -181,17 +181,17 @@ impl Throttle {
         let (need, follows) = (request.need(), self.follows_waiting_call(&request));
         let goes_first = request.is_of_holder() && !follows;
         let is_due = match need {
-            Need::Credit(_) => {
+            Requirement::Credit(_) => {
                 (self.waiting.is_empty() || goes_first) && self.has_credit(request.lead(), now)
             }
-            Need::Nothing | Need::Debt => !follows,
+            Requirement::Nothing | Requirement::Debt => !follows,
         };
         if is_due {
             self.pay(&request, need);
             return true;
         }
-        if !follows && self.takes_owed_turn(&request) {
-            self.pay(&request, Need::Debt);
+        if !follows && self.takes_owed_slot(&request) {
+            self.pay(&request, Requirement::Debt);
             return true;
         }
         let is_full = self.waiting.len() >= WAITING_MAX
@@ -211,7 +211,7 @@ impl Throttle {
     }
 
     /// Whether the request passes in the place of a refused call that a larger one has passed.
-    fn takes_owed_turn(&mut self, request: &Request) -> bool {
+    fn takes_owed_slot(&mut self, request: &Request) -> bool {
         let kind = request.cost.kind;
         let cost = self.cost_of(request);
         let follows_write =
@@ -248,14 +248,14 @@ impl Throttle {
         }
     }
 
-    fn pay(&mut self, request: &Request, need: Need) {
-        if need != Need::Nothing {
+    fn pay(&mut self, request: &Request, need: Requirement) {
+        if need != Requirement::Nothing {
             let Request { cost, bytes, .. } = *request;
             if let Some(holder) = request.progress().filter(|it| it.may_hold_locks()) {
                 let time = self.credit.time_with_answer(cost.calls, bytes);
                 holder.spent_as_holder.update(|spent| spent.saturating_add(time));
             }
-            if need != Need::Debt {
+            if need != Requirement::Debt {
                 self.retries.note_start(|| self.credit.passing_cost(cost.calls, bytes));
             }
             self.credit.pay(cost.calls, bytes);
@@ -269,11 +269,11 @@ impl Throttle {
         }
     }
 
-    fn insert(&mut self, index: usize, request: Request, bytes: &[u8], need: Need) {
+    fn insert(&mut self, index: usize, request: Request, bytes: &[u8], need: Requirement) {
         if self.waiting.is_empty() {
             self.next_sweep = request.arrived + SWEEP_MAX;
         }
-        if let Need::Credit(until) = need {
+        if let Requirement::Credit(until) = need {
             self.next_sweep = self.next_sweep.min(until.max(request.arrived + SWEEP_MIN));
             self.held_back.delayed += request.cost.calls as u64;
         }
@@ -300,7 +300,7 @@ impl Throttle {
         let index = self.find_free_step(now).unwrap_or(0);
         let request = &self.waiting.get(index)?.request;
         let need = request.need();
-        if matches!(need, Need::Credit(_)) && !self.has_credit(request.lead(), now) {
+        if matches!(need, Requirement::Credit(_)) && !self.has_credit(request.lead(), now) {
             return None;
         }
         let due = self.waiting.remove(index)?;
@@ -316,7 +316,7 @@ impl Throttle {
             let transaction = self.advanced.pop()?;
             let next = self.waiting.iter().position(|it| it.request.is_step_of(&transaction));
             let Some(request) = next.map(|index| &self.waiting[index].request) else { continue };
-            if !matches!(request.need(), Need::Credit(_))
+            if !matches!(request.need(), Requirement::Credit(_))
                 || (request.is_of_holder() && self.has_credit(request.lead(), now))
             {
                 return next;
@@ -334,12 +334,12 @@ impl Throttle {
         for _ in 0..self.waiting.len() {
             let Some(call) = self.waiting.pop_front() else { break };
             match call.request.need() {
-                Need::Credit(until) if until <= now => {
+                Requirement::Credit(until) if until <= now => {
                     polls.extend(self.end_wait(call, send, now));
                     continue;
                 }
-                Need::Credit(until) => self.next_sweep = self.next_sweep.min(until),
-                Need::Nothing | Need::Debt => {}
+                Requirement::Credit(until) => self.next_sweep = self.next_sweep.min(until),
+                Requirement::Nothing | Requirement::Debt => {}
             }
             self.waiting.push_back(call);
         }
@@ -430,7 +430,7 @@ impl Throttle {
             false => self.next_sweep.min(now + self.credit.wait(now).saturating_sub(lead)),
         };
         self.timer.take_if(|(set, _)| *set != at);
-        let new = || -> Timer { Box::pin(sleep(at.since(pinion_runtime::now()))) };
+        let new = || -> Sleep { Box::pin(sleep(at.since(pinion_runtime::now()))) };
         let (_, timer) = self.timer.get_or_insert_with(|| (at, new()));
         if timer.as_mut().poll(context).is_ready() {
             self.timer = None;
@@ -441,6 +441,6 @@ impl Throttle {
     /// Whether a waiting call may need no credit.
     fn has_free_call(&self) -> bool {
         let first = self.waiting.front().map(|call| call.request.need());
-        !self.advanced.is_empty() || !matches!(first, Some(Need::Credit(_)))
+        !self.advanced.is_empty() || !matches!(first, Some(Requirement::Credit(_)))
     }
 }

@@ -32,25 +32,25 @@ where
     }
 
     #[inline(never)]
-    pub(super) fn end_limited_turn(&mut self, context: &mut Context<'_>, now: Instant) {
+    pub(super) fn end_limited_iteration(&mut self, context: &mut Context<'_>, now: Instant) {
         let load = (self.calls_in_flight(), self.is_at_bound());
-        let reports = (self.room.presence(), &self.membership);
-        self.admission.end_limited_turn(reports, load, context, now);
+        let reports = (self.budget.presence(), &self.membership);
+        self.admission.end_limited_iteration(reports, load, context, now);
     }
 
     #[inline]
     pub(in crate::serve) fn review_priority(&mut self) {
-        let has_forwarded = || has_forwarded(&self.plain, &self.calls);
-        let turns = self.membership.turns();
-        if self.admission.review_priority(self.room.presence(), turns, has_forwarded) {
+        let has_forwarded = || has_forwarded(&self.points, &self.calls);
+        let fair_queue = self.membership.fair_queue();
+        if self.admission.review_priority(self.budget.presence(), fair_queue, has_forwarded) {
             self.bytes_in_flight_max = 0;
         }
     }
 
     #[inline]
     pub(super) fn poll_priority_change(&mut self, context: &mut Context<'_>) {
-        let has_forwarded = || has_forwarded(&self.plain, &self.calls);
-        self.admission.poll_priority_change(self.room.presence(), has_forwarded, context);
+        let has_forwarded = || has_forwarded(&self.points, &self.calls);
+        self.admission.poll_priority_change(self.budget.presence(), has_forwarded, context);
     }
 
     /// The future of a call, which has this question, so many bytes and this rule.
@@ -58,7 +58,7 @@ where
     pub(super) fn future_of(&mut self, call: (u32, usize, Rule), mut task: Task) -> Running {
         let start = |task| (self.start)(call.0, task);
         if self.admission.has_special_priority() {
-            let core = (&**self.membership.turns(), self.plain.service_forwards());
+            let core = (&**self.membership.fair_queue(), self.points.service_forwards());
             task = self.admission.with_low_priority(call, task, core, start);
         }
         match task {
@@ -70,8 +70,8 @@ where
 
 /// Whether calls are in flight that the store may have forwarded.
 fn has_forwarded<F: Future<Output = Answered> + 'static>(
-    plain: &QueueEnd,
+    points: &QueueEnd,
     calls: &Calls<F>,
 ) -> bool {
-    plain.service_forwards() && calls.independent_bytes() + plain.inbox.borrow().bytes() > 0
+    points.service_forwards() && calls.independent_bytes() + points.inbox.borrow().bytes() > 0
 }

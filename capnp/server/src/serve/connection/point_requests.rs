@@ -21,7 +21,7 @@ where
 {
     /// Queues a raw get, put or delete. Fails if it needs an ordinary call.
     #[inline]
-    pub(in crate::serve) fn queue_plain(
+    pub(in crate::serve) fn queue_point(
         &mut self,
         question: u32,
         (operation, context, timeout_ms): (Operation<'_>, pinion_capnp::Context, u32),
@@ -35,15 +35,15 @@ where
                 return Err(FallbackReason::Order);
             }
             self.cork.is_reading = false;
-        } else if self.room.limits_later_answers() {
+        } else if self.budget.limits_later_answers() {
             // The queue does not keep a call's limit.
             return Err(FallbackReason::Admission);
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
-        let is_first = !self.plain.has_queued();
+        let is_first = !self.points.has_queued();
         if self.admission.holds_new_calls()
-            || !self.admission.guard().admits_plain(operation)
-            || !self.plain.push(question, (context, operation), deadline)
+            || !self.admission.guard().admits_point(operation)
+            || !self.points.push(question, (context, operation), deadline)
         {
             return Err(FallbackReason::Admission);
         }
@@ -51,8 +51,8 @@ where
             self.membership.called(self.watch.received);
         }
         self.admission.count_call(true);
-        if self.plain.is_full() {
-            self.collect_plain();
+        if self.points.is_full() {
+            self.collect_points();
         }
         Ok(())
     }
@@ -60,25 +60,25 @@ where
     /// Whether the turn should end now, so that other connections add their calls to the queue. A
     /// light connection must not queue behind heavy ones.
     pub(super) fn waits_for_others(&self, now: Instant) -> bool {
-        self.plain.has_queued()
+        self.points.has_queued()
             && !self.ended
-            && !self.membership.turns().is_contended(now)
-            && self.plain.waits_for_others()
+            && !self.membership.fair_queue().is_contended(now)
+            && self.points.waits_for_others()
     }
 
     /// Tells the inbox how many bytes of answers it may take, and the calls how loaded the
     /// connection is.
-    pub(super) fn offer_room(&self) {
-        let room_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
-        self.plain.inbox.borrow_mut().room_bytes = room_bytes;
-        self.room.presence().set_load(self.admission.weight(), self.calls_in_flight());
+    pub(super) fn offer_space(&self) {
+        let space_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
+        self.points.inbox.borrow_mut().space_bytes = space_bytes;
+        self.budget.presence().set_load(self.admission.weight(), self.calls_in_flight());
     }
 
     /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
-    pub(in crate::serve) fn collect_plain(&mut self) {
-        self.offer_room();
-        self.plain.run();
-        let mut inbox = self.plain.inbox.borrow_mut();
+    pub(in crate::serve) fn collect_points(&mut self) {
+        self.offer_space();
+        self.points.run();
+        let mut inbox = self.points.inbox.borrow_mut();
         self.cork.forwarded = inbox.forwarded;
         self.cork.on_disk = inbox.on_disk;
         if !inbox.has_outcomes() {
@@ -94,7 +94,7 @@ where
             match outcome {
                 Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
                 Returned::Call(request, why) => {
-                    self.plain.count_fallback(why);
+                    self.points.count_fallback(why);
                     let bytes = request_words(&request) * 8;
                     let task = Task::Raw { method, request };
                     self.start_counted(question, bytes, Rule::of_raw(method), task);

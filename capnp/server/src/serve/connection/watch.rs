@@ -40,7 +40,7 @@ where
     /// Gives memory back that a connection without calls does not need.
     fn rest(&mut self) {
         self.calls.shrink(0);
-        self.plain.inbox.borrow_mut().reset();
+        self.points.inbox.borrow_mut().reset();
         self.receive.shrink();
         self.send = SendBuffer::default();
         self.report_held();

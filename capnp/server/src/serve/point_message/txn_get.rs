@@ -1,6 +1,6 @@
 //! Recognises a `Txn.get` of a few keys: a snapshot read, or the first read of a transaction.
 
-use super::{LIST, PlainCall, Struct, bytes_at, follow};
+use super::{LIST, PointMessage, Struct, bytes_at, follow};
 use pinion_capnp::limits::{KEY_BYTES_MAX, RequestLimits};
 use pinion_capnp::txn::server_txn::wire::{TXN, TXN_GET};
 use pinion_capnp::txn::server_txn::{Single, Source};
@@ -14,7 +14,7 @@ const KEYS_MAX: usize = 8;
 const POINTERS: u32 = 6;
 const STRUCTS: u32 = 7;
 
-impl PlainCall<'_> {
+impl PointMessage<'_> {
     /// The call, and how long its caller waits.
     pub(in crate::serve) fn txn_get(
         &self,
@@ -80,8 +80,8 @@ mod tests {
             }
         }
         let mut keys = request.init_keys(random.u32(1..4));
-        for place in 0..keys.len() {
-            keys.set(place, &vec![random.u8(..); random.usize(1..20)]);
+        for index in 0..keys.len() {
+            keys.set(index, &vec![random.u8(..); random.usize(1..20)]);
         }
         capnp::serialize::write_message_to_words(&builder)
     }
@@ -90,7 +90,7 @@ mod tests {
     fn a_get_is_read_as_the_library_reads_it_or_not_at_all() {
         let mut random = fastrand::Rng::with_seed(1);
         let limits = RequestLimits::default();
-        let read = |bytes: &[u8]| PlainCall::read(bytes)?.txn_get(&limits);
+        let read = |bytes: &[u8]| PointMessage::read(bytes)?.txn_get(&limits);
         for _ in 0..20_000 {
             let mut bytes = built(&mut random);
             assert!(read(&bytes).is_some());
@@ -101,8 +101,8 @@ mod tests {
                 assert_eq!((call.get_interface_id(), call.get_method_id()), (TXN, TXN_GET));
                 let params = call.get_params().unwrap().get_content();
                 assert_eq!(get, Single::read(TXN_GET, params, &limits).unwrap());
-                let place = random.usize(8..bytes.len());
-                bytes[place] ^= if random.bool() { 1 << random.u8(..8) } else { random.u8(..) };
+                let index = random.usize(8..bytes.len());
+                bytes[index] ^= if random.bool() { 1 << random.u8(..8) } else { random.u8(..) };
             }
         }
     }

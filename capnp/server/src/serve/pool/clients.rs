@@ -1,6 +1,6 @@
 //! Lists and closes the connections of a pool for an operator.
 
-use super::{AnswerBudget, CallerId, Ending, Member, Pool};
+use super::{AnswerBudget, CallerId, CloseReason, Member, Pool};
 use pinion_capnp::admin::{ClientInfo, ClientList, ListClients};
 use pinion_runtime::{Instant, now};
 use pinion_types::CoreId;
@@ -27,7 +27,7 @@ impl Pool {
                 continue;
             }
             if closes {
-                member.end(Ending::Closed);
+                member.end(CloseReason::Closed);
             }
             list.matches += 1;
             let info = ClientInfo { core, number, ..member.figures(now) };
@@ -41,7 +41,7 @@ impl Pool {
         }
         list.sort_and_cut(request);
         for info in &mut list.clients {
-            members[&info.number].room.presence().caller().report(info);
+            members[&info.number].budget.presence().caller().report(info);
         }
         if request.with_closed && request.connection.is_none() && !closes {
             let programs = self.closed.borrow().list(request, now);
@@ -60,13 +60,13 @@ impl Pool {
 
     /// The room of a connection of this pool, while it is open.
     pub fn budget_of(&self, id: CallerId) -> Option<AnswerBudget> {
-        self.members.borrow().get(&id.number).map(|member| member.room.clone())
+        self.members.borrow().get(&id.number).map(|member| member.budget.clone())
     }
 }
 
 impl Member {
     fn matches(&self, number: u64, request: &ListClients) -> bool {
-        let caller = self.room.presence().caller();
+        let caller = self.budget.presence().caller();
         let is_chosen = match request.connection {
             Some((_, named)) => named == number,
             None => request.with_stores || caller.store().is_none(),
@@ -78,7 +78,7 @@ impl Member {
 
     /// The connection without its texts, which cost far more.
     fn figures(&self, now: Instant) -> ClientInfo {
-        let presence = self.room.presence();
+        let presence = self.budget.presence();
         let age = now.since(self.opened);
         let (total, rates) = (self.meter.total(), self.meter.rates(now, age));
         ClientInfo {

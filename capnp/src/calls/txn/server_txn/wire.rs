@@ -3,7 +3,7 @@
 mod reserved;
 mod results;
 
-pub use results::Results;
+pub use results::ResultsKind;
 
 use super::{Begin, Reservation, ReservedCommit, Single, Source, Step};
 use crate::RequestLimits;
@@ -501,8 +501,8 @@ mod tests {
             assert_eq!(read.ok(), Some(step));
 
             let mut bytes = capnp::serialize::write_message_to_words(&message);
-            let place = random.usize(8..bytes.len());
-            bytes[place] = random.u8(..);
+            let offset = random.usize(8..bytes.len());
+            bytes[offset] = random.u8(..);
             let damaged = capnp::serialize::read_message(&bytes[..], ReaderOptions::new()).unwrap();
             for method in 0..=LEASED_KEYS {
                 drop(Step::read(method, damaged.get_root().unwrap(), &limits));

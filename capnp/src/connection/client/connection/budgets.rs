@@ -5,7 +5,7 @@
 //! A store that knows `boundAnswers` saves that transfer: it only says how large the answer is.
 
 use super::{
-    ClientError, NOTE_WORDS, Pending, Question, Reply, Shared, State, Target, call_message,
+    ClientError, NOTE_WORDS, Pending, Question, Response, Shared, State, Target, call_message,
 };
 use crate::Refusal;
 use crate::client::scope::{Scope, ScopeBudget};
@@ -17,7 +17,7 @@ use pinion_types::map::HashMap;
 use std::rc::Rc;
 
 const BOUND_ANSWERS: Target =
-    Target { interface: PINION, method: PINION_BOUND_ANSWERS, read: |_, _| Ok(Reply::Skipped) };
+    Target { interface: PINION, method: PINION_BOUND_ANSWERS, read: |_, _| Ok(Response::Skipped) };
 
 /// Bytes of an error that leaves the outcome of a write open, at most.
 const ERROR_BYTES_MAX: usize = 8 << 10;
@@ -176,7 +176,7 @@ impl Budgets {
     /// Ends a question that has its reply. The refusal of an answer over the limit becomes
     /// [`ClientError::NoRoom`].
     #[inline]
-    pub(super) fn end_read(&mut self, id: u32, reply: &mut Result<Reply, ClientError>) {
+    pub(super) fn end_read(&mut self, id: u32, reply: &mut Result<Response, ClientError>) {
         let Some(read) = self.is_used.then(|| self.reads.remove(&id)).flatten() else { return };
         let Err(error) = reply else { return };
         read.budget.give_back(read.taken_bytes);

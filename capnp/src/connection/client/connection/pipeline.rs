@@ -1,6 +1,6 @@
 //! Calls on the capability that a question returns, before its answer has come or after.
 
-use super::{ClientError, NOTE_WORDS, Pending, Question, Reply, Target};
+use super::{ClientError, NOTE_WORDS, Pending, Question, Response, Target};
 use crate::connection::rpc;
 use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::message;
@@ -48,7 +48,7 @@ impl Pending {
     /// `None` while the answer is under way.
     fn capability(&self) -> Result<Option<u32>, ClientError> {
         match &self.shared.0.borrow().questions[self.id as usize] {
-            Question::Answered(Ok(Reply::Capability(capability))) => Ok(Some(*capability)),
+            Question::Answered(Ok(Response::Capability(capability))) => Ok(Some(*capability)),
             Question::Answered(Err(error)) => Err(error.clone()),
             _ => Ok(None),
         }

@@ -4,7 +4,7 @@ use super::caller::TxnCaller;
 use super::taskless::TxnRunner;
 use super::transaction::TxnSettings;
 use super::{Responder, SessionState, time_for};
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, ReservedCommit, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ReservedCommit, ServerTxnResult, Step};
 use pinion_capnp_server::server_txn::{self, Progress, Promise, Transaction as _};
 use pinion_client::{Refusal, Timestamp};
 use pinion_runtime::{Instant, now};
@@ -65,7 +65,7 @@ impl SessionState {
         handle.caller().begin_permit.note_last_call(&self);
         let reading: Promise = handle.call(Step::Get(keys));
         Box::pin(async move {
-            let answer: Answer = reading.await;
+            let answer: ServerTxnResult = reading.await;
             drop((handle, begun));
             let reply: Reply = answer?;
             let Reply::Found(_, read_ts) = reply else { return Ok(reply) };
@@ -87,7 +87,7 @@ impl SessionState {
         drop(handle.call(write));
         let committing: Promise = handle.call(Step::Commit);
         Box::pin(async move {
-            let answer: Answer = committing.await;
+            let answer: ServerTxnResult = committing.await;
             drop(begun);
             answer
         })

@@ -2,7 +2,7 @@
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::gateway::budget::KeptReservation;
-use pinion_capnp::txn::server_txn::{Answer, Reply};
+use pinion_capnp::txn::server_txn::{Reply, ServerTxnResult};
 use pinion_capnp_server::AnswerBudget;
 use pinion_capnp_server::server_txn::Promise;
 use pinion_client::Refusal;
@@ -22,7 +22,7 @@ struct AnswerFuture {
 
 #[derive(Default)]
 struct AnswerSlot {
-    answer: Cell<Option<Answer>>,
+    answer: Cell<Option<ServerTxnResult>>,
     /// A large answer keeps its room until it is written.
     kept: Cell<Option<Box<(KeptReservation, AnswerBudget)>>>,
     /// Each end wakes the other when it is dropped.
@@ -37,7 +37,7 @@ impl Responder {
         (Self(slot.clone()), Box::pin(AnswerFuture { slot, _timer: timer }))
     }
 
-    pub(super) fn send(self, answer: Answer) {
+    pub(super) fn send(self, answer: ServerTxnResult) {
         self.0.answer.set(Some(answer));
     }
 
@@ -65,9 +65,9 @@ impl Responder {
 }
 
 impl Future for AnswerFuture {
-    type Output = Answer;
+    type Output = ServerTxnResult;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<ServerTxnResult> {
         if Rc::strong_count(&self.slot) > 1 {
             self.slot.connection.set(Some(context.waker().clone()));
             return Poll::Pending;

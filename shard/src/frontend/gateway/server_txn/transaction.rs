@@ -23,7 +23,7 @@ use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::client::scope::Scope;
-use pinion_capnp::txn::server_txn::{self, Answer, Begin, Reply, Step};
+use pinion_capnp::txn::server_txn::{self, Begin, Reply, ServerTxnResult, Step};
 use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
@@ -489,7 +489,7 @@ impl<'a> TaskTxn<'a> {
 }
 
 /// The answer to a step of a transaction that has ended.
-pub(super) fn answer_after(end: &Failure, step: &Step) -> Answer {
+pub(super) fn answer_after(end: &Failure, step: &Step) -> ServerTxnResult {
     match (step, end) {
         (
             Step::Commit | Step::CommitSerializable,

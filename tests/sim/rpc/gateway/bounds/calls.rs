@@ -4,7 +4,7 @@ use super::{Bed, Connection, FAMILY, HEALTHY, Regions};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::ClientError;
-use pinion_capnp::txn::server_txn::{Answer, Begin, Reply, Single, Source, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Single, Source, Step};
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, ScanKeys};
 use pinion_capnp::watch::{EventKind, Next};
 use pinion_client::{OperationResult, Operations, Results, Scan, Timestamp, WatchFrom, WatchRange};
@@ -193,7 +193,7 @@ async fn hosted_read(
     kind: Kind,
     start: Vec<u8>,
     end: Vec<u8>,
-) -> Result<Answer, ClientError> {
+) -> Result<ServerTxnResult, ClientError> {
     let host = connection.host().await?;
     let keys = vec![Key::new(&start)];
     let read_ts = Timestamp::ZERO;

@@ -39,7 +39,7 @@ pub(in crate::serve::admission) struct Claim {
     /// When it starts without a burst.
     until: Instant,
     /// The line in which it waits for earlier calls of its connection.
-    line: Option<Line>,
+    queue: Option<HoldQueue>,
     /// Whether its burst lasts until it has ended.
     is_measured: bool,
 }
@@ -47,10 +47,10 @@ pub(in crate::serve::admission) struct Claim {
 /// The held calls of a connection wait here in their order, and the first of a line waits for a
 /// burst. So the connections take turns.
 #[derive(Default)]
-pub(super) struct Lines([Semaphore<1>; 2]);
+pub(super) struct HoldQueues([Semaphore<1>; 2]);
 
 #[derive(Clone, Copy)]
-enum Line {
+enum HoldQueue {
     /// Raw writes, and other large ones.
     Writes,
     Others,
@@ -87,20 +87,24 @@ impl Claim {
             }
             _ => longest,
         };
-        let line = match hold {
-            _ if task.is_raw_write() => Some(Line::Writes),
-            LARGE_HOLD_MAX => Some(Line::Writes),
-            HOLD_MAX => Some(Line::Others),
+        let queue = match hold {
+            _ if task.is_raw_write() => Some(HoldQueue::Writes),
+            LARGE_HOLD_MAX => Some(HoldQueue::Writes),
+            HOLD_MAX => Some(HoldQueue::Others),
             _ => None,
         };
         let bytes = message_bytes.max(task.callers() * usual_bytes);
-        Some(Self { bytes, until: now() + hold, line, is_measured })
+        Some(Self { bytes, until: now() + hold, queue, is_measured })
     }
 
     /// Waits until the call may start. The call must keep the result until it has ended.
-    pub(super) async fn wait(self, lines: Rc<Lines>, bursts: &Rc<Bursts>) -> Option<Rc<Burst>> {
-        let _first = match self.line {
-            Some(line) => Some(lines.0[line as usize].acquire().await),
+    pub(super) async fn wait(
+        self,
+        queues: Rc<HoldQueues>,
+        bursts: &Rc<Bursts>,
+    ) -> Option<Rc<Burst>> {
+        let _first = match self.queue {
+            Some(queue) => Some(queues.0[queue as usize].acquire().await),
             None => None,
         };
         bursts.join(self.bytes, self.until).await.filter(|_| self.is_measured)

@@ -11,7 +11,7 @@ use pinion_capnp::interface::{MESSAGE_WORDS, Message};
 use pinion_capnp::raw::answer::error_of_answer;
 use pinion_capnp::raw::method::RawMethod;
 use pinion_capnp::rpc;
-use pinion_capnp::txn::server_txn::wire::Results;
+use pinion_capnp::txn::server_txn::wire::ResultsKind;
 use std::time::Duration;
 
 /// The throttle charges a call, and decides how long it may wait, by these facts.
@@ -33,9 +33,9 @@ pub(super) enum Kind {
     Poll,
     Usage,
     /// A call of `Txn`.
-    Single(Results),
+    Single(ResultsKind),
     /// A step that reads or locks keys.
-    Read(Results),
+    Read(ResultsKind),
     Write,
     Chunk,
     /// These cost nothing, but follow the earlier calls of their transaction or load.
@@ -64,7 +64,8 @@ pub(super) fn of(
             (params.get_as::<$request>()?.$list()?.len(), 0)
         };
     }
-    let single = || Kind::Single(Results::of(method).expect("a counted call of Txn has results"));
+    let single =
+        || Kind::Single(ResultsKind::of(method).expect("a counted call of Txn has results"));
     let (kind, (keys, timeout_ms)) = match counted {
         Counted::Free => return Ok(None),
         Counted::Each => {
@@ -94,10 +95,11 @@ pub(super) fn of(
         Counted::Lease if keeps_or_ends_leases(params.get_as()?) => return Ok(None),
         Counted::Lease => (single(), read!(txn::lease_request)),
         // `lock` has the parameters of `get`.
-        Counted::StepKeys => {
-            (Kind::Read(Results::Get), read!(txn::transaction::get_params::Reader<'_>, get_keys))
-        }
-        Counted::StepScan => (Kind::Read(Results::Scan), (1, 0)),
+        Counted::StepKeys => (
+            Kind::Read(ResultsKind::Get),
+            read!(txn::transaction::get_params::Reader<'_>, get_keys),
+        ),
+        Counted::StepScan => (Kind::Read(ResultsKind::Scan), (1, 0)),
         Counted::StepWrite => {
             (Kind::Write, read!(txn::transaction::write_params::Reader<'_>, get_mutations))
         }
@@ -148,7 +150,7 @@ impl Kind {
                 of_txn(results.init_as::<next_answer::Builder<'_>>().init_error())
             }
             Self::Single(form) | Self::Read(form) => of_txn(form.init_error(results)),
-            Self::Write => of_txn(Results::Done.init_error(results)),
+            Self::Write => of_txn(ResultsKind::Done.init_error(results)),
             Self::Chunk | Self::CommitOrRestart | Self::Rollback | Self::LoadDone => {
                 return rpc::exception(question, exception::Type::Overloaded, text);
             }

@@ -19,8 +19,8 @@ const FIRST_ANSWER_BYTES: usize = 1 << 20;
 
 pub(super) struct Credit {
     buckets: Arc<Buckets>,
-    calls: Account,
-    bytes: Account,
+    calls: Balance,
+    bytes: Balance,
     /// The advance of the next call.
     expected_ps: i64,
     has_answers: bool,
@@ -35,18 +35,18 @@ pub(super) struct Credit {
 }
 
 /// The connection's balance in one bucket.
-struct Account {
+struct Balance {
     price_ps: i64,
     /// Calls pass while this is positive. Without a limit it is always 1.
     balance_ps: i64,
-    place: Option<QueuePosition>,
+    position: Option<QueuePosition>,
     /// Whether a call was refused while the connection had this place.
     was_refused: bool,
 }
 
 impl Credit {
     pub(super) fn new(buckets: Arc<Buckets>) -> Self {
-        let (calls, bytes) = (Account::new(&buckets.calls), Account::new(&buckets.bytes));
+        let (calls, bytes) = (Balance::new(&buckets.calls), Balance::new(&buckets.bytes));
         let expected_ps = bytes.cost(FIRST_ANSWER_BYTES).min(ADVANCE_PS_MAX / 4);
         let (has_answers, unanswered, advance_ps) = (false, 0, 0);
         Self {
@@ -74,8 +74,8 @@ impl Credit {
 
     #[inline(never)]
     fn refill(&mut self, now: Instant) -> bool {
-        self.calls.line_up(&self.buckets.calls, now);
-        self.bytes.line_up(&self.buckets.bytes, now);
+        self.calls.enqueue(&self.buckets.calls, now);
+        self.bytes.enqueue(&self.buckets.bytes, now);
         if !self.wait(now).is_zero() {
             return false;
         }
@@ -100,7 +100,7 @@ impl Credit {
     /// Keeps the connection's places due for a retry, once the line has passed them.
     pub(super) fn note_refusal(&mut self) {
         for account in [&mut self.calls, &mut self.bytes] {
-            account.was_refused = account.place.is_some();
+            account.was_refused = account.position.is_some();
         }
     }
 
@@ -212,15 +212,15 @@ impl Credit {
 impl Drop for Credit {
     fn drop(&mut self) {
         self.buckets.bytes.refund((self.advance_ps / PS_PER_NS).unsigned_abs());
-        self.calls.leave_line(&self.buckets.calls);
-        self.bytes.leave_line(&self.buckets.bytes);
+        self.calls.leave_queue(&self.buckets.calls);
+        self.bytes.leave_queue(&self.buckets.bytes);
     }
 }
 
-impl Account {
+impl Balance {
     fn new(bucket: &Bucket) -> Self {
         let price_ps = bucket.price_ps();
-        Self { price_ps, balance_ps: (price_ps == 0).into(), place: None, was_refused: false }
+        Self { price_ps, balance_ps: (price_ps == 0).into(), position: None, was_refused: false }
     }
 
     #[inline]
@@ -234,27 +234,27 @@ impl Account {
     }
 
     /// Takes a place if the balance is used up.
-    fn line_up(&mut self, bucket: &Bucket, now: Instant) {
+    fn enqueue(&mut self, bucket: &Bucket, now: Instant) {
         if self.balance_ps <= 0 {
             self.settle(bucket, now);
-            self.place.get_or_insert_with(|| bucket.enqueue(now));
+            self.position.get_or_insert_with(|| bucket.enqueue(now));
         }
     }
 
     fn wait(&self, bucket: &Bucket, now: Instant) -> Duration {
-        let is_passed = self.was_refused && self.place.is_some_and(|it| bucket.has_passed(it));
+        let is_passed = self.was_refused && self.position.is_some_and(|it| bucket.has_passed(it));
         if is_passed { Duration::ZERO } else { self.until_due(bucket, now) }
     }
 
     fn until_due(&self, bucket: &Bucket, now: Instant) -> Duration {
-        let place = self.place.filter(|_| self.balance_ps <= 0);
-        place.map_or(Duration::ZERO, |place| bucket.wait_for(place, now))
+        let position = self.position.filter(|_| self.balance_ps <= 0);
+        position.map_or(Duration::ZERO, |position| bucket.wait_for(position, now))
     }
 
     fn take_portion(&mut self, bucket: &Bucket) {
         if self.balance_ps <= 0 {
-            if let Some(place) = self.place.take() {
-                bucket.note_served(place);
+            if let Some(position) = self.position.take() {
+                bucket.note_served(position);
             }
             self.was_refused = false;
             self.balance_ps = bucket.portion_ns() * PS_PER_NS;
@@ -272,8 +272,8 @@ impl Account {
         }
     }
 
-    fn leave_line(&self, bucket: &Bucket) {
-        if self.place.is_some() {
+    fn leave_queue(&self, bucket: &Bucket) {
+        if self.position.is_some() {
             bucket.refund(bucket.portion_ns().unsigned_abs());
         }
     }

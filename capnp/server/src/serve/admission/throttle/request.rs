@@ -35,7 +35,7 @@ pub(super) struct Request {
 
 /// What a request needs before it starts, besides the start of the earlier steps of its stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum Requirement {
     /// It is not counted.
     Nothing,
     /// It is counted, and never waits.
@@ -69,24 +69,24 @@ impl Request {
     }
 
     /// This changes as earlier steps of the request's transaction start.
-    pub(super) fn need(&self) -> Need {
+    pub(super) fn need(&self) -> Requirement {
         let progress = self.progress();
         let wait_max = match (self.cost.kind, progress.map(|it| it.stage.get())) {
             (Kind::CommitOrRestart | Kind::Rollback | Kind::LoadDone, _)
-            | (_, Some(Stage::Ended)) => return Need::Nothing,
-            _ if self.has_overdraft => return Need::Debt,
+            | (_, Some(Stage::Ended)) => return Requirement::Nothing,
+            _ if self.has_overdraft => return Requirement::Debt,
             // Clients send their writes with the commit, which must not wait with locks.
-            (Kind::Write, Some(Stage::Working)) => return Need::Debt,
+            (Kind::Write, Some(Stage::Working)) => return Requirement::Debt,
             (_, Some(Stage::Working)) if !self.is_abandoned() => WORKING_WAIT_MAX,
             (Kind::Chunk, _) => CHUNK_WAIT_MAX,
             _ => WAIT_MAX,
         };
         let timeout = match (progress, self.cost.timeout_ms) {
             (Some(progress), _) => progress.deadline.since(self.arrived),
-            (None, 0) => return Need::Credit(self.arrived + wait_max),
+            (None, 0) => return Requirement::Credit(self.arrived + wait_max),
             (None, timeout_ms) => Duration::from_millis(timeout_ms.into()),
         };
-        Need::Credit(self.arrived + wait_max.min(timeout / TIMEOUT_PART))
+        Requirement::Credit(self.arrived + wait_max.min(timeout / TIMEOUT_PART))
     }
 
     /// Whether only waiting steps keep the transaction from being rolled back.

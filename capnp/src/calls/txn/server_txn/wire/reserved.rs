@@ -21,7 +21,7 @@ impl Reservation {
     }
 
     pub(super) fn to_bytes(self) -> [u8; 32] {
-        std::array::from_fn(|place| self.0[place / 8].to_le_bytes()[place % 8])
+        std::array::from_fn(|offset| self.0[offset / 8].to_le_bytes()[offset % 8])
     }
 }
 

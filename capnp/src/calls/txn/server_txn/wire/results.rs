@@ -7,7 +7,7 @@ use super::{
 };
 use crate::calls::txn::answer::Payload;
 use crate::calls::txn::error::{read_failure, write_failure};
-use crate::calls::txn::server_txn::{Answer, Reply, Reservation, is_retryable};
+use crate::calls::txn::server_txn::{Reply, Reservation, ServerTxnResult, is_retryable};
 use crate::calls::txn::{Failure, Found, Leases, TxnPage};
 use crate::connection::rpc;
 use crate::convert::{DecodeError, sight};
@@ -25,7 +25,7 @@ const TIMED_OUT: &str = "the time is over, and nothing was committed";
 /// The schema's struct of a method's results.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "the schema describes the structs")]
-pub enum Results {
+pub enum ResultsKind {
     Get,
     Scan,
     Done,
@@ -36,7 +36,7 @@ pub enum Results {
     Lease,
 }
 
-impl Results {
+impl ResultsKind {
     /// `None` for a method that is unknown or returns a capability.
     #[inline]
     pub fn of(method: (u64, u16)) -> Option<Self> {
@@ -54,7 +54,7 @@ impl Results {
     }
 
     /// The message that answers the call `question`.
-    pub fn write(self, question: u32, answer: &Answer) -> Message {
+    pub fn write(self, question: u32, answer: &ServerTxnResult) -> Message {
         let bytes = answer.as_ref().map_or(0, Reply::size_bytes);
         let mut message = rpc::message(MESSAGE_WORDS + bytes / 8);
         let results = rpc::begin_results(&mut message, question);
@@ -95,7 +95,7 @@ impl Results {
         }
     }
 
-    pub(crate) fn read(self, results: Reader<'_>) -> Result<Answer, DecodeError> {
+    pub(crate) fn read(self, results: Reader<'_>) -> Result<ServerTxnResult, DecodeError> {
         if let Some(error) = self.error(results)? {
             return Ok(Err(read_failure(error)?));
         }

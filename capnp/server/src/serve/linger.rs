@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 /// How long the peer may take to read its last answers and the reason.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+const LINGER_MAX: Duration = Duration::from_secs(1);
 /// Bytes that are read and discarded at most, and at a time.
 const DISCARDED_BYTES_MAX: usize = 1 << 20;
 const PIECE_BYTES: usize = 2 << 10;
@@ -19,7 +19,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket for S {}
 pub(super) async fn finish(stream: &mut dyn Socket, unsent: SendBuffer) {
     let finishing = std::pin::pin!(send_and_wait(stream, unsent));
     // The peer may have left.
-    drop(pinion_runtime::time::timeout(FAREWELL_MAX, finishing).await);
+    drop(pinion_runtime::time::timeout(LINGER_MAX, finishing).await);
 }
 
 async fn send_and_wait(stream: &mut dyn Socket, unsent: SendBuffer) -> io::Result<()> {
