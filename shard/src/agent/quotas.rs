@@ -64,11 +64,12 @@ async fn visit(
     range: &Range<Vec<u8>>,
     last: Option<Reclaimed>,
 ) -> Option<Reclaimed> {
-    let awaited =
-        last.and_then(Reclaimed::next_watermark).filter(|mark| peer.tree().watermark() < *mark);
+    let awaited = last
+        .and_then(Reclaimed::next_watermark)
+        .filter(|watermark| peer.tree().watermark() < *watermark);
     // Values expire by the stamp of the last entry, and an idle region has none.
     if !is_transactional(&peer.region())
-        && awaited.is_some_and(|mark| peer.serves() && peer.stamp_ms() >= mark)
+        && awaited.is_some_and(|watermark| peer.serves() && peer.stamp_ms() >= watermark)
     {
         let entry =
             agent.core.timer().until(now() + ENTRY_WAIT_MAX, agent.proposer.wait_for_entries(peer));

@@ -12,7 +12,7 @@
 mod cleaner;
 mod first;
 mod keeper;
-mod line;
+mod wait_queue;
 mod writer;
 
 pub(crate) use keeper::keep;
@@ -128,10 +128,10 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     /// Serves `TxnKv.lease` with a `line`.
-    pub(crate) async fn answer_line(&self, call: QueueCall) -> Result<Vec<LeaseState>, Refusal> {
+    pub(crate) async fn answer_queue(&self, call: QueueCall) -> Result<Vec<LeaseState>, Refusal> {
         let keeper = self.leases.keeper.borrow().upgrade();
         match keeper {
-            Some(keeper) => line::answer(self, keeper, &call).await,
+            Some(keeper) => wait_queue::answer(self, keeper, &call).await,
             None => self.without_keeper(&LeaseAction::KeepAlive(call.waiting), call.user).await,
         }
     }

@@ -8,7 +8,7 @@
 //! regions or callers. A look at the clock costs 35 ns, and is most of what there is to pay: a call
 //! takes one, when it has its answer. What calls wait for is in [`waits`].
 
-use crate::core::detours::Detours;
+use crate::core::fallbacks::FallbackCounters;
 use crate::core::slow_calls::{SlowCall, SlowLog};
 use crate::core::waits::{self, Waits, Watching};
 use pinion_capnp::RawCall;
@@ -124,7 +124,7 @@ impl CallKind {
 pub struct Metrics {
     calls: [Times; CallKind::ALL.len()],
     refused: RefCell<BTreeMap<&'static str, u64>>,
-    detours: Detours,
+    fallbacks: FallbackCounters,
     /// Of all calls.
     count: Cell<u64>,
     stages: [Times; waits::Stage::ALL.len()],
@@ -211,8 +211,8 @@ impl Metrics {
     }
 
     /// Counts calls that have left the cheap route.
-    pub(crate) fn count_detours(&self, why: FallbackReason, calls: usize) {
-        self.detours.count(why, calls);
+    pub(crate) fn count_fallbacks(&self, why: FallbackReason, calls: usize) {
+        self.fallbacks.count(why, calls);
     }
 
     /// Logs calls from now on that take longer than this; none if it is 0. Returns whether the
@@ -221,8 +221,8 @@ impl Metrics {
         self.slow_log.set_bound(bound)
     }
 
-    pub(crate) fn detour_samples(&self) -> impl Iterator<Item = Sample> {
-        self.detours.samples()
+    pub(crate) fn fallback_samples(&self) -> impl Iterator<Item = Sample> {
+        self.fallbacks.samples()
     }
 
     /// Adds the times of the calls and of their stages, and the refusals.

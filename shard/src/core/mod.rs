@@ -7,14 +7,14 @@
 //! - `transport_events`: the reports of the transport;
 //! - `admission`, `checks`, `quotas`: which calls may run;
 //! - `live`: the limits and rates that change while the core runs;
-//! - `metrics`, `waits`, `slow_calls`, `detours`: the counters and timings of calls;
+//! - `metrics`, `waits`, `slow_calls`, `fallbacks`: the counters and timings of calls;
 //! - `shutdown`, `failure`: the end of a core or a peer.
 
 pub(crate) mod admission;
 pub mod checks;
 mod describe;
-mod detours;
 mod failure;
+mod fallbacks;
 pub(crate) mod live;
 pub(crate) mod mailbox;
 pub(crate) mod metrics;

@@ -6,7 +6,7 @@
 //! it waited for there comes back with its answer.
 
 use crate::core::metrics::Metrics;
-use crate::replica::{Ending, EntryTimes};
+use crate::replica::{EntryTimes, ProposalResult};
 use pinion_capnp_server::CallerId;
 use pinion_runtime::{Instant, now};
 use pinion_types::{Outcome, RegionId};
@@ -204,7 +204,7 @@ impl Metrics {
     }
 
     /// The present call has waited for a proposal.
-    pub(crate) fn proposed(&self, Ending { outcome, times }: Ending) -> Outcome {
+    pub(crate) fn proposed(&self, ProposalResult { outcome, times }: ProposalResult) -> Outcome {
         if let Some(times) = times {
             self.change(|waits| waits.add_entry(&times));
         }
@@ -265,7 +265,7 @@ mod tests {
         let metrics = Metrics::default();
         let times = EntryTimes { taken: at(3), durable: Some(at(10)), applying: at(30) };
         metrics.change(|waits| waits.since = at(1));
-        metrics.proposed(Ending { outcome: Outcome::Done, times: Some(times) });
+        metrics.proposed(ProposalResult { outcome: Outcome::Done, times: Some(times) });
         let mut waits = metrics.watching.present.get();
         waits.end(at(31));
         assert_eq!(

@@ -184,7 +184,7 @@ impl Driver {
         }
         let (now, answered) = (self.core.turns().now(), peer.take_answered());
         if answered > 0 && peer.is_only_voter() {
-            self.proposer.rounds().gathering().answered(
+            self.proposer.rounds().group_commit().answered(
                 answered,
                 now,
                 engine.log().fastest_write_time(),

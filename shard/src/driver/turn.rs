@@ -22,7 +22,7 @@ pub(crate) async fn run_rounds(driver: Driver) {
         rounds.until_due().await;
         // While the log cannot write, commands that arrive can still share entries.
         log.wait_for_write_slot().await;
-        rounds.gathering().wait().await;
+        rounds.group_commit().wait().await;
         let round = rounds.begin(driver.core.turns().read_clock(), |peer| {
             peer.wake();
             driver.core.turns().add(peer);

@@ -118,7 +118,7 @@ impl Join {
                 let advice = "A new store of a secure cluster needs --join-token, or a certificate";
                 return Err(self.refused(format!("{denied}. {advice}")));
             }
-            // Waiting does not mend certificates.
+            // Waiting does not repair certificates.
             tries.waits &= !matches!(error, Some(ClientError::Tls(_)));
             let error = error.map(|error| format!(": {error}")).unwrap_or_default();
             tries.pause(format!("no store can be reached there{error}")).await?;

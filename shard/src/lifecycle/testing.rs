@@ -134,7 +134,7 @@ pub fn peers(shard: &Shard) -> Vec<PeerState> {
 /// What of a peer has changed when an observer has something to look at. It costs less than the
 /// whole state, for those who look every few milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PeerMark {
+pub struct PeerFingerprint {
     region: RegionId,
     own: PeerId,
     epoch: Epoch,
@@ -144,9 +144,9 @@ pub struct PeerMark {
     is_uninitialized: bool,
 }
 
-/// A mark for each peer of a core, in the order of the regions' ids.
-pub fn marks(shard: &Shard) -> Vec<PeerMark> {
-    let mark = |peer: &Rc<crate::replica::Peer>| PeerMark {
+/// A fingerprint for each peer of a core, in the order of the regions' ids.
+pub fn fingerprints(shard: &Shard) -> Vec<PeerFingerprint> {
+    let fingerprint = |peer: &Rc<crate::replica::Peer>| PeerFingerprint {
         region: peer.region().id,
         own: peer.peer().id,
         epoch: peer.region().epoch,
@@ -155,7 +155,7 @@ pub fn marks(shard: &Shard) -> Vec<PeerMark> {
         is_joint: peer.is_joint(),
         is_uninitialized: peer.is_uninitialized(),
     };
-    shard.core.peers().iter().map(mark).collect()
+    shard.core.peers().iter().map(fingerprint).collect()
 }
 
 /// Whether the store has learned from another one that its logs went back: it then begins the list

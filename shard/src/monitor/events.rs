@@ -46,8 +46,8 @@ impl Monitor {
                 join_all(self.core.all_cores().map(|core| self.condition_of(core))).await;
 
             let conditions: Vec<_> = conditions.into_iter().flatten().collect();
-            for (is_trouble, line) in seen.look(&conditions) {
-                match is_trouble {
+            for (is_warning, line) in seen.look(&conditions) {
+                match is_warning {
                     true => log::warn!("{line}"),
                     false => log::info!("{line}"),
                 }
@@ -77,7 +77,7 @@ impl Monitor {
 }
 
 impl Seen {
-    /// The lines that tell what has changed, each with whether it is trouble.
+    /// The lines that tell what has changed, each with whether it is a warning.
     fn look(&mut self, conditions: &[(CoreId, Condition)]) -> Vec<(bool, String)> {
         let mut lines = Vec::new();
         let led = conditions.iter().flat_map(|(_, condition)| &condition.led).copied().collect();

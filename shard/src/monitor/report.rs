@@ -71,7 +71,7 @@ impl Monitor {
             value: Measured::Level(1.0),
         }]);
         self.add_calls(&mut samples);
-        samples.0.extend(self.core.metrics().detour_samples());
+        samples.0.extend(self.core.metrics().fallback_samples());
         samples.0.extend(long_tasks());
         self.add_connections(&mut samples);
         self.add_regions(&mut samples);

@@ -40,7 +40,7 @@ const SKIPPED_MAX: u32 = 255;
 
 /// The commands that the next turn has, and those that it waits for.
 #[derive(Default)]
-pub(crate) struct Gathering {
+pub(crate) struct GroupCommit {
     changed: Notify,
     /// When the last turn with raw commands began.
     raw_turn_at: Cell<Instant>,
@@ -71,7 +71,7 @@ impl Arrivals {
     }
 }
 
-impl Gathering {
+impl GroupCommit {
     /// Notes that raw callers were answered at `now`, by a core whose disk takes `write_time`.
     pub(crate) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
         let earlier = if now < self.until.get() { self.expected.get() } else { 0 };
@@ -137,7 +137,7 @@ impl Proposer {
         if is_transactional(&peer.region()) {
             self.deferred.note_proposal(peer);
         } else {
-            self.rounds.gathering().note_proposal();
+            self.rounds.group_commit().note_proposal();
         }
         self.rounds.count_command();
         self.rounds.add(peer);
@@ -156,16 +156,16 @@ mod tests {
     fn waited(answered: usize, returning: usize) -> u128 {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async move {
-                let (gathering, begun) = (Gathering::default(), now());
-                gathering.answered(answered, begun, Duration::from_micros(150));
+                let (group_commit, begun) = (GroupCommit::default(), now());
+                group_commit.answered(answered, begun, Duration::from_micros(150));
                 let callers = async {
                     for _ in 0..returning {
-                        gathering.note_proposal();
+                        group_commit.note_proposal();
                         sleep(Duration::from_micros(10)).await;
                     }
                 };
                 let turn = async {
-                    gathering.wait().await;
+                    group_commit.wait().await;
                     begun.elapsed().as_micros() / 10
                 };
                 futures_util::join!(callers, turn).1
@@ -177,12 +177,12 @@ mod tests {
     fn turns_rarely_wait_for_callers_that_never_return() {
         let waits = sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
-                let (gathering, mut waits) = (Gathering::default(), Vec::new());
+                let (group_commit, mut waits) = (GroupCommit::default(), Vec::new());
                 for turn in 0..1000 {
                     let begun = now();
-                    gathering.answered(4, begun, Duration::from_micros(200));
-                    gathering.note_proposal();
-                    gathering.wait().await;
+                    group_commit.answered(4, begun, Duration::from_micros(200));
+                    group_commit.note_proposal();
+                    group_commit.wait().await;
                     waits.extend((now() > begun).then_some(turn));
                 }
                 waits
@@ -196,20 +196,20 @@ mod tests {
     fn turns_that_wait(gap_us: u64) -> usize {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async move {
-                let (gathering, mut waits) = (Gathering::default(), 0);
+                let (group_commit, mut waits) = (GroupCommit::default(), 0);
                 let write_time = Duration::from_micros(300);
                 for _ in 0..1000 {
-                    (0..3).for_each(|_| gathering.note_proposal());
+                    (0..3).for_each(|_| group_commit.note_proposal());
                     sleep(write_time).await;
                     let begun = now();
-                    gathering.answered(3, begun, write_time);
+                    group_commit.answered(3, begun, write_time);
                     let callers = async {
                         loop {
                             sleep(Duration::from_micros(gap_us)).await;
-                            gathering.note_proposal();
+                            group_commit.note_proposal();
                         }
                     };
-                    let Either::Left(_) = select(pin!(gathering.wait()), pin!(callers)).await;
+                    let Either::Left(_) = select(pin!(group_commit.wait()), pin!(callers)).await;
                     waits += usize::from(now() > begun);
                 }
                 waits

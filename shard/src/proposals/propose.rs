@@ -76,7 +76,7 @@ impl Proposer {
         self.core.check_failure()?;
         let outcome = peer.propose_latched(proposal, None);
         self.enqueue_proposal(peer);
-        match outcome.await.map(|ending| self.core.metrics().proposed(ending)) {
+        match outcome.await.map(|result| self.core.metrics().proposed(result)) {
             Ok(Outcome::Done) => Ok(RawReply::Done),
             Ok(Outcome::Swapped { swapped, previous }) => Ok(RawReply::Swap { swapped, previous }),
             Ok(Outcome::Refused(error)) => Err(error),
@@ -93,7 +93,7 @@ impl Proposer {
     pub(crate) async fn wait_for_entries(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
         let outcome = peer.propose(Proposal::Write(WriteBatch::new().into_bytes()));
         self.core.enqueue(peer);
-        match outcome.await.map(|ending| ending.outcome) {
+        match outcome.await.map(|result| result.outcome) {
             Ok(Outcome::Refused(refusal)) => Err(refusal),
             Ok(_) => Ok(()),
             Err(_) => Err(Refusal::Undetermined),

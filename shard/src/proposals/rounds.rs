@@ -15,7 +15,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::proposals::group_commit::Gathering;
+use crate::proposals::group_commit::GroupCommit;
 use crate::replica::{Peer, Round};
 use futures_util::future::select;
 use pinion_runtime::{Instant, Notify, now, sleep};
@@ -52,7 +52,7 @@ pub(crate) struct Rounds {
     last: RefCell<Option<LastRound>>,
     changed: Notify,
     fastest_commit: Cell<Option<Duration>>,
-    gathering: Gathering,
+    group_commit: GroupCommit,
 }
 
 struct LastRound {
@@ -64,8 +64,8 @@ struct LastRound {
 }
 
 impl Rounds {
-    pub(crate) fn gathering(&self) -> &Gathering {
-        &self.gathering
+    pub(crate) fn group_commit(&self) -> &GroupCommit {
+        &self.group_commit
     }
 
     /// Makes the queued commands of a peer part of the next round.

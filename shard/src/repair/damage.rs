@@ -3,7 +3,7 @@
 //! - **Tables.** If the other voters are a quorum, and one of them has checked its own tables, the
 //!   peer is doubted: it is silent, and the leader replaces it by a new one. Otherwise it goes on,
 //!   because it may have the only copy of some keys. Reads of damaged keys fail, and name the file,
-//!   until an administrator has the tables replaced (`mend`).
+//!   until an administrator has the tables replaced (`table_repair`).
 //! - **Entries that the tree has** are flushed and taken out of the log.
 //! - **Entries that it lacks** are fetched from the other members, if they cannot replace the peer.
 

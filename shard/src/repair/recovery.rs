@@ -51,7 +51,7 @@ struct Answers {
 
 /// What a region with doubted peers has to do.
 #[derive(Debug, PartialEq, Eq)]
-enum Course<'a> {
+enum RecoveryPlan<'a> {
     /// Nothing: a quorum of its voters is trusted.
     Served,
     /// Not all of its voters answer.
@@ -91,23 +91,23 @@ impl Repairer {
                 let standings = answers.standings.get(&peer.id()).map_or(&[][..], Vec::as_slice);
                 let (since, followed, inquired) =
                     waited.entry(peer.id()).or_insert_with(|| (pinion_runtime::now(), 0, 0));
-                match course(standings, &answers.stores) {
-                    Course::Waits | Course::ContinuesFrom(_) if peer.is_lacking() => {
+                match plan_recovery(standings, &answers.stores) {
+                    RecoveryPlan::Waits | RecoveryPlan::ContinuesFrom(_) if peer.is_lacking() => {
                         super::damage::restore_entries(&self, &peer).await;
                     }
-                    Course::ContinuesFrom(newest)
+                    RecoveryPlan::ContinuesFrom(newest)
                         if has_only_voter(&newest.region)
                             && !answers.is_complete
                             && since.elapsed() < ALONE_MAX => {}
                     // A store without the region may have a later copy, in which it is merged.
-                    Course::ContinuesFrom(newest)
+                    RecoveryPlan::ContinuesFrom(newest)
                         if standings.len() < newest.region.peers.len()
                             && *inquired < MERGED_ROUNDS =>
                     {
                         *inquired += 1;
                         self.cluster.inquire(&peer);
                     }
-                    Course::ContinuesFrom(newest)
+                    RecoveryPlan::ContinuesFrom(newest)
                         if self.core.engine().stop_of(peer.id()) == Some(Stop::Gap)
                             && !peer.is_following()
                             && !peer.is_broken()
@@ -115,16 +115,18 @@ impl Repairer {
                     {
                         self.core.stop_peer(&peer);
                     }
-                    Course::ContinuesFrom(newest) => {
+                    RecoveryPlan::ContinuesFrom(newest) => {
                         peer.follow_newest(newest.peer, newest.last_term);
                         self.core.enqueue(&peer);
                     }
-                    Course::Served if peer.is_following() && *followed >= FOLLOW_ROUNDS_MAX => {
+                    RecoveryPlan::Served
+                        if peer.is_following() && *followed >= FOLLOW_ROUNDS_MAX =>
+                    {
                         *followed = 0;
                         peer.doubt();
                     }
-                    Course::Served if peer.is_following() => *followed += 1,
-                    Course::Served | Course::Waits => {}
+                    RecoveryPlan::Served if peer.is_following() => *followed += 1,
+                    RecoveryPlan::Served | RecoveryPlan::Waits => {}
                 }
             }
         }
@@ -203,29 +205,29 @@ fn standing(peer: &Peer) -> Standing {
 /// What a region should do whose peers stand like this. `answered` are the stores that have
 /// answered. A voter that such a store does not have counts as doubted: it was forgotten as a
 /// whole.
-fn course<'a>(standings: &'a [Standing], answered: &SmallSet<StoreId>) -> Course<'a> {
+fn plan_recovery<'a>(standings: &'a [Standing], answered: &SmallSet<StoreId>) -> RecoveryPlan<'a> {
     let latest = standings
         .iter()
         .max_by_key(|there| (there.region.epoch.conf_ver, there.last_term, there.last_index));
-    let Some(region) = latest.map(|latest| &latest.region) else { return Course::Waits };
+    let Some(region) = latest.map(|latest| &latest.region) else { return RecoveryPlan::Waits };
     let is_trusted =
         |peer: PeerId| standings.iter().any(|there| there.peer == peer && !there.is_doubted);
     if region.has_quorum(|member| is_trusted(member.id)) {
-        return Course::Served;
+        return RecoveryPlan::Served;
     }
     let is_voter = |member: &&pinion_types::Peer| {
         member.role.is_voter_incoming() || member.role.is_voter_outgoing()
     };
     let voters: Vec<_> = region.peers.iter().filter(is_voter).collect();
     if !voters.iter().all(|voter| answered.contains(&voter.store)) {
-        return Course::Waits;
+        return RecoveryPlan::Waits;
     }
     let candidates = standings
         .iter()
         .filter(|there| voters.iter().any(|voter| voter.id == there.peer))
         .filter(|there| voters.len() == 1 || !has_only_voter(&there.region));
     let newest = candidates.max_by_key(|there| (there.last_term, there.last_index, there.peer));
-    newest.map_or(Course::Waits, Course::ContinuesFrom)
+    newest.map_or(RecoveryPlan::Waits, RecoveryPlan::ContinuesFrom)
 }
 
 /// Whether the voters that are not trusted are a quorum. They alone may have had a committed entry.
@@ -265,11 +267,11 @@ mod tests {
 
     /// What a region does if these stores have answered: the number of the store from whose log it
     /// continues, or why it does not.
-    fn course_of(standings: &[Standing], answered: &[u64]) -> Result<u64, &'static str> {
-        match course(standings, &answered.iter().copied().map(StoreId).collect()) {
-            Course::Served => Err("served"),
-            Course::Waits => Err("waits"),
-            Course::ContinuesFrom(newest) => Ok(newest.store.0),
+    fn plan_of(standings: &[Standing], answered: &[u64]) -> Result<u64, &'static str> {
+        match plan_recovery(standings, &answered.iter().copied().map(StoreId).collect()) {
+            RecoveryPlan::Served => Err("served"),
+            RecoveryPlan::Waits => Err("waits"),
+            RecoveryPlan::ContinuesFrom(newest) => Ok(newest.store.0),
         }
     }
 
@@ -277,19 +279,19 @@ mod tests {
     fn the_newest_log_of_all_voters_goes_on() {
         let (one, two) = (standing(1, (5, 90), true), standing(2, (6, 10), true));
         let three = standing(3, (6, 9), false);
-        assert_eq!(course_of(&[one.clone(), two.clone(), three], &[1, 2, 3]), Ok(2));
+        assert_eq!(plan_of(&[one.clone(), two.clone(), three], &[1, 2, 3]), Ok(2));
         let some = [one, two];
-        assert_eq!(course_of(&some, &[1, 2]), Err("waits"), "a voter does not answer");
-        assert_eq!(course_of(&some, &[1, 2, 3]), Ok(2), "a store has forgotten its voter");
-        assert_eq!(course_of(&[], &[1]), Err("waits"));
+        assert_eq!(plan_of(&some, &[1, 2]), Err("waits"), "a voter does not answer");
+        assert_eq!(plan_of(&some, &[1, 2, 3]), Ok(2), "a store has forgotten its voter");
+        assert_eq!(plan_of(&[], &[1]), Err("waits"));
     }
 
     #[test]
     fn where_a_quorum_is_trusted_its_leader_sees_to_the_rest() {
         let standings =
             [standing(1, (5, 90), true), standing(2, (5, 90), false), standing(3, (5, 9), false)];
-        assert_eq!(course_of(&standings, &[1, 2, 3]), Err("served"));
-        assert_eq!(course_of(&standings[..2], &[1, 2]), Err("waits"));
+        assert_eq!(plan_of(&standings, &[1, 2, 3]), Err("served"));
+        assert_eq!(plan_of(&standings[..2], &[1, 2]), Err("waits"));
     }
 
     #[test]
@@ -298,12 +300,12 @@ mod tests {
         let mut alone = standing(1, (9, 99), true);
         alone.region.epoch.conf_ver = 1;
         alone.region.peers.truncate(1);
-        assert_eq!(course_of(std::slice::from_ref(&alone), &[1]), Ok(1));
+        assert_eq!(plan_of(std::slice::from_ref(&alone), &[1]), Ok(1));
         let others = [standing(2, (5, 8), false), standing(3, (5, 9), false)];
         let all = [&[alone.clone()][..], &others].concat();
-        assert_eq!(course_of(&all, &[1, 2, 3]), Err("served"));
+        assert_eq!(plan_of(&all, &[1, 2, 3]), Err("served"));
         let doubted = [alone, standing(2, (5, 8), true), standing(3, (5, 9), true)];
-        assert_eq!(course_of(&doubted, &[1, 2, 3]), Ok(3));
+        assert_eq!(plan_of(&doubted, &[1, 2, 3]), Ok(3));
     }
 
     #[test]
@@ -313,6 +315,6 @@ mod tests {
         voter.region.peers.truncate(2);
         let mut learner = standing(2, (5, 90), false);
         learner.region = voter.region.clone();
-        assert_eq!(course_of(&[voter, learner], &[1, 2]), Ok(1));
+        assert_eq!(plan_of(&[voter, learner], &[1, 2]), Ok(1));
     }
 }

@@ -164,7 +164,7 @@ impl Peer {
     /// Takes over the stamp of an entry that is being applied.
     pub(super) fn take_stamp(&self, stamp_ms: u64) {
         self.stamp.raise(stamp_ms);
-        // The mark of a transactional region is the GC safe point, which its core sets.
+        // The watermark of a transactional region is the GC safe point, which its core sets.
         if !is_transactional(&self.region()) {
             self.tree.borrow().set_watermark(stamp_ms);
         }

@@ -44,8 +44,8 @@ struct Question {
 }
 
 impl WaitingReads {
-    /// No reads. The numbers start at a random value. Otherwise an answer to an earlier life of
-    /// this peer, in the same store or on another core, could be taken for the answer to a later
+    /// No reads. The numbers start at a random value. Otherwise an answer to an earlier incarnation
+    /// of this peer, in the same store or on another core, could be taken for the answer to a later
     /// question.
     pub(super) fn new() -> Self {
         Self {

@@ -3,7 +3,7 @@
 //! The tree gets the state after the last entry in one step, and never has the states in between.
 //! So a lock that one of the entries writes and a later one removes is left out altogether.
 
-use super::states::{Busy, Life};
+use super::states::{Busy, Lifecycle};
 use super::{Peer, is_transactional};
 use crate::error::ShardError;
 use crate::records::command::{self, Header};
@@ -20,7 +20,7 @@ impl Peer {
     /// `None` if they are large, are not plain writes, or somebody may be waiting for them.
     pub(crate) fn put_off_applying(&self) -> Option<usize> {
         // The stores learn of each other from the system region, which is the first one.
-        let may_wait = (self.life.get(), self.busy.get()) == (Life::Active, Busy::Idle)
+        let may_wait = (self.lifecycle.get(), self.busy.get()) == (Lifecycle::Active, Busy::Idle)
             && self.node.borrow().soft_state().role == Role::Follower
             && !self.region().start.is_empty()
             && self.has_no_callers()

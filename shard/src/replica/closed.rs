@@ -16,8 +16,9 @@ pub(crate) struct Closed {
     pub(crate) version: u64,
     /// The tree has every version at or below this timestamp, or the lock that becomes it.
     pub(crate) read_ts: Cell<Timestamp>,
-    /// The GC safe point at some time after this state began. The tree's mark says what was removed
-    /// since then, but not what an earlier life or the sender of a snapshot has removed.
+    /// The GC safe point at some time after this state began. The tree's watermark says what was
+    /// removed since then, but not what an earlier incarnation or the sender of a snapshot has
+    /// removed.
     pub(crate) gc_safe_point: Cell<Option<Timestamp>>,
     pub(crate) waiting: RefCell<Vec<WaitingRead>>,
     /// Whether a question is under way.

@@ -26,7 +26,6 @@ mod barrier;
 mod batched_apply;
 mod closed;
 mod compaction;
-pub(crate) mod endings;
 pub(crate) mod feed;
 mod group;
 mod handover;
@@ -41,6 +40,7 @@ mod quiet;
 mod read;
 mod ready;
 mod recover;
+pub(crate) mod results;
 mod retention;
 pub(crate) mod roster;
 mod round;
@@ -53,16 +53,16 @@ mod work;
 
 pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
 pub(crate) use closed::{Closed, WaitingRead};
-pub(crate) use endings::{EndingSender, EndingSink, Endings};
 pub(crate) use group::{PENDING_LAG, Sender, is_initial};
 pub(crate) use handover::Handover;
 pub(crate) use leadership::Leadership;
 pub(crate) use locks::is_transactional;
 pub(crate) use members::Change;
-pub(crate) use propose::{Basis, Ending, EntryTimes, Proposal};
+pub(crate) use propose::{Basis, EntryTimes, Proposal, ProposalResult};
 pub(crate) use read::ReadValue;
 pub(crate) use ready::Persist;
 pub(crate) use recover::Past;
+pub(crate) use results::{ProposalResults, ResultSender, ResultSink};
 pub(crate) use round::Round;
 pub(crate) use scan::ScanLimits;
 
@@ -83,7 +83,7 @@ use pinion_types::{LogIndex, Region, RegionId, Term};
 use propose::{Awaited, Pending};
 use quiet::Quiet;
 use roster::Roster;
-use states::{Busy, Life};
+use states::{Busy, Lifecycle};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -141,7 +141,7 @@ pub(crate) struct Peer {
     roster: Rc<Roster>,
     /// Whether the peer is in the queue of the core's loop.
     queued: Cell<bool>,
-    life: Cell<Life>,
+    lifecycle: Cell<Lifecycle>,
     trust: Cell<Trust>,
     busy: Cell<Busy>,
     locks: Locks,
@@ -204,7 +204,7 @@ impl Peer {
             "{:?}, {:?}, {:?}, term {}, last index {}, commit {}, applied {} of term {}, {} to \
              apply{}{}{}{}",
             node.soft_state().role,
-            self.life.get(),
+            self.lifecycle.get(),
             self.busy.get(),
             hard_state.term,
             node.last_index(),

@@ -2,7 +2,7 @@
 
 use super::Peer;
 use super::compaction::Compaction;
-use super::endings::EndingSender;
+use super::results::ResultSender;
 use super::round::{Round, RoundEntry};
 use crate::records::command::{self, CommandsBuilder, CompareAndSwap, Header, NewRegion};
 use crate::records::merge::MergeEntry;
@@ -82,7 +82,7 @@ pub(crate) struct EntryTimes {
 }
 
 /// What became of a proposal.
-pub(crate) struct Ending {
+pub(crate) struct ProposalResult {
     pub(crate) outcome: Outcome,
     /// `None` if its entry was not applied.
     pub(crate) times: Option<EntryTimes>,
@@ -98,8 +98,8 @@ pub(super) struct Waiter {
 
 /// The way to the call that has proposed a command.
 enum Caller {
-    Own(oneshot::Sender<Ending>),
-    Shared(EndingSender),
+    Own(oneshot::Sender<ProposalResult>),
+    Shared(ResultSender),
 }
 
 impl Waiter {
@@ -120,8 +120,8 @@ impl Waiter {
         }
         match answer {
             // The caller may have gone; ignore the error.
-            Caller::Own(sender) => drop(sender.send(Ending { outcome, times })),
-            Caller::Shared(mut sender) => sender.send(Ending { outcome, times }),
+            Caller::Own(sender) => drop(sender.send(ProposalResult { outcome, times })),
+            Caller::Shared(mut sender) => sender.send(ProposalResult { outcome, times }),
         }
         drop(latches);
     }
@@ -130,11 +130,11 @@ impl Waiter {
 /// An entry that is being built, and what its commands were checked against.
 struct Dated {
     basis: Basis,
-    making: Making,
+    entry_builder: EntryBuilder,
 }
 
 /// An entry that is being built, with the callers that wait for it.
-enum Making {
+enum EntryBuilder {
     Commands { builder: CommandsBuilder, waiters: Vec<Waiter> },
     Split { new: Vec<NewRegion>, waiter: Waiter },
     Merge { entry: MergeEntry, waiter: Waiter },
@@ -246,7 +246,7 @@ impl Proposed {
     }
 }
 
-impl Making {
+impl EntryBuilder {
     /// The callers of the entry.
     fn into_waiters(self) -> Vec<Waiter> {
         match self {
@@ -281,34 +281,34 @@ impl Pending {
             Proposal::CompareAndSwap(command) => {
                 let mut builder = CommandsBuilder::default();
                 builder.compare_and_swap(&command);
-                self.make(basis, Making::Commands { builder, waiters: vec![waiter] });
-                self.make(basis, Making::empty());
+                self.make(basis, EntryBuilder::Commands { builder, waiters: vec![waiter] });
+                self.make(basis, EntryBuilder::empty());
             }
-            Proposal::Split(new) => self.make(basis, Making::Split { new, waiter }),
-            Proposal::Merge(entry) => self.make(basis, Making::Merge { entry, waiter }),
+            Proposal::Split(new) => self.make(basis, EntryBuilder::Split { new, waiter }),
+            Proposal::Merge(entry) => self.make(basis, EntryBuilder::Merge { entry, waiter }),
             Proposal::Change(change, seats) => {
-                self.make(basis, Making::Change { change, seats, waiter });
+                self.make(basis, EntryBuilder::Change { change, seats, waiter });
             }
             Proposal::Compact(index, term) => {
-                self.make(basis, Making::Compact { index, term });
+                self.make(basis, EntryBuilder::Compact { index, term });
                 waiter.send(Outcome::Done);
             }
         }
     }
 
-    fn make(&mut self, basis: Basis, making: Making) {
-        self.entries.push_back(Dated { basis, making });
+    fn make(&mut self, basis: Basis, entry_builder: EntryBuilder) {
+        self.entries.push_back(Dated { basis, entry_builder });
     }
 
     /// Removes and returns what was checked in another term than this one.
-    fn take_stale(&mut self, term: Term) -> Vec<Making> {
+    fn take_stale(&mut self, term: Term) -> Vec<EntryBuilder> {
         let is_stale = |dated: &Dated| dated.basis.term != term;
         if !self.entries.iter().any(is_stale) {
             return Vec::new();
         }
         let (stale, current): (VecDeque<_>, _) = self.entries.drain(..).partition(is_stale);
         self.entries = current;
-        stale.into_iter().map(|dated| dated.making).collect()
+        stale.into_iter().map(|dated| dated.entry_builder).collect()
     }
 
     /// The entry that unconditional writes share.
@@ -319,7 +319,7 @@ impl Pending {
         bytes_max: usize,
     ) -> (&mut CommandsBuilder, &mut Vec<Waiter>) {
         let fits = match self.entries.back() {
-            Some(Dated { basis: there, making: Making::Commands { builder, .. } }) => {
+            Some(Dated { basis: there, entry_builder: EntryBuilder::Commands { builder, .. } }) => {
                 *there == basis && (builder.count() == 0 || builder.byte_len() + bytes <= bytes_max)
             }
             _ => false,
@@ -327,10 +327,12 @@ impl Pending {
         if !fits {
             let builder = std::mem::take(&mut self.spare_builder);
             let waiters = std::mem::take(&mut self.spare_waiters);
-            self.make(basis, Making::Commands { builder, waiters });
+            self.make(basis, EntryBuilder::Commands { builder, waiters });
         }
         match self.entries.back_mut() {
-            Some(Dated { making: Making::Commands { builder, waiters }, .. }) => (builder, waiters),
+            Some(Dated { entry_builder: EntryBuilder::Commands { builder, waiters }, .. }) => {
+                (builder, waiters)
+            }
             _ => unreachable!("an entry for commands was just put there"),
         }
     }
@@ -348,7 +350,7 @@ impl Peer {
     /// The proposal is refused if leadership is lost before that turn, even if it is won again; if
     /// the region's epoch is different when the entry is applied; or if the proposal is too large
     /// for the log.
-    pub(crate) fn propose(&self, proposal: Proposal) -> oneshot::Receiver<Ending> {
+    pub(crate) fn propose(&self, proposal: Proposal) -> oneshot::Receiver<ProposalResult> {
         let outcome = self.propose_latched(proposal, None);
         self.end_deferral();
         outcome
@@ -356,7 +358,7 @@ impl Peer {
 
     /// Proposes a batch as a [notice](Header::is_notice). Once it is applied, the outcome is
     /// `EpochNotMatch`.
-    pub(crate) fn propose_notice(&self, batch: Vec<u8>) -> oneshot::Receiver<Ending> {
+    pub(crate) fn propose_notice(&self, batch: Vec<u8>) -> oneshot::Receiver<ProposalResult> {
         let (sender, outcome) = oneshot::channel();
         let waiter = Waiter { answer: Caller::Own(sender), latches: None, times: None };
         let basis = Basis { epoch: Epoch { version: 0, conf_ver: 0 }, term: self.term() };
@@ -395,7 +397,7 @@ impl Peer {
         &self,
         proposal: Proposal,
         latches: Option<LatchGuard>,
-    ) -> oneshot::Receiver<Ending> {
+    ) -> oneshot::Receiver<ProposalResult> {
         self.check_latches(latches.as_ref());
         let (sender, outcome) = oneshot::channel();
         let answer = Caller::Own(sender);
@@ -423,7 +425,7 @@ impl Peer {
     pub(crate) fn propose_part(
         &self,
         batch: &[u8],
-        ending: EndingSender,
+        result: ResultSender,
         latches: Option<LatchGuard>,
     ) {
         assert!(self.takes_part(batch), "the caller has checked the size");
@@ -432,7 +434,7 @@ impl Peer {
         let bytes_max = SHARED_ENTRY_BYTES_MAX.min(self.entry_bytes_max);
         let (builder, waiters) = pending.shared_entry(batch.len(), self.basis(), bytes_max);
         builder.write(batch);
-        waiters.push(Waiter { answer: Caller::Shared(ending), latches, times: None });
+        waiters.push(Waiter { answer: Caller::Shared(result), latches, times: None });
     }
 
     /// Turns the queued commands into entries and gives them to Raft.
@@ -442,29 +444,31 @@ impl Peer {
         }
         let pending = &mut *self.pending.borrow_mut();
         self.turn_times.replace(Some(round.clone()));
-        for making in pending.take_stale(self.term()) {
-            self.refuse_stale(making);
+        for entry_builder in pending.take_stale(self.term()) {
+            self.refuse_stale(entry_builder);
         }
-        for Dated { basis, making } in pending.entries.drain(..) {
+        for Dated { basis, entry_builder } in pending.entries.drain(..) {
             let header = Header { stamp_ms: self.stamp.tick(), epoch: basis.epoch };
-            let (data, waiters) = match making {
-                Making::Commands { builder, .. } if builder.count() == 0 => continue,
+            let (data, waiters) = match entry_builder {
+                EntryBuilder::Commands { builder, .. } if builder.count() == 0 => continue,
                 // Raft may refuse a large entry and accept a smaller one after it. If a command
                 // rests on refused writes, its whole entry is refused here.
-                Making::Commands { ref waiters, .. } if waiters.iter().any(Waiter::is_outdated) => {
-                    self.refuse_stale(making);
+                EntryBuilder::Commands { ref waiters, .. }
+                    if waiters.iter().any(Waiter::is_outdated) =>
+                {
+                    self.refuse_stale(entry_builder);
                     continue;
                 }
-                Making::Commands { mut builder, waiters } => {
+                EntryBuilder::Commands { mut builder, waiters } => {
                     let data = builder.finish(header);
                     pending.spare_builder = builder;
                     (data, waiters)
                 }
-                Making::Split { new, waiter } => {
+                EntryBuilder::Split { new, waiter } => {
                     (command::encode_split(header, &new), vec![waiter])
                 }
-                Making::Merge { entry, waiter } => (entry.encode(header), vec![waiter]),
-                Making::Compact { index, term } => {
+                EntryBuilder::Merge { entry, waiter } => (entry.encode(header), vec![waiter]),
+                EntryBuilder::Compact { index, term } => {
                     let data = command::encode_compact(header, index, term);
                     if !self.propose_by(round, Vec::new(), |node| node.propose(data)) {
                         // The compaction is still due, but Raft would refuse it again now.
@@ -472,7 +476,7 @@ impl Peer {
                     }
                     continue;
                 }
-                Making::Change { mut change, seats, waiter } => {
+                EntryBuilder::Change { mut change, seats, waiter } => {
                     change.context = command::encode_members(header, &seats);
                     self.propose_by(round, vec![waiter], |node| node.propose_conf_change(&change));
                     continue;
@@ -483,11 +487,11 @@ impl Peer {
     }
 
     /// Refuses commands that were checked in an earlier term, or against refused writes.
-    fn refuse_stale(&self, making: Making) {
-        if matches!(making, Making::Compact { .. }) {
+    fn refuse_stale(&self, entry_builder: EntryBuilder) {
+        if matches!(entry_builder, EntryBuilder::Compact { .. }) {
             self.forget_compaction();
         }
-        for waiter in making.into_waiters() {
+        for waiter in entry_builder.into_waiters() {
             let refusal = if self.is_leader() { Refusal::StaleCommand } else { self.not_leader() };
             waiter.send(Outcome::Refused(refusal));
         }
@@ -498,7 +502,7 @@ impl Peer {
     /// unknown.
     pub(crate) fn abandon(&self, sends_elsewhere: bool) {
         let pending = self.pending.take().entries;
-        for waiter in pending.into_iter().flat_map(|dated| dated.making.into_waiters()) {
+        for waiter in pending.into_iter().flat_map(|dated| dated.entry_builder.into_waiters()) {
             if sends_elsewhere {
                 waiter.send(Outcome::Refused(Refusal::RegionNotFound(self.id)));
             }

@@ -19,7 +19,7 @@
 use super::Peer;
 use super::compaction::Compaction;
 use super::roster::StoreLiveness;
-use super::states::{Busy, Life};
+use super::states::{Busy, Lifecycle};
 use pinion_raft::{Message, MessageKind};
 use pinion_types::{LogIndex, PeerId, StoreId, Term};
 use std::cell::{Cell, RefCell};
@@ -183,7 +183,7 @@ impl Peer {
     }
 
     fn needs_no_ticks(&self) -> bool {
-        (self.life.get(), self.busy.get()) == (Life::Active, Busy::Idle)
+        (self.lifecycle.get(), self.busy.get()) == (Lifecycle::Active, Busy::Idle)
             && self.is_quiet()
             && !self.is_doubted()
             && !self.is_joint()

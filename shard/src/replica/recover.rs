@@ -10,7 +10,7 @@ use super::propose::{Pending, entry_bytes_max};
 use super::quiet::Quiet;
 use super::retention::Needed;
 use super::roster::Roster;
-use super::states::{Busy, Life};
+use super::states::{Busy, Lifecycle};
 use crate::error::ShardError;
 use crate::options::RaftTiming;
 use crate::records::command;
@@ -120,7 +120,7 @@ impl Peer {
             quiet: Quiet::default(),
             needed: Needed::default(),
             queued: Cell::new(false),
-            life: Cell::new(Life::Active),
+            lifecycle: Cell::new(Lifecycle::Active),
             trust: Cell::new(Trust::Whole),
             busy: Cell::new(Busy::Idle),
             locks: Locks::new(roster.clone()),
@@ -198,8 +198,8 @@ impl Peer {
     }
 
     /// The time at which a time to live begins now.
-    pub(crate) fn start_of_life_ms(&self) -> u64 {
-        self.stamp.start_of_life()
+    pub(crate) fn ttl_start_ms(&self) -> u64 {
+        self.stamp.ttl_start()
     }
 
     pub(crate) fn raise_stamp(&self, stamp_ms: u64) {

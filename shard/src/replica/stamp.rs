@@ -62,7 +62,7 @@ impl Stamp {
 
     /// The time at which a time to live begins now. It is later than the stamp while the cluster's
     /// time is in doubt, or the key would expire early once the doubt has ended.
-    pub(crate) fn start_of_life(&self) -> u64 {
+    pub(crate) fn ttl_start(&self) -> u64 {
         let stamp = self.tick();
         self.clock.estimate.get().map_or(stamp, |it| it.latest.ms(monotonic()).max(stamp))
     }

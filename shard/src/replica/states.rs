@@ -13,7 +13,7 @@ use super::Peer;
 ///   └── remove ──────────┴────────────────────┴──────────────────┴──► Removed, or Moved
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum Lifecycle {
     /// The peer receives messages and, if it leads, calls.
     Active,
     /// The peer accepts no new calls, because the region is about to move to another core.
@@ -29,7 +29,7 @@ pub(super) enum Life {
     Removed,
 }
 
-impl Life {
+impl Lifecycle {
     /// Whether a peer may go from this state to `next`.
     fn allows(self, next: Self) -> bool {
         match self {
@@ -57,11 +57,11 @@ pub(super) enum Busy {
 }
 
 impl Peer {
-    fn live(&self, next: Life) {
-        let now = self.life.get();
+    fn transition(&self, next: Lifecycle) {
+        let now = self.lifecycle.get();
         assert!(now.allows(next), "region {}: a peer that is {now:?} becomes {next:?}", self.id);
         self.wake();
-        self.life.set(next);
+        self.lifecycle.set(next);
         if self.is_gone() {
             self.dismiss_readers();
             self.roster.role_changed.notify();
@@ -70,35 +70,36 @@ impl Peer {
 
     /// Stops accepting calls, because the region is about to move to another core.
     pub(crate) fn freeze(&self) {
-        self.live(Life::Frozen);
+        self.transition(Lifecycle::Frozen);
     }
 
     /// Stops accepting messages as well as calls. Has no effect on a peer that is deleted or has
     /// moved.
     pub(crate) fn silence(&self) {
-        if matches!(self.life.get(), Life::Active | Life::Frozen) {
-            self.live(Life::Silent);
+        if matches!(self.lifecycle.get(), Lifecycle::Active | Lifecycle::Frozen) {
+            self.transition(Lifecycle::Silent);
         }
     }
 
     /// Stops taking turns, unless the peer is deleted or has moved.
     pub(crate) fn pack(&self) {
         if !self.is_gone() {
-            self.live(Life::Packed);
+            self.transition(Lifecycle::Packed);
         }
     }
 
     /// Accepts calls and messages again, unless the peer is deleted or has moved.
     pub(crate) fn resume(&self) {
-        if matches!(self.life.get(), Life::Frozen | Life::Silent | Life::Packed) {
-            self.live(Life::Active);
+        if matches!(self.lifecycle.get(), Lifecycle::Frozen | Lifecycle::Silent | Lifecycle::Packed)
+        {
+            self.transition(Lifecycle::Active);
         }
     }
 
     /// Records that another core has the region now.
     pub(crate) fn set_moved(&self) {
         if !self.is_gone() {
-            self.live(Life::Moved);
+            self.transition(Lifecycle::Moved);
         }
     }
 
@@ -106,24 +107,30 @@ impl Peer {
     pub(crate) fn set_removed(&self) -> bool {
         let is_here = !self.is_gone();
         if is_here {
-            self.live(Life::Removed);
+            self.transition(Lifecycle::Removed);
         }
         is_here
     }
 
     /// Whether calls for the region must go to another core, now or soon.
     pub(crate) fn is_leaving(&self) -> bool {
-        matches!(self.life.get(), Life::Frozen | Life::Silent | Life::Packed | Life::Moved)
+        matches!(
+            self.lifecycle.get(),
+            Lifecycle::Frozen | Lifecycle::Silent | Lifecycle::Packed | Lifecycle::Moved
+        )
     }
 
     /// Whether the peer ignores messages.
     pub(crate) fn is_silent(&self) -> bool {
-        matches!(self.life.get(), Life::Silent | Life::Packed | Life::Moved | Life::Removed)
+        matches!(
+            self.lifecycle.get(),
+            Lifecycle::Silent | Lifecycle::Packed | Lifecycle::Moved | Lifecycle::Removed
+        )
     }
 
     /// Whether the peer is deleted, or another core has it.
     pub(crate) fn is_gone(&self) -> bool {
-        matches!(self.life.get(), Life::Moved | Life::Removed)
+        matches!(self.lifecycle.get(), Lifecycle::Moved | Lifecycle::Removed)
     }
 
     /// Whether a task is applying an entry.
@@ -138,7 +145,7 @@ impl Peer {
 
     /// Whether the peer takes part in the turns of its core's loop.
     pub(crate) fn takes_turns(&self) -> bool {
-        matches!(self.life.get(), Life::Active | Life::Frozen | Life::Silent)
+        matches!(self.lifecycle.get(), Lifecycle::Active | Lifecycle::Frozen | Lifecycle::Silent)
             && !self.is_installing()
             && !self.is_mute()
     }
@@ -207,11 +214,20 @@ mod tests {
 
     #[test]
     fn a_peer_that_is_gone_does_not_come_back() {
-        let all = [Life::Active, Life::Frozen, Life::Silent, Life::Moved, Life::Removed];
+        let all = [
+            Lifecycle::Active,
+            Lifecycle::Frozen,
+            Lifecycle::Silent,
+            Lifecycle::Moved,
+            Lifecycle::Removed,
+        ];
         for next in all {
-            assert!(!Life::Moved.allows(next) && !Life::Removed.allows(next), "{next:?}");
-            assert_eq!(Life::Active.allows(next), next != Life::Active);
+            assert!(!Lifecycle::Moved.allows(next) && !Lifecycle::Removed.allows(next), "{next:?}");
+            assert_eq!(Lifecycle::Active.allows(next), next != Lifecycle::Active);
         }
-        assert!(Life::Silent.allows(Life::Active) && Life::Frozen.allows(Life::Silent));
+        assert!(
+            Lifecycle::Silent.allows(Lifecycle::Active)
+                && Lifecycle::Frozen.allows(Lifecycle::Silent)
+        );
     }
 }

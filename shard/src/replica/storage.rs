@@ -87,7 +87,7 @@ pub(crate) struct Snapshots(Rc<SnapshotsInner>);
 struct SnapshotsInner {
     made: RefCell<Option<Made>>,
     wanted: Cell<bool>,
-    making: Cell<bool>,
+    is_building: Cell<bool>,
     /// A snapshot before this index lacks members of the region, possibly its receiver.
     from: Cell<LogIndex>,
 }
@@ -95,7 +95,7 @@ struct SnapshotsInner {
 impl Snapshots {
     /// Whether the caller should make a snapshot now.
     pub(crate) fn begin(&self) -> bool {
-        self.0.wanted.take() && !self.0.making.replace(true)
+        self.0.wanted.take() && !self.0.is_building.replace(true)
     }
 
     pub(crate) fn is_wanted(&self) -> bool {
@@ -104,7 +104,7 @@ impl Snapshots {
 
     /// Replaces the latest snapshot.
     pub(crate) fn set(&self, made: Option<Made>) {
-        self.0.making.set(false);
+        self.0.is_building.set(false);
         self.0.wanted.set(false);
         *self.0.made.borrow_mut() = made;
     }

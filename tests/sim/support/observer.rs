@@ -7,7 +7,7 @@ mod ranges;
 
 pub(crate) use self::applied::allow_forks;
 use super::cluster::{Cluster, Store};
-use pinion_shard::testing::{self, PeerMark, PeerState};
+use pinion_shard::testing::{self, PeerFingerprint, PeerState};
 use pinion_types::{CoreId, Epoch, PeerId, RegionId, Term};
 use ranges::Ranges;
 use std::cell::Cell;
@@ -29,7 +29,7 @@ pub(crate) struct Seen {
     joint: BTreeSet<(RegionId, u64)>,
     ranges: Ranges,
     /// The peers of each core when they were last looked at, by store, life and core.
-    marks: BTreeMap<(usize, u64, CoreId), Vec<PeerMark>>,
+    marks: BTreeMap<(usize, u64, CoreId), Vec<PeerFingerprint>>,
 }
 
 impl Seen {
@@ -56,7 +56,7 @@ impl Seen {
         for (place, store) in cluster.stores.iter().enumerate() {
             assert_eq!(store.failure(), None, "a core of store {} stopped", Store::id(place));
             for shard in store.shards() {
-                let marks = testing::marks(&shard);
+                let marks = testing::fingerprints(&shard);
                 let seen = self.marks.entry((place, store.lives(), shard.core())).or_default();
                 if *seen == marks {
                     continue;

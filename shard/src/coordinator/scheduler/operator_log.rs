@@ -35,8 +35,8 @@ impl OperatorLog {
         }
         (self.ended, self.last) = (view.operators_ended(), now);
         let new = usize::try_from(new).unwrap_or(usize::MAX);
-        for (is_trouble, line) in lines(view, view.ended_operators().take(new)) {
-            match is_trouble {
+        for (is_warning, line) in lines(view, view.ended_operators().take(new)) {
+            match is_warning {
                 true => log::warn!("{line}"),
                 false => log::info!("{line}"),
             }
@@ -76,20 +76,20 @@ impl OperatorLog {
     }
 }
 
-/// The lines for some operators, each with whether it is trouble.
+/// The lines for some operators, each with whether it is a warning.
 fn lines<'a>(
     view: &ClusterView,
     ended: impl Iterator<Item = &'a EndedOperator>,
 ) -> Vec<(bool, String)> {
     let mut alike: BTreeMap<(bool, String), Vec<RegionId>> = BTreeMap::new();
     for EndedOperator { operator, result, .. } in ended {
-        let is_trouble = matches!(result, OperatorResult::TimedOut | OperatorResult::StoreLost(_));
+        let is_warning = matches!(result, OperatorResult::TimedOut | OperatorResult::StoreLost(_));
         let what = format!("{} ({}): {result}", change(operator), view.reason_of(operator));
-        alike.entry((is_trouble, what)).or_default().push(operator.region);
+        alike.entry((is_warning, what)).or_default().push(operator.region);
     }
-    let line = |((is_trouble, what), mut regions): ((bool, String), Vec<RegionId>)| {
+    let line = |((is_warning, what), mut regions): ((bool, String), Vec<RegionId>)| {
         regions.cold_sort();
-        (is_trouble, format!("placement of {}: {what}", named(&regions)))
+        (is_warning, format!("placement of {}: {what}", named(&regions)))
     };
     alike.into_iter().map(line).collect()
 }

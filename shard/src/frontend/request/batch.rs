@@ -1,6 +1,6 @@
 //! The routes use this interface for a batch of gets, puts and deletes from any sender.
 
-use crate::replica::{EndingSender, Peer};
+use crate::replica::{Peer, ResultSender};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{Context, Operation, OperationKind};
 use pinion_capnp_server::{CallerId, FallbackReason};
@@ -28,7 +28,7 @@ pub(super) trait BatchSource {
 
     /// Admits the writes of a part, and returns where their outcome goes. The caller must then
     /// propose them.
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason>;
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<ResultSender, FallbackReason>;
 
     /// An empty list for operations from `first` on. `None` if a list would save nothing.
     fn new_sub_batch(&mut self, first: usize, is_write: bool) -> Option<Self::SubBatch>;

@@ -24,7 +24,7 @@ use crate::core::waits::{Stage, Waits};
 use crate::frontend::Frontend;
 use crate::proposals::writers::SlowedWrite;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
-use crate::replica::{Ending, EndingSender, Endings, Peer};
+use crate::replica::{Peer, ProposalResult, ProposalResults, ResultSender};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
 use pinion_capnp_server::{AnswerBudget, AnswerPermit, CallerId, FallbackReason};
@@ -100,7 +100,7 @@ struct RawBatchCall<'a> {
     begun: Instant,
     collected: Rc<Collected>,
     /// One for each of `started`. `None` until the first.
-    outcomes: Option<Endings>,
+    outcomes: Option<ProposalResults>,
     started: Vec<StartedPart>,
     /// The regions whose writes would hold up the others for too long.
     slowed: Vec<RegionId>,
@@ -219,7 +219,7 @@ impl RawBatchCall<'_> {
         }
         let (collected, count) = (self.collected.clone(), missed.len());
         self.started.reserve(count);
-        self.outcomes.get_or_insert_with(|| Endings::with_capacity(count));
+        self.outcomes.get_or_insert_with(|| ProposalResults::with_capacity(count));
         let result = || self.start(0..0, None);
         self.from_disk = DiskGets::start(&frontend.reads, (&collected, budget), missed, result);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
@@ -237,18 +237,18 @@ impl RawBatchCall<'_> {
             .all(|(operation, progress)| !is_get(operation) || *progress == Progress::Finished)
     }
 
-    fn start(&mut self, part: Part, local: Option<RegionId>) -> EndingSender {
+    fn start(&mut self, part: Part, local: Option<RegionId>) -> ResultSender {
         let rest = if self.call.is_batch { 0 } else { self.call.operations.len() - part.start };
         let outcomes = self.outcomes.get_or_insert_with(|| {
             self.started.reserve_exact(rest);
-            Endings::with_capacity(rest)
+            ProposalResults::with_capacity(rest)
         });
         self.started.push(StartedPart { part, local });
         outcomes.sender()
     }
 
     /// Waits for all that has started, or until a finished or skipped part has waited long enough.
-    async fn wait_for(&mut self, outcomes: &Endings) {
+    async fn wait_for(&mut self, outcomes: &ProposalResults) {
         let local = self.started.iter().filter(|started| started.local.is_some());
         let waiting = self.counts.remote
             + self.counts.cold
@@ -268,12 +268,12 @@ impl RawBatchCall<'_> {
         self.frontend
             .core
             .metrics()
-            .proposed(Ending { outcome: Outcome::Done, times: outcomes.times() });
+            .proposed(ProposalResult { outcome: Outcome::Done, times: outcomes.times() });
     }
 
     /// Sets the results of the writes. Those that are still under way get tickets, and stay
     /// admitted until they end.
-    fn take_outcomes(&mut self, outcomes: &Endings, mut admitted: Admitted) {
+    fn take_outcomes(&mut self, outcomes: &ProposalResults, mut admitted: Admitted) {
         let Self { frontend, call, begun, .. } = *self;
         let writes = || self.started.iter().enumerate().filter(|(_, it)| !it.part.is_empty());
         let admitted = LazyCell::new(|| {
@@ -376,7 +376,7 @@ impl BatchSource for RawBatchCall<'_> {
     }
 
     #[inline]
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason> {
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<ResultSender, FallbackReason> {
         if self.slowed.contains(&peer.id()) {
             return Err(FallbackReason::Slowed);
         }

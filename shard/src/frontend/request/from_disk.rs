@@ -10,7 +10,7 @@ use crate::frontend::Frontend;
 use crate::reads::Reads;
 use crate::reads::cold_gets::{ColdGet, ColdList};
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
-use crate::replica::{Ending, EndingSender, Endings};
+use crate::replica::{ProposalResult, ProposalResults, ResultSender};
 use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Context, Operations, Results};
 use pinion_capnp_server::{AnswerBudget, AnswerPermit};
@@ -28,7 +28,7 @@ pub(super) struct DiskGets {
     /// The gets that have yet to start, with their numbers.
     unstarted: RefCell<std::iter::Enumerate<std::vec::IntoIter<(usize, ColdGet)>>>,
     /// The index and the ending of each get, by its number.
-    gets: RefCell<Vec<(usize, EndingSender)>>,
+    gets: RefCell<Vec<(usize, ResultSender)>>,
     answered: Cell<usize>,
     /// Charges the connection for the list itself.
     charge: AnswerPermit,
@@ -43,7 +43,7 @@ impl DiskGets {
         reads: &Reads,
         (collected, budget): (&Rc<Collected>, &AnswerBudget),
         missed: MissedGets,
-        mut sender: impl FnMut() -> EndingSender,
+        mut sender: impl FnMut() -> ResultSender,
     ) -> Option<Rc<Self>> {
         let mut disk_gets = Self {
             collected: collected.clone(),
@@ -109,7 +109,9 @@ impl ColdList for DiskGets {
 
     fn end(&self, number: usize, is_answered: bool) {
         self.answered.update(|answered| answered + usize::from(is_answered));
-        self.gets.borrow_mut()[number].1.send(Ending { outcome: Outcome::Done, times: None });
+        self.gets.borrow_mut()[number]
+            .1
+            .send(ProposalResult { outcome: Outcome::Done, times: None });
     }
 }
 
@@ -146,7 +148,7 @@ pub(super) async fn get_all(
         return Some(collected.take().results);
     }
     *collected.bytes_max.get_mut() = budget.answer_limit().unwrap_or(VALUES_BYTES_MAX);
-    let (collected, outcomes) = (Rc::new(collected), Endings::with_capacity(missed.len()));
+    let (collected, outcomes) = (Rc::new(collected), ProposalResults::with_capacity(missed.len()));
     let disk_gets =
         DiskGets::start(&frontend.reads, (&collected, budget), missed, || outcomes.sender())?;
     frontend.core.metrics().wait(Stage::Read, outcomes.wait(0)).await;

@@ -10,7 +10,7 @@ use crate::core::waits::Stage;
 use crate::frontend::Frontend;
 use crate::reads::read_rounds::{ReadCheck, RoundOutcome};
 use crate::records::value;
-use crate::replica::{Ending, Peer};
+use crate::replica::{Peer, ProposalResult};
 use futures_util::future::join_all;
 use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Operation, OperationKind};
@@ -217,7 +217,7 @@ impl<'a> LocalWriter<'a> {
         {
             // A part that fell back could be accepted later, after the writes that follow it.
             let mut sender = batch.admit_writes(part, peer)?;
-            sender.send(Ending { outcome: Outcome::Refused(refusal), times: None });
+            sender.send(ProposalResult { outcome: Outcome::Refused(refusal), times: None });
             return Ok(());
         }
         command.clear();
@@ -257,6 +257,6 @@ pub(super) fn encode(command: &mut WriteBatch, peer: &Peer, key: &[u8], operatio
 pub(super) fn envelope(peer: &Peer, ttl: Option<Duration>) -> value::Envelope {
     value::envelope(ttl.map(|ttl| {
         let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
-        peer.start_of_life_ms().saturating_add(ttl)
+        peer.ttl_start_ms().saturating_add(ttl)
     }))
 }

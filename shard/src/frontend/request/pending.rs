@@ -6,7 +6,7 @@
 
 use crate::core::Core;
 use crate::core::metrics::CallKind;
-use crate::replica::Ending;
+use crate::replica::ProposalResult;
 use pinion_capnp_server::CallerId;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, now};
@@ -31,7 +31,7 @@ pub(crate) async fn wait_with_patience(
 
 /// A write that has outlasted the patience of its call.
 pub(crate) struct SlowWrite {
-    pub(crate) result: oneshot::Receiver<Ending>,
+    pub(crate) result: oneshot::Receiver<ProposalResult>,
     pub(crate) begun: Instant,
     pub(crate) caller: CallerId,
     pub(crate) deadline: Option<Instant>,

@@ -14,7 +14,7 @@ use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::frontend::Frontend;
-use crate::replica::{EndingSender, Peer};
+use crate::replica::{Peer, ResultSender};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp_server::{CallerId, FallbackReason, PointRequests};
@@ -116,7 +116,7 @@ impl BatchSource for QueueRun<'_> {
     }
 
     #[inline]
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, FallbackReason> {
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<ResultSender, FallbackReason> {
         self.writes.admit(self.frontend, self.calls, part.start, peer.id())
     }
 

@@ -10,7 +10,7 @@ use crate::frontend::services::{clients, maintenance, raw_cursor, tunnel};
 use crate::records::formats::FormatSet;
 use crate::region_changes::load;
 use crate::region_changes::relocate;
-use crate::repair::mend;
+use crate::repair::table_repair;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::admin::{
     Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler, AskSecurity,
@@ -286,7 +286,7 @@ impl AdminService for StoreAdmin {
     }
 
     async fn mend(&self, call: RepairRequest) -> Result<RepairAnswer, Refusal> {
-        mend::serve(&self.frontend.repairer, call).await
+        table_repair::serve(&self.frontend.repairer, call).await
     }
 
     async fn scatter(&self, call: Scatter) -> Result<Spread, Refusal> {

@@ -36,12 +36,12 @@ impl RawService for Frontend {
         let answer =
             batch_call::run(self, &call, budget, begun, batch_call::Bounds::OF_A_CALLER).await?;
         let skipped = answer.progress.iter().filter(|it| matches!(it, Progress::Skipped));
-        self.core.metrics().count_detours(FallbackReason::Skipped, skipped.count());
+        self.core.metrics().count_fallbacks(FallbackReason::Skipped, skipped.count());
         Ok(answer)
     }
 
     fn count_fallback(&self, why: FallbackReason) {
-        self.core.metrics().count_detours(why, 1);
+        self.core.metrics().count_fallbacks(why, 1);
     }
 
     fn forwards(&self) -> bool {

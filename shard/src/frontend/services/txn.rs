@@ -164,7 +164,7 @@ impl TxnService for Frontend {
     }
 
     async fn lock_line(&self, call: QueueCall) -> TxnAnswer<Leases> {
-        let states = self.cluster.at_coordinator(async |it| it.answer_line(call).await).await;
+        let states = self.cluster.at_coordinator(async |it| it.answer_queue(call).await).await;
         states.map(|states| Ok(Leases(states)))
     }
 

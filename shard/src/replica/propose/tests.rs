@@ -4,7 +4,7 @@ use super::*;
 use futures_util::FutureExt as _;
 use pinion_engine::batch::WriteBatch;
 
-fn proposed(index: u64, term: u64) -> (Proposed, oneshot::Receiver<Ending>) {
+fn proposed(index: u64, term: u64) -> (Proposed, oneshot::Receiver<ProposalResult>) {
     let (answer, outcome) = oneshot::channel();
     let waiters = vec![Waiter { answer: Caller::Own(answer), latches: None, times: None }];
     let round = Round::new(Instant::default()).add_entry(true);
@@ -66,7 +66,10 @@ fn who_proposed_again_at_an_index_is_told_what_became_of_its_own_entry() {
             assert!(awaited.is_empty());
             let mut done = Vec::new();
             for outcome in outcomes {
-                done.push(matches!(outcome.await, Ok(Ending { outcome: Outcome::Done, .. })));
+                done.push(matches!(
+                    outcome.await,
+                    Ok(ProposalResult { outcome: Outcome::Done, .. })
+                ));
             }
             assert_eq!(done, [false, false, true, true]);
         });

@@ -3,7 +3,7 @@
 use crate::frontend::request::batch::BatchResponder;
 use crate::frontend::request::collected::Collected;
 use crate::frontend::request::route::RETRY_AFTER;
-use crate::replica::{Ending, EndingSender};
+use crate::replica::{ProposalResult, ResultSender};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{Context, Operation};
 use pinion_types::{Outcome, Refusal};
@@ -28,7 +28,7 @@ pub(in crate::frontend::request) struct RawSubBatch {
     indexes: Vec<usize>,
     /// The ending of the part that begins at each write. A list of gets has one, which ends when
     /// the list is dropped.
-    senders: RefCell<Vec<Option<EndingSender>>>,
+    senders: RefCell<Vec<Option<ResultSender>>>,
     collected: Rc<Collected>,
     /// The list's share of the answer's bytes, for each operation.
     bytes_each: usize,
@@ -71,19 +71,19 @@ impl RawSubBatch {
     }
 
     /// Adds the ending of the operations that are pushed next.
-    pub(super) fn expect(&mut self, sender: EndingSender) {
+    pub(super) fn expect(&mut self, sender: ResultSender) {
         let senders = self.senders.get_mut();
         senders.resize_with(self.call.operations.len(), || None);
         senders.push(Some(sender));
     }
 
-    fn take_sender(&self, index: usize) -> Option<EndingSender> {
+    fn take_sender(&self, index: usize) -> Option<ResultSender> {
         self.senders.borrow_mut().get_mut(index)?.take()
     }
 
     fn end(&self, index: usize, outcome: Outcome) {
         if let Some(mut sender) = self.take_sender(index) {
-            sender.send(Ending { outcome, times: None });
+            sender.send(ProposalResult { outcome, times: None });
         }
     }
 }

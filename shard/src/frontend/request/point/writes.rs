@@ -9,7 +9,7 @@ use crate::core::waits::Waits;
 use crate::frontend::Frontend;
 use crate::frontend::request::route::has_moved;
 use crate::proposals::writers::SlowedWrite;
-use crate::replica::{Ending, EndingSender, EndingSink};
+use crate::replica::{ProposalResult, ResultSender, ResultSink};
 use pinion_capnp_server::{FallbackReason, PointRequests};
 use pinion_runtime::Instant;
 use pinion_types::{Outcome, Refusal, RegionId};
@@ -31,7 +31,7 @@ pub(super) struct WriteGroups {
 /// A list that still takes writes.
 struct OpenWriteGroup {
     writes: Rc<RefCell<PendingWrites>>,
-    sink: Rc<dyn EndingSink>,
+    sink: Rc<dyn ResultSink>,
 }
 
 struct PendingWrites {
@@ -54,7 +54,7 @@ impl WriteGroups {
         calls: &PointRequests,
         index: usize,
         region: RegionId,
-    ) -> Result<EndingSender, FallbackReason> {
+    ) -> Result<ResultSender, FallbackReason> {
         let bytes = calls.operation(index).size_bytes();
         let slowed = self.slowed.get_or_init(|| SlowedWrite::of(&frontend.core));
         if slowed.as_ref().is_some_and(|write| !write.try_pass(&[(region, bytes)])) {
@@ -68,7 +68,7 @@ impl WriteGroups {
         calls.move_to(index, &mut writes.calls, *calls.context(index));
         writes.open_bytes += bytes;
         writes.open.push(Some((region, admitted)));
-        Ok(EndingSender::new(group.sink.clone(), writes.open.len() - 1))
+        Ok(ResultSender::new(group.sink.clone(), writes.open.len() - 1))
     }
 }
 
@@ -87,8 +87,8 @@ impl OpenWriteGroup {
     }
 }
 
-impl EndingSink for Weak<RefCell<PendingWrites>> {
-    fn end(&self, number: usize, result: Ending) {
+impl ResultSink for Weak<RefCell<PendingWrites>> {
+    fn end(&self, number: usize, result: ProposalResult) {
         if let Some(writes) = self.upgrade() {
             writes.borrow_mut().end(number, result);
         }
@@ -96,7 +96,7 @@ impl EndingSink for Weak<RefCell<PendingWrites>> {
 }
 
 impl PendingWrites {
-    fn end(&mut self, number: usize, Ending { outcome, times }: Ending) {
+    fn end(&mut self, number: usize, ProposalResult { outcome, times }: ProposalResult) {
         let (region, _admitted) = self.open[number].take().expect("a write ends once");
         self.open_bytes -= self.calls.operation(number).size_bytes();
         let metrics = self.frontend.core.metrics();

@@ -13,7 +13,7 @@ use super::{CALL_BYTES, RETRY_AFTER, latest_named, prewrite_bytes};
 use crate::core::admission::Admitted;
 use crate::frontend::Frontend;
 use crate::proposals::writers::SlowedWrite;
-use crate::replica::{Endings, Peer};
+use crate::replica::{Peer, ProposalResults};
 use futures_util::FutureExt as _;
 use pinion_capnp::txn::{BatchedCommand, CommandResult, Header, InRegion, ResolveLocks, Resolved};
 use pinion_capnp_server::FallbackReason;
@@ -30,7 +30,7 @@ const KEYS_MAX: usize = 32;
 /// Starts the commands of one call.
 pub(super) struct Starter<'a> {
     frontend: &'a Frontend,
-    outcomes: &'a Endings,
+    outcomes: &'a ProposalResults,
     begun: Instant,
     proposed: usize,
     batch: CommandWrites<'a>,
@@ -51,14 +51,18 @@ pub(super) struct ProposedItem {
 
 impl ProposedItem {
     /// What became of the entry. `None` if the caller still waits for it.
-    pub(super) fn outcome(&self, outcomes: &Endings) -> Option<Result<(), Refusal>> {
+    pub(super) fn outcome(&self, outcomes: &ProposalResults) -> Option<Result<(), Refusal>> {
         let timed_out = || (now() >= self.deadline?).then_some(Err(Refusal::TimedOut));
         outcomes.outcome(self.number).or_else(timed_out)
     }
 }
 
 impl<'a> Starter<'a> {
-    pub(super) fn new(frontend: &'a Frontend, outcomes: &'a Endings, begun: Instant) -> Self {
+    pub(super) fn new(
+        frontend: &'a Frontend,
+        outcomes: &'a ProposalResults,
+        begun: Instant,
+    ) -> Self {
         let batch = CommandWrites::new(&frontend.core, 2 * KEY_BYTES_EXPECTED);
         Self { frontend, outcomes, begun, proposed: 0, batch, keys: Vec::new() }
     }
@@ -163,7 +167,7 @@ impl<'a> Starter<'a> {
 struct BatchSubmitter<'a, 'b> {
     frontend: &'a Frontend,
     batch: &'b mut CommandWrites<'a>,
-    outcomes: &'a Endings,
+    outcomes: &'a ProposalResults,
     /// The size of the command's keys and values.
     bytes: usize,
 }

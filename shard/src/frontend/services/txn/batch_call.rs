@@ -10,7 +10,7 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::frontend::Frontend;
 use crate::frontend::request::pending::{SlowWrite, wait_with_patience};
-use crate::replica::{Ending, Endings};
+use crate::replica::{ProposalResult, ProposalResults};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult};
 use pinion_capnp_server::{AnswerBudget, CallerId, FallbackReason, TxnService as _};
@@ -32,7 +32,7 @@ struct TxnBatchCall<'a> {
     frontend: &'a Frontend,
     begun: Instant,
     items: Vec<ItemState>,
-    outcomes: Endings,
+    outcomes: ProposalResults,
 }
 
 /// Runs the commands. Those that are much slower than the first get tickets.
@@ -43,14 +43,15 @@ pub(super) async fn run(
 ) -> Vec<CommandResult> {
     let (metrics, count) = (frontend.core.metrics(), call.commands.len());
     let (begun, items) = (metrics.arrived(), Vec::with_capacity(count));
-    let mut running = TxnBatchCall { frontend, begun, items, outcomes: Endings::default() };
+    let mut running = TxnBatchCall { frontend, begun, items, outcomes: ProposalResults::default() };
     let waiting = async {
         running.start_all(call.commands).await;
         let deadline = running.items.iter().filter_map(ItemState::deadline).min();
         let wait = async |open_max| running.wait(open_max).await;
         let has_ended =
             wait_with_patience(&frontend.core, count, call.patience, deadline, wait).await;
-        metrics.proposed(Ending { outcome: Outcome::Done, times: running.outcomes.times() });
+        metrics
+            .proposed(ProposalResult { outcome: Outcome::Done, times: running.outcomes.times() });
         has_ended
     };
     let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
@@ -104,7 +105,7 @@ impl TxnBatchCall<'_> {
                 }
                 Err(why) => why,
             };
-            self.frontend.core.metrics().count_detours(why, 1);
+            self.frontend.core.metrics().count_fallbacks(why, 1);
             let mut item = ItemState::Running(start(self.frontend.clone(), command));
             let _ = futures_util::poll!(poll_fn(|context| item.poll(context)));
             self.items.push(item);
@@ -151,7 +152,7 @@ impl TxnBatchCall<'_> {
         metrics.called_together(CallKind::TxnWrite, done, self.begun, None, waits);
         if self.outcomes.open() > 0 {
             // The futures wait for these endings now, each until its own deadline.
-            self.outcomes = Endings::default();
+            self.outcomes = ProposalResults::default();
         }
     }
 }
@@ -184,7 +185,7 @@ fn finish(
     core: Core,
     (begun, caller): (Instant, CallerId),
     proposed: ProposedItem,
-    outcomes: &Endings,
+    outcomes: &ProposalResults,
 ) -> LocalBoxFuture<'static, CommandResult> {
     let ProposedItem { result, number, region, deadline, admitted } = proposed;
     let counted_as = Some((CallKind::TxnWrite, region));

@@ -68,7 +68,7 @@ impl Frontend {
             self.read_at_once(&it, header, key, at, &mut ReadCheck::new(&self.reads))
         });
         if found.is_none() {
-            self.core.metrics().count_detours(FallbackReason::TxnRead, 1);
+            self.core.metrics().count_fallbacks(FallbackReason::TxnRead, 1);
         }
         found
     }
@@ -101,7 +101,7 @@ impl Frontend {
             answers.fill(None);
         }
         let skipped: usize = answers.iter().filter(|answer| answer.is_none()).count();
-        self.core.metrics().count_detours(FallbackReason::Skipped, skipped);
+        self.core.metrics().count_fallbacks(FallbackReason::Skipped, skipped);
         Ok(answers)
     }
 

@@ -18,7 +18,7 @@ use crate::core::checks;
 use crate::core::waits::Stage;
 use crate::frontend::Frontend;
 use crate::proposals::writers::SlowedWrite;
-use crate::replica::{Ending, Leadership, Peer, Proposal};
+use crate::replica::{Leadership, Peer, Proposal, ProposalResult};
 use pinion_capnp::txn::Header;
 use pinion_capnp_server::AnswerPermit;
 use pinion_runtime::Instant;
@@ -49,7 +49,7 @@ pub(super) enum Started<A> {
     Proposed {
         /// The answer if the entry is applied.
         answer: A,
-        result: oneshot::Receiver<Ending>,
+        result: oneshot::Receiver<ProposalResult>,
         /// The room of the values that were read. The entry has a copy of them.
         permit: Option<AnswerPermit>,
     },
@@ -71,7 +71,7 @@ enum Tried<A> {
     /// The command is done.
     Done(A),
     /// Its writes are proposed. It has this answer if they are applied.
-    Proposed(A, oneshot::Receiver<Ending>),
+    Proposed(A, oneshot::Receiver<ProposalResult>),
     /// A pessimistic lock is in the way.
     Queued(LockInfo),
     /// The term or the range has changed, or a predecessor has failed: look at the region anew.
@@ -85,7 +85,7 @@ struct OrdinarySubmitter<'a>(CommandWrites<'a>);
 
 impl<'a> Submitter<'a> for OrdinarySubmitter<'a> {
     type Permit = ();
-    type Receipt = oneshot::Receiver<Ending>;
+    type Receipt = oneshot::Receiver<ProposalResult>;
 
     fn batch(&mut self) -> &mut CommandWrites<'a> {
         &mut self.0

@@ -6,9 +6,9 @@ use std::cell::Cell;
 
 /// A core's counter for each [`FallbackReason`].
 #[derive(Default)]
-pub(crate) struct Detours([Cell<u64>; FallbackReason::ALL.len()]);
+pub(crate) struct FallbackCounters([Cell<u64>; FallbackReason::ALL.len()]);
 
-impl Detours {
+impl FallbackCounters {
     pub(crate) fn count(&self, why: FallbackReason, calls: usize) {
         self.0[why as usize].update(|count| count + calls as u64);
     }

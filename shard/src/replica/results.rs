@@ -1,6 +1,6 @@
 //! The outcomes of the writes of one shared call. They need no channel each.
 
-use super::{Ending, EntryTimes};
+use super::{EntryTimes, ProposalResult};
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{Outcome, Refusal};
 use std::cell::RefCell;
@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 
 /// The receiving end for some writes.
 #[derive(Default)]
-pub(crate) struct Endings(Rc<RefCell<State>>);
+pub(crate) struct ProposalResults(Rc<RefCell<State>>);
 
 #[derive(Default)]
 struct State {
@@ -26,32 +26,32 @@ enum Slot {
     Open,
     Done,
     Refused(Box<Refusal>),
-    Forwarded(oneshot::Sender<Ending>),
+    Forwarded(oneshot::Sender<ProposalResult>),
 }
 
-/// Takes the endings of numbered writes.
-pub(crate) trait EndingSink {
+/// Takes the results of numbered writes.
+pub(crate) trait ResultSink {
     /// Runs while the write's peer is at work, so it must not call that peer.
-    fn end(&self, number: usize, ending: Ending);
+    fn end(&self, number: usize, result: ProposalResult);
 }
 
 /// The sending end for one write. If it is dropped unused, the outcome is unknown.
-pub(crate) struct EndingSender {
-    sink: Option<Rc<dyn EndingSink>>,
+pub(crate) struct ResultSender {
+    sink: Option<Rc<dyn ResultSink>>,
     number: usize,
 }
 
-impl Endings {
+impl ProposalResults {
     pub(crate) fn with_capacity(count: usize) -> Self {
         Self(Rc::new(RefCell::new(State { slots: Vec::with_capacity(count), ..State::default() })))
     }
 
     /// Adds a write. Writes are numbered from 0.
-    pub(crate) fn sender(&self) -> EndingSender {
+    pub(crate) fn sender(&self) -> ResultSender {
         let mut state = self.0.borrow_mut();
         state.slots.push(Slot::Open);
         state.open += 1;
-        EndingSender::new(self.0.clone(), state.slots.len() - 1)
+        ResultSender::new(self.0.clone(), state.slots.len() - 1)
     }
 
     /// The number of writes without an outcome.
@@ -87,34 +87,34 @@ impl Endings {
     }
 
     /// Gives a write without an outcome a channel of its own.
-    pub(crate) fn forward(&self, number: usize) -> oneshot::Receiver<Ending> {
+    pub(crate) fn forward(&self, number: usize) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
         self.0.borrow_mut().slots[number] = Slot::Forwarded(sender);
         receiver
     }
 }
 
-impl EndingSender {
-    pub(crate) fn new(sink: Rc<dyn EndingSink>, number: usize) -> Self {
+impl ResultSender {
+    pub(crate) fn new(sink: Rc<dyn ResultSink>, number: usize) -> Self {
         Self { sink: Some(sink), number }
     }
 
-    pub(crate) fn send(&mut self, ending: Ending) {
+    pub(crate) fn send(&mut self, result: ProposalResult) {
         if let Some(sink) = self.sink.take() {
-            sink.end(self.number, ending);
+            sink.end(self.number, result);
         }
     }
 }
 
-impl EndingSink for RefCell<State> {
-    fn end(&self, number: usize, ending: Ending) {
+impl ResultSink for RefCell<State> {
+    fn end(&self, number: usize, result: ProposalResult) {
         let State { slots, open, times, waiting } = &mut *self.borrow_mut();
         *open -= 1;
-        *times = ending.times.or(*times);
+        *times = result.times.or(*times);
         if let Slot::Forwarded(sender) = std::mem::replace(&mut slots[number], Slot::Done) {
             // The caller may have gone; ignore the error.
-            let _ = sender.send(ending);
-        } else if let Outcome::Refused(refusal) = ending.outcome {
+            let _ = sender.send(result);
+        } else if let Outcome::Refused(refusal) = result.outcome {
             slots[number] = Slot::Refused(Box::new(refusal));
         }
         if let Some((_, waker)) = waiting.take_if(|(open_max, _)| *open <= *open_max) {
@@ -123,10 +123,13 @@ impl EndingSink for RefCell<State> {
     }
 }
 
-impl Drop for EndingSender {
+impl Drop for ResultSender {
     fn drop(&mut self) {
         if self.sink.is_some() {
-            self.send(Ending { outcome: Outcome::Refused(Refusal::Undetermined), times: None });
+            self.send(ProposalResult {
+                outcome: Outcome::Refused(Refusal::Undetermined),
+                times: None,
+            });
         }
     }
 }

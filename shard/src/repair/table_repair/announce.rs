@@ -30,9 +30,9 @@ pub(super) async fn announce(repairer: &Repairer, call: &RepairRequest) -> Resul
     }
     if !is_transactional(&region) {
         batch.delete_range(keys.family, &keys.start, &keys.end);
-        let ending = peer.propose_notice(batch.into_bytes());
+        let result = peer.propose_notice(batch.into_bytes());
         repairer.core.enqueue(&peer);
-        return match ending.await.map(|ending| ending.outcome) {
+        return match result.await.map(|result| result.outcome) {
             Ok(Outcome::Refused(Refusal::EpochNotMatch { .. })) => Ok(()),
             _ => Err(Refusal::Undetermined),
         };
