@@ -13,8 +13,8 @@
 mod values;
 
 use crate::agent::ClusterAgent;
+use crate::cluster::hibernating_leaders::Confirmations;
 use crate::cluster::own_client;
-use crate::cluster::quiet_leaders::Confirmations;
 use crate::cluster::system_region::ClusterCall;
 use crate::replica::stamp::wall_ms;
 use crate::replica::{Peer, is_transactional};
@@ -109,9 +109,9 @@ impl ClusterAgent {
         if points.txn > Timestamp::ZERO {
             let has_versions = |peer: &Rc<Peer>| is_transactional(&peer.region());
             let peers: Vec<_> = self.core.peers().into_iter().filter(has_versions).collect();
-            let quiet = Confirmations::ask(&self.core, &peers).await;
+            let confirmations = Confirmations::ask(&self.core, &peers).await;
             for some in peers.chunks(REGIONS_AT_ONCE) {
-                let cleaned = some.iter().map(|peer| self.clean(peer, points, &quiet));
+                let cleaned = some.iter().map(|peer| self.clean(peer, points, &confirmations));
                 for Round { clean, old } in join_all(cleaned).await.into_iter().flatten() {
                     round.clean.extend(clean);
                     round.old.extend(old);
@@ -149,7 +149,7 @@ impl ClusterAgent {
         &self,
         peer: &Rc<Peer>,
         points: &SafePointsReport,
-        quiet: &Confirmations,
+        confirmations: &Confirmations,
     ) -> Result<Round, Refusal> {
         if !peer.is_leader() {
             peer.tree().set_watermark(points.gc.0);
@@ -171,7 +171,7 @@ impl ClusterAgent {
         let range = (peer.region().start.clone(), peer.region().end.clone());
         match leadership.latches.is_idle() {
             // Whoever leads later learns the txn safe point first.
-            true if peer.is_readable() || quiet.confirm(peer) => {}
+            true if peer.is_readable() || confirmations.confirm(peer) => {}
             true => self.reads.wait_until_readable(peer).await?,
             false => self.proposer.wait_for_entries(peer).await?,
         }

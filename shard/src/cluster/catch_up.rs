@@ -87,7 +87,7 @@ impl CatchUp {
         }
         core.tell_all(move |cluster: &ClusterState| {
             cluster.catch_up.down.replace(down.clone());
-            // A quiet leader must tell its followers.
+            // A hibernating leader must tell its followers.
             let retains = |peer: &Rc<Peer>| {
                 peer.is_leader() && peer.needed_from().is_some_and(|from| from <= peer.applied().0)
             };

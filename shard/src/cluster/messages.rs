@@ -10,7 +10,7 @@ impl ClusterState {
     /// Addresses a message of a peer. `None` if the receiver's store is not known.
     pub(crate) fn addressed(&self, peer: &Peer, mut message: Message) -> Option<RegionMessage> {
         let to = peer.member(message.to)?;
-        peer.mark_quiet(to, &mut message);
+        peer.annotate_hibernation(to, &mut message);
         if message.kind == MessageKind::Heartbeat {
             self.catch_up.review(&self.core, peer);
             peer.mark_needed(&mut message);

@@ -77,7 +77,7 @@ impl Regions {
         self.roster.locks_bytes()
     }
 
-    /// The peers that are not quiet, in the order of their regions' ids.
+    /// The peers that are not hibernating, in the order of their regions' ids.
     pub(crate) fn awake(&self) -> Vec<Rc<Peer>> {
         self.roster.awake().into_iter().filter_map(|id| self.peer(id)).collect()
     }

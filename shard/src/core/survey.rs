@@ -1,11 +1,11 @@
-//! Facts about a core's peers, for periodic work that must not visit every quiet region.
+//! Facts about a core's peers, for periodic work that must not visit every hibernating region.
 
 use crate::core::regions::Regions;
 use crate::replica::Peer;
 use pinion_types::RegionId;
 use std::collections::BTreeMap;
 
-/// Quiet peers that each update looks at again, in turn. Compactions change their sizes.
+/// Hibernating peers that each update looks at again, in turn. Compactions change their sizes.
 const REVISITED: usize = 64;
 
 /// A fact for some of the peers, as of the last update.
@@ -13,7 +13,7 @@ pub(crate) struct Survey<T> {
     facts: BTreeMap<RegionId, T>,
     /// The roster's version and last number at the last update.
     seen: Option<(u64, u64)>,
-    /// The number of the last quiet peer that was looked at again.
+    /// The number of the last hibernating peer that was looked at again.
     revisited: u64,
 }
 
@@ -38,11 +38,11 @@ impl<T> Survey<T> {
             self.facts.clear();
         }
         let number = seen.map_or(0, |(_, number)| number);
-        let mut quiet = roster.quiet_after(self.revisited, REVISITED);
-        self.revisited = quiet.get(REVISITED - 1).map_or(0, |(last, _)| *last);
-        quiet.retain(|(earlier, _)| *earlier <= number);
-        quiet.extend(roster.quiet_after(number, usize::MAX));
-        for id in quiet.into_iter().map(|(_, id)| id).chain(roster.awake()) {
+        let mut hibernating = roster.hibernating_after(self.revisited, REVISITED);
+        self.revisited = hibernating.get(REVISITED - 1).map_or(0, |(last, _)| *last);
+        hibernating.retain(|(earlier, _)| *earlier <= number);
+        hibernating.extend(roster.hibernating_after(number, usize::MAX));
+        for id in hibernating.into_iter().map(|(_, id)| id).chain(roster.awake()) {
             match regions.peer(id).and_then(|peer| look(&peer)) {
                 Some(fact) => self.facts.insert(id, fact),
                 None => self.facts.remove(&id),

@@ -35,7 +35,7 @@ struct Waiting {
 
 impl Backlog {
     /// A region is applied after a whole period without an entry. Too short: as for too few bytes.
-    /// Too long: a follower is late to accept that its region goes quiet.
+    /// Too long: a follower is late to accept that its region hibernates.
     pub(crate) const PERIOD: Duration = Duration::from_millis(25);
 
     /// Notes that a region has so many more bytes to apply. Returns whether they may wait, on a

@@ -68,8 +68,8 @@ impl Driver {
             }
         }
         peer.release_buffers();
-        peer.tick_quiet(election_ticks);
-        let rests = peer.is_asleep() || (peer.is_alone() && peer.is_leader());
+        peer.tick_hibernation(election_ticks);
+        let rests = peer.is_hibernating() || (peer.is_alone() && peer.is_leader());
         if rests || peer.is_silent() || peer.is_passive() {
             return;
         }

@@ -100,7 +100,7 @@ pub struct PeerState {
     /// The last entry that is applied.
     pub applied: LogIndex,
     /// Whether it has nothing to propose, write or apply.
-    pub is_quiet: bool,
+    pub is_drained: bool,
     /// The state as text, for people.
     pub text: String,
 }
@@ -125,7 +125,7 @@ pub fn peers(shard: &Shard) -> Vec<PeerState> {
         is_doubted: peer.is_doubted(),
         term: peer.term(),
         applied: peer.applied().0,
-        is_quiet: peer.is_quiet(),
+        is_drained: peer.is_drained(),
         text: peer.state(),
     };
     shard.core.peers().iter().map(state).collect()
@@ -169,9 +169,9 @@ pub fn files_set_aside(shards: &[Shard]) -> u64 {
     shards.iter().map(|shard| shard.core.repair().set_aside().get().files).sum()
 }
 
-/// Whether the core's peer of a region is quiet: it gets no ticks.
-pub fn is_asleep(shard: &Shard, region: RegionId) -> bool {
-    shard.core.peer(region).is_some_and(|peer| peer.is_asleep())
+/// Whether the core's peer of a region is hibernating: it gets no ticks.
+pub fn is_hibernating(shard: &Shard, region: RegionId) -> bool {
+    shard.core.peer(region).is_some_and(|peer| peer.is_hibernating())
 }
 
 /// The number of operations that were written to the tree of the core's peer of a region.
@@ -190,8 +190,8 @@ pub fn read_rounds(shard: &Shard) -> u64 {
     shard.reads.rounds_begun()
 }
 
-/// How often a peer of the core has gone quiet.
-pub fn times_gone_quiet(shard: &Shard) -> u64 {
+/// How often a peer of the core has hibernated.
+pub fn hibernation_count(shard: &Shard) -> u64 {
     shard.core.regions().roster().last_number()
 }
 

@@ -152,8 +152,8 @@ impl Monitor {
         let leaders = peers.iter().filter(|peer| peer.is_leader()).count();
         samples.level("regions", "Regions that the core has a replica of", peers.len());
         samples.level("regions_led", "Regions that the core leads", leaders);
-        let quiet = self.core.regions().roster().quiet_count();
-        samples.level("regions_quiet", "Idle regions that get no ticks or heartbeats", quiet);
+        let hibernating = self.core.regions().roster().hibernating_count();
+        samples.level("regions_quiet", "Idle regions that get no ticks or heartbeats", hibernating);
         let has_failed = usize::from(self.core.has_failed());
         samples.level("core_failed", "1 if the core has stopped serving", has_failed);
         samples.level(

@@ -53,7 +53,7 @@ impl MergeParticipant for Inner {
 
 impl Merger {
     /// Takes up the merges that a crash or an election has interrupted, and removes what ended
-    /// merges have left. A frozen peer never goes quiet.
+    /// merges have left. A frozen peer never hibernates.
     pub(crate) async fn tend(&self) {
         let changes = &self.0;
         if changes.core.shutdown().is_ending() || changes.core.has_failed() {

@@ -28,9 +28,9 @@ use pinion_types::{CoreId, PeerId, Refusal, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The most checks whether a region that is to move has completed its work, [`QUIET_WAIT`] apart.
-const QUIET_ATTEMPTS_MAX: usize = 2000;
-const QUIET_WAIT: Duration = Duration::from_millis(1);
+/// The most checks whether a region that is to move has completed its work, [`DRAIN_WAIT`] apart.
+const DRAIN_ATTEMPTS_MAX: usize = 2000;
+const DRAIN_WAIT: Duration = Duration::from_millis(1);
 /// Flushes before a move, while calls go on. Each writes what has come during the one before.
 const FLUSHES_MAX: usize = 3;
 /// Bytes of memtables that may be flushed while calls wait.
@@ -124,7 +124,7 @@ impl RegionChanges {
         peer.freeze();
         peer.end_deferral();
         self.departures.begin(id);
-        // The leader of a quiet region must wake, so that the new peer hears from it.
+        // The leader of a hibernating region must wake, so that the new peer hears from it.
         self.core.enqueue(&peer);
         let moved = self.hand_over(&peer, to).await;
         match moved {
@@ -178,10 +178,10 @@ impl RegionChanges {
         let mut attempts = 0;
         while !is_so(peer) {
             attempts += 1;
-            if attempts > QUIET_ATTEMPTS_MAX || peer.is_gone() || self.core.failure().is_some() {
+            if attempts > DRAIN_ATTEMPTS_MAX || peer.is_gone() || self.core.failure().is_some() {
                 return Err(stays(peer));
             }
-            pinion_runtime::sleep(QUIET_WAIT).await;
+            pinion_runtime::sleep(DRAIN_WAIT).await;
         }
         match peer.is_gone() {
             true => Err(stays(peer)),
@@ -213,7 +213,7 @@ impl RegionChanges {
             if self.core.has_failed() {
                 return Err(ShardError::CoreStopped(self.core.id()));
             }
-            pinion_runtime::sleep(QUIET_WAIT).await;
+            pinion_runtime::sleep(DRAIN_WAIT).await;
         }
         if self.core.regions().is_buried(region, own) {
             return Ok(false);
@@ -265,11 +265,11 @@ impl RegionChanges {
             };
             match moved {
                 Ok(()) => return Ok(true),
-                Err(error) if attempts > QUIET_ATTEMPTS_MAX => return Err(error),
+                Err(error) if attempts > DRAIN_ATTEMPTS_MAX => return Err(error),
                 // The peer has received a snapshot in the meantime, or was removed.
                 Err(_) => attempts += 1,
             }
-            pinion_runtime::sleep(QUIET_WAIT).await;
+            pinion_runtime::sleep(DRAIN_WAIT).await;
         }
     }
 

@@ -277,7 +277,7 @@ impl Repairer {
             to_replace: self.core.repair().doubts().forgotten(),
         };
         let own = self.core.repair().doubts().reported_by(self.core.store());
-        // A doubted peer is awake, but a peer with doubted members may be quiet.
+        // A doubted peer is awake, but a peer with doubted members may be hibernating.
         let peers = if own.is_empty() { self.core.regions().awake() } else { self.core.peers() };
         for peer in peers {
             let (region, id) = (peer.id(), peer.peer().id);

@@ -93,7 +93,7 @@ impl Peer {
         self.is_readable()
     }
 
-    /// The same for background work, which does not keep the region from going quiet.
+    /// The same for background work, which does not keep the region from hibernating.
     pub(crate) fn is_readable(&self) -> bool {
         !self.needs_quorum() && self.is_readable_by_lease()
     }

@@ -136,7 +136,7 @@ impl Peer {
         }
     }
 
-    /// Counts the members as heard now whose stores were live while this peer was quiet.
+    /// Counts the members as heard now whose stores were live while this peer was hibernating.
     pub(super) fn renew_seats(&self) {
         for member in self.region().peers.iter().filter(|member| self.is_vouched_for(member.id)) {
             if let Some(seat) = self.seats.borrow_mut().get_mut(&member.id) {
@@ -219,7 +219,7 @@ impl Peer {
     }
 
     /// Whether a member has sent a message within the least election timeout. A leader hears from
-    /// each member several times in that time. While the region is quiet, the liveness of the
+    /// each member several times in that time. While the region is hibernating, the liveness of the
     /// member's store counts instead.
     pub(crate) fn is_reached(&self, id: PeerId) -> bool {
         let seats = self.seats.borrow();

@@ -7,7 +7,7 @@
 use super::Peer;
 use super::feed::Remembered;
 use super::group::Seats;
-use super::quiet::Offer;
+use super::hibernation::Offer;
 use pinion_engine::log::Log;
 use pinion_raft::tracker::ProgressState;
 use pinion_types::LogIndex;
@@ -27,7 +27,7 @@ impl Peer {
         Some(Handover {
             node: self.node.borrow().handover()?,
             seats: self.seats.borrow().clone(),
-            offers: self.quiet.offers.borrow().clone(),
+            offers: self.hibernation.offers.borrow().clone(),
             feed: self.feed.remembered(),
             merged_at: self.merged_at.get(),
         })
@@ -39,16 +39,16 @@ impl Peer {
         self.feed.take_over(handover.feed);
         self.merged_at.set(handover.merged_at);
         self.seats.replace(handover.seats);
-        self.quiet.offers.replace(handover.offers);
+        self.hibernation.offers.replace(handover.offers);
         if !self.node.borrow_mut().take_over(handover.node) {
             log::warn!("region {}: its peer starts as a follower on the new core", self.id);
         }
     }
 
-    /// The successor answers for the offers to quiet followers. To revoke them here would wake all
-    /// regions of those stores.
+    /// The successor answers for the offers to hibernating followers. To revoke them here would
+    /// wake all regions of those stores.
     pub(crate) fn handed_over(&self) {
-        self.quiet.offers.take();
+        self.hibernation.offers.take();
     }
 
     /// Whether this leader sends a snapshot. A move would make it begin again.

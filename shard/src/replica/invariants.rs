@@ -66,7 +66,7 @@ impl Peer {
     #[inline]
     fn check_compaction(&self) {
         assert!(
-            self.compaction.get() != Compaction::Proposed || !self.is_quiet(),
+            self.compaction.get() != Compaction::Proposed || !self.is_drained(),
             "region {}: a compaction counts as proposed only while its entry is under way",
             self.id
         );

@@ -7,7 +7,7 @@
 //! - [`read`]: reads from the tree; `barrier`: when a read may be answered;
 //! - `closed`: up to which timestamp a follower reads transactional keys by itself;
 //! - `group` and `members`: the other peers of the region;
-//! - `quiet`: an idle region gets no ticks; `roster`: which peers of the core are awake;
+//! - `hibernation`: an idle region gets no ticks; `roster`: which peers of the core are awake;
 //! - `compaction`: how much of the log is kept for them;
 //! - `states`: the peer's life cycle, and what it is busy with;
 //! - `handover`: what the peer takes along to another core;
@@ -29,6 +29,7 @@ mod compaction;
 pub(crate) mod feed;
 mod group;
 mod handover;
+mod hibernation;
 mod invariants;
 mod leadership;
 pub(crate) mod locks;
@@ -36,7 +37,6 @@ mod log_loss;
 mod members;
 mod one_key;
 mod propose;
-mod quiet;
 mod read;
 mod ready;
 mod recover;
@@ -74,6 +74,7 @@ use barrier::WaitingReads;
 use compaction::{Compaction, Growth};
 use feed::Feed;
 use group::Seats;
+use hibernation::Hibernation;
 use locks::Locks;
 use log_loss::Trust;
 use pinion_engine::tree::Tree;
@@ -81,7 +82,6 @@ use pinion_raft::{Entry, RawNode};
 use pinion_txn::LockTable;
 use pinion_types::{LogIndex, Region, RegionId, Term};
 use propose::{Awaited, Pending};
-use quiet::Quiet;
 use roster::Roster;
 use states::{Busy, Lifecycle};
 use std::cell::{Cell, RefCell};
@@ -136,7 +136,7 @@ pub(crate) struct Peer {
     growth: Growth,
     /// Parts of turns that the log is writing.
     writing: Cell<usize>,
-    quiet: Quiet,
+    hibernation: Hibernation,
     needed: retention::Needed,
     roster: Rc<Roster>,
     /// Whether the peer is in the queue of the core's loop.
@@ -214,7 +214,7 @@ impl Peer {
             self.to_apply.borrow().len(),
             if self.writing.get() > 0 { ", writing" } else { "" },
             if self.queued.get() { ", queued" } else { "" },
-            if self.is_asleep() { ", quiet" } else { "" },
+            if self.is_hibernating() { ", quiet" } else { "" },
             if self.is_merging() { ", frozen for a merge" } else { "" },
         )
     }
@@ -286,7 +286,7 @@ impl Peer {
     }
 
     /// Whether the peer has nothing to propose, write or apply.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.applied.get().0 == self.node.borrow().last_index()
             && self.pending.borrow().is_empty()
             && self.proposed.borrow().is_empty()

@@ -3,11 +3,11 @@
 use super::Peer;
 use super::barrier::WaitingReads;
 use super::compaction::Compaction;
+use super::hibernation::Hibernation;
 use super::locks::{Locks, is_transactional};
 use super::log_loss::Trust;
 use super::members::conf_state;
 use super::propose::{Pending, entry_bytes_max};
-use super::quiet::Quiet;
 use super::retention::Needed;
 use super::roster::Roster;
 use super::states::{Busy, Lifecycle};
@@ -117,7 +117,7 @@ impl Peer {
             put_off_through: Cell::default(),
             compaction: Cell::new(Compaction::None),
             writing: Cell::new(0),
-            quiet: Quiet::default(),
+            hibernation: Hibernation::default(),
             needed: Needed::default(),
             queued: Cell::new(false),
             lifecycle: Cell::new(Lifecycle::Active),

@@ -109,7 +109,7 @@ impl Peer {
     }
 }
 
-/// An offer to go quiet has an index, and uses the same field for its epoch.
+/// An offer to hibernate has an index, and uses the same field for its epoch.
 fn names_needed(message: &Message) -> bool {
     message.kind == MessageKind::Heartbeat && message.index == LogIndex(0)
 }

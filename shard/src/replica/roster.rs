@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// The liveness of another store. A store that has never sent a sign of life has none: it may be
-/// of a version without quiet regions.
+/// of a version without hibernating regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoreLiveness {
     /// Whether its last sign of life came within an election timeout.
@@ -34,13 +34,14 @@ pub(crate) struct Roster {
     pub(crate) values_written: Cell<u64>,
     pub(crate) values_swept: Cell<u64>,
     awake: RefCell<BTreeSet<RegionId>>,
-    /// The quiet regions, numbered from 1 in the order in which they went quiet.
-    quiet: RefCell<BTreeMap<u64, RegionId>>,
+    /// The hibernating regions, numbered from 1 in the order in which they began to hibernate.
+    hibernating: RefCell<BTreeMap<u64, RegionId>>,
     last_number: Cell<u64>,
     /// Grows when a peer leaves, and when the liveness of a store changes.
     version: Cell<u64>,
     stores: RefCell<SmallMap<StoreId, StoreLiveness>>,
-    /// Own epochs that must end, because a quiet follower on that store may have lost its leader.
+    /// Own epochs that must end, because a hibernating follower on that store may have lost its
+    /// leader.
     revoked: RefCell<SmallSet<(StoreId, u64)>>,
     locks_bytes: Cell<usize>,
     lock_queues_bytes: Rc<Cell<usize>>,
@@ -71,23 +72,23 @@ impl Roster {
         self.awake.borrow().iter().copied().collect()
     }
 
-    /// At most `count` quiet regions whose numbers follow `number`.
-    pub(crate) fn quiet_after(&self, number: u64, count: usize) -> Vec<(u64, RegionId)> {
-        let quiet = self.quiet.borrow();
-        quiet.range(number + 1..).take(count).map(|(number, id)| (*number, *id)).collect()
+    /// At most `count` hibernating regions whose numbers follow `number`.
+    pub(crate) fn hibernating_after(&self, number: u64, count: usize) -> Vec<(u64, RegionId)> {
+        let hibernating = self.hibernating.borrow();
+        hibernating.range(number + 1..).take(count).map(|(number, id)| (*number, *id)).collect()
     }
 
-    pub(crate) fn quiet_count(&self) -> usize {
-        self.quiet.borrow().len()
+    pub(crate) fn hibernating_count(&self) -> usize {
+        self.hibernating.borrow().len()
     }
 
-    /// The number of peers, awake or quiet.
+    /// The number of peers, awake or hibernating.
     #[inline]
     pub(crate) fn count(&self) -> usize {
-        self.awake.borrow().len() + self.quiet_count()
+        self.awake.borrow().len() + self.hibernating_count()
     }
 
-    /// How often a peer has gone quiet.
+    /// How often a peer has hibernated.
     pub(crate) fn last_number(&self) -> u64 {
         self.last_number.get()
     }
@@ -96,21 +97,21 @@ impl Roster {
         self.version.get()
     }
 
-    /// Lists a region as quiet, and returns its number.
-    pub(super) fn set_quiet(&self, region: RegionId) -> u64 {
+    /// Lists a region as hibernating, and returns its number.
+    pub(super) fn set_hibernating(&self, region: RegionId) -> u64 {
         self.awake.borrow_mut().remove(&region);
         self.last_number.update(|number| number + 1);
-        self.quiet.borrow_mut().insert(self.last_number(), region);
+        self.hibernating.borrow_mut().insert(self.last_number(), region);
         self.last_number()
     }
 
     pub(super) fn set_awake(&self, region: RegionId, number: u64) {
-        self.quiet.borrow_mut().remove(&number);
+        self.hibernating.borrow_mut().remove(&number);
         self.awake.borrow_mut().insert(region);
     }
 
     pub(super) fn remove(&self, region: RegionId, number: u64) {
-        self.quiet.borrow_mut().remove(&number);
+        self.hibernating.borrow_mut().remove(&number);
         self.awake.borrow_mut().remove(&region);
         self.version.update(|version| version + 1);
     }

@@ -1,4 +1,5 @@
-//! Heartbeats between stores. They replace the heartbeats of quiet regions, but never a lease.
+//! Heartbeats between stores. They replace the heartbeats of hibernating regions, but never a
+//! lease.
 //!
 //! Core 0 sends each other store [`HEARTBEATS_PER_TIMEOUT`] heartbeats in an election timeout, as
 //! long as all cores of its store are running and its disk works. A store is no longer live after

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// A core's copy of what core 0 has found out.
 #[derive(Default)]
 pub(crate) struct Reachability {
-    /// Holds the liveness of stores, which quiet peers read too.
+    /// Holds the liveness of stores, which hibernating peers read too.
     roster: Rc<Roster>,
     probed: RefCell<Probed>,
     tunnels: RefCell<SmallMap<StoreId, Tunnel>>,

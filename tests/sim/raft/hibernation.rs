@@ -23,7 +23,7 @@ fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
 
 impl Story<'_> {
     fn quiet_peers(&self) -> usize {
-        shards(self.cluster).filter(|shard| testing::is_asleep(shard, self.region)).count()
+        shards(self.cluster).filter(|shard| testing::is_hibernating(shard, self.region)).count()
     }
 
     async fn until_quiet(&self, peers: usize) {
@@ -54,9 +54,9 @@ async fn sent_during<T>(cluster: &Cluster<'_>, work: impl Future<Output = T>) ->
 async fn until_all_quiet(cluster: &Cluster<'_>) -> u64 {
     let is_quiet = |shard: Shard| {
         let mut peers = testing::peers(&shard).into_iter().map(|peer| peer.region);
-        peers.all(|region| region.start.is_empty() || testing::is_asleep(&shard, region.id))
+        peers.all(|region| region.start.is_empty() || testing::is_hibernating(&shard, region.id))
     };
-    let count = || shards(cluster).map(|shard| testing::times_gone_quiet(&shard)).sum();
+    let count = || shards(cluster).map(|shard| testing::hibernation_count(&shard)).sum();
     for _ in 0..20 {
         let before = count();
         sleep(3 * WITHIN).await;

@@ -111,7 +111,7 @@ fn a_store_needs_no_snapshot_though_regions_split_and_the_others_restart() {
             assert!(scene.most(Log::retained_bytes) > 1 << 19);
             assert!(scene.most(Log::replay_bytes) < 3 << 19);
             let shards = scene.cluster.stores[0].shards();
-            assert!(shards.iter().any(|shard| testing::times_gone_quiet(shard) > 0));
+            assert!(shards.iter().any(|shard| testing::hibernation_count(shard) > 0));
             scene.start(AWAY).await;
             assert_eq!(scene.converge().await, 0, "with {cores} cores");
         });

@@ -73,11 +73,12 @@ fn an_idle_follower_stays_quiet_and_its_changed_byte_is_repaired() {
         client.transfer_leader(region, Store::id(0)).await.unwrap();
         sleep(20 * SECOND).await;
         let follower = &cluster.stores[2];
-        let is_asleep = || follower.shards().iter().any(|shard| testing::is_asleep(shard, region));
+        let is_asleep =
+            || follower.shards().iter().any(|shard| testing::is_hibernating(shard, region));
         let counters = || {
             let of = |shard: &pinion_shard::Shard| {
                 let cache = shard.engine().cache().stats();
-                (testing::times_gone_quiet(shard), cache.hits, cache.misses, cache.used_bytes)
+                (testing::hibernation_count(shard), cache.hits, cache.misses, cache.used_bytes)
             };
             follower.shards().iter().map(of).collect::<Vec<_>>()
         };

@@ -235,7 +235,7 @@ impl<'a> Cluster<'a> {
             self.done.borrow_mut().extend(life.statistics());
             let split = life.shards().iter().map(testing::regions_split).sum::<u64>();
             self.regions_split.update(|before| before + split);
-            let quiet = life.shards().iter().map(testing::times_gone_quiet).sum::<u64>();
+            let quiet = life.shards().iter().map(testing::hibernation_count).sum::<u64>();
             self.gone_quiet.update(|before| before + quiet);
             let losses = life.shards().iter().map(testing::file_losses).sum::<u64>();
             self.file_losses.update(|before| before + losses);

@@ -105,7 +105,7 @@ fn check(cluster: &Cluster<'_>, seen: &Seen) -> Result<Held, String> {
                     peer.own
                 ));
             }
-            if peer.region != *region || peer.applied != leader.applied || !peer.is_quiet {
+            if peer.region != *region || peer.applied != leader.applied || !peer.is_drained {
                 return Err(format!("peer {} of region {id} on store {store} is behind", peer.own));
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::cluster::access;
 use crate::cluster::system_region::ClusterCall;
-use crate::cluster::{newcomers, quiet_leaders};
+use crate::cluster::{hibernating_leaders, newcomers};
 use crate::frontend::Frontend;
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
@@ -62,7 +62,7 @@ impl LinkService for Frontend {
     }
 
     async fn confirm_terms(&self, question: ConfirmTerms) -> Result<Confirmed, Refusal> {
-        Ok(quiet_leaders::answer(&self.cluster, &question).await)
+        Ok(hibernating_leaders::answer(&self.cluster, &question).await)
     }
 
     async fn snapshot_offer(&self, offer: SnapshotOffer) -> Result<ReceivedFiles, Refusal> {

@@ -1,7 +1,7 @@
 //! The faults that a store finds in itself, and in the voters of the regions that it leads.
 //!
-//! Cost: once a second, a pass over the peers that are awake. The voters of a quiet leader are
-//! up to date, unless their store sends no signs of life.
+//! Cost: once a second, a pass over the peers that are awake. The voters of a hibernating leader
+//! are up to date, unless their store sends no signs of life.
 
 use super::pulse::Pulse;
 use crate::core::Core;

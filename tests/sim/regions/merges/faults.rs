@@ -31,7 +31,7 @@ async fn prepare(client: &Client) -> [RegionId; 2] {
 /// Asks for one attempt of the merge, and waits until the log of a region's leader has grown.
 async fn merge_until_proposed(cluster: &Cluster<'_>, regions: [RegionId; 2], place: usize) {
     let shards = cluster.stores[place].shards();
-    let is_busy = async || !peer(&cluster.stores[place], regions[place]).unwrap().is_quiet;
+    let is_busy = async || !peer(&cluster.stores[place], regions[place]).unwrap().is_drained;
     assert!(!shards.is_empty() && !is_busy().await);
     let connection = cluster.client(0).await;
     pinion_runtime::spawn(async move {

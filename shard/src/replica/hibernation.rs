@@ -1,20 +1,20 @@
-//! Quiet regions: an idle region gets no ticks and sends no messages.
+//! Hibernation: an idle region gets no ticks and sends no messages.
 //!
 //! 1. A leader that has had no read for a while, and no other work for a moment, turns its
 //!    heartbeats into *offers*. An offer names the end of the log, and the liveness epoch of the
 //!    leader's store.
-//! 2. A follower that has applied that log accepts in its response, and is quiet.
-//! 3. The leader is quiet when all followers have accepted, except those on dead stores.
+//! 2. A follower that has applied that log accepts in its response, and hibernates.
+//! 3. The leader hibernates when all followers have accepted, except those on dead stores.
 //!
 //! A call or a message wakes a peer. A follower also wakes when its leader's store falls silent or
 //! tells another epoch.
 //!
-//! Invariant: after an offer, the leader keeps offering or stays quiet; or it learns within an
+//! Invariant: after an offer, the leader keeps offering or hibernates; or it learns within an
 //! election timeout that the follower is awake; or its store ends the epoch. So no follower sleeps
 //! through the loss of its leader, whichever messages are lost.
 //!
-//! Safety does not depend on any of this. To Raft a quiet peer is one whose ticks are late, and its
-//! lease runs out by the clock.
+//! Safety does not depend on any of this. To Raft a hibernating peer is one whose ticks are late,
+//! and its lease runs out by the clock.
 
 use super::Peer;
 use super::compaction::Compaction;
@@ -24,20 +24,20 @@ use pinion_raft::{Message, MessageKind};
 use pinion_types::{LogIndex, PeerId, StoreId, Term};
 use std::cell::{Cell, RefCell};
 
-/// Election timeouts without a read after which a region goes quiet. Too few: more reads wait a
-/// round trip for a new lease. Too many: regions with rare reads never go quiet.
+/// Election timeouts without a read after which a region hibernates. Too few: more reads wait a
+/// round trip for a new lease. Too many: regions with rare reads never hibernate.
 const UNREAD_ELECTIONS: usize = 2;
-/// The part of an election timeout without other work after which it does. A write to a quiet
-/// region waits for nothing, so the heartbeats need only cost as much as going quiet and waking.
+/// The part of an election timeout without other work after which it does. A write to a hibernating
+/// region waits for nothing, so the heartbeats need only cost as much as hibernating and waking.
 const IDLE_PART: usize = 3;
 
 /// The term and the lease stamp of a heartbeat. Later heartbeats have greater ones.
 type HeartbeatId = (Term, u64);
 
-/// A peer's way into quiet and out of it.
+/// A peer's way into hibernation and out of it.
 #[derive(Default)]
-pub(super) struct Quiet {
-    /// The peer's number in the roster while it is quiet; 0 while it is awake.
+pub(super) struct Hibernation {
+    /// The peer's number in the roster while it is hibernating; 0 while it is awake.
     number: Cell<u64>,
     /// Ticks since the last work of any kind, and since the last read.
     idle_ticks: Cell<usize>,
@@ -65,67 +65,68 @@ pub(super) struct Offer {
 }
 
 impl Peer {
-    /// Whether the peer is quiet.
-    pub(crate) fn is_asleep(&self) -> bool {
-        self.quiet.number.get() != 0
+    /// Whether the peer is hibernating.
+    pub(crate) fn is_hibernating(&self) -> bool {
+        self.hibernation.number.get() != 0
     }
 
     /// The peer becomes one of its core's. It begins awake.
     pub(crate) fn enter_roster(&self) {
         self.roster.role_changed.notify();
-        self.roster.set_awake(self.id, self.quiet.number.take());
+        self.roster.set_awake(self.id, self.hibernation.number.take());
     }
 
     /// The peer is no longer one of its core's.
     pub(crate) fn leave_roster(&self) {
-        self.roster.remove(self.id, self.quiet.number.take());
+        self.roster.remove(self.id, self.hibernation.number.take());
         self.revoke_offers(|_| true);
     }
 
-    /// Keeps the peer from going quiet for a while, so that its lease lasts. Does not wake it.
+    /// Keeps the peer from hibernating for a while, so that its lease lasts. Does not wake it.
     pub(super) fn note_read(&self) {
-        self.quiet.unread_ticks.set(0);
+        self.hibernation.unread_ticks.set(0);
         self.note_use();
     }
 
-    /// Keeps the peer from going quiet for a moment. Does not wake it.
+    /// Keeps the peer from hibernating for a moment. Does not wake it.
     fn note_use(&self) {
-        self.quiet.idle_ticks.set(0);
-        self.quiet.is_offering.set(false);
+        self.hibernation.idle_ticks.set(0);
+        self.hibernation.is_offering.set(false);
     }
 
     /// Wakes the peer, and keeps it awake for a moment. Its next turn wakes the other members.
     pub(crate) fn wake(&self) {
         self.note_use();
-        if self.is_asleep() {
+        if self.is_hibernating() {
             let leader = self.leader().and_then(|leader| self.roster.store(leader.store));
-            self.end_quiet();
+            self.end_hibernation();
             self.node.borrow_mut().resume(leader.is_some_and(|store| !store.is_live));
         }
     }
 
-    fn end_quiet(&self) {
+    fn end_hibernation(&self) {
         self.renew_seats();
         self.enter_roster();
     }
 
-    fn go_quiet(&self) {
-        if !self.is_asleep() {
-            self.quiet.number.set(self.roster.set_quiet(self.id));
+    fn hibernate(&self) {
+        if !self.is_hibernating() {
+            self.hibernation.number.set(self.roster.set_hibernating(self.id));
             // A follower counts no ticks from now on, and may be elected when it wakes.
-            self.quiet.unread_ticks.set(usize::MAX);
+            self.hibernation.unread_ticks.set(usize::MAX);
         }
     }
 
-    /// Whether the peer is quiet, and a store's liveness stands for the messages of this member.
+    /// Whether the peer is hibernating, and a store's liveness stands for the messages of this
+    /// member.
     pub(super) fn is_vouched_for(&self, id: PeerId) -> bool {
-        if !self.is_asleep() {
+        if !self.is_hibernating() {
             return false;
         }
         let store = self.member(id).and_then(|member| self.roster.live_store(member.store));
         store.is_some_and(|store| match self.is_leader() {
             true => self.has_accepted(id),
-            false => self.follows(id) && store.epoch == self.quiet.epoch.get(),
+            false => self.follows(id) && store.epoch == self.hibernation.epoch.get(),
         })
     }
 
@@ -138,37 +139,39 @@ impl Peer {
     ) -> bool {
         let Some(member) = self.region().peer_on(store) else { return false };
         if !self.is_leader() {
-            return self.is_asleep() && self.follows(member.id) && !self.is_vouched_for(member.id);
+            return self.is_hibernating()
+                && self.follows(member.id)
+                && !self.is_vouched_for(member.id);
         }
         // A member that comes back may lag, or may have lost its log.
         let is_back = now.is_live && (!before.is_live || now.life != before.life);
         is_back || !self.has_live_quorum()
     }
 
-    /// Counts a tick of an awake peer. A leader may go quiet now.
-    pub(crate) fn tick_quiet(&self, election_ticks: usize) {
+    /// Counts a tick of an awake peer. A leader may hibernate now.
+    pub(crate) fn tick_hibernation(&self, election_ticks: usize) {
         self.revoke_offers(|offer| {
             offer.ticks += 1;
             offer.ticks > election_ticks || self.is_mute()
         });
-        self.quiet.idle_ticks.update(|ticks| ticks.saturating_add(1));
-        self.quiet.unread_ticks.update(|ticks| ticks.saturating_add(1));
-        let is_idle = self.quiet.idle_ticks.get() > election_ticks.div_ceil(IDLE_PART)
-            && self.quiet.unread_ticks.get() > UNREAD_ELECTIONS * election_ticks;
+        self.hibernation.idle_ticks.update(|ticks| ticks.saturating_add(1));
+        self.hibernation.unread_ticks.update(|ticks| ticks.saturating_add(1));
+        let is_idle = self.hibernation.idle_ticks.get() > election_ticks.div_ceil(IDLE_PART)
+            && self.hibernation.unread_ticks.get() > UNREAD_ELECTIONS * election_ticks;
         let offers = is_idle && self.may_offer();
-        let has_offered = self.quiet.is_offering.replace(offers);
+        let has_offered = self.hibernation.is_offering.replace(offers);
         if offers && !has_offered {
-            for offer in self.quiet.offers.borrow_mut().iter_mut() {
+            for offer in self.hibernation.offers.borrow_mut().iter_mut() {
                 (offer.first, offer.is_accepted) = (None, false);
             }
         }
         if offers && self.all_needed(|member| self.has_accepted(member.id)) {
-            self.go_quiet();
+            self.hibernate();
         }
     }
 
     fn revoke_offers(&self, is_due: impl FnMut(&mut Offer) -> bool) {
-        for offer in self.quiet.offers.borrow_mut().extract_if(.., is_due) {
+        for offer in self.hibernation.offers.borrow_mut().extract_if(.., is_due) {
             self.roster.revoke(offer.to.store, offer.epoch);
         }
     }
@@ -184,7 +187,7 @@ impl Peer {
 
     fn needs_no_ticks(&self) -> bool {
         (self.lifecycle.get(), self.busy.get()) == (Lifecycle::Active, Busy::Idle)
-            && self.is_quiet()
+            && self.is_drained()
             && !self.is_doubted()
             && !self.is_joint()
             && !self.is_merging()
@@ -213,7 +216,7 @@ impl Peer {
     }
 
     fn has_accepted(&self, id: PeerId) -> bool {
-        self.quiet.offers.borrow().iter().any(|offer| offer.to.id == id && offer.is_accepted)
+        self.hibernation.offers.borrow().iter().any(|offer| offer.to.id == id && offer.is_accepted)
     }
 
     fn follows(&self, id: PeerId) -> bool {
@@ -221,22 +224,24 @@ impl Peer {
     }
 
     /// Makes an outgoing heartbeat an offer, or a response an acceptance, if it is time for that.
-    pub(crate) fn mark_quiet(&self, to: pinion_types::Peer, message: &mut Message) {
+    pub(crate) fn annotate_hibernation(&self, to: pinion_types::Peer, message: &mut Message) {
         let id = (message.term, message.lease);
         match message.kind {
-            MessageKind::Heartbeat if self.quiet.is_offering.get() && message.lease != 0 => {
+            MessageKind::Heartbeat if self.hibernation.is_offering.get() && message.lease != 0 => {
                 let Some(StoreLiveness { own_epoch: epoch, .. }) = self.roster.live_store(to.store)
                 else {
                     return;
                 };
                 (message.index, message.reject_hint) = (self.applied().0, LogIndex(epoch));
-                let mut offers = self.quiet.offers.borrow_mut();
+                let mut offers = self.hibernation.offers.borrow_mut();
                 let before = offers.extract_if(.., |offer| offer.to.id == to.id).next();
                 let is_accepted = before.as_ref().is_some_and(|before| before.is_accepted);
                 let first = before.and_then(|before| before.first).or(Some(id));
                 offers.push(Offer { to, epoch, first, latest: id, is_accepted, ticks: 0 });
             }
-            MessageKind::HeartbeatResponse if self.is_asleep() && id == self.quiet.heard.get() => {
+            MessageKind::HeartbeatResponse
+                if self.is_hibernating() && id == self.hibernation.heard.get() =>
+            {
                 message.index = self.applied().0;
             }
             _ => {}
@@ -250,18 +255,18 @@ impl Peer {
             self.note_read();
         }
         match message.kind {
-            MessageKind::Heartbeat if self.accepts(message) => self.go_quiet(),
-            MessageKind::HeartbeatResponse if message.index != LogIndex(0) || !self.is_asleep() => {
-            }
-            _ if !self.is_asleep() => self.note_use(),
+            MessageKind::Heartbeat if self.accepts(message) => self.hibernate(),
+            MessageKind::HeartbeatResponse
+                if message.index != LogIndex(0) || !self.is_hibernating() => {}
+            _ if !self.is_hibernating() => self.note_use(),
             MessageKind::Append | MessageKind::Heartbeat
                 if self.follows(message.from) && message.term == self.term() =>
             {
-                self.end_quiet();
+                self.end_hibernation();
             }
             // The leader campaigns, so it no longer leads.
             MessageKind::PreVote if self.follows(message.from) && message.term > self.term() => {
-                self.end_quiet();
+                self.end_hibernation();
                 self.node.borrow_mut().resume(true);
             }
             // Raft ignores the request, as it does while it hears from a leader.
@@ -270,9 +275,9 @@ impl Peer {
         }
     }
 
-    /// Learns from a follower's message whether the follower is quiet.
+    /// Learns from a follower's message whether the follower is hibernating.
     fn note_answer(&self, message: &Message) {
-        let mut offers = self.quiet.offers.borrow_mut();
+        let mut offers = self.hibernation.offers.borrow_mut();
         let Some(place) = offers.iter().position(|offer| offer.to.id == message.from) else {
             return;
         };
@@ -295,16 +300,16 @@ impl Peer {
     /// Notes a heartbeat, and returns whether it is an offer that this follower accepts.
     fn accepts(&self, heartbeat: &Message) -> bool {
         let (id, epoch) = ((heartbeat.term, heartbeat.lease), heartbeat.reject_hint.0);
-        self.quiet.heard.update(|heard| heard.max(id));
+        self.hibernation.heard.update(|heard| heard.max(id));
         let store = || self.roster.live_store(self.leader()?.store);
         let accepts = (heartbeat.index, heartbeat.term) == self.applied()
-            && id == self.quiet.heard.get()
+            && id == self.hibernation.heard.get()
             && heartbeat.term == self.term()
             && self.follows(heartbeat.from)
             && store().is_some_and(|store| store.epoch == epoch)
             && self.needs_no_ticks();
         if accepts {
-            self.quiet.epoch.set(epoch);
+            self.hibernation.epoch.set(epoch);
         }
         accepts
     }

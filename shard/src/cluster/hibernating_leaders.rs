@@ -1,4 +1,5 @@
-//! Confirms the leaders of quiet regions without waking them, with one call for each other store.
+//! Confirms the leaders of hibernating regions without waking them, with one call for each other
+//! store.
 //!
 //! If a quorum is still in a leader's term, no other leader was elected before the call began. That
 //! is the argument of Raft's read index (thesis §6.4). The followers promise nothing.
@@ -24,11 +25,11 @@ const PEERS_PER_CALL: usize = 1024;
 pub(crate) struct Confirmations(HashSet<(RegionId, PeerId, Term)>);
 
 impl Confirmations {
-    /// Asks the followers of those of `peers` that lead, and are quiet or trust no lease.
+    /// Asks the followers of those of `peers` that lead, and are hibernating or trust no lease.
     pub(crate) async fn ask(core: &Core, peers: &[Rc<Peer>]) -> Self {
         let mut by_store: SmallMap<_, Vec<_>> = SmallMap::new();
         let leaders = peers.iter().filter(|peer| peer.is_leader());
-        for peer in leaders.filter(|peer| peer.is_asleep() || peer.needs_quorum()) {
+        for peer in leaders.filter(|peer| peer.is_hibernating() || peer.needs_quorum()) {
             for member in peer.region().peers.iter().filter(|member| peer.is_reached(member.id)) {
                 let of_store = by_store.entry(member.store).or_default();
                 of_store.push((peer.id(), member.id, peer.term()));
@@ -51,7 +52,7 @@ impl Confirmations {
     pub(crate) fn confirm(&self, peer: &Peer) -> bool {
         let is_in_term =
             |id| id == peer.peer().id || self.0.contains(&(peer.id(), id, peer.term()));
-        (peer.is_asleep() || peer.is_readable_by_lease())
+        (peer.is_hibernating() || peer.is_readable_by_lease())
             && peer.region().has_quorum(|member| is_in_term(member.id))
     }
 }
@@ -90,5 +91,5 @@ fn is_in_term(core: &Core, (region, id, term): (RegionId, PeerId, Term)) -> bool
             && !peer.is_silent()
             && peer.leader().is_some_and(|leader| is_introduced(leader.store))
     };
-    (peer.peer().id, peer.term()) == (id, term) && (peer.is_asleep() || is_trusted())
+    (peer.peer().id, peer.term()) == (id, term) && (peer.is_hibernating() || is_trusted())
 }
