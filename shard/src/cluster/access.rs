@@ -38,7 +38,7 @@ pub(crate) async fn refresh(core: &Core) -> Result<(), Refusal> {
 
 async fn ask(cluster: &ClusterState) -> Result<(), Refusal> {
     let Some(gate) = cluster.core.gate() else { return Ok(()) };
-    let _turn = cluster.asking_for_access.lock().await;
+    let _guard = cluster.asking_for_access.lock().await;
     let (asked, call) = (now(), ClusterCall::Access(AccessRequest::Read(gate.table().version)));
     let answer = timeout(ASK_EVERY, cluster.ask_system_region(call)).await;
     match answer.ok_or(Refusal::TimedOut)??.access()? {

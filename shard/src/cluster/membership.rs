@@ -296,7 +296,7 @@ impl ClusterState {
         timeout(HAND_OVER_MAX / 2, successors::until_all_may_campaign(&self.core)).await;
         while begun.elapsed() < HAND_OVER_MAX && self.core.failure().is_none() {
             let peers = self.core.peers();
-            let led = peers.iter().filter(|peer| peer.is_leader() && peer.takes_turns());
+            let led = peers.iter().filter(|peer| peer.is_leader() && peer.is_driven());
             let mut waits = false;
             for (peer, successor) in led.filter_map(|peer| Some((peer, peer.successor()?))) {
                 peer.transfer_to(successor);

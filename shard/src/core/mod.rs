@@ -2,7 +2,7 @@
 //!
 //! - `regions`, `router`, `peers`, `describe`: the peers of the core, and the core of each region;
 //! - `survey`: facts about the peers, for periodic work;
-//! - `turns`: the work that waits for the core's loop;
+//! - `work_queue`: the work that waits for the core's loop;
 //! - `mailbox`: calls from one core to another;
 //! - `transport_events`: the reports of the transport;
 //! - `admission`, `checks`, `quotas`: which calls may run;
@@ -26,8 +26,8 @@ pub(crate) mod shutdown;
 pub(crate) mod slow_calls;
 pub(crate) mod survey;
 mod transport_events;
-mod turns;
 pub(crate) mod waits;
+mod work_queue;
 
 use crate::options::ShardLimits;
 use crate::repair::state::Repair;
@@ -48,7 +48,7 @@ use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 use transport_events::WakeQueue;
-use turns::Turns;
+use work_queue::WorkQueue;
 
 /// How long a caller should wait if the core is busy.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -66,7 +66,7 @@ pub(crate) struct Inner {
     admission: Rc<Admission>,
     regions: Regions,
     repair: Repair,
-    turns: Turns,
+    work_queue: WorkQueue,
     mailbox: Mailbox,
     transport: Transport,
     wake_queue: WakeQueue,
@@ -114,7 +114,7 @@ impl Core {
             admission: Admission::new(setup.limits.admission),
             regions: setup.regions,
             repair: setup.repair,
-            turns: Turns::default(),
+            work_queue: WorkQueue::default(),
             mailbox: Mailbox::new(setup.mailbox, receivers),
             transport: Transport::new(
                 (setup.cluster, setup.store, setup.id),
@@ -177,8 +177,8 @@ impl Core {
         &self.repair
     }
 
-    pub(crate) fn turns(&self) -> &Turns {
-        &self.turns
+    pub(crate) fn work_queue(&self) -> &WorkQueue {
+        &self.work_queue
     }
 
     pub(crate) fn transport(&self) -> &Transport {

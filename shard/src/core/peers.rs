@@ -13,10 +13,10 @@ impl Core {
         self.regions.router()
     }
 
-    /// Wakes a peer, and adds it to the queue of the next turn.
+    /// Wakes a peer, and adds it to the queue of the next iteration.
     pub(crate) fn enqueue(&self, peer: &Rc<Peer>) {
         peer.wake();
-        self.turns.enqueue(peer);
+        self.work_queue.enqueue(peer);
     }
 
     /// This core's peer of a region.
@@ -83,7 +83,7 @@ impl Core {
     /// Passes on the request that came before a region's peer, if there was one.
     pub(crate) fn deliver_early_request(&self, region: RegionId) {
         if let Some(message) = self.regions.take_early_request(region) {
-            self.turns.redeliver(message);
+            self.work_queue.redeliver(message);
         }
     }
 

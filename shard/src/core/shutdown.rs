@@ -15,7 +15,7 @@ pub(crate) enum Phase {
     Draining,
     /// The core accepts no more connections.
     Closing,
-    /// The core takes no more turns and messages.
+    /// The core's loop ends, and the core takes no more messages.
     Stopping,
     /// The engine is closed.
     Stopped,

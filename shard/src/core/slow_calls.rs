@@ -127,7 +127,7 @@ impl Metrics {
         log::warn!("{line}");
     }
 
-    /// The connection whose turn runs.
+    /// The connection that is being polled.
     #[inline]
     pub(crate) fn running(&self) -> CallerId {
         self.connections().map(|pool| pool.running()).unwrap_or_default()
@@ -154,7 +154,7 @@ impl SlowCall {
 }
 
 impl ForwardTimer {
-    /// Begins to time a transactional call of the connection whose turn runs.
+    /// Begins to time a transactional call of the connection that is being polled.
     pub(crate) fn begin(core: &Core, is_write: bool, region: RegionId) -> Self {
         let caller: CallerId = core.metrics.running();
         let begun: Instant = Self::arrival(core);
@@ -162,7 +162,7 @@ impl ForwardTimer {
         Self { core: core.clone(), kind, begun, caller, region }
     }
 
-    /// When the call came that begins now. Within a connection's turn it reads no clock.
+    /// When the call came that begins now. While a connection is polled, it reads no clock.
     pub(crate) fn arrival(core: &Core) -> Instant {
         let metrics: &Metrics = &core.metrics;
         if metrics.running() == CallerId::default() { now() } else { metrics.arrived() }

@@ -1,7 +1,7 @@
-//! Divides the records of a turn into appends that the log accepts.
+//! Divides the records of an iteration into appends that the log accepts.
 //!
-//! Nearly always one append holds the whole turn. If many regions catch up at once, or several of
-//! the largest calls come together, the records can take more than half of a segment. A crash
+//! Nearly always one append holds the whole iteration. If many regions catch up at once, or several
+//! of the largest calls come together, the records can take more than half of a segment. A crash
 //! between two appends then loses the later ones, as it may lose any write that is not
 //! acknowledged. One rule must hold: no hard state in the log has a commit index above the entries
 //! that are in the log with it.
@@ -9,9 +9,9 @@
 use pinion_engine::log::Record;
 use pinion_types::LogIndex;
 
-/// Divides the records of a turn into appends of at most `bytes_max`; a larger record is alone in
-/// its append. The records of each peer stay together, with its hard state first. There is at least
-/// one append, and all but the last are full.
+/// Divides the records of an iteration into appends of at most `bytes_max`; a larger record is
+/// alone in its append. The records of each peer stay together, with its hard state first. There is
+/// at least one append, and all but the last are full.
 pub(crate) fn in_appends(records: Vec<Record<'_>>, bytes_max: usize) -> Vec<Vec<Record<'_>>> {
     if size(&records) <= bytes_max {
         return vec![records];

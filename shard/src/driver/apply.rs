@@ -43,7 +43,7 @@ impl Driver {
                 backlog.remove(peer.id());
                 self.apply(peer);
             }
-            self.core.turns().enqueue_if_busy(peer);
+            self.core.work_queue().enqueue_if_busy(peer);
         }
 
         if backlog.begin_timer() {
@@ -62,7 +62,7 @@ impl Driver {
                 if self.core.shutdown().is_stopping() {
                     return;
                 }
-                self.core.turns().read_clock();
+                self.core.work_queue().read_clock();
                 let peers = regions.into_iter().filter_map(|region| self.core.peer(region));
                 self.apply_each(&peers.collect::<Vec<_>>());
                 pinion_runtime::after_ready_tasks().await;
@@ -84,7 +84,7 @@ impl Driver {
     pub(crate) fn apply(&self, peer: &Rc<Peer>) {
         // An entry must be in the log before it is in the tree, and a core that has failed no
         // longer writes its log.
-        if !peer.takes_turns() || self.core.has_failed() {
+        if !peer.is_driven() || self.core.has_failed() {
             return;
         }
         let mut applied = Ok(None);
@@ -97,7 +97,7 @@ impl Driver {
                 self.apply_later(peer);
                 break;
             }
-            applied = peer.apply_queued(APPLY_BYTES_MAX, self.core.turns().now());
+            applied = peer.apply_queued(APPLY_BYTES_MAX, self.core.work_queue().now());
         }
         match applied {
             Ok(None) => self.after_applying(peer),
@@ -106,7 +106,7 @@ impl Driver {
                     // The new regions need the votes of the followers, which must split first. A
                     // merge waits for all followers.
                     peer.announce_commit();
-                    self.core.turns().enqueue_if_busy(peer);
+                    self.core.work_queue().enqueue_if_busy(peer);
                 }
                 let (driver, peer) = (self.clone(), peer.clone());
                 pinion_runtime::spawn(async move {
@@ -161,9 +161,7 @@ impl Driver {
         }
         let is_old = append.entries.last().is_some_and(|last| last.index <= append.commit);
         let applies = |peer: &Rc<Peer>| {
-            peer.takes_turns()
-                && peer.can_apply()
-                && !waits_for_compaction(self.core.engine(), peer)
+            peer.is_driven() && peer.can_apply() && !waits_for_compaction(self.core.engine(), peer)
         };
         peer.has_unapplied() || (is_old && self.core.regions().awake().iter().any(applies))
     }
@@ -182,7 +180,7 @@ impl Driver {
         if has_applied {
             engine.after_writes();
         }
-        let (now, answered) = (self.core.turns().now(), peer.take_answered());
+        let (now, answered) = (self.core.work_queue().now(), peer.take_answered());
         if answered > 0 && peer.is_only_voter() {
             self.proposer.rounds().group_commit().answered(
                 answered,
@@ -190,7 +188,7 @@ impl Driver {
                 engine.log().fastest_write_time(),
             );
         }
-        self.core.turns().enqueue_if_busy(peer);
+        self.core.work_queue().enqueue_if_busy(peer);
         self.proposer.rounds().note_commits(now);
         if peer.has_grown(self.core.limits().log_entries_max, self.core.limits().log_bytes_max) {
             self.compact_if_due(peer);

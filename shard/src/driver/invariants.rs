@@ -21,7 +21,8 @@ struct Schedule {
 }
 
 /// Makes each core of this process check its invariants in its first step, and then now and again.
-/// A step is a turn or a tick, and pays for the check of `work_per_step` blocks, entries or locks.
+/// A step is an iteration or a tick, and pays for the check of `work_per_step` blocks, entries or
+/// locks.
 ///
 /// It has an effect only in a build with debug assertions, and only the first time.
 #[inline]

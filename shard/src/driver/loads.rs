@@ -25,7 +25,7 @@ const COMPACTION_WAIT: Duration = Duration::from_secs(1);
 
 impl Driver {
     /// Starts to load the entries that a peer's Raft node needs. Does nothing if a task loads them
-    /// already; Raft asks again at every turn. After each piece the node can send it at once,
+    /// already; Raft asks again at every iteration. After each piece the node can send it at once,
     /// before newer entries push it out of memory.
     pub(crate) fn load_entries(&self, peer: &Rc<Peer>) {
         if !peer.begins_loading() {

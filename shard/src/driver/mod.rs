@@ -1,6 +1,6 @@
 //! Drives the Raft nodes of a core: gives them ticks and messages, and does the work they return.
 //!
-//! - `turn`: the loop that turns calls into durable, applied entries;
+//! - `ready_loop`: the loop that turns calls into durable, applied entries;
 //! - `tick`, `receive`, `snapshots`: the input of the nodes;
 //! - `copies`: what a damaged peer asks the other members;
 //! - `writes`, `backlog`: the writes in flight, and the entries that followers apply later;
@@ -15,10 +15,10 @@ pub(crate) mod copies;
 pub(crate) mod invariants;
 mod loads;
 mod log_bound;
+pub(crate) mod ready_loop;
 mod receive;
 mod snapshots;
 mod tick;
-pub(crate) mod turn;
 mod writes;
 
 use crate::cluster::ClusterState;

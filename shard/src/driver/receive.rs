@@ -47,7 +47,7 @@ impl Driver {
         if messages.is_empty() {
             return;
         }
-        self.core.turns().read_clock();
+        self.core.work_queue().read_clock();
         let mut committing = Vec::with_capacity(messages.len());
         let mut messages = messages.into_iter();
         while let Some(message) = messages.next() {
@@ -56,7 +56,7 @@ impl Driver {
             }
             self.receive_message(message, &mut committing);
         }
-        // A turn would wait for the log, which may be writing the next entries.
+        // An iteration would wait for the log, which may be writing the next entries.
         self.advance(&committing);
     }
 
@@ -126,7 +126,7 @@ impl Driver {
             peer: message.from,
             core: message.from_core,
             conf_ver: message.epoch.conf_ver,
-            heard: self.core.turns().now(),
+            heard: self.core.work_queue().now(),
         };
         let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
         if message.message.kind == MessageKind::Heartbeat {
@@ -136,7 +136,7 @@ impl Driver {
         // Raft may also have asked its storage for entries or for a snapshot.
         match peer.has_work() || peer.waits_for_storage() {
             true if may_commit => committing.push(peer),
-            true => self.core.turns().enqueue(&peer),
+            true => self.core.work_queue().enqueue(&peer),
             false => {}
         }
     }

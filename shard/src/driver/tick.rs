@@ -31,7 +31,7 @@ impl Driver {
                 }
                 self.tick_peer(peer);
             }
-            // The turn that sends the heartbeats is queued first, so both share a frame.
+            // The iteration that sends the heartbeats is queued first, so both share a frame.
             for (store, liveness) in signs {
                 if let Some(link) = self.core.transport().link(store) {
                     link.send_liveness(liveness);
@@ -59,7 +59,7 @@ impl Driver {
 
     fn tick_peer(&self, peer: &Rc<Peer>) {
         let election_ticks = self.core.limits().raft.election_ticks;
-        if peer.takes_turns() && !self.core.has_failed() {
+        if peer.is_driven() && !self.core.has_failed() {
             // A follower may have caught up since the last entry was applied.
             self.compact_if_due(peer);
             // Other leaders do that with their heartbeats.
@@ -78,6 +78,6 @@ impl Driver {
         if peer.is_forgotten(election_ticks.saturating_mul(INQUIRE_ELECTIONS)) {
             self.cluster.inquire(peer);
         }
-        self.core.turns().enqueue_if_busy(peer);
+        self.core.work_queue().enqueue_if_busy(peer);
     }
 }

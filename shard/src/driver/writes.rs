@@ -1,4 +1,4 @@
-//! The loop's writes to the log that are in flight, and the lists that its turns reuse.
+//! The loop's writes to the log that are in flight, and the lists that its iterations reuse.
 
 use crate::replica::{Peer, Persist};
 use pinion_engine::log::Ticket;
@@ -8,7 +8,7 @@ use std::cell::{RefCell, RefMut};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// Entries for which the list of a turn keeps its memory.
+/// Entries for which the list of an iteration keeps its memory.
 const ENTRIES_KEPT: usize = 1024;
 
 /// Writes that the log has not reported as durable yet, in order.
@@ -18,7 +18,7 @@ pub(super) struct Writes {
     added: Notify,
 }
 
-/// Parts of turns that the log writes together.
+/// Parts of iterations that the log writes together.
 struct Write {
     /// `None` if the parts are durable as soon as the writes before them are.
     ticket: Option<Ticket>,
@@ -48,7 +48,7 @@ impl Writes {
     }
 }
 
-/// The lists that each turn reuses.
+/// The lists that each iteration reuses.
 #[derive(Default)]
 pub(super) struct Buffers {
     work: RefCell<Work>,
@@ -61,7 +61,7 @@ impl Buffers {
         self.work.borrow_mut()
     }
 
-    /// An empty list for the entries that a turn writes.
+    /// An empty list for the entries that an iteration writes.
     pub(super) fn take_entries(&self) -> Vec<Entry> {
         self.entries.take()
     }

@@ -9,7 +9,7 @@ use crate::cluster::coordinator_host;
 use crate::core::Core;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
-use crate::driver::{archive, turn};
+use crate::driver::{archive, ready_loop};
 use crate::lifecycle::Parts;
 use crate::lifecycle::Shard;
 use crate::monitor::probes;
@@ -51,7 +51,7 @@ impl Tasks<'_> {
         let monitor = monitor.clone();
         changes.load().track(core.cores());
         self.start("turns", Phase::Stopping, driver.clone().run());
-        self.start("rounds", Phase::Stopping, turn::run_rounds(driver.clone()));
+        self.start("rounds", Phase::Stopping, ready_loop::run_rounds(driver.clone()));
         self.start("writes", Phase::Stopping, driver.clone().await_writes());
         self.start("ticks", Phase::Stopping, driver.clone().tick(move || monitor.balance_memory()));
         self.start("cold gets", Phase::Stopped, cold_gets::run(reads.clone()));

@@ -98,7 +98,7 @@ impl CoreHealth {
             true => others_suffice,
             false => region.has_quorum(|voter| is_up(voter.store)),
         };
-        let (has_leader, has_quorum) = match peer.takes_turns() && !peer.is_silent() {
+        let (has_leader, has_quorum) = match peer.is_driven() && !peer.is_silent() {
             true if peer.is_leader() => (true, true),
             true => {
                 // A learner never campaigns, so it remembers a leader that is long gone.

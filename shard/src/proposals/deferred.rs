@@ -1,5 +1,5 @@
-//! Deferred commands. A command that no caller hurries for begins no turn, and shares the entry of
-//! its region's next command.
+//! Deferred commands. A command that no caller hurries for begins no iteration, and shares the
+//! entry of its region's next command.
 //!
 //! Commands wait in two generations. At the end of each period the older one is proposed, and the
 //! younger one takes its place. So even the last command of a period has time to find company, and

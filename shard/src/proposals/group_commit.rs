@@ -2,14 +2,14 @@
 //!
 //! Most callers send their next write as soon as the last one is answered. If the first of them
 //! began a write of the log alone, the others would wait for that write and then for their own. So
-//! after callers were answered, the next turn waits until as many have proposed again, but no
+//! after callers were answered, the next iteration waits until as many have proposed again, but no
 //! longer than three writes take at best. A lone caller never waits, and neither does a write that
 //! comes to an idle core. PostgreSQL's `commit_delay` is the same idea with a fixed time.
 //!
 //! This is for raw callers of regions with one voter. Others are paced by their commits (`rounds`).
 //!
 //! Callers may not come, if they pause, only read, or write to another store. So after a wait in
-//! vain some turns do not wait, and their number doubles with each such wait. A wait for raw
+//! vain some iterations do not wait, and their number doubles with each such wait. A wait for raw
 //! callers is also in vain if they came no faster than before it. Such callers do not depend on the
 //! answers, and waiting for them only delays the others.
 
@@ -25,8 +25,8 @@ use std::time::Duration;
 
 /// How long after their answers callers are waited for at most, however slow the disk is.
 const WAIT_MAX: Duration = Duration::from_micros(500);
-/// A turn with so many commands waits for no more. The write is a small part of their cost, and
-/// the core has other calls to work on while the disk writes.
+/// An iteration with so many commands waits for no more. The write is a small part of their cost,
+/// and the core has other calls to work on while the disk writes.
 const COMMANDS_ENOUGH: usize = 40;
 /// The wait in writes of the log.
 const WAIT_WRITES: u32 = 3;
@@ -38,12 +38,12 @@ const BUSY_GAP: Duration = Duration::from_micros(25);
 /// large: callers that do come back soon are noticed later.
 const SKIPPED_MAX: u32 = 255;
 
-/// The commands that the next turn has, and those that it waits for.
+/// The commands that the next iteration has, and those that it waits for.
 #[derive(Default)]
 pub(crate) struct GroupCommit {
     changed: Notify,
-    /// When the last turn with raw commands began.
-    raw_turn_at: Cell<Instant>,
+    /// When the last iteration with raw commands began.
+    raw_iteration_at: Cell<Instant>,
     proposed: Cell<usize>,
     /// Callers that should propose soon. They are expected `until` then.
     expected: Cell<usize>,
@@ -63,9 +63,9 @@ struct Arrivals {
 
 impl Arrivals {
     /// Whether the commands came fast during the wait, which ends now. Those before it came since
-    /// `last_turn`.
-    fn were_fast(self, last_turn: Instant) -> bool {
-        let gap_before = self.begun.since(last_turn).as_nanos() / self.before as u128;
+    /// `last_iteration`.
+    fn were_fast(self, last_iteration: Instant) -> bool {
+        let gap_before = self.begun.since(last_iteration).as_nanos() / self.before as u128;
         let gap_max = (gap_before / FASTER_TIMES).max(BUSY_GAP.as_nanos());
         self.begun.elapsed().as_nanos() <= gap_max * self.during as u128
     }
@@ -91,11 +91,11 @@ impl GroupCommit {
         self.expected.get() == 0 || self.proposed.get() >= COMMANDS_ENOUGH
     }
 
-    /// Waits until the next turn should begin. A turn without commands does not wait.
+    /// Waits until the next iteration should begin. An iteration without commands does not wait.
     pub(crate) async fn wait(&self) {
         self.wait_for_callers().await;
         if self.proposed.take() > 0 {
-            self.raw_turn_at.set(now());
+            self.raw_iteration_at.set(now());
         }
     }
 
@@ -122,7 +122,8 @@ impl GroupCommit {
         // The wait has paid if most of the callers came. The others are not expected any more.
         let during = self.proposed.get() - before;
         let have_come = self.is_complete() || during > self.expected.take();
-        if have_come && (Arrivals { begun, before, during }).were_fast(self.raw_turn_at.get()) {
+        if have_come && (Arrivals { begun, before, during }).were_fast(self.raw_iteration_at.get())
+        {
             self.backoff.update(|backoff| backoff / 2);
         } else {
             self.skipped.set(self.backoff.get());
@@ -164,26 +165,26 @@ mod tests {
                         sleep(Duration::from_micros(10)).await;
                     }
                 };
-                let turn = async {
+                let iteration = async {
                     group_commit.wait().await;
                     begun.elapsed().as_micros() / 10
                 };
-                futures_util::join!(callers, turn).1
+                futures_util::join!(callers, iteration).1
             })
         })
     }
 
     #[test]
-    fn turns_rarely_wait_for_callers_that_never_return() {
+    fn iterations_rarely_wait_for_callers_that_never_return() {
         let waits = sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
                 let (group_commit, mut waits) = (GroupCommit::default(), Vec::new());
-                for turn in 0..1000 {
+                for iteration in 0..1000 {
                     let begun = now();
                     group_commit.answered(4, begun, Duration::from_micros(200));
                     group_commit.note_proposal();
                     group_commit.wait().await;
-                    waits.extend((now() > begun).then_some(turn));
+                    waits.extend((now() > begun).then_some(iteration));
                 }
                 waits
             })
@@ -192,8 +193,8 @@ mod tests {
     }
 
     /// Three commands come during each write of 300 us, and three more `gap_us` apart after it.
-    /// Returns how many of 1,000 turns wait for those.
-    fn turns_that_wait(gap_us: u64) -> usize {
+    /// Returns how many of 1,000 iterations wait for those.
+    fn iterations_that_wait(gap_us: u64) -> usize {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async move {
                 let (group_commit, mut waits) = (GroupCommit::default(), 0);
@@ -218,18 +219,18 @@ mod tests {
     }
 
     #[test]
-    fn turns_rarely_wait_for_callers_that_keep_their_own_pace() {
-        assert_eq!(turns_that_wait(40), 1000, "they come because of the answers");
-        // The first turn has none before it to compare with. The other waits are those after 1, 2,
-        // 4 and up to 256 turns.
-        assert_eq!(turns_that_wait(100), 12, "they come as often as before");
+    fn iterations_rarely_wait_for_callers_that_keep_their_own_pace() {
+        assert_eq!(iterations_that_wait(40), 1000, "they come because of the answers");
+        // The first iteration has none before it to compare with. The other waits are those after
+        // 1, 2, 4 and up to 256 iterations.
+        assert_eq!(iterations_that_wait(100), 12, "they come as often as before");
     }
 
     #[test]
-    fn a_turn_waits_for_answered_callers_but_no_longer_than_three_writes_take() {
+    fn an_iteration_waits_for_answered_callers_but_no_longer_than_three_writes_take() {
         assert_eq!(waited(0, 1), 0, "an idle core");
         assert_eq!(waited(1, 1), 0, "a lone caller");
-        assert_eq!(waited(4, 0), 0, "a turn for messages");
+        assert_eq!(waited(4, 0), 0, "an iteration for messages");
         assert_eq!(waited(4, 4), 3, "all return");
         assert_eq!(waited(4, 3), 45, "one does not");
     }

@@ -57,7 +57,7 @@ impl Proposer {
         if peer.is_merging() && !matches!(proposal, Proposal::Merge(_)) {
             return Err(peer.epoch_not_match());
         }
-        // A peer that was removed in the meantime takes no more turns: it would never answer.
+        // A peer that was removed in the meantime is no longer driven: it would never answer.
         if peer.is_gone() {
             return Err(peer.not_leader());
         }

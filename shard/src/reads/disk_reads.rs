@@ -36,14 +36,14 @@ const VERSIONS_BYTES: usize = 256 << 10;
 const SCANS_IN_CONNECTIONS_MAX: usize = 4;
 const SCANS_IN_TASKS_MAX: usize = 8;
 
-/// The memory and the turns that a core's reads share.
+/// The memory and the permits that a core's reads share.
 pub(crate) struct ReadBudgets {
     /// Reads from disk that calls wait for.
     disk_reads: AnswerBudget,
     held_answers: AnswerBudget,
     facts: AnswerBudget,
-    /// The turns of raw scans. A connection may never give its turn back, so a scan that finds none
-    /// there does not wait for one: it runs in a task.
+    /// The permits of raw scans. A connection may never give its permit back, so a scan that finds
+    /// none there does not wait for one: it runs in a task.
     in_connections: AnswerBudget,
     in_tasks: AnswerBudget,
 }
@@ -131,15 +131,15 @@ impl Execution {
         }
     }
 
-    /// Waits for a turn in a task. Fails if the call has to run again there, or if its deadline has
-    /// passed.
-    async fn turn(&self, turns: &AnswerBudget, amount: usize) -> Result<AnswerPermit, Refusal> {
+    /// Waits for a permit in a task. Fails if the call has to run again there, or if its deadline
+    /// has passed.
+    async fn acquire(&self, budget: &AnswerBudget, amount: usize) -> Result<AnswerPermit, Refusal> {
         let Place::Task(deadline) = self.place else { return Err(self.give_up(0)) };
-        let turn = turns.take(amount).await;
+        let permit = budget.take(amount).await;
         // The caller may have gone while this read waited.
         match deadline.is_some_and(|deadline| now() >= deadline) {
             true => Err(Refusal::TimedOut),
-            false => Ok(turn),
+            false => Ok(permit),
         }
     }
 
@@ -160,9 +160,9 @@ impl ReadBudgets {
         &self.facts
     }
 
-    /// Waits until a call may read so many transactional keys. A read of one key takes no turn: it
-    /// runs in its connection, which might never give the turn back.
-    pub(crate) async fn turn_to_read_versions(&self, keys: usize) -> Option<AnswerPermit> {
+    /// Waits until a call may read so many transactional keys. A read of one key takes no permit:
+    /// it runs in its connection, which might never give the permit back.
+    pub(crate) async fn permit_to_read_versions(&self, keys: usize) -> Option<AnswerPermit> {
         match keys {
             0 | 1 => None,
             _ => Some(self.disk_reads.take(GET_BYTES.max(keys * VERSIONS_BYTES)).await),
@@ -170,31 +170,31 @@ impl ReadBudgets {
     }
 
     /// Waits until a task may read one record of a transactional key from disk.
-    pub(crate) async fn turn_to_read_record(&self) -> AnswerPermit {
+    pub(crate) async fn permit_to_read_record(&self) -> AnswerPermit {
         self.disk_reads.take(GET_BYTES).await
     }
 
     /// Waits until a call may read from disk. Fails if it has to be executed again in a task, or if
     /// its deadline has passed.
-    pub(crate) async fn turn_to_read(
+    pub(crate) async fn permit_to_read(
         &self,
         execution: &Execution,
         bytes: usize,
     ) -> Result<AnswerPermit, Refusal> {
-        execution.turn(&self.disk_reads, bytes).await
+        execution.acquire(&self.disk_reads, bytes).await
     }
 
     /// The same for a raw scan.
-    pub(crate) async fn turn_to_scan(
+    pub(crate) async fn permit_to_scan(
         &self,
         execution: &Execution,
     ) -> Result<AnswerPermit, Refusal> {
         let Self { in_connections, in_tasks, .. } = self;
         if execution.is_in_connection()
-            && let Some(turn) = in_connections.try_take(1)
+            && let Some(permit) = in_connections.try_take(1)
         {
-            return Ok(turn);
+            return Ok(permit);
         }
-        execution.turn(in_tasks, 1).await
+        execution.acquire(in_tasks, 1).await
     }
 }

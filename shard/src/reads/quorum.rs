@@ -49,7 +49,7 @@ async fn ask(reads: &Reads, Question { store, peers }: &Question) -> bool {
 impl Reads {
     /// Waits until a read may be answered from the peer's tree.
     pub(crate) async fn wait_until_readable(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
-        // A peer that is gone takes no more turns: nobody would answer.
+        // A peer that is gone is no longer driven: nobody would answer.
         if peer.is_gone() {
             return Err(peer.not_leader());
         }

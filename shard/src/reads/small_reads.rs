@@ -1,8 +1,8 @@
 //! Reads of small blocks, which need no task.
 //!
 //! Their size is known before they begin, so a call makes them wherever it runs. A connection may
-//! never give its turns back, so nobody waits for one: without a turn, a call reads in a task and
-//! one key after the other (see [`disk_reads`](super::disk_reads)).
+//! never give its permits back, so nobody waits for one: without a permit, a call reads in a task
+//! and one key after the other (see [`disk_reads`](super::disk_reads)).
 
 use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_engine::table::Value;
@@ -15,10 +15,10 @@ pub(crate) const KEYS_TOGETHER: usize = 32;
 /// memory, usually 4 KiB each.
 const KEYS_MAX: usize = 8 * KEYS_TOGETHER;
 
-/// The blocks of some keys, and the turns that allow a call to hold them.
+/// The blocks of some keys, and the permits that allow a call to hold them.
 pub(crate) type Held = (HeldBlocks, AnswerPermit);
 
-/// The turns of a core's small reads.
+/// The permits of a core's small reads.
 pub(crate) struct SmallReads(AnswerBudget);
 
 impl Default for SmallReads {
@@ -28,13 +28,13 @@ impl Default for SmallReads {
 }
 
 impl SmallReads {
-    /// The stored value of a key, if there is a turn and the block has the answer.
+    /// The stored value of a key, if there is a permit and the block has the answer.
     pub(crate) async fn get(&self, read: &SmallRead) -> Option<Option<Value>> {
-        let _turn = self.0.try_take(1)?;
+        let _permit = self.0.try_take(1)?;
         read.get().await
     }
 
-    /// Brings the blocks of several stored keys into the cache, if there are turns.
+    /// Brings the blocks of several stored keys into the cache, if there are permits.
     pub(crate) async fn read_ahead(
         &self,
         tree: &Tree,
@@ -43,7 +43,7 @@ impl SmallReads {
         if keys.len() < 2 {
             return None;
         }
-        let turns = self.0.try_take(keys.len())?;
-        Some((Box::pin(tree.read_ahead(keys)).await, turns))
+        let permits = self.0.try_take(keys.len())?;
+        Some((Box::pin(tree.read_ahead(keys)).await, permits))
     }
 }

@@ -1,4 +1,4 @@
-//! The entries of a region's log: the commands of one turn of the core's loop, and an
+//! The entries of a region's log: the commands of one iteration of the core's loop, and an
 //! administrator's changes.
 //!
 //! All entries begin with the same header. Integers are little-endian.
@@ -137,7 +137,7 @@ impl Body {
 /// The part of the epoch that a change of members depends on.
 pub const MEMBERS_EPOCH_CHECK: EpochCheck = EpochCheck::ConfVer;
 
-/// Combines the commands of one turn into one entry.
+/// Combines the commands of one iteration into one entry.
 #[derive(Default)]
 pub(crate) struct CommandsBuilder {
     body: BytesMut,

@@ -146,7 +146,7 @@ impl RegionChanges {
             }
         }
         for message in self.departures.end(id) {
-            self.core.turns().redeliver(message);
+            self.core.work_queue().redeliver(message);
         }
         moved
     }
@@ -166,7 +166,7 @@ impl RegionChanges {
     pub(crate) async fn silence(&self, peer: &Rc<Peer>) -> Result<(), ShardError> {
         peer.silence();
         // No message or tick queues it any more, and one that has just moved in has work.
-        self.core.turns().enqueue_if_busy(peer);
+        self.core.work_queue().enqueue_if_busy(peer);
         self.wait_for(peer, Peer::is_still).await
     }
 
@@ -304,7 +304,7 @@ impl RegionChanges {
         if let Some(term) = engine.log().term(peer.id(), index) {
             engine.compact_log(peer.id(), index, term, meta.clone());
         }
-        // From here on the peer takes no turns: nothing that it did would move with it.
+        // From here on the peer is not driven: nothing that it did would move with it.
         let handover = peer.handover();
         if handover.is_none() && peer.is_leader() {
             return Err(stays(peer));

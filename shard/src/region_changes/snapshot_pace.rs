@@ -119,8 +119,8 @@ impl Pace {
         self.last_answer = now;
         if sent < self.callers_until {
             // Streams that run at the same time share what is left to them.
-            let turns = (RESTS + 1).saturating_mul(u32::try_from(streams).unwrap_or(u32::MAX));
-            let rested = self.due_by_rests.max(sent) + work.saturating_mul(turns);
+            let factor = (RESTS + 1).saturating_mul(u32::try_from(streams).unwrap_or(u32::MAX));
+            let rested = self.due_by_rests.max(sent) + work.saturating_mul(factor);
             self.due_by_rests = rested.min(now + REST_MAX);
         }
     }

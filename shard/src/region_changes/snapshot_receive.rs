@@ -105,7 +105,7 @@ impl RegionChanges {
     }
 
     async fn chunk_came(&self, chunk: SnapshotChunk) -> Result<(), Refusal> {
-        self.snapshots.wait_for_turn(&chunk).await?;
+        self.snapshots.wait_until_next(&chunk).await?;
         let SnapshotChunk { key, file, offset, crc32, data } = chunk;
         let mut files = self.snapshots.take_files(key)?;
         let written = files.write(file, offset, data, crc32).await;

@@ -52,7 +52,7 @@ struct Incoming {
     message: RegionMessage,
     /// `None` while a chunk is being written.
     files: Option<IncomingSnapshot>,
-    /// The sizes of the chunks that wait for their turn. Dropping a sender wakes its chunk.
+    /// The sizes of the chunks that wait for earlier chunks. Dropping a sender wakes its chunk.
     waiting: Vec<(usize, oneshot::Sender<()>)>,
     is_whole: bool,
     touched: Instant,
@@ -132,7 +132,7 @@ impl SnapshotTransfers {
 
     /// Waits until no chunk is being written, and the bytes before this one have come. Chunks may
     /// overtake each other between connections and between cores.
-    pub(crate) async fn wait_for_turn(&self, chunk: &SnapshotChunk) -> Result<(), Refusal> {
+    pub(crate) async fn wait_until_next(&self, chunk: &SnapshotChunk) -> Result<(), Refusal> {
         while let Some(changed) = self.queue(chunk)? {
             if timeout(STILL_MAX, changed).await.is_none() {
                 return Err(Refusal::TimedOut);

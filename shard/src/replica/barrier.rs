@@ -2,7 +2,7 @@
 //! Without a lease it asks the voters whether it still leads. The read waits until a quorum has
 //! confirmed that, and until everything is applied that was committed when the leader asked.
 //!
-//! All reads that arrive within one turn of the core share one such question. A follower asks
+//! All reads that arrive within one iteration of the core share one such question. A follower asks
 //! through its leader. If the caller accepts a state of a certain age, the follower uses the time
 //! at which it last asked.
 //!
@@ -123,19 +123,19 @@ impl Peer {
 
     /// Asks a quorum to confirm the state. The receiver resolves when the tree contains everything
     /// that was acknowledged before this call. It is cancelled if leadership is lost or nobody
-    /// answers. The caller has to queue the peer for a turn.
+    /// answers. The caller has to queue the peer for an iteration.
     pub(crate) fn confirm_read(&self) -> oneshot::Receiver<()> {
         let (reader, confirmed) = oneshot::channel();
         self.reads.borrow_mut().unasked.push(reader);
         confirmed
     }
 
-    /// Whether readers wait for the peer's next turn.
+    /// Whether readers wait for the peer's next iteration.
     pub(super) fn has_unasked_reads(&self) -> bool {
         !self.reads.borrow().unasked.is_empty()
     }
 
-    /// Sends one question for all reads that have arrived since the last turn.
+    /// Sends one question for all reads that have arrived since the last iteration.
     pub(super) fn ask_reads(&self) {
         let mut reads = self.reads.borrow_mut();
         if reads.unasked.is_empty() {

@@ -263,7 +263,7 @@ impl Peer {
     pub(crate) fn transfer_to(&self, id: PeerId) {
         self.wake();
         // Raft would refuse the commands that wait for a round.
-        if self.takes_turns() && self.end_deferral() {
+        if self.is_driven() && self.end_deferral() {
             self.propose_pending(&super::Round::new(pinion_runtime::now()));
         }
         self.node.borrow_mut().transfer_leader(id);

@@ -94,7 +94,7 @@ impl Peer {
         self.hibernation.is_offering.set(false);
     }
 
-    /// Wakes the peer, and keeps it awake for a moment. Its next turn wakes the other members.
+    /// Wakes the peer, and keeps it awake for a moment. Its next iteration wakes the other members.
     pub(crate) fn wake(&self) {
         self.note_use();
         if self.is_hibernating() {

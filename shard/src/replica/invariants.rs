@@ -26,7 +26,7 @@ impl Peer {
             self.check_compaction();
         }
         // A split writes the log of an uninitialized peer that it has silenced.
-        if self.takes_turns() && !self.is_silent() && !self.has_work() {
+        if self.is_driven() && !self.is_silent() && !self.has_work() {
             self.check_stored(log);
         }
     }

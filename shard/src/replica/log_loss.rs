@@ -80,7 +80,7 @@ impl Peer {
 
     /// Whether the peer's own log may be compacted through `index` now.
     pub(crate) fn may_compact(&self, index: LogIndex) -> bool {
-        let is_idle = self.takes_turns() && !self.is_silent() && !self.is_applying();
+        let is_idle = self.is_driven() && !self.is_silent() && !self.is_applying();
         is_idle && index <= self.node.borrow().applied().min(self.applied.get().0)
     }
 

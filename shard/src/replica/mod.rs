@@ -1,6 +1,6 @@
 //! A region's replica on this store: its Raft node, its tree, and the callers that wait for it.
 //!
-//! - [`propose`]: commands wait for the core's next turn; many of them share a log entry;
+//! - [`propose`]: commands wait for the core's next iteration; many of them share a log entry;
 //! - `one_key`: entries that may be larger than others;
 //! - [`apply`]: committed entries change the tree in order, and then the callers get their answers;
 //! - `batched_apply`: a follower applies many small entries at once;
@@ -124,7 +124,7 @@ pub(crate) struct Peer {
     is_due: Cell<bool>,
     proposed: RefCell<Awaited>,
     /// Of the proposals that the next write to the log will have.
-    turn_times: RefCell<Option<Rc<Round>>>,
+    round_times: RefCell<Option<Rc<Round>>>,
     /// Callers whose entries were applied since the core last asked.
     answered: Cell<usize>,
     to_apply: RefCell<VecDeque<Entry>>,
@@ -134,7 +134,7 @@ pub(crate) struct Peer {
     applied: Cell<(LogIndex, Term)>,
     compaction: Cell<Compaction>,
     growth: Growth,
-    /// Parts of turns that the log is writing.
+    /// Parts of iterations that the log is writing.
     writing: Cell<usize>,
     hibernation: Hibernation,
     needed: retention::Needed,

@@ -1,4 +1,4 @@
-//! Proposals. Commands wait for the core's next turn, which combines them into one log entry.
+//! Proposals. Commands wait for the core's next iteration, which combines them into one log entry.
 
 use super::Peer;
 use super::compaction::Compaction;
@@ -142,7 +142,7 @@ enum EntryBuilder {
     Change { change: ConfChange, seats: Vec<(PeerId, StoreId)>, waiter: Waiter },
 }
 
-/// Commands that wait for the core's next turn, in order.
+/// Commands that wait for the core's next iteration, in order.
 #[derive(Default)]
 pub(super) struct Pending {
     entries: VecDeque<Dated>,
@@ -344,12 +344,12 @@ impl Peer {
         Basis { epoch: self.region.borrow().epoch, term: self.term() }
     }
 
-    /// Queues a proposal for the core's next turn. The receiver gets the outcome; dropping it does
-    /// not undo anything.
+    /// Queues a proposal for the core's next iteration. The receiver gets the outcome; dropping it
+    /// does not undo anything.
     ///
-    /// The proposal is refused if leadership is lost before that turn, even if it is won again; if
-    /// the region's epoch is different when the entry is applied; or if the proposal is too large
-    /// for the log.
+    /// The proposal is refused if leadership is lost before that iteration, even if it is won
+    /// again; if the region's epoch is different when the entry is applied; or if the proposal is
+    /// too large for the log.
     pub(crate) fn propose(&self, proposal: Proposal) -> oneshot::Receiver<ProposalResult> {
         let outcome = self.propose_latched(proposal, None);
         self.end_deferral();
@@ -367,7 +367,7 @@ impl Peer {
         outcome
     }
 
-    /// Makes the queued commands part of the next turn. Returns whether there are any.
+    /// Makes the queued commands part of the next iteration. Returns whether there are any.
     pub(crate) fn end_deferral(&self) -> bool {
         self.is_due.set(!self.pending.borrow().is_empty());
         self.is_due.get()
@@ -443,7 +443,7 @@ impl Peer {
             return;
         }
         let pending = &mut *self.pending.borrow_mut();
-        self.turn_times.replace(Some(round.clone()));
+        self.round_times.replace(Some(round.clone()));
         for entry_builder in pending.take_stale(self.term()) {
             self.refuse_stale(entry_builder);
         }

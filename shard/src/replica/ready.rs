@@ -1,5 +1,5 @@
-//! A peer's part in a turn of the core: what Raft has to write and send, and what follows when the
-//! write is durable.
+//! A peer's part in an iteration of the core: what Raft has to write and send, and what follows
+//! when the write is durable.
 //!
 //! Raft writes asynchronously: the log may be writing several parts at once. A committed entry may
 //! be applied before this store's own log has it durably. This is safe for the tree: the record of
@@ -14,13 +14,13 @@ use pinion_types::{LogIndex, RegionId};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// What a peer writes to the log in one turn.
+/// What a peer writes to the log in one iteration.
 pub(crate) struct Persist {
     /// Raft's request: entries, hard state, and the messages to send when they are durable.
     append: Write,
     /// Of the proposals among its entries.
     times: Option<Rc<Round>>,
-    /// Its entries in the list of the turn. A write with a snapshot has its own list.
+    /// Its entries in the list of the iteration. A write with a snapshot has its own list.
     entries: Range<usize>,
 }
 
@@ -39,7 +39,7 @@ impl Persist {
     pub(crate) fn records<'a>(
         &'a self,
         stream: RegionId,
-        of_turn: &'a [Entry],
+        all_entries: &'a [Entry],
         to: &mut Vec<Record<'a>>,
     ) {
         if let Some(state) = self.append.hard_state {
@@ -50,7 +50,7 @@ impl Persist {
                 commit: state.commit,
             });
         }
-        let entries = self.append.entries.iter().chain(&of_turn[self.entries.clone()]);
+        let entries = self.append.entries.iter().chain(&all_entries[self.entries.clone()]);
         to.extend(entries.map(|entry| Record::Entry {
             stream,
             index: entry.index,
@@ -70,9 +70,13 @@ impl Peer {
 
     /// Takes from Raft what is to be written and applied. The messages, and a commit index that is
     /// not part of the write, are left in `work`.
-    pub(crate) fn take_work(&self, work: &mut Work, of_turn: &mut Vec<Entry>) -> Option<Persist> {
-        let start = of_turn.len();
-        let write = self.node.borrow_mut().take_work_into(work, of_turn);
+    pub(crate) fn take_work(
+        &self,
+        work: &mut Work,
+        all_entries: &mut Vec<Entry>,
+    ) -> Option<Persist> {
+        let start = all_entries.len();
+        let write = self.node.borrow_mut().take_work_into(work, all_entries);
         if !work.committed_entries.is_empty() {
             self.queue_committed(work.committed_entries.drain(..));
         }
@@ -88,15 +92,15 @@ impl Peer {
         } else if work.soft_state.is_some() {
             self.roster.elections_won.update(|count| count + 1);
         }
-        let (mut append, mut entries) = (write?, start..of_turn.len());
+        let (mut append, mut entries) = (write?, start..all_entries.len());
         if append.snapshot.is_some() {
-            (append.entries, entries) = (of_turn.split_off(start), 0..0);
+            (append.entries, entries) = (all_entries.split_off(start), 0..0);
         }
         self.writing.set(self.writing.get() + 1);
-        Some(Persist { append, times: self.turn_times.take(), entries })
+        Some(Persist { append, times: self.round_times.take(), entries })
     }
 
-    /// Tells the followers the commit index in the next turn, even without new entries.
+    /// Tells the followers the commit index in the next iteration, even without new entries.
     pub(crate) fn announce_commit(&self) {
         self.node.borrow_mut().announce_commit();
     }
@@ -121,12 +125,12 @@ impl Peer {
         self.node.borrow_mut().report_applied(self.applied.get().0)
     }
 
-    /// Whether the peer has work for another turn.
+    /// Whether the peer has work for another iteration.
     pub(crate) fn has_work(&self) -> bool {
         self.is_due.get() || self.has_unasked_reads() || self.node.borrow().has_ready()
     }
 
-    /// Whether Raft lacks entries or a snapshot. A turn starts the task that gets them.
+    /// Whether Raft lacks entries or a snapshot. An iteration starts the task that gets them.
     pub(crate) fn waits_for_storage(&self) -> bool {
         self.node.borrow().storage().lacks_something()
     }

@@ -111,7 +111,7 @@ impl Peer {
             is_due: Cell::new(false),
             growth: super::Growth::default(),
             proposed: RefCell::default(),
-            turn_times: RefCell::default(),
+            round_times: RefCell::default(),
             answered: Cell::new(0),
             to_apply: RefCell::new(VecDeque::new()),
             put_off_through: Cell::default(),

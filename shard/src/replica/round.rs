@@ -1,11 +1,11 @@
-//! The entries that the peers of a core propose in one turn.
+//! The entries that the peers of a core propose in one iteration.
 
 use super::EntryTimes;
 use pinion_runtime::Instant;
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// How far the entries of a turn have come.
+/// How far the entries of an iteration have come.
 pub(crate) struct Round {
     taken: Instant,
     durable: Cell<Option<Instant>>,

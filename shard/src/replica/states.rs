@@ -21,7 +21,7 @@ pub(super) enum Lifecycle {
     /// The peer also ignores messages. It must not promise anything that the peer on the other core
     /// would not know.
     Silent,
-    /// The peer's state is on its way to the other core. The peer takes no more turns.
+    /// The peer's state is on its way to the other core. The peer is no longer driven.
     Packed,
     /// Another core has taken the region over.
     Moved,
@@ -81,7 +81,7 @@ impl Peer {
         }
     }
 
-    /// Stops taking turns, unless the peer is deleted or has moved.
+    /// Leaves the core's loop, unless the peer is deleted or has moved.
     pub(crate) fn pack(&self) {
         if !self.is_gone() {
             self.transition(Lifecycle::Packed);
@@ -143,8 +143,8 @@ impl Peer {
         matches!(self.busy.get(), Busy::Installing | Busy::ApplyingBeforeSnapshot)
     }
 
-    /// Whether the peer takes part in the turns of its core's loop.
-    pub(crate) fn takes_turns(&self) -> bool {
+    /// Whether the peer is driven by its core's loop.
+    pub(crate) fn is_driven(&self) -> bool {
         matches!(self.lifecycle.get(), Lifecycle::Active | Lifecycle::Frozen | Lifecycle::Silent)
             && !self.is_installing()
             && !self.is_mute()

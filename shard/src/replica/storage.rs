@@ -201,7 +201,8 @@ pub(crate) struct PeerStorage {
     initial: (HardState, ConfState),
     wanted: Wanted,
     snapshots: Snapshots,
-    /// Set whenever one of those two may wait. Each turn asks, and they are in other cache lines.
+    /// Set whenever one of those two may wait. Each iteration asks, and they are in other cache
+    /// lines.
     has_missed: Cell<bool>,
 }
 

@@ -154,7 +154,7 @@ impl Frontend {
             let snapshot = peer.tree().snapshot_without_garbage();
             let stamp_ms = peer.stamp_ms();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
-            let _permit = self.reads.budgets().turn_to_read(execution, bytes).await?;
+            let _permit = self.reads.budgets().permit_to_read(execution, bytes).await?;
             for gets in on_disk.chunks(KEYS_TOGETHER) {
                 let keys = gets.iter().map(|(_, family, key)| (*family, key.as_slice())).collect();
                 let _held = self.reads.small_reads().read_ahead(&peer.tree(), keys).await;

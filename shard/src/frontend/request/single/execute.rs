@@ -189,7 +189,7 @@ impl Frontend {
         let value = match found {
             Some(value) => value,
             None => {
-                let _permit = self.reads.budgets().turn_to_read(execution, GET_BYTES).await?;
+                let _permit = self.reads.budgets().permit_to_read(execution, GET_BYTES).await?;
                 // A split may have taken the key while the get waited.
                 if !peer.region().contains(key) {
                     return Err(peer.epoch_not_match());
@@ -218,7 +218,7 @@ impl Frontend {
         execution: &Execution,
     ) -> RawAnswer {
         let epoch = peer.region().epoch;
-        let _permit = self.reads.budgets().turn_to_scan(execution).await?;
+        let _permit = self.reads.budgets().permit_to_scan(execution).await?;
         // The region may have been split, removed or moved while the scan waited.
         if peer.region().epoch.version != epoch.version || peer.is_gone() || peer.is_leaving() {
             return Err(peer.epoch_not_match());

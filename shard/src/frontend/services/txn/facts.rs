@@ -140,7 +140,7 @@ impl<'a> BoundedReader<'a> {
         let (frontend, tree, key) = (frontend.clone(), self.region.0.tree(), key.to_vec());
         let left = self.bytes_max.saturating_sub(self.bytes.get());
         let read = pinion_runtime::spawn(async move {
-            let _permit = frontend.reads.budgets().turn_to_read_record().await;
+            let _permit = frontend.reads.budgets().permit_to_read_record().await;
             let (value, bytes) = with_length(tree.get(family, &key).await?);
             Ok((value.filter(|_| bytes <= left), bytes))
         });

@@ -203,7 +203,7 @@ impl Frontend {
     ) -> Result<Vec<Found>, TxnRefusal> {
         PeerReader(peer).prefetch(keys.iter());
         let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        let permit = self.reads.budgets().turn_to_read_versions(keys.len()).await;
+        let permit = self.reads.budgets().permit_to_read_versions(keys.len()).await;
         let list = || keys.to_vec();
         let (ahead, leadership) = (ReadAhead::new(self, &list), peer.leadership());
         for key in keys {
@@ -293,7 +293,7 @@ impl Frontend {
             if !(peer.needs_quorum() && peer.is_readable_by_lease()) {
                 self.reads.wait_until_readable(peer).await?;
             }
-            let permit = self.reads.budgets().turn_to_read_versions(keys.len()).await;
+            let permit = self.reads.budgets().permit_to_read_versions(keys.len()).await;
             check_led(peer, leadership)?;
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());

@@ -6,9 +6,9 @@ use pinion_runtime::{Instant, Notify};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// The input of the next turn, and the loop's clock.
+/// The input of the next iteration, and the loop's clock.
 #[derive(Default)]
-pub(crate) struct Turns {
+pub(crate) struct WorkQueue {
     /// Peers that have something to propose or to write.
     queue: RefCell<Vec<Rc<Peer>>>,
     /// Messages that came before their peers existed.
@@ -17,14 +17,15 @@ pub(crate) struct Turns {
     now: Cell<Instant>,
 }
 
-impl Turns {
+impl WorkQueue {
     pub(crate) fn enqueue(&self, peer: &Rc<Peer>) {
         if self.add(peer) {
-            self.ask_for_turn();
+            self.request_iteration();
         }
     }
 
-    /// Queues a peer for a turn that the caller begins. Returns `false` if it was queued already.
+    /// Queues a peer for an iteration that the caller begins. Returns `false` if it was queued
+    /// already.
     pub(crate) fn add(&self, peer: &Rc<Peer>) -> bool {
         let is_new = peer.enqueue();
         if is_new {
@@ -35,7 +36,7 @@ impl Turns {
 
     /// Queues a peer that has work left.
     pub(crate) fn enqueue_if_busy(&self, peer: &Rc<Peer>) {
-        if peer.has_work() && peer.takes_turns() {
+        if peer.has_work() && peer.is_driven() {
             self.enqueue(peer);
         }
     }
@@ -46,14 +47,14 @@ impl Turns {
 
     pub(crate) fn redeliver(&self, message: RegionMessage) {
         self.redelivered.borrow_mut().push(message);
-        self.ask_for_turn();
+        self.request_iteration();
     }
 
     pub(crate) fn take_redelivered(&self) -> Vec<RegionMessage> {
         self.redelivered.take()
     }
 
-    pub(crate) fn ask_for_turn(&self) {
+    pub(crate) fn request_iteration(&self) {
         self.work.notify();
     }
 

@@ -1,11 +1,11 @@
 //! The loop of a core. It turns calls into durable, applied entries.
 //!
-//! One turn of [`Driver::run`] collects what all regions have to write and gives it to the log in
-//! one group, which needs one sync. When the group is durable, the regions commit, apply and
-//! answer. The next turn collects while the group is being written. So commands that arrive in the
-//! meantime share an entry, and regions share a write.
+//! One iteration of [`Driver::run`] collects what all regions have to write and gives it to the log
+//! in one group, which needs one sync. When the group is durable, the regions commit, apply and
+//! answer. The next iteration collects while the group is being written. So commands that arrive in
+//! the meantime share an entry, and regions share a write.
 //!
-//! Rules: the loop waits only for its signal, between two turns. A region without work costs
+//! Rules: the loop waits only for its signal, between two iterations. A region without work costs
 //! nothing. No caller gets an answer before its entry is applied.
 
 use crate::driver::Driver;
@@ -15,7 +15,7 @@ use pinion_engine::log::Durability;
 use pinion_raft::{Entry, Message, MessageKind};
 use std::rc::Rc;
 
-/// Begins a turn for each round of commands, until the core stops or fails.
+/// Begins an iteration for each round of commands, until the core stops or fails.
 pub(crate) async fn run_rounds(driver: Driver) {
     let (rounds, log) = (driver.proposer.rounds(), driver.core.engine().log());
     while !driver.core.has_failed() {
@@ -23,31 +23,31 @@ pub(crate) async fn run_rounds(driver: Driver) {
         // While the log cannot write, commands that arrive can still share entries.
         log.wait_for_write_slot().await;
         rounds.group_commit().wait().await;
-        let round = rounds.begin(driver.core.turns().read_clock(), |peer| {
+        let round = rounds.begin(driver.core.work_queue().read_clock(), |peer| {
             peer.wake();
-            driver.core.turns().add(peer);
+            driver.core.work_queue().add(peer);
         });
         match log.takes_records() {
-            true => driver.turn(&round),
-            false => driver.core.turns().ask_for_turn(),
+            true => driver.iterate(&round),
+            false => driver.core.work_queue().request_iteration(),
         }
     }
 }
 
 impl Driver {
-    /// Runs turns until the core stops or fails.
+    /// Runs iterations until the core stops or fails.
     pub(crate) async fn run(self) {
         while !self.core.has_failed() {
-            self.core.turns().until_asked().await;
-            self.receive_messages(self.core.turns().take_redelivered());
+            self.core.work_queue().until_asked().await;
+            self.receive_messages(self.core.work_queue().take_redelivered());
             self.core.engine().log().wait_for_write_slot().await;
-            self.turn(&Round::new(self.core.turns().read_clock()));
+            self.iterate(&Round::new(self.core.work_queue().read_clock()));
         }
     }
 
-    /// Runs one turn: the queued peers propose their commands, and do their work.
-    fn turn(&self, round: &Rc<Round>) {
-        let queue = self.core.turns().take_queue();
+    /// Runs one iteration: the queued peers propose their commands, and do their work.
+    fn iterate(&self, round: &Rc<Round>) {
+        let queue = self.core.work_queue().take_queue();
         for peer in &queue {
             peer.dequeued();
         }
@@ -55,12 +55,12 @@ impl Driver {
         self.invariants.step(&self.core);
     }
 
-    /// Applies what peers have committed, between two turns. New proposals wait for the next turn,
-    /// which collects more of them. If the log has no room, all of it waits.
+    /// Applies what peers have committed, between two iterations. New proposals wait for the next
+    /// iteration, which collects more of them. If the log has no room, all of it waits.
     pub(super) fn advance(&self, peers: &[Rc<Peer>]) {
         match self.core.engine().log().takes_records() {
             true => self.work_on(peers, |_| {}),
-            false => peers.iter().for_each(|peer| self.core.turns().enqueue(peer)),
+            false => peers.iter().for_each(|peer| self.core.work_queue().enqueue(peer)),
         }
     }
 
@@ -73,7 +73,7 @@ impl Driver {
             "peers work only if the log has room"
         );
         let (mut parts, mut entries) = (Vec::new(), self.buffers.take_entries());
-        for (done, peer) in peers.iter().enumerate().filter(|(_, peer)| peer.takes_turns()) {
+        for (done, peer) in peers.iter().enumerate().filter(|(_, peer)| peer.is_driven()) {
             if let Some(next) = peers.get(done + 1) {
                 pinion_runtime::prefetch_all(&**next);
             }
@@ -135,9 +135,9 @@ impl Driver {
         }
     }
 
-    /// Gives the records of a turn to the log, in one append if they fit. When they are durable,
-    /// the peers go on. A core that has failed writes nothing more, since earlier records may be
-    /// missing.
+    /// Gives the records of an iteration to the log, in one append if they fit. When they are
+    /// durable, the peers go on. A core that has failed writes nothing more, since earlier records
+    /// may be missing.
     pub(crate) fn persist(&self, parts: Vec<(Rc<Peer>, Persist)>, entries: &[Entry]) {
         if parts.is_empty() || self.core.has_failed() {
             return;
@@ -180,12 +180,12 @@ impl Driver {
                 Ok(parts) => parts,
                 Err(error) => return self.core.fail(&error.into()),
             };
-            self.core.turns().read_clock();
+            self.core.work_queue().read_clock();
             self.persisted(parts);
         }
     }
 
-    /// The records of a turn are durable: the peers commit, apply and answer.
+    /// The records of an iteration are durable: the peers commit, apply and answer.
     fn persisted(&self, parts: Vec<(Rc<Peer>, Persist)>) {
         let (mut busy, mut parts) = (Vec::new(), parts.into_iter());
         while let Some((peer, persist)) = parts.next() {
@@ -193,7 +193,7 @@ impl Driver {
                 pinion_runtime::prefetch_all(&**next);
             }
             let messages = &mut self.buffers.work().messages;
-            peer.persisted(persist, self.core.turns().now(), messages);
+            peer.persisted(persist, self.core.work_queue().now(), messages);
             self.send_to_peers(&peer, messages);
             if peer.has_work() {
                 busy.reserve(parts.len() + 1);
