@@ -29,6 +29,7 @@
 
 mod agent;
 mod cluster;
+mod connection_limit;
 mod coordinator;
 mod core;
 mod driver;
@@ -37,7 +38,6 @@ mod frontend;
 mod lifecycle;
 mod monitor;
 mod options;
-mod places;
 mod proposals;
 mod reads;
 pub mod records;
@@ -46,6 +46,7 @@ mod repair;
 mod replica;
 mod transport;
 
+pub use connection_limit::ConnectionLimit;
 pub use core::live::LiveLimits;
 pub use core::mailbox::{CorePort, mailbox_bytes, ports};
 pub use core::metrics::{CallKind, Measured, Metrics, Sample, bucket_ends};
@@ -60,7 +61,6 @@ pub use monitor::health::StoreHealth;
 pub use monitor::memory::MemoryLimit;
 pub use monitor::report::CoreReport;
 pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, Retention, ShardLimits};
-pub use places::Places;
 pub use region_changes::transfer_limits::{SharedRate, TransferLimits};
 pub use repair::log_positions::{check_logs_exist, recorded as recorded_log_positions};
 pub use repair::scrub::ScrubOptions;

@@ -1,7 +1,7 @@
 //! The settings of a core: its limits, the size of its regions, and the timing of their Raft
 //! groups.
 
-use crate::places::Places;
+use crate::connection_limit::ConnectionLimit;
 use pinion_capnp::Limits;
 use std::time::Duration;
 
@@ -92,8 +92,8 @@ pub struct AcceptLimits {
     /// Bytes of memory that all connections of the core may hold together. Too small: connections
     /// end that ask for much at once. Too large: the store takes more memory than it was given.
     pub connections_bytes_max: usize,
-    /// The places for the connections of all the store's cores.
-    pub places: Places,
+    /// The limit on the connections of all the store's cores.
+    pub connection_limit: ConnectionLimit,
 }
 
 /// The limits of the calls in progress on a core. Above them a call is answered `serverBusy`.

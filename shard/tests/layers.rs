@@ -26,7 +26,7 @@ const LAYERS: [(&str, Option<&str>); 16] = [
     ("lifecycle", Some("Shard")),
 ];
 /// The files outside of the folders, except `lib.rs`. They belong to the lowest layer.
-const FILES: [&str; 3] = ["error.rs", "options.rs", "places.rs"];
+const FILES: [&str; 3] = ["error.rs", "options.rs", "connection_limit.rs"];
 /// In these folders no type has an open field, not even one of plain data.
 const CLOSED: [&str; 3] = ["transport", "repair/state", "coordinator"];
 /// Whoever reaches a value of one of these types can change it.

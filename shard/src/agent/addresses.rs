@@ -12,7 +12,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl ClusterAgent {
     /// Keeps the addresses of the stores up to date. Runs on core 0.
-    pub(crate) async fn keep_place_in_cluster(self) {
+    pub(crate) async fn maintain_membership(self) {
         let (mut announced, mut kept) = (false, Vec::new());
         loop {
             let addresses = self.core.transport().stores().own_addresses();

@@ -50,7 +50,7 @@ struct News {
     digest: Digest,
     /// Bytes of this core's regions.
     bytes: u64,
-    /// The core has no room for writes, or stops.
+    /// The core has no space for writes, or stops.
     refuses_writes: bool,
     /// How long the disk takes for a write of the log.
     write_time: Option<Duration>,
@@ -246,7 +246,7 @@ impl ClusterAgent {
         self.placement.steps.borrow_mut().remove(&region);
     }
 
-    /// Begins a step of the scheduler, unless it is under way. It takes the place of another step
+    /// Begins a step of the scheduler, unless it is under way. It replaces another step
     /// for the same region.
     fn begin_step(&self, step: Step) {
         let mut steps = self.placement.steps.borrow_mut();

@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long a round waits for an entry.
 const ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The last visit to each region of a prefix, by the prefix's place in the list.
+/// The last visit to each region of a prefix, by the prefix's index in the list.
 type Visits = HashMap<(usize, RegionId), Reclaimed>;
 
 /// Runs on each core, until it stops.

@@ -46,7 +46,7 @@ impl CatchUp {
     }
 
     /// Waits until another piece may be read.
-    pub(crate) async fn place(&self) -> SemaphorePermit {
+    pub(crate) async fn permit(&self) -> SemaphorePermit {
         self.window.acquire().await
     }
 

@@ -61,10 +61,10 @@ impl Confirmations {
 pub(crate) async fn answer(cluster: &ClusterState, question: &ConfirmTerms) -> Confirmed {
     let mut confirmed = vec![false; question.0.len()];
     let mut by_core: SmallMap<_, Vec<_>> = SmallMap::new();
-    for (place, member) in question.0.iter().enumerate() {
-        confirmed[place] = is_in_term(&cluster.core, *member);
-        if !confirmed[place] && cluster.core.core_of(member.0) != cluster.core.id() {
-            by_core.entry(cluster.core.core_of(member.0)).or_default().push((place, *member));
+    for (index, member) in question.0.iter().enumerate() {
+        confirmed[index] = is_in_term(&cluster.core, *member);
+        if !confirmed[index] && cluster.core.core_of(member.0) != cluster.core.id() {
+            by_core.entry(cluster.core.core_of(member.0)).or_default().push((index, *member));
         }
     }
     let asked = by_core.into_iter().map(async |(core, mut members)| {
@@ -74,8 +74,8 @@ pub(crate) async fn answer(cluster: &ClusterState, question: &ConfirmTerms) -> C
         };
         timeout(ASK_TIMEOUT / 2, cluster.core.call(core, keep_confirmed)).await?.ok()
     });
-    for (place, _) in join_all(asked).await.into_iter().flatten().flatten() {
-        confirmed[place] = true;
+    for (index, _) in join_all(asked).await.into_iter().flatten().flatten() {
+        confirmed[index] = true;
     }
     Confirmed(confirmed)
 }

@@ -431,8 +431,8 @@ fn check_wishes(region: &Region, wishes: &[PeerChange]) -> Result<(), Refusal> {
             region.id, wishes[0].store
         )));
     }
-    for (place, PeerChange { store, .. }) in wishes.iter().enumerate() {
-        if wishes[..place].iter().any(|other| other.store == *store) {
+    for (index, PeerChange { store, .. }) in wishes.iter().enumerate() {
+        if wishes[..index].iter().any(|other| other.store == *store) {
             return Err(Refusal::invalid(format!("store {store} is named twice")));
         }
     }

@@ -53,10 +53,10 @@ pub(crate) fn connect_with_priority(
         }
         .boxed_local()
     };
-    let place = (cluster.core.store(), cluster.core.id());
+    let location = (cluster.core.store(), cluster.core.id());
     let routes = cluster.core.transport().reachability().route_changes();
     let credentials = cluster.core.credentials();
-    let connecting = Cluster::within(place, Rc::new(open), Some(routes), credentials);
+    let connecting = Cluster::within(location, Rc::new(open), Some(routes), credentials);
     Box::pin(async move {
         let client = connecting.await?;
         let weak = Rc::downgrade(&cluster.0);

@@ -75,7 +75,7 @@ impl AsyncWrite for Pipe {
         let count = match WAITING_BYTES_MAX - outgoing.bytes.len() {
             _ if outgoing.is_closed => return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             0 => return outgoing.wait(context),
-            room => room.min(bytes.len()),
+            space => space.min(bytes.len()),
         };
         outgoing.bytes.extend(&bytes[..count]);
         outgoing.wake();

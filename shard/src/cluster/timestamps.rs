@@ -55,10 +55,10 @@ impl ClusterState {
                 let last = Timestamp(issued.first.0 + u64::from(count) - 1);
                 self.timestamps.latest.set(Some((last, pinion_runtime::now())));
             }
-            for (place, waiting) in (0..).zip(waiting) {
+            for (offset, waiting) in (0..).zip(waiting) {
                 let own = issued
                     .clone()
-                    .map(|issued| Issued { first: Timestamp(issued.first.0 + place), ..issued });
+                    .map(|issued| Issued { first: Timestamp(issued.first.0 + offset), ..issued });
                 // The caller may have gone; ignore the error.
                 let _ = waiting.send(own);
             }

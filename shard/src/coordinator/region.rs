@@ -47,7 +47,7 @@ pub(crate) trait SystemRegion: 'static {
     fn first_unused_id(&self) -> u64;
     /// Whether this core has got a timestamp since its start, from any oracle.
     fn has_had_timestamp(&self) -> bool;
-    /// Whether the disk has room beyond its reserve.
+    /// Whether the disk has space beyond its reserve.
     fn accepts_writes(&self) -> bool;
     /// Records on this store that the cluster has adopted formats.
     async fn record_formats(&self, formats: FormatSet) -> Result<(), Refusal>;

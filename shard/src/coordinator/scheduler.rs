@@ -99,9 +99,9 @@ impl<R: SystemRegion> Coordinator<R> {
                 loaded.view.hear_load(store, load);
             }
             // An operator that has ended leaves its snapshot slots to the next one.
-            let has_room = loaded.view.operators_ended() > ended;
+            let has_capacity = loaded.view.operators_ended() > ended;
             let early =
-                if has_room { PLAN_EVERY.saturating_sub(PLAN_AGAIN) } else { Duration::ZERO };
+                if has_capacity { PLAN_EVERY.saturating_sub(PLAN_AGAIN) } else { Duration::ZERO };
             if now + early >= loaded.next_plan {
                 let has_more = loaded.view.plan(now, PLAN_BUDGET);
                 loaded.next_plan = now + if has_more { PLAN_AGAIN } else { PLAN_EVERY };

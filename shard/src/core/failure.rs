@@ -69,7 +69,7 @@ impl Core {
         }
     }
 
-    /// Refuses a write that the disk has no room for, or that the log cannot take, and says why.
+    /// Refuses a write that the disk has no space for, or that the log cannot take, and says why.
     pub(crate) fn check_writes(&self) -> Result<(), Refusal> {
         self.engine.check_writes().map_err(|error| ShardError::from(error).refusal())
     }

@@ -33,13 +33,13 @@ use std::time::Duration;
 
 /// Messages that wait for one core at most, from all others together.
 const MESSAGES_MAX: usize = 4096;
-/// Of these, the messages from one core that have room whatever the number of cores.
+/// Of these, the messages from one core that have space whatever the number of cores.
 const MESSAGES_OF_CORE_MIN: usize = 16;
-/// How long a sender waits between two checks whether a full mailbox has room.
-const ROOM_WAIT: Duration = Duration::from_micros(100);
-/// The most checks whether the other core's mailbox has room. After that the caller is told that
+/// How long a sender waits between two checks whether a full mailbox has space.
+const SPACE_WAIT: Duration = Duration::from_micros(100);
+/// The most checks whether the other core's mailbox has space. After that the caller is told that
 /// the core is busy.
-const ROOM_TRIES_MAX: usize = 200;
+const SPACE_TRIES_MAX: usize = 200;
 /// When a caller that found a core busy should come back.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
@@ -246,7 +246,7 @@ impl Core {
         self.mailbox.receivers.upgrade().map(|receivers| R::among(&*receivers).clone())
     }
 
-    /// Runs a function on another core, now or as soon as its mailbox has room. One that has
+    /// Runs a function on another core, now or as soon as its mailbox has space. One that has
     /// stopped does not run it.
     pub(crate) fn tell<R: Receiver>(&self, core: CoreId, what: impl FnOnce(&R) + Send + 'static) {
         let _ = self.send(core, Message::Now(notice(what)));
@@ -265,8 +265,8 @@ impl Core {
         self.tell_others(what);
     }
 
-    /// Sends a message, now or when the other core's mailbox has room. Returns `false` if that core
-    /// has stopped.
+    /// Sends a message, now or when the other core's mailbox has space. Returns `false` if that
+    /// core has stopped.
     fn send(&self, core: CoreId, message: Message) -> bool {
         if let Some(unsent) = self.mailbox.unsent.borrow_mut().get_mut(&core) {
             unsent.push_back(message);
@@ -283,10 +283,10 @@ impl Core {
         }
     }
 
-    /// Sends what waits for room in another core's mailbox, in order.
+    /// Sends what waits for space in another core's mailbox, in order.
     async fn send_unsent(self, core: CoreId) {
         loop {
-            pinion_runtime::sleep(ROOM_WAIT).await;
+            pinion_runtime::sleep(SPACE_WAIT).await;
             let mut all = self.mailbox.unsent.borrow_mut();
             let Some(unsent) = all.get_mut(&core) else { return };
             while let Some(message) = unsent.pop_front() {
@@ -306,7 +306,7 @@ impl Core {
         }
     }
 
-    /// Runs a function on another core if its mailbox has room: for what may be lost.
+    /// Runs a function on another core if its mailbox has space: for what may be lost.
     pub(crate) fn try_tell<R: Receiver>(
         &self,
         core: CoreId,
@@ -339,18 +339,18 @@ impl Core {
         }
         self.regions.roster().work().count_passed_on();
         let mut message = Message::Recovered(task);
-        for _ in 0..ROOM_TRIES_MAX {
+        for _ in 0..SPACE_TRIES_MAX {
             message = match self.mailbox.sender.try_send(core, message) {
                 Ok(()) => return answer.await,
                 Err(SendError::Closed(_)) => return Err(NoAnswer::Stopped),
                 Err(SendError::Full(message)) => message,
             };
-            pinion_runtime::sleep(ROOM_WAIT).await;
+            pinion_runtime::sleep(SPACE_WAIT).await;
         }
         Err(NoAnswer::Busy)
     }
 
-    /// Does a call on another core that may still be taking in its regions. It waits for room for
+    /// Does a call on another core that may still be taking in its regions. It waits for space for
     /// as long as that takes.
     pub(crate) async fn call_at_once<R: Receiver, A: Send + 'static>(
         &self,

@@ -353,19 +353,19 @@ mod tests {
             bucket_ends().map(|end| u64::try_from(end.as_nanos()).unwrap()).collect();
         assert_eq!(ends.len(), BUCKETS - 1);
         assert!(ends.is_sorted());
-        for (place, end) in ends.iter().enumerate() {
-            assert_eq!((bucket(*end), bucket(end + 1)), (place, place + 1), "{end}");
+        for (index, end) in ends.iter().enumerate() {
+            assert_eq!((bucket(*end), bucket(end + 1)), (index, index + 1), "{end}");
         }
         assert_eq!((bucket(0), bucket(u64::MAX)), (0, BUCKETS - 1));
     }
 
     #[test]
     fn kinds_stand_in_their_order() {
-        for (place, (kind, _)) in CallKind::ALL.iter().enumerate() {
-            assert_eq!(*kind as usize, place);
+        for (index, (kind, _)) in CallKind::ALL.iter().enumerate() {
+            assert_eq!(*kind as usize, index);
         }
-        for (place, (stage, _)) in waits::Stage::ALL.iter().enumerate() {
-            assert_eq!(*stage as usize, place);
+        for (index, (stage, _)) in waits::Stage::ALL.iter().enumerate() {
+            assert_eq!(*stage as usize, index);
         }
     }
 }

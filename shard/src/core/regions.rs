@@ -1,4 +1,4 @@
-//! The peers of a core, and the places of all regions of its store.
+//! The peers of a core, and the cores of all regions of its store.
 
 use crate::core::router::{Route, Router};
 use crate::records::structures::{ALL_PEERS, Tombstone};

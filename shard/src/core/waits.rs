@@ -132,7 +132,7 @@ impl Waits {
 }
 
 /// The stages of a call that took so long, for the log. The rest is its core's work, for this call
-/// and for others meanwhile, and waiting for room. For a forwarded call it is the wait for the
+/// and for others meanwhile, and waiting for memory. For a forwarded call it is the wait for the
 /// leader.
 pub(super) struct Parts<'a>(pub(super) &'a Waits, pub(super) Duration);
 

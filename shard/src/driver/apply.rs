@@ -1,9 +1,9 @@
 //! Applying committed entries: at once if possible, in a separate task if an entry needs the disk,
 //! and later if the memtables are full or the entries may wait in the core's [`Backlog`].
 //!
-//! If this store leads a region, its writers wait for room before they propose. If it follows,
+//! If this store leads a region, its writers wait for space before they propose. If it follows,
 //! other stores propose, and a slow disk would let the entries fill the memory. So committed
-//! entries stay in the log until there is room. When the log's entries in memory reach
+//! entries stay in the log until there is space. When the log's entries in memory reach
 //! [`ENTRIES_FACTOR`] times their budget, a region with entries to apply accepts no more. Its
 //! leader sends them again later, or sends a snapshot. Applying the waiting entries needs only this
 //! store's disk, so it always goes on.
@@ -16,7 +16,7 @@ use pinion_raft::Message;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes of entries that are applied before the memtables are checked for room again.
+/// Bytes of entries that are applied before the memtables are checked for space again.
 const APPLY_BYTES_MAX: usize = 64 << 10;
 /// The log's entries in memory may reach this many times their budget before a region that is
 /// behind accepts no more entries.
@@ -35,10 +35,10 @@ impl Driver {
     pub(super) fn apply_all(&self, peers: &[Rc<Peer>]) {
         let backlog = &self.backlog;
         let may_wait = !self.core.shutdown().is_ending() && !self.holds_too_many_entries();
-        let room = self.core.engine().options().log.cache_bytes / 2;
+        let budget = self.core.engine().options().log.cache_bytes / 2;
         for peer in peers {
             let waits =
-                || peer.put_off_applying().is_some_and(|new| backlog.add(peer.id(), new, room));
+                || peer.put_off_applying().is_some_and(|new| backlog.add(peer.id(), new, budget));
             if peer.can_apply() && !(may_wait && waits()) {
                 backlog.remove(peer.id());
                 self.apply(peer);
@@ -127,9 +127,9 @@ impl Driver {
         }
     }
 
-    /// Applies the peer's entries when the memtables have room, and compaction has caught up.
+    /// Applies the peer's entries when the memtables have space, and compaction has caught up.
     fn apply_later(&self, peer: &Rc<Peer>) {
-        if peer.wait_for_room() {
+        if peer.wait_for_space() {
             self.held_back.update(|times| times + 1);
             let (driver, peer) = (self.clone(), peer.clone());
             pinion_runtime::spawn(async move {
@@ -137,7 +137,7 @@ impl Driver {
                     pinion_runtime::sleep(DEBT_LOOK_EVERY).await;
                 }
                 driver.core.engine().wait_for_memtable_space(!peer.is_leader()).await;
-                peer.stop_waiting_for_room();
+                peer.stop_waiting_for_space();
                 // If the core has stopped, the next start applies the entries from the log.
                 if !driver.core.shutdown().is_stopping() {
                     driver.apply(&peer);

@@ -39,15 +39,15 @@ impl Backlog {
     pub(crate) const PERIOD: Duration = Duration::from_millis(25);
 
     /// Notes that a region has so many more bytes to apply. Returns whether they may wait, on a
-    /// core that has `room` bytes for all.
-    pub(crate) fn add(&self, region: RegionId, bytes: usize, room: usize) -> bool {
+    /// core that has `budget` bytes for all.
+    pub(crate) fn add(&self, region: RegionId, bytes: usize, budget: usize) -> bool {
         let (mut regions, now) = (self.regions.borrow_mut(), self.period.get());
         let waiting = regions.entry(region).or_insert(Waiting { bytes: 0, first: now, last: now });
         if bytes > 0 {
             (waiting.bytes, waiting.last) = (waiting.bytes + bytes, now);
         }
         self.bytes.update(|before| before + bytes);
-        waiting.bytes < BATCH_BYTES && self.bytes.get() < room.min(BYTES_MAX)
+        waiting.bytes < BATCH_BYTES && self.bytes.get() < budget.min(BYTES_MAX)
     }
 
     /// Notes that a region applies its entries now.

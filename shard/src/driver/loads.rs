@@ -90,7 +90,7 @@ async fn load_piece(
         patience.wait_for(what, is_over, load).await?;
         return Ok(());
     }
-    let place = driver.cluster.catch_up().place().await;
+    let permit = driver.cluster.catch_up().permit().await;
     if peer.members_at(low).is_empty() {
         return Ok(());
     }
@@ -110,18 +110,18 @@ async fn load_piece(
     let members = peer.members_at(low);
     peer.send_entries(entries);
     let within = driver.core.limits().raft.promise();
-    pinion_runtime::spawn(await_answers(peer.clone(), members, low, within, place));
+    pinion_runtime::spawn(await_answers(peer.clone(), members, low, within, permit));
     Ok(())
 }
 
-/// Keeps a piece's place until the members have answered. A member that has too much to apply drops
-/// the piece. It is probed then, so that it gets no more pieces that it would have to reject.
+/// Keeps a piece's permit until the members have answered. A member that has too much to apply
+/// drops the piece. It is probed then, so that it gets no more pieces that it would have to reject.
 async fn await_answers(
     peer: Rc<Peer>,
     members: Vec<PeerId>,
     low: LogIndex,
     within: Duration,
-    _place: SemaphorePermit,
+    _permit: SemaphorePermit,
 ) {
     let sent = pinion_runtime::now();
     for member in members {

@@ -45,7 +45,7 @@ pub(crate) struct Inner {
     buffers: Buffers,
     backlog: Backlog,
     invariants: Checker,
-    /// How often committed entries had to wait for room in the memtables.
+    /// How often committed entries had to wait for space in the memtables.
     held_back: Cell<u64>,
 }
 

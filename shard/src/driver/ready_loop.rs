@@ -56,7 +56,7 @@ impl Driver {
     }
 
     /// Applies what peers have committed, between two iterations. New proposals wait for the next
-    /// iteration, which collects more of them. If the log has no room, all of it waits.
+    /// iteration, which collects more of them. If the log has no space, all of it waits.
     pub(super) fn advance(&self, peers: &[Rc<Peer>]) {
         match self.core.engine().log().takes_records() {
             true => self.work_on(peers, |_| {}),

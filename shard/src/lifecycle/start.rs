@@ -137,7 +137,7 @@ impl Shard {
         }
     }
 
-    /// Begins to serve connections, and to keep the store's place in its cluster. `addresses` are
+    /// Begins to serve connections, and to keep the store a member of its cluster. `addresses` are
     /// where others reach the store's cores, in their order.
     ///
     /// Connections are accepted until the store stops and has completed its calls: what is sent on
@@ -151,10 +151,14 @@ impl Shard {
     ) {
         self.core.transport().stores().set_own_addresses(addresses);
         let admin = StoreAdmin::new(self.frontend.clone(), version, addresses.into());
-        let places = limits.places.clone();
+        let connection_limit = limits.connection_limit.clone();
         let server = CoreServer::install(&self.frontend, admin, limits);
-        Tasks(self).start_table_count(places.clone());
-        Tasks(self).start_cluster(self.frontend.clone().accept_all(listener, server, places));
+        Tasks(self).start_table_count(connection_limit.clone());
+        Tasks(self).start_cluster(self.frontend.clone().accept_all(
+            listener,
+            server,
+            connection_limit,
+        ));
     }
 }
 
@@ -335,7 +339,7 @@ impl Early {
 }
 
 fn tell(sender: &mailbox::Sender<Message>, core: CoreId, message: StartMessage) {
-    // At the start a mailbox is empty, so it has room.
+    // At the start a mailbox is empty, so it has space.
     let _ = sender.try_send(core, Message::Start(Box::new(message)));
 }
 

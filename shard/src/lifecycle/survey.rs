@@ -96,9 +96,9 @@ impl AllLogs {
             all.gap = all.gap.or(opened.gap);
             directories.extend(opened.directories);
             for (core, position) in opened.positions {
-                let place = usize::from(core.0);
-                all.positions.resize(all.positions.len().max(place + 1), 0);
-                all.positions[place] = position;
+                let index = usize::from(core.0);
+                all.positions.resize(all.positions.len().max(index + 1), 0);
+                all.positions[index] = position;
             }
             for (region, generation, core) in opened.streams {
                 let there = best.entry(region).or_insert((generation, core));

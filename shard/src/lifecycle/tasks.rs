@@ -6,6 +6,7 @@
 use crate::agent::quotas;
 use crate::cluster::access;
 use crate::cluster::coordinator_host;
+use crate::connection_limit::ConnectionLimit;
 use crate::core::Core;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
@@ -13,7 +14,6 @@ use crate::driver::{archive, ready_loop};
 use crate::lifecycle::Parts;
 use crate::lifecycle::Shard;
 use crate::monitor::probes;
-use crate::places::Places;
 use crate::reads::cold_gets;
 use crate::reads::quorum;
 use crate::region_changes::RegionChanges;
@@ -96,7 +96,7 @@ impl Tasks<'_> {
     /// Starts the work that core 0 does for the whole store.
     fn start_for_store(&self) {
         let Parts { core, cluster, changes, agent, repairer, monitor, .. } = &**self.0;
-        self.start("addresses", Phase::Stopped, agent.clone().keep_place_in_cluster());
+        self.start("addresses", Phase::Stopped, agent.clone().maintain_membership());
         self.start("probes", Phase::Ending, probes::run(monitor.clone()));
         self.start("log positions", Phase::Stopped, repairer.clone().tell_positions());
         self.start("own positions", Phase::Stopped, repairer.clone().track_positions());
@@ -120,9 +120,13 @@ impl Tasks<'_> {
     }
 
     /// Starts to compare the core's tables with the limit on file descriptors.
-    pub(super) fn start_table_count(&self, places: Places) {
+    pub(super) fn start_table_count(&self, connection_limit: ConnectionLimit) {
         let cache = self.0.core.engine().cache().clone();
-        self.start("descriptors", Phase::Ending, places.watch_tables(move || cache.open_files()));
+        self.start(
+            "descriptors",
+            Phase::Ending,
+            connection_limit.watch_tables(move || cache.open_files()),
+        );
     }
 
     fn repeat<P: 'static>(&self, name: &'static str, part: P, round: impl AsyncFn(&P) + 'static) {

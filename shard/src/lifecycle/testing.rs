@@ -237,7 +237,7 @@ pub fn calls_forwarded(shard: &Shard) -> u64 {
     shard.frontend.forwarding().forwarded()
 }
 
-/// Bytes of the core's room that large forwarded answers have taken.
+/// Bytes of the core's budget that large forwarded answers have taken.
 pub fn answer_bytes_forwarded(shard: &Shard) -> usize {
     shard.frontend.forwarding().answer_bytes()
 }
@@ -361,7 +361,7 @@ pub fn regions_split_by_load(shard: &Shard) -> u64 {
     shard.changes.load().splits()
 }
 
-/// How often committed entries of a core had to wait for room in the memtables.
+/// How often committed entries of a core had to wait for space in the memtables.
 pub fn times_held_back(shard: &Shard) -> u64 {
     shard.driver.times_held_back()
 }

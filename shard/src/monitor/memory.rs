@@ -13,7 +13,7 @@ const REPLICA_BYTES: usize = 16 << 10;
 const STEPS: usize = 16;
 /// It keeps so many steps, whatever the others take.
 const STEPS_MIN: usize = 2;
-/// It gets a step back after so many ticks with room for it. Each change may reload filters.
+/// It gets a step back after so many ticks with space for it. Each change may reload filters.
 const GROWTH_TICKS: u32 = 20;
 
 /// The bytes that all shares of a core may have together.
@@ -64,7 +64,7 @@ impl Memory {
     fn tick(&self, monitor: &Monitor) {
         let Some(MemoryLimit(limit)) = self.limit.get() else { return };
         let (engine, options) = (monitor.core.engine(), monitor.core.engine().options());
-        // These two can fill within a tick, and evicted blocks free few whole pages. So their room
+        // These two can fill within a tick, and evicted blocks free few whole pages. So their space
         // is kept for them.
         let kept = (2 * options.memtables_bytes_max).saturating_sub(engine.memtable_bytes())
             + options.log.cache_bytes.saturating_sub(engine.log().cached_bytes());

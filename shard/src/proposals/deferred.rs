@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The length of a period. Too short: more commands need entries of their own. Too long: locks stay
 /// longer, and a program that waits for its cleanups ends later.
 const PERIOD: Duration = Duration::from_millis(20);
-/// So many young commands end a period early. Each takes a place among its connection's calls.
+/// So many young commands end a period early. Each takes a slot among its connection's calls.
 const GENERATION_MAX: usize = 32;
 
 /// The peer of each deferred command.

@@ -25,8 +25,8 @@ impl Proposer {
         self.propose_at_once(peer, basis, proposal).await
     }
 
-    /// The same for what only deletes: that is how callers make room, and the disk's reserve is for
-    /// it.
+    /// The same for what only deletes: that is how callers free space, and the disk's reserve is
+    /// for it.
     pub(crate) async fn propose_deletion(
         &self,
         peer: &Rc<Peer>,

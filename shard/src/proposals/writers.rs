@@ -58,17 +58,17 @@ impl SlowedWrite {
     ) -> Result<Vec<RegionId>, Refusal> {
         let engine = self.core.engine();
         let queue = |&(region, bytes)| engine.queue_writer(Slowed::Compaction(region), bytes);
-        let places: Vec<_> = writes.iter().map(queue).collect();
+        let tickets: Vec<_> = writes.iter().map(queue).collect();
         let (mut left_out, mut total) = (Vec::new(), 0);
-        'regions: for ((region, bytes), mut place) in writes.into_iter().zip(places) {
-            while let Some(place) = &mut place
-                && let Some(delay) = place.delay()
+        'regions: for ((region, bytes), mut ticket) in writes.into_iter().zip(tickets) {
+            while let Some(ticket) = &mut ticket
+                && let Some(delay) = ticket.delay()
             {
                 if delay > patience.min(WAIT_MAX).saturating_sub(self.begun.elapsed()) {
                     left_out.push(region);
                     continue 'regions;
                 }
-                place.wait(delay).await;
+                ticket.wait(delay).await;
             }
             total += bytes;
         }
@@ -78,10 +78,10 @@ impl SlowedWrite {
 
     async fn wait_for(&self, cause: Slowed, bytes: usize) -> Result<(), Refusal> {
         let core = &self.core;
-        let Some(mut place) = core.engine().queue_writer(cause, bytes) else { return Ok(()) };
-        // The writers of one region must leave the other regions room for their calls.
+        let Some(mut ticket) = core.engine().queue_writer(cause, bytes) else { return Ok(()) };
+        // The writers of one region must leave the other regions slots for their calls.
         let is_crowding = cause != Slowed::Flushes && core.admission().is_half_full();
-        while let Some(delay) = place.delay() {
+        while let Some(delay) = ticket.delay() {
             // The wait could outlast the store, and leave the caller without an answer.
             if core.shutdown().is_draining() {
                 return Err(Refusal::ShuttingDown);
@@ -89,7 +89,7 @@ impl SlowedWrite {
             if self.begun.elapsed() >= WAIT_MAX || (is_crowding && delay > RETRY_AFTER) {
                 return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
             }
-            place.wait(delay).await;
+            ticket.wait(delay).await;
         }
         Ok(())
     }

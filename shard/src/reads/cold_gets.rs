@@ -50,7 +50,7 @@ pub(crate) trait ColdList {
     /// Takes the next get that has yet to start, with its number.
     fn next(&self) -> Option<(usize, ColdGet)>;
 
-    /// Takes the result of a get. Returns `false` if the call has no room for it.
+    /// Takes the result of a get. Returns `false` if the call has no space for it.
     fn answer(&self, number: usize, value: Option<&[u8]>) -> bool;
 
     /// Notes that a get has ended, with an answer or without.
@@ -230,7 +230,7 @@ pub(crate) async fn run(reads: Reads) {
                 break;
             }
         }
-        while slots.has_room()
+        while slots.has_space()
             && let Some((asker, get)) = gets.next()
         {
             slots.start(serve(&reads, &shared, asker, get));

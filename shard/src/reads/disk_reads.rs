@@ -3,7 +3,7 @@
 //! A value that was read waits in memory until its call goes on, and a connection does not go on
 //! with a call while its peer takes no answers. So such reads are done in tasks of their own, which
 //! always go on, and only some at a time. The answer is then sent as between cores: if it is large,
-//! only when the connection has room for it.
+//! only when the connection has space for it.
 
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp_server::{AnswerBudget, AnswerPermit};
@@ -65,7 +65,7 @@ impl Default for ReadBudgets {
 ///
 /// A call that needs more gives up before it has changed anything, and runs again.
 pub(crate) struct Execution {
-    place: Place,
+    mode: ExecutionMode,
     answer_bytes_max: usize,
     /// Bytes of a value that the call may answer with at once.
     value_bytes_max: usize,
@@ -74,7 +74,7 @@ pub(crate) struct Execution {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum ExecutionMode {
     /// In a task of its own, until its deadline.
     Task(Option<Instant>),
     /// In its connection.
@@ -95,13 +95,13 @@ impl Execution {
     pub(crate) fn in_connection(answer: Answer, limit: Option<usize>) -> Self {
         let value_bytes_max = limit.unwrap_or(usize::MAX);
         let answer_bytes_max = SMALL_ANSWER_BYTES_MAX.min(value_bytes_max);
-        let place = Place::Connection(answer);
-        Self { place, answer_bytes_max, value_bytes_max, needs: Cell::new(None) }
+        let mode = ExecutionMode::Connection(answer);
+        Self { mode, answer_bytes_max, value_bytes_max, needs: Cell::new(None) }
     }
 
     pub(crate) fn in_task(deadline: Option<Instant>, answer_bytes_max: usize) -> Self {
-        let place = Place::Task(deadline);
-        Self { place, answer_bytes_max, value_bytes_max: answer_bytes_max, needs: Cell::new(None) }
+        let mode = ExecutionMode::Task(deadline);
+        Self { mode, answer_bytes_max, value_bytes_max: answer_bytes_max, needs: Cell::new(None) }
     }
 
     /// Gives up before the call copies a value that it may not answer with.
@@ -110,7 +110,7 @@ impl Execution {
     }
 
     pub(crate) fn is_in_connection(&self) -> bool {
-        matches!(self.place, Place::Connection(_))
+        matches!(self.mode, ExecutionMode::Connection(_))
     }
 
     /// If the call has given up, the bytes that its answer had by then.
@@ -125,8 +125,8 @@ impl Execution {
 
     /// The same for an answer that is still growing. A task reads on, to learn the whole size.
     pub(crate) fn check_growing(&self, bytes: usize) -> Result<(), Refusal> {
-        match self.place {
-            Place::Connection(Answer::Kept) => self.check_held(bytes),
+        match self.mode {
+            ExecutionMode::Connection(Answer::Kept) => self.check_held(bytes),
             _ => Ok(()),
         }
     }
@@ -134,7 +134,7 @@ impl Execution {
     /// Waits for a permit in a task. Fails if the call has to run again there, or if its deadline
     /// has passed.
     async fn acquire(&self, budget: &AnswerBudget, amount: usize) -> Result<AnswerPermit, Refusal> {
-        let Place::Task(deadline) = self.place else { return Err(self.give_up(0)) };
+        let ExecutionMode::Task(deadline) = self.mode else { return Err(self.give_up(0)) };
         let permit = budget.take(amount).await;
         // The caller may have gone while this read waited.
         match deadline.is_some_and(|deadline| now() >= deadline) {
@@ -155,7 +155,7 @@ impl ReadBudgets {
         self.held_answers.take(bytes).await
     }
 
-    /// The room for the versions and locks that commands of transactions have read.
+    /// The budget for the versions and locks that commands of transactions have read.
     pub(crate) fn facts(&self) -> &AnswerBudget {
         &self.facts
     }

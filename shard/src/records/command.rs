@@ -427,11 +427,12 @@ mod tests {
         }
         let whole =
             builder.finish(Header { stamp_ms: 9, epoch: Epoch { version: 3, conf_ver: 4 } });
-        for (place, byte) in (0..whole.len()).flat_map(|place| [0, 1, 2, 255].map(|it| (place, it)))
+        for (offset, byte) in
+            (0..whole.len()).flat_map(|offset| [0, 1, 2, 255].map(|it| (offset, it)))
         {
             let mut changed = whole.to_vec();
-            changed[place] = byte;
-            for entry in [changed.into(), whole.slice(..place)] {
+            changed[offset] = byte;
+            for entry in [changed.into(), whole.slice(..offset)] {
                 let write = |batch| Command::Write(Bytes::copy_from_slice(batch));
                 let fast = decode_writes(&entry)
                     .map(|(header, writes)| (header, Body::Commands(writes.map(write).collect())));

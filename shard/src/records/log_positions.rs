@@ -56,9 +56,9 @@ impl LogPositions {
     /// Records a report of another store. Returns `false` if it is not new.
     pub fn remember(&mut self, store: StoreId, told: ReportedPosition) -> bool {
         match self.others.binary_search_by_key(&store, |(other, _)| *other) {
-            Ok(place) if self.others[place].1 == told => return false,
-            Ok(place) => self.others[place].1 = told,
-            Err(place) => self.others.insert(place, (store, told)),
+            Ok(index) if self.others[index].1 == told => return false,
+            Ok(index) => self.others[index].1 = told,
+            Err(index) => self.others.insert(index, (store, told)),
         }
         true
     }

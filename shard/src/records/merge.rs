@@ -155,11 +155,11 @@ mod tests {
         for entry in [MergeEntry::Freeze(STAGED), MergeEntry::Thaw, merge, MergeEntry::Fence] {
             let whole = entry.encode(header);
             assert_eq!(MergeEntry::decode(&whole), Ok(Some((header, entry))));
-            for place in 0..whole.len() {
-                assert!(MergeEntry::decode(&whole.slice(..place)).is_err());
+            for offset in 0..whole.len() {
+                assert!(MergeEntry::decode(&whole.slice(..offset)).is_err());
                 for byte in 0..=u8::MAX {
                     let mut changed = whole.to_vec();
-                    changed[place] = byte;
+                    changed[offset] = byte;
                     if let Ok(Some((header, entry))) = MergeEntry::decode(&changed.clone().into()) {
                         assert_eq!(entry.encode(header), changed);
                     }

@@ -93,12 +93,13 @@ mod tests {
 
     #[test]
     fn every_change_is_refused_and_under_a_new_checksum_reads_back_or_is_refused() {
-        for (place, flip) in (0..FIXTURE.len()).flat_map(|at| (0..8).map(move |bit| (at, 1 << bit)))
+        for (offset, flip) in
+            (0..FIXTURE.len()).flat_map(|at| (0..8).map(move |bit| (at, 1 << bit)))
         {
             let mut changed = FIXTURE.to_vec();
-            *changed.get_mut(place).unwrap() ^= flip;
-            assert_eq!(ScrubRecord::decode(&changed), None, "byte {place}");
-            changed.truncate(place + 1);
+            *changed.get_mut(offset).unwrap() ^= flip;
+            assert_eq!(ScrubRecord::decode(&changed), None, "byte {offset}");
+            changed.truncate(offset + 1);
             changed.put_u32_le(crc32fast::hash(&changed));
             assert!(ScrubRecord::decode(&changed).is_none_or(|read| read.encode() == changed));
         }

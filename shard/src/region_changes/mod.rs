@@ -1,5 +1,5 @@
-//! Changes of a region's range or place: opening and deleting peers, splits, merges, moves between
-//! cores, and snapshots for other stores.
+//! Changes of a region's range or location: opening and deleting peers, splits, merges, moves
+//! between cores, and snapshots for other stores.
 
 pub(crate) mod core_moves;
 pub(crate) mod departures;

@@ -189,7 +189,7 @@ impl RegionChanges {
         }
     }
 
-    /// Makes room for a region that a split is about to create on this core. Returns `false` if the
+    /// Prepares for a region that a split is about to create on this core. Returns `false` if the
     /// split must not create it here: the store has a peer with the region's data already, from a
     /// snapshot after the split, or this peer was removed.
     ///

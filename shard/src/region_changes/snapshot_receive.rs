@@ -76,7 +76,7 @@ impl RegionChanges {
         if peer.peer().id != message.to.id || peer.is_silent() {
             return Err(Refusal::invalid(format!("region {region} has another peer here")));
         }
-        if peer.is_installing() || !self.snapshots.make_room(region, self.core.regions()) {
+        if peer.is_installing() || !self.snapshots.free_slot(region, self.core.regions()) {
             return Err(busy);
         }
         // The next step reports a bad description or a failing disk.

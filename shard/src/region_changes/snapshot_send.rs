@@ -27,9 +27,9 @@ use std::time::Duration;
 /// How long to keep a snapshot that nobody needs, and the log that follows it. Too short: its last
 /// receiver may not have caught up. Too long: disk space.
 const KEPT_FOR: Duration = Duration::from_secs(30);
-/// The same for a copy whose place another snapshot waits for.
+/// The same for a copy whose slot another snapshot waits for.
 const COPY_KEPT_FOR: Duration = Duration::from_secs(2);
-/// How often that snapshot looks for a place.
+/// How often that snapshot looks for a slot.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long to wait before a snapshot of a damaged region is tried again.
 const DAMAGED_WAIT: Duration = Duration::from_secs(5);
@@ -220,7 +220,7 @@ async fn wait_to_copy(changes: &RegionChanges, peer: &Peer) -> Option<SemaphoreP
         if peer.is_gone() || changes.core.shutdown().is_ending() {
             return None;
         }
-        // A snapshot that its receiver refuses again and again must not keep its place for ever.
+        // A snapshot that its receiver refuses again and again must not keep its slot for ever.
         let kept_for = if begun.elapsed() < KEPT_FOR { COPY_KEPT_FOR } else { Duration::ZERO };
         snapshots.forget_unused(kept_for, changes.core.regions());
         changes.remove_unneeded().await;
@@ -229,7 +229,7 @@ async fn wait_to_copy(changes: &RegionChanges, peer: &Peer) -> Option<SemaphoreP
 }
 
 /// Forgets the peer's snapshot if the region has shrunk by a quarter since. Tries without end would
-/// keep the room of deleted keys, and a new snapshot may fit where this one does not.
+/// keep the space of deleted keys, and a new snapshot may fit where this one does not.
 fn forget_oversized(peer: &Peer) {
     let present: u64 = peer.tree().state().tables.iter().map(|table| table.meta.file_len).sum();
     if peer.snapshots().latest().is_some_and(|(_, bytes, _)| present < bytes / 4 * 3) {

@@ -52,7 +52,7 @@ pub(super) async fn send_files(
                 Refusal::Internal(format!("a snapshot's file can't be read: {error}"))
             })?;
             let (len, crc32) = (data.len(), crc32fast::hash(&data));
-            window.until(|window| window.has_room(len)).await?;
+            window.until(|window| window.has_space(len)).await?;
             window.pause(window.pace.due().since(now())).await?;
             window.pause(store_rate().reserve(len, now())).await?;
             window.pace.set_rates(rate(), store_rate().bytes_per_second());
@@ -93,7 +93,7 @@ struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_space(&self, bytes: usize) -> bool {
         let part = self.transfers.limits.borrow().snapshots_bytes_max / self.transfers.sending();
         let fits = self.bytes + bytes <= part.min(WINDOW_BYTES_MAX);
         self.chunks.is_empty() || (fits && self.chunks.len() < self.pace.chunks_max(now()))

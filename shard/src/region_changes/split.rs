@@ -105,8 +105,8 @@ impl RegionChanges {
         }
         // The region may have changed meanwhile.
         let peer = splittable(&self.core, region, &keys)?;
-        let room = self.core.engine().check_space_for_split(region, &keys);
-        room.map_err(|error| ShardError::from(error).refusal())?;
+        let space = self.core.engine().check_space_for_split(region, &keys);
+        space.map_err(|error| ShardError::from(error).refusal())?;
         let basis = peer.basis();
         let peers = peer.region().peers.len() as u64;
         let first = self.cluster.allocate_ids((1 + peers) * keys.len() as u64).await?;
@@ -115,7 +115,7 @@ impl RegionChanges {
             .zip((first..).step_by(usize::try_from(1 + peers).expect("a region has few peers")))
             .map(|(start, id)| NewRegion {
                 id: RegionId(id),
-                peers: (1..=peers).map(|place| PeerId(id + place)).collect(),
+                peers: (1..=peers).map(|offset| PeerId(id + offset)).collect(),
                 start,
             })
             .collect();

@@ -102,7 +102,7 @@ fn has_bytes(peer: &Peer, size: TreeSize, limit: u64) -> bool {
     size.lasting_bytes >= limit && size.bytes().saturating_sub(exempt()) >= limit
 }
 
-/// The room of a region's replaced large values, if they compress like the rest of their family.
+/// The space of a region's replaced large values, if they compress like the rest of their family.
 fn replaced_bytes(peer: &Peer) -> u64 {
     let replaced = peer.with_locks(LockTable::replaced_values).bytes;
     if replaced == 0 {

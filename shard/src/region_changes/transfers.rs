@@ -23,7 +23,7 @@ pub(crate) const WINDOW_CHUNKS_MAX: usize = 32;
 pub(crate) const WINDOW_BYTES_MAX: usize = 8 << 20;
 /// A snapshot that has made no progress for this long may be replaced by another one.
 const STILL_MAX: Duration = Duration::from_secs(30);
-/// How long a snapshot must lack room before the old replica gives way. Files that are being
+/// How long a snapshot must lack space before the old replica gives way. Files that are being
 /// removed may free enough.
 const CRAMPED_MIN: Duration = Duration::from_secs(5);
 
@@ -86,7 +86,7 @@ impl SnapshotTransfers {
 
     /// Drops stalled snapshots and an earlier one of this region. Returns whether the core may
     /// receive a snapshot of the region now.
-    pub(crate) fn make_room(&self, region: RegionId, regions: &Regions) -> bool {
+    pub(crate) fn free_slot(&self, region: RegionId, regions: &Regions) -> bool {
         let mut there = self.incoming.borrow_mut();
         there.retain(|incoming| {
             incoming.files.is_none()
@@ -196,10 +196,10 @@ impl SnapshotTransfers {
     /// Removes and returns the files of a snapshot that has arrived whole.
     pub(crate) fn take_whole(&self, region: RegionId, index: LogIndex) -> Option<IncomingSnapshot> {
         let mut there = self.incoming.borrow_mut();
-        let place = there.iter().position(|incoming| {
+        let at = there.iter().position(|incoming| {
             incoming.key.region == region && incoming.key.index == index && incoming.is_whole
         });
-        let files = there.remove(place?).files;
+        let files = there.remove(at?).files;
         self.uninstalled.borrow_mut().remove(&region);
         files
     }
@@ -232,7 +232,7 @@ impl SnapshotTransfers {
 
     /// How many snapshots the scheduler should let a store send at this rate each. More would all
     /// be slow, and their logs would have to be kept for long. Twice as many as the store's rate
-    /// has room for are allowed, because snapshots rest beside callers.
+    /// has space for are allowed, because snapshots rest beside callers.
     pub(crate) fn useful_sends(&self, bytes_per_second: u64) -> u32 {
         let Some(of_store) = self.limits.borrow().snapshot_rate.bytes_per_second() else {
             return u32::MAX;

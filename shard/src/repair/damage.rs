@@ -21,13 +21,13 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Repairer {
-    /// Lets replicas be replaced whose tables are damaged, or leave no room for a snapshot. Runs
+    /// Lets replicas be replaced whose tables are damaged, or leave no space for a snapshot. Runs
     /// until the core stops.
     pub(crate) async fn watch_for_damage(self) {
         let mut told: HashSet<(RegionId, PeerId)> = HashSet::default();
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
-            super::no_room::replace_outdated(&self).await;
+            super::no_space::replace_outdated(&self).await;
             drop_unreadable_entries(&self).await;
             let damaged = self.core.engine().damaged_regions().into_iter();
             let mut damaged: Vec<_> = damaged.filter_map(|region| self.core.peer(region)).collect();

@@ -4,7 +4,7 @@
 //! - `damage`: tables or entries of a region are damaged; `scrub` looks for that;
 //! - `table_repair`: an administrator has damaged tables replaced;
 //! - `files`, `small_files`: files are removed while the store runs;
-//! - `no_room`: a snapshot does not fit beside the outdated replica;
+//! - `no_space`: a snapshot does not fit beside the outdated replica;
 //! - `lost_majority`: most voters of regions are lost for good;
 //! - `state`: the records of all these. `Core` holds them, because lower parts read them too.
 
@@ -12,7 +12,7 @@ mod damage;
 pub(crate) mod files;
 pub(crate) mod log_positions;
 mod lost_majority;
-mod no_room;
+mod no_space;
 pub(crate) mod recovery;
 pub(crate) mod scrub;
 mod small_files;

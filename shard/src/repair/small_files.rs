@@ -33,8 +33,8 @@ impl SmallFiles {
         let data_dir = &core.engine().options().data_dir;
         let paths: Vec<_> = CHECKED.iter().chain([&LOCK]).map(|name| data_dir.join(name)).collect();
         let named = fs::stat_all(paths.clone()).await.map_err(|it| Error::io(data_dir, it))?;
-        for (place, (path, named)) in paths.iter().zip(named).enumerate() {
-            let kept = match self.seen.get_mut(place) {
+        for (index, (path, named)) in paths.iter().zip(named).enumerate() {
+            let kept = match self.seen.get_mut(index) {
                 Some(seen) => keep_file(core, path, named, seen, look).await,
                 None => self.keep_lock(path, named, look).await,
             };

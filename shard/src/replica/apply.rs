@@ -21,10 +21,10 @@ use pinion_types::{EpochCheck, LogIndex, Outcome, Refusal, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes of an answer that a call may hold without room for them in its connection.
+/// Bytes of an answer that a call may hold without space for them in its connection.
 pub(crate) const SMALL_ANSWER_BYTES_MAX: usize = 16 << 10;
 /// The outcome of a compare-and-swap that has found a large value other than the expected one.
-/// Nothing was changed. The caller reads the value when its connection has room for it.
+/// Nothing was changed. The caller reads the value when its connection has space for it.
 pub(crate) const LARGE_MISMATCH: Refusal =
     Refusal::ServerBusy { retry_after: Duration::from_millis(1) };
 

@@ -159,11 +159,10 @@ impl Peer {
             let Ok(number) = <[u8; 8]>::try_from(&context[..]).map(u64::from_le_bytes) else {
                 continue;
             };
-            let Some(place) = reads.asked.iter().position(|question| question.number == number)
-            else {
+            let Some(at) = reads.asked.iter().position(|question| question.number == number) else {
                 continue;
             };
-            let Question { asked, readers, .. } = reads.asked.remove(place);
+            let Question { asked, readers, .. } = reads.asked.remove(at);
             if index <= self.applied.get().0 {
                 reads.fresh = reads.fresh.max(Some(asked));
                 WaitingReads::tell(readers);

@@ -129,8 +129,8 @@ impl Feed {
 
     /// The entry after which this log continues that of another region, if that was read to its
     /// end.
-    pub(crate) fn continuation_of(&self, place: &LogPosition) -> Option<(LogIndex, Term)> {
-        let is_it = |it: &&Merged| (it.source, it.version) == (place.region, place.version);
+    pub(crate) fn continuation_of(&self, position: &LogPosition) -> Option<(LogIndex, Term)> {
+        let is_it = |it: &&Merged| (it.source, it.version) == (position.region, position.version);
         self.merges.borrow().iter().find(is_it).map(|merged| merged.entry)
     }
 
@@ -158,12 +158,12 @@ impl Peer {
         }));
     }
 
-    /// The place of a reader that has read all applied entries.
+    /// The position of a reader that has read all applied entries.
     pub(crate) fn log_end(&self) -> LogPosition {
         let region = self.region();
-        let mut place = LogPosition::after(self.applied(), self.id, &region.start);
-        place.version = region.epoch.version;
-        place
+        let mut position = LogPosition::after(self.applied(), self.id, &region.start);
+        position.version = region.epoch.version;
+        position
     }
 
     /// Wakes the readers that wait for the keys of writes which are being applied.

@@ -278,10 +278,10 @@ impl Peer {
     /// Learns from a follower's message whether the follower is hibernating.
     fn note_answer(&self, message: &Message) {
         let mut offers = self.hibernation.offers.borrow_mut();
-        let Some(place) = offers.iter().position(|offer| offer.to.id == message.from) else {
+        let Some(at) = offers.iter().position(|offer| offer.to.id == message.from) else {
             return;
         };
-        let (offer, id) = (&mut offers[place], (message.term, message.lease));
+        let (offer, id) = (&mut offers[at], (message.term, message.lease));
         let is_awake = match message.kind {
             MessageKind::HeartbeatResponse => {
                 offer.is_accepted =
@@ -293,7 +293,7 @@ impl Peer {
             _ => message.term > offer.latest.0,
         };
         if is_awake {
-            offers.swap_remove(place);
+            offers.swap_remove(at);
         }
     }
 

@@ -183,13 +183,13 @@ impl Awaited {
     }
 
     fn push(&mut self, proposed: Proposed) {
-        let place = match self.entries.back() {
+        let at = match self.entries.back() {
             Some(last) if last.index > proposed.index => {
                 self.entries.partition_point(|there| there.index <= proposed.index)
             }
             _ => self.entries.len(),
         };
-        self.entries.insert(place, proposed);
+        self.entries.insert(at, proposed);
     }
 
     /// Removes and returns the callers that wait for the entry at `index`, which is applied now.

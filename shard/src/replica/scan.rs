@@ -96,7 +96,7 @@ impl Scanner {
                 let value = if keys_only { &[] } else { &stored[opened.value_offset..] };
                 let deferred = if keys_only { 0 } else { iterator.deferred_len() };
                 let bytes = key.len() + value.len() + deferred;
-                if !self.has_room(bytes) {
+                if !self.has_space(bytes) {
                     return Ok(Stop::Full);
                 }
                 if deferred > 0 {
@@ -122,7 +122,7 @@ impl Scanner {
     }
 
     /// One pair always fits.
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_space(&self, bytes: usize) -> bool {
         let used = self.pairs.size_bytes() + self.pairs.len() * self.limits.prefix_len;
         self.pairs.is_empty()
             || (self.pairs.len() < self.limits.pairs && used + bytes <= self.limits.bytes)

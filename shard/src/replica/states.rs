@@ -46,8 +46,8 @@ impl Lifecycle {
 pub(super) enum Busy {
     /// Nothing: entries are applied as they come.
     Idle,
-    /// Committed entries wait until the memtables have room.
-    WaitingForRoom,
+    /// Committed entries wait until the memtables have space.
+    WaitingForSpace,
     /// A task applies an entry that needs the disk.
     Applying,
     /// An entry is being applied, and a snapshot is to be installed after that.
@@ -153,13 +153,13 @@ impl Peer {
     /// Records that a task applies an entry. Until it has ended, no other entry is applied.
     pub(super) fn begin_slow(&self) {
         let now = self.busy.get();
-        assert!(matches!(now, Busy::Idle | Busy::WaitingForRoom), "an entry is applied: {now:?}");
+        assert!(matches!(now, Busy::Idle | Busy::WaitingForSpace), "an entry is applied: {now:?}");
         self.busy.set(Busy::Applying);
     }
 
     /// Applies no entry until [`Self::finish_slow`]. Returns `false` if the peer is busy.
     pub(crate) fn pause_applying(&self) -> bool {
-        let is_free = matches!(self.busy.get(), Busy::Idle | Busy::WaitingForRoom);
+        let is_free = matches!(self.busy.get(), Busy::Idle | Busy::WaitingForSpace);
         if is_free {
             self.begin_slow();
         }
@@ -175,19 +175,19 @@ impl Peer {
         });
     }
 
-    /// Records that committed entries wait for room in the memtables. Returns `false` if they were
+    /// Records that committed entries wait for space in the memtables. Returns `false` if they were
     /// already waiting.
-    pub(crate) fn wait_for_room(&self) -> bool {
+    pub(crate) fn wait_for_space(&self) -> bool {
         let is_news = self.busy.get() == Busy::Idle;
         if is_news {
-            self.busy.set(Busy::WaitingForRoom);
+            self.busy.set(Busy::WaitingForSpace);
         }
         is_news
     }
 
-    /// Records that the memtables have room.
-    pub(crate) fn stop_waiting_for_room(&self) {
-        if self.busy.get() == Busy::WaitingForRoom {
+    /// Records that the memtables have space.
+    pub(crate) fn stop_waiting_for_space(&self) {
+        if self.busy.get() == Busy::WaitingForSpace {
             self.busy.set(Busy::Idle);
         }
     }
@@ -195,7 +195,7 @@ impl Peer {
     /// Records that a snapshot is about to replace the tree.
     pub(crate) fn begin_installing(&self) {
         self.busy.set(match self.busy.get() {
-            Busy::Idle | Busy::WaitingForRoom => Busy::Installing,
+            Busy::Idle | Busy::WaitingForSpace => Busy::Installing,
             Busy::Applying => Busy::ApplyingBeforeSnapshot,
             now => panic!("region {}: a snapshot is being installed: {now:?}", self.id),
         });

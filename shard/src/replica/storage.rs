@@ -296,7 +296,7 @@ impl Storage for PeerStorage {
             return Err(StorageError::TemporarilyUnavailable);
         };
         for entry in entries {
-            // Raft's error has no room for the reason, so it is logged.
+            // Raft's error has no field for the reason, so it is logged.
             into.push(raft_entry(self.region, entry).map_err(|error| {
                 log::error!("{error}");
                 StorageError::Failed

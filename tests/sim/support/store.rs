@@ -11,8 +11,8 @@ use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Host, Simulation};
 use pinion_security::Gate;
 use pinion_shard::{
-    AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, Retention, ScrubOptions,
-    Shard, ShardLimits, ports, testing,
+    AcceptLimits, AdmissionLimits, ConnectionLimit, CorePort, Join, RaftTiming, Retention,
+    ScrubOptions, Shard, ShardLimits, ports, testing,
 };
 use pinion_types::{CoreId, StoreId};
 use pinion_workload::store::{Answer, Store, conclude};
@@ -156,7 +156,7 @@ fn accept_limits() -> AcceptLimits {
     AcceptLimits {
         connection: Limits::default(),
         connections_bytes_max: CONNECTIONS_BYTES_MAX.get(),
-        places: Places::new(u64::MAX),
+        connection_limit: ConnectionLimit::new(u64::MAX),
     }
 }
 

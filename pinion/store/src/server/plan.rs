@@ -13,8 +13,8 @@ use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
 use pinion_runtime::executor::ExecutorConfig;
 use pinion_shard::{
-    AcceptLimits, AdmissionLimits, LiveLimits, MemoryLimit, Places, RaftTiming, ShardLimits,
-    SharedRate, TransferLimits,
+    AcceptLimits, AdmissionLimits, ConnectionLimit, LiveLimits, MemoryLimit, RaftTiming,
+    ShardLimits, SharedRate, TransferLimits,
 };
 use pinion_types::CoreId;
 use std::time::Duration;
@@ -218,10 +218,10 @@ pub(super) fn transfers(config: &Config) -> TransferLimits {
 }
 
 /// What the connections of a core may do.
-pub(super) fn accept(config: &Config, places: Places) -> AcceptLimits {
+pub(super) fn accept(config: &Config, connection_limit: ConnectionLimit) -> AcceptLimits {
     let connections_bytes_max = connections_bytes_max(config);
     let connection = connection(config, message_bytes_max(config));
-    AcceptLimits { connection, connections_bytes_max, places }
+    AcceptLimits { connection, connections_bytes_max, connection_limit }
 }
 
 /// Bytes that the connections of a core may hold. However small the memory is, the cores together

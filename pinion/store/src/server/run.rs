@@ -18,7 +18,7 @@ use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{executor, spawn};
-use pinion_shard::{CorePort, Join, Places, Shard, ShardError, TransferLimits, ports};
+use pinion_shard::{ConnectionLimit, CorePort, Join, Shard, ShardError, TransferLimits, ports};
 use pinion_types::CoreId;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -78,7 +78,7 @@ struct CoreKit {
 
 /// The ways in which a core is reached once the store has started.
 struct Access {
-    places: Places,
+    connection_limit: ConnectionLimit,
     transfers: TransferLimits,
     host: Questions,
     settings: CoreSettings,
@@ -130,7 +130,7 @@ pub fn run_with_reloads(
     let opened = io.block_on(security::open_gate(config.clone(), process, stop))??;
     let Some((gate, stop)) = opened else { return Ok(()) };
     let keeper = Keeper::start(gate.clone(), &config.data_dir)?;
-    let places = Places::new(spare_files);
+    let connection_limit = ConnectionLimit::new(spare_files);
     let cores = config.core_count();
     let source = Source::new(config, gate.clone());
     let status = StatusPort::open(config, spare_files, source.clone())?;
@@ -148,7 +148,7 @@ pub fn run_with_reloads(
     let reserve = reserve::Release::new(&config.data_dir);
     let mut settings = LiveSettings::new(config, file, host.questions(), gate.clone());
     let mut access = || Access {
-        places: places.clone(),
+        connection_limit: connection_limit.clone(),
         transfers: transfers.clone(),
         host: host.questions(),
         settings: settings.add_core(),
@@ -451,10 +451,10 @@ fn accept(
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    Access { places, transfers, host, settings, abilities, reserve, reporter }: Access,
+    Access { connection_limit, transfers, host, settings, abilities, reserve, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
-    let limits = plan::accept(config, places);
+    let limits = plan::accept(config, connection_limit);
     if !abilities.has_links {
         shard.engine().expect_copies();
     }

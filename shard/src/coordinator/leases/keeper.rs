@@ -128,8 +128,8 @@ async fn count(
         && keeper.cluster.id() == coordinator.cluster()
     {
         // A lease that has to wait for its end can still be kept alive.
-        let room = ENDING_MAX.saturating_sub(keeper.ending.borrow().len());
-        keeper.ending.borrow_mut().extend(keeper.table.borrow_mut().tick(monotonic(), room));
+        let capacity = ENDING_MAX.saturating_sub(keeper.ending.borrow().len());
+        keeper.ending.borrow_mut().extend(keeper.table.borrow_mut().tick(monotonic(), capacity));
         keeper.more_to_write.notify();
         cleaner.tick();
         let is_idle = keeper.table.borrow().count() == 0;

@@ -197,7 +197,7 @@ impl<R: SystemRegion> Coordinator<R> {
             return Err(Refusal::invalid(text));
         }
         if !is_complete && !call.cancel {
-            // Regions that it does not know yet may have no other place.
+            // Regions that it does not know yet may have no other target.
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
         }
         let may_change = call.cancel || call.allow_partial || without_place.is_empty();

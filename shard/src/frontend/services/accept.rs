@@ -1,11 +1,11 @@
 //! Connections of clients and of other stores.
 
+use crate::connection_limit::{ConnectionLimit, ConnectionPermit};
 use crate::frontend::Frontend;
 use crate::frontend::closes::{CloseReason, RemoteEnd};
 use crate::frontend::services::server::CoreServer;
 use crate::frontend::services::spread::Spreader;
 use crate::frontend::services::tunnel;
-use crate::places::{Place, Places};
 use futures_util::future::{Either, select};
 use pinion_capnp_server::Pool;
 use pinion_engine::{ShortageWaits, WaitingStep};
@@ -25,7 +25,7 @@ const LEAVE_WAIT: Duration = Duration::from_millis(1);
 struct Listener {
     frontend: Frontend,
     server: Rc<CoreServer>,
-    permits: Places,
+    permits: ConnectionLimit,
     /// How many connections in a row found no place, and how many in all.
     in_a_row: u32,
     refused: u64,
@@ -37,7 +37,7 @@ struct Listener {
 impl Listener {
     /// The place of a connection that was accepted. If none is free, another connection that is
     /// silent gives its own: one of this core, or else one of another core.
-    async fn acquire_permit(&self) -> Option<Place> {
+    async fn acquire_permit(&self) -> Option<ConnectionPermit> {
         if let Some(permit) = self.try_permit() {
             return Some(permit);
         }
@@ -60,7 +60,7 @@ impl Listener {
         evict_one(&self.server.pool).await || self.evict_elsewhere().await
     }
 
-    fn try_permit(&self) -> Option<Place> {
+    fn try_permit(&self) -> Option<ConnectionPermit> {
         if self.server.has_capacity() { self.permits.take() } else { None }
     }
 
@@ -108,13 +108,13 @@ struct Acceptor {
     frontend: Frontend,
     server: Rc<CoreServer>,
     spreader: Option<Rc<Spreader>>,
-    permits: Places,
+    permits: ConnectionLimit,
     /// Each connection whose first bytes are waited for holds a clone.
     waiting: Rc<()>,
 }
 
 impl Acceptor {
-    fn admit(&self, stream: TcpStream, permit: Place) {
+    fn admit(&self, stream: TcpStream, permit: ConnectionPermit) {
         match self.spreader.clone() {
             Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, permit))),
             None => self.server.clone().take(stream, self.frontend.core.id(), Box::new(permit)),
@@ -122,7 +122,7 @@ impl Acceptor {
     }
 
     /// The same while other stores may open tunnels through this one.
-    async fn sort(self: Rc<Self>, stream: TcpStream, permit: Place) {
+    async fn sort(self: Rc<Self>, stream: TcpStream, permit: ConnectionPermit) {
         let waiting = self.waiting.clone();
         let preamble = tunnel::preamble_of(&stream, Rc::strong_count(&waiting)).await;
         drop(waiting);
@@ -148,7 +148,7 @@ impl Frontend {
         self,
         socket: TcpListener,
         server: Rc<CoreServer>,
-        permits: Places,
+        permits: ConnectionLimit,
     ) {
         let acceptor = Acceptor {
             frontend: self.clone(),

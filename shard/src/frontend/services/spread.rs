@@ -3,10 +3,10 @@
 //! A socket changes cores before a byte is read from it. So its handshake, its rights and all its
 //! calls are on one core. Core 0 keeps the clients that route, and what no other core takes.
 
+use crate::connection_limit::ConnectionPermit;
 use crate::core::Core;
 use crate::frontend::Frontend;
 use crate::frontend::services::server::CoreServer;
-use crate::places::Place;
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
@@ -53,7 +53,7 @@ impl Spreader {
     }
 
     /// Finds a connection its core.
-    pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, permit: Place) {
+    pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, permit: ConnectionPermit) {
         let own = self.frontend.core.id();
         let is_crowded = Rc::strong_count(&self) > WAITING_MAX;
         let patience = if is_crowded { Duration::ZERO } else { OPENING_MAX };

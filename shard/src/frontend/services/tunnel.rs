@@ -1,10 +1,10 @@
 //! Passes on the tunnels of other stores.
 
+use crate::connection_limit::ConnectionLimit;
 use crate::core::Core;
 use crate::frontend::Frontend;
 use crate::frontend::closes::{CloseReason, RemoteEnd};
 use crate::frontend::services::spread::peek_until;
-use crate::places::Places;
 use crate::transport::Dialer;
 use futures_util::future::select;
 use futures_util::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -45,7 +45,7 @@ pub(super) async fn serve(
     frontend: &Frontend,
     preamble: Preamble,
     near: TcpStream,
-    permits: &Places,
+    permits: &ConnectionLimit,
 ) {
     let closes = &frontend.connections.closes;
     if frontend.core.transport().ticket() != Some(preamble.ticket) {

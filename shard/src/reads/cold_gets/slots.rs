@@ -83,7 +83,7 @@ impl<F: Future<Output = ()>> Slots<F> {
         self.due.pop().map(|slot| self.poll(slot)).is_some()
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         !self.free.is_empty() || self.all.len() < SLOTS_MAX
     }
 
@@ -92,7 +92,7 @@ impl<F: Future<Output = ()>> Slots<F> {
         self.started >= SLOTS_MAX
     }
 
-    /// Adds a future, for which there must be room, and polls it.
+    /// Adds a future, for which there must be space, and polls it.
     pub(super) fn start(&mut self, future: F) {
         let slot = self.free.pop().unwrap_or_else(|| {
             let slot = self.all.len();
@@ -106,11 +106,11 @@ impl<F: Future<Output = ()>> Slots<F> {
     }
 
     fn poll(&mut self, slot: usize) {
-        let (place, waker) = &mut self.all[slot];
+        let (stored, waker) = &mut self.all[slot];
         // A waker may outlive its future.
-        let Some(future) = place.as_mut().as_pin_mut() else { return };
+        let Some(future) = stored.as_mut().as_pin_mut() else { return };
         if future.poll(&mut Context::from_waker(waker)).is_ready() {
-            place.set(None);
+            stored.set(None);
             self.free.push(slot);
         }
     }

@@ -31,7 +31,7 @@ pub(crate) struct Tail {
     entries: Vec<(Entry, Option<bool>)>,
     /// The version of the region's epoch after them.
     pub(crate) version: u64,
-    /// The place after the freeze or the merge.
+    /// The position after the freeze or the merge.
     pub(crate) end: LogPosition,
     /// The source of that merge, and the version in which it was frozen.
     source: Option<(RegionId, u64)>,
@@ -96,17 +96,17 @@ impl Tail {
         Some(Self { before, entries, version, end, source: None, bytes })
     }
 
-    /// The entries that a reader has to read to get from its place to the end. `None` if the tail
-    /// does not lead on from there.
-    pub(crate) fn after(&self, place: &LogPosition) -> Option<&[(Entry, Option<bool>)]> {
-        if self.source == Some((place.region, place.version)) {
+    /// The entries that a reader has to read to get from its position to the end. `None` if the
+    /// tail does not lead on from there.
+    pub(crate) fn after(&self, position: &LogPosition) -> Option<&[(Entry, Option<bool>)]> {
+        if self.source == Some((position.region, position.version)) {
             return Some(&[]);
         }
-        if place.region != self.end.region || place.version >= self.end.version {
+        if position.region != self.end.region || position.version >= self.end.version {
             return None;
         }
         let entries = self.entries.iter().map(|(entry, _)| (entry.index, entry.term));
-        let read = [self.before].into_iter().chain(entries).position(|it| it == place.entry)?;
+        let read = [self.before].into_iter().chain(entries).position(|it| it == position.entry)?;
         self.entries.get(read..)
     }
 }
@@ -121,8 +121,8 @@ impl Tails {
         }
     }
 
-    /// The latest tail that leads on from a place.
-    pub(crate) fn find(&self, place: &LogPosition) -> Option<Tail> {
-        self.0.borrow().iter().rev().find(|tail| tail.after(place).is_some()).cloned()
+    /// The latest tail that leads on from a position.
+    pub(crate) fn find(&self, position: &LogPosition) -> Option<Tail> {
+        self.0.borrow().iter().rev().find(|tail| tail.after(position).is_some()).cloned()
     }
 }

@@ -12,9 +12,9 @@ const RESERVE_PART: u64 = 4;
 /// How often a core counts its tables.
 const COUNT_EVERY: Duration = Duration::from_secs(10);
 
-/// The places that all cores of a store share.
+/// The limit on connections, which all cores of a store share.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct ConnectionLimit {
     taken: Arc<AtomicU64>,
     max: u64,
     open_files_max: u64,
@@ -23,8 +23,8 @@ pub struct Places {
     tables_warned: Arc<AtomicU64>,
 }
 
-impl Places {
-    /// Places for the connections of a process that may have `open_files_max` files open.
+impl ConnectionLimit {
+    /// The limit for the connections of a process that may have `open_files_max` files open.
     pub fn new(open_files_max: u64) -> Self {
         Self {
             taken: Arc::default(),
@@ -63,19 +63,19 @@ impl Places {
         warned.is_ok().then_some(tables)
     }
 
-    /// A place, if one is free.
-    pub(crate) fn take(&self) -> Option<Place> {
+    /// A permit, if one is free.
+    pub(crate) fn take(&self) -> Option<ConnectionPermit> {
         let more = |taken| (taken < self.max).then_some(taken + 1);
         let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
-        taken.ok().map(|_| Place(self.taken.clone()))
+        taken.ok().map(|_| ConnectionPermit(self.taken.clone()))
     }
 }
 
-/// A connection's place, until it is dropped.
+/// A connection's permit, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place(Arc<AtomicU64>);
+pub(crate) struct ConnectionPermit(Arc<AtomicU64>);
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -87,21 +87,21 @@ mod tests {
 
     #[test]
     fn the_tables_of_all_cores_are_named_when_they_near_the_reserve() {
-        let places = Places::new(1024);
-        assert_eq!(places.clone().recount_tables(0, 100), None);
+        let limit = ConnectionLimit::new(1024);
+        assert_eq!(limit.clone().recount_tables(0, 100), None);
         let counts = [(0, 92), (92, 93), (93, 50), (50, 140), (140, 150)];
-        let named = counts.map(|(before, now)| places.recount_tables(before, now));
+        let named = counts.map(|(before, now)| limit.recount_tables(before, now));
         assert_eq!(named, [None, Some(193), None, None, Some(250)]);
     }
 
     #[test]
     fn a_quarter_of_the_descriptors_is_kept_from_the_connections_of_all_cores() {
-        let places = Places::new(16);
-        let other_core = places.clone();
-        let mut taken: Vec<_> = (0..6).map_while(|_| places.take()).collect();
+        let limit = ConnectionLimit::new(16);
+        let other_core = limit.clone();
+        let mut taken: Vec<_> = (0..6).map_while(|_| limit.take()).collect();
         taken.extend((0..9).map_while(|_| other_core.take()));
         assert_eq!(taken.len(), 12);
         taken.pop();
-        assert!(places.take().is_some());
+        assert!(limit.take().is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! A follower whose disk has room for a snapshot only without its outdated copy.
+//! A follower whose disk has space for a snapshot only without its outdated copy.
 //!
 //! The peer is doubted, as a damaged one is. The leader removes it and adds a new one. The old
 //! files stay until that removal is committed, so the peer never forgets what it has promised.
@@ -7,7 +7,7 @@ use crate::repair::Repairer;
 use pinion_capnp::admin::Standing;
 use pinion_capnp_server::link::SnapshotKey;
 
-/// Has the peers replaced that have lacked room for a while, if their regions can do without them.
+/// Has the peers replaced that have lacked space for a while, if their regions can do without them.
 pub(super) async fn replace_outdated(repairer: &Repairer) {
     for key in repairer.changes.snapshots().take_cramped() {
         let Some(peer) = repairer.core.peer(key.region) else { continue };
