@@ -55,8 +55,6 @@ pub struct UsageReport {
     pub missing: Vec<Range<Vec<u8>>>,
     /// If any are missing, the stores that have not answered.
     pub silent_stores: Vec<StoreId>,
-    /// Always empty, since every supported store has the call.
-    pub old_stores: Vec<StoreId>,
 }
 
 impl AskUsage {
@@ -176,10 +174,9 @@ impl Answer for UsageReport {
         for (index, sample) in (0..).zip(&self.samples) {
             samples.set(index, sample);
         }
-        let Self { missing, silent_stores: silent, old_stores: old, .. } = self;
+        let Self { missing, silent_stores: silent, .. } = self;
         write_ranges(estimate.reborrow().init_missing(list_length(missing.len())), missing);
-        write_stores(estimate.reborrow().init_silent_store_ids(list_length(silent.len())), silent);
-        write_stores(estimate.init_old_store_ids(list_length(old.len())), old);
+        write_stores(estimate.init_silent_store_ids(list_length(silent.len())), silent);
     }
 
     fn write_refusal(refusal: &Refusal, results: schema::usage_answer::Builder<'_>) -> bool {
@@ -197,7 +194,6 @@ impl Answer for UsageReport {
         let mut report = Self {
             missing: read_ranges(estimate.get_missing()?, Self::MISSING_MAX, usize::MAX)?,
             silent_stores: read_stores(estimate.get_silent_store_ids()?),
-            old_stores: read_stores(estimate.get_old_store_ids()?),
             ..Self::default()
         };
         for row in estimate.get_ranges()? {
