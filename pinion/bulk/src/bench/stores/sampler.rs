@@ -26,7 +26,6 @@ const PERIOD_MAX: Duration = Duration::from_secs(1);
 const LIST_EVERY: Duration = Duration::from_secs(10);
 /// How long a run waits for a store's first or last reading.
 const READING_WAIT_MAX: Duration = Duration::from_secs(1);
-const OLDER: &str = "an earlier version of pinion does not report its waits";
 
 struct Sampler {
     cluster: Cluster,
@@ -113,14 +112,13 @@ impl Sampler {
         let asked = Window { from, to: seconds(now()) };
         let stores = &mut self.observed.borrow_mut().stores;
         let track = stores.entry(store).or_default();
-        let mut refuse = |why| (track.refusal, track.unanswered) = (Some(why), None);
         match answer.map(|text| Reading::parse(&text)) {
             Ok(reading) if reading.host.get("life") != 0 => track.note(reading, asked),
-            Ok(reading) if reading.cores.is_empty() => refuse(OLDER.to_owned()),
             // The store was paused in the middle of this answer. The next one has it all.
             Ok(_) => {}
             Err(denied @ Error::Failed(ClientError::Denied(_))) => {
-                refuse(pinion_console::text::name(&denied.to_string()));
+                track.refusal = Some(pinion_console::text::name(&denied.to_string()));
+                track.unanswered = None;
             }
             Err(_) => _ = track.unanswered.get_or_insert(from),
         }

@@ -159,13 +159,13 @@ fn a_restart_leaves_a_gap_and_no_spike() {
 }
 
 #[test]
-fn a_shared_process_counts_once_and_an_older_store_makes_the_usage_unknown() {
+fn a_shared_process_counts_once_and_a_store_that_refuses_makes_the_usage_unknown() {
     let mut all = observed([1, 1, 2].map(|process| track(10, &[("process", process)], &[])));
     let usage = |all: &Observed| all.usage(Duration::from_millis(500), Duration::from_millis(5500));
     assert!((usage(&all).unwrap().processor.as_secs_f64() - 1.0).abs() < 1e-6);
-    all.stores.entry(4).or_default().refusal = Some("it is older".to_owned());
+    all.stores.entry(4).or_default().refusal = Some("access denied".to_owned());
     assert!(usage(&all).is_none());
-    assert_eq!(lines(&report(&all))[0], "the report lacks the side of store 4: it is older");
+    assert_eq!(lines(&report(&all))[0], "the report lacks the side of store 4: access denied");
 }
 
 #[test]
