@@ -60,13 +60,13 @@ fn who_lost_the_commit_index_does_not_campaign_by_a_configuration_two_changes_ol
 }
 
 /// A storage that can't tell the term at one index, when told so.
-struct Forgetful {
+struct ForgetfulStorage {
     inner: MemoryStorage,
     index: LogIndex,
     forgets: Rc<Cell<bool>>,
 }
 
-impl Storage for Forgetful {
+impl Storage for ForgetfulStorage {
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError> {
         self.inner.initial_state()
     }
@@ -103,7 +103,7 @@ impl Storage for Forgetful {
 #[test]
 fn a_term_that_can_not_be_read_is_not_a_conflict() {
     let forgets = Rc::new(Cell::new(false));
-    let storage = Forgetful {
+    let storage = ForgetfulStorage {
         inner: stored(&[entry(1, 1), entry(2, 1), entry(3, 1), entry(4, 1)]),
         index: LogIndex(2),
         forgets: Rc::clone(&forgets),
@@ -148,8 +148,11 @@ fn a_term_that_can_not_be_read_is_not_a_conflict() {
 fn entries_that_were_fetched_are_sent_without_waiting_for_responses() {
     let forgets = Rc::new(Cell::new(false));
     let entries: Vec<_> = (1..=6).map(|index| entry(index, 1)).collect();
-    let storage =
-        Forgetful { inner: stored(&entries), index: LogIndex(2), forgets: Rc::clone(&forgets) };
+    let storage = ForgetfulStorage {
+        inner: stored(&entries),
+        index: LogIndex(2),
+        forgets: Rc::clone(&forgets),
+    };
     let config = Config { max_size_per_message: 1, batch_append: false, ..config(1) };
     let mut node = RawNode::new(config, storage).unwrap();
     let answer = |kind, from| Message {

@@ -17,12 +17,12 @@ use std::time::Duration;
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 
 /// A store whose raw and transactional keys are split at `h` and `p`.
-struct Store {
+struct SplitStore {
     server: Server,
     _home: tempfile::TempDir,
 }
 
-impl Store {
+impl SplitStore {
     fn start(options: Options) -> (Self, Client) {
         let home = scratch();
         let server = Server::start(&home.path().join("store"), &[]);
@@ -37,7 +37,7 @@ impl Store {
 
 #[tokio::test]
 async fn one_host_name_with_an_address_is_enough() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let name = store.server.address.replace("127.0.0.1", "localhost");
     let named = tokio::spawn(Client::builder(["no port", &name]).connect()).await.unwrap();
     assert_eq!(named.unwrap().id(), client.id());
@@ -49,7 +49,7 @@ async fn one_host_name_with_an_address_is_enough() {
 
 #[tokio::test]
 async fn a_panic_on_the_clients_thread_fails_only_its_call() {
-    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (_store, client) = SplitStore::start(Options { calls_max: 1, ..Options::default() });
     let open = client.begin(TxnOptions::default()).await.unwrap();
     open.put(b"kept", b"v").unwrap();
     let slept = client.transact(TxnOptions::default(), async |transaction| {
@@ -69,7 +69,7 @@ async fn a_panic_on_the_clients_thread_fails_only_its_call() {
 
 #[tokio::test]
 async fn closures_that_have_all_places_may_call_their_client() {
-    let (_store, client) = Store::start(Options { calls_max: 2, ..Options::default() });
+    let (_store, client) = SplitStore::start(Options { calls_max: 2, ..Options::default() });
     let options = TxnOptions { timeout: Duration::from_mins(1), ..TxnOptions::default() };
     let outer = |number: u8| {
         let inner = client.clone();

@@ -17,13 +17,13 @@ const HUGE: [u8; 8] = [0, 0, 0, 0, 0, 0, 0, 0x18];
 const LARGE: [u8; 8] = [0, 0, 0, 0, 0, 0, 4, 0];
 
 /// A store with a status port, whose log is a file.
-struct Store {
+struct MonitoredStore {
     server: Server,
     status: String,
     log: PathBuf,
 }
 
-impl Store {
+impl MonitoredStore {
     fn start(directory: &Path, more: &[&str]) -> Self {
         if !more.contains(&"--join") {
             found(directory);
@@ -64,7 +64,7 @@ fn closes(log: &Path) -> Vec<String> {
 fn each_close_is_counted_and_is_logged_or_said_to_be_left_out() {
     const FLOOD: usize = 200;
     let home = scratch();
-    let store = Store::start(&home.path().join("store"), &[]);
+    let store = MonitoredStore::start(&home.path().join("store"), &[]);
     let begun = std::time::Instant::now();
     let flood: Vec<_> = (0..FLOOD).map(|_| store.provoke(&GARBAGE)).collect();
     let periods = usize::try_from(begun.elapsed().as_secs()).unwrap() / 10 + 2;
@@ -96,9 +96,9 @@ fn a_healthy_cluster_logs_no_close_from_its_start_to_its_stop() {
     let settings = home.path().join("pinion.toml");
     std::fs::write(&settings, "[limits]\nidle_seconds_max = 2\n").unwrap();
     let config = ["--config", settings.to_str().unwrap()];
-    let first = Store::start(&home.path().join("1"), &config);
+    let first = MonitoredStore::start(&home.path().join("1"), &config);
     let join = [&config[..], &["--join", &first.server.address]].concat();
-    let second = Store::start(&home.path().join("2"), &join);
+    let second = MonitoredStore::start(&home.path().join("2"), &join);
     assert!(cluster(&second.server, "stores").status.success());
     assert!(second.server.raw(&["put", "k", "v"]).status.success());
     // A port check leaves by itself, and a silent client is closed as idle.

@@ -2,7 +2,7 @@
 //! hides processes.
 
 use super::backup::{done, wait_for};
-use super::lock::{Running, with_default_signals};
+use super::lock::{BackgroundCommand, with_default_signals};
 use super::process::{PINION, Server, assert_refused, found, scratch};
 use pinion_harness::server::free_port;
 use rustix::process::{Pid, Signal, kill_process};
@@ -19,7 +19,7 @@ const OTHER_STORE: &str =
 
 /// The program in namespaces of its own.
 struct Container {
-    running: Running,
+    running: BackgroundCommand,
     /// Its id outside of the namespace.
     id: i32,
 }
@@ -35,7 +35,7 @@ impl Container {
         command.args(["--pid", "--mount", "--kill-child", "sh", "-ec", &script, PINION]);
         command.args(arguments).current_dir(home).env("PINION_CONNECT", &server.address);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut running = Running::start(with_default_signals(&mut command));
+        let mut running = BackgroundCommand::start(with_default_signals(&mut command));
         Self { id: running.line().parse().unwrap(), running }
     }
 

@@ -18,13 +18,13 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
 /// A store, and a directory in which commands run.
-struct Place {
+struct ExportBed {
     server: Server,
     files: PathBuf,
     _home: tempfile::TempDir,
 }
 
-impl Place {
+impl ExportBed {
     fn new() -> Self {
         let home = scratch();
         let files = home.path().join("files");
@@ -81,7 +81,7 @@ fn rows(count: usize, value: &str) -> String {
 
 #[test]
 fn binary_pairs_of_several_regions_come_back_from_each_format() {
-    let place = Place::new();
+    let place = ExportBed::new();
     assert!(cluster(&place.server, "split @ a").status.success());
     let mut random = fastrand::Rng::with_seed(7);
     let mut hex = |least| {
@@ -112,7 +112,7 @@ fn binary_pairs_of_several_regions_come_back_from_each_format() {
 
 #[test]
 fn an_export_has_its_range_as_text_and_remaining_times_on_request() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write("in.csv", "key,value,ttl_ms\nu/1,\"Köln, =\",\nu/2,=A1,3600000\nv,3,\n");
     place.told("import raw in.csv");
     let csv = "key,value,notation,expires_unix_ms\nu/1,\"Köln, =\",pinion,\nu/2,\\x3dA1,pinion,";
@@ -134,7 +134,7 @@ fn an_export_has_its_range_as_text_and_remaining_times_on_request() {
 
 #[test]
 fn an_export_replaces_a_file_only_on_request_and_only_when_it_is_complete() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.told("raw put a 1");
     place.write("old.csv", "precious");
     let path = place.files.join("old.csv");
@@ -152,7 +152,7 @@ fn an_export_replaces_a_file_only_on_request_and_only_when_it_is_complete() {
 
 #[test]
 fn a_transactional_export_is_one_snapshot_and_holds_a_barrier_while_it_runs() {
-    let place = Place::new();
+    let place = ExportBed::new();
     // The export cannot keep so many pages in memory while nobody reads its pipe.
     let dump = rows(100, &"v".repeat(60_000));
     place.write("in.tsv", &dump);
@@ -182,7 +182,7 @@ fn a_transactional_export_is_one_snapshot_and_holds_a_barrier_while_it_runs() {
 
 #[test]
 fn an_import_replaces_or_keeps_the_keys_that_exist() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write("in.csv", "key,value\na,new\nb,first\nb,last\n");
     for kind in ["raw", "txn"] {
         place.told(&format!("{kind} put a old"));
@@ -204,7 +204,7 @@ fn an_import_replaces_or_keeps_the_keys_that_exist() {
 
 #[test]
 fn a_failed_import_says_what_is_written_and_can_be_continued() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let good = format!("key\tvalue\n{}", rows(5, "v"));
     place.write("good.tsv", &good);
     place.write("bad.tsv", &format!("{good}oops\n"));
@@ -230,7 +230,7 @@ fn a_failed_import_says_what_is_written_and_can_be_continued() {
 
 #[test]
 fn a_header_below_a_caption_is_not_imported_as_a_pair() {
-    let place = Place::new();
+    let place = ExportBed::new();
     for (name, options, content) in [
         ("hex.tsv", "", "Report\t\nkey_hex\tvalue_hex\n61\t31\n"),
         ("swapped.tsv", "", "Report\t\nvalue\tkey\n2\tb\n"),

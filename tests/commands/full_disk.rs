@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A small ext4 on a loop device.
-pub(super) struct Mounted(pub(super) PathBuf);
+pub(super) struct SmallDisk(pub(super) PathBuf);
 
-impl Mounted {
+impl SmallDisk {
     pub(super) fn new(home: &Path, mebibytes: u64) -> Self {
         let (image, directory) = (home.join("image"), home.join("mounted"));
         std::fs::File::create(&image).unwrap().set_len(mebibytes << 20).unwrap();
@@ -26,7 +26,7 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for SmallDisk {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
@@ -36,7 +36,7 @@ impl Drop for Mounted {
 #[ignore = "needs mounts"]
 fn a_full_disk_refuses_writes_until_there_is_room() {
     let home = scratch();
-    let mounted = Mounted::new(home.path(), 600);
+    let mounted = SmallDisk::new(home.path(), 600);
     let ballast = mounted.0.join("ballast");
     std::fs::write(&ballast, vec![1; 128 << 20]).unwrap();
     let server = Server::start(&mounted.0.join("store"), &[]);
@@ -82,7 +82,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
 #[ignore = "needs mounts"]
 fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
     let home = scratch();
-    let mounted = Mounted::new(home.path(), 160);
+    let mounted = SmallDisk::new(home.path(), 160);
     let settings = small_segments(home.path());
     let server = Server::start(&mounted.0.join("store"), &["--config", &settings]);
     let put = |number: usize| put_large(&server, number).status.success();
@@ -97,7 +97,7 @@ fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
 #[ignore = "needs mounts"]
 fn single_keys_that_are_deleted_give_their_room_back() {
     let home = scratch();
-    let mounted = Mounted::new(home.path(), 160);
+    let mounted = SmallDisk::new(home.path(), 160);
     let settings = small_segments(home.path());
     let server = Server::start(&mounted.0.join("store"), &["--config", &settings]);
     let taken = (0..300).find(|number| !put_large(&server, *number).status.success());
@@ -120,7 +120,7 @@ fn single_keys_that_are_deleted_give_their_room_back() {
     assert!(server.raw(&["get", "large0"]).status.success());
 }
 
-fn free_mebibytes(mounted: &Mounted) -> usize {
+fn free_mebibytes(mounted: &SmallDisk) -> usize {
     let shown = Command::new("df").args(["-m", "--output=avail"]).arg(&mounted.0).output().unwrap();
     text(&shown.stdout).split_whitespace().last().unwrap().parse().unwrap()
 }
@@ -129,7 +129,7 @@ fn free_mebibytes(mounted: &Mounted) -> usize {
 #[ignore = "needs mounts"]
 fn stores_that_join_a_full_one_get_its_regions() {
     let home = scratch();
-    let mounted = Mounted::new(home.path(), 160);
+    let mounted = SmallDisk::new(home.path(), 160);
     let full = Server::start(&mounted.0.join("store"), &["--config", &small_segments(home.path())]);
     assert!(put_large(&full, 0).status.success());
     // Less than the store keeps for itself. It frees room if it was preparing a segment meanwhile.
@@ -149,7 +149,7 @@ fn stores_that_join_a_full_one_get_its_regions() {
 }
 
 /// Takes all free room but `left` bytes, as another program might.
-fn fill_up(mounted: &Mounted, left: u64) -> std::fs::File {
+fn fill_up(mounted: &SmallDisk, left: u64) -> std::fs::File {
     let path = mounted.0.join("ballast");
     let mut ballast = std::fs::File::options().create(true).append(true).open(path).unwrap();
     for bytes in [1 << 20, 1 << 10] {
@@ -164,7 +164,7 @@ fn fill_up(mounted: &Mounted, left: u64) -> std::fs::File {
 #[ignore = "needs mounts"]
 fn a_store_starts_again_and_again_without_a_free_byte() {
     let home = scratch();
-    let mounted = Mounted::new(home.path(), 200);
+    let mounted = SmallDisk::new(home.path(), 200);
     let directory = mounted.0.join("store");
     let server = Server::start(&directory, &["--config", &small_segments(home.path())]);
     assert!((0..12).all(|number| put_large(&server, number).status.success()));

@@ -1,7 +1,7 @@
 //! `pinion lease`, and leases in `pinion txn`, `pinion shell` and `pinion export`.
 
 use super::backup::{attempt, command, done, json, wait_for};
-use super::lock::Running;
+use super::lock::BackgroundCommand;
 use super::process::{Server, assert_refused, scratch, text};
 use pinion_client::{Client, Error, LockOptions, Options};
 use std::fs;
@@ -46,7 +46,7 @@ fn a_lease_that_is_kept_alive_outlives_a_younger_one() {
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
     let kept = done(home, server, "lease grant 5s").trim().to_owned();
     let mut keeper =
-        Running::start(&mut command(home, server, &format!("lease keep-alive {kept}")));
+        BackgroundCommand::start(&mut command(home, server, &format!("lease keep-alive {kept}")));
     assert!(keeper.line().starts_with(&kept));
     let other = done(home, server, "lease grant 6s");
     wait_for(|| !done(home, server, "lease list").contains(other.trim()));

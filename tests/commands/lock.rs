@@ -17,9 +17,9 @@ use std::process::{Child, Command, Output, Stdio};
 const STUBBORN: &str = "trap '' TERM; sleep 600 & echo $!; wait";
 
 /// A command in the background, killed when it is dropped.
-pub(super) struct Running(Option<Child>);
+pub(super) struct BackgroundCommand(Option<Child>);
 
-impl Running {
+impl BackgroundCommand {
     pub(super) fn start(command: &mut Command) -> Self {
         Self(Some(command.stdin(Stdio::piped()).spawn().unwrap()))
     }
@@ -55,7 +55,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for BackgroundCommand {
     fn drop(&mut self) {
         if let Some(child) = &mut self.0 {
             drop((child.kill(), child.wait()));
@@ -64,15 +64,15 @@ impl Drop for Running {
 }
 
 /// Runs a script under a lock that does not expire during a test.
-fn locked(home: &Path, server: &Server, script: &str) -> Running {
-    Running::start(command(home, server, "lock job --ttl 1h -- sh -c").arg(script))
+fn locked(home: &Path, server: &Server, script: &str) -> BackgroundCommand {
+    BackgroundCommand::start(command(home, server, "lock job --ttl 1h -- sh -c").arg(script))
 }
 
 /// Runs a script in a process group of its own. Returns the ids of holder, witness and guard too.
-fn as_job(home: &Path, server: &Server, lock: &str, script: &str) -> (Running, [i32; 3]) {
+fn as_job(home: &Path, server: &Server, lock: &str, script: &str) -> (BackgroundCommand, [i32; 3]) {
     let mut command = command(home, server, &format!("lock {lock} -- sh -c"));
     command.arg(format!("echo $PPID; {script}")).process_group(0);
-    let mut holder = Running::start(with_default_signals(&mut command));
+    let mut holder = BackgroundCommand::start(with_default_signals(&mut command));
     let guard = holder.line().parse().unwrap();
     wait_for(|| status(guard, "NSsid") == status(guard, "NSpid"));
     let ids = [holder.id(), status(guard, "PPid").parse().unwrap(), guard];
@@ -125,7 +125,7 @@ fn signals_reach_the_command_and_release_the_lock() {
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
         let script = format!("trap 'exit 9' {}; sleep 600 & echo $!; wait", signal.as_raw());
-        let mut holder = Running::start(
+        let mut holder = BackgroundCommand::start(
             with_default_signals(&mut command(home, server, "lock job --ttl 1h -- sh -c"))
                 .arg(script),
         );

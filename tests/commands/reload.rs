@@ -14,12 +14,12 @@ use std::process::{Command, Output};
 const SMALL: &str = "log.segment_size = '4M'\nlimits.message_max = '2M'\n";
 
 /// A store in a folder of its own. It is started there, with relative paths.
-struct Store {
+struct ReloadStore {
     server: Server,
     home: tempfile::TempDir,
 }
 
-impl Store {
+impl ReloadStore {
     fn start(settings: &str, more: &[&str]) -> Self {
         let home = scratch();
         fs::write(home.path().join("pinion.toml"), file_with(settings)).unwrap();
@@ -83,7 +83,7 @@ fn objects(output: &Output) -> Vec<Value> {
 
 #[test]
 fn a_reload_names_what_changes_and_what_needs_a_restart() {
-    let store = Store::start("limits.idle_seconds_max = 99", &["--log-level", "error"]);
+    let store = ReloadStore::start("limits.idle_seconds_max = 99", &["--log-level", "error"]);
     assert!(done(&store.reload(&[])).ends_with("pinion.toml: no setting has changed\n"));
     store.write("replicas = 5\nlog_level = 'trace'\nscrub.rate = '1M'");
     let preview = done(&store.reload(&["--dry-run"]));
@@ -115,7 +115,7 @@ fn a_reload_names_what_changes_and_what_needs_a_restart() {
 
 #[test]
 fn a_file_that_cannot_be_used_changes_nothing() {
-    let store = Store::start("", &[]);
+    let store = ReloadStore::start("", &[]);
     let (before, file) = (store.settings(), store.file());
     for (wrong, said) in [
         ("limits.busy_percent = 7", "50 to 100"),
@@ -160,8 +160,8 @@ fn a_file_that_cannot_be_used_changes_nothing() {
 
 #[test]
 fn the_stores_show_where_they_differ_and_reload_without_a_quorum() {
-    let first = Store::start("", &[]);
-    let second = Store::start("", &["--join", &first.server.address]);
+    let first = ReloadStore::start("", &[]);
+    let second = ReloadStore::start("", &["--join", &first.server.address]);
     let row = |output: &Output, name: &str| -> Vec<String> {
         let rows = text(&output.stdout);
         let rows = rows.lines().filter(|row| row.starts_with(name));

@@ -16,9 +16,9 @@ const CALLERS: u32 = 16;
 const ROUNDS_MIN: usize = 300;
 
 /// Tells the callers to end, whichever way the test does.
-struct Ends<'a>(&'a AtomicBool);
+struct StopGuard<'a>(&'a AtomicBool);
 
-impl Drop for Ends<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -51,7 +51,7 @@ fn restart_each(earlier: &str, options: &[&str]) {
         let callers: Vec<_> = (0..CALLERS)
             .map(|caller| scope.spawn(move || call(shared, caller, stopping)))
             .collect();
-        let end = Ends(stopping);
+        let end = StopGuard(stopping);
         for number in 1..=3 {
             let server = servers.remove(0);
             // What stops has something to hand over.

@@ -1,7 +1,7 @@
 //! What is short for a while stops nobody for longer, and a store that cannot go on ends.
 
 use super::cluster::cluster;
-use super::full_disk::Mounted;
+use super::full_disk::SmallDisk;
 use super::process::{PINION, Server, found, run, scratch, server, text};
 use pinion_capnp::client::Client;
 use pinion_capnp::txn::{Get, GetKeys, GetTimestamps, Header, ScanCall, ScanKeys};
@@ -137,7 +137,7 @@ fn a_directory_that_is_gone_for_a_while_stops_writes_for_as_long() {
 }
 
 /// Ends a file system as if its disk had failed: every later write and sync is an error.
-fn fail_disk(mounted: &Mounted) {
+fn fail_disk(mounted: &SmallDisk) {
     /// `EXT4_IOC_SHUTDOWN`, and its flag for not writing anything more.
     const SHUTDOWN: libc::c_ulong = 0x8004_587d;
     const NO_LOG_FLUSH: u32 = 2;
@@ -152,7 +152,7 @@ fn fail_disk(mounted: &Mounted) {
 #[ignore = "needs mounts"]
 fn a_core_whose_disk_fails_ends_the_process_and_says_why() {
     let home = scratch();
-    let mounted = Mounted::new(home.path(), 800);
+    let mounted = SmallDisk::new(home.path(), 800);
     let directory = mounted.0.join("store");
     found(&directory);
     let said = home.path().join("stderr");

@@ -90,8 +90,8 @@ fn test_raftstore_err_to_pb_error() {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr();
         let services = Services {
-            raw: Refusing(RefCell::new(errors.clone().into())),
-            admin: Refusing::default(),
+            raw: RefusingStore(RefCell::new(errors.clone().into())),
+            admin: RefusingStore::default(),
             link: NoLinks,
             txn: NoTxns,
             watch: NoWatches,
@@ -116,15 +116,15 @@ fn test_raftstore_err_to_pb_error() {
 
 /// A store that refuses one call after the other, each with the next of these errors.
 #[derive(Default)]
-struct Refusing(RefCell<VecDeque<Refusal>>);
+struct RefusingStore(RefCell<VecDeque<Refusal>>);
 
-impl RawService for Refusing {
+impl RawService for RefusingStore {
     fn call(&self, _: RawRequest, _: AnswerBudget) -> impl Future<Output = RawAnswer> + 'static {
         std::future::ready(Err(self.0.borrow_mut().pop_front().unwrap()))
     }
 }
 
-impl AdminService for Refusing {}
+impl AdminService for RefusingStore {}
 
 /// A key, a region's start and end, and whether it is in there: inclusive of the end, exclusive of
 /// it, exclusive of both.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// A simulated second allocates as much as a real one, and with mimalloc more of these fit into a
 /// minute.
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
@@ -67,7 +67,7 @@ pub fn sites() -> Vec<(u64, String)> {
     sites
 }
 
-struct Counting;
+struct CountingAllocator;
 
 #[inline]
 fn count(old_bytes: usize, new_bytes: usize) {
@@ -84,7 +84,7 @@ fn count(old_bytes: usize, new_bytes: usize) {
 }
 
 // SAFETY: each call goes to mimalloc unchanged.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(0, layout.size());
         // SAFETY: the caller's promise is the same.

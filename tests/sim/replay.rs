@@ -2,12 +2,12 @@
 //! with calls outstanding, power cuts and recoveries included. Two processes agree on a seed when
 //! the hash of all that happened and the coverage are the same in both.
 
-use crate::support::replay::{CLUSTER, PLAY, POWER, Play, SEED, demand_elsewhere};
+use crate::support::replay::{CLUSTER, PLAY, POWER, ReplayCase, SEED, demand_elsewhere};
 use crate::support::seeds::from_environment;
 
 const SEEDS: u64 = 3;
 
-fn agree((name, play): Play) {
+fn agree((name, play): ReplayCase) {
     let from = from_environment("PINION_SIM_FROM").unwrap_or(1);
     for seed in from..from + SEEDS {
         demand_elsewhere(name, seed, &play(seed));

@@ -74,7 +74,7 @@ fn step() -> impl Strategy<Value = Step> {
 type Versions = BTreeMap<Timestamp, Option<Vec<u8>>>;
 
 /// A transaction that has locked keys.
-struct Open {
+struct OpenTxn {
     start_ts: Timestamp,
     min_commit_ts: Timestamp,
     changes: Vec<Mutation>,
@@ -84,7 +84,7 @@ struct World {
     region: MapRegion,
     clock: Clock,
     issued: Timestamp,
-    open: Vec<Open>,
+    open: Vec<OpenTxn>,
     model: BTreeMap<&'static [u8], Versions>,
 }
 
@@ -124,7 +124,7 @@ impl World {
                 self.prewrite(changes, age, is_one_phase);
             }
             Step::End { which, commits } if !self.open.is_empty() => {
-                let Open { start_ts, min_commit_ts, changes } =
+                let OpenTxn { start_ts, min_commit_ts, changes } =
                     self.open.swap_remove(which % self.open.len());
                 let keys = changes.iter().map(|mutation| mutation.key.clone()).collect();
                 if commits {
@@ -179,7 +179,7 @@ impl World {
             Ok(_) if has_lock || has_conflict => panic!("{mutations:?} should be refused"),
             Ok(Prewritten::Committed(commit_ts)) => self.commit(&mutations, commit_ts),
             Ok(Prewritten::Locked(min_commit_ts)) => {
-                self.open.push(Open { start_ts, min_commit_ts, changes: mutations });
+                self.open.push(OpenTxn { start_ts, min_commit_ts, changes: mutations });
             }
             Err(Undecided::Blocked(_)) => assert!(has_lock),
             Err(Undecided::Refused(TxnRefusal::Conflict { .. })) => assert!(has_conflict),

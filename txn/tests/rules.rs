@@ -209,9 +209,9 @@ fn a_commit_before_its_start_or_below_its_lock_is_refused() {
 }
 
 /// A region that changes while it is read.
-struct Changing(RefCell<MapRegion>);
+struct ChangingRegion(RefCell<MapRegion>);
 
-impl Reader for Changing {
+impl Reader for ChangingRegion {
     type Error = <MapRegion as Reader>::Error;
     type Value = <MapRegion as Reader>::Value;
     type Cursor = <MapRegion as Reader>::Cursor;
@@ -246,7 +246,7 @@ fn a_scan_does_not_miss_a_lock_that_is_committed_while_it_reads() {
     let (mut region, mut clock) = region(100);
     region.run(&blind_puts(5, &[b"a"]), &mut clock).unwrap();
     region.run(&put(9, CommitPath::TwoPhase), &mut clock).unwrap();
-    let region = Changing(RefCell::new(region));
+    let region = ChangingRegion(RefCell::new(region));
     let commit =
         Commit { start_ts: Timestamp(9), commit_ts: Timestamp(10), keys: vec![Key::new(KEY)] };
     let take = |_: &Key, _: &[u8], _| {

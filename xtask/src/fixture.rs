@@ -57,17 +57,17 @@ pub(crate) struct FixtureArguments {
 }
 
 /// What a key was last given: a text, or zeros.
-enum Given {
+enum LastValue {
     Text(String),
     Zeros(usize),
 }
 
 /// A cluster at work, and what it must hold.
-struct Maker {
+struct FixtureCluster {
     program: PathBuf,
     home: PathBuf,
     config: PathBuf,
-    model: BTreeMap<(&'static str, String), Given>,
+    model: BTreeMap<(&'static str, String), LastValue>,
     /// The listing's lines of regions.
     regions: String,
 }
@@ -99,25 +99,25 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     let alone = File::open(std::env::temp_dir())?;
     alone.lock()?;
     if shell::succeeds(Command::new(&program).args(["cluster", "scrub", "--help"])) {
-        let mut maker = Maker::new(&program, &home, fixtures.join("archive/config.toml"));
+        let mut maker = FixtureCluster::new(&program, &home, fixtures.join("archive/config.toml"));
         archive::work(&mut maker)?;
         fs::write(archived.with_extension("txt"), maker.listing())?;
         save_folder(&home, &archived)?;
         crate::server::fresh(&home)?;
     }
     if shell::succeeds(Command::new(&program).args(["lease", "--help"])) {
-        let lease = leases::work(&Maker::new(&program, &home, config()))?;
+        let lease = leases::work(&FixtureCluster::new(&program, &home, config()))?;
         save(&home, &leased, &lease)?;
         crate::server::fresh(&home)?;
     } else if shell::succeeds(Command::new(&program).args(["backup", "--help"])) {
-        let keys = lookalikes::work(&Maker::new(&program, &home, config()))?;
+        let keys = lookalikes::work(&FixtureCluster::new(&program, &home, config()))?;
         let packed = fixtures.join(format!("lookalikes/{}.fixture", arguments.name));
         fs::write(packed.with_extension("txt"), keys)?;
         save_folder(&home, &packed)?;
         crate::server::fresh(&home)?;
     }
     if shell::output(Command::new(&program).args(["config", "print"]))?.contains("zstd") {
-        large::work(&mut Maker::new(&program, &home, fixtures.join("large/config.toml")))?;
+        large::work(&mut FixtureCluster::new(&program, &home, fixtures.join("large/config.toml")))?;
         save_folder(&home, &large)?;
         crate::server::fresh(&home)?;
     }
@@ -127,7 +127,7 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
         save_folder(&home, &restored)?;
         crate::server::fresh(&home)?;
     }
-    let mut maker = Maker::new(&program, &home, config());
+    let mut maker = FixtureCluster::new(&program, &home, config());
     let state = maker.work()?;
     // The third store is not needed: two of three are most.
     fs::remove_dir_all(home.join("3"))?;
@@ -160,7 +160,7 @@ fn save_folder(home: &Path, packed: &Path) -> Result<()> {
     Ok(())
 }
 
-impl Maker {
+impl FixtureCluster {
     fn new(program: &Path, home: &Path, config: PathBuf) -> Self {
         let (program, home) = (program.to_owned(), home.to_owned());
         Self { program, home, config, model: BTreeMap::new(), regions: String::new() }
@@ -204,10 +204,11 @@ impl Maker {
         self.delete_some("c")?;
         for (key, value) in [("a-20", "changed"), ("b-70", "changed")] {
             self.raw("default", &["cas", key, value, "--expect", &format!("default {key}")])?;
-            self.model.insert(("default", key.to_owned()), Given::Text(value.to_owned()));
+            self.model.insert(("default", key.to_owned()), LastValue::Text(value.to_owned()));
         }
         self.raw("default", &["put", "brief", "for a century", "--ttl", "876000h"])?;
-        self.model.insert(("default", "brief".to_owned()), Given::Text("for a century".to_owned()));
+        self.model
+            .insert(("default", "brief".to_owned()), LastValue::Text("for a century".to_owned()));
         transactions.write(self, "logged")?;
         let state = state::listing(self, &transactions)?;
         self.regions = self.list_regions()?;
@@ -296,7 +297,7 @@ impl Maker {
                 let key = format!("{prefix}-{number:02}");
                 let value = format!("{family} {key}");
                 writeln!(lines, "{key}\t{value}")?;
-                self.model.insert((family, key), Given::Text(value));
+                self.model.insert((family, key), LastValue::Text(value));
             }
             let put = ["raw", "--cf", family, "batch-put", "--per-region", "-"];
             self.run(&put, 1, Some(lines.as_bytes()))?;
@@ -306,7 +307,7 @@ impl Maker {
 
     fn put_zeros(&mut self, key: &str) -> Result<()> {
         self.run(&["raw", "put", key, "-"], 1, Some(&vec![0; ZEROS]))?;
-        self.model.insert(("default", key.to_owned()), Given::Zeros(ZEROS));
+        self.model.insert(("default", key.to_owned()), LastValue::Zeros(ZEROS));
         Ok(())
     }
 
@@ -393,9 +394,9 @@ impl Maker {
     }
 
     fn listing(&self) -> String {
-        let line = |((family, key), given): (&(&str, String), &Given)| match given {
-            Given::Text(text) => format!("{family}\t{key}\t{text}\n"),
-            Given::Zeros(count) => format!("{family}\t{key}\tzeros {count}\n"),
+        let line = |((family, key), given): (&(&str, String), &LastValue)| match given {
+            LastValue::Text(text) => format!("{family}\t{key}\t{text}\n"),
+            LastValue::Zeros(count) => format!("{family}\t{key}\tzeros {count}\n"),
         };
         self.regions.clone() + &self.model.iter().map(line).collect::<String>()
     }

@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 
 /// What is fuzzed.
 #[derive(Clone, Copy, ValueEnum)]
-enum Target {
+enum FuzzTarget {
     /// The consensus core: messages that are wrong in a little or in everything
     RaftStep,
     /// A store's connections: bytes of any kind, from a client or from another store
@@ -23,7 +23,7 @@ enum Target {
     Login,
 }
 
-impl Target {
+impl FuzzTarget {
     fn program(self) -> &'static str {
         match self {
             Self::RaftStep => "raft-step",
@@ -52,7 +52,7 @@ impl Target {
 /// What is fuzzed, and for how long.
 #[derive(Args)]
 pub(crate) struct FuzzArguments {
-    target: Target,
+    target: FuzzTarget,
     /// For how long, in seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -108,11 +108,11 @@ pub(crate) fn run(arguments: &FuzzArguments) -> Result<()> {
         report.edges,
         report.inputs
     );
-    let keeps_nothing = arguments.no_keep || matches!(arguments.target, Target::Login);
+    let keeps_nothing = arguments.no_keep || matches!(arguments.target, FuzzTarget::Login);
     if keeps_nothing { Ok(()) } else { keep(&program, &length, &kept, &found) }
 }
 
-fn build(target: Target) -> Result<PathBuf> {
+fn build(target: FuzzTarget) -> Result<PathBuf> {
     let folder = workspace::target().join("fuzz-build");
     let host = host()?;
     let mut cargo =

@@ -28,20 +28,20 @@ const EXTENSIONS: [&str; 14] =
 
 /// One place where the tree breaks a rule.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct Violation {
     path: PathBuf,
     line: usize,
     what: String,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: {}", self.path.display(), self.line, self.what)
     }
 }
 
 /// Every fault in the files that git knows under `root`.
-pub(crate) fn check(root: &Path) -> Result<Vec<Fault>> {
+pub(crate) fn check(root: &Path) -> Result<Vec<Violation>> {
     let files = workspace::files(root)?;
     let mut faults = targets::check(root, &files)?;
     for path in &files {
@@ -70,9 +70,9 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Fault>> {
     Ok(faults)
 }
 
-fn check_text(path: &Path, text: &str, faults: &mut Vec<Fault>) {
+fn check_text(path: &Path, text: &str, faults: &mut Vec<Violation>) {
     let mut fault = |line: usize, what: &str| {
-        faults.push(Fault { path: path.to_owned(), line, what: what.to_owned() });
+        faults.push(Violation { path: path.to_owned(), line, what: what.to_owned() });
     };
     for (index, line) in text.lines().enumerate() {
         if line.ends_with([' ', '\t']) {
@@ -84,12 +84,12 @@ fn check_text(path: &Path, text: &str, faults: &mut Vec<Fault>) {
     }
 }
 
-fn check_width(path: &Path, text: &str, faults: &mut Vec<Fault>) {
+fn check_width(path: &Path, text: &str, faults: &mut Vec<Violation>) {
     for (index, line) in text.lines().enumerate() {
         let columns = line.chars().count();
         let is_table_row = line.trim_start_matches([' ', '/', '!', '#', '*']).starts_with('|');
         if columns > COLUMNS_MAX && !is_table_row {
-            faults.push(Fault {
+            faults.push(Violation {
                 path: path.to_owned(),
                 line: index + 1,
                 what: format!("{columns} columns: a line has at most {COLUMNS_MAX}"),
@@ -98,9 +98,9 @@ fn check_width(path: &Path, text: &str, faults: &mut Vec<Fault>) {
     }
 }
 
-fn check_rust(path: &Path, text: &str, faults: &mut Vec<Fault>) {
+fn check_rust(path: &Path, text: &str, faults: &mut Vec<Violation>) {
     let mut fault =
-        |line: usize, what: String| faults.push(Fault { path: path.to_owned(), line, what });
+        |line: usize, what: String| faults.push(Violation { path: path.to_owned(), line, what });
     if !text.starts_with("//!") && !path.ends_with("build.rs") {
         fault(1, "a file begins with documentation of its module (//!)".to_owned());
     }
@@ -123,9 +123,9 @@ fn check_rust(path: &Path, text: &str, faults: &mut Vec<Fault>) {
 }
 
 /// Relative links of a Markdown file must name something that exists.
-fn check_links(root: &Path, path: &Path, text: &str, faults: &mut Vec<Fault>) {
+fn check_links(root: &Path, path: &Path, text: &str, faults: &mut Vec<Violation>) {
     for (line, what) in docs::links::broken(&root.join(path), text) {
-        faults.push(Fault { path: path.to_owned(), line, what });
+        faults.push(Violation { path: path.to_owned(), line, what });
     }
 }
 

@@ -95,7 +95,7 @@ pub(crate) fn scheduler(arguments: &[String]) -> Result<()> {
 
 /// What is explored.
 #[derive(Clone, Copy, ValueEnum)]
-enum Explored {
+enum ExploreTarget {
     /// The consensus core: random trouble, a run for each seed
     Raft,
     /// The transaction protocol: every order of its steps, for a list of configurations
@@ -107,7 +107,7 @@ enum Explored {
 pub(crate) struct ExploreArguments {
     /// What to explore
     #[arg(value_enum, default_value = "raft")]
-    what: Explored,
+    what: ExploreTarget,
     /// One configuration of transactions, in the place of the list; txn/tests/explorer/config.rs
     /// says how it is written
     #[arg(long)]
@@ -126,8 +126,8 @@ pub(crate) struct ExploreArguments {
 /// `cargo xtask explore`: the steps of a protocol in many orders, with a judge behind every step.
 pub(crate) fn explore(arguments: &ExploreArguments) -> Result<()> {
     match arguments.what {
-        Explored::Raft => explore_raft(arguments),
-        Explored::Txn => explore_txn(arguments),
+        ExploreTarget::Raft => explore_raft(arguments),
+        ExploreTarget::Txn => explore_txn(arguments),
     }
 }
 

@@ -28,7 +28,7 @@ enum Torture {
         #[arg(long, default_value_t = 100)]
         rounds: u64,
         #[command(flatten)]
-        common: Common,
+        common: CommonArguments,
     },
     /// Shut the filesystem down, and cut the power of a block device of our own, under a running
     /// server
@@ -47,12 +47,12 @@ enum Torture {
         #[arg(long, conflicts_with = "program")]
         plant_no_dsync: bool,
         #[command(flatten)]
-        common: Common,
+        common: CommonArguments,
     },
 }
 
 #[derive(Args)]
-struct Common {
+struct CommonArguments {
     /// Acknowledged writes before each kill, at least
     #[arg(long, default_value_t = 1000)]
     writes: u64,
@@ -67,7 +67,7 @@ struct Common {
     server_arguments: Vec<String>,
 }
 
-impl Common {
+impl CommonArguments {
     fn server(&self) -> Result<PathBuf> {
         self.program.clone().map_or_else(|| workspace::build_release("pinion", "pinion"), Ok)
     }
@@ -125,7 +125,7 @@ pub(crate) fn run(arguments: &TortureArguments) -> Result<()> {
 }
 
 /// Runs the cuts against a server that does not sync its log. Success is their failure.
-fn planted(torture: &Path, plugin: &Path, cuts: u64, common: &Common) -> Result<()> {
+fn planted(torture: &Path, plugin: &Path, cuts: u64, common: &CommonArguments) -> Result<()> {
     let tree = workspace::Tree::at("HEAD")?;
     let patch = workspace::root().join(NO_DSYNC_PATCH);
     shell::run(shell::command("git", ["apply"]).arg(patch).current_dir(tree.root()))?;
@@ -135,7 +135,11 @@ fn planted(torture: &Path, plugin: &Path, cuts: u64, common: &Common) -> Result<
     shell::run(with_common(&mut command, common, &server))
 }
 
-fn with_common<'a>(command: &'a mut Command, common: &Common, server: &Path) -> &'a mut Command {
+fn with_common<'a>(
+    command: &'a mut Command,
+    common: &CommonArguments,
+    server: &Path,
+) -> &'a mut Command {
     command.arg("--writes").arg(common.writes.to_string()).arg("--server").arg(server);
     if let Some(seed) = common.seed {
         command.arg("--seed").arg(seed.to_string());

@@ -51,7 +51,7 @@ pub(crate) struct BackupArguments {
 
 /// What one command has cost: the figure of the command, and that of the store.
 #[derive(Clone, Copy)]
-struct Cost {
+struct CommandCost {
     seconds: [f64; 2],
     /// The most that was resident meanwhile.
     mib: [f64; 2],
@@ -107,7 +107,7 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     /// Loads a new store, scans it, backs it up, and restores that on another new store.
-    fn round(&self, mb: u64) -> Result<[Cost; 4]> {
+    fn round(&self, mb: u64) -> Result<[CommandCost; 4]> {
         let folder = data_folder(self.arguments.directory.as_deref())?;
         let (home, value_size) = (folder.path(), self.arguments.value_size);
         let pairs = mb * 1_000_000 / u64::from(value_size);
@@ -133,7 +133,7 @@ impl Bench<'_> {
         let printed: serde_json::Value = std::fs::read_to_string(home.join("output"))?.parse()?;
         ensure!(printed["keys"] == pairs, "{pairs} pairs were loaded, but: {printed}");
         let costs = [load, scan, backup, restore];
-        for (name, Cost { seconds, mib }) in NAMES.iter().zip(costs) {
+        for (name, CommandCost { seconds, mib }) in NAMES.iter().zip(costs) {
             eprintln!("{mb} MB, {name}: {seconds:.2?} s, {mib:.0?} MiB");
         }
         Ok(costs)
@@ -165,7 +165,7 @@ fn measure(
     store: &Server,
     command: &mut Command,
     feed: impl FnOnce(&mut dyn Write) -> Result<()>,
-) -> Result<Cost> {
+) -> Result<CommandCost> {
     store.wait_until_idle()?;
     // This resets the store's peak of memory; see proc_pid_clear_refs(5).
     std::fs::write(format!("/proc/{}/clear_refs", store.id()), "5")?;
@@ -179,7 +179,7 @@ fn measure(
     let figure = |number: i64| u32::try_from(number).map_or(f64::NAN, f64::from);
     let seconds = |time: libc::timeval| figure(time.tv_sec) + figure(time.tv_usec) / 1e6;
     let store_kib = memory_kib(store.id(), "VmHWM:")?.cast_signed();
-    Ok(Cost {
+    Ok(CommandCost {
         seconds: [seconds(usage.ru_utime) + seconds(usage.ru_stime), store_seconds],
         mib: [usage.ru_maxrss, store_kib].map(|kib| figure(kib) / 1024.0),
     })

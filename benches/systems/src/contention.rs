@@ -8,7 +8,7 @@ use super::cluster::{Builder, Cluster};
 use super::cost::{Cost, P99, RATE, TIME};
 use super::load::{Interface, VALUE_BYTES, WARMUP};
 use super::postgres_server::{Database, Postgres, USER};
-use super::regions::Filled;
+use super::regions::LoadedCluster;
 use super::rounds::{Results, RoundsArguments, existing};
 use crate::server::Server;
 use crate::shell;
@@ -65,7 +65,7 @@ enum RowName {
 
 /// The side that ours is compared with.
 #[derive(Clone, Copy)]
-enum Other {
+enum Competitor {
     Postgres,
     Earlier,
     /// The same program, with these flags instead of [`Row::own_flags`].
@@ -79,7 +79,7 @@ struct Row {
     /// Flags of `pinion bench txn` that choose the operations.
     load: &'static str,
     own_flags: &'static str,
-    other: Other,
+    other: Competitor,
     bound: Bound,
 }
 
@@ -92,10 +92,10 @@ impl RowName {
             regions: 1,
             load: "--workload transfer --distribution zipfian --records 100000",
             own_flags: "--connections 4 --depth 16",
-            other: Other::Postgres,
+            other: Competitor::Postgres,
             bound: Bound::new(2.0, 5.0),
         };
-        let spread = Row { stores: 3, regions: 64, other: Other::Earlier, ..zipfian };
+        let spread = Row { stores: 3, regions: 64, other: Competitor::Earlier, ..zipfian };
         match self {
             Self::Zipfian => zipfian,
             Self::Regions => Row {
@@ -106,7 +106,7 @@ impl RowName {
             Self::Counter => Row {
                 name: "one counter, read and written / one caller alone",
                 load: "--workload rmw --records 1",
-                other: Other::Flags("--connections 1"),
+                other: Competitor::Flags("--connections 1"),
                 bound: Bound::new(0.8, 1.2),
                 ..zipfian
             },
@@ -120,14 +120,14 @@ impl RowName {
                 name: "uniform transfers, serializable / snapshot isolation",
                 load: UNIFORM,
                 own_flags: "--connections 4 --depth 16 --serializable",
-                other: Other::Flags(zipfian.own_flags),
+                other: Competitor::Flags(zipfian.own_flags),
                 bound: Bound::new(0.6, 0.9),
                 ..zipfian
             },
             Self::Uniform => Row {
                 name: "uniform transfers, one store / earlier",
                 load: UNIFORM,
-                other: Other::Earlier,
+                other: Competitor::Earlier,
                 bound: Bound::floor(1.0),
                 ..zipfian
             },
@@ -157,7 +157,7 @@ struct Bench<'a> {
 pub(super) fn run(arguments: &ContentionArguments) -> Result<()> {
     let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
     let rows: Vec<Row> = arguments.rows.iter().map(|name| name.row()).collect();
-    let needs_earlier = rows.iter().any(|row| matches!(row.other, Other::Earlier));
+    let needs_earlier = rows.iter().any(|row| matches!(row.other, Competitor::Earlier));
     ensure!(earlier.is_some() || !needs_earlier, "give --against, or choose other --rows");
     let bench = Bench { arguments, pinion, earlier };
     let mut results = Results::new(arguments.rounds.rounds as usize, &[RATE, TIME, P99])?;
@@ -185,9 +185,9 @@ impl Bench<'_> {
         let earlier = self.earlier.as_ref().unwrap_or(&self.pinion);
         let ours = Side::pinion(&self.pinion, &ours, row, row.own_flags)?;
         let other = match row.other {
-            Other::Postgres => self.postgres(&other)?,
-            Other::Earlier => Side::pinion(earlier, &other, row, row.own_flags)?,
-            Other::Flags(flags) => Side::pinion(&self.pinion, &other, row, flags)?,
+            Competitor::Postgres => self.postgres(&other)?,
+            Competitor::Earlier => Side::pinion(earlier, &other, row, row.own_flags)?,
+            Competitor::Flags(flags) => Side::pinion(&self.pinion, &other, row, flags)?,
         };
         results.compare(row.name, &[(SIDES[0], ours), (SIDES[1], other)], |side, round| {
             side.measure(self.command(side, row, round, folder.path())?)
@@ -245,7 +245,8 @@ impl Side {
     fn pinion(program: &Path, directory: &Path, row: &Row, flags: &'static str) -> Result<Self> {
         let cluster = Builder::new(program, row.stores).start(directory)?;
         let regions = NonZeroUsize::try_from(row.regions)?;
-        let cluster = Filled::new(program, cluster, Interface::Txn, regions, ACCOUNTS)?.cluster;
+        let cluster =
+            LoadedCluster::new(program, cluster, Interface::Txn, regions, ACCOUNTS)?.cluster;
         cluster.servers.iter().try_for_each(|server| server.signal(Signal::STOP))?;
         Ok(Self::Pinion { program: program.to_owned(), cluster, flags })
     }

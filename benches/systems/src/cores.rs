@@ -11,7 +11,7 @@ use crate::bounds::{Bound, Verdicts};
 use crate::cluster::Builder;
 use crate::data_folder;
 use crate::load::Interface;
-use crate::regions::Filled;
+use crate::regions::LoadedCluster;
 use crate::rounds::named_or_release;
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
@@ -105,12 +105,12 @@ pub(crate) fn run(arguments: &CoresArguments) -> Result<()> {
 
 impl Run<'_> {
     /// Starts stores of so many cores in `folder`, splits the keys, and writes them.
-    fn start(&self, stores: Builder, cores: u16, folder: &Path) -> Result<Filled> {
+    fn start(&self, stores: Builder, cores: u16, folder: &Path) -> Result<LoadedCluster> {
         let cores = usize::from(cores);
         let regions = REGIONS.max(REGIONS_PER_CORE_MIN * cores).try_into()?;
         let memory = format!("{}M", MEMORY_PER_CORE_MIB * cores);
         let cluster = stores.cores(cores).flags(&["--memory", &memory]).start(folder)?;
-        Filled::new(&self.pinion, cluster, Interface::Raw, regions, KEYS)
+        LoadedCluster::new(&self.pinion, cluster, Interface::Raw, regions, KEYS)
     }
 
     /// Prints a figure at once, and keeps it for the table at the end.

@@ -51,7 +51,7 @@ use tempfile::TempDir;
 #[command(bin_name = "cargo xtask bench", about = "Measure")]
 struct BenchArguments {
     #[command(subcommand)]
-    bench: Bench,
+    bench: Benchmark,
     /// Puts the page with the latencies of all rows into docs/reports. Only for etcd and postgres
     #[arg(long, global = true)]
     publish: bool,
@@ -59,7 +59,7 @@ struct BenchArguments {
 
 /// What is measured.
 #[derive(Subcommand)]
-enum Bench {
+enum Benchmark {
     /// The engine beside RocksDB and fjall, one run, every workload
     Peers {
         #[command(flatten)]
@@ -125,7 +125,7 @@ enum Bench {
     BareServer(tail::bare::BareArguments),
 }
 
-impl Bench {
+impl Benchmark {
     /// The folder under target/reports of a benchmark that measures latencies of calls.
     fn reports(&self) -> Option<&'static str> {
         match self {
@@ -167,35 +167,35 @@ fn run(arguments: &BenchArguments) -> Result<()> {
     measured.and(compared)
 }
 
-fn measure(bench: &Bench) -> Result<()> {
+fn measure(bench: &Benchmark) -> Result<()> {
     match bench {
-        Bench::Peers { against, busy, program, arguments } => {
+        Benchmark::Peers { against, busy, program, arguments } => {
             peers(against, *busy, program.as_deref(), arguments)
         }
-        Bench::Raft { arguments } => {
+        Benchmark::Raft { arguments } => {
             let program = Tree::here().build_peers("pinion-bench-raft")?;
             shell::run(&mut in_peers(&program, arguments))
         }
-        Bench::Regions(arguments) => regions::run(arguments),
-        Bench::Forwarding(arguments) => forwarding::run(arguments),
-        Bench::IdleRegions(arguments) => idle_regions::run(arguments),
-        Bench::Valkey(arguments) => valkey::run(arguments),
-        Bench::Clients(arguments) => clients::run(arguments),
-        Bench::Callers(arguments) => callers::run(arguments),
-        Bench::Etcd(arguments) => etcd::run(arguments),
-        Bench::Postgres(arguments) => postgres::run(arguments),
-        Bench::Contention(arguments) => contention::run(arguments),
-        Bench::Size(arguments) => size::run(arguments),
-        Bench::Reads(arguments) => reads::run(arguments),
-        Bench::Tail(arguments) => tail::run(arguments),
-        Bench::BareServer(arguments) => tail::bare::run(arguments),
-        Bench::Cores(arguments) => cores::run(arguments),
-        Bench::Shortages(arguments) => size::shortages::run(arguments),
-        Bench::Backup(arguments) => backup::run(arguments),
-        Bench::Watch(arguments) => watch::run(arguments),
-        Bench::Tls(arguments) => tls::run(arguments),
-        Bench::Quorum(arguments) => quorum::run(arguments),
-        Bench::RespClient(arguments) => resp::client::run(arguments),
+        Benchmark::Regions(arguments) => regions::run(arguments),
+        Benchmark::Forwarding(arguments) => forwarding::run(arguments),
+        Benchmark::IdleRegions(arguments) => idle_regions::run(arguments),
+        Benchmark::Valkey(arguments) => valkey::run(arguments),
+        Benchmark::Clients(arguments) => clients::run(arguments),
+        Benchmark::Callers(arguments) => callers::run(arguments),
+        Benchmark::Etcd(arguments) => etcd::run(arguments),
+        Benchmark::Postgres(arguments) => postgres::run(arguments),
+        Benchmark::Contention(arguments) => contention::run(arguments),
+        Benchmark::Size(arguments) => size::run(arguments),
+        Benchmark::Reads(arguments) => reads::run(arguments),
+        Benchmark::Tail(arguments) => tail::run(arguments),
+        Benchmark::BareServer(arguments) => tail::bare::run(arguments),
+        Benchmark::Cores(arguments) => cores::run(arguments),
+        Benchmark::Shortages(arguments) => size::shortages::run(arguments),
+        Benchmark::Backup(arguments) => backup::run(arguments),
+        Benchmark::Watch(arguments) => watch::run(arguments),
+        Benchmark::Tls(arguments) => tls::run(arguments),
+        Benchmark::Quorum(arguments) => quorum::run(arguments),
+        Benchmark::RespClient(arguments) => resp::client::run(arguments),
     }
 }
 

@@ -13,7 +13,7 @@ use super::cluster::{Builder, label};
 use super::cost::{Cost, Figure, P99, RATE};
 use super::load::Interface;
 use super::postgres_server::{Database, Postgres, USER};
-use super::regions::Filled;
+use super::regions::LoadedCluster;
 use super::rounds::Results;
 use crate::dist::ProgramArguments;
 use crate::shell;
@@ -196,7 +196,7 @@ fn measure_pinion(
     results: &mut Results,
 ) -> Result<()> {
     let cluster = Builder::new(pinion, 1).start(directory)?;
-    let filled = Filled::new(pinion, cluster, Interface::Txn, regions, arguments.accounts)?;
+    let filled = LoadedCluster::new(pinion, cluster, Interface::Txn, regions, arguments.accounts)?;
     let (server, label) = (&filled.cluster.servers[0], label(regions.get()));
     let client = filled.client.reporting("postgres", format!("in {label}"));
     for row in arguments.rows() {

@@ -5,7 +5,7 @@ use crate::cluster::{Builder, label};
 use crate::cost::{RATE, TIME};
 use crate::data_folder;
 use crate::load::{Interface, Load, Operation};
-use crate::regions::Filled;
+use crate::regions::LoadedCluster;
 use crate::rounds::{Results, Systems, named_or_release};
 use anyhow::Result;
 use clap::{Args, value_parser};
@@ -41,7 +41,8 @@ pub(super) fn run(arguments: &QuorumArguments) -> Result<()> {
         for (mode, name) in MODES.into_iter().zip(&names) {
             let stores = Builder::new(&pinion, 3).settings(&format!("raft.reads = '{mode}'"));
             let cluster = stores.start(&directory.path().join(mode))?;
-            let filled = Filled::new(&pinion, cluster, Interface::Raw, regions.try_into()?, KEYS)?;
+            let filled =
+                LoadedCluster::new(&pinion, cluster, Interface::Raw, regions.try_into()?, KEYS)?;
             filled.cluster.servers[0].wait_until_idle()?;
             systems.add(name, filled)?;
         }

@@ -161,7 +161,7 @@ pub(super) fn run(arguments: &RegionsArguments) -> Result<()> {
         let mut systems = Systems::default();
         let clusters = start_all(arguments, &columns, interface, directory.path())?;
         for ((name, ..), filled) in columns.iter().zip(clusters) {
-            systems.add(name, Column { filled, stock: stock.clone() })?;
+            systems.add(name, ClusterColumn { filled, stock: stock.clone() })?;
         }
         systems.measure(loads, arguments.rounds.seconds, &mut results)?;
     }
@@ -177,14 +177,14 @@ fn start_all(
     columns: &[(String, &PathBuf, NonZeroUsize)],
     interface: Interface,
     directory: &Path,
-) -> Result<Vec<Filled>> {
+) -> Result<Vec<LoadedCluster>> {
     let start = |index: usize| {
         let ((_, pinion, count), data) = (&columns[index], directory.join(index.to_string()));
         let cluster = Builder::new(pinion, 3)
             .flags(&["--memory", &arguments.memory])
             .with_status()
             .start(&data)?;
-        Filled::new(pinion, cluster, interface, *count, arguments.keys)
+        LoadedCluster::new(pinion, cluster, interface, *count, arguments.keys)
     };
     std::thread::scope(|scope| {
         let starts: Vec<_> = (0..columns.len()).map(|it| scope.spawn(move || start(it))).collect();
@@ -214,18 +214,18 @@ fn judge(rows: &[Row], results: &Results, has_earlier: bool) -> Result<()> {
 }
 
 /// A cluster with our client and a stock client.
-struct Column {
-    filled: Filled,
+struct ClusterColumn {
+    filled: LoadedCluster,
     stock: Option<Stock>,
 }
 
-impl System for Column {
+impl System for ClusterColumn {
     fn servers(&self) -> &[Server] {
         self.filled.servers()
     }
 
     fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
-        let Filled { cluster, client } = &self.filled;
+        let LoadedCluster { cluster, client } = &self.filled;
         cluster.settle()?;
         cluster.give_each_store_one(load.interface())?;
         if !load.is_stock {
@@ -237,12 +237,12 @@ impl System for Column {
 }
 
 /// A cluster that holds all keys.
-pub(super) struct Filled {
+pub(super) struct LoadedCluster {
     pub(super) cluster: Cluster,
     pub(super) client: Client,
 }
 
-impl Filled {
+impl LoadedCluster {
     pub(super) fn new(
         pinion: &Path,
         cluster: Cluster,
@@ -259,7 +259,7 @@ impl Filled {
     }
 }
 
-impl System for Filled {
+impl System for LoadedCluster {
     fn servers(&self) -> &[Server] {
         &self.cluster.servers
     }

@@ -40,7 +40,7 @@ impl Product {
     }
 
     /// Installs the build of conda-forge, or else Debian's.
-    pub(super) fn install(self) -> Result<Installed> {
+    pub(super) fn install(self) -> Result<Installation> {
         let package = self.package();
         let prefix = match setup::conda(package) {
             Some(prefix) => prefix,
@@ -48,12 +48,12 @@ impl Product {
         };
         let server = prefix.join("bin").join(package);
         let name = format!("{self:?} {}", setup::version(&server)?);
-        Ok(Installed { product: self, server, name, rewrites_log: false })
+        Ok(Installation { product: self, server, name, rewrites_log: false })
     }
 }
 
 #[derive(Clone)]
-pub(super) struct Installed {
+pub(super) struct Installation {
     pub(super) product: Product,
     server: PathBuf,
     /// The product and its version.
@@ -61,7 +61,7 @@ pub(super) struct Installed {
     pub(super) rewrites_log: bool,
 }
 
-impl Installed {
+impl Installation {
     /// The same server with its default: a child rewrites the log whenever that has doubled.
     pub(super) fn with_rewrites(&self) -> Self {
         Self { name: format!("{} with rewrites", self.name), rewrites_log: true, ..self.clone() }

@@ -5,7 +5,7 @@ use super::bounds::{Bound, Verdicts};
 use super::cluster::Builder;
 use super::cost::{Cost, TIME};
 use super::load::{Client, Interface, Load, Operation};
-use super::resp::{self, Installed, Product};
+use super::resp::{self, Installation, Product};
 use super::rounds::{Results, RoundsArguments, System, Systems};
 use super::stock::{Library, Stock, StockArguments};
 use crate::flushes;
@@ -38,12 +38,12 @@ pub(crate) struct ValkeyArguments {
     #[command(flatten)]
     rounds: RoundsArguments,
     #[command(flatten)]
-    place: Place,
+    place: ServerArguments,
 }
 
-/// Where a server and its client run.
+/// The processors, folder and settings of a server and its client.
 #[derive(Args)]
-struct Place {
+struct ServerArguments {
     /// The server's processor
     #[arg(long, default_value_t = 0)]
     server_cpu: usize,
@@ -170,11 +170,16 @@ struct Store {
 }
 
 impl Store {
-    fn start(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
+    fn start(place: &ServerArguments, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
         warm(Self::start_cold(place, keys, pinion, directory)?, keys)
     }
 
-    fn start_cold(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
+    fn start_cold(
+        place: &ServerArguments,
+        keys: u64,
+        pinion: &Path,
+        directory: &Path,
+    ) -> Result<Self> {
         let store = Builder::new(pinion, 1).pinned(place.server_cpu).splitting_by_load();
         let store = store.settings(&format!("tree.memtable_size = {:?}", place.memtable_size));
         let cluster = store.with_status().start(directory)?;
@@ -220,7 +225,12 @@ struct Peer {
 }
 
 impl Peer {
-    fn start(place: &Place, keys: u64, peer: &Installed, directory: &Path) -> Result<Self> {
+    fn start(
+        place: &ServerArguments,
+        keys: u64,
+        peer: &Installation,
+        directory: &Path,
+    ) -> Result<Self> {
         let benchmark = Product::Redis.install()?.tool("redis-benchmark");
         let (server, port) = peer.start(place.server_cpu, directory)?;
         let cpu = place.client_cpu;

@@ -2,9 +2,9 @@
 
 /// Draws numbers; the same seed draws the same ones. SplitMix64 of Steele, Lea and Flood (2014).
 #[derive(Clone)]
-pub(crate) struct Dice(u64);
+pub(crate) struct Random(u64);
 
-impl Dice {
+impl Random {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }

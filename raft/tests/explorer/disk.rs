@@ -6,7 +6,7 @@ use std::rc::Rc;
 use pinion_raft::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata, Storage, StorageError};
 use pinion_types::{LogIndex, Term};
 
-use super::dice::Dice;
+use super::dice::Random;
 
 /// The state machine as of an index: here, only which configuration is in force.
 #[derive(Clone, Debug, Default)]
@@ -120,7 +120,7 @@ impl Disk {
 
     /// What was not synced is lost. A commit index alone need not be synced, and may go back as far
     /// as it likes; true when it does.
-    pub(crate) fn crash(&mut self, dice: &mut Dice) -> bool {
+    pub(crate) fn crash(&mut self, dice: &mut Random) -> bool {
         self.hard_state = self.hard_state_synced;
         self.is_slow = false;
         let commit = self.hard_state.commit.0;
@@ -150,9 +150,9 @@ impl Disk {
 
 /// The disk as its node reads it.
 #[derive(Clone)]
-pub(crate) struct Shared(pub(crate) Rc<RefCell<Disk>>);
+pub(crate) struct SharedDisk(pub(crate) Rc<RefCell<Disk>>);
 
-impl Storage for Shared {
+impl Storage for SharedDisk {
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError> {
         let disk = self.0.borrow();
         Ok((disk.hard_state, disk.checkpoint.conf_state.clone()))

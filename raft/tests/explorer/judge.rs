@@ -27,7 +27,7 @@ use super::quorum::{is_quorum, may_miss};
 pub(crate) type Verdict = Result<(), String>;
 
 /// An entry as it was first seen.
-struct Known {
+struct KnownEntry {
     term: Term,
     /// The term of the entry before, 0 where it was not known.
     previous: Term,
@@ -35,8 +35,8 @@ struct Known {
 }
 
 /// Keeps what was seen and compares.
-pub(crate) struct Judge {
-    known: BTreeMap<LogIndex, Vec<Known>>,
+pub(crate) struct Checker {
+    known: BTreeMap<LogIndex, Vec<KnownEntry>>,
     /// The term of each committed entry, from the one after `base` on.
     committed: Vec<Term>,
     base: LogIndex,
@@ -64,7 +64,7 @@ fn demand(holds: bool, what: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(what()) }
 }
 
-impl Judge {
+impl Checker {
     /// A group begins at a checkpoint.
     pub(crate) fn new(founding: &Checkpoint, judges_reads: bool) -> Self {
         Self {
@@ -136,7 +136,7 @@ impl Judge {
                     })?;
                     known.previous = known.previous.max(before);
                 }
-                None => of_index.push(Known { term: entry.term, previous: before, hash }),
+                None => of_index.push(KnownEntry { term: entry.term, previous: before, hash }),
             }
             before = entry.term;
         }

@@ -19,14 +19,14 @@ use pinion_raft::{
 use pinion_types::{LogIndex, PeerId, Term};
 
 use super::counts::Outcome;
-use super::dice::Dice;
-use super::disk::{Checkpoint, Disk, Shared};
-use super::judge::{Judge, Verdict};
+use super::dice::Random;
+use super::disk::{Checkpoint, Disk, SharedDisk};
+use super::judge::{Checker, Verdict};
 use super::plan::{PROMISE, Plan};
 
 /// What was seen of a node after its last step.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Seen {
+pub(crate) struct LastState {
     pub(crate) commit: LogIndex,
     /// The term in which it led.
     pub(crate) led_in: Option<Term>,
@@ -38,14 +38,14 @@ pub(crate) struct Seen {
 pub(crate) struct Member {
     pub(crate) id: PeerId,
     pub(crate) disk: Rc<RefCell<Disk>>,
-    pub(crate) node: Option<RawNode<Shared>>,
+    pub(crate) node: Option<RawNode<SharedDisk>>,
     pub(crate) is_paused: bool,
     /// What its state machine has applied, and the configuration there.
     applied: LogIndex,
     conf_state: ConfState,
     /// Whether the group had another member in anything that was applied.
     had_company: bool,
-    pub(crate) seen: Seen,
+    pub(crate) seen: LastState,
     ready: Option<Box<Ready>>,
     appends: VecDeque<Message>,
     applies: VecDeque<Message>,
@@ -64,16 +64,16 @@ pub(crate) fn has_company(state: &ConfState) -> bool {
 }
 
 /// A member's clock, off by a little that grows.
-fn clock(time: &Rc<Cell<u64>>, dice: &mut Dice, drift_ppm_max: u64) -> pinion_raft::Clock {
+fn clock(time: &Rc<Cell<u64>>, dice: &mut Random, drift_ppm_max: u64) -> pinion_raft::Clock {
     let (time, offset) = (Rc::clone(time), dice.below(1_000_000));
     let rate = 1_000_000 - drift_ppm_max + dice.below(2 * drift_ppm_max + 1);
     Rc::new(move || Duration::from_nanos(offset + time.get() * rate / 1_000_000))
 }
 
 /// Prints what a node says.
-struct Tell;
+struct PrintLogger;
 
-impl Logger for Tell {
+impl Logger for PrintLogger {
     fn enabled(&self, _: Level) -> bool {
         true
     }
@@ -94,7 +94,7 @@ impl Member {
             applied: index,
             conf_state,
             had_company,
-            seen: Seen::default(),
+            seen: LastState::default(),
             ready: None,
             appends: VecDeque::new(),
             applies: VecDeque::new(),
@@ -127,8 +127,8 @@ impl Member {
         &mut self,
         plan: &Plan,
         time: &Rc<Cell<u64>>,
-        dice: &mut Dice,
-        judge: &mut Judge,
+        dice: &mut Random,
+        judge: &mut Checker,
     ) -> Verdict {
         judge.started(self.id, &self.disk.borrow())?;
         let history = self.history();
@@ -147,28 +147,28 @@ impl Member {
             history,
             clock: clock(time, dice, 20_000),
         });
-        let mut timeouts = Dice::new(dice.number());
+        let mut timeouts = Random::new(dice.number());
         let config = Config {
             applied: self.applied,
             async_storage_writes: self.is_async,
             apply_unpersisted: if dice.percent(50) { ApplyAhead::Yes } else { ApplyAhead::No },
             priority: if plan.priorities { i64::try_from(dice.below(2)).unwrap() } else { 0 },
             lease,
-            logger: plan.tells.then(|| Rc::new(Tell) as Rc<dyn Logger>),
+            logger: plan.tells.then(|| Rc::new(PrintLogger) as Rc<dyn Logger>),
             timeout_source: Box::new(move |range| range.start + timeouts.place(range.len())),
             ..plan.config(self.id)
         };
-        let node = RawNode::new(config, Shared(Rc::clone(&self.disk)))
+        let node = RawNode::new(config, SharedDisk(Rc::clone(&self.disk)))
             .map_err(|error| format!("{} does not start from what it wrote: {error}", self.id))?;
         let commit = node.hard_state().commit;
-        self.seen = Seen { commit, ..Seen::default() };
+        self.seen = LastState { commit, ..LastState::default() };
         self.node = Some(node);
         self.has_run = true;
         Ok(())
     }
 
     /// Ends without warning. Writes in the line may have been done.
-    pub(crate) fn crash(&mut self, dice: &mut Dice, judge: &mut Judge) -> Verdict {
+    pub(crate) fn crash(&mut self, dice: &mut Random, judge: &mut Checker) -> Verdict {
         if let Some(ready) = self.ready.take()
             && dice.percent(50)
         {
@@ -205,8 +205,8 @@ impl Member {
     /// Does one piece of work. What is for others goes to `out`.
     pub(crate) fn work(
         &mut self,
-        dice: &mut Dice,
-        judge: &mut Judge,
+        dice: &mut Random,
+        judge: &mut Checker,
         out: &mut Vec<Message>,
     ) -> Verdict {
         if let Some(ready) = self.ready.take() {
@@ -229,7 +229,7 @@ impl Member {
         }
     }
 
-    fn take(&mut self, judge: &mut Judge, out: &mut Vec<Message>) -> Verdict {
+    fn take(&mut self, judge: &mut Checker, out: &mut Vec<Message>) -> Verdict {
         let Some(node) = &mut self.node else { return Ok(()) };
         let mut ready = node.ready();
         for read in ready.read_states.drain(..) {
@@ -254,7 +254,7 @@ impl Member {
         Ok(())
     }
 
-    fn emits(&mut self, entries: &[Entry], judge: &mut Judge) -> Verdict {
+    fn emits(&mut self, entries: &[Entry], judge: &mut Checker) -> Verdict {
         let (Some(first), Some(last), Some(node)) = (entries.first(), entries.last(), &self.node)
         else {
             return Ok(());
@@ -279,7 +279,7 @@ impl Member {
     fn finish(
         &mut self,
         mut ready: Box<Ready>,
-        judge: &mut Judge,
+        judge: &mut Checker,
         out: &mut Vec<Message>,
     ) -> Verdict {
         self.write_ready(&ready, judge)?;
@@ -291,7 +291,7 @@ impl Member {
         Ok(())
     }
 
-    fn write_ready(&mut self, ready: &Ready, judge: &mut Judge) -> Verdict {
+    fn write_ready(&mut self, ready: &Ready, judge: &mut Checker) -> Verdict {
         let is_synced = ready.must_sync || ready.snapshot.is_some();
         self.disk.borrow_mut().write(
             ready.snapshot.as_ref(),
@@ -303,13 +303,13 @@ impl Member {
         self.note_vote(judge)
     }
 
-    fn append_next(&mut self, judge: &mut Judge, out: &mut Vec<Message>) -> Verdict {
+    fn append_next(&mut self, judge: &mut Checker, out: &mut Vec<Message>) -> Verdict {
         let Some(message) = self.appends.pop_front() else { return Ok(()) };
         self.write_message(&message, judge)?;
         self.respond(message.responses, out)
     }
 
-    fn write_message(&mut self, message: &Message, judge: &mut Judge) -> Verdict {
+    fn write_message(&mut self, message: &Message, judge: &mut Checker) -> Verdict {
         let (snapshot, is_synced) = (message.snapshot.as_deref(), !message.responses.is_empty());
         self.disk.borrow_mut().write(snapshot, &message.entries, message.hard_state(), is_synced);
         self.take_snapshot(snapshot, judge)?;
@@ -330,12 +330,12 @@ impl Member {
         Ok(())
     }
 
-    fn note_vote(&self, judge: &mut Judge) -> Verdict {
+    fn note_vote(&self, judge: &mut Checker) -> Verdict {
         let state = self.disk.borrow().hard_state();
         if state.vote == NO_PEER { Ok(()) } else { judge.voted(self.id, state.term, state.vote) }
     }
 
-    fn take_snapshot(&mut self, snapshot: Option<&Snapshot>, judge: &mut Judge) -> Verdict {
+    fn take_snapshot(&mut self, snapshot: Option<&Snapshot>, judge: &mut Checker) -> Verdict {
         if snapshot.is_some_and(|snapshot| snapshot.metadata.index > self.applied) {
             let checkpoint = self.disk.borrow().checkpoint.clone();
             judge.restored(self.id, &checkpoint)?;
@@ -346,13 +346,13 @@ impl Member {
         Ok(())
     }
 
-    fn apply_next(&mut self, judge: &mut Judge) -> Verdict {
+    fn apply_next(&mut self, judge: &mut Checker) -> Verdict {
         let Some(message) = self.applies.pop_front() else { return Ok(()) };
         self.apply(&message.entries, judge)?;
         self.respond(message.responses, &mut Vec::new())
     }
 
-    fn apply(&mut self, entries: &[Entry], judge: &mut Judge) -> Verdict {
+    fn apply(&mut self, entries: &[Entry], judge: &mut Checker) -> Verdict {
         for entry in entries {
             if entry.index <= self.applied {
                 continue;
@@ -432,7 +432,7 @@ impl Member {
     }
 
     /// Compacts the log up to a random place that the checkpoint allows.
-    pub(crate) fn compact(&mut self, dice: &mut Dice) {
+    pub(crate) fn compact(&mut self, dice: &mut Random) {
         let Some(node) = &self.node else { return };
         let applied = node.applied();
         let mut disk = self.disk.borrow_mut();

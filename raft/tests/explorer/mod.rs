@@ -31,9 +31,9 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Says which seed panicked.
-struct Seed(u64);
+struct SeedGuard(u64);
 
-impl Drop for Seed {
+impl Drop for SeedGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(
@@ -45,7 +45,7 @@ impl Drop for Seed {
 }
 
 fn run(seed: u64, counts: &mut Counts) {
-    let _seed = Seed(seed);
+    let _seed = SeedGuard(seed);
     let tells = std::env::var_os("PINION_RAFT_LOG").is_some();
     let mut last_step = 0;
     let verdict = World::new(seed).play(counts, |step, what| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pinion_raft::{Config, ReadOnlyOption};
 use pinion_types::PeerId;
 
-use super::dice::Dice;
+use super::dice::Random;
 
 /// Ticks of an election timeout.
 const ELECTION_TICK: usize = 10;
@@ -130,7 +130,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// Draws a plan. Some kinds of trouble are left out of each, since all of them at once hide
     /// what some can do.
-    pub(crate) fn draw(dice: &mut Dice) -> Self {
+    pub(crate) fn draw(dice: &mut Random) -> Self {
         let mut sum = 0;
         let mut weights = Vec::new();
         for (action, weight) in Action::ALL {
@@ -172,7 +172,7 @@ impl Plan {
         }
     }
 
-    pub(crate) fn action(&self, dice: &mut Dice) -> Action {
+    pub(crate) fn action(&self, dice: &mut Random) -> Action {
         let drawn = dice.below(self.weights.last().unwrap().0);
         self.weights[self.weights.partition_point(|(sum, _)| *sum <= drawn)].1
     }

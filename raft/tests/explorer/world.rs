@@ -12,9 +12,9 @@ use pinion_raft::{
 use pinion_types::{LogIndex, PeerId, Term};
 
 use super::counts::{Counts, Outcome};
-use super::dice::Dice;
-use super::disk::{Checkpoint, Disk, Shared};
-use super::judge::{Judge, Verdict};
+use super::dice::Random;
+use super::disk::{Checkpoint, Disk, SharedDisk};
+use super::judge::{Checker, Verdict};
 use super::member::{Member, has_company};
 use super::plan::{Action, PROMISE, Plan};
 use super::quorum::may_miss;
@@ -23,7 +23,7 @@ use super::quorum::may_miss;
 const NETWORK_MAX: usize = 256;
 
 pub(crate) struct World {
-    dice: Dice,
+    dice: Random,
     plan: Plan,
     time: Rc<Cell<u64>>,
     members: Vec<Member>,
@@ -31,7 +31,7 @@ pub(crate) struct World {
     held_back: Vec<Message>,
     /// By sender and receiver, counted from 0.
     is_cut: Vec<Vec<bool>>,
-    judge: Judge,
+    judge: Checker,
     commands: u64,
     out: Vec<Message>,
     /// Who campaigned last because a leader asked it to.
@@ -45,7 +45,7 @@ fn place_of(id: PeerId) -> usize {
 impl World {
     /// A group as the seed says; its founders have not started.
     pub(crate) fn new(seed: u64) -> Self {
-        let mut dice = Dice::new(seed);
+        let mut dice = Random::new(seed);
         let plan = Plan::draw(&mut dice);
         let founders: Vec<PeerId> = (1..=plan.founders).map(PeerId).collect();
         let conf_state = ConfState { voters: founders, ..ConfState::default() };
@@ -55,7 +55,7 @@ impl World {
             had_company: has_company(&conf_state),
             conf_state,
         };
-        let judge = Judge::new(&founding, !plan.trusts_ticks);
+        let judge = Checker::new(&founding, !plan.trusts_ticks);
         let members = (1..=plan.members)
             .map(|id| {
                 let disk = if id <= plan.founders {
@@ -178,7 +178,7 @@ impl World {
         Ok(is_done)
     }
 
-    fn node(&mut self, place: usize) -> Option<&mut RawNode<Shared>> {
+    fn node(&mut self, place: usize) -> Option<&mut RawNode<SharedDisk>> {
         let member = &mut self.members[place];
         if member.is_paused { None } else { member.node.as_mut() }
     }
@@ -214,7 +214,7 @@ impl World {
                     .map_or(Term(0), |member| member.disk.borrow().hard_state_synced().term)
             })?;
             for other in members.iter().filter(|other| other.id != node.id()) {
-                let holds = |other: &RawNode<Shared>| {
+                let holds = |other: &RawNode<SharedDisk>| {
                     other.hard_state().term < state.term && other.status().holds_lease
                 };
                 if other.node.as_ref().is_some_and(holds) {

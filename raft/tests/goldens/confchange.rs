@@ -7,12 +7,12 @@ use pinion_types::{LogIndex, PeerId};
 
 use super::script::Block;
 
-pub(crate) struct State {
+pub(crate) struct ConfChangeScript {
     tracker: Tracker,
     last_index: LogIndex,
 }
 
-impl Default for State {
+impl Default for ConfChangeScript {
     fn default() -> Self {
         Self { tracker: Tracker::new(10, u64::MAX), last_index: LogIndex(0) }
     }
@@ -35,7 +35,7 @@ pub(crate) fn parse_changes(text: &str) -> Vec<ConfChangeSingle> {
         .collect()
 }
 
-impl State {
+impl ConfChangeScript {
     pub(crate) fn run(&mut self, block: &Block) -> String {
         let steps = parse_changes(&block.input.join(" "));
         let changer = Changer::new(&self.tracker, self.last_index);

@@ -15,7 +15,7 @@ use pinion_types::PeerId;
 use super::logger::{Output, SharedOutput};
 use super::storage::NodeStorage;
 
-struct Member {
+struct ScriptMember {
     node: RawNode<NodeStorage>,
     is_async: bool,
     append_work: VecDeque<Message>,
@@ -24,7 +24,7 @@ struct Member {
 
 #[derive(Default)]
 pub(crate) struct Environment {
-    members: Vec<Member>,
+    members: Vec<ScriptMember>,
     /// In the order of sending; a receiver takes all that are for it at once.
     pub(crate) messages: Vec<Message>,
     pub(crate) output: Rc<Output>,
@@ -38,7 +38,7 @@ pub(crate) struct Recipient {
 }
 
 impl Environment {
-    fn member(&mut self, id: u64) -> &mut Member {
+    fn member(&mut self, id: u64) -> &mut ScriptMember {
         let place = usize::try_from(id).unwrap() - 1;
         &mut self.members[place]
     }
@@ -63,7 +63,7 @@ impl Environment {
         let is_async = config.async_storage_writes;
         let node = RawNode::new(config, storage).map_err(|error| error.to_string())?;
         let (append_work, apply_work) = (VecDeque::new(), VecDeque::new());
-        self.members.push(Member { node, is_async, append_work, apply_work });
+        self.members.push(ScriptMember { node, is_async, append_work, apply_work });
         Ok(())
     }
 
@@ -228,7 +228,7 @@ impl Environment {
         &mut self,
         id: u64,
         what: &str,
-        work: impl Fn(&Member) -> &VecDeque<Message>,
+        work: impl Fn(&ScriptMember) -> &VecDeque<Message>,
         f: impl Fn(&mut Self, u64) -> Result<(), String>,
     ) -> Result<bool, String> {
         if work(self.member(id)).is_empty() {
@@ -351,7 +351,7 @@ fn print_list(text: &mut String, title: &str, lines: impl Iterator<Item = String
 }
 
 fn persist(
-    member: &mut Member,
+    member: &mut ScriptMember,
     state: HardState,
     entries: &[Entry],
     snapshot: Option<&Snapshot>,
@@ -370,7 +370,7 @@ fn persist(
 }
 
 /// The state machine of the scripts: it strings the commands together.
-fn apply(member: &mut Member, entries: &[Entry]) -> Result<(), String> {
+fn apply(member: &mut ScriptMember, entries: &[Entry]) -> Result<(), String> {
     for entry in entries {
         let mut update = entry.data.clone();
         let mut conf_state = None;

@@ -12,11 +12,11 @@ use super::environment::{Environment, Recipient, say_error};
 use super::script::{Argument, Block, Command};
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct InteractionScript {
     environment: Environment,
 }
 
-impl State {
+impl InteractionScript {
     pub(crate) fn run(&mut self, block: &Block) -> String {
         let result = if block.command.name == "propose-conf-change" {
             self.propose_conf_change(&block.command, &block.input.join(" "))

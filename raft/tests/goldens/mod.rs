@@ -39,8 +39,8 @@ enum Level {
 /// What the commands of one file act on.
 #[derive(Default)]
 struct Replay {
-    confchange: confchange::State,
-    interaction: interaction::State,
+    confchange: confchange::ConfChangeScript,
+    interaction: interaction::InteractionScript,
 }
 
 impl Replay {

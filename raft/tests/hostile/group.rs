@@ -166,7 +166,7 @@ impl Input<'_> {
     }
 }
 
-struct Member {
+struct FuzzMember {
     node: RawNode<MemoryStorage>,
     storage: MemoryStorage,
     conf_state: ConfState,
@@ -224,7 +224,7 @@ impl Setup {
     }
 }
 
-impl Member {
+impl FuzzMember {
     fn start(id: u64, setup: &Setup) -> Self {
         let storage = MemoryStorage::with_voters([1, 2, 3]);
         let node = RawNode::new(setup.config(id), storage.clone()).expect("the set-up makes sense");
@@ -335,7 +335,7 @@ const STEPS_MAX: usize = 2000;
 pub(crate) fn play(bytes: &[u8]) -> u64 {
     let mut input = Input(bytes);
     let setup = Setup(input.roll(u8::MAX), Rc::default());
-    let mut members: Vec<Member> = (1..=3).map(|id| Member::start(id, &setup)).collect();
+    let mut members: Vec<FuzzMember> = (1..=3).map(|id| FuzzMember::start(id, &setup)).collect();
     let mut bag: Vec<Message> = Vec::new();
     for _ in 0..STEPS_MAX {
         if input.is_used_up() {
@@ -353,7 +353,7 @@ pub(crate) fn play(bytes: &[u8]) -> u64 {
 
 /// One thing happens, at the member at `place` if it is one member's. What is refused is what this
 /// is about.
-fn step(input: &mut Input<'_>, members: &mut [Member], place: usize, bag: &mut Vec<Message>) {
+fn step(input: &mut Input<'_>, members: &mut [FuzzMember], place: usize, bag: &mut Vec<Message>) {
     let member = &mut members[place];
     let node = &mut member.node;
     match input.roll(64) {
@@ -396,7 +396,7 @@ fn step(input: &mut Input<'_>, members: &mut [Member], place: usize, bag: &mut V
     }
 }
 
-fn deliver(message: Message, members: &mut [Member]) {
+fn deliver(message: Message, members: &mut [FuzzMember]) {
     let to = usize::try_from(message.to.0).unwrap_or(usize::MAX);
     if let Some(member) = to.checked_sub(1).and_then(|place| members.get_mut(place)) {
         let _ = member.node.step(message);

@@ -2,9 +2,9 @@
 //! keys, at a pace, and what came back is remembered.
 
 use crate::keys::{GROUP_KEYS, GROUPS, encode, end, key};
-use crate::routes::{Asked, Routes, defect_of_call};
-use crate::session::{Round, Seat, Session, tick};
-use crate::shared::{Fate, Kind};
+use crate::routes::{ReadTarget, Routes, defect_of_call};
+use crate::session::{Round, RoundGuard, Session, tick};
+use crate::shared::{CallKind, CallOutcome};
 use pinion_client::{
     Atomicity, Cluster, ColumnFamily, Error, OperationResult, Operations, RawCall, RawReply, Scan,
 };
@@ -58,7 +58,7 @@ impl Caller {
         }
     }
 
-    async fn once(&mut self, seat: &Seat) {
+    async fn once(&mut self, seat: &RoundGuard) {
         let round = &*seat.0;
         let group = self.random.index(GROUPS);
         let place =
@@ -69,11 +69,11 @@ impl Caller {
             47..53 => self.delete(round, group, place).await,
             53..65 => self.compare_and_swap(round, group, place).await,
             65..74 => self.batch_put(round, group, place).await,
-            74..78 => self.batch_get(round, group, place, Asked::Leader).await,
-            78..82 => self.scan(round, group, place, Asked::Leader).await,
+            74..78 => self.batch_get(round, group, place, ReadTarget::Leader).await,
+            78..82 => self.scan(round, group, place, ReadTarget::Leader).await,
             82..90 => self.replica_get(round, group, place).await,
-            90..93 => self.batch_get(round, group, place, Asked::Replica).await,
-            93..96 => self.scan(round, group, place, Asked::Replica).await,
+            90..93 => self.batch_get(round, group, place, ReadTarget::Replica).await,
+            93..96 => self.scan(round, group, place, ReadTarget::Replica).await,
             _ => self.stale_get(round, group, place).await,
         }
     }
@@ -81,7 +81,7 @@ impl Caller {
     async fn get(&mut self, round: &Round, group: usize, place: usize) -> Option<Option<ValueId>> {
         let (key, begun) = (key(round.number, group, place), tick());
         let answer = self.cluster.get(FAMILY, &key).await;
-        let value = self.read(Kind::Get, answer)?;
+        let value = self.read(CallKind::Get, answer)?;
         let value = value.map(|bytes| self.session.decode(&key, &bytes));
         round.record(begun, self.number, Operation::get(key), Outcome::Read(value));
         Some(value)
@@ -91,14 +91,14 @@ impl Caller {
         let (key, value) = (key(round.number, group, place), self.session.fresh());
         let call = round.begin(self.number, Operation::put(key.clone(), value));
         let answer = self.cluster.put(FAMILY, &key, &encode(value), None).await;
-        round.end(call, self.written(Kind::Put, answer, |()| Outcome::Written));
+        round.end(call, self.written(CallKind::Put, answer, |()| Outcome::Written));
     }
 
     async fn delete(&mut self, round: &Round, group: usize, place: usize) {
         let key = key(round.number, group, place);
         let call = round.begin(self.number, Operation::delete(key.clone()));
         let answer = self.cluster.delete(FAMILY, &key).await;
-        round.end(call, self.written(Kind::Delete, answer, |()| Outcome::Written));
+        round.end(call, self.written(CallKind::Delete, answer, |()| Outcome::Written));
     }
 
     /// Swaps what it finds by a look before: it swaps often enough.
@@ -115,7 +115,7 @@ impl Caller {
             swapped,
             previous: previous.map(|bytes: bytes::Bytes| session.decode(&key, &bytes)),
         };
-        round.end(call, self.written(Kind::CompareAndSwap, answer, compared));
+        round.end(call, self.written(CallKind::CompareAndSwap, answer, compared));
     }
 
     async fn batch_put(&mut self, round: &Round, group: usize, place: usize) {
@@ -127,12 +127,13 @@ impl Caller {
         }
         let call = round.begin(self.number, Operation::BatchPut { writes });
         let answer = self.cluster.batch_put(operations).await;
-        round.end(call, self.written(Kind::BatchPut, answer, |()| Outcome::Written));
+        round.end(call, self.written(CallKind::BatchPut, answer, |()| Outcome::Written));
     }
 
     async fn replica_get(&mut self, round: &Round, group: usize, place: usize) {
         let (key, begun) = (key(round.number, group, place), tick());
-        if let Some(value) = self.direct_get(Kind::ReplicaGet, &key, Asked::Replica).await {
+        if let Some(value) = self.direct_get(CallKind::ReplicaGet, &key, ReadTarget::Replica).await
+        {
             round.record(begun, self.number, Operation::get(key), Outcome::Read(value));
         }
     }
@@ -142,14 +143,20 @@ impl Caller {
         let (key, begun) = (key(round.number, group, place), tick());
         let age =
             Duration::from_millis(AGE_MS.start + self.random.below(AGE_MS.end - AGE_MS.start));
-        if let Some(value) = self.direct_get(Kind::StaleGet, &key, Asked::Stale(age)).await {
+        if let Some(value) = self.direct_get(CallKind::StaleGet, &key, ReadTarget::Stale(age)).await
+        {
             let earlier = u64::try_from((age + CLOCKS_DIFFER).as_nanos()).unwrap_or(u64::MAX);
             let since = begun.saturating_sub(earlier);
             round.record(since, self.number, Operation::get(key), Outcome::Read(value));
         }
     }
 
-    async fn direct_get(&mut self, kind: Kind, key: &Key, asked: Asked) -> Option<Option<ValueId>> {
+    async fn direct_get(
+        &mut self,
+        kind: CallKind,
+        key: &Key,
+        asked: ReadTarget,
+    ) -> Option<Option<ValueId>> {
         let call = RawCall::Get { family: FAMILY, key: key.clone() };
         match self.direct(kind, key, call, asked).await? {
             RawReply::Value(value) => Some(value.map(|bytes| self.session.decode(key, &bytes))),
@@ -160,14 +167,18 @@ impl Caller {
         }
     }
 
-    async fn batch_get(&mut self, round: &Round, group: usize, place: usize, asked: Asked) {
+    async fn batch_get(&mut self, round: &Round, group: usize, place: usize, asked: ReadTarget) {
         let (keys, begun) = (self.neighbours(round, group, place), tick());
         let mut operations = Operations::default();
         for key in &keys {
             operations.get(FAMILY, key);
         }
         let call = RawCall::Batch { operations, atomicity: Atomicity::Whole };
-        let kind = if asked == Asked::Leader { Kind::BatchGet } else { Kind::ReplicaBatchGet };
+        let kind = if asked == ReadTarget::Leader {
+            CallKind::BatchGet
+        } else {
+            CallKind::ReplicaBatchGet
+        };
         let Some(reply) = self.direct(kind, &keys[0], call, asked).await else { return };
         let RawReply::Results(results) = reply else { return self.nonsense(&reply) };
         let value = |(key, result): (&Key, _)| match result {
@@ -190,13 +201,13 @@ impl Caller {
     }
 
     /// Scans part of a group, as far as one region has it.
-    async fn scan(&mut self, round: &Round, group: usize, place: usize, asked: Asked) {
+    async fn scan(&mut self, round: &Round, group: usize, place: usize, asked: ReadTarget) {
         let (first, begun) = (key(round.number, group, place), tick());
         let limit = 1 + self.random.index(GROUP_KEYS);
         let range = (first.clone(), end(round.number, group));
         let scan =
             Scan { start: range.0, end: range.1, limit, bytes_max: 1 << 20, ..Scan::default() };
-        let kind = if asked == Asked::Leader { Kind::Scan } else { Kind::ReplicaScan };
+        let kind = if asked == ReadTarget::Leader { CallKind::Scan } else { CallKind::ReplicaScan };
         let Some(reply) = self.direct(kind, &first, RawCall::Scan(scan), asked).await else {
             return;
         };
@@ -232,17 +243,19 @@ impl Caller {
 
     async fn direct(
         &mut self,
-        kind: Kind,
+        kind: CallKind,
         key: &Key,
         call: RawCall,
-        asked: Asked,
+        asked: ReadTarget,
     ) -> Option<RawReply> {
         let reply = self.routes.read(key, call, asked, &mut self.random).await;
         let reply = reply.unwrap_or_else(|defect| {
             self.session.shared.fail(defect);
             None
         });
-        self.session.shared.count(kind, if reply.is_some() { Fate::Done } else { Fate::Refused });
+        self.session
+            .shared
+            .count(kind, if reply.is_some() { CallOutcome::Done } else { CallOutcome::Refused });
         reply
     }
 
@@ -251,24 +264,26 @@ impl Caller {
         self.session.shared.fail(format!("a read was answered with {reply:?}"));
     }
 
-    fn read<T>(&self, kind: Kind, answer: Result<T, Error>) -> Option<T> {
-        self.session.shared.count(kind, if answer.is_ok() { Fate::Done } else { Fate::Refused });
+    fn read<T>(&self, kind: CallKind, answer: Result<T, Error>) -> Option<T> {
+        self.session
+            .shared
+            .count(kind, if answer.is_ok() { CallOutcome::Done } else { CallOutcome::Refused });
         answer.inspect_err(|error| self.report(kind, error)).ok()
     }
 
     fn written<T>(
         &self,
-        kind: Kind,
+        kind: CallKind,
         answer: Result<T, Error>,
         done: impl FnOnce(T) -> Outcome,
     ) -> Outcome {
         let (fate, outcome) = match answer {
-            Ok(value) => (Fate::Done, done(value)),
+            Ok(value) => (CallOutcome::Done, done(value)),
             Err(error) => {
                 self.report(kind, &error);
                 match error.is_undetermined() {
-                    true => (Fate::Unknown, Outcome::Unknown),
-                    false => (Fate::Refused, Outcome::Refused),
+                    true => (CallOutcome::Unknown, Outcome::Unknown),
+                    false => (CallOutcome::Refused, Outcome::Refused),
                 }
             }
         };
@@ -276,7 +291,7 @@ impl Caller {
         outcome
     }
 
-    fn report(&self, kind: Kind, error: &Error) {
+    fn report(&self, kind: CallKind, error: &Error) {
         if let Some(defect) = defect_of_call(error) {
             self.session.shared.fail(format!("{kind:?} was answered: {defect}"));
         }

@@ -3,7 +3,7 @@
 
 use crate::administrator::Administrator;
 use crate::caller::Caller;
-use crate::judge::Finished;
+use crate::judge::CheckJob;
 use crate::network;
 use crate::routes::Routes;
 use crate::session::Session;
@@ -45,7 +45,7 @@ pub(crate) fn start(
     load: Load,
     stores: u8,
     shared: Arc<Shared>,
-    judge: SyncSender<Finished>,
+    judge: SyncSender<CheckJob>,
     random: Random,
 ) -> JoinHandle<Result<()>> {
     let (ready, connected) = channel();
@@ -70,7 +70,7 @@ async fn run(
     stores: u8,
     ready: Sender<()>,
     shared: Arc<Shared>,
-    judge: SyncSender<Finished>,
+    judge: SyncSender<CheckJob>,
     mut random: Random,
 ) -> Result<()> {
     let stores: BTreeMap<_, _> =

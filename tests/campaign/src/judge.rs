@@ -19,15 +19,15 @@ const WAITING_MAX: usize = 4;
 const LIMITS: Limits = Limits { configurations_max: 20_000_000, cache_bytes_max: 1 << 30 };
 
 /// Something that is over, and waits for its judge.
-pub(crate) enum Finished {
+pub(crate) enum CheckJob {
     /// A round of raw calls.
-    Calls(Calls),
+    Calls(RawRound),
     /// A round of transactions, by its number.
     Transactions(u64, Transcript),
 }
 
 /// A round of raw calls.
-pub(crate) struct Calls {
+pub(crate) struct RawRound {
     pub(crate) number: u64,
     pub(crate) history: History,
     /// What was read at its end, of every key.
@@ -68,17 +68,17 @@ impl Ledger {
 pub(crate) fn start(
     shared: Arc<Shared>,
     directory: PathBuf,
-) -> (SyncSender<Finished>, JoinHandle<Ledger>) {
-    let (sender, rounds) = sync_channel::<Finished>(WAITING_MAX);
+) -> (SyncSender<CheckJob>, JoinHandle<Ledger>) {
+    let (sender, rounds) = sync_channel::<CheckJob>(WAITING_MAX);
     let thread = std::thread::spawn(move || {
         let mut ledger = Ledger::default();
         for round in rounds {
             match round {
-                Finished::Calls(round) => {
+                CheckJob::Calls(round) => {
                     judge(&round, &shared, &directory);
                     ledger.note(&round.history, round.found);
                 }
-                Finished::Transactions(number, transcript) => {
+                CheckJob::Transactions(number, transcript) => {
                     judge_isolation(number, &transcript, &shared, &directory);
                 }
             }
@@ -88,7 +88,7 @@ pub(crate) fn start(
     (sender, thread)
 }
 
-fn judge(round: &Calls, shared: &Shared, directory: &Path) {
+fn judge(round: &RawRound, shared: &Shared, directory: &Path) {
     let (begun, works) = (Instant::now(), &shared.works);
     match check(&round.history, &LIMITS) {
         Ok(Verdict::Linearizable { configurations }) => {
@@ -165,11 +165,11 @@ mod tests {
         let lost = history.invoke(1, Operation::put("k", ValueId(8)));
         history.complete(lost, Outcome::Unknown);
         let found = vec![(b"k".to_vec(), Some(ValueId(7)))];
-        let good = Calls { number: 1, history: history.clone(), found: found.clone() };
+        let good = RawRound { number: 1, history: history.clone(), found: found.clone() };
         let get = history.invoke(2, Operation::get("k"));
         history.complete(get, Outcome::Read(None));
-        for round in [good, Calls { number: 2, history, found }] {
-            sender.send(Finished::Calls(round)).unwrap();
+        for round in [good, RawRound { number: 2, history, found }] {
+            sender.send(CheckJob::Calls(round)).unwrap();
         }
         drop(sender);
         let ledger = thread.join().unwrap();

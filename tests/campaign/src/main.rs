@@ -6,9 +6,9 @@ use clap::Parser;
 use pinion_campaign::clients::Load;
 use pinion_campaign::cluster::{Plan, Stop};
 use pinion_campaign::keys::{GROUPS, border};
-use pinion_campaign::play::{Played, Setting, play};
+use pinion_campaign::play::{CampaignConfig, CampaignRun, play};
 use pinion_campaign::shared::Shared;
-use pinion_campaign::trouble::Trouble;
+use pinion_campaign::trouble::Nemesis;
 use pinion_workload::Random;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -113,7 +113,7 @@ fn run(
 ) -> Result<()> {
     let program = &arguments.server.canonicalize().context("the program pinion")?;
     let lasts_max = Duration::from_secs(arguments.trouble_max);
-    let setting = Setting {
+    let setting = CampaignConfig {
         plan: Plan {
             stores: STORES,
             settings: SETTINGS.to_owned(),
@@ -124,7 +124,7 @@ fn run(
         calm: CALM,
     };
     let (mut begun, mut told) = (None, Instant::now());
-    let goes_on = |trouble: &Trouble| {
+    let goes_on = |trouble: &Nemesis| {
         let begun = *begun.get_or_insert_with(Instant::now);
         if told.elapsed() >= TELL_EVERY {
             told = Instant::now();
@@ -143,7 +143,7 @@ fn run(
     demand(arguments, &played.trouble)
 }
 
-fn tell(trouble: &Trouble, time: Duration) {
+fn tell(trouble: &Nemesis, time: Duration) {
     let (shared, works) = (&trouble.cluster.shared, &trouble.cluster.shared.works);
     println!(
         "{:5} s: {} operations, {} rounds checked (slowest {} ms), {} troubles, {}",
@@ -156,7 +156,7 @@ fn tell(trouble: &Trouble, time: Duration) {
     );
 }
 
-fn report(played: &Played) {
+fn report(played: &CampaignRun) {
     let trouble = &played.trouble;
     let (shared, works) = (&trouble.cluster.shared, &trouble.cluster.shared.works);
     print!("{}", shared.table());
@@ -195,7 +195,7 @@ fn administered(shared: &Shared) -> [(&'static str, u64); 4] {
 }
 
 /// What a campaign must have come to that found nothing.
-fn demand(arguments: &Arguments, trouble: &Trouble) -> Result<()> {
+fn demand(arguments: &Arguments, trouble: &Nemesis) -> Result<()> {
     let shared = &trouble.cluster.shared;
     let undecided = shared.works.keys_undecided.load(Relaxed);
     ensure!(undecided == 0, "{undecided} keys are undecided: the checker's limits were reached");

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, Plan, Stop};
 use crate::convergence;
 use crate::judge::{self, Ledger};
 use crate::shared::Shared;
-use crate::trouble::Trouble;
+use crate::trouble::Nemesis;
 use anyhow::{Result, anyhow};
 use pinion_client::Client;
 use pinion_workload::Random;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 const CONVERGES_WITHIN: Duration = Duration::from_mins(1);
 
 /// What a play is made of.
-pub struct Setting {
+pub struct CampaignConfig {
     /// The cluster.
     pub plan: Plan,
     /// Clients and administrator.
@@ -32,9 +32,9 @@ pub struct Setting {
 }
 
 /// A play whose clients have ended, and whose cluster is there.
-pub struct Played {
+pub struct CampaignRun {
     /// The cluster, and what befell it.
-    pub trouble: Trouble,
+    pub trouble: Nemesis,
     /// How long clients were at work.
     pub time: Duration,
     client: Client,
@@ -43,7 +43,7 @@ pub struct Played {
 }
 
 /// What a cluster had when it was at rest.
-pub struct Rest {
+pub struct FinalState {
     /// Its regions.
     pub regions: usize,
     /// Keys that the clients see.
@@ -51,24 +51,24 @@ pub struct Rest {
 }
 
 /// Plays as long as it is told to go on, with the stores' files and logs in `work`. What goes wrong
-/// with the stores [`Played::end`] says.
+/// with the stores [`CampaignRun::end`] says.
 ///
 /// # Errors
 /// When the cluster cannot be made, or the clients cannot run.
 pub fn play(
-    setting: &Setting,
+    setting: &CampaignConfig,
     program: &Path,
     work: &Path,
     shared: &Arc<Shared>,
     stop: Stop,
     mut random: Random,
-    goes_on: impl FnMut(&Trouble) -> bool,
-) -> Result<Played> {
+    goes_on: impl FnMut(&Nemesis) -> bool,
+) -> Result<CampaignRun> {
     let (cluster, client) = Cluster::start(&setting.plan, program, work, shared.clone(), stop)?;
     let (rounds, judge) = judge::start(shared.clone(), work.to_owned());
     let clients =
         clients::start(setting.load, setting.plan.stores, shared.clone(), rounds, random.fork());
-    let mut trouble = Trouble::new(cluster, client.clone(), random, setting.lasts_max)?;
+    let mut trouble = Nemesis::new(cluster, client.clone(), random, setting.lasts_max)?;
     let begun = Instant::now();
     let troubled = trouble.run(goes_on);
     shared.is_calm.store(true, Relaxed);
@@ -77,16 +77,16 @@ pub fn play(
     let time = begun.elapsed();
     clients.join().map_err(|_| anyhow!("the clients' thread panicked"))??;
     let ledger = judge.join().map_err(|_| anyhow!("the checker's thread panicked"))?;
-    Ok(Played { trouble, time, client, ledger, troubled })
+    Ok(CampaignRun { trouble, time, client, ledger, troubled })
 }
 
-impl Played {
+impl CampaignRun {
     /// The stores come to rest, are compared, and are stopped; nothing may have been found to be
     /// wrong.
     ///
     /// # Errors
     /// When anything is wrong, or was.
-    pub fn end(&mut self, program: &Path) -> Result<Rest> {
+    pub fn end(&mut self, program: &Path) -> Result<FinalState> {
         std::mem::replace(&mut self.troubled, Ok(()))?;
         let cluster = &mut self.trouble.cluster;
         cluster.check()?;
@@ -96,6 +96,6 @@ impl Played {
         let keys = convergence::compare(regions, &self.ledger)?;
         cluster.check()?;
         cluster.stop(program)?;
-        Ok(Rest { regions: count, keys })
+        Ok(FinalState { regions: count, keys })
     }
 }

@@ -24,7 +24,7 @@ const REFRESH_WANTED: Duration = Duration::from_millis(100);
 
 /// Whom a read asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum ReadTarget {
     Leader,
     /// A peer, whichever it is, that asks the leader how far it is.
     Replica,
@@ -80,7 +80,7 @@ impl Routes {
         &self,
         key: &[u8],
         call: RawCall,
-        asked: Asked,
+        asked: ReadTarget,
         random: &mut Random,
     ) -> Result<Option<RawReply>, String> {
         let stored = Zone::Raw.stored(key);
@@ -90,12 +90,12 @@ impl Routes {
             self.is_outdated.set(true);
             return Ok(None);
         };
-        let leader = info.leader.map(|peer| peer.store).filter(|_| asked == Asked::Leader);
+        let leader = info.leader.map(|peer| peer.store).filter(|_| asked == ReadTarget::Leader);
         let any = info.region.peers[random.index(info.region.peers.len())].store;
         let read_from = match asked {
-            Asked::Leader => ReadFrom::Leader,
-            Asked::Replica => ReadFrom::Replica,
-            Asked::Stale(age) => ReadFrom::Stale(age),
+            ReadTarget::Leader => ReadFrom::Leader,
+            ReadTarget::Replica => ReadFrom::Replica,
+            ReadTarget::Stale(age) => ReadFrom::Stale(age),
         };
         let context = Context {
             region: info.region.id,

@@ -2,10 +2,10 @@
 //! back or was given up, all of its keys are read, and its history goes to the checker. So a
 //! campaign takes no more memory when it lasts longer.
 
-use crate::judge::{Calls, Finished};
+use crate::judge::{CheckJob, RawRound};
 use crate::keys::{GROUP_KEYS, GROUPS, decode, key};
 use crate::routes::defect_of_call;
-use crate::shared::{Fate, Kind, Shared};
+use crate::shared::{CallKind, CallOutcome, Shared};
 use futures_util::future::join_all;
 use pinion_client::{Cluster, ColumnFamily};
 use pinion_linearizability::{CallId, History, Key, Operation, Outcome, ValueId};
@@ -55,9 +55,9 @@ impl Round {
 }
 
 /// A round that somebody works in: it does not end meanwhile.
-pub(crate) struct Seat(pub(crate) Rc<Round>);
+pub(crate) struct RoundGuard(pub(crate) Rc<Round>);
 
-impl Drop for Seat {
+impl Drop for RoundGuard {
     fn drop(&mut self) {
         self.0.open.set(self.0.open.get() - 1);
     }
@@ -76,10 +76,10 @@ impl Session {
     }
 
     /// A place in the round that is played.
-    pub(crate) fn enter(&self) -> Seat {
+    pub(crate) fn enter(&self) -> RoundGuard {
         let round = self.round.borrow().clone();
         round.open.set(round.open.get() + 1);
-        Seat(round)
+        RoundGuard(round)
     }
 
     /// A value that was never written.
@@ -97,7 +97,7 @@ impl Session {
     }
 
     /// Begins a round after the other until the clients end, and hands over each that is over.
-    pub(crate) async fn turn_rounds(self: Rc<Self>, cluster: Cluster, judge: SyncSender<Finished>) {
+    pub(crate) async fn turn_rounds(self: Rc<Self>, cluster: Cluster, judge: SyncSender<CheckJob>) {
         loop {
             let begun = pinion_runtime::now();
             while begun.elapsed() < ROUND && !self.shared.ends.load(Relaxed) {
@@ -111,7 +111,7 @@ impl Session {
             }
             let Some(found) = self.read_back(&over, &cluster).await else { return };
             let history = over.history.take();
-            let mut finished = Finished::Calls(Calls { number: over.number, history, found });
+            let mut finished = CheckJob::Calls(RawRound { number: over.number, history, found });
             // The checker is a few rounds behind at most.
             while let Err(TrySendError::Full(back)) = judge.try_send(finished) {
                 finished = back;
@@ -152,12 +152,12 @@ impl Session {
             match cluster.get(FAMILY, &key).await {
                 Ok(value) => {
                     let value = value.map(|bytes| self.decode(&key, &bytes));
-                    self.shared.count(Kind::ReadBack, Fate::Done);
+                    self.shared.count(CallKind::ReadBack, CallOutcome::Done);
                     round.record(begun, READER, Operation::get(key.clone()), Outcome::Read(value));
                     return Some((key, value));
                 }
                 Err(error) => {
-                    self.shared.count(Kind::ReadBack, Fate::Refused);
+                    self.shared.count(CallKind::ReadBack, CallOutcome::Refused);
                     let name = String::from_utf8_lossy(&key);
                     if let Some(defect) = defect_of_call(&error) {
                         self.shared.fail(format!("key {name} cannot be read back: {defect}"));

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// What a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum CallKind {
     Get,
     Put,
     Delete,
@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     ReadBack,
 }
 
-impl Kind {
+impl CallKind {
     /// All of them, in the order of their declaration, with their names.
     pub(crate) const ALL: [(Self, &str); 12] = [
         (Self::Get, "get"),
@@ -41,7 +41,7 @@ impl Kind {
 
 /// What became of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum CallOutcome {
     Done,
     /// Not done, for certain; of a read, no answer.
     Refused,
@@ -51,7 +51,7 @@ pub(crate) enum Fate {
 
 /// What administrators and the checker have done.
 #[derive(Default)]
-pub struct Works {
+pub struct AdminCounts {
     /// Leaders moved.
     pub transfers: AtomicU64,
     /// Splits asked for and done.
@@ -92,8 +92,8 @@ pub struct Shared {
     /// The user wants the program to end.
     pub is_interrupted: AtomicBool,
     /// What was done besides operations.
-    pub works: Works,
-    fates: [[AtomicU64; 3]; Kind::ALL.len()],
+    pub works: AdminCounts,
+    fates: [[AtomicU64; 3]; CallKind::ALL.len()],
     failure: Mutex<Option<String>>,
 }
 
@@ -109,7 +109,7 @@ impl Shared {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn count(&self, kind: Kind, fate: Fate) {
+    pub(crate) fn count(&self, kind: CallKind, fate: CallOutcome) {
         self.fates[kind as usize][fate as usize].fetch_add(1, Relaxed);
     }
 
@@ -127,7 +127,7 @@ impl Shared {
             let [done, refused, unknown] = counts;
             let _ = writeln!(table, "{name:26}{done:>10}{refused:>10}{unknown:>10}");
         };
-        for (kind, name) in Kind::ALL {
+        for (kind, name) in CallKind::ALL {
             let counts = [0, 1, 2].map(|fate: usize| self.fates[kind as usize][fate].load(Relaxed));
             sums = [sums[0] + counts[0], sums[1] + counts[1], sums[2] + counts[2]];
             row(name, counts);
@@ -148,12 +148,12 @@ mod tests {
         shared.fail("first");
         shared.fail("second");
         assert_eq!(shared.failure().as_deref(), Some("first"));
-        for (place, (kind, _)) in Kind::ALL.into_iter().enumerate() {
+        for (place, (kind, _)) in CallKind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, place);
-            shared.count(kind, Fate::Unknown);
+            shared.count(kind, CallOutcome::Unknown);
         }
-        shared.count(Kind::Get, Fate::Done);
-        shared.count(Kind::ReadBack, Fate::Done);
+        shared.count(CallKind::Get, CallOutcome::Done);
+        shared.count(CallKind::ReadBack, CallOutcome::Done);
         assert_eq!(shared.operations(), 14);
         assert!(
             shared.table().contains("all                                2         0        12")

@@ -26,7 +26,7 @@ const KILL_ONE_IN: u64 = 4;
 
 /// A kind of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum Fault {
     /// kill -9 of a store.
     Kill,
     /// kill -9 of a store, and again while it starts.
@@ -49,9 +49,9 @@ pub enum Kind {
     Loss,
 }
 
-use Kind::{Answers, Kill, KillAll, KillAtStart, Link, Loss, OneWay, Pause, Sides, TwoWay};
+use Fault::{Answers, Kill, KillAll, KillAtStart, Link, Loss, OneWay, Pause, Sides, TwoWay};
 
-impl Kind {
+impl Fault {
     pub(crate) const ALL: [(Self, &str); 10] = [
         (Kill, "kill -9 of one"),
         (KillAtStart, "kill -9 at the start"),
@@ -67,26 +67,26 @@ impl Kind {
 }
 
 /// Every kind, some of them twice.
-const DECK: [Kind; 12] =
+const DECK: [Fault; 12] =
     [Kill, KillAtStart, KillAll, Pause, Pause, TwoWay, Sides, OneWay, OneWay, Link, Answers, Loss];
 
 /// A source of trouble.
-pub struct Trouble {
+pub struct Nemesis {
     /// What is troubled.
     pub cluster: Cluster,
-    /// Packets that [`Kind::Loss`] has dropped.
+    /// Packets that [`Fault::Loss`] has dropped.
     pub packets_lost: u64,
     client: Client,
     random: Random,
-    deck: Vec<Kind>,
+    deck: Vec<Fault>,
     /// How long a trouble lasts.
     lasts_ms: std::ops::Range<u64>,
-    counts: [u64; Kind::ALL.len()],
+    counts: [u64; Fault::ALL.len()],
     /// Milliseconds from a trouble's end until every group took a write.
     recoveries_ms: Histogram<u64>,
 }
 
-impl Trouble {
+impl Nemesis {
     pub(crate) fn new(
         cluster: Cluster,
         client: Client,
@@ -101,7 +101,7 @@ impl Trouble {
             random,
             deck: Vec::new(),
             lasts_ms: most / 4..most,
-            counts: [0; Kind::ALL.len()],
+            counts: [0; Fault::ALL.len()],
             recoveries_ms: Histogram::new(3)?,
         })
     }
@@ -121,12 +121,12 @@ impl Trouble {
 
     /// How often each kind has come.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        Kind::ALL.iter().zip(self.counts).map(|((_, name), count)| (*name, count))
+        Fault::ALL.iter().zip(self.counts).map(|((_, name), count)| (*name, count))
     }
 
     /// How often there was trouble of each class.
     pub fn classes(&self) -> [(&'static str, u64); 3] {
-        let sum = |kinds: &[Kind]| kinds.iter().map(|kind| self.counts[*kind as usize]).sum();
+        let sum = |kinds: &[Fault]| kinds.iter().map(|kind| self.counts[*kind as usize]).sum();
         [
             ("kills", sum(&[Kill, KillAtStart, KillAll])),
             ("pauses", sum(&[Pause])),
@@ -151,7 +151,7 @@ impl Trouble {
         )
     }
 
-    fn deal(&mut self) -> Kind {
+    fn deal(&mut self) -> Fault {
         if self.deck.is_empty() {
             self.deck = DECK.to_vec();
             for place in (1..self.deck.len()).rev() {
@@ -192,7 +192,7 @@ impl Trouble {
     }
 
     /// Makes it, waits, and mends it. When the mending began.
-    fn trouble(&mut self, kind: Kind) -> Result<Instant> {
+    fn trouble(&mut self, kind: Fault) -> Result<Instant> {
         let (place, lasts) = (self.victim(), self.lasts());
         match kind {
             Kill => {
@@ -255,7 +255,7 @@ impl Trouble {
     }
 
     /// Leaves cut what is cut, or parts the stores anew, for so long.
-    fn stay_cut(&mut self, kind: Kind, lasts: Duration) -> Result<()> {
+    fn stay_cut(&mut self, kind: Fault, lasts: Duration) -> Result<()> {
         if kind != Sides {
             return self.cluster.wait(lasts);
         }
@@ -281,7 +281,7 @@ impl Trouble {
     }
 
     /// Which directions are cut.
-    fn cuts(&mut self, kind: Kind, store: u8) -> Vec<(u8, u8)> {
+    fn cuts(&mut self, kind: Fault, store: u8) -> Vec<(u8, u8)> {
         let others: Vec<u8> = self.cluster.stores.iter().map(|store| store.number).collect();
         let others: Vec<u8> = others.into_iter().filter(|other| *other != store).collect();
         let one = others[self.random.index(others.len())];
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn every_kind_is_in_the_deck() {
-        for (place, (kind, _)) in Kind::ALL.into_iter().enumerate() {
+        for (place, (kind, _)) in Fault::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, place);
             assert!(DECK.contains(&kind), "{kind:?}");
         }

@@ -2,7 +2,7 @@
 
 use super::{attempt, command, create, done, json, wait_for};
 use crate::lease::grant;
-use crate::lock::Running;
+use crate::lock::BackgroundCommand;
 use crate::process::{Server, assert_refused, scratch, text};
 use pinion_backup::{Destination, Event, RestoreOptions};
 use pinion_client::lease_record::Record;
@@ -64,7 +64,8 @@ fn leases_are_restored_to_a_point_in_time() {
     let restore = format!("restore b --until {}", done(home, old, "txn timestamp").trim());
     done(home, old, &format!("lease revoke {second}"));
     // A follower that catches up puts many commits into one file.
-    let _follower = Running::start(&mut command(home, old, "backup follow b --every 100ms"));
+    let _follower =
+        BackgroundCommand::start(&mut command(home, old, "backup follow b --every 100ms"));
     wait_for(|| attempt(home, new, &restore).status.success());
     for _ in 0..2 {
         assert_keys(home, new, &first, &["a"]);
@@ -97,7 +98,8 @@ fn changes_tell_a_users_keys_from_the_records_of_later_leases() {
     let id = grant(home, old, &["a"]);
     done(home, old, &format!("txn --hex put {mine} 32"));
     let second = (now(), done(home, old, "txn scan"));
-    let _follower = Running::start(&mut command(home, old, "backup follow b --every 100ms"));
+    let _follower =
+        BackgroundCommand::start(&mut command(home, old, "backup follow b --every 100ms"));
     for (new, (until, keys)) in [(early, first), (late, second)] {
         for more in ["", " --continue"] {
             let restore = format!("restore b --until {until}{more}");

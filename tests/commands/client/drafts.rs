@@ -1,6 +1,6 @@
 //! Small transactions, whose steps are rows of lists until one of them needs a task.
 
-use super::Store;
+use super::SplitStore;
 use futures_util::FutureExt as _;
 use futures_util::future::{join, join_all};
 use pinion_client::{At, Changes, Client, Error, ErrorKind, Options, SendTransaction, TxnOptions};
@@ -78,7 +78,7 @@ async fn play(client: &Client, seed: u64, task_at: Option<usize>) {
 
 #[tokio::test]
 async fn one_sequence_has_the_same_answers_in_lists_and_with_tasks() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let routes = (0..6).flat_map(|seed| [None, Some(0), Some(1)].map(|task_at| (seed, task_at)));
     join_all(routes.map(|(seed, task_at)| play(&client, seed, task_at))).await;
 }
@@ -87,7 +87,7 @@ async fn one_sequence_has_the_same_answers_in_lists_and_with_tasks() {
 async fn dropped_reads_and_refused_commits_shift_no_answer_of_a_burst() {
     // Their steps fill about ten lists.
     const CALLERS: usize = 320;
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let keys = |caller: usize| ["a", "z"].map(|letter| format!("{letter}/{caller}"));
     let write = async |caller| {
         let txn = begin(&client).await;
@@ -118,7 +118,7 @@ async fn dropped_reads_and_refused_commits_shift_no_answer_of_a_burst() {
 
 #[tokio::test]
 async fn each_row_of_a_list_ends_at_its_own_deadline() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let short = || within(Duration::from_secs(1));
     let [hasty, doubtful] =
         [client.begin(short()).await, client.begin(short()).await].map(Result::unwrap);
@@ -145,7 +145,7 @@ async fn each_row_of_a_list_ends_at_its_own_deadline() {
 
 #[test]
 fn a_transaction_outlasts_the_runtime_that_began_it_and_its_client() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let runtime = || tokio::runtime::Builder::new_current_thread().build().unwrap();
     let txn = runtime().block_on(begin(&client));
     drop(client);

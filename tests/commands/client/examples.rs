@@ -11,12 +11,12 @@ mod load;
 #[path = "../../../client/examples/transfer.rs"]
 mod transfer;
 
-use super::Store;
+use super::SplitStore;
 use pinion_client::Options;
 
 #[tokio::test]
 async fn the_example_moves_money_until_there_is_none() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let transfer = || {
         let client = client.clone();
         tokio::spawn(async move { transfer::transfer(&client, b"alice", b"zoe").await })
@@ -30,7 +30,7 @@ async fn the_example_moves_money_until_there_is_none() {
 
 #[tokio::test]
 async fn the_raw_examples_read_what_they_wrote() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     assert_eq!(greeting::greet(&store.server.address).unwrap(), "hello");
     let sum = tokio::spawn(async move { load::load_and_sum(&client).await });
     assert_eq!(sum.await.unwrap().unwrap(), 20_000 * 20_001 / 2);
@@ -39,7 +39,7 @@ async fn the_raw_examples_read_what_they_wrote() {
 #[tokio::test]
 async fn the_candidate_with_the_highest_number_writes_last() {
     // Those who wait take no call.
-    let (store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (store, client) = SplitStore::start(Options { calls_max: 1, ..Options::default() });
     let candidates = ["a", "b", "c"].map(|name| {
         let client = client.clone();
         tokio::spawn(async move { (election::lead(&client, name.as_bytes()).await.unwrap(), name) })

@@ -1,6 +1,6 @@
 //! Calls that do what was asked, or fail: TTLs, batches, range deletions and replaced clusters.
 
-use super::{FAMILY, Store};
+use super::{FAMILY, SplitStore};
 use crate::process::{Server, scratch};
 use pinion_client::{
     At, Changes, Client, ColumnFamily, Error, ErrorKind, LoadOptions, OperationResult, Operations,
@@ -14,7 +14,7 @@ fn kind<T>(result: Result<T, Error>) -> Option<ErrorKind> {
 
 #[test]
 fn every_call_refuses_a_ttl_below_a_millisecond() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let client = client.blocking();
     client.put(FAMILY, b"k", b"kept", None).unwrap();
     for ttl in [Duration::ZERO, Duration::from_micros(999)] {
@@ -35,7 +35,7 @@ fn every_call_refuses_a_ttl_below_a_millisecond() {
 
 #[test]
 fn a_batch_fails_with_all_results_and_its_gets_see_its_writes() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let client = client.blocking();
     let mut operations = Operations::default();
     operations.get(FAMILY, b"a");
@@ -58,7 +58,7 @@ fn a_batch_fails_with_all_results_and_its_gets_see_its_writes() {
 
 #[test]
 fn only_a_call_of_its_own_deletes_all_keys() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let client = client.blocking();
     let count = || client.scan_iter(Scan::default()).map(Result::unwrap).count();
     for key in [&b"a"[..], b"a\xff", b"b", b"\xff", b"\xff\xff"] {

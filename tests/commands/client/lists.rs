@@ -1,6 +1,6 @@
 //! Calls that reach the client's thread as lists, and the bound on the bytes of large ones.
 
-use super::{FAMILY, Store};
+use super::{FAMILY, SplitStore};
 use futures_util::future::{join, join_all};
 use futures_util::poll;
 use pinion_client::{Error, ErrorKind, Options, Zone};
@@ -20,7 +20,7 @@ fn key(number: usize) -> Vec<u8> {
 #[tokio::test]
 async fn each_call_of_a_list_has_its_own_outcome_while_regions_split() {
     for calls_max in [3, 4096] {
-        let (store, client) = Store::start(Options { calls_max, ..patient() });
+        let (store, client) = SplitStore::start(Options { calls_max, ..patient() });
         let builder = pinion_client::Client::builder([&store.server.address]);
         let other = builder.connect().await.unwrap();
         let call = async |number: usize| {
@@ -48,7 +48,7 @@ async fn each_call_of_a_list_has_its_own_outcome_while_regions_split() {
 
 #[tokio::test]
 async fn a_put_goes_on_when_its_future_is_dropped() {
-    let (_store, client) = Store::start(patient());
+    let (_store, client) = SplitStore::start(patient());
     for number in 0..10 {
         assert!(poll!(Box::pin(client.put(FAMILY, &key(number), b"v", None))).is_pending());
     }
@@ -58,7 +58,7 @@ async fn a_put_goes_on_when_its_future_is_dropped() {
 
 #[tokio::test]
 async fn large_puts_that_are_not_polled_again_hold_up_no_other_one() {
-    let (store, client) = Store::start(Options { calls_max: 1, ..patient() });
+    let (store, client) = SplitStore::start(Options { calls_max: 1, ..patient() });
     let value = vec![7; 1 << 20];
     store.server.signal(Signal::STOP);
     // They fill the queue.
@@ -77,7 +77,7 @@ async fn large_puts_that_are_not_polled_again_hold_up_no_other_one() {
 
 #[tokio::test]
 async fn only_puts_that_have_left_for_a_stopped_store_are_undetermined() {
-    let (store, other) = Store::start(patient());
+    let (store, other) = SplitStore::start(patient());
     let options = Options { call_timeout: Duration::from_secs(3), ..Options::default() };
     let builder = pinion_client::Client::builder([&store.server.address]).options(options);
     let client = builder.wait(LONG).connect().await.unwrap();

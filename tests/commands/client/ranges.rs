@@ -1,6 +1,6 @@
 //! Scans as streams, and bulk load.
 
-use super::{FAMILY, Store};
+use super::{FAMILY, SplitStore};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{
     At, BlockingTransaction, Bytes, ColumnFamily, Error, LoadOptions, Options, Remaining, Scan,
@@ -16,7 +16,7 @@ async fn joined(pairs: ScanStream<'_>) -> String {
 
 #[tokio::test]
 async fn a_raw_stream_crosses_pages_and_regions_and_ends_after_an_error() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let pairs = [("z", "0"), ("a", "0"), ("a", "1"), ("b", "2"), ("p", "3"), ("z", "4")];
     let options = LoadOptions::default().batch_pairs_max(4);
     let loader = client.clone();
@@ -45,7 +45,7 @@ async fn a_raw_stream_crosses_pages_and_regions_and_ends_after_an_error() {
 
 #[tokio::test]
 async fn a_transactional_stream_has_its_snapshot_and_its_own_writes() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let task = tokio::spawn(async move {
         let fill = client.transact_with(TxnOptions::default(), async |txn| {
             b"abhpz".iter().try_for_each(|key| txn.put(&[*key], b"1"))
@@ -75,7 +75,7 @@ async fn a_transactional_stream_has_its_snapshot_and_its_own_writes() {
 #[test]
 fn a_stream_reads_one_page_ahead_on_request_and_never_within_a_transaction() {
     // With one call at a time, the calls take effect in their order.
-    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (_store, client) = SplitStore::start(Options { calls_max: 1, ..Options::default() });
     let (client, keys) = (client.blocking(), [b"a", b"b", b"c"]);
     let value = |pair: Result<(Vec<u8>, Bytes), Error>| pair.unwrap().1[0];
     for (is_ahead, rest) in [(false, *b"22"), (true, *b"12")] {
@@ -106,7 +106,7 @@ fn a_stream_reads_one_page_ahead_on_request_and_never_within_a_transaction() {
 
 #[test]
 fn a_transaction_s_scans_show_its_writes_as_they_were_at_their_calls() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let txn = client.blocking().begin(TxnOptions::default()).unwrap();
     let put = |value: &[u8]| [b"a", b"b", b"c"].map(|key| txn.put(key, value).unwrap());
     let range = TxnRange::new(b"", b"").bytes_max(1);
@@ -124,7 +124,7 @@ fn a_transaction_s_scans_show_its_writes_as_they_were_at_their_calls() {
 
 #[test]
 fn a_load_that_fails_says_where_to_continue() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let (client, options) = (client.blocking(), LoadOptions::default().batch_pairs_max(2));
     let mut pairs = ["a", "z", "", "y", "i"].map(|key| (key, "v"));
     assert_eq!(client.bulk_load(options, pairs.into_iter().take(0)), Ok(0));
@@ -141,7 +141,7 @@ fn a_load_that_fails_says_where_to_continue() {
 #[test]
 fn the_source_of_a_blocking_load_may_block_on_the_same_client() {
     // With one call at a time, each batch is answered while the source waits for its page.
-    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (_store, client) = SplitStore::start(Options { calls_max: 1, ..Options::default() });
     let (client, options) = (client.blocking(), LoadOptions::default().batch_pairs_max(2));
     assert_eq!(client.bulk_load(options, (b'a'..=b'z').map(|key| ([key], [key]))), Ok(26));
     let source = client.scan_iter(Scan { bytes_max: 1, ..Scan::default() }).map(Result::unwrap);

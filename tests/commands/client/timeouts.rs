@@ -1,6 +1,6 @@
 //! Calls with a timeout of their own.
 
-use super::{FAMILY, Store};
+use super::{FAMILY, SplitStore};
 use futures_util::future::{join, join_all};
 use futures_util::poll;
 use pinion_client::{Client, Error, ErrorKind, Options, TxnOptions};
@@ -11,7 +11,7 @@ const SHORT: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_hours(1);
 
 /// A thread of the store could otherwise answer before it gets the signal.
-fn pause(store: &Store) {
+fn pause(store: &SplitStore) {
     store.server.signal(Signal::STOP);
     let process = Pid::from_raw(store.server.pid().try_into().unwrap()).unwrap();
     waitid(WaitId::Pid(process), WaitIdOptions::STOPPED).unwrap();
@@ -26,7 +26,7 @@ async fn put_sizes(client: &Client, count: usize) -> Vec<Result<(), Error>> {
 #[tokio::test]
 async fn the_timeout_covers_each_wait_behind_other_calls_and_nothing_is_written_later() {
     let options = Options { calls_max: 1, call_timeout: LONG, ..Options::default() };
-    let (store, client) = Store::start(options);
+    let (store, client) = SplitStore::start(options);
     let hasty = client.with_timeout(SHORT);
     pause(&store);
     let mut first = Box::pin(client.timestamp());
@@ -49,7 +49,7 @@ async fn the_timeout_covers_each_wait_behind_other_calls_and_nothing_is_written_
 
 #[tokio::test]
 async fn calls_that_start_together_keep_their_own_timeouts() {
-    let (store, client) = Store::start(Options { call_timeout: LONG, ..Options::default() });
+    let (store, client) = SplitStore::start(Options { call_timeout: LONG, ..Options::default() });
     client.put(FAMILY, b"a", b"1", None).await.unwrap();
     pause(&store);
     let clients = [client.with_timeout(SHORT), client.with_timeout(Duration::MAX), client];

@@ -1,6 +1,6 @@
 //! Transactions on the caller's executor, and on the caller's thread.
 
-use super::Store;
+use super::SplitStore;
 use crate::process::{Server, scratch};
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 /// A caller's error that keeps only the text of ours.
 #[derive(Debug, PartialEq)]
-struct Own(String);
+struct CallerError(String);
 
-impl From<Error> for Own {
+impl From<Error> for CallerError {
     fn from(error: Error) -> Self {
         Self(error.to_string())
     }
@@ -28,7 +28,7 @@ async fn begin(client: &Client) -> SendTransaction {
 }
 
 /// Makes the value of each key one byte longer.
-async fn append(client: &Client, keys: &[&str]) -> Result<(), Own> {
+async fn append(client: &Client, keys: &[&str]) -> Result<(), CallerError> {
     let appended = client.transact_with(patient(), async |txn| {
         let values = txn.batch_get(keys).await?;
         sleep(Duration::from_millis(1)).await;
@@ -42,7 +42,7 @@ async fn append(client: &Client, keys: &[&str]) -> Result<(), Own> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spawned_transactions_with_borrowed_keys_lose_no_update() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let tasks = std::iter::repeat_n(client, 8)
         .map(|client| tokio::spawn(async move { append(&client, &["a", "z"]).await.unwrap() }));
     try_join_all(tasks).await.unwrap();
@@ -51,7 +51,7 @@ async fn spawned_transactions_with_borrowed_keys_lose_no_update() {
 
 #[tokio::test]
 async fn open_transactions_take_no_call_and_dropped_ones_write_nothing() {
-    let (store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (store, client) = SplitStore::start(Options { calls_max: 1, ..Options::default() });
     let mut open = try_join_all((0..50).map(|_| client.begin(patient()))).await.unwrap();
     for (number, txn) in open.iter().enumerate() {
         txn.put(number.to_string().as_bytes(), b"v").unwrap();
@@ -66,7 +66,7 @@ async fn open_transactions_take_no_call_and_dropped_ones_write_nothing() {
 
 #[tokio::test]
 async fn refused_writes_leave_the_transaction_intact() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let txn = begin(&client).await;
     let is_too_large = |result| matches!(result, Err(Error::Refused(Refusal::TooLarge { .. })));
     txn.put(b"a", b"1").unwrap();
@@ -90,7 +90,7 @@ async fn refused_writes_leave_the_transaction_intact() {
 
 #[tokio::test]
 async fn a_transaction_with_a_dropped_step_commits_nothing_and_does_not_run_again() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let owner = client.begin(patient()).await.unwrap();
     owner.lock(&["held"]).await.unwrap();
 
@@ -119,7 +119,7 @@ async fn a_transaction_with_a_dropped_step_commits_nothing_and_does_not_run_agai
 
 #[test]
 fn conflicts_are_retried_within_the_limits_and_the_callers_errors_are_not() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let (client, mut tries) = (client.blocking(), 0);
     let conflict = client.transact_with(TxnOptions { tries_max: 3, ..patient() }, |txn| {
         // A try has the locks of the keys of earlier ones.
@@ -133,9 +133,9 @@ fn conflicts_are_retried_within_the_limits_and_the_callers_errors_are_not() {
     let own = client.transact_with(patient(), |txn| {
         tries += 1;
         txn.put(b"z", b"own")?;
-        Err::<(), _>(Own("no".to_owned()))
+        Err::<(), _>(CallerError("no".to_owned()))
     });
-    assert_eq!((own, tries), (Err(Own("no".to_owned())), 4));
+    assert_eq!((own, tries), (Err(CallerError("no".to_owned())), 4));
     let timeout = Duration::from_millis(100);
     let late = client.transact_with(TxnOptions { timeout, ..patient() }, |txn| {
         std::thread::sleep(timeout);
@@ -151,7 +151,7 @@ fn conflicts_are_retried_within_the_limits_and_the_callers_errors_are_not() {
 
 #[test]
 fn threads_on_one_counter_need_two_tries_at_most() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let increment = || {
         let options = TxnOptions { tries_max: 2, ..patient() };
         client.blocking().transact_with(options, |txn| {
@@ -180,7 +180,7 @@ async fn a_failed_read_is_retried_though_the_callers_error_hides_it() {
     let tries = AtomicU32::new(0);
     let result = client.transact_with(patient(), async |txn| {
         if tries.fetch_add(1, Ordering::Relaxed) > 0 {
-            return Ok::<_, Own>(txn.put(b"k", b"v")?);
+            return Ok::<_, CallerError>(txn.put(b"k", b"v")?);
         }
         // The first try reads until its snapshot is too old.
         loop {
@@ -195,7 +195,7 @@ async fn a_failed_read_is_retried_though_the_callers_error_hides_it() {
 
 #[tokio::test]
 async fn calls_that_are_not_polled_again_hold_up_no_other_call() {
-    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (_store, client) = SplitStore::start(Options { calls_max: 1, ..Options::default() });
     let (open, gate) = pinion_runtime::mailbox::oneshot::channel::<()>();
     let mut first = Box::pin(client.run(async |_| Ok(gate.await)));
     assert!(futures_util::poll!(&mut first).is_pending());
@@ -210,7 +210,7 @@ async fn calls_that_are_not_polled_again_hold_up_no_other_call() {
 
 #[test]
 fn snapshots_of_bounded_age_need_no_follower() {
-    let (store, client) = Store::start(Options::default());
+    let (store, client) = SplitStore::start(Options::default());
     let client = client.blocking();
     assert!(store.server.txn(&["put", "a", "1"]).status.success());
     let mut first = client.snapshot_within(std::time::Duration::MAX).unwrap();
@@ -222,7 +222,7 @@ fn snapshots_of_bounded_age_need_no_follower() {
 
 #[tokio::test]
 async fn an_owner_commits_while_its_waiters_take_all_calls() {
-    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (_store, client) = SplitStore::start(Options { calls_max: 1, ..Options::default() });
     let owner = client.begin(patient()).await.unwrap();
     owner.lock(&["k"]).await.unwrap();
     let mut waiter = Box::pin(client.transact(patient(), async |txn| txn.lock(&["k"]).await));
@@ -234,7 +234,7 @@ async fn an_owner_commits_while_its_waiters_take_all_calls() {
 
 #[tokio::test]
 async fn a_caller_that_leaves_between_two_tries_frees_their_locks() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let options = TxnOptions { timeout: Duration::from_mins(5), ..TxnOptions::default() };
     let owner = client.begin(options.clone()).await.unwrap();
     owner.lock(&["z"]).await.unwrap();

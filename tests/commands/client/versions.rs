@@ -1,6 +1,6 @@
 //! Versions of transactional keys, and writes on conditions.
 
-use super::Store;
+use super::SplitStore;
 use futures_util::TryStreamExt as _;
 use pinion_client::{
     At, Condition, ErrorKind, Options, Timestamp, TxnOptions, TxnRange, Versioned,
@@ -12,7 +12,7 @@ fn versions(found: &[Versioned]) -> Vec<(&[u8], Timestamp)> {
 
 #[tokio::test]
 async fn gets_and_scans_over_regions_give_the_same_versions() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let mut expected = Vec::new();
     for key in [b"a", b"k", b"z"] {
         let txn = client.begin(TxnOptions::default()).await.unwrap();
@@ -36,7 +36,7 @@ async fn gets_and_scans_over_regions_give_the_same_versions() {
 
 #[test]
 fn a_version_lets_a_write_through_once() {
-    let (_store, client) = Store::start(Options::default());
+    let (_store, client) = SplitStore::start(Options::default());
     let client = client.blocking();
     let options = TxnOptions::default;
     client.transact_with(options(), |txn| txn.put(b"a", b"1").and(txn.put(b"z", b"1"))).unwrap();

@@ -1,13 +1,13 @@
 //! Imports of JSON documents, and the repeated keys of `--key-field`.
 
-use super::Place;
+use super::ExportBed;
 use crate::process::{PINION, assert_refused, scratch};
 use serde_json::Value;
 use std::process::Command;
 
 #[test]
 fn documents_are_stored_under_the_field_that_the_option_names() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let (ada, bo) = (r#"{"_id": "u1", "visits": 3.0}"#, r#"{"tags": ["a"], "_id": 2}"#);
     place.write("a.jsonl", &format!("{ada}\n{bo}\n"));
     place.write("a.json", &format!("[\n  {ada},\n  {bo}\n]\n"));
@@ -24,7 +24,7 @@ fn documents_are_stored_under_the_field_that_the_option_names() {
 
 #[test]
 fn an_array_from_a_pipe_is_written_before_its_line_ends() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let done = place.pipe("import raw - --key-field id --batch-size 1", r#"[{"id":1},{"id":2},{"#);
     assert_refused(&done, 2, &["document 3", "1 pair written, up to a part of line 1"]);
     assert_eq!(place.told("raw scan"), "1\t{\"id\":1}\n");
@@ -32,7 +32,7 @@ fn an_array_from_a_pipe_is_written_before_its_line_ends() {
 
 #[test]
 fn different_rows_with_one_key_are_refused_unless_an_option_names_the_winner() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let table = "id,item\n7,lamp\n8,sofa\n8,sofa\n7,desk\n";
     let stored = |item| {
         format!("7\t{{\"id\":\"7\",\"item\":\"{item}\"}}\n8\t{{\"id\":\"8\",\"item\":\"sofa\"}}\n")
@@ -63,7 +63,7 @@ fn different_rows_with_one_key_are_refused_unless_an_option_names_the_winner() {
 
 #[test]
 fn ids_of_different_types_with_one_text_are_one_key() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write("a.json", r#"[{"id":1},{"id":2},{"id":{"$numberLong":"1"}}]"#);
     let done = place.run("import txn a.json --key-field id");
     assert_refused(&done, 2, &["documents 1 and 3 on line 1", "nothing was written"]);

@@ -1,6 +1,6 @@
 //! Tables with one very long row.
 
-use super::Place;
+use super::ExportBed;
 use crate::process::{PINION, assert_refused};
 use std::process::Command;
 
@@ -10,7 +10,7 @@ const MEMORY_KIB_MAX: usize = 128 << 10;
 
 #[test]
 fn millions_of_cells_are_refused_within_a_multiple_of_their_line() {
-    let place = Place::new();
+    let place = ExportBed::new();
     for (command, head, part, line) in [
         ("import raw a --format csv", "key,value\n", "1,", "line 2"),
         ("import raw a --format csv", "key,value\n", "\"\",", "line 2"),

@@ -1,6 +1,6 @@
 //! An export and its import give the same keys, without options.
 
-use super::Place;
+use super::ExportBed;
 use crate::process::{assert_refused, text};
 use pinion_client::{Client, ColumnFamily, Options, Remaining};
 use serde_json::Value;
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Keys with their values, and their times to live in hours.
-type Pairs = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
+type ExpiringPairs = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
 
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
@@ -28,7 +28,7 @@ fn random_bytes(random: &mut fastrand::Rng, least: usize) -> Vec<u8> {
     (0..count).flat_map(piece).collect()
 }
 
-fn random_pairs(seed: u64) -> Pairs {
+fn random_pairs(seed: u64) -> ExpiringPairs {
     let mut random = fastrand::Rng::with_seed(seed);
     let pair = |_| {
         let hours = random.bool().then(|| random.u64(1..1_000_000));
@@ -42,24 +42,24 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// The pairs as `scan --hex` prints them.
-fn listed(pairs: &Pairs) -> String {
+fn listed(pairs: &ExpiringPairs) -> String {
     let line =
         |(key, (value, _)): (&Vec<u8>, &(Vec<u8>, _))| [hex(key), hex(value)].join("\t") + "\n";
     pairs.iter().map(line).collect()
 }
 
-fn connect(place: &Place) -> Client {
+fn connect(place: &ExportBed) -> Client {
     Client::connect_blocking(&[place.server.address.parse().unwrap()], Options::default()).unwrap()
 }
 
-fn ttl_ms(place: &Place, key: &str) -> u64 {
+fn ttl_ms(place: &ExportBed, key: &str) -> u64 {
     place.told(&format!("raw ttl {key}")).trim().parse().unwrap()
 }
 
 #[test]
 fn arbitrary_keys_values_and_ttls_come_back_from_each_format_and_compression() {
-    let source = Place::new();
-    let target = Place::new();
+    let source = ExportBed::new();
+    let target = ExportBed::new();
     let writer = connect(&source);
     let reader = connect(&target);
     let names = ["jsonl", "csv", "tsv"]
@@ -110,7 +110,7 @@ fn arbitrary_keys_values_and_ttls_come_back_from_each_format_and_compression() {
 
 #[test]
 fn a_key_keeps_its_time_of_expiry_and_is_left_out_after_it() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.told("raw put long 1 --ttl 1h");
     let line: Value = place.told("export raw -").parse().unwrap();
     let expires_ms = line["expires_unix_ms"].as_u64().unwrap();
@@ -141,7 +141,7 @@ fn a_key_keeps_its_time_of_expiry_and_is_left_out_after_it() {
 
 #[test]
 fn leased_keys_are_left_out_and_counted() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let lease = place.told("lease grant 1h");
     for key in ["detached", "leased", "other/leased"] {
         place.told(&format!("txn put {key} 1 --lease {}", lease.trim()));
@@ -161,7 +161,7 @@ fn leased_keys_are_left_out_and_counted() {
 
 #[test]
 fn an_export_is_private_and_refuses_what_it_cannot_write() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.told("raw put a 1");
     place.write("open.csv", "");
     let open = std::fs::Permissions::from_mode(0o644);
@@ -184,7 +184,7 @@ fn an_export_is_private_and_refuses_what_it_cannot_write() {
 
 #[test]
 fn backslashes_with_two_meanings_are_refused_until_an_option_names_one() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write(
         "old.jsonl",
         "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"\\\\x41\"}\n",
@@ -208,7 +208,7 @@ fn backslashes_with_two_meanings_are_refused_until_an_option_names_one() {
 
 #[test]
 fn a_step_has_escapes_of_bytes_and_needs_an_option_for_a_double_backslash() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write("byte", "put\tb\t\\x41\n");
     place.write("double", "put\tb\tC:\\\\temp\n");
     assert_refused(&place.run("txn run double"), 2, &["line 1", "--escapes", "--no-escapes"]);
@@ -226,7 +226,7 @@ fn a_step_has_escapes_of_bytes_and_needs_an_option_for_a_double_backslash() {
 
 #[test]
 fn the_exports_of_the_fixtures_are_imported_without_options() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/exports");
     let expected = std::fs::read_to_string(folder.join("marks-1.txt")).unwrap();
     for name in ["jsonl", "csv.gz", "tsv.zst", "hex.csv", "ttl.tsv"] {

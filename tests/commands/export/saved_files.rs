@@ -1,11 +1,11 @@
 //! Files of Excel and pandas, in each command that reads rows.
 
-use super::Place;
+use super::ExportBed;
 use crate::process::assert_refused;
 
 #[test]
 fn each_command_reads_a_separator_line_and_names_titles_and_an_index() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write("separator.tsv", "sep=;\r\na;1\r\n");
     place.write("titles.tsv", "key\tttl_ms\nb\t60000\n");
     place.write("index.tsv", "\tid\tname\n0\tc\t3\n");
@@ -26,7 +26,7 @@ fn each_command_reads_a_separator_line_and_names_titles_and_an_index() {
 
 #[test]
 fn a_last_line_that_has_expired_wins() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write("a.csv", "key,value,expires_unix_ms\na,old,\nb,old,5\na,new,5\nb,new,5\n");
     place.told("raw put b kept");
     for batch_size in ["1M", "100"] {
@@ -38,7 +38,7 @@ fn a_last_line_that_has_expired_wins() {
 
 #[test]
 fn a_file_with_a_pair_over_the_limits_writes_nothing() {
-    let place = Place::new();
+    let place = ExportBed::new();
     for (key, value) in [("k".repeat(5000), String::new()), ("k".into(), "v".repeat(9 << 20))] {
         place.write("a.tsv", &format!("a\t1\n{key}\t{value}\n"));
         for kind in ["raw", "txn"] {

@@ -1,6 +1,6 @@
 //! Wide tables, compressed files, and rows that are refused or repeated.
 
-use super::{Place, rows};
+use super::{ExportBed, rows};
 use crate::process::{assert_refused, text};
 use serde_json::{Value, json};
 use std::io::Write as _;
@@ -20,7 +20,7 @@ fn gzip(text: &str) -> Vec<u8> {
     .concat()
 }
 
-fn pipe(place: &Place, line: &str, input: &[u8]) -> Output {
+fn pipe(place: &ExportBed, line: &str, input: &[u8]) -> Output {
     let mut child = place.spawn(line);
     // A command that has found a mistake stops reading; ignore the error.
     let _ = child.stdin.take().unwrap().write_all(input);
@@ -29,7 +29,7 @@ fn pipe(place: &Place, line: &str, input: &[u8]) -> Output {
 
 #[test]
 fn a_compressed_table_is_imported_by_the_title_of_its_key() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let members = [gzip("name,code\n\"Field, North\",007\n"), gzip("South,8\n")].concat();
     std::fs::write(place.files.join("a.csv.gz"), &members).unwrap();
     assert_refused(&place.run("import raw a.csv.gz"), 2, &["--key-field"]);
@@ -44,7 +44,7 @@ fn a_compressed_table_is_imported_by_the_title_of_its_key() {
 
 #[test]
 fn a_cut_or_damaged_file_writes_nothing() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let whole = gzip(&rows(5000, "v"));
     let changed = |byte| {
         let mut changed = whole.clone();
@@ -62,7 +62,7 @@ fn a_cut_or_damaged_file_writes_nothing() {
 
 #[test]
 fn an_import_from_a_cut_pipe_is_resumed_at_the_line_that_it_names() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let pairs = rows(900, "value");
     let whole = gzip(&pairs);
     let command = "import raw - --format tsv --batch-size 8K";
@@ -78,7 +78,7 @@ fn an_import_from_a_cut_pipe_is_resumed_at_the_line_that_it_names() {
 
 #[test]
 fn a_pipe_with_titles_is_refused_before_its_first_batch() {
-    let place = Place::new();
+    let place = ExportBed::new();
     let table = "iata\televation\nAMS\t-3\nLHR\t25\nOSL\t208\n";
     for command in ["import raw - --format tsv", "raw batch-put - --per-region"] {
         let done = place.pipe(&format!("{command} --batch-size 1"), table);
@@ -89,7 +89,7 @@ fn a_pipe_with_titles_is_refused_before_its_first_batch() {
 
 #[test]
 fn repeated_keys_get_one_warning() {
-    let place = Place::new();
+    let place = ExportBed::new();
     place.write("a.tsv", "iata\televation\nAMS\t-3\nLHR\t25\nAMS\t-4\nAMS\t-2\n");
     let done = place.run("import txn a.tsv --header --batch-size 1 --output json");
     let repeated = "line 4 of a.tsv: the key `AMS` is repeated; the import has read 2 repetitions";

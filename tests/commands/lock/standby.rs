@@ -1,7 +1,7 @@
 //! Standbys that start before their cluster.
 
 use super::super::process::{PINION, found};
-use super::{Running, Server, assert_refused, scratch, text, wait_for};
+use super::{BackgroundCommand, Server, assert_refused, scratch, text, wait_for};
 use pinion_client::Client;
 use std::net::TcpListener;
 use std::path::Path;
@@ -25,10 +25,10 @@ fn start_late(home: &Path, listener: TcpListener, address: &str) -> Server {
     Server::start_at(&directory, address, &[])
 }
 
-fn standby(address: &str, line: &str) -> Running {
+fn standby(address: &str, line: &str) -> BackgroundCommand {
     let mut command = Command::new(PINION);
     command.args(line.split(' ')).env_clear().env("PINION_CONNECT", address);
-    Running::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()))
+    BackgroundCommand::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()))
 }
 
 #[test]

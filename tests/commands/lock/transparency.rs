@@ -1,6 +1,6 @@
 //! A command inherits the same state and gets the same signals with a lock as without one.
 
-use super::{Running, as_job, send, status, with_default_signals};
+use super::{BackgroundCommand, as_job, send, status, with_default_signals};
 use crate::backup::{command, done, json, wait_for};
 use crate::process::{Server, assert_refused, scratch, text};
 use libc::{SIGCHLD, SIGCONT, SIGHUP, SIGKILL, SIGPIPE, SIGTERM, SIGTSTP, SIGTTOU, SIGUSR1};
@@ -135,7 +135,7 @@ fn a_waiter_dies_of_any_fatal_signal_and_revokes_its_lease() {
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
     done(home, server, "txn put job other");
     let mut waiter = command(home, server, "lock job --ttl 1h -- true");
-    let mut waiter = Running::start(with_default_signals(&mut waiter));
+    let mut waiter = BackgroundCommand::start(with_default_signals(&mut waiter));
     wait_for(|| json(home, server, "lease list").len() == 1);
     send(waiter.id(), libc::SIGWINCH);
     send(waiter.id(), LAST);

@@ -1,6 +1,8 @@
 //! Tries for a free lock whose waiters have stopped asking.
 
-use super::{Running, Server, assert_refused, attempt, done, json, locked, scratch, wait_for};
+use super::{
+    BackgroundCommand, Server, assert_refused, attempt, done, json, locked, scratch, wait_for,
+};
 use rustix::process::Signal;
 use std::path::Path;
 
@@ -17,7 +19,7 @@ fn wait_two_seconds(home: &Path, server: &Server) {
     wait_for(|| count_leases(home, server) == before);
 }
 
-fn start_waiter(home: &Path, server: &Server) -> Running {
+fn start_waiter(home: &Path, server: &Server) -> BackgroundCommand {
     let before = count_leases(home, server);
     let waiter = locked(home, server, "echo served");
     wait_for(|| count_leases(home, server) > before);

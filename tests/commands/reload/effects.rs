@@ -1,7 +1,7 @@
 //! Live settings take effect on all cores, and on connections that are open. The simulator has the
 //! rates of snapshots and of the scrub.
 
-use super::{Store, done, objects};
+use super::{ReloadStore, done, objects};
 use crate::cluster::cluster;
 use crate::process::assert_refused;
 use crate::scheduler::wait_for;
@@ -36,7 +36,8 @@ async fn becomes_busy(clients: &[Client], puts: usize, value: &[u8]) {
 #[test]
 fn limits_on_calls_reach_the_open_connections_of_all_cores() {
     let few = "limits.inflight_calls_max = 32";
-    let store = Store::start(&format!("{few}\nlimits.connection_calls_max = 4"), &["--cores", "2"]);
+    let store =
+        ReloadStore::start(&format!("{few}\nlimits.connection_calls_max = 4"), &["--cores", "2"]);
     done(&store.server.raw(&["put", "k", "v"]));
     block_on(async move {
         let mut clients = Vec::new();
@@ -68,7 +69,7 @@ fn limits_on_calls_reach_the_open_connections_of_all_cores() {
 
 #[test]
 fn the_pages_of_scans_grow_beyond_the_limit_of_the_start() {
-    let store = Store::start("limits.scan_bytes_max = 10", &[]);
+    let store = ReloadStore::start("limits.scan_bytes_max = 10", &[]);
     done(&store.server.raw_with_input(&["batch-put", "-"], b"a\t123456789\nb\t123456789\n"));
     block_on(async move {
         let client = Client::connect(store.server.address.parse().unwrap()).await.unwrap();
@@ -91,7 +92,7 @@ fn the_pages_of_scans_grow_beyond_the_limit_of_the_start() {
 
 #[test]
 fn the_log_level_the_idle_time_and_the_scrub_follow_a_reload() {
-    let store = Store::start("scrub.rate = 0", &[]);
+    let store = ReloadStore::start("scrub.rate = 0", &[]);
     let mut idle = TcpStream::connect(&store.server.address).unwrap();
     idle.set_read_timeout(Some(pinion_harness::server::PATIENCE)).unwrap();
     assert_refused(&cluster(&store.server, "scrub 1"), 3, &["is off"]);

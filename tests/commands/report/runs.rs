@@ -16,12 +16,12 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 /// A store, and a folder for reports.
-struct Stage {
+struct ReportBed {
     server: Server,
     directory: tempfile::TempDir,
 }
 
-impl Stage {
+impl ReportBed {
     fn new() -> Self {
         let directory = scratch();
         Self { server: Server::start(&directory.path().join("data"), &[]), directory }
@@ -77,7 +77,7 @@ fn interrupt(mut bench: Child, signal: Signal) -> Output {
 
 #[test]
 fn records_that_existed_before_a_run_stay() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for interface in ["raw", "txn"] {
         let bench = |more: &str| {
             stage.json(&format!("bench {interface} --duration 100ms --connections 4 {more}"))
@@ -95,7 +95,7 @@ fn records_that_existed_before_a_run_stay() {
 
 #[test]
 fn an_interrupted_run_reports_and_removes_its_records() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for (interface, signal) in [("raw", Signal::INT), ("txn", Signal::TERM)] {
         // Most workers wait for a time that is minutes away.
         let options = "--records 300 --duration 3m --rate 5,9 --depth 20";
@@ -112,7 +112,7 @@ fn an_interrupted_run_reports_and_removes_its_records() {
 
 #[test]
 fn a_run_that_is_interrupted_before_it_measures_leaves_nothing() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for (interface, is_loading) in [("raw", true), ("txn", true), ("raw", false)] {
         let records = if is_loading { 100_000_000 } else { 100 };
         let words = format!("bench {interface} --records {records} --warmup 3m --name cut");
@@ -133,7 +133,7 @@ fn a_run_that_is_interrupted_before_it_measures_leaves_nothing() {
 
 #[test]
 fn the_stores_of_a_run_outlive_its_ctrl_c() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let mut command = stage.command("bench raw --records 100 --duration 3m --name own");
     let bench = command.env_remove("PINION_CONNECT").spawn().unwrap();
     stage.wait_for_log("own", "Tag=");
@@ -142,7 +142,7 @@ fn the_stores_of_a_run_outlive_its_ctrl_c() {
 
 #[test]
 fn a_second_signal_does_not_wait_for_the_cluster() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let mut bench =
         stage.command("bench raw --records 9 --duration 3m --timeout 3m").spawn().unwrap();
     let mut said = BufReader::new(bench.stderr.take().unwrap()).lines().map(Result::unwrap);
@@ -159,7 +159,7 @@ fn a_second_signal_does_not_wait_for_the_cluster() {
 
 #[test]
 fn an_overloaded_open_loop_ends_and_counts_every_operation() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let words = "bench raw --records 100 --rate 100000000,100 --duration 2s --name over";
     let done = stage.command(words).output().unwrap();
     assert!(done.status.success(), "{}", text(&done.stderr));
@@ -174,7 +174,7 @@ fn an_overloaded_open_loop_ends_and_counts_every_operation() {
 
 #[test]
 fn values_of_a_mebibyte_are_loaded() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let bench = "bench raw --records 33 --value-size 1M --connections 2 --timeout 60s";
     assert_eq!(stage.json(&format!("{bench} --workload c --duration 50ms"))["not_found"], 0);
     assert_eq!(stage.json(&format!("{bench} --workload load --batch 2"))["operations"], 33);
@@ -182,7 +182,7 @@ fn values_of_a_mebibyte_are_loaded() {
 
 #[test]
 fn a_name_that_is_taken_is_refused_before_a_record_is_written() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let done = stage.command("bench raw --records 100 --keep --name data").output().unwrap();
     assert_refused(&done, 3, &["data is taken"]);
     assert_eq!(stage.pairs("raw").len(), 0);

@@ -1,6 +1,6 @@
 //! The manual's rolling restart, of stores that have host names and TLS.
 
-use super::{CALLERS, Ends, FAMILY, ROUNDS_MIN, call};
+use super::{CALLERS, FAMILY, ROUNDS_MIN, StopGuard, call};
 use crate::process::{PINION, Server, scratch, server, text};
 use pinion_client::{Changes, Client, Credentials, Operation, OperationResult};
 use std::process::Command;
@@ -51,7 +51,7 @@ fn no_caller_gets_an_error_with_host_names_and_tls() {
             .map(|caller| scope.spawn(move || call(shared, caller, stopping)))
             .collect();
         let counter = scope.spawn(move || count(shared, stopping));
-        let end = Ends(stopping);
+        let end = StopGuard(stopping);
         for number in 1..=3 {
             let server = servers.remove(0);
             let address = server.address.clone();

@@ -59,8 +59,8 @@ fn change(home: &Home, go_on: impl Fn()) {
 #[test]
 fn no_call_fails_and_no_write_is_lost() {
     /// Ends the callers, even if the change fails.
-    struct Ends<'a>(&'a AtomicBool);
-    impl Drop for Ends<'_> {
+    struct StopGuard<'a>(&'a AtomicBool);
+    impl Drop for StopGuard<'_> {
         fn drop(&mut self) {
             self.0.store(true, Relaxed);
         }
@@ -76,7 +76,7 @@ fn no_call_fails_and_no_write_is_lost() {
     let client = builder.options(options).credentials(credentials).connect_blocking().unwrap();
     let state = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        let (client, state, _ends) = (&client, &state, Ends(&state.1));
+        let (client, state, _ends) = (&client, &state, StopGuard(&state.1));
         for caller in 0..4 {
             scope.spawn(move || write(client, caller, state));
         }

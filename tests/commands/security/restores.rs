@@ -1,7 +1,7 @@
 //! Revocations and removed users in restores.
 
 use super::{Home, wait_for};
-use crate::lock::Running;
+use crate::lock::BackgroundCommand;
 use crate::process::{PINION, Server};
 use std::fs;
 use std::path::PathBuf;
@@ -107,7 +107,7 @@ fn revocations_after_the_backup_come_from_later_backups_and_from_the_follower() 
     home.address = old_address;
     let mut follow = Command::new(PINION);
     follow.args(["backup", "follow", "b", "--every", "100ms", "--certs", "admin", "--connect"]);
-    let follower = Running::start(follow.arg(&home.address).current_dir(home.path()));
+    let follower = BackgroundCommand::start(follow.arg(&home.address).current_dir(home.path()));
     wait_for(|| home.revocation_files().len() == 1);
     let earlier = home.revocation_files();
     home.done("user remove ada --certs admin");

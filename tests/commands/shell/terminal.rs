@@ -1,7 +1,7 @@
 //! `pinion shell` at a terminal.
 
 use crate::backup::{command, done};
-use crate::lock::{Running, with_default_signals};
+use crate::lock::{BackgroundCommand, with_default_signals};
 use crate::process::{PINION, Server, scratch, text};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
@@ -215,8 +215,11 @@ fn a_shell_frees_its_locks_however_it_ends() {
     let waits = [Signal::INT, Signal::TERM, Signal::HUP].map(|signal| ("lock b", Some(signal)));
     for (last, signal) in waits.into_iter().chain([("cas a 2 --absent", None)]) {
         fs::write(home.join("script"), format!("begin\nlock a\n{last}\ncommit")).unwrap();
-        let mut script =
-            Running::start(with_default_signals(&mut command(home, server, "shell script")));
+        let mut script = BackgroundCommand::start(with_default_signals(&mut command(
+            home,
+            server,
+            "shell script",
+        )));
         assert_eq!(script.line(), "1");
         if let Some(signal) = signal {
             script.signal(signal);

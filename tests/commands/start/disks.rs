@@ -1,6 +1,6 @@
 //! Stores on the disks and file systems that operators have. Mounting them takes root.
 
-use crate::full_disk::Mounted;
+use crate::full_disk::SmallDisk;
 use crate::process::{Server, assert_refused, found, run, scratch, server, text};
 use crate::shortages::until;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -15,16 +15,16 @@ fn tool(program: &str, arguments: &[&str]) -> String {
     text(&output.stdout).trim().to_owned()
 }
 
-pub(crate) fn mount(kind: &str, device: &str, directory: &Path) -> Mounted {
+pub(crate) fn mount(kind: &str, device: &str, directory: &Path) -> SmallDisk {
     fs::create_dir(directory).unwrap();
     tool("mount", &["-t", kind, device, directory.to_str().unwrap()]);
-    Mounted(directory.to_owned())
+    SmallDisk(directory.to_owned())
 }
 
 /// A loop device whose minor number is not 0.
-struct Disk(String);
+struct LoopDevice(String);
 
-impl Disk {
+impl LoopDevice {
     fn new(image: &Path, sector_bytes: &str) -> Self {
         File::create(image).unwrap().set_len(400 << 20).unwrap();
         let arguments = ["--find", "--show", "--partscan", image.to_str().unwrap()];
@@ -38,14 +38,14 @@ impl Disk {
     }
 }
 
-impl Drop for Disk {
+impl Drop for LoopDevice {
     /// The kernel keeps the device for as long as it is mounted.
     fn drop(&mut self) {
         let _ = Command::new("losetup").args(["--detach", &self.0]).status();
     }
 }
 
-fn fresh_ext4(device: &str, directory: &Path) -> Mounted {
+fn fresh_ext4(device: &str, directory: &Path) -> SmallDisk {
     tool("mkfs.ext4", &["-q", "-m", "0", device]);
     let mounted = mount("ext4", device, directory);
     assert!(directory.join("lost+found").is_dir());
@@ -96,7 +96,7 @@ fn assert_holds(directory: &Path, expected: &str) {
 #[ignore = "needs mounts"]
 fn a_store_runs_at_the_root_of_a_fresh_ext4_with_sectors_of_4096_bytes() {
     let home = scratch();
-    let disk = Disk::new(&home.path().join("image"), "4096");
+    let disk = LoopDevice::new(&home.path().join("image"), "4096");
     let root = fresh_ext4(&disk.0, &home.path().join("root"));
     found(&root.0);
     fill_and_kill(&root.0, "a");
@@ -108,12 +108,12 @@ fn a_store_runs_at_the_root_of_a_fresh_ext4_with_sectors_of_4096_bytes() {
 #[ignore = "needs mounts"]
 fn a_directory_from_sectors_of_512_bytes_runs_on_a_partition_with_sectors_of_4096() {
     let home = scratch();
-    let small = Disk::new(&home.path().join("small"), "512");
+    let small = LoopDevice::new(&home.path().join("small"), "512");
     let old = fresh_ext4(&small.0, &home.path().join("old"));
     found(&old.0);
     fill_and_kill(&old.0, "a");
 
-    let large = Disk::new(&home.path().join("large"), "4096");
+    let large = LoopDevice::new(&home.path().join("large"), "4096");
     tool("addpart", &[&large.0, "1", "2048", "800000"]);
     let new = fresh_ext4(&format!("{}p1", large.0), &home.path().join("new"));
     tool("cp", &["-aT", old.0.to_str().unwrap(), new.0.to_str().unwrap()]);

@@ -2,7 +2,7 @@
 //! of that layer cannot be renamed.
 
 use crate::cluster::{cluster, region};
-use crate::full_disk::Mounted;
+use crate::full_disk::SmallDisk;
 use crate::process::{Server, scratch, text};
 use crate::shortages::until;
 use std::fs;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// Mounts an overlay of `home/lower`.
-fn overlay(home: &Path) -> Mounted {
+fn overlay(home: &Path) -> SmallDisk {
     for name in ["upper", "work", "mounted"] {
         fs::create_dir(home.join(name)).unwrap();
     }
@@ -18,7 +18,7 @@ fn overlay(home: &Path) -> Mounted {
     let mut mount = Command::new("mount");
     mount.args(["-t", "overlay", "none", "mounted", "-o", options]).current_dir(home);
     assert!(mount.status().unwrap().success());
-    Mounted(home.join("mounted"))
+    SmallDisk(home.join("mounted"))
 }
 
 fn names(directory: &Path) -> Vec<String> {

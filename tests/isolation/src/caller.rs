@@ -2,7 +2,7 @@
 
 use crate::history::{Access, Event, History, KEYS, Kind, Mix};
 use crate::host::Host;
-use crate::order::Told;
+use crate::order::ObservedTimestamp;
 use crate::runner::Runner;
 use futures_util::future::try_join_all;
 use pinion_client::{
@@ -161,7 +161,7 @@ impl Caller {
     async fn snapshot(&self) -> Result<Snapshot, Error> {
         let floor = self.history.order.begin();
         let snapshot = self.client.snapshot(At::Now).await?;
-        self.history.order.end(floor, Told::Snapshot(snapshot.read_ts()));
+        self.history.order.end(floor, ObservedTimestamp::Snapshot(snapshot.read_ts()));
         Ok(snapshot)
     }
 
@@ -215,7 +215,8 @@ impl Caller {
                 let floor = self.history.order.begin();
                 let done = self.transact(host.as_ref(), steps).await;
                 let writes = steps.iter().any(|step| matches!(step, Step::Write(..)));
-                let told = if writes { Told::Commit } else { Told::Snapshot };
+                let told =
+                    if writes { ObservedTimestamp::Commit } else { ObservedTimestamp::Snapshot };
                 done.map(|(accesses, ts)| {
                     self.history.order.end(floor, told(ts));
                     accesses
@@ -344,7 +345,7 @@ impl Caller {
             Some(host) => host.client.atomic_write(changes).await?,
             None => self.client.atomic_write(changes).await?,
         };
-        self.history.order.end(floor, Told::Commit(commit_ts));
+        self.history.order.end(floor, ObservedTimestamp::Commit(commit_ts));
         Ok(())
     }
 

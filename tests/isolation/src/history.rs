@@ -106,7 +106,7 @@ pub struct Transcript {
 
 /// What is to be said of a history in which nothing is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Judged {
+pub struct HistorySummary {
     /// Whether write skew occurred, which snapshot isolation allows. A load in which it never
     /// occurs says little.
     pub has_write_skew: bool,
@@ -227,7 +227,7 @@ impl Transcript {
     ///
     /// # Errors
     /// What they saw that they could not have, for people.
-    pub fn judge(&self) -> Result<Judged, String> {
+    pub fn judge(&self) -> Result<HistorySummary, String> {
         let history = adya::History::from_json(&self.lines);
         let history = history.map_err(|error| format!("the history makes no sense: {error}"))?;
         let workload = match self.kind {
@@ -260,7 +260,7 @@ impl Transcript {
         if let Some(disorder) = &self.disorder {
             return Err(format!("timestamps do not follow real time: {disorder}"));
         }
-        Ok(Judged {
+        Ok(HistorySummary {
             has_write_skew: report(STRONGER).valid == Valid::False,
             is_decided: !promised.anomaly_types.iter().any(|kind| kind == "cycle-search-timeout"),
         })
@@ -270,7 +270,7 @@ impl Transcript {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::Told;
+    use crate::order::ObservedTimestamp;
     use pinion_client::Timestamp;
 
     fn read(key: u64, found: &[u64]) -> Access {
@@ -282,7 +282,7 @@ mod tests {
     }
 
     /// A history of transactions that all ran at the same time, each in a session.
-    fn at_once(kind: Kind, transactions: &[&[Access]]) -> Result<Judged, String> {
+    fn at_once(kind: Kind, transactions: &[&[Access]]) -> Result<HistorySummary, String> {
         let history = History::new(kind, "test");
         for event in [Event::Begun, Event::Committed] {
             for (session, accesses) in (1..).zip(transactions) {
@@ -298,7 +298,7 @@ mod tests {
         let other = [read(1, &[]), read(2, &[]), write(2, 2)];
         for kind in [Kind::Lists, Kind::Registers] {
             let judged = at_once(kind, &[&one, &other]).unwrap();
-            assert_eq!(judged, Judged { has_write_skew: true, is_decided: true });
+            assert_eq!(judged, HistorySummary { has_write_skew: true, is_decided: true });
         }
     }
 
@@ -380,9 +380,9 @@ mod tests {
     #[test]
     fn a_commit_below_an_earlier_snapshot_is_found_without_a_read() {
         let history = History::new(Kind::Lists, "test");
-        history.order.end(history.order.begin(), Told::Snapshot(Timestamp(2)));
+        history.order.end(history.order.begin(), ObservedTimestamp::Snapshot(Timestamp(2)));
         history.note(1, Event::Begun, &[write(1, 1)]);
-        history.order.end(history.order.begin(), Told::Commit(Timestamp(1)));
+        history.order.end(history.order.begin(), ObservedTimestamp::Commit(Timestamp(1)));
         history.note(1, Event::Committed, &[write(1, 1)]);
         assert!(history.transcript().judge().unwrap_err().contains("real time"));
     }

@@ -17,4 +17,4 @@ mod runner;
 
 pub use bank::Bank;
 pub use caller::Caller;
-pub use history::{History, Judged, Kind, Mix, Transcript};
+pub use history::{History, HistorySummary, Kind, Mix, Transcript};

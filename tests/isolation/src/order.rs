@@ -9,14 +9,14 @@ use std::cell::{Cell, OnceCell};
 
 /// A timestamp that a caller was told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum ObservedTimestamp {
     /// That of a snapshot, or of a transaction that has written nothing.
     Snapshot(Timestamp),
     /// That of a write.
     Commit(Timestamp),
 }
 
-impl Told {
+impl ObservedTimestamp {
     fn ts(self) -> Timestamp {
         let (Self::Snapshot(ts) | Self::Commit(ts)) = self;
         ts
@@ -25,12 +25,12 @@ impl Told {
 
 /// The latest timestamp that any caller had been told when an operation began.
 #[derive(Clone, Copy)]
-pub(crate) struct Floor(Option<Told>);
+pub(crate) struct Floor(Option<ObservedTimestamp>);
 
 /// What the callers of a history have been told. They all run on one thread.
 #[derive(Default)]
 pub(crate) struct Order {
-    latest: Cell<Option<Told>>,
+    latest: Cell<Option<ObservedTimestamp>>,
     violation: OnceCell<String>,
 }
 
@@ -41,10 +41,10 @@ impl Order {
     }
 
     /// Checks the timestamp of an operation that has just ended.
-    pub(crate) fn end(&self, Floor(floor): Floor, told: Told) {
-        let is_in_order = |earlier: &Told| match told {
-            Told::Snapshot(ts) => ts >= earlier.ts(),
-            Told::Commit(ts) => ts > earlier.ts(),
+    pub(crate) fn end(&self, Floor(floor): Floor, told: ObservedTimestamp) {
+        let is_in_order = |earlier: &ObservedTimestamp| match told {
+            ObservedTimestamp::Snapshot(ts) => ts >= earlier.ts(),
+            ObservedTimestamp::Commit(ts) => ts > earlier.ts(),
         };
         if let Some(earlier) = floor.filter(|earlier| !is_in_order(earlier)) {
             self.violation.get_or_init(|| format!("{told:?} began after {earlier:?} had ended"));
@@ -64,7 +64,7 @@ impl Order {
 mod tests {
     use super::*;
 
-    fn are_in_order(first: Told, second: Told) -> bool {
+    fn are_in_order(first: ObservedTimestamp, second: ObservedTimestamp) -> bool {
         let order = Order::default();
         order.end(order.begin(), first);
         order.end(order.begin(), second);
@@ -73,11 +73,13 @@ mod tests {
 
     #[test]
     fn a_write_must_be_above_what_has_ended_and_a_snapshot_may_equal_it() {
-        for first in [Told::Snapshot(Timestamp(5)), Told::Commit(Timestamp(5))] {
-            assert!(are_in_order(first, Told::Commit(Timestamp(6))));
-            assert!(!are_in_order(first, Told::Commit(Timestamp(5))));
-            assert!(are_in_order(first, Told::Snapshot(Timestamp(5))));
-            assert!(!are_in_order(first, Told::Snapshot(Timestamp(4))));
+        for first in
+            [ObservedTimestamp::Snapshot(Timestamp(5)), ObservedTimestamp::Commit(Timestamp(5))]
+        {
+            assert!(are_in_order(first, ObservedTimestamp::Commit(Timestamp(6))));
+            assert!(!are_in_order(first, ObservedTimestamp::Commit(Timestamp(5))));
+            assert!(are_in_order(first, ObservedTimestamp::Snapshot(Timestamp(5))));
+            assert!(!are_in_order(first, ObservedTimestamp::Snapshot(Timestamp(4))));
         }
     }
 
@@ -85,10 +87,10 @@ mod tests {
     fn concurrent_writes_may_have_any_order_and_the_next_follows_both() {
         let order = Order::default();
         let [first, second] = [order.begin(), order.begin()];
-        order.end(first, Told::Commit(Timestamp(9)));
-        order.end(second, Told::Commit(Timestamp(5)));
+        order.end(first, ObservedTimestamp::Commit(Timestamp(9)));
+        order.end(second, ObservedTimestamp::Commit(Timestamp(5)));
         assert_eq!(order.violation(), None);
-        order.end(order.begin(), Told::Commit(Timestamp(7)));
+        order.end(order.begin(), ObservedTimestamp::Commit(Timestamp(7)));
         assert!(order.violation().is_some());
     }
 }

@@ -5,7 +5,7 @@ use crate::component::{self, Component};
 use crate::explain::explain;
 use crate::history::{History, Key};
 use crate::problem::Problem;
-use crate::search::{Budget, Found, search};
+use crate::search::{Budget, SearchResult, search};
 use crate::violation::{Reason, Violation};
 
 /// Configurations that a check visits, one for each call aside, unless it is told otherwise.
@@ -107,8 +107,8 @@ pub(crate) fn judge(
         return Err(reason);
     }
     match search(&problem, budget) {
-        Found::Order => Ok(true),
-        Found::NoOrder => Err(Reason::NoOrder),
-        Found::Undecided => Ok(false),
+        SearchResult::Order => Ok(true),
+        SearchResult::NoOrder => Err(Reason::NoOrder),
+        SearchResult::Undecided => Ok(false),
     }
 }

@@ -53,7 +53,7 @@ pub(crate) struct Budget {
 
 /// How a search ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum SearchResult {
     /// There is an order.
     Order,
     /// There is none.
@@ -63,7 +63,7 @@ pub(crate) enum Found {
 }
 
 /// Looks for an order of all transactions.
-pub(crate) fn search(problem: &Problem, budget: &mut Budget) -> Found {
+pub(crate) fn search(problem: &Problem, budget: &mut Budget) -> SearchResult {
     Search::new(problem).run(budget)
 }
 
@@ -76,7 +76,7 @@ enum Event {
 
 /// Whether a transaction can happen next.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Judgement {
+enum Readiness {
     No,
     Choice,
     Forced,
@@ -157,21 +157,21 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn run(mut self, budget: &mut Budget) -> Found {
+    fn run(mut self, budget: &mut Budget) -> SearchResult {
         let mut free = self.left;
         let mut cursor = self.list.next(HEAD);
         while self.left > 0 {
             let Some((transaction, judgement)) = self.next_step(cursor) else {
                 match self.back() {
                     Some(next) => cursor = next,
-                    None => return Found::NoOrder,
+                    None => return SearchResult::NoOrder,
                 }
                 continue;
             };
             if self.seen_bytes > budget.cache_bytes_max
                 || free == 0 && budget.configurations_left == 0
             {
-                return Found::Undecided;
+                return SearchResult::Undecided;
             }
             if free > 0 {
                 free -= 1;
@@ -179,25 +179,25 @@ impl<'a> Search<'a> {
                 budget.configurations_left -= 1;
             }
             budget.visited += 1;
-            self.take(transaction, judgement == Judgement::Forced);
+            self.take(transaction, judgement == Readiness::Forced);
             // What is forced leads from a known configuration to one other, which need not be
             // remembered.
-            cursor = if judgement == Judgement::Forced || self.remember() {
+            cursor = if judgement == Readiness::Forced || self.remember() {
                 self.list.next(HEAD)
             } else {
                 self.undo();
                 self.list.next(self.nodes[transaction].0)
             };
         }
-        Found::Order
+        SearchResult::Order
     }
 
     /// The first transaction from `cursor` on that can happen next; one that is forced comes before
     /// all others.
-    fn next_step(&self, cursor: usize) -> Option<(usize, Judgement)> {
+    fn next_step(&self, cursor: usize) -> Option<(usize, Readiness)> {
         let first_return = self.first_return().0;
         // After the first choice it is known that nothing is forced here.
-        let mut judgements = [Judgement::Forced, Judgement::Choice].into_iter();
+        let mut judgements = [Readiness::Forced, Readiness::Choice].into_iter();
         if cursor != self.list.next(HEAD) {
             judgements.next();
         }
@@ -224,7 +224,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn judge(&self, transaction: &Transaction, first_return: u64) -> Judgement {
+    fn judge(&self, transaction: &Transaction, first_return: u64) -> Readiness {
         let mut needs_delete = false;
         for cell in &transaction.requires {
             let now = self.state[cell.slot];
@@ -233,7 +233,7 @@ impl<'a> Search<'a> {
                     || self.observers_left[now] > 0
                     || !self.can_delete(cell.slot, first_return)
                 {
-                    return Judgement::No;
+                    return Readiness::No;
                 }
                 needs_delete = true;
             }
@@ -244,7 +244,7 @@ impl<'a> Search<'a> {
             if self.problem.is_value(now) && self.observers_left[now] > own
                 || self.problem.is_value(cell.code) && self.must_wait(cell.slot, cell.code)
             {
-                return Judgement::No;
+                return Readiness::No;
             }
         }
         let is_forced = match (transaction.requires.as_slice(), transaction.writes.as_slice()) {
@@ -257,7 +257,7 @@ impl<'a> Search<'a> {
             ([required], _) => self.problem.is_value(required.code),
             _ => false,
         };
-        if is_forced { Judgement::Forced } else { Judgement::Choice }
+        if is_forced { Readiness::Forced } else { Readiness::Choice }
     }
 
     /// Whether an open delete of the slot may happen now: it was invoked before whatever has not

@@ -185,9 +185,9 @@ impl fmt::Display for ValueId {
 }
 
 /// A value or its absence.
-struct Shown<'a>(&'a Option<ValueId>);
+struct DisplayValue<'a>(&'a Option<ValueId>);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for DisplayValue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(value) => value.fmt(f),
@@ -203,7 +203,7 @@ impl fmt::Display for Operation {
             Self::Put { key, value } => write!(f, "put {} = {value}", key.escape_ascii()),
             Self::Delete { key } => write!(f, "delete {}", key.escape_ascii()),
             Self::CompareAndSwap { key, expected, new } => {
-                write!(f, "swap {} from {} to {new}", key.escape_ascii(), Shown(expected))
+                write!(f, "swap {} from {} to {new}", key.escape_ascii(), DisplayValue(expected))
             }
             Self::BatchPut { writes } => {
                 f.write_str("put")?;
@@ -222,12 +222,16 @@ impl fmt::Display for Operation {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Read(value) => Shown(value).fmt(f),
+            Self::Read(value) => DisplayValue(value).fmt(f),
             Self::Written => f.write_str("done"),
-            Self::Compared { swapped: true, previous } => write!(f, "swapped {}", Shown(previous)),
-            Self::Compared { swapped: false, previous } => write!(f, "found {}", Shown(previous)),
+            Self::Compared { swapped: true, previous } => {
+                write!(f, "swapped {}", DisplayValue(previous))
+            }
+            Self::Compared { swapped: false, previous } => {
+                write!(f, "found {}", DisplayValue(previous))
+            }
             Self::BatchRead(values) => {
-                values.iter().try_for_each(|value| write!(f, "{}; ", Shown(value)))
+                values.iter().try_for_each(|value| write!(f, "{}; ", DisplayValue(value)))
             }
             Self::Refused => f.write_str("refused"),
             Self::Unknown => f.write_str("unknown"),

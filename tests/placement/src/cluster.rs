@@ -42,7 +42,7 @@ pub(crate) struct Cluster {
     pub(crate) stores: Vec<Store>,
     /// Region n is at place n - 1.
     pub(crate) regions: Vec<RegionReport>,
-    pub(crate) done: Done,
+    pub(crate) done: Totals,
     pub(crate) stopwatch: Stopwatch,
     random: fastrand::Rng,
     events: BinaryHeap<Reverse<(Duration, u64, Event)>>,
@@ -71,7 +71,7 @@ pub(crate) struct Store {
 
 /// What has happened so far.
 #[derive(Default)]
-pub(crate) struct Done {
+pub(crate) struct Totals {
     pub(crate) bytes_moved: u64,
     /// Replicas that came to a store and left it again.
     pub(crate) moved_twice: usize,
@@ -101,7 +101,7 @@ impl Cluster {
             now: Duration::ZERO,
             stores: Vec::new(),
             regions: Vec::new(),
-            done: Done::default(),
+            done: Totals::default(),
             stopwatch: Stopwatch::default(),
             random: fastrand::Rng::with_seed(seed),
             events: BinaryHeap::new(),

@@ -30,7 +30,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The cores of all stores.
 pub(crate) struct Cores {
-    stores: Vec<Store>,
+    stores: Vec<StoreCores>,
     /// The keys in their order, and before each and after the last the load so far, in cores.
     keys: Vec<Vec<u8>>,
     sums: Vec<f64>,
@@ -43,7 +43,7 @@ pub(crate) struct Cores {
 }
 
 #[derive(Default)]
-struct Store {
+struct StoreCores {
     cores: BTreeMap<RegionId, CoreId>,
     loads: LoadTracker,
     balancer: CoreBalancer,
@@ -64,7 +64,7 @@ impl Cores {
         }
         let first = cluster.regions.len() as u64;
         let keys = (0..KEYS).map(|number| key(first + u64::from(number))).collect();
-        let stores = cluster.stores.iter().map(|_| Store::default()).collect();
+        let stores = cluster.stores.iter().map(|_| StoreCores::default()).collect();
         Self { stores, keys, sums, random, splits: 0, moves: 0, seconds: 0, last_change: 0 }
     }
 

@@ -174,7 +174,7 @@ fn cluster_at_rest(size: Size, replicas: usize) -> Cluster {
     // All regions are told, and the last differences are evened out.
     cluster.run(Duration::from_secs(5));
     cluster.rest(2 * MINUTE, DAY);
-    cluster.done = crate::cluster::Done::default();
+    cluster.done = crate::cluster::Totals::default();
     cluster.done.last_change = cluster.now;
     cluster
 }

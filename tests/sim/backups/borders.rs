@@ -1,7 +1,7 @@
 //! A restored cluster merges where its source would.
 
 use super::{Client, SECOND, fill, key, with_cluster};
-use crate::support::destination::Memory;
+use crate::support::destination::MemoryDestination;
 use crate::support::store::limits;
 use pinion_backup::{CreateOptions, Destination, RestoreOptions};
 use pinion_client::{ColumnFamily, Zone};
@@ -26,7 +26,7 @@ fn the_borders_that_a_store_has_made_go_after_a_restore_and_the_others_stay() {
             }
             sleep(SECOND).await;
         }
-        let memory = Memory::default();
+        let memory = MemoryDestination::default();
         let destination = Destination::new(memory.clone());
         pinion_backup::create(client, &destination, CreateOptions::default(), &drop).await.unwrap();
         (memory.0.take(), by_hand)
@@ -34,7 +34,9 @@ fn the_borders_that_a_store_has_made_go_after_a_restore_and_the_others_stay() {
     let large = ShardLimits { region_split_bytes: 64 << 20, ..limits() };
     with_cluster(1, (&[1], large), async |_, client| {
         let options = RestoreOptions::default();
-        pinion_backup::restore(client, &Memory::of(&files), &options, &drop).await.unwrap();
+        pinion_backup::restore(client, &MemoryDestination::of(&files), &options, &drop)
+            .await
+            .unwrap();
         assert!(starts(client).await.len() >= by_hand.len() + 4, "the restore splits first");
         for _ in 0..120 {
             if starts(client).await.len() <= by_hand.len() {

@@ -2,7 +2,7 @@
 
 use super::{SECOND, key, transactional, with_cluster};
 use crate::support::client::{Client, begin, connect, read};
-use crate::support::destination::Memory;
+use crate::support::destination::MemoryDestination;
 use crate::support::leases::put_leased;
 use crate::support::regions::move_leader;
 use crate::support::seeds;
@@ -21,17 +21,20 @@ const TTL: Duration = Duration::from_secs(10);
 const LATE_KEY: &[u8] = b"late";
 
 /// A lease, its keys, and their backup.
-struct Saved {
+struct SavedLease {
     id: LeaseId,
     keys: Vec<Vec<u8>>,
     destination: Destination,
 }
 
-impl Saved {
+impl SavedLease {
     async fn new(client: &Client, ttl: Duration, count: u64) -> Self {
         let (id, keys) = (client.grant_lease(ttl).await.unwrap(), (0..count).map(key));
-        let saved =
-            Self { id, keys: keys.collect(), destination: Destination::new(Memory::default()) };
+        let saved = Self {
+            id,
+            keys: keys.collect(),
+            destination: Destination::new(MemoryDestination::default()),
+        };
         put_leased(client, &saved.keys, id).await.unwrap();
         create(client, &saved.destination, CreateOptions::default(), &drop).await.unwrap();
         saved
@@ -78,7 +81,7 @@ impl Saved {
 }
 
 /// Plays a story for each seed, with a saved lease of one key or of many.
-fn play(name: &str, story: impl AsyncFn(&Client, &Client, &Saved) + Sync) {
+fn play(name: &str, story: impl AsyncFn(&Client, &Client, &SavedLease) + Sync) {
     let _: u64 = seeds::play(name, 4, 200, |seed| {
         with_cluster(seed, (&[2; 3], limits()), async |cluster, client| {
             let count = match seed % 8 {
@@ -86,7 +89,7 @@ fn play(name: &str, story: impl AsyncFn(&Client, &Client, &Saved) + Sync) {
                 0 | 2 | 6 => 40,
                 _ => 1,
             };
-            let saved = Saved::new(client, TTL, count).await;
+            let saved = SavedLease::new(client, TTL, count).await;
             sleep(Duration::from_millis(random_u64() % 1000)).await;
             story(client, &connect(cluster).await, &saved).await;
             saved.assert_is_back(client).await;
@@ -146,7 +149,7 @@ fn a_slow_revocation_deletes_no_keys_of_a_restored_lease() {
 #[test]
 fn a_restore_that_is_slower_than_a_lease_loses_no_key() {
     with_cluster(1, (&[2; 3], limits()), async |_, client| {
-        let saved = Saved::new(client, 2 * SECOND, 100).await;
+        let saved = SavedLease::new(client, 2 * SECOND, 100).await;
         sleep(5 * SECOND).await;
         let (options, begun) = (RestoreOptions::default().bytes_per_second(50), now());
         restore(client, &saved.destination, &options, &drop).await.unwrap();

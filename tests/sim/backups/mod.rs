@@ -11,7 +11,7 @@ mod stale_copies;
 
 use crate::support::client::{Client, connect};
 use crate::support::cluster::{Cluster, Store};
-use crate::support::destination::{Files, Memory};
+use crate::support::destination::{Files, MemoryDestination};
 use crate::support::reshaper::reshape;
 use crate::support::seeds;
 use crate::support::store::{REPLICAS, limits};
@@ -124,7 +124,7 @@ async fn transfer(client: &Client) -> Result<(), Error> {
 }
 
 /// Makes a full and an incremental backup. Each meets transfers, a power cut, splits and merges.
-async fn back_up_in_trouble(cluster: &Cluster<'_>, memory: &Memory) -> Vec<Summary> {
+async fn back_up_in_trouble(cluster: &Cluster<'_>, memory: &MemoryDestination) -> Vec<Summary> {
     let (ends, destination) = (Cell::new(false), Destination::new(memory.clone()));
     let (client, user) = (connect(cluster).await, connect(cluster).await);
     let work = async |is_raw| {
@@ -169,7 +169,7 @@ async fn back_up_in_trouble(cluster: &Cluster<'_>, memory: &Memory) -> Vec<Summa
 /// Restores a backup. If the cluster can bear it, a store loses its power during the writes.
 async fn restore_in_trouble(all: &Cluster<'_>, client: &Client, files: &Files, backup: &Summary) {
     let options = RestoreOptions::default().backup(backup.id).bytes_per_second(10_000);
-    let (source, is_writing) = (Memory::of(files), Cell::new(false));
+    let (source, is_writing) = (MemoryDestination::of(files), Cell::new(false));
     let observe = |event| match event {
         Event::Notice(notice) => panic!("{notice}"),
         Event::Advanced(_) => is_writing.set(true),
@@ -195,7 +195,7 @@ fn a_bank_is_backed_up_in_trouble_and_restored_on_other_stores() {
         let (files, backups, merges) =
             with_cluster(seed, (&[2; 3], limits()), async |all, client| {
                 open_bank(client).await;
-                let (memory, mut backups) = (Memory::default(), Vec::new());
+                let (memory, mut backups) = (MemoryDestination::default(), Vec::new());
                 for summary in back_up_in_trouble(all, &memory).await {
                     let accounts = transactional(client, At::Timestamp(summary.timestamp)).await;
                     backups.push((summary, accounts));
@@ -246,7 +246,7 @@ fn an_interrupted_backup_is_the_base_of_one_with_all_later_writes() {
     let (files, expected) = with_cluster(1, (&[1], limits), async |_, client| {
         fill(client, 0..40).await;
         split_in_four(client, 40).await;
-        let memory = Memory::default();
+        let memory = MemoryDestination::default();
         let (destination, read) = (Destination::new(memory.clone()), Cell::new(0));
         let count =
             |event| read.update(|sum| if let Event::Read(more) = event { sum + more } else { sum });
@@ -276,7 +276,9 @@ fn an_interrupted_backup_is_the_base_of_one_with_all_later_writes() {
     });
     with_cluster(1, (&[1], limits), async |_, client| {
         let options = RestoreOptions::default();
-        pinion_backup::restore(client, &Memory::of(&files), &options, &drop).await.unwrap();
+        pinion_backup::restore(client, &MemoryDestination::of(&files), &options, &drop)
+            .await
+            .unwrap();
         assert!(all_keys(client).await == expected);
     });
 }
@@ -286,7 +288,7 @@ fn a_few_changes_give_a_small_backup_and_an_interrupted_restore_goes_on() {
     const KEYS: u64 = 3000;
     let (files, expected) = with_cluster(2, (&[1], limits()), async |_, client| {
         fill(client, 0..KEYS).await;
-        let memory = Memory::default();
+        let memory = MemoryDestination::default();
         let destination = Destination::new(memory.clone());
         let create = async |incremental| {
             let options = CreateOptions::default().incremental(incremental);
@@ -305,7 +307,7 @@ fn a_few_changes_give_a_small_backup_and_an_interrupted_restore_goes_on() {
     });
     with_cluster(2, (&[2], limits()), async |_, client| {
         let (source, slow) =
-            (Memory::of(&files), RestoreOptions::default().bytes_per_second(1 << 20));
+            (MemoryDestination::of(&files), RestoreOptions::default().bytes_per_second(1 << 20));
         let restore =
             async |options| pinion_backup::restore(client, &source, &options, &drop).await;
         assert!(timeout(2 * SECOND, restore(slow.clone())).await.is_none());

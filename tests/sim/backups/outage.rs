@@ -1,7 +1,7 @@
 //! A follower whose destination is out of reach for a while.
 
 use super::{SECOND, key, with_cluster};
-use crate::support::destination::Memory;
+use crate::support::destination::MemoryDestination;
 use crate::support::store::limits;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -15,12 +15,12 @@ use std::ops::Range;
 use std::rc::Rc;
 
 /// A destination whose writes time out while it is down.
-struct Flaky {
-    memory: Memory,
+struct FlakyDestination {
+    memory: MemoryDestination,
     is_down: Rc<Cell<bool>>,
 }
 
-impl Storage for Flaky {
+impl Storage for FlakyDestination {
     fn locate(&self, path: &str) -> String {
         self.memory.locate(path)
     }
@@ -54,7 +54,8 @@ impl Storage for Flaky {
 fn follow(outage_seconds: u32, stop_second: u32) -> (Result<bool, Error>, u64) {
     with_cluster(1, (&[1], limits()), async |_, client| {
         let (is_down, begun) = (Rc::new(Cell::new(false)), now());
-        let flaky = Flaky { memory: Memory::default(), is_down: is_down.clone() };
+        let flaky =
+            FlakyDestination { memory: MemoryDestination::default(), is_down: is_down.clone() };
         let destination = Destination::new(flaky);
         let options = FollowOptions::default().every(SECOND).hold(60 * SECOND);
         let follower = async {

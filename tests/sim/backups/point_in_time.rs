@@ -4,7 +4,7 @@ use super::{
     ACCOUNTS, BALANCE, Pairs, SECOND, back_up_in_trouble, key, number, open_bank, transactional,
     transfer, with_cluster,
 };
-use crate::support::destination::{Files, Memory};
+use crate::support::destination::{Files, MemoryDestination};
 use crate::support::seeds;
 use crate::support::store::limits;
 use futures_util::{FutureExt as _, join};
@@ -26,7 +26,8 @@ fn options() -> FollowOptions {
 fn restored(files: &Files, until: Until) -> Result<Pairs, Error> {
     with_cluster(1, (&[2], limits()), async |_, client| {
         let options = RestoreOptions::default().until(until);
-        let outcome = pinion_backup::restore(client, &Memory::of(files), &options, &drop).await;
+        let outcome =
+            pinion_backup::restore(client, &MemoryDestination::of(files), &options, &drop).await;
         let pairs = transactional(client, At::Now).await;
         assert!(outcome.is_ok() || pairs.is_empty(), "a restore that is refused has written");
         outcome.map(|_| pairs)
@@ -38,7 +39,8 @@ fn a_bank_in_trouble_is_restored_to_just_before_a_mass_deletion() {
     let _: u64 = seeds::play("a_bank_is_restored_to_a_time", 1, 1, |seed| {
         let (files, states) = with_cluster(seed, (&[2; 3], limits()), async |all, client| {
             open_bank(client).await;
-            let (memory, (stop, stopped)) = (Memory::default(), oneshot::channel::<()>());
+            let (memory, (stop, stopped)) =
+                (MemoryDestination::default(), oneshot::channel::<()>());
             let destination = Destination::new(memory.clone());
             let follow =
                 pinion_backup::follow(client, &destination, options(), &drop, stopped.map(drop));
@@ -75,7 +77,7 @@ fn a_bank_in_trouble_is_restored_to_just_before_a_mass_deletion() {
 fn with_a_gap() -> (Files, Vec<Timestamp>) {
     let limits = ShardLimits { retention: SECOND, ..limits() };
     with_cluster(1, (&[1], limits), async |_, client| {
-        let (memory, notices) = (Memory::default(), RefCell::new(Vec::new()));
+        let (memory, notices) = (MemoryDestination::default(), RefCell::new(Vec::new()));
         let destination = Destination::new(memory.clone());
         let note = |event: Event| notices.borrow_mut().push(format!("{event:?}"));
         let follow =
@@ -118,7 +120,7 @@ fn changes_go_on_after_a_stop_and_nothing_is_restored_across_a_gap_or_damage() {
     }
 
     with_cluster(1, (&[1], limits()), async |_, client| {
-        let source = Memory::of(&files);
+        let source = MemoryDestination::of(&files);
         let slow = RestoreOptions::default().until(last).bytes_per_second(4);
         let verified = pinion_backup::verify(&source, None, &drop).await;
         assert!(matches!(verified, Err(Error::Gap { .. })));
@@ -148,20 +150,20 @@ fn changes_go_on_after_a_stop_and_nothing_is_restored_across_a_gap_or_damage() {
 #[test]
 fn the_changes_of_one_cluster_keep_the_backups_of_another_out() {
     let files = with_cluster(1, (&[1], limits()), async |_, client| {
-        let memory = Memory::default();
+        let memory = MemoryDestination::default();
         let destination = Destination::new(memory.clone());
         let stop = sleep(5 * SECOND);
         pinion_backup::follow(client, &destination, options(), &drop, stop).await.unwrap();
         memory.0.take()
     });
     with_cluster(2, (&[1], limits()), async |_, client| {
-        let destination = Memory::of(&files);
+        let destination = MemoryDestination::of(&files);
         let made = pinion_backup::create(client, &destination, CreateOptions::default(), &drop);
         assert!(matches!(made.await, Err(Error::OtherCluster { .. })));
     });
     // The same seed founds the same cluster again, at an earlier time.
     with_cluster(1, (&[1], limits()), async |_, client| {
-        let destination = Memory::of(&files);
+        let destination = MemoryDestination::of(&files);
         let kept = pinion_backup::follow(client, &destination, options(), &drop, sleep(SECOND));
         assert!(matches!(kept.await, Err(Error::WentBack { .. })));
     });

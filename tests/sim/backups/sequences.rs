@@ -5,10 +5,10 @@
 mod checker;
 
 use super::{Client, Cluster, Pairs, SECOND, key, noise, raw, transactional};
-use crate::support::destination::{Files, Memory};
+use crate::support::destination::{Files, MemoryDestination};
 use crate::support::seeds;
 use crate::support::store::limits;
-use checker::{Asked, Past, Question, followed, whole};
+use checker::{BackupHistory, RestoreCase, RestoreTarget, followed, whole};
 use futures_util::future::{Either, select};
 use futures_util::join;
 use pinion_backup::{
@@ -39,16 +39,16 @@ fn up_to_ms(bound: u64) -> Duration {
     Duration::from_millis(below(bound))
 }
 
-struct Story<'a> {
+struct BackupSequence<'a> {
     cluster: &'a Cluster<'a>,
     client: &'a Client,
-    memory: Memory,
+    memory: MemoryDestination,
     destination: Destination,
-    past: RefCell<Past>,
-    questions: RefCell<Vec<Question>>,
+    past: RefCell<BackupHistory>,
+    questions: RefCell<Vec<RestoreCase>>,
 }
 
-impl Story<'_> {
+impl BackupSequence<'_> {
     fn files(&self) -> Files {
         self.memory.0.borrow().clone()
     }
@@ -121,7 +121,7 @@ impl Story<'_> {
         if refusals.is_empty() {
             self.past.borrow_mut().forget(copied, lost);
         }
-        for asked in [Asked::Latest, Asked::Newest, Asked::Until(lost)] {
+        for asked in [RestoreTarget::Latest, RestoreTarget::Newest, RestoreTarget::Until(lost)] {
             self.ask_for(asked);
         }
         if !refusals.is_empty() {
@@ -265,17 +265,17 @@ impl Story<'_> {
         let time = one_of(&times[times.len().saturating_sub(5)..]).unwrap();
         let names: Vec<_> = past.backups.keys().rev().take(3).copied().collect();
         let asked = match below(6) {
-            0 => Asked::Newest,
-            1 => one_of(&names).map_or(Asked::Newest, Asked::Named),
-            2 => Asked::Latest,
-            _ => Asked::Until(Timestamp(time.0.saturating_sub(below(2)))),
+            0 => RestoreTarget::Newest,
+            1 => one_of(&names).map_or(RestoreTarget::Newest, RestoreTarget::Named),
+            2 => RestoreTarget::Latest,
+            _ => RestoreTarget::Until(Timestamp(time.0.saturating_sub(below(2)))),
         };
         self.ask_for(asked);
     }
 
-    fn ask_for(&self, asked: Asked) {
+    fn ask_for(&self, asked: RestoreTarget) {
         let past = self.past.borrow().clone();
-        self.questions.borrow_mut().push(Question { files: self.files(), asked, past });
+        self.questions.borrow_mut().push(RestoreCase { files: self.files(), asked, past });
     }
 }
 
@@ -283,10 +283,10 @@ impl Story<'_> {
 fn each_restore_after_a_random_sequence_is_the_one_asked_for_or_names_the_cause() {
     let restored: u64 = seeds::play("each_restore_after_a_random_sequence", 3, 20, |seed| {
         let questions = super::with_cluster(seed, (&[1], limits()), async |cluster, client| {
-            let memory = Memory::default();
+            let memory = MemoryDestination::default();
             let destination = Destination::new(memory.clone());
             let (past, questions) = (RefCell::default(), RefCell::default());
-            let story = Story { cluster, client, memory, destination, past, questions };
+            let story = BackupSequence { cluster, client, memory, destination, past, questions };
             story.note(Timestamp::ZERO).await;
             story.write().await;
             for _ in 0..ROUNDS {

@@ -2,7 +2,7 @@
 
 use super::{SECOND, fill, key, split_in_four, with_cluster};
 use crate::support::client::put;
-use crate::support::destination::Memory;
+use crate::support::destination::MemoryDestination;
 use crate::support::store::limits;
 use futures_util::join;
 use pinion_backup::{
@@ -26,7 +26,7 @@ fn the_restore_of_one_kind_overwrites_no_key_that_is_written_meanwhile() {
 
 fn overwrites_no_key(narrow: fn(RestoreOptions) -> RestoreOptions) {
     with_cluster(1, (&[1], limits()), async move |_, client| {
-        let destination = Destination::new(Memory::default());
+        let destination = Destination::new(MemoryDestination::default());
         fill(client, 0..20).await;
         split_in_four(client, 20).await;
         create(client, &destination, CreateOptions::default(), &drop).await.unwrap();
@@ -71,7 +71,7 @@ fn overwrites_no_key(narrow: fn(RestoreOptions) -> RestoreOptions) {
 #[test]
 fn a_restore_that_begins_during_a_backup_fails_the_backup() {
     with_cluster(1, (&[1], limits()), async |_, client| {
-        let destination = Destination::new(Memory::default());
+        let destination = Destination::new(MemoryDestination::default());
         fill(client, 0..10).await;
         let first = create(client, &destination, CreateOptions::default(), &drop).await.unwrap();
         let begin_restore = async {
@@ -89,7 +89,7 @@ fn a_restore_that_begins_during_a_backup_fails_the_backup() {
 #[test]
 fn a_follower_that_is_stopped_saves_the_commits_before_the_stop() {
     with_cluster(1, (&[1], limits()), async |_, client| {
-        let destination = Destination::new(Memory::default());
+        let destination = Destination::new(MemoryDestination::default());
         let last = Cell::new(Timestamp::MAX);
         let stop = async {
             sleep(3 * SECOND).await;

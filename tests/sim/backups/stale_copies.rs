@@ -3,7 +3,7 @@
 use super::{SECOND, with_cluster};
 use crate::support::client::put;
 use crate::support::cluster::restart_all;
-use crate::support::destination::Memory;
+use crate::support::destination::MemoryDestination;
 use crate::support::store::limits;
 use futures_util::join;
 use pinion_backup::{CreateOptions, Destination, Error, FollowOptions, create, follow};
@@ -13,7 +13,8 @@ use pinion_runtime::sleep;
 fn nothing_is_added_to_the_changes_or_the_backups_of_a_lost_history() {
     for pause in [8 * SECOND, 100 * SECOND] {
         with_cluster(1, (&[1], limits()), async |cluster, client| {
-            let [changes, backups] = [(); 2].map(|()| Destination::new(Memory::default()));
+            let [changes, backups] =
+                [(); 2].map(|()| Destination::new(MemoryDestination::default()));
             let (every, full) = (FollowOptions::default().every(SECOND), CreateOptions::default());
             put(client, b"a", b"shared").await;
             create(client, &backups, full, &drop).await.unwrap();
@@ -36,7 +37,9 @@ fn nothing_is_added_to_the_changes_or_the_backups_of_a_lost_history() {
             ];
             let went_back = |it: &Option<Error>| matches!(it, Some(Error::WentBack { .. }));
             assert!(refusals.iter().all(went_back), "{refusals:?}");
-            create(client, &Destination::new(Memory::default()), full, &drop).await.unwrap();
+            create(client, &Destination::new(MemoryDestination::default()), full, &drop)
+                .await
+                .unwrap();
         });
     }
 }
@@ -44,7 +47,7 @@ fn nothing_is_added_to_the_changes_or_the_backups_of_a_lost_history() {
 #[test]
 fn changes_do_not_reach_over_an_older_backup_of_a_lost_history() {
     with_cluster(1, (&[1], limits()), async |cluster, client| {
-        let (memory, other) = (Memory::default(), Memory::default());
+        let (memory, other) = (MemoryDestination::default(), MemoryDestination::default());
         let destination = Destination::new(memory.clone());
         let full = CreateOptions::default();
         put(client, b"a", b"shared").await;

@@ -68,7 +68,7 @@ impl Counts {
 }
 
 /// A cluster and its clients.
-pub(super) struct Bed {
+pub(super) struct TestBed {
     shards: Vec<Shard>,
     pub(super) hosts: Vec<Host>,
     /// Our client, which sends each call to its leader.
@@ -89,7 +89,7 @@ pub(super) fn key_at(position: u64) -> Vec<u8> {
     format!("user{position:016x}").into_bytes()
 }
 
-impl Bed {
+impl TestBed {
     /// Runs `test` on stores of one core, with the leaders of a zone's regions spread over them.
     pub(super) fn run<T: Send>(
         stores: usize,

@@ -1,6 +1,6 @@
 //! Raw gets whose blocks are on disk.
 
-use super::bed::{Bed, Counts, key, key_at};
+use super::bed::{Counts, TestBed, key, key_at};
 use futures_util::future::join;
 use pinion_client::{OperationResult, Operations, Zone};
 use pinion_runtime::{random_u64, sleep};
@@ -19,7 +19,7 @@ fn any_key() -> Vec<u8> {
     key(random_u64() % RECORDS)
 }
 
-async fn fill(bed: &Bed) {
+async fn fill(bed: &TestBed) {
     let put = async |at: usize, batch: u64| {
         let mut puts = Operations::default();
         (500 * batch..500 * (batch + 1)).for_each(|it| puts.put(FAMILY, &key(it), VALUE, None));
@@ -34,7 +34,7 @@ async fn fill(bed: &Bed) {
 }
 
 /// Counts calls with `keys` gets each, and bounds the allocations and tasks for one get.
-async fn count(bed: &Bed, name: &str, keys: u16, bounds: [f64; 2], call: impl AsyncFn(usize)) {
+async fn count(bed: &TestBed, name: &str, keys: u16, bounds: [f64; 2], call: impl AsyncFn(usize)) {
     let calls = (GETS.0 / u64::from(keys), GETS.1.div_ceil(keys.into()));
     let before = bed.cache_misses();
     let Counts { allocations, tasks, .. } =
@@ -45,13 +45,13 @@ async fn count(bed: &Bed, name: &str, keys: u16, bounds: [f64; 2], call: impl As
     assert!(allocations <= bounds[0] && tasks <= bounds[1], "{name}: {allocations}, {tasks}");
 }
 
-async fn stock_get(bed: &Bed, at: usize) {
+async fn stock_get(bed: &TestBed, at: usize) {
     assert_eq!(bed.stock[at].get(FAMILY, &any_key()).await.unwrap().unwrap(), VALUE);
 }
 
 #[test]
 fn cold_gets_on_one_store() {
-    Bed::run(1, Zone::Raw, REGIONS, async |bed| {
+    TestBed::run(1, Zone::Raw, REGIONS, async |bed| {
         fill(bed).await;
         count(bed, "a stock get", 1, [1.0, 0.01], async |at| stock_get(bed, at).await).await;
         let get = async |_| {
@@ -75,7 +75,7 @@ fn cold_gets_on_one_store() {
 fn cold_gets_through_another_core_and_store() {
     let layouts = [((1, 2), [[9.0, 0.6]; 2]), ((3, 2), [[16.0, 0.55], [25.5, 0.55]])];
     for ((stores, cores), bounds) in layouts {
-        Bed::run_with_both_reads(
+        TestBed::run_with_both_reads(
             (stores, cores),
             Zone::Raw,
             REGIONS,

@@ -1,6 +1,6 @@
 //! One client against one store of many cores.
 
-use super::bed::{Bed, Counts, key};
+use super::bed::{Counts, TestBed, key};
 use futures_util::future::join_all;
 use pinion_client::Zone;
 use pinion_runtime::{random_u64, sleep};
@@ -10,33 +10,33 @@ use std::time::Duration;
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 const RECORDS: u64 = 1000;
 
-async fn put(bed: &Bed, record: u64, value_bytes: usize) {
+async fn put(bed: &TestBed, record: u64, value_bytes: usize) {
     bed.ours[0].put(FAMILY, &key(record), &vec![7; value_bytes], None).await.unwrap();
 }
 
-async fn get_any(bed: &Bed, value_bytes: usize) {
+async fn get_any(bed: &TestBed, value_bytes: usize) {
     let value = bed.ours[0].get(FAMILY, &key(random_u64() % RECORDS)).await.unwrap();
     assert_eq!(value.unwrap(), vec![7; value_bytes]);
 }
 
-async fn gets(bed: &Bed, load: (u64, usize), value_bytes: usize) -> Counts {
+async fn gets(bed: &TestBed, load: (u64, usize), value_bytes: usize) -> Counts {
     let name = format!("32 cores, a get of {value_bytes} bytes, {} in flight", load.1);
     bed.count(&name, load, async |_, _| get_any(bed, value_bytes).await).await
 }
 
 /// The counts for 256 gets that start together.
-async fn waves(bed: &Bed, value_bytes: usize) -> Counts {
+async fn waves(bed: &TestBed, value_bytes: usize) -> Counts {
     let wave = async |_, _| drop(join_all((0..256).map(|_| get_any(bed, value_bytes))).await);
     bed.count(&format!("32 cores, 256 gets of {value_bytes} bytes at once"), (16, 1), wave).await
 }
 
-async fn fill(bed: &Bed, value_bytes: usize) {
+async fn fill(bed: &TestBed, value_bytes: usize) {
     bed.load(RECORDS, 256, async |_, record| put(bed, record, value_bytes).await).await;
 }
 
 #[test]
 fn a_few_calls_for_each_core_share_packets() {
-    Bed::run_with_cores((1, 32), Zone::Raw, 64, async |bed| {
+    TestBed::run_with_cores((1, 32), Zone::Raw, 64, async |bed| {
         fill(bed, 100).await;
         let get = gets(bed, (32_768, 256), 100).await;
         let put_any = async |_, _| put(bed, random_u64() % RECORDS, 100).await;
@@ -56,7 +56,7 @@ fn a_few_calls_for_each_core_share_packets() {
 /// A store starts two tasks whenever a core passes calls on.
 #[test]
 fn other_calls_go_to_their_own_cores() {
-    Bed::run_with_cores((1, 32), Zone::Raw, 64, async |bed| {
+    TestBed::run_with_cores((1, 32), Zone::Raw, 64, async |bed| {
         fill(bed, 100).await;
         // Each core's log writes a marker when it falls idle, in a task.
         sleep(Duration::from_millis(200)).await;

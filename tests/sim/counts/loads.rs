@@ -1,7 +1,7 @@
 //! The calls of an open loop, routed and through a store.
 
-use super::bed::{Bed, key, key_at};
-use super::offered::{Operation, Outcome, is_overload};
+use super::bed::{TestBed, key, key_at};
+use super::offered::{MakeCall, Outcome, is_overload};
 use pinion_capnp::client::{Client, ClientError};
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::server_txn::{Begin, Step};
@@ -28,12 +28,12 @@ fn cold_key() -> Vec<u8> {
 
 fn operation<F: Future<Output = Outcome> + 'static>(
     call: impl Fn(Duration) -> F + 'static,
-) -> Operation {
+) -> MakeCall {
     Rc::new(move |time| Box::pin(call(time)))
 }
 
 /// Writes the records of the cold gets to tables, and leaves the cores little cache.
-pub(super) async fn fill_tables(bed: &Bed) {
+pub(super) async fn fill_tables(bed: &TestBed) {
     let put = async |at: usize, batch: u64| {
         let mut puts = Operations::default();
         (500 * batch..500 * (batch + 1)).for_each(|it| puts.put(FAMILY, &key(it), VALUE, None));
@@ -46,7 +46,7 @@ pub(super) async fn fill_tables(bed: &Bed) {
     sleep(Duration::from_secs(1)).await;
 }
 
-pub(super) fn routed_put(client: &Cluster) -> Operation {
+pub(super) fn routed_put(client: &Cluster) -> MakeCall {
     let client = client.clone();
     operation(move |time| {
         let client = client.with_timeout(time);
@@ -54,7 +54,7 @@ pub(super) fn routed_put(client: &Cluster) -> Operation {
     })
 }
 
-pub(super) fn routed_cold_get(client: &Cluster) -> Operation {
+pub(super) fn routed_cold_get(client: &Cluster) -> MakeCall {
     let client = client.clone();
     operation(move |time| {
         let client = client.with_timeout(time);
@@ -62,7 +62,7 @@ pub(super) fn routed_cold_get(client: &Cluster) -> Operation {
     })
 }
 
-pub(super) fn routed_scan(client: &Cluster) -> Operation {
+pub(super) fn routed_scan(client: &Cluster) -> MakeCall {
     let client = client.clone();
     operation(move |time| {
         let client = client.with_timeout(time);
@@ -72,7 +72,7 @@ pub(super) fn routed_scan(client: &Cluster) -> Operation {
 }
 
 /// Reads two accounts, thinks for so long, and writes both.
-pub(super) fn routed_transfer(client: &Cluster, thinking: Duration) -> Operation {
+pub(super) fn routed_transfer(client: &Cluster, thinking: Duration) -> MakeCall {
     let client = client.clone();
     operation(move |timeout| {
         let client = client.clone();
@@ -95,7 +95,7 @@ async fn think(time: Duration) {
     }
 }
 
-pub(super) fn stock_put(client: &Client) -> Operation {
+pub(super) fn stock_put(client: &Client) -> MakeCall {
     let client = client.clone();
     operation(move |time| {
         let client = client.with_timeout(time);
@@ -109,7 +109,7 @@ pub(super) fn stock_put(client: &Client) -> Operation {
     })
 }
 
-pub(super) fn stock_cold_get(client: &Client) -> Operation {
+pub(super) fn stock_cold_get(client: &Client) -> MakeCall {
     let client = client.clone();
     operation(move |time| {
         let client = client.with_timeout(time);
@@ -125,7 +125,7 @@ pub(super) async fn stock_transfer(
     client: &Client,
     thinking: Duration,
     has_deadline: bool,
-) -> Operation {
+) -> MakeCall {
     let host = client.host().await.unwrap();
     operation(move |time| {
         let begin = if has_deadline { Begin::within(time) } else { Begin::default() };

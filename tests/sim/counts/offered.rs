@@ -13,7 +13,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(1);
 
 /// Makes one call, which may take so long.
-pub(super) type Operation = Rc<dyn Fn(Duration) -> LocalBoxFuture<'static, Outcome>>;
+pub(super) type MakeCall = Rc<dyn Fn(Duration) -> LocalBoxFuture<'static, Outcome>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -27,7 +27,7 @@ pub(super) enum Outcome {
 
 /// A call that has ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ended {
+pub(super) struct EndedCall {
     /// When it was due, from the beginning of its loop.
     pub(super) due: Duration,
     pub(super) took: Duration,
@@ -56,7 +56,7 @@ pub(super) fn is_overload(refusal: &Refusal, time: Duration) -> bool {
     retry_after.as_millis() >= time.as_millis()
 }
 
-impl Ended {
+impl EndedCall {
     /// A late answer is of no use to its caller.
     pub(super) fn is_success(&self) -> bool {
         self.outcome == Outcome::Done && self.took <= TIMEOUT
@@ -64,7 +64,7 @@ impl Ended {
 }
 
 /// The successes a second of so many callers in a closed loop. None of their calls may fail.
-pub(super) async fn capacity(operation: &Operation, callers: usize) -> f64 {
+pub(super) async fn capacity(operation: &MakeCall, callers: usize) -> f64 {
     let warm = now() + TIMEOUT / 2;
     let done = Cell::new(0_u32);
     let caller = async |_| {
@@ -78,9 +78,9 @@ pub(super) async fn capacity(operation: &Operation, callers: usize) -> f64 {
 }
 
 /// Offers each rate of calls a second for its time, one after the other. Returns all calls.
-pub(super) async fn offer(operation: &Operation, phases: &[(f64, Duration)]) -> Vec<Ended> {
+pub(super) async fn offer(operation: &MakeCall, phases: &[(f64, Duration)]) -> Vec<EndedCall> {
     let begun = now();
-    let ended = Rc::<RefCell<Vec<Ended>>>::default();
+    let ended = Rc::<RefCell<Vec<EndedCall>>>::default();
     let mut due = Duration::ZERO;
     let mut end = Duration::ZERO;
     for (rate, time) in phases {
@@ -93,7 +93,7 @@ pub(super) async fn offer(operation: &Operation, phases: &[(f64, Duration)]) -> 
             let ended = ended.clone();
             spawn(async move {
                 let outcome = call.await;
-                ended.borrow_mut().push(Ended { due, took: (begun + due).elapsed(), outcome });
+                ended.borrow_mut().push(EndedCall { due, took: (begun + due).elapsed(), outcome });
             });
             due += Duration::from_secs_f64(1.0 / rate);
         }
@@ -105,7 +105,7 @@ pub(super) async fn offer(operation: &Operation, phases: &[(f64, Duration)]) -> 
 }
 
 /// The line of a thin client, which has so many places for calls in flight.
-struct Line<const PLACES: usize> {
+struct CallQueue<const PLACES: usize> {
     places: Semaphore<PLACES>,
     newest_deadline: Cell<Instant>,
     /// How long the last call that has ended had its place.
@@ -115,7 +115,7 @@ struct Line<const PLACES: usize> {
     ends: Cell<u32>,
 }
 
-impl<const PLACES: usize> Line<PLACES> {
+impl<const PLACES: usize> CallQueue<PLACES> {
     /// Lowers the bound after a refusal, as a simpler form of go/concurrency_limit.go.
     fn leave(&self, place: SemaphorePermit, outcome: Outcome) {
         let mut withheld = self.withheld.borrow_mut();
@@ -130,8 +130,8 @@ impl<const PLACES: usize> Line<PLACES> {
 }
 
 /// Bounds the calls in flight as the thin clients do. A store cannot see the queue in a socket.
-pub(super) fn bounded<const PLACES: usize>(operation: Operation) -> Operation {
-    let line = Rc::new(Line::<PLACES> {
+pub(super) fn bounded<const PLACES: usize>(operation: MakeCall) -> MakeCall {
+    let line = Rc::new(CallQueue::<PLACES> {
         places: Semaphore::default(),
         newest_deadline: Cell::default(),
         took: Cell::default(),

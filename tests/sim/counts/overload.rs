@@ -1,8 +1,8 @@
 //! Stores that get more calls than they can do (decision 0104).
 
-use super::bed::Bed;
+use super::bed::TestBed;
 use super::loads;
-use super::offered::{Ended, Operation, Outcome, TIMEOUT, bounded, capacity, offer};
+use super::offered::{EndedCall, MakeCall, Outcome, TIMEOUT, bounded, capacity, offer};
 use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
@@ -27,24 +27,24 @@ const USUAL: f64 = 0.3;
 const JITTER: Duration = Duration::from_millis(20);
 const NO_TIME: Duration = Duration::ZERO;
 
-fn slow_down(bed: &Bed) {
+fn slow_down(bed: &TestBed) {
     // With replicas, a call takes more rounds. A closed loop must still stay far below the timeout.
     let times = if bed.hosts.len() > 1 { SLOWDOWN / 2 } else { SLOWDOWN };
     bed.hosts.iter().for_each(|host| host.set_slowdown(times));
 }
 
-async fn cap_reads(bed: &Bed) {
+async fn cap_reads(bed: &TestBed) {
     loads::fill_tables(bed).await;
     bed.hosts[0].set_io_latency(Duration::from_micros(700)..Duration::from_micros(900));
     bed.hosts[0].set_disk_caps(READS_PER_SECOND, 125 << 20);
 }
 
-fn count(calls: &[Ended], is_counted: impl Fn(&Ended) -> bool) -> f64 {
+fn count(calls: &[EndedCall], is_counted: impl Fn(&EndedCall) -> bool) -> f64 {
     f64::from(u32::try_from(calls.iter().filter(|call| is_counted(call)).count()).unwrap())
 }
 
 /// Makes each call with one of so many clients.
-fn any_of(operations: Vec<Operation>) -> Operation {
+fn any_of(operations: Vec<MakeCall>) -> MakeCall {
     Rc::new(move |time| {
         operations[usize::try_from(random_u64() % operations.len() as u64).unwrap()](time)
     })
@@ -61,7 +61,7 @@ fn last_of_backlog(calls: &[Ended], limit: Duration) -> Duration {
 }
 
 /// Offers 1.5 and 3 times what so many callers achieve.
-async fn check_overload(name: &str, operation: &Operation, callers: usize) {
+async fn check_overload(name: &str, operation: &MakeCall, callers: usize) {
     let capacity = capacity(operation, callers).await;
     let mut holds = true;
     for times in [1.5, 3.0] {
@@ -69,7 +69,8 @@ async fn check_overload(name: &str, operation: &Operation, callers: usize) {
             [(USUAL * capacity, BEFORE), (times * capacity, OVERLOAD), (USUAL * capacity, AFTER)];
         let calls = offer(operation, &phases).await;
         let over = BEFORE + OVERLOAD;
-        let ends_during = |call: &Ended| (BEFORE + TIMEOUT..over).contains(&(call.due + call.took));
+        let ends_during =
+            |call: &EndedCall| (BEFORE + TIMEOUT..over).contains(&(call.due + call.took));
         let successes = count(&calls, |call| call.is_success() && ends_during(call));
         let share = successes / OVERLOAD.saturating_sub(TIMEOUT).as_secs_f64() / capacity;
         let unknown = count(&calls, |call| call.outcome == Outcome::Unknown)
@@ -89,7 +90,7 @@ async fn check_overload(name: &str, operation: &Operation, callers: usize) {
 
 #[test]
 fn puts() {
-    Bed::run(1, Zone::Raw, 1, async |bed| {
+    TestBed::run(1, Zone::Raw, 1, async |bed| {
         slow_down(bed);
         check_overload("routed puts", &loads::routed_put(&bed.ours[0]), 256).await;
     });
@@ -97,7 +98,7 @@ fn puts() {
 
 #[test]
 fn scans() {
-    Bed::run(1, Zone::Raw, 1, async |bed| {
+    TestBed::run(1, Zone::Raw, 1, async |bed| {
         loads::fill_tables(bed).await;
         slow_down(bed);
         check_overload("routed scans", &loads::routed_scan(&bed.ours[0]), 64).await;
@@ -107,7 +108,7 @@ fn scans() {
 /// After the stall, the store has a backlog of puts whose callers have gone.
 #[test]
 fn puts_succeed_again_after_a_stall_during_an_overload() {
-    Bed::run(1, Zone::Raw, 1, async |bed| {
+    TestBed::run(1, Zone::Raw, 1, async |bed| {
         slow_down(bed);
         let put = any_of(bed.ours.iter().map(loads::routed_put).collect());
         let capacity = capacity(&put, 256 * bed.ours.len()).await;
@@ -118,7 +119,8 @@ fn puts_succeed_again_after_a_stall_during_an_overload() {
             slow_down(bed);
         };
         let (calls, ()) = join(offer(&put, &[(2.0 * capacity, 6 * TIMEOUT)]), stall).await;
-        let ends_last = |call: &Ended| (5 * TIMEOUT..6 * TIMEOUT).contains(&(call.due + call.took));
+        let ends_last =
+            |call: &EndedCall| (5 * TIMEOUT..6 * TIMEOUT).contains(&(call.due + call.took));
         let share = count(&calls, |call| call.is_success() && ends_last(call)) / capacity;
         println!("after a stall: {share:.2} of the capacity");
         assert!(share >= 0.7);
@@ -127,7 +129,7 @@ fn puts_succeed_again_after_a_stall_during_an_overload() {
 
 #[test]
 fn puts_through_a_store() {
-    Bed::run(3, Zone::Raw, 6, async |bed| {
+    TestBed::run(3, Zone::Raw, 6, async |bed| {
         slow_down(bed);
         let put = bounded::<RAW_CALLS_MAX>(loads::stock_put(&bed.stock[0]));
         check_overload("puts through a store", &put, 256).await;
@@ -136,7 +138,7 @@ fn puts_through_a_store() {
 
 #[test]
 fn cold_gets() {
-    Bed::run(1, Zone::Raw, 1, async |bed| {
+    TestBed::run(1, Zone::Raw, 1, async |bed| {
         cap_reads(bed).await;
         check_overload("routed cold gets", &loads::routed_cold_get(&bed.ours[0]), 256).await;
     });
@@ -144,7 +146,7 @@ fn cold_gets() {
 
 #[test]
 fn cold_gets_of_several_clients() {
-    Bed::run(1, Zone::Raw, 1, async |bed| {
+    TestBed::run(1, Zone::Raw, 1, async |bed| {
         cap_reads(bed).await;
         let get = any_of(bed.ours.iter().map(loads::routed_cold_get).collect());
         check_overload("routed cold gets of four clients", &get, 256).await;
@@ -154,7 +156,7 @@ fn cold_gets_of_several_clients() {
 /// The clients together have more calls in flight than the disk reads within their deadline.
 #[test]
 fn cold_gets_through_a_store() {
-    Bed::run(1, Zone::Raw, 1, async |bed| {
+    TestBed::run(1, Zone::Raw, 1, async |bed| {
         cap_reads(bed).await;
         let get = |client| bounded::<1000>(loads::stock_cold_get(client));
         let get = any_of(bed.stock.iter().map(get).collect());
@@ -163,7 +165,7 @@ fn cold_gets_through_a_store() {
 }
 
 fn check_routed_transfers(stores: usize, regions: u64) {
-    Bed::run(stores, Zone::Transactional, regions, async |bed| {
+    TestBed::run(stores, Zone::Transactional, regions, async |bed| {
         slow_down(bed);
         let transfer = |client| loads::routed_transfer(client, NO_TIME);
         let transfer = any_of(bed.ours.iter().map(transfer).collect());
@@ -182,7 +184,7 @@ fn transfers_on_three_stores() {
 }
 
 fn check_hosted_transfers(stores: usize, regions: u64) {
-    Bed::run(stores, Zone::Transactional, regions, async |bed| {
+    TestBed::run(stores, Zone::Transactional, regions, async |bed| {
         slow_down(bed);
         let transfer = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
         let transfer = bounded::<TRANSACTIONS_MAX>(transfer);
@@ -201,7 +203,7 @@ fn transfers_through_one_of_three_stores() {
 }
 
 /// Starts so many calls at once, and returns how many succeed in time.
-async fn burst(operation: &Operation, calls: usize, time: Duration) -> usize {
+async fn burst(operation: &MakeCall, calls: usize, time: Duration) -> usize {
     let deadline = now() + time;
     let call = async |_| operation(time).await == Outcome::Done && now() <= deadline;
     let outcomes: Vec<bool> = (0..calls).map(call).collect::<FuturesUnordered<_>>().collect().await;
@@ -210,7 +212,7 @@ async fn burst(operation: &Operation, calls: usize, time: Duration) -> usize {
 
 #[test]
 fn a_burst_that_fits_its_deadline_succeeds() {
-    Bed::run(1, Zone::Transactional, 1, async |bed| {
+    TestBed::run(1, Zone::Transactional, 1, async |bed| {
         slow_down(bed);
         let stock = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
         let routed = loads::routed_transfer(&bed.ours[0], NO_TIME);
@@ -226,19 +228,19 @@ fn a_burst_that_fits_its_deadline_succeeds() {
 
 #[test]
 fn transactions_that_are_long_by_nature_are_not_held_back() {
-    Bed::run(1, Zone::Transactional, 1, async |bed| {
+    TestBed::run(1, Zone::Transactional, 1, async |bed| {
         let thinking = TIMEOUT * 9 / 10;
         let stock = loads::stock_transfer(&bed.stock[0], thinking, true).await;
         for operation in [stock, loads::routed_transfer(&bed.ours[0], thinking)] {
             let calls = offer(&operation, &[(1000.0, 2 * TIMEOUT)]).await;
-            assert!(calls.iter().all(Ended::is_success));
+            assert!(calls.iter().all(EndedCall::is_success));
         }
     });
 }
 
 #[test]
 fn a_light_connection_and_one_without_deadlines_pass_a_flood() {
-    Bed::run(1, Zone::Transactional, 1, async |bed| {
+    TestBed::run(1, Zone::Transactional, 1, async |bed| {
         slow_down(bed);
         let flood = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
         let flood = bounded::<TRANSACTIONS_MAX>(flood);
@@ -251,7 +253,7 @@ fn a_light_connection_and_one_without_deadlines_pass_a_flood() {
             join(offer(&flood, &[(excess, OVERLOAD)]), join_all([1, 2].map(rare))).await;
         for calls in rare {
             println!("the longest wait: {:?}", calls.iter().map(|call| call.took).max());
-            assert!(calls.iter().all(Ended::is_success));
+            assert!(calls.iter().all(EndedCall::is_success));
         }
     });
 }

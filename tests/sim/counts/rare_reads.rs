@@ -1,6 +1,6 @@
 //! The first reads after many writes, which must not pay for the index of those writes.
 
-use super::bed::{Bed, key};
+use super::bed::{TestBed, key};
 use pinion_client::{Scan, TxnOptions, TxnScan, Zone};
 use pinion_engine::index_inserts;
 use pinion_types::{ColumnFamily, StoreId};
@@ -10,7 +10,7 @@ const RECORDS: u64 = 8000;
 const VALUE: &[u8] = b"value";
 
 /// Lets each store lead the region of the records in turn, and counts what `read` indexes.
-async fn on_each_leader(bed: &Bed, read: impl AsyncFn(u64)) {
+async fn on_each_leader(bed: &TestBed, read: impl AsyncFn(u64)) {
     let client = &bed.ours[0];
     for store in 1..=3 {
         for info in client.regions().await.unwrap().iter().skip(1) {
@@ -25,7 +25,7 @@ async fn on_each_leader(bed: &Bed, read: impl AsyncFn(u64)) {
 
 #[test]
 fn raw_reads_and_swaps_of_old_and_new_leaders() {
-    Bed::run(3, Zone::Raw, 1, async |bed| {
+    TestBed::run(3, Zone::Raw, 1, async |bed| {
         let client = &bed.ours[0];
         let put = async |_, record| client.put(FAMILY, &key(record), VALUE, None).await.unwrap();
         bed.load(RECORDS, 512, put).await;
@@ -45,7 +45,7 @@ fn raw_reads_and_swaps_of_old_and_new_leaders() {
 
 #[test]
 fn transactions_of_new_leaders() {
-    Bed::run(3, Zone::Transactional, 1, async |bed| {
+    TestBed::run(3, Zone::Transactional, 1, async |bed| {
         let client = &bed.ours[0];
         let commit = async |_, number: u64| {
             let transaction = client.begin(TxnOptions::default()).await.unwrap();

@@ -1,6 +1,6 @@
 //! Long scans. A store allocates for a page, and not for its pairs.
 
-use super::bed::{Bed, Counts, key, key_at};
+use super::bed::{Counts, TestBed, key, key_at};
 use pinion_capnp::txn::{Header, InRegion, ScanKeys};
 use pinion_client::{At, ColumnFamily, Scan, ThinClient, TxnOptions, TxnRange, TxnScan, Zone};
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn assert_flat(counts: Counts, bound: f64) {
 #[test]
 fn raw_scans() {
     for stores in [1, 3] {
-        Bed::run(stores, Zone::Raw, 1, async |bed| {
+        TestBed::run(stores, Zone::Raw, 1, async |bed| {
             let put = async |at: usize, record| {
                 let key = long_key(record);
                 bed.ours[at].put(ColumnFamily::Default, &key, VALUE, None).await.unwrap();
@@ -48,7 +48,7 @@ fn raw_scans() {
 #[test]
 fn transactional_scans() {
     let bounds = [PAIR_ALLOCATIONS_MAX, 0.058];
-    Bed::run_with_both_reads((3, 1), Zone::Transactional, 1, bounds, async |bed, bound| {
+    TestBed::run_with_both_reads((3, 1), Zone::Transactional, 1, bounds, async |bed, bound| {
         let write = async |at: usize, number: u64| {
             let transaction = bed.ours[at].begin(TxnOptions::default()).await.unwrap();
             for record in number * 250..(number + 1) * 250 {

@@ -1,6 +1,6 @@
 //! Transactions that read two accounts and write both.
 
-use super::bed::{Bed, Counts, key, key_at};
+use super::bed::{TestBed, Counts, key, key_at};
 use crate::support::store::QUORUM_READS;
 use futures_util::future::join_all;
 use pinion_client::{Transaction, TxnOptions, Zone};
@@ -24,7 +24,7 @@ fn zipfian() -> u64 {
 
 /// Counts transfers between accounts that `draw` gives and whose keys `suit` each other.
 async fn transfers(
-    bed: &Bed,
+    bed: &TestBed,
     name: &str,
     draw: fn() -> u64,
     suit: fn(&[u8], &[u8]) -> bool,
@@ -54,7 +54,7 @@ async fn transfers(
 #[test]
 fn in_one_region() {
     let bounds = [[23.0, 0.26, 0.053, 0.16, 0.22, 2.2], [28.0, 0.31, 0.065, 0.2, 0.27, 2.2]];
-    Bed::run_with_both_reads((3, 1), Zone::Transactional, 1, bounds, async |bed, bounds| {
+    TestBed::run_with_both_reads((3, 1), Zone::Transactional, 1, bounds, async |bed, bounds| {
         transfers(bed, "1 region, a transfer", uniform, <[u8]>::ne).await.assert_within(bounds);
     });
 }
@@ -62,7 +62,7 @@ fn in_one_region() {
 #[test]
 fn across_two_regions() {
     let bounds = [[60.0, 0.46, 0.11, 0.31, 0.43, 6.5], [76.0, 0.62, 0.15, 0.42, 0.57, 6.5]];
-    Bed::run_with_both_reads((3, 1), Zone::Transactional, 2, bounds, async |bed, bounds| {
+    TestBed::run_with_both_reads((3, 1), Zone::Transactional, 2, bounds, async |bed, bounds| {
         let across = |from: &[u8], to: &[u8]| (from < &b"user8"[..]) != (to < &b"user8"[..]);
         transfers(bed, "2 regions, a transfer across", uniform, across).await.assert_within(bounds);
     });
@@ -71,13 +71,13 @@ fn across_two_regions() {
 #[test]
 fn in_many_regions() {
     let bounds = [[90.0, 0.75, 1.5, 0.38, 0.55, 6.5], [105.0, 0.81, 1.65, 0.5, 0.73, 6.5]];
-    Bed::run_with_both_reads((3, 1), Zone::Transactional, 64, bounds, async |bed, bounds| {
+    TestBed::run_with_both_reads((3, 1), Zone::Transactional, 64, bounds, async |bed, bounds| {
         transfers(bed, "64 regions, a transfer", uniform, <[u8]>::ne).await.assert_within(bounds);
     });
 }
 
 /// Commits the `number`th key of each half of the key space, after reading both.
-async fn change_pair(bed: &Bed, client: usize, number: u64) {
+async fn change_pair(bed: &TestBed, client: usize, number: u64) {
     let keys = [key_at(number), key_at(u64::MAX - number)];
     let work = async |transaction: &Transaction| {
         futures_util::try_join!(transaction.get(&keys[0]), transaction.get(&keys[1]))?;
@@ -87,7 +87,7 @@ async fn change_pair(bed: &Bed, client: usize, number: u64) {
 }
 
 /// The simulated time in which four callers of a client each commit a pair, from `first` on.
-async fn time_of_pairs(bed: &Bed, client: usize, first: u64) -> Duration {
+async fn time_of_pairs(bed: &TestBed, client: usize, first: u64) -> Duration {
     let begun = now();
     join_all((first..first + 4).map(|number| change_pair(bed, client, number))).await;
     begun.elapsed()
@@ -95,7 +95,7 @@ async fn time_of_pairs(bed: &Bed, client: usize, first: u64) -> Duration {
 
 #[test]
 fn a_held_cleanup_delays_only_other_clients_and_those_by_less_than_a_commit() {
-    Bed::run(3, Zone::Transactional, 2, async |bed| {
+    TestBed::run(3, Zone::Transactional, 2, async |bed| {
         time_of_pairs(bed, 1, 0).await;
         time_of_pairs(bed, 0, 4).await;
         let [mut unlocked, mut own, mut other] = [Duration::ZERO; 3];
@@ -118,7 +118,7 @@ fn of_hot_accounts() {
         let name = format!("64 regions, quorum reads {has_quorum_reads}, a zipfian transfer");
         let run = |seed| {
             let prepare = || QUORUM_READS.set(has_quorum_reads);
-            Bed::run_cluster(seed, prepare, (3, 1), Zone::Transactional, 64, async |bed, _| {
+            TestBed::run_cluster(seed, prepare, (3, 1), Zone::Transactional, 64, async |bed, _| {
                 transfers(bed, &name, zipfian, <[u8]>::ne).await
             })
         };

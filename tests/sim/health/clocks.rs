@@ -27,12 +27,12 @@ fn jump(host: &Host, is_forward: bool) {
 }
 
 /// A key that was written with a time to live.
-struct Key {
+struct ExpiringKey {
     name: &'static [u8],
     ends: Instant,
 }
 
-impl Key {
+impl ExpiringKey {
     async fn put(client: &Client, name: &'static [u8], ttl: Duration) -> Self {
         client.put(FAMILY, name, b"v", Some(ttl)).await.unwrap();
         Self { name, ends: now() + ttl }
@@ -83,14 +83,14 @@ fn a_jump_of_the_leaders_clock_changes_no_time_to_live() {
     for (is_forward, is_one_down) in [(true, false), (false, false), (true, true), (false, true)] {
         with_client_of(limits(), async |cluster, client| {
             lead_from(client, WRONG).await;
-            let before = Key::put(client, b"before", HOUR).await;
+            let before = ExpiringKey::put(client, b"before", HOUR).await;
             if is_one_down {
                 cluster.cut_power(0);
                 sleep(10 * SECOND).await;
             }
             jump(&cluster.stores[WRONG].host, is_forward);
-            let during = Key::put(client, b"during", HOUR).await;
-            Key::put(client, b"short", 5 * SECOND).await;
+            let during = ExpiringKey::put(client, b"during", HOUR).await;
+            ExpiringKey::put(client, b"short", 5 * SECOND).await;
             for _ in 0..10 {
                 before.check(client).await;
                 during.check(client).await;
@@ -154,7 +154,7 @@ fn a_leader_that_has_not_heard_the_time_expires_nothing_early() {
         with_client_of(limits(), async |cluster, client| {
             lead_from(client, WRONG).await;
             cluster.cut_power(1);
-            let before = Key::put(client, b"before", HOUR).await;
+            let before = ExpiringKey::put(client, b"before", HOUR).await;
             cluster.cut_power(0);
             cluster.cut_power(WRONG);
             // The regions' stamps are behind by this time.
@@ -162,14 +162,14 @@ fn a_leader_that_has_not_heard_the_time_expires_nothing_early() {
             jump(&cluster.stores[WRONG].host, is_forward);
             join_all([1, WRONG].map(|place| cluster.restart(place, 2))).await;
             before.lateness(client).await;
-            let during = Key::put(client, b"during", HOUR).await;
+            let during = ExpiringKey::put(client, b"during", HOUR).await;
             assert!(leads(&cluster.stores[WRONG]));
 
             cluster.restart(0, 2).await;
             sleep(5 * SECOND).await;
             before.check(client).await;
             during.lateness(client).await;
-            Key::put(client, b"after", HOUR).await.check(client).await;
+            ExpiringKey::put(client, b"after", HOUR).await.check(client).await;
         });
     }
 }
@@ -178,7 +178,7 @@ fn a_leader_that_has_not_heard_the_time_expires_nothing_early() {
 fn a_store_that_restarts_with_a_wrong_clock_takes_the_time_of_the_only_other_one() {
     for is_forward in [true, false] {
         with_client_of(limits(), async |cluster, client| {
-            let key = Key::put(client, b"k", HOUR).await;
+            let key = ExpiringKey::put(client, b"k", HOUR).await;
             sleep(2 * SECOND).await;
             cluster.cut_power(0);
             cluster.cut_power(WRONG);
@@ -187,7 +187,7 @@ fn a_store_that_restarts_with_a_wrong_clock_takes_the_time_of_the_only_other_one
             let knows = async || cluster.stores[WRONG].has_wrong_clock();
             until("it finds its clock wrong", knows).await;
             key.check(client).await;
-            Key::put(client, b"new", HOUR).await.check(client).await;
+            ExpiringKey::put(client, b"new", HOUR).await.check(client).await;
         });
     }
 }
@@ -195,7 +195,7 @@ fn a_store_that_restarts_with_a_wrong_clock_takes_the_time_of_the_only_other_one
 #[test]
 fn a_wrong_clock_leaves_no_trace_in_the_regions_of_a_core_that_is_gone() {
     with_client_of(limits(), async |cluster, client| {
-        let key = Key::put(client, b"k", HOUR).await;
+        let key = ExpiringKey::put(client, b"k", HOUR).await;
         let to_second_core = MoveToCore { region: RAW_REGION, core: CoreId(1), dry_run: false };
         client.move_to_core(Store::id(WRONG), to_second_core).await.unwrap();
         cluster.stop(WRONG).await;
@@ -246,8 +246,8 @@ fn a_machine_that_was_paused_catches_up_with_the_time() {
     with_client_of(limits(), async |cluster, client| {
         let store = &cluster.stores[WRONG];
         lead_from(client, WRONG).await;
-        let before = Key::put(client, b"before", HOUR).await;
-        Key::put(client, b"short", 10 * SECOND).await;
+        let before = ExpiringKey::put(client, b"before", HOUR).await;
+        ExpiringKey::put(client, b"short", 10 * SECOND).await;
         store.host.pause_with_clocks();
         // Its clock will not be far enough off to count as wrong.
         sleep(20 * SECOND).await;
@@ -257,7 +257,7 @@ fn a_machine_that_was_paused_catches_up_with_the_time() {
         lead_from(client, WRONG).await;
         assert_eq!(client.get(FAMILY, b"short").await.unwrap(), None);
         before.check(client).await;
-        let after = Key::put(client, b"after", HOUR).await;
+        let after = ExpiringKey::put(client, b"after", HOUR).await;
         lead_from(client, 1).await;
         after.check(client).await;
     });
@@ -268,7 +268,7 @@ fn a_follower_with_a_wrong_clock_hides_and_removes_nothing() {
     with_client_of(limits(), async |cluster, client| {
         let store = &cluster.stores[WRONG];
         lead_from(client, 0).await;
-        let key = Key::put(client, b"k", HOUR).await;
+        let key = ExpiringKey::put(client, b"k", HOUR).await;
         jump(&store.host, true);
         for shard in store.shards() {
             let flush = async move {
@@ -302,7 +302,7 @@ fn with_two_stores_keys_expire_by_the_leaders_clock() {
             let client = connect(&cluster).await;
             sleep(5 * SECOND).await;
             lead_from(&client, 0).await;
-            Key::put(&client, b"k", HOUR).await;
+            ExpiringKey::put(&client, b"k", HOUR).await;
             jump(&cluster.stores[0].host, true);
             assert_eq!(client.get(FAMILY, b"k").await.unwrap(), None);
             sleep(5 * SECOND).await;

@@ -26,7 +26,7 @@ const WITHIN: Duration = Duration::from_secs(30);
 const FOR_GOOD: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+enum PartialFailure {
     Cut,
     OneWayCut,
     DiskHangs,
@@ -45,9 +45,10 @@ enum Fault {
 }
 
 /// The faults under which all calls must work.
-const BEARABLE: [Fault; 3] = [Fault::Cut, Fault::OneWayCut, Fault::DiskHangs];
-const OTHERS: [Fault; 12] = {
-    use Fault::*;
+const BEARABLE: [PartialFailure; 3] =
+    [PartialFailure::Cut, PartialFailure::OneWayCut, PartialFailure::DiskHangs];
+const OTHERS: [PartialFailure; 12] = {
+    use PartialFailure::*;
     [
         TwoCuts,
         CutAndDiskHangs,
@@ -65,7 +66,7 @@ const OTHERS: [Fault; 12] = {
 };
 
 /// A cluster with gateways and users, whose leaders are on stores that chance has chosen.
-struct Stage<'a> {
+struct FailureBed<'a> {
     cluster: Cluster<'a>,
     /// A client that reaches all stores, and its credentials.
     admin: Client,
@@ -73,7 +74,7 @@ struct Stage<'a> {
     is_secure: bool,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> FailureBed<'a> {
     fn new(simulation: &'a Simulation, cores: &[u16], is_secure: bool) -> Self {
         WITH_GATEWAYS.set(true);
         GATES.set(Some(Vec::new()));
@@ -108,41 +109,45 @@ impl<'a> Stage<'a> {
     }
 
     /// Lets a fault begin at the first of these stores, or between it and the next ones.
-    fn begin(&self, fault: Fault, places: [usize; 3]) {
+    fn begin(&self, fault: PartialFailure, places: [usize; 3]) {
         let (cluster, simulation) = (&self.cluster, self.cluster.simulation);
         let [one, other, third] = places.map(|place| &cluster.stores[place]);
-        one.is_sick.set(matches!(fault, Fault::DiskFull | Fault::DiskFails));
+        one.is_sick.set(matches!(fault, PartialFailure::DiskFull | PartialFailure::DiskFails));
         match fault {
-            Fault::Cut => simulation.partition(&one.host, &other.host),
-            Fault::OneWayCut => simulation.block(&one.host, &other.host),
-            Fault::DiskHangs => one.host.set_io_latency(FOR_GOOD..FOR_GOOD + SECOND),
-            Fault::TwoCuts => {
+            PartialFailure::Cut => simulation.partition(&one.host, &other.host),
+            PartialFailure::OneWayCut => simulation.block(&one.host, &other.host),
+            PartialFailure::DiskHangs => one.host.set_io_latency(FOR_GOOD..FOR_GOOD + SECOND),
+            PartialFailure::TwoCuts => {
                 simulation.partition(&one.host, &other.host);
                 simulation.block(&third.host, &other.host);
             }
-            Fault::CutAndDiskHangs => {
+            PartialFailure::CutAndDiskHangs => {
                 simulation.partition(&third.host, &other.host);
-                self.begin(Fault::DiskHangs, places);
+                self.begin(PartialFailure::DiskHangs, places);
             }
-            Fault::Isolated => {
+            PartialFailure::Isolated => {
                 let others = cluster.stores.iter().filter(|it| it.host.ip() != one.host.ip());
                 others.for_each(|other| simulation.partition(&one.host, &other.host));
             }
-            Fault::Down => cluster.cut_power(places[0]),
-            Fault::Paused => one.host.pause(),
-            Fault::CorePaused => one.host.pause_core(pinion_types::CoreId(one.cores.get() - 1)),
-            Fault::RefusesConnections => {
+            PartialFailure::Down => cluster.cut_power(places[0]),
+            PartialFailure::Paused => one.host.pause(),
+            PartialFailure::CorePaused => {
+                one.host.pause_core(pinion_types::CoreId(one.cores.get() - 1))
+            }
+            PartialFailure::RefusesConnections => {
                 one.host.refuse_connections(true);
                 simulation.cut_connections(&one.host, &other.host);
             }
-            Fault::DiskFull => one.host.set_disk_size(Some(one.host.disk_used())),
-            Fault::DiskFails => one.host.fail_io(Failing::From(one.host.io_count()), DiskError::Io),
-            Fault::SlowDisk => one.host.set_io_latency(SECOND / 20..SECOND / 10),
-            Fault::SlowLink => {
+            PartialFailure::DiskFull => one.host.set_disk_size(Some(one.host.disk_used())),
+            PartialFailure::DiskFails => {
+                one.host.fail_io(Failing::From(one.host.io_count()), DiskError::Io)
+            }
+            PartialFailure::SlowDisk => one.host.set_io_latency(SECOND / 20..SECOND / 10),
+            PartialFailure::SlowLink => {
                 simulation.set_network_delay(&one.host, &other.host, slow());
                 simulation.set_network_delay(&other.host, &one.host, slow());
             }
-            Fault::WrongCertificate => {
+            PartialFailure::WrongCertificate => {
                 let wrong = crate::support::security::subject(Kind::Store(Store::id(77)), "");
                 crate::support::security::gates()[places[0]]
                     .credentials()
@@ -190,13 +195,13 @@ fn slow() -> std::ops::Range<Duration> {
 }
 
 /// Plays one fault. The error names a call that does not work in time.
-fn play(seed: u64, fault: Fault) -> Result<Coverage, String> {
+fn play(seed: u64, fault: PartialFailure) -> Result<Coverage, String> {
     run(Config::new(seed), |simulation| {
         let mut random = Random::new(seed);
         let stores = [3, 3, 4, 5][random.index(4)];
         let cores: Vec<u16> = (0..stores).map(|_| [1, 1, 2][random.index(3)]).collect();
-        let is_secure = random.below(2) == 0 || fault == Fault::WrongCertificate;
-        let stage = Stage::new(simulation, &cores, is_secure);
+        let is_secure = random.below(2) == 0 || fault == PartialFailure::WrongCertificate;
+        let stage = FailureBed::new(simulation, &cores, is_secure);
         let mut order: Vec<usize> = (0..stores).collect();
         let places = [(); 3].map(|()| order.remove(random.index(order.len())));
         simulation.block_on(async {
@@ -225,7 +230,10 @@ fn play(seed: u64, fault: Fault) -> Result<Coverage, String> {
                 let is_named = |place| faults.iter().any(|fault| fault.store == Store::id(place));
                 assert!(is_named(places[0]), "{fault:?} {places:?} is not in {faults:?}");
             }
-            let is_silent = matches!(fault, Fault::Down | Fault::Paused | Fault::CorePaused);
+            let is_silent = matches!(
+                fault,
+                PartialFailure::Down | PartialFailure::Paused | PartialFailure::CorePaused
+            );
             let lost = (places[0] + 1 + random.index(stores - 1)) % stores;
             let is_lost = stage.lose_if_allowed(lost, is_silent.then_some(places[0])).await;
             reached.add(format!("{fault:?}"), 1);
@@ -236,7 +244,7 @@ fn play(seed: u64, fault: Fault) -> Result<Coverage, String> {
     })
 }
 
-fn campaign(name: &str, few: u64, faults: &[Fault]) {
+fn campaign(name: &str, few: u64, faults: &[PartialFailure]) {
     let reached = seeds::play(name, few, u64::MAX, |seed| {
         let fault = faults[usize::try_from(seed).unwrap() % faults.len()];
         let mut reached = play(seed, fault).unwrap_or_else(|error| panic!("{error}"));
@@ -262,5 +270,5 @@ fn a_store_that_may_be_lost_is_not_needed() {
 /// With this seed a replica is removed from the store while its disk hangs.
 #[test]
 fn a_removal_that_hangs_sends_callers_elsewhere() {
-    play(770, Fault::DiskHangs).map(drop).unwrap();
+    play(770, PartialFailure::DiskHangs).map(drop).unwrap();
 }

@@ -38,7 +38,7 @@ const BORDERS: [&[u8]; 4] = [b"m", b"t", lease_record::PREFIX, b"\xff\xff\xffpin
 
 /// What the callers of a seed were told.
 #[derive(Default)]
-struct Told {
+struct Observations {
     stores: Vec<SocketAddr>,
     ends: Cell<bool>,
     /// The fencing numbers of all holders, and the commits that have demanded their leases.
@@ -59,7 +59,7 @@ fn pair(name: impl std::fmt::Display) -> [Vec<u8>; 2] {
     [format!("a/{name}").into(), format!("z/{name}").into()]
 }
 
-impl Told {
+impl Observations {
     fn count(&self, what: &'static str) {
         self.reached.borrow_mut().add(what, 1);
     }
@@ -255,7 +255,7 @@ fn play(seed: u64) -> Coverage {
         cluster.wait_for_voters(REPLICAS);
         let (clients, stores) =
             (simulation.add_host("clients"), cluster.stores.iter().map(Store::address));
-        let told = Rc::new(Told { stores: stores.collect(), ..Told::default() });
+        let told = Rc::new(Observations { stores: stores.collect(), ..Observations::default() });
         simulation.block_on(async {
             connect_with_retries(&told.stores)
                 .await

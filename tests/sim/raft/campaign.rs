@@ -28,8 +28,11 @@ fn clusters_in_trouble() {
     // Each change of the code gives the seeds another course, and a few may lack a rare event.
     while (FEW..4 * FEW).contains(&reached.get("seeds")) && !reached.has_all() {
         let next = seeds::from_environment("PINION_SIM_FROM").unwrap_or(1) + reached.get("seeds");
-        reached +=
-            seeds::over(&seeds::Name::Seeds("clusters_in_trouble"), next..next + 2, play_one);
+        reached += seeds::over(
+            &seeds::CampaignName::Seeds("clusters_in_trouble"),
+            next..next + 2,
+            play_one,
+        );
     }
     println!("{reached}");
     println!("{}", reached.cost());

@@ -1,6 +1,6 @@
 //! Members that are behind get the entries that the leader's log has only on disk.
 
-use crate::support::scenario::{FAMILY, LOOK_EVERY, Story, tell_with};
+use crate::support::scenario::{FAMILY, LOOK_EVERY, Scenario, tell_with};
 use crate::support::store::limits;
 use futures_util::future::join_all;
 use pinion_shard::ShardLimits;
@@ -24,7 +24,7 @@ const READ_TAKES: std::ops::Range<Duration> = Duration::from_millis(5)..Duration
 const READS_MAX: u64 = 4;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(20);
 
-impl Story<'_> {
+impl Scenario<'_> {
     fn reads_on(&self, place: usize) -> u64 {
         self.cluster.stores[place].host.io_counts().reads
     }

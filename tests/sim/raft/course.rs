@@ -5,8 +5,8 @@
 //! What a row's clients must find is more than the course demands: the whole history is judged, and
 //! replicas must hold the same.
 
-use crate::support::administrator::Wishes;
-use crate::support::campaign::{Setting, play_as};
+use crate::support::administrator::AdminMix;
+use crate::support::campaign::{CampaignConfig, play_as};
 use crate::support::coverage::{Coverage, SNAPSHOTS};
 use crate::support::nemesis::Fault;
 use crate::support::seeds;
@@ -35,7 +35,7 @@ const LOG_ENTRIES: u64 = 100;
 const SHORT_LOG_ENTRIES: u64 = 2;
 
 fn play(name: &str, row: &Row) -> Coverage {
-    let setting = Setting {
+    let setting = CampaignConfig {
         stores: 5..6,
         cores_max: 1,
         callers: row.clients,
@@ -52,7 +52,7 @@ fn play(name: &str, row: &Row) -> Coverage {
             (true, true) => LOSSY_AND_PARTED,
         },
         of_machines: &[],
-        wishes: Wishes { splits: row.splits, transfers: row.changes, changes: row.changes },
+        wishes: AdminMix { splits: row.splits, transfers: row.changes, changes: row.changes },
         snapshots_min: u64::from(row.snapshots),
         each_wish: true,
         joins: false,

@@ -2,7 +2,7 @@
 
 use crate::support::client::{Client, begin, connect, with_client_of};
 use crate::support::cluster::{Cluster, Store};
-use crate::support::scenario::{FAMILY, STORES, Story, WITHIN, tell_of};
+use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, tell_of};
 use crate::support::store::limits;
 use futures_util::future::join_all;
 use pinion_capnp::PeerChangeKind;
@@ -12,7 +12,7 @@ use pinion_shard::{Shard, ShardLimits, testing};
 use pinion_types::key::Zone;
 use std::time::Duration;
 
-fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell_of(1..4, 0, async |told| {
         told.lead_from(1).await;
         told.put(b"k1", b"v1").await;
@@ -21,7 +21,7 @@ fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
     });
 }
 
-impl Story<'_> {
+impl Scenario<'_> {
     fn quiet_peers(&self) -> usize {
         shards(self.cluster).filter(|shard| testing::is_hibernating(shard, self.region)).count()
     }

@@ -2,7 +2,7 @@
 //! anything.
 
 use crate::support::cluster::{Cluster, Store};
-use crate::support::scenario::{Story, region_of};
+use crate::support::scenario::{Scenario, region_of};
 use pinion_capnp::client::{Client, ClientError};
 use pinion_capnp::{LinkHello, Refusal, admin};
 use pinion_capnp_server::link::{Frame, LinkClient, RegionMessage};
@@ -19,13 +19,13 @@ const KEY: &[u8] = b"precious";
 const EFFECT: Duration = Duration::from_millis(300);
 
 /// The second store of a cluster, which has no voter anywhere, speaks to the first.
-struct Liar<'a> {
+struct FaultySender<'a> {
     cluster: &'a Cluster<'a>,
     client: Client,
     region: RegionId,
 }
 
-impl Liar<'_> {
+impl FaultySender<'_> {
     async fn hello(&self, from: StoreId) -> LinkHello {
         LinkHello {
             known_formats: pinion_capnp::KNOWN_FORMATS,
@@ -117,7 +117,7 @@ fn the_only_voter_is_neither_removed_nor_led_by_others() {
             let client = cluster.client(0).await;
             client.put(ColumnFamily::Default, KEY, b"data", None).await.unwrap();
             let region = region_of(&cluster, KEY).expect("a region has the key");
-            let liar = Liar { cluster: &cluster, client, region };
+            let liar = FaultySender { cluster: &cluster, client, region };
             let stranger = liar.hello(StoreId(77)).await;
             let refused = LinkClient::connect(cluster.stores[0].address(), &stranger).await;
             assert!(
@@ -141,7 +141,7 @@ fn the_only_voter_is_neither_removed_nor_led_by_others() {
             cluster.restart(0, 1).await;
             let client = cluster.client(0).await;
             let begun = pinion_runtime::now();
-            let liar = Liar { client, ..liar };
+            let liar = FaultySender { client, ..liar };
             while liar.client.get(ColumnFamily::Default, KEY).await.is_err() {
                 assert!(begun.elapsed() < Duration::from_secs(5), "the region is led again");
                 pinion_runtime::sleep(Duration::from_millis(20)).await;
@@ -182,14 +182,14 @@ fn a_region_with_a_leader_hears_no_stranger() {
                 let client = cluster.client(0).await;
                 client.put(ColumnFamily::Default, KEY, b"data", None).await.unwrap();
                 let region = region_of(&cluster, KEY).expect("a region has the key");
-                let liar = Liar { cluster: &cluster, client, region };
+                let liar = FaultySender { cluster: &cluster, client, region };
                 let voters = |peer: &PeerState| {
                     peer.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count()
                 };
                 while voters(&liar.victim()) < 3 {
                     pinion_runtime::sleep(EFFECT).await;
                 }
-                Story { cluster: &cluster, region }.transfer(Store::id(leader)).await;
+                Scenario { cluster: &cluster, region }.transfer(Store::id(leader)).await;
                 pinion_runtime::sleep(EFFECT).await;
                 let hello = liar.hello(Store::id(1)).await;
                 let link = LinkClient::connect(cluster.stores[0].address(), &hello).await.unwrap();

@@ -1,7 +1,7 @@
 //! Links that work in one direction only, or at one end only.
 
 use crate::support::cluster::{Cluster, Store};
-use crate::support::scenario::{FAMILY, STORES, Story, WITHIN, region_of, tell_of};
+use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, region_of, tell_of};
 use crate::support::store::limits;
 use pinion_capnp::client::ClientError;
 use pinion_capnp::{PeerChange, PeerChangeKind, Refusal, admin};
@@ -10,11 +10,11 @@ use pinion_shard::{ShardLimits, testing};
 
 const SEEDS: std::ops::Range<u64> = 1..4;
 
-fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell_of(SEEDS, 0, story);
 }
 
-impl Story<'_> {
+impl Scenario<'_> {
     /// Waits until a follower has what was written, by a leader that stays the leader.
     async fn demand_followed(&self, (leader, follower): (usize, usize), value: &[u8]) {
         self.put(b"k1", value).await;
@@ -66,7 +66,7 @@ fn members_that_have_just_joined_elect_a_leader_without_the_system_region() {
             cluster.wait_for_voters(1);
             simulation.block_on(async {
                 let region = region_of(&cluster, b"k1").expect("a region has the key");
-                let story = Story { cluster: &cluster, region };
+                let story = Scenario { cluster: &cluster, region };
                 let voter =
                     |place| PeerChange { store: Store::id(place), kind: PeerChangeKind::AddVoter };
                 let changes = (0..STORES).map(voter).collect();

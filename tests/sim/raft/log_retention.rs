@@ -1,7 +1,7 @@
 //! Stores that were away or are slow, and catch up from what the others have kept for them.
 
 use crate::support::cluster::{Cluster, Store};
-use crate::support::observer::Seen;
+use crate::support::observer::Observer;
 use crate::support::scenario::FAMILY;
 use crate::support::store::{AMPLE_RETENTION, RETENTION};
 use crate::support::{convergence, seeds};
@@ -22,12 +22,12 @@ const VALUE_BYTES: usize = 2000;
 const SOON: Duration = Duration::from_secs(5);
 
 /// Three stores with some regions.
-struct Scene<'a> {
+struct RetentionBed<'a> {
     cluster: &'a Cluster<'a>,
     snapshots_before: u64,
 }
 
-fn play(cores: u16, retention: Retention, story: impl AsyncFn(Scene<'_>) + Send + Sync) {
+fn play(cores: u16, retention: Retention, story: impl AsyncFn(RetentionBed<'_>) + Send + Sync) {
     seeds::log_if_asked();
     run(Config::new(seeds::from_environment("PINION_SIM_FROM").unwrap_or(1)), |simulation| {
         RETENTION.set(Some(retention));
@@ -38,7 +38,7 @@ fn play(cores: u16, retention: Retention, story: impl AsyncFn(Scene<'_>) + Send 
             connect(&cluster).await.split(&borders).await.unwrap();
             sleep(SOON).await;
             let snapshots_before = cluster.snapshots_installed();
-            story(Scene { cluster: &cluster, snapshots_before }).await;
+            story(RetentionBed { cluster: &cluster, snapshots_before }).await;
         });
     });
 }
@@ -49,7 +49,7 @@ async fn connect(cluster: &Cluster<'_>) -> pinion_client::Cluster {
     pinion_client::Cluster::connect(&stores, Options::default()).await.unwrap()
 }
 
-impl Scene<'_> {
+impl RetentionBed<'_> {
     /// Puts values that do not compress, under so many keys of each region.
     async fn write(&self, puts: u64, keys: u64) {
         let client = connect(self.cluster).await;
@@ -90,7 +90,7 @@ impl Scene<'_> {
 
     /// Waits until all replicas are equal. Returns the snapshots that it took.
     async fn converge(&self) -> u64 {
-        convergence::demand(self.cluster, &mut Seen::default()).await;
+        convergence::demand(self.cluster, &mut Observer::default()).await;
         self.until_nothing_is_retained(SOON).await;
         self.cluster.snapshots_installed() - self.snapshots_before
     }

@@ -3,7 +3,7 @@
 
 use crate::support::cluster::Store;
 use crate::support::latency::{SLOW_DISK, USUAL_DISK};
-use crate::support::scenario::{STORES, Story, WITHIN, region_of, tell_of};
+use crate::support::scenario::{STORES, Scenario, WITHIN, region_of, tell_of};
 use pinion_capnp::admin;
 use pinion_capnp::client::ClientError;
 use pinion_capnp::{PeerChange, PeerChangeKind};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const SEEDS: std::ops::Range<u64> = 1..6;
 
-fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell_of(SEEDS, 0, story);
 }
 
@@ -228,7 +228,7 @@ fn a_peer_that_is_removed_while_it_splits_leaves_the_other_half_behind() {
         store.host.set_io_latency(USUAL_DISK);
         story.demand_nothing_on(slow).await;
         assert_eq!(store.failure(), None);
-        let half = Story { region: right, ..story };
+        let half = Scenario { region: right, ..story };
         half.demand_on(slow, &[(b"k299", &[b'v'; 1000])]).await;
     });
 }

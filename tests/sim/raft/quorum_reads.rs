@@ -17,7 +17,7 @@ use pinion_runtime::{now, sleep, wall_clock};
 use pinion_shard::{ShardLimits, testing};
 use pinion_txn::Key;
 use pinion_types::{CoreId, Timestamp};
-use routes::{Reader, Route};
+use routes::{ReadRoute, Reader};
 use std::time::Duration;
 
 const FAR: Duration = Duration::from_millis(10);
@@ -68,7 +68,7 @@ async fn prepare<'a>(cluster: &'a Cluster<'_>, client: &Client, keys: &[Vec<u8>]
     sleep(Duration::from_secs(2)).await;
     let reader = Reader::connect(&cluster.stores[0]).await;
     let at = reader.timestamp().await.unwrap();
-    for route in [Route::Get, Route::TxnGet] {
+    for route in [ReadRoute::Get, ReadRoute::TxnGet] {
         for key in keys {
             assert_eq!(reader.read(route, key, at).await.unwrap(), key);
         }
@@ -100,14 +100,14 @@ fn a_minority_with_a_lease_answers_by_no_route() {
         with_cluster(1, &[1; 5], has_quorum_reads, async |cluster, client| {
             let leader = prepare(cluster, client, &[b"k".to_vec()]).await;
             let follower = Reader::connect(&cluster.stores[1]).await;
-            let read = async |route: Route, at| {
+            let read = async |route: ReadRoute, at| {
                 let reader =
                     if route.read_from() == ReadFrom::Leader { &leader } else { &follower };
                 (route, reader.read(route, b"k", at).await.is_some())
             };
             let at = leader.timestamp().await.unwrap();
-            let answers = join_all(Route::ALL.map(|route| read(route, at))).await;
-            assert_eq!(answers, Route::ALL.map(|route| (route, true)));
+            let answers = join_all(ReadRoute::ALL.map(|route| read(route, at))).await;
+            assert_eq!(answers, ReadRoute::ALL.map(|route| (route, true)));
             let at = leader.timestamp().await.unwrap();
             for near in &cluster.stores[..2] {
                 for far in &cluster.stores[2..] {
@@ -115,8 +115,8 @@ fn a_minority_with_a_lease_answers_by_no_route() {
                 }
             }
             let (answers, ts) =
-                join!(join_all(Route::ALL.map(|route| read(route, at))), leader.timestamp());
-            assert_eq!(answers, Route::ALL.map(|route| (route, !has_quorum_reads)));
+                join!(join_all(ReadRoute::ALL.map(|route| read(route, at))), leader.timestamp());
+            assert_eq!(answers, ReadRoute::ALL.map(|route| (route, !has_quorum_reads)));
             assert_eq!(ts.is_some(), !has_quorum_reads);
         });
     }
@@ -130,7 +130,7 @@ fn a_read_does_not_use_a_round_that_began_before_it() {
         for follower in followers {
             cluster.simulation.set_network_delay(&follower.host, &leader.host, FAR..2 * FAR);
         }
-        let read = || reader.read(Route::Get, b"k", Timestamp::ZERO);
+        let read = || reader.read(ReadRoute::Get, b"k", Timestamp::ZERO);
         let late = async {
             // The answer to the first read's round is on its way.
             sleep(FAR / 2).await;
@@ -181,7 +181,9 @@ fn gets_of_many_regions_share_their_rounds() {
                 testing::calls_admitted(shard),
             ]
         };
-        for route in [Route::Get, Route::SharedGet, Route::TxnGet, Route::TxnSharedGet] {
+        for route in
+            [ReadRoute::Get, ReadRoute::SharedGet, ReadRoute::TxnGet, ReadRoute::TxnSharedGet]
+        {
             let before = counts();
             let read = async |key: &Vec<u8>| {
                 assert_eq!(reader.read(route, key, at).await.unwrap(), key, "{route:?}");
@@ -193,7 +195,7 @@ fn gets_of_many_regions_share_their_rounds() {
             assert!((10..100).contains(&rounds), "{route:?}: {rounds} rounds");
             // With a read index for each region there would be 400, besides the heartbeats.
             assert!(messages < 200, "{route:?}: {messages} messages");
-            assert!(route != Route::Get || calls < 200, "{calls} lookups");
+            assert!(route != ReadRoute::Get || calls < 200, "{calls} lookups");
         }
     });
 }

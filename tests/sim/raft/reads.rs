@@ -1,7 +1,7 @@
 //! Reads of a former leader, of a new leader, and of a follower that is behind.
 
 use crate::support::latency::{FAR, SLOW_DISK, USUAL_DISK};
-use crate::support::scenario::{FAMILY, STORES, Story, WITHIN, tell_of};
+use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, tell_of};
 use pinion_capnp::admin;
 use pinion_capnp::client::ClientError;
 use pinion_capnp::{Context, RawCall, RawRequest, ReadFrom};
@@ -16,7 +16,7 @@ const LEASE_MAX: Duration = Duration::from_millis(600);
 /// How long a caller waits at most: longer than anything takes of which a store knows.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell_of(SEEDS, 0, story);
 }
 

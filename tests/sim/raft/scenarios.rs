@@ -3,7 +3,7 @@
 
 use crate::support::cluster::Store;
 use crate::support::latency::FAR;
-use crate::support::scenario::{FAMILY, STORES, Story, WITHIN, region_of, tell_of, tell_with};
+use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, region_of, tell_of, tell_with};
 use crate::support::store::{REPLICAS, limits};
 use futures_util::future::join_all;
 use pinion_capnp::admin;
@@ -18,7 +18,7 @@ const SEEDS: std::ops::Range<u64> = 1..3;
 /// Entries that a log keeps, where it is to be short.
 const SHORT_LOG_ENTRIES: u64 = 20;
 
-fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell_of(SEEDS, REPLICAS, story);
 }
 

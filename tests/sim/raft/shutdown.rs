@@ -1,6 +1,6 @@
 //! Stores that an operator stops.
 
-use crate::support::scenario::{FAMILY, Story, WITHIN, tell_of};
+use crate::support::scenario::{FAMILY, Scenario, WITHIN, tell_of};
 use crate::support::store::PORT;
 use futures_util::future::join_all;
 use pinion_capnp::{Client, ClientError, Refusal, admin};
@@ -15,7 +15,7 @@ const SEEDS: std::ops::Range<u64> = 1..6;
 const LEADERLESS_MAX: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-impl Story<'_> {
+impl Scenario<'_> {
     /// The longest time in which nobody led the region, until `is_over`.
     async fn longest_without_leader(&self, is_over: &Cell<bool>) -> Duration {
         let (mut longest, mut led) = (Duration::ZERO, pinion_runtime::now());

@@ -2,7 +2,7 @@
 
 use crate::support::cluster::{Cluster, Store};
 use crate::support::latency::{SLOW_DISK, USUAL_DISK};
-use crate::support::scenario::{FAMILY, LOOK_EVERY, Story, tell_of, tell_prepared};
+use crate::support::scenario::{FAMILY, LOOK_EVERY, Scenario, tell_of, tell_prepared};
 use crate::support::store::{AMPLE_RETENTION, RETENTION, limits};
 use futures_util::future::{join_all, select};
 use pinion_capnp::{Atomicity, Operation, OperationKind, Operations, RawCall, RawRequest, admin};
@@ -29,14 +29,14 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_mins(1);
 
 /// What a follower has held at most.
 #[derive(Default)]
-struct Held {
+struct PeakMemory {
     memtable_bytes: Cell<usize>,
     entry_bytes: Cell<usize>,
     log_bytes: Cell<u64>,
     times_held_back: Cell<u64>,
 }
 
-impl Story<'_> {
+impl Scenario<'_> {
     async fn write_much(&self) {
         let client = self.cluster.client(self.leader().await).await.with_timeout(CAUGHT_UP_WITHIN);
         let value = vec![7; VALUE_BYTES];
@@ -49,7 +49,7 @@ impl Story<'_> {
         join_all((0..CALLERS).map(write)).await;
     }
 
-    async fn watch(&self, place: usize, held: &Held, ends: &Cell<bool>) {
+    async fn watch(&self, place: usize, held: &PeakMemory, ends: &Cell<bool>) {
         while !ends.get() {
             for shard in self.cluster.stores[place].shards() {
                 let engine = shard.engine();
@@ -181,7 +181,7 @@ fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
             .await;
         story.half_with(b"k9").await.lead_from(0).await;
         store.host.set_io_latency(SLOW_DISK);
-        let (held, ends) = (Held::default(), Cell::new(false));
+        let (held, ends) = (PeakMemory::default(), Cell::new(false));
         let work = async {
             story.write_much().await;
             assert!(shard.failure().is_none());
@@ -202,7 +202,7 @@ fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
         store.host.set_io_latency(USUAL_DISK);
         let begun = pinion_runtime::now();
         let half = story.half_with(b"k9").await;
-        let differs = |story: &Story<'_>| {
+        let differs = |story: &Scenario<'_>| {
             (0..spare).any(|place| story.applied_on(place) != story.applied_on(0))
         };
         while differs(&story) || differs(&half) {

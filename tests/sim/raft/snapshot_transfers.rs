@@ -3,7 +3,7 @@
 
 use crate::support::cluster::Cluster;
 use crate::support::data::noise;
-use crate::support::scenario::{Story, region_of};
+use crate::support::scenario::{Scenario, region_of};
 use crate::support::store::{limits, live_limits};
 use pinion_capnp::{PeerChangeKind, admin};
 use pinion_runtime::sim::{Config, run};
@@ -15,7 +15,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(40);
 const VALUE_BYTES: usize = 32 << 10;
 
 /// Tells of two stores. The first has all regions, and the network holds megabytes.
-fn tell(cores: u16, story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(cores: u16, story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     let limits = ShardLimits {
         replicas: 0,
         snapshot_bytes_per_second: 25 << 20,
@@ -28,18 +28,18 @@ fn tell(cores: u16, story: impl AsyncFn(Story<'_>) + Send + Sync) {
         cluster.wait_for_voters(1);
         simulation.block_on(async {
             sleep(Duration::from_secs(2)).await;
-            story(Story { cluster: &cluster, region: region_of(&cluster, b"k").unwrap() }).await;
+            story(Scenario { cluster: &cluster, region: region_of(&cluster, b"k").unwrap() }).await;
         });
     });
 }
 
-async fn write(story: &Story<'_>, prefix: &str, bytes: usize) {
+async fn write(story: &Scenario<'_>, prefix: &str, bytes: usize) {
     for number in 0..bytes / VALUE_BYTES {
         story.put(format!("{prefix}{number:04}").as_bytes(), &noise(VALUE_BYTES)).await;
     }
 }
 
-fn move_apart(story: &Story<'_>) {
+fn move_apart(story: &Scenario<'_>) {
     let [a, b] = [0, 1].map(|place| &story.cluster.stores[place].host);
     for (from, to) in [(a, b), (b, a)] {
         story.cluster.simulation.set_network_delay(from, to, ROUND_TRIP / 2..ROUND_TRIP * 21 / 40);
@@ -47,7 +47,7 @@ fn move_apart(story: &Story<'_>) {
 }
 
 /// Gives the second store these regions. Returns the time, and the most bytes in flight on a core.
-async fn copy(stories: &[&Story<'_>], limits: &TransferLimits) -> (Duration, usize) {
+async fn copy(stories: &[&Scenario<'_>], limits: &TransferLimits) -> (Duration, usize) {
     let cluster = stories[0].cluster;
     let senders = cluster.stores[0].shards();
     for shard in &senders {

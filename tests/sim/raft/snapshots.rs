@@ -2,7 +2,7 @@
 
 use crate::support::data::noise;
 use crate::support::latency::{SLOW_DISK, USUAL_DISK};
-use crate::support::scenario::{LOOK_EVERY, Story, tell_prepared, tell_with};
+use crate::support::scenario::{LOOK_EVERY, Scenario, tell_prepared, tell_with};
 use crate::support::store::{AMPLE_RETENTION, RETENTION, limits};
 use pinion_capnp::PeerChangeKind;
 use pinion_shard::{ShardLimits, testing};
@@ -22,14 +22,14 @@ const SLOW_BYTES_PER_SECOND: u64 = 100 << 10;
 /// follower.
 const SHORT_LOG_BYTES: u64 = 16 << 10;
 
-fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     let limits =
         ShardLimits { replicas: 0, snapshot_bytes_per_second: SLOW_BYTES_PER_SECOND, ..limits() };
     tell_with(SEEDS, limits, story);
 }
 
 /// The same with a log that is bounded by its bytes.
-fn tell_of_short_log(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell_of_short_log(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     let limits = ShardLimits {
         replicas: 0,
         snapshot_bytes_per_second: SLOW_BYTES_PER_SECOND,
@@ -40,7 +40,7 @@ fn tell_of_short_log(story: impl AsyncFn(Story<'_>) + Send + Sync) {
     tell_with(SEEDS, limits, story);
 }
 
-impl Story<'_> {
+impl Scenario<'_> {
     /// Writes so many kilobytes, each under a key of its own.
     async fn fill(&self, kilobytes: usize) {
         for number in 0..kilobytes {

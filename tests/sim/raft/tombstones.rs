@@ -1,7 +1,7 @@
 //! Peers that were removed, and peers that have not heard of it.
 
 use crate::support::convergence::CHECKER;
-use crate::support::scenario::{LOOK_EVERY, Story, WITHIN, tell_of};
+use crate::support::scenario::{LOOK_EVERY, Scenario, WITHIN, tell_of};
 use pinion_capnp::PeerChangeKind;
 use pinion_capnp::admin;
 use pinion_shard::testing::{self, PeerState};
@@ -13,7 +13,7 @@ const SEEDS: std::ops::Range<u64> = 1..4;
 const CUTS: u32 = 8;
 const CUT_STEP: Duration = Duration::from_micros(100);
 
-impl Story<'_> {
+impl Scenario<'_> {
     /// A store's peer of the region.
     fn peer_on(&self, place: usize) -> Option<PeerState> {
         let shards = self.cluster.stores[place].shards();
@@ -22,7 +22,7 @@ impl Story<'_> {
 }
 
 /// One store, cut off, does not hear that another's peer is removed, and asks it for its vote.
-fn tell(meanwhile: impl AsyncFn(&Story<'_>, usize) + Send + Sync) {
+fn tell(meanwhile: impl AsyncFn(&Scenario<'_>, usize) + Send + Sync) {
     tell_of(SEEDS, 0, async |story| {
         let (removed, behind) = (4, 3);
         story.lead_from(0).await;

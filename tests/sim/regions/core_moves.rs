@@ -4,7 +4,7 @@ use crate::support::client::{connect, with_client_of};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::convergence;
 use crate::support::interrupted_change::{cut_power_at_each_operation, to_core};
-use crate::support::observer::Seen;
+use crate::support::observer::Observer;
 use crate::support::prewrites::put;
 use crate::support::scenario::FAMILY;
 use crate::support::store::limits;
@@ -76,7 +76,7 @@ fn callers_without_retries_notice_no_move_and_the_leader_stays() {
             assert_eq!((after.term, after.leader), (before.term, before.leader));
             assert_eq!(cluster.snapshots_installed(), snapshots);
         }
-        convergence::demand(cluster, &mut Seen::default()).await;
+        convergence::demand(cluster, &mut Observer::default()).await;
     });
 }
 

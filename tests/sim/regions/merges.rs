@@ -6,7 +6,7 @@ use crate::support::client::{Client, connect, read, with_client_of};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::convergence;
 use crate::support::data::{fill, key};
-use crate::support::observer::Seen;
+use crate::support::observer::Observer;
 use crate::support::regions::{merge, split, until};
 use crate::support::scenario::FAMILY;
 use crate::support::single_store::alone;
@@ -70,7 +70,7 @@ fn writes_after_a_merge_replace_those_of_the_busier_region() {
         client.put(FAMILY, &key(99), b"new", None).await.unwrap();
         fill(client, 100..700).await;
         assert_eq!(client.get(FAMILY, &key(99)).await.unwrap().unwrap(), "new");
-        convergence::demand(cluster, &mut Seen::default()).await;
+        convergence::demand(cluster, &mut Observer::default()).await;
     });
 }
 
@@ -171,7 +171,7 @@ fn emptied_regions_merge_by_themselves_but_not_over_a_split_by_hand() {
             sleep(30 * SECOND).await;
             assert_eq!(borders(&client).await, left);
             assert!(client.get(FAMILY, &key(799)).await.unwrap().is_some());
-            convergence::demand(&cluster, &mut Seen::default()).await;
+            convergence::demand(&cluster, &mut Observer::default()).await;
             assert!(!cluster.stores.iter().any(has_staged));
         });
     });

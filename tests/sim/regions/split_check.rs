@@ -3,7 +3,7 @@
 
 use crate::support::cluster::{Cluster, Store};
 use crate::support::convergence::{self, CHECKER};
-use crate::support::observer::Seen;
+use crate::support::observer::Observer;
 use crate::support::seeds;
 use crate::support::store::limits;
 use pinion_capnp::RegionInfo;
@@ -93,7 +93,7 @@ fn grow(seed: u64) -> u64 {
                 }
             }
             // Its reads index the memtables, which makes them larger.
-            convergence::demand(&cluster, &mut Seen::default()).await;
+            convergence::demand(&cluster, &mut Observer::default()).await;
             let mut pairs = 0;
             for shard in cluster.stores[0].shards() {
                 let counted = async move {

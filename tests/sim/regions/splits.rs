@@ -4,7 +4,7 @@ use crate::support::client::connect;
 use crate::support::cluster::{Cluster, Store};
 use crate::support::latency::{SLOW_DISK, USUAL_DISK};
 use crate::support::prewrites::{lock, prewrite};
-use crate::support::scenario::{FAMILY, Story, WITHIN, region_of, tell_of};
+use crate::support::scenario::{FAMILY, Scenario, WITHIN, region_of, tell_of};
 use crate::support::single_store;
 use crate::support::store::limits;
 use futures_util::future::join_all;
@@ -41,7 +41,7 @@ const HEARD_AFTER_MS_MAX: u64 = 600;
 /// How long a slow disk may take to apply a split, and then to make a second peer.
 const SLOW_SPLIT_WITHIN: Duration = Duration::from_secs(40);
 
-fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell_of(SEEDS, 0, story);
 }
 

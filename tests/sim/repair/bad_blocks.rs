@@ -5,7 +5,7 @@ mod tables;
 
 use crate::support::cluster::{Cluster, Store};
 use crate::support::data::key;
-use crate::support::observer::Seen;
+use crate::support::observer::Observer;
 use crate::support::regions::{merge, split};
 use crate::support::{convergence, seeds};
 use futures_util::future::{join, join_all};
@@ -28,7 +28,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const KEYS: u32 = 90;
 const SYSTEM: RegionId = RegionId(1);
 
-struct Scene<'a> {
+struct BadBlockBed<'a> {
     cluster: &'a Cluster<'a>,
     zone: Zone,
     region: RegionId,
@@ -44,7 +44,7 @@ fn any_key() -> u32 {
 }
 
 /// Runs a story on stores whose tables have all keys once.
-fn play(seed: u64, stores: usize, zone: Zone, story: impl AsyncFnOnce(Scene<'_>) + Send) {
+fn play(seed: u64, stores: usize, zone: Zone, story: impl AsyncFnOnce(BadBlockBed<'_>) + Send) {
     seeds::log_if_asked();
     run(Config::new(seed), |simulation| {
         let mut cluster = Cluster::start(simulation, &vec![1; stores]);
@@ -56,7 +56,7 @@ fn play(seed: u64, stores: usize, zone: Zone, story: impl AsyncFnOnce(Scene<'_>)
         cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
         simulation.block_on(async {
             let region = RegionId(if zone == Zone::Raw { 3 } else { 5 });
-            let scene = Scene { cluster: &cluster, zone, region, model: RefCell::default() };
+            let scene = BadBlockBed { cluster: &cluster, zone, region, model: RefCell::default() };
             let client = scene.connect().await;
             for number in 0..KEYS {
                 scene.write(&client, number, Some(300)).await;
@@ -67,7 +67,7 @@ fn play(seed: u64, stores: usize, zone: Zone, story: impl AsyncFnOnce(Scene<'_>)
     });
 }
 
-impl Scene<'_> {
+impl BadBlockBed<'_> {
     async fn connect(&self) -> Client {
         let up = self.cluster.stores.iter().filter(|store| store.host.is_up());
         let stores: Vec<_> = up.map(Store::address).collect();
@@ -198,7 +198,7 @@ impl Scene<'_> {
             lost.insert(number);
         }
         assert!(Findings::check(&client, &Remains::default()).await.unwrap().damaged.is_empty());
-        convergence::demand(self.cluster, &mut Seen::default()).await;
+        convergence::demand(self.cluster, &mut Observer::default()).await;
         lost
     }
 }
@@ -218,7 +218,7 @@ fn harmed(mut bytes: Vec<u8>, way: usize, share: usize) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-async fn story(scene: Scene<'_>, cuts_power: bool) {
+async fn story(scene: BadBlockBed<'_>, cuts_power: bool) {
     let (cluster, stores) = (scene.cluster, scene.cluster.stores.len());
     scene.add_layer().await;
     scene.add_layer().await;

@@ -5,7 +5,7 @@ mod seeded;
 mod stopped;
 
 use crate::support::cluster::{Cluster, Store};
-use crate::support::observer::{Seen, allow_forks};
+use crate::support::observer::{Observer, allow_forks};
 use crate::support::removals::below;
 use crate::support::store::{AMPLE_RETENTION, RETENTION, SEGMENT_BYTES, limits};
 use crate::support::{convergence, seeds};
@@ -34,14 +34,14 @@ const KINDS: [&[&str]; 5] =
 const SHAPES: [(usize, bool, usize); 6] =
     [(1, false, 1), (3, true, 1), (3, false, 1), (3, true, 2), (3, false, 2), (3, false, 3)];
 
-struct Scene<'a> {
+struct DamageBed<'a> {
     cluster: &'a Cluster<'a>,
     /// Each key is written once, by an entry of its own.
     model: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 /// Runs a story on stores with tables, manifests and an archive.
-fn play(seed: u64, stores: usize, is_away: bool, story: impl AsyncFnOnce(Scene<'_>) + Send) {
+fn play(seed: u64, stores: usize, is_away: bool, story: impl AsyncFnOnce(DamageBed<'_>) + Send) {
     run(Config::new(seed), |simulation| {
         RETENTION.set(Some(AMPLE_RETENTION));
         let (regions, puts) = if stores == 1 { (REGIONS, 400) } else { (2, 100) };
@@ -51,7 +51,7 @@ fn play(seed: u64, stores: usize, is_away: bool, story: impl AsyncFnOnce(Scene<'
         cluster.wait_for_voters(stores);
         cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
         simulation.block_on(async {
-            let mut scene = Scene { cluster: &cluster, model: BTreeMap::new() };
+            let mut scene = DamageBed { cluster: &cluster, model: BTreeMap::new() };
             let borders: Vec<_> = (1..regions).map(|it| format!("k{it:02}").into_bytes()).collect();
             scene.connect().await.split(&borders).await.unwrap();
             scene.write(TABLE_KEYS, 1, 6000).await;
@@ -62,7 +62,7 @@ fn play(seed: u64, stores: usize, is_away: bool, story: impl AsyncFnOnce(Scene<'
             scene.write(puts, regions, 100).await;
             if stores > 1 && !is_away {
                 cluster.restart(AWAY, 1).await;
-                convergence::demand(&cluster, &mut Seen::default()).await;
+                convergence::demand(&cluster, &mut Observer::default()).await;
             }
             sleep(SOON / 5).await;
             story(scene).await;
@@ -70,7 +70,7 @@ fn play(seed: u64, stores: usize, is_away: bool, story: impl AsyncFnOnce(Scene<'
     });
 }
 
-impl Scene<'_> {
+impl DamageBed<'_> {
     async fn connect(&self) -> Client {
         let up = self.cluster.stores.iter().filter(|store| store.host.is_up());
         let stores: Vec<_> = up.map(Store::address).collect();
@@ -139,7 +139,7 @@ impl Scene<'_> {
 
     async fn demand_well(&mut self) {
         self.write(REGIONS, REGIONS, 10).await;
-        convergence::demand(self.cluster, &mut Seen::default()).await;
+        convergence::demand(self.cluster, &mut Observer::default()).await;
     }
 }
 
@@ -203,7 +203,7 @@ async fn harm(kind: &[&str]) -> PathBuf {
     path.parent().unwrap().to_owned()
 }
 
-async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool, usize)) {
+async fn story(mut scene: DamageBed<'_>, kind: &'static [&str], shape: (usize, bool, usize)) {
     let ((stores, is_away, harmed), cluster) = (shape, scene.cluster);
     let (mut found, mut refused) = (Vec::new(), Vec::new());
     let mut folders = Vec::new();

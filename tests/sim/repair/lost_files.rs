@@ -4,7 +4,7 @@ use crate::support::client::{Client, connect};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::metrics::{gauge, health};
 use crate::support::regions::until;
-use crate::support::removals::{Kind, Removal, below, walk};
+use crate::support::removals::{Removal, RemovalKind, below, walk};
 use crate::support::seeds;
 use crate::support::store::{AMPLE_RETENTION, RETENTION, SEGMENT_BYTES};
 use futures_util::future::{join, join_all};
@@ -29,7 +29,7 @@ const REGIONS: usize = 3;
 /// What an operator does to a store. A text is the end of the files' names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mistake {
-    Moves(Kind),
+    Moves(RemovalKind),
     Deletes(&'static str),
     DeletesFolders,
     Truncates(&'static str),
@@ -40,9 +40,9 @@ enum Mistake {
 }
 
 const MISTAKES: [Mistake; 13] = [
-    Mistake::Moves(Kind::TwoFiles),
-    Mistake::Moves(Kind::Folder),
-    Mistake::Moves(Kind::LogSuffix),
+    Mistake::Moves(RemovalKind::TwoFiles),
+    Mistake::Moves(RemovalKind::Folder),
+    Mistake::Moves(RemovalKind::LogSuffix),
     Mistake::Deletes(".log"),
     Mistake::Deletes(".sst"),
     Mistake::Deletes("MANIFEST"),
@@ -110,7 +110,7 @@ async fn overwrite(path: &Path, bytes: &[u8]) {
     file.sync_data().await.unwrap();
 }
 
-struct Scene<'a> {
+struct LostFilesBed<'a> {
     cluster: &'a Cluster<'a>,
     client: Client,
     /// The writes that were acknowledged.
@@ -118,7 +118,7 @@ struct Scene<'a> {
 }
 
 /// Runs a story on stores with tables, manifests, and entries that only the logs have.
-fn play(seed: u64, stores: usize, story: impl AsyncFnOnce(&Scene<'_>) + Send) {
+fn play(seed: u64, stores: usize, story: impl AsyncFnOnce(&LostFilesBed<'_>) + Send) {
     run(Config::new(seed), |simulation| {
         RETENTION.set(Some(AMPLE_RETENTION));
         SEGMENT_BYTES.set(128 << 10);
@@ -128,7 +128,7 @@ fn play(seed: u64, stores: usize, story: impl AsyncFnOnce(&Scene<'_>) + Send) {
         cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
         simulation.block_on(async {
             let client = connect(&cluster).await;
-            let scene = Scene { cluster: &cluster, client, model: RefCell::default() };
+            let scene = LostFilesBed { cluster: &cluster, client, model: RefCell::default() };
             scene.fill(60, 6000).await;
             let borders: Vec<_> = (1..REGIONS).map(|it| format!("k{it}").into_bytes()).collect();
             scene.client.split(&borders).await.unwrap();
@@ -138,7 +138,7 @@ fn play(seed: u64, stores: usize, story: impl AsyncFnOnce(&Scene<'_>) + Send) {
     });
 }
 
-impl Scene<'_> {
+impl LostFilesBed<'_> {
     async fn put(&self, bytes: usize) -> Result<(), String> {
         let key = format!("k{}-{:016x}", below(REGIONS), random_u64()).into_bytes();
         let words = std::iter::repeat_with(random_u64).flat_map(u64::to_le_bytes);
@@ -214,7 +214,7 @@ impl Scene<'_> {
 }
 
 /// Writes go on meanwhile. The stores then run on, or are stopped at once.
-async fn story(scene: &Scene<'_>, mistake: Mistake, harmed: usize, is_stopped: bool) {
+async fn story(scene: &LostFilesBed<'_>, mistake: Mistake, harmed: usize, is_stopped: bool) {
     let old: Vec<_> = (0..harmed).map(|place| scene.copies(place)).collect();
     // A copy is told from the original by the writes that the store has looked at since.
     scene.fill(if mistake == Mistake::Overwrites(".log") { 5 } else { 60 }, 3000).await;
@@ -240,7 +240,9 @@ async fn story(scene: &Scene<'_>, mistake: Mistake, harmed: usize, is_stopped: b
     if !is_stopped {
         sleep(NOTICED / 2).await;
         // The store waits a minute for a log that was moved away.
-        if mistake == Mistake::Moves(Kind::Folder) && (0..harmed).any(|it| scene.is_faulty(it)) {
+        if mistake == Mistake::Moves(RemovalKind::Folder)
+            && (0..harmed).any(|it| scene.is_faulty(it))
+        {
             sleep(60 * SECOND).await;
         }
         scene.demand_writes().await;

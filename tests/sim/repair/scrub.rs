@@ -3,7 +3,7 @@
 use crate::support::client::{Client, connect};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::data::{fill, key};
-use crate::support::observer::Seen;
+use crate::support::observer::Observer;
 use crate::support::regions::{merge, split, until};
 use crate::support::store::{SCRUB, live_limits};
 use crate::support::{convergence, seeds};
@@ -92,7 +92,7 @@ fn an_idle_follower_stays_quiet_and_its_changed_byte_is_repaired() {
         until("it is filled again", SECOND, async || cluster.snapshots_installed() > snapshots)
             .await;
         assert_eq!(pass(client, 2).await.damaged_tables, 0);
-        convergence::demand(cluster, &mut Seen::default()).await;
+        convergence::demand(cluster, &mut Observer::default()).await;
     });
 }
 

@@ -3,7 +3,7 @@
 
 use crate::support::cluster::{Cluster, Store};
 use crate::support::convergence::{self, CHECKER};
-use crate::support::observer::{Seen, allow_forks};
+use crate::support::observer::{Observer, allow_forks};
 use crate::support::scenario::{FAMILY, LOOK_EVERY};
 use crate::support::seeds;
 use crate::support::store::{REPLICAS, limits};
@@ -167,7 +167,7 @@ fn copies_made_one_after_the_other_make_one_cluster_again() {
                 }
                 writer.wait_until_served().await;
                 writer.demand(&before_copies).await;
-                convergence::demand(&cluster, &mut Seen::default()).await;
+                convergence::demand(&cluster, &mut Observer::default()).await;
                 writer.demand(&before_copies).await;
                 demand_trust(&cluster).await;
             });
@@ -195,7 +195,7 @@ fn a_store_from_an_old_copy_is_filled_again() {
                 cluster.stores[place].host.restore_disk(&copy);
                 cluster.restart(place, 1).await;
                 writer.write_for(Duration::from_secs(2)).await;
-                convergence::demand(&cluster, &mut Seen::default()).await;
+                convergence::demand(&cluster, &mut Observer::default()).await;
                 let written = writer.acknowledged.borrow().clone();
                 writer.demand(&written).await;
                 demand_trust(&cluster).await;
@@ -227,7 +227,7 @@ fn a_store_with_the_only_voters_comes_back_from_an_old_copy() {
                 writer.wait_until_served().await;
                 writer.demand(&before_copy).await;
                 writer.write_for(Duration::from_secs(4)).await;
-                convergence::demand(&cluster, &mut Seen::default()).await;
+                convergence::demand(&cluster, &mut Observer::default()).await;
                 demand_trust(&cluster).await;
             });
         });

@@ -3,7 +3,7 @@
 
 use crate::support::hosts::{connect, has_three_voters, wait_for};
 use crate::support::seeds;
-use crate::support::store::{Life, PORT, join};
+use crate::support::store::{Incarnation, PORT, join};
 use pinion_client::{
     Atomicity, Cluster, ColumnFamily, Error, OperationResult, Operations, Options, PeerChange,
     PeerChangeKind, Refusal, Scan, StoreId,
@@ -23,7 +23,7 @@ fn start(simulation: &Simulation, cores: u16) -> Vec<Host> {
     for number in 1..=3 {
         let host = simulation.add_host(&format!("store-{number}"));
         let join = hosts.first().map(|first| join(first, &host, cores)).unwrap_or_default();
-        let life = Life::begin_as(&host, cores, &join);
+        let life = Incarnation::begin_as(&host, cores, &join);
         assert!(life.wait(simulation, &host), "nothing cuts the power");
         hosts.push(host);
     }

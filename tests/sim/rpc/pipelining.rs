@@ -1,7 +1,7 @@
 //! Clients that read their answers keep their connections, however many calls they have in flight.
 
 use crate::support::hosts::connect;
-use crate::support::store::{CONNECTIONS_BYTES_MAX, Life, PORT};
+use crate::support::store::{CONNECTIONS_BYTES_MAX, Incarnation, PORT};
 use futures_util::future::join_all;
 use pinion_capnp::{Client, Scan};
 use pinion_runtime::sim::{Config, run};
@@ -17,7 +17,7 @@ fn crowd(call: impl AsyncFn(&Client, &[u8]) + Sync) {
     run(Config::new(1), |simulation| {
         CONNECTIONS_BYTES_MAX.set(8 << 20);
         let host = simulation.add_host("store");
-        assert!(Life::begin(&host, 1).wait(simulation, &host));
+        assert!(Incarnation::begin(&host, 1).wait(simulation, &host));
         simulation.block_on(async {
             let (cluster, keys) = (connect(&host).await, (0..KEYS).collect::<Vec<_>>());
             for key in keys.chunks(1) {

@@ -22,7 +22,7 @@ use crate::support::cluster::{Cluster, Store};
 use crate::support::scenario::FAMILY;
 use crate::support::seeds::from_environment;
 use crate::support::store::WITH_GATEWAYS;
-use caller::{Caller, Entry, Form, Route};
+use caller::{CallForm, EntryCore, Route, RouteCaller};
 use futures_util::join;
 use pinion_client::Remaining;
 use pinion_runtime::sim::{Config, meter, run};
@@ -43,29 +43,29 @@ const LISTED_ALLOCATIONS_MAX: u64 = 4;
 
 #[test]
 fn local_lists_give_the_answers_of_the_model() {
-    for form in [Form::Plain, Form::PlainWithContext, Form::Each, Form::EachBatch] {
-        play(Route { stores: 3, entry: Entry::Leader, form });
+    for form in [CallForm::Plain, CallForm::PlainWithContext, CallForm::Each, CallForm::EachBatch] {
+        play(Route { stores: 3, entry: EntryCore::Leader, form });
     }
 }
 
 #[test]
 fn remote_lists_for_another_core_give_the_answers_of_the_model() {
-    play(Route { stores: 1, entry: Entry::OtherCore, form: Form::Plain });
-    play(Route { stores: 1, entry: Entry::OtherCore, form: Form::EachBatch });
-    play(Route { stores: 3, entry: Entry::OtherCore, form: Form::Each });
-    play(Route { stores: 3, entry: Entry::OtherCore, form: Form::Plain });
+    play(Route { stores: 1, entry: EntryCore::OtherCore, form: CallForm::Plain });
+    play(Route { stores: 1, entry: EntryCore::OtherCore, form: CallForm::EachBatch });
+    play(Route { stores: 3, entry: EntryCore::OtherCore, form: CallForm::Each });
+    play(Route { stores: 3, entry: EntryCore::OtherCore, form: CallForm::Plain });
 }
 
 #[test]
 fn remote_lists_for_another_store_give_the_answers_of_the_model() {
-    play(Route { stores: 3, entry: Entry::OtherStore, form: Form::Plain });
+    play(Route { stores: 3, entry: EntryCore::OtherStore, form: CallForm::Plain });
 }
 
 #[test]
 fn single_calls_give_the_answers_of_the_model() {
-    play(Route { stores: 3, entry: Entry::Leader, form: Form::Batch });
-    play(Route { stores: 1, entry: Entry::OtherCore, form: Form::Batch });
-    play(Route { stores: 3, entry: Entry::OtherStore, form: Form::Batch });
+    play(Route { stores: 3, entry: EntryCore::Leader, form: CallForm::Batch });
+    play(Route { stores: 1, entry: EntryCore::OtherCore, form: CallForm::Batch });
+    play(Route { stores: 3, entry: EntryCore::OtherStore, form: CallForm::Batch });
 }
 
 fn play(route: Route) {
@@ -80,8 +80,9 @@ fn play(route: Route) {
             simulation.block_on(async {
                 let client = connect(&cluster).await;
                 changes::spread_regions(&cluster, &client).await;
-                let caller = Caller::new(&cluster, route);
-                let mut player = Player { cluster: &cluster, client: &client, caller, route };
+                let caller = RouteCaller::new(&cluster, route);
+                let mut player =
+                    SequenceRunner { cluster: &cluster, client: &client, caller, route };
                 let sequence = Sequence::new(seed);
                 for phase in &sequence.phases {
                     player.play_phase(phase).await;
@@ -93,15 +94,15 @@ fn play(route: Route) {
     }
 }
 
-struct Player<'a> {
+struct SequenceRunner<'a> {
     cluster: &'a Cluster<'a>,
     /// Makes the changes.
     client: &'a Client,
-    caller: Caller<'a>,
+    caller: RouteCaller<'a>,
     route: Route,
 }
 
-impl Player<'_> {
+impl SequenceRunner<'_> {
     async fn play_phase(&mut self, phase: &Phase) {
         let change = changes::make(self.cluster, self.client, &phase.change);
         self.caller.expect_lost_writes(phase.change.kills_a_store());
@@ -172,12 +173,12 @@ impl Player<'_> {
             let cost = format!("{action:?}: {allocations} allocations for {calls} further calls");
             println!("{cost}");
             let is_listed = allocations < calls * LISTED_ALLOCATIONS_MAX;
-            assert_eq!(is_listed, self.route.form != Form::Batch, "another route ran {cost}");
+            assert_eq!(is_listed, self.route.form != CallForm::Batch, "another route ran {cost}");
         }
     }
 }
 
-async fn play_groups(caller: &mut Caller<'_>, groups: &[Group]) {
+async fn play_groups(caller: &mut RouteCaller<'_>, groups: &[Group]) {
     for group in groups {
         for (call, answer) in group.iter().zip(caller.send(group).await) {
             assert_eq!(answer, call.expected, "{call:?}");

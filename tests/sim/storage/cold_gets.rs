@@ -1,7 +1,7 @@
 //! Raw gets whose blocks are on disk (decision 0089).
 
 use crate::support::latency::USUAL_DISK;
-use crate::support::single_store::{Alone, SHORT, SLOW_DISK, alone};
+use crate::support::single_store::{SHORT, SLOW_DISK, SingleStore, alone};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::raw::{OperationBatch, Progress};
@@ -27,7 +27,7 @@ fn value(number: usize) -> Vec<u8> {
 }
 
 /// Runs `test` with a plain connection to a store whose cache is full of the last keys.
-fn with_cold_keys(test: impl AsyncFnOnce(&Alone<'_>, Client) + Send) {
+fn with_cold_keys(test: impl AsyncFnOnce(&SingleStore<'_>, Client) + Send) {
     alone(async |there| {
         for first in (0..KEYS).step_by(8) {
             let mut puts = Operations::default();
@@ -44,7 +44,7 @@ fn with_cold_keys(test: impl AsyncFnOnce(&Alone<'_>, Client) + Send) {
 }
 
 /// A split flushes the memtable.
-async fn flush(there: &Alone<'_>, border: &[u8]) {
+async fn flush(there: &SingleStore<'_>, border: &[u8]) {
     there.client.split(&[border.to_vec()]).await.unwrap();
     sleep(Duration::from_secs(2)).await;
 }
@@ -53,7 +53,7 @@ async fn assert_value(plain: &Client, number: usize) {
     assert_eq!(plain.get(FAMILY, &key(number)).await.unwrap().unwrap(), value(number));
 }
 
-fn reads(there: &Alone<'_>) -> u64 {
+fn reads(there: &SingleStore<'_>) -> u64 {
     there.store.host.io_counts().reads
 }
 
@@ -81,7 +81,7 @@ fn a_get_returns_the_value_of_its_lookup_whatever_happens_during_the_read() {
 }
 
 /// Runs `get` for key 1, whose value is replaced and then expires while the get waits for the disk.
-fn with_renewal(old: &[u8], get: impl AsyncFnOnce(&Alone<'_>, &Client) + Send) {
+fn with_renewal(old: &[u8], get: impl AsyncFnOnce(&SingleStore<'_>, &Client) + Send) {
     with_cold_keys(async |there, plain| {
         let ttl = Duration::from_secs(4);
         there.client.put(FAMILY, &key(0), &value(0), None).await.unwrap();

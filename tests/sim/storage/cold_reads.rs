@@ -1,7 +1,7 @@
 //! Calls whose keys are on disk: how many reads they take, and how many of these are in flight.
 
 use crate::support::hosts::connect;
-use crate::support::store::Life;
+use crate::support::store::Incarnation;
 use futures_util::future::{Either, select};
 use pinion_client::{Cluster, ColumnFamily, OperationResult, Scan, TxnOptions, TxnRange};
 use pinion_runtime::sim::{Config, Host, run};
@@ -26,7 +26,7 @@ fn with_store(
 ) {
     run(Config::new(1), |simulation| {
         let host = simulation.add_host("store");
-        assert!(Life::begin(&host, 1).wait(simulation, &host));
+        assert!(Incarnation::begin(&host, 1).wait(simulation, &host));
         simulation.block_on(async {
             let cluster = connect(&host).await;
             for batch in 0..BATCHES {

@@ -4,7 +4,7 @@
 use crate::support::client::{begin, read, with_client_of};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::data::noise;
-use crate::support::scenario::{FAMILY, Story, tell_with};
+use crate::support::scenario::{FAMILY, Scenario, tell_with};
 use crate::support::store::{SEGMENT_BYTES, limits};
 use pinion_capnp::PeerChangeKind;
 use pinion_client::{Cluster as Client, Options};
@@ -32,7 +32,7 @@ fn table_bytes(store: &Store) -> u64 {
     files.iter().filter(|(path, _)| path.contains(".sst")).map(|(_, bytes)| bytes).sum()
 }
 
-fn peer_on(story: &Story<'_>, place: usize) -> Option<PeerState> {
+fn peer_on(story: &Scenario<'_>, place: usize) -> Option<PeerState> {
     let shards = story.cluster.stores[place].shards();
     shards.iter().flat_map(testing::peers).find(|peer| peer.region.id == story.region)
 }
@@ -59,7 +59,7 @@ fn deleted_transactional_keys_free_their_room_on_all_stores() {
     });
 }
 
-async fn write_all(story: &Story<'_>, keys: u64) {
+async fn write_all(story: &Scenario<'_>, keys: u64) {
     for number in 0..keys {
         story.put(&number.to_be_bytes(), &noise(VALUE_BYTES)).await;
     }
@@ -79,7 +79,7 @@ fn values_that_shrank_free_their_room_on_all_stores() {
 }
 
 /// Tells of three voters with data. The one at place 2 has so many bytes of room.
-fn tell(room: u64, story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell(room: u64, story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell_with(1..2, ShardLimits { replicas: 0, ..limits() }, async |told| {
         told.lead_from(0).await;
         told.remove(3).await;
@@ -93,7 +93,7 @@ fn tell(room: u64, story: impl AsyncFn(Story<'_>) + Send + Sync) {
 }
 
 /// That voter is cut off, and needs a snapshot of which two thirds fit.
-fn tell_of_outdated_follower(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+fn tell_of_outdated_follower(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     tell(DATA_BYTES * 2 / 3, async |told| {
         told.part(|place| place == 2);
         // Until its links have ended, entries would only be late.
@@ -103,7 +103,7 @@ fn tell_of_outdated_follower(story: impl AsyncFn(Story<'_>) + Send + Sync) {
     });
 }
 
-async fn demand_caught_up(story: &Story<'_>) {
+async fn demand_caught_up(story: &Scenario<'_>) {
     let applied = peer_on(story, 0).unwrap().applied;
     let has_all = |peer: PeerState| peer.applied >= applied && !peer.is_doubted;
     wait_until("a follower with all data", || peer_on(story, 2).is_some_and(has_all)).await;
@@ -192,7 +192,7 @@ fn a_follower_whose_log_is_full_takes_no_turns_until_it_has_room() {
             full.host.set_disk_size(None);
             crate::support::convergence::demand(
                 &cluster,
-                &mut crate::support::observer::Seen::default(),
+                &mut crate::support::observer::Observer::default(),
             )
             .await;
         });

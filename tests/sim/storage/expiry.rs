@@ -2,7 +2,7 @@
 
 use crate::support::hosts::{RAW_REGION, connect, has_three_voters, start, wait_for};
 use crate::support::seeds;
-use crate::support::store::Life;
+use crate::support::store::Incarnation;
 use futures_util::future::join_all;
 use pinion_client::{Cluster, OperationResult};
 use pinion_runtime::sim::{Config, Host, run};
@@ -16,7 +16,7 @@ const KEYS: u32 = 300;
 const FLUSHER: CoreId = CoreId(7);
 
 /// Writes the region's memtable of each store to tables.
-async fn flush(hosts: &[Host], lives: &[Life]) {
+async fn flush(hosts: &[Host], lives: &[Incarnation]) {
     for (host, life) in hosts.iter().zip(lives) {
         let engine = life.shards()[0].engine().clone();
         let flushed =
@@ -25,7 +25,7 @@ async fn flush(hosts: &[Host], lives: &[Life]) {
     }
 }
 
-fn keys_in_tables(life: &Life) -> u64 {
+fn keys_in_tables(life: &Incarnation) -> u64 {
     let engine = life.shards()[0].engine().clone();
     let tree = engine.tree(RAW_REGION).expect("each store has the region");
     tree.state().tables.iter().map(|table| table.meta.entries).sum()
@@ -96,7 +96,7 @@ async fn write_mixed(writer: &Cluster, value: &[u8], ttl: Duration, lasting: u32
 fn expired_values_leave_while_batches_are_read_from_disk() {
     run(Config::new(1), |simulation| {
         let host = simulation.add_host("store");
-        let life = Life::begin(&host, 1);
+        let life = Incarnation::begin(&host, 1);
         assert!(life.wait(simulation, &host));
         simulation.block_on(async {
             let (client, value) = (connect(&host).await, [7; 5000]);
@@ -133,7 +133,7 @@ fn values_that_expire_during_a_downtime_leave_the_last_level_of_every_store() {
         simulation.run_for(Duration::from_secs(30));
         let restart = |host: &Host| {
             host.start();
-            let life = Life::begin(host, 1);
+            let life = Incarnation::begin(host, 1);
             // The last store returns when the others have removed their keys.
             simulation.run_for(Duration::from_secs(20));
             life

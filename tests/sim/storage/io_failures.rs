@@ -4,8 +4,8 @@
 //! store then says, it may not lie: after the disk has healed and the power was cut, all that was
 //! acknowledged is there, and nothing else.
 
-use crate::support::seeds::{self, Name, from_environment};
-use crate::support::store::Local;
+use crate::support::seeds::{self, CampaignName, from_environment};
+use crate::support::store::LocalCore;
 use pinion_runtime::sim::{Config, DiskError, Failing, Host, Simulation, run};
 use pinion_types::CoreId;
 use pinion_workload::{Model, Random, Session, session};
@@ -27,14 +27,14 @@ const STANDSTILL_MAX: Duration = Duration::from_millis(300);
 
 /// What became of the runs.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct RunCounts {
     runs: u64,
     struck: u64,
     went_on: u64,
     acknowledged: u64,
 }
 
-impl AddAssign for Tally {
+impl AddAssign for RunCounts {
     fn add_assign(&mut self, other: Self) {
         self.runs += other.runs;
         self.struck += other.struck;
@@ -50,7 +50,7 @@ fn work(simulation: &Simulation, host: &Host) -> (Model, bool) {
     let playing = session.clone();
     let core = host.spawn_core(CoreId(0), async move {
         // A start that fails has acknowledged nothing.
-        let Ok(store) = Local::start().await else { return };
+        let Ok(store) = LocalCore::start().await else { return };
         let store = Rc::new(store);
         let mut random = Random::new(SEED);
         let mut tasks = Vec::new();
@@ -91,7 +91,7 @@ fn look(simulation: &Simulation, host: &Host, model: Model) {
     host.crash();
     host.start();
     let core = host.spawn_core(CoreId(0), async move {
-        let store = Local::start().await.unwrap();
+        let store = LocalCore::start().await.unwrap();
         let session = Session::new(model);
         session::verify(&session, &store, &mut Random::new(SEED)).await.unwrap();
     });
@@ -110,7 +110,7 @@ fn count_ios() -> u64 {
     })
 }
 
-fn fail_at(at: u64, persists: bool, error: DiskError) -> Tally {
+fn fail_at(at: u64, persists: bool, error: DiskError) -> RunCounts {
     run(Config::new(SEED), |simulation| {
         let host = simulation.add_host("store");
         host.fail_io(if persists { Failing::From(at) } else { Failing::Once(at) }, error);
@@ -118,7 +118,7 @@ fn fail_at(at: u64, persists: bool, error: DiskError) -> Tally {
         let struck = host.io_count() > at;
         let acknowledged = model.acknowledged();
         look(simulation, &host, model);
-        Tally { runs: 1, struck: u64::from(struck), went_on: u64::from(done), acknowledged }
+        RunCounts { runs: 1, struck: u64::from(struck), went_on: u64::from(done), acknowledged }
     })
 }
 
@@ -130,7 +130,7 @@ fn io_failures() {
     for error in [DiskError::Io, DiskError::NoSpace] {
         for persists in [false, true] {
             let steps = 0..ios.div_ceil(stride);
-            let tally = seeds::over(&Name::Steps("io_failures"), steps, |step| {
+            let tally = seeds::over(&CampaignName::Steps("io_failures"), steps, |step| {
                 fail_at(step * stride, persists, error)
             });
             println!("{error:?}, {}: {tally:?}", if persists { "from then on" } else { "once" });

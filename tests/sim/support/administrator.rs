@@ -23,7 +23,7 @@ const VOTERS_MIN: usize = 2;
 
 /// What was done, as far as the administrator was told.
 #[derive(Default)]
-pub(crate) struct Done {
+pub(crate) struct AdminCounts {
     pub(crate) splits: Cell<u64>,
     pub(crate) transfers: Cell<u64>,
     pub(crate) added: Cell<u64>,
@@ -32,9 +32,9 @@ pub(crate) struct Done {
     pub(crate) replaced: Cell<u64>,
 }
 
-impl Done {
+impl AdminCounts {
     /// Whether each of the wishes was granted once.
-    pub(crate) fn has_each(&self, wishes: Wishes) -> bool {
+    pub(crate) fn has_each(&self, wishes: AdminMix) -> bool {
         let has = |is_wished: bool, counts: &[&Cell<u64>]| {
             !is_wished || counts.iter().all(|count| count.get() > 0)
         };
@@ -46,13 +46,13 @@ impl Done {
 
 /// What an administrator may wish for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wishes {
+pub(crate) struct AdminMix {
     pub(crate) splits: bool,
     pub(crate) transfers: bool,
     pub(crate) changes: bool,
 }
 
-enum Wish {
+enum AdminRequest {
     Split(Vec<u8>),
     Transfer(StoreId),
     Change(Vec<PeerChange>),
@@ -63,8 +63,8 @@ pub(crate) struct Administrator {
     session: Rc<Session>,
     routes: Routes,
     random: Random,
-    done: Rc<Done>,
-    wishes: Wishes,
+    done: Rc<AdminCounts>,
+    wishes: AdminMix,
 }
 
 impl Administrator {
@@ -72,8 +72,8 @@ impl Administrator {
         session: Rc<Session>,
         routes: Routes,
         random: Random,
-        done: Rc<Done>,
-        wishes: Wishes,
+        done: Rc<AdminCounts>,
+        wishes: AdminMix,
     ) -> Self {
         Self { session, routes, random, done, wishes }
     }
@@ -97,15 +97,15 @@ impl Administrator {
         }
     }
 
-    fn may(&self, wish: &Wish) -> bool {
+    fn may(&self, wish: &AdminRequest) -> bool {
         match wish {
-            Wish::Split(_) => self.wishes.splits,
-            Wish::Transfer(_) => self.wishes.transfers,
-            Wish::Change(_) => self.wishes.changes,
+            AdminRequest::Split(_) => self.wishes.splits,
+            AdminRequest::Transfer(_) => self.wishes.transfers,
+            AdminRequest::Change(_) => self.wishes.changes,
         }
     }
 
-    fn wish(&mut self, region: &Region, regions: usize) -> Option<Wish> {
+    fn wish(&mut self, region: &Region, regions: usize) -> Option<AdminRequest> {
         let mut on = |wanted: fn(PeerRole) -> bool| {
             let there: Vec<_> = region
                 .peers
@@ -127,18 +127,18 @@ impl Administrator {
             (free.clone(), (!free.is_empty()).then(|| free[self.random.index(free.len())]));
         let change = |kind| move |store| PeerChange { store, kind };
         Some(match self.random.below(14) {
-            0..2 if regions < REGIONS_MAX => Wish::Split(border(&mut self.random)),
-            2..5 => Wish::Transfer(voter?),
-            5..6 => Wish::Change(vec![free.map(change(PeerChangeKind::AddVoter))?]),
-            6..7 => Wish::Change(vec![free.map(change(PeerChangeKind::AddLearner))?]),
+            0..2 if regions < REGIONS_MAX => AdminRequest::Split(border(&mut self.random)),
+            2..5 => AdminRequest::Transfer(voter?),
+            5..6 => AdminRequest::Change(vec![free.map(change(PeerChangeKind::AddVoter))?]),
+            6..7 => AdminRequest::Change(vec![free.map(change(PeerChangeKind::AddLearner))?]),
             7..8 if voters > VOTERS_MIN => {
-                Wish::Change(vec![voter.map(change(PeerChangeKind::Remove))?])
+                AdminRequest::Change(vec![voter.map(change(PeerChangeKind::Remove))?])
             }
             8 if voters > VOTERS_MIN => {
-                Wish::Change(vec![voter.map(change(PeerChangeKind::AddLearner))?])
+                AdminRequest::Change(vec![voter.map(change(PeerChangeKind::AddLearner))?])
             }
-            9..11 => Wish::Change(self.replace_several(region, &all_free)?),
-            _ if voters >= VOTERS_MIN => Wish::Change(vec![
+            9..11 => AdminRequest::Change(self.replace_several(region, &all_free)?),
+            _ if voters >= VOTERS_MIN => AdminRequest::Change(vec![
                 free.map(change(PeerChangeKind::AddVoter))?,
                 voter.map(change(PeerChangeKind::Remove))?,
             ]),
@@ -174,20 +174,20 @@ impl Administrator {
     }
 
     /// Brings a wish to the region's leader. Whether it was granted.
-    async fn ask(&mut self, region: &Region, wish: &Wish) -> bool {
+    async fn ask(&mut self, region: &Region, wish: &AdminRequest) -> bool {
         for _ in 0..TRIES_MAX {
             let store = self.routes.leader(region);
             let Some((_, client)) = self.routes.connect_to(store).await else { return false };
             let client = client.with_timeout(Duration::from_secs(5));
             let answer = match wish {
-                Wish::Split(key) => client
+                AdminRequest::Split(key) => client
                     .ask(&admin::Split::raw((std::slice::from_ref(key)).to_vec()))
                     .await
                     .map(drop),
-                Wish::Transfer(to) => {
+                AdminRequest::Transfer(to) => {
                     client.ask(&admin::TransferLeader { region: region.id, to: *to }).await
                 }
-                Wish::Change(changes) => client
+                AdminRequest::Change(changes) => client
                     .ask(&admin::ChangePeers { region: region.id, changes: changes.clone() })
                     .await
                     .map(drop),
@@ -208,15 +208,17 @@ impl Administrator {
         false
     }
 
-    fn count(&self, wish: &Wish) {
+    fn count(&self, wish: &AdminRequest) {
         let done = &self.done;
         let counter = match wish {
-            Wish::Split(_) => &done.splits,
-            Wish::Transfer(_) => &done.transfers,
-            Wish::Change(changes) if changes.len() > 2 => &done.replaced,
-            Wish::Change(changes) if changes.len() > 1 => &done.moved,
-            Wish::Change(changes) if changes[0].kind == PeerChangeKind::Remove => &done.removed,
-            Wish::Change(_) => &done.added,
+            AdminRequest::Split(_) => &done.splits,
+            AdminRequest::Transfer(_) => &done.transfers,
+            AdminRequest::Change(changes) if changes.len() > 2 => &done.replaced,
+            AdminRequest::Change(changes) if changes.len() > 1 => &done.moved,
+            AdminRequest::Change(changes) if changes[0].kind == PeerChangeKind::Remove => {
+                &done.removed
+            }
+            AdminRequest::Change(_) => &done.added,
         };
         counter.set(counter.get() + 1);
     }

@@ -2,13 +2,13 @@
 //! then all trouble ends, the cluster must come to rest, and what the clients saw must have been
 //! possible.
 
-use super::administrator::{Administrator, Done, Wishes};
+use super::administrator::{AdminCounts, AdminMix, Administrator};
 use super::callers::{Caller, Session, border};
 use super::cluster::{Cluster, Store};
 use super::convergence;
 use super::coverage::{Coverage, SIMULATED, SNAPSHOTS};
-use super::nemesis::{CORES_MAX, Counts, Fault, Nemesis, RESTS_MAX_US};
-use super::observer::{self, Seen};
+use super::nemesis::{CORES_MAX, Fault, FaultCounts, Nemesis, RESTS_MAX_US};
+use super::observer::{self, Observer};
 use super::reshaper::reshape;
 use super::routing::Routes;
 use super::store::{PORT, SEGMENT_BYTES, WITH_GATEWAYS, WITHOUT_CLOCK, choose_retention, limits};
@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Everything at once.
-const ALL: Setting = Setting {
+const ALL: CampaignConfig = CampaignConfig {
     stores: 3..6,
     cores_max: CORES_MAX,
     callers: 10,
@@ -35,7 +35,7 @@ const ALL: Setting = Setting {
     of_stores: &Fault::OF_STORES,
     of_links: &Fault::OF_LINKS,
     of_machines: &Fault::OF_MACHINES,
-    wishes: Wishes { splits: true, transfers: true, changes: true },
+    wishes: AdminMix { splits: true, transfers: true, changes: true },
     snapshots_min: 0,
     each_wish: false,
     joins: true,
@@ -49,7 +49,7 @@ const LULL_MAX_MS: u64 = 6000;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What a seed is made of.
-pub(crate) struct Setting {
+pub(crate) struct CampaignConfig {
     /// Stores, from and to.
     pub(crate) stores: std::ops::Range<u64>,
     pub(crate) cores_max: u64,
@@ -65,7 +65,7 @@ pub(crate) struct Setting {
     pub(crate) of_stores: &'static [Fault],
     pub(crate) of_links: &'static [Fault],
     pub(crate) of_machines: &'static [Fault],
-    pub(crate) wishes: Wishes,
+    pub(crate) wishes: AdminMix,
     /// Snapshots that a seed waits for, beside those that the first peers were made by.
     pub(crate) snapshots_min: u64,
     /// Whether a seed goes on until each of the wishes was granted once.
@@ -76,18 +76,18 @@ pub(crate) struct Setting {
     pub(crate) reshapes: bool,
 }
 
-struct Play<'a> {
-    setting: &'a Setting,
+struct CampaignRun<'a> {
+    setting: &'a CampaignConfig,
     cluster: &'a Cluster<'a>,
     clients: &'a Host,
     random: Random,
     session: Rc<Session>,
-    done: Rc<Done>,
-    counts: Counts,
-    seen: Seen,
+    done: Rc<AdminCounts>,
+    counts: FaultCounts,
+    seen: Observer,
 }
 
-impl Play<'_> {
+impl CampaignRun<'_> {
     fn routes(&mut self) -> Routes {
         let seeds = self.cluster.stores[..self.cluster.present()].iter();
         let seeds = seeds.map(|store| store.host.address(PORT)).collect();
@@ -203,7 +203,7 @@ fn end_without_false_alarms(cluster: &Cluster) {
     assert_eq!(cluster.file_losses.get(), 0, "a store took its own changes for a loss of files");
 }
 
-fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
+fn play_in(simulation: &Simulation, setting: &CampaignConfig, seed: u64) -> Coverage {
     let mut random = Random::new(seed);
     let stores = setting.stores.start + random.below(setting.stores.end - setting.stores.start);
     let cores: Vec<u16> = (0..stores)
@@ -230,15 +230,15 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
         cluster.expect_store();
     }
     let clients = simulation.add_host("clients");
-    let mut play = Play {
+    let mut play = CampaignRun {
         setting,
         cluster: &cluster,
         clients: &clients,
         random,
         session: Session::new(),
         done: Rc::default(),
-        counts: Counts::default(),
-        seen: observer::Seen::default(),
+        counts: FaultCounts::default(),
+        seen: observer::Observer::default(),
     };
     let (before, installed_before) = (simulation.elapsed(), cluster.snapshots_installed());
     simulation.block_on(play.let_loose());
@@ -278,7 +278,7 @@ pub(crate) fn play(seed: u64) -> (Coverage, u64) {
 }
 
 /// The same of another setting.
-pub(crate) fn play_as(setting: &Setting, seed: u64) -> (Coverage, u64) {
+pub(crate) fn play_as(setting: &CampaignConfig, seed: u64) -> (Coverage, u64) {
     run(Config::new(seed), |simulation| {
         let before = processor_time();
         let mut reached = play_in(simulation, setting, seed);

@@ -1,7 +1,7 @@
 //! The stores of a cluster and the hosts that they run on.
 
 use super::reshaper::{Counter, RESHAPINGS};
-use super::store::{Life, PORT, addresses_from, join, limits};
+use super::store::{Incarnation, PORT, addresses_from, join, limits};
 use pinion_capnp::admin;
 use pinion_capnp::client::Client;
 use pinion_engine::Statistics;
@@ -71,7 +71,7 @@ pub(crate) struct Cluster<'a> {
 pub(crate) struct Store {
     pub(crate) host: Host,
     pub(crate) cores: Cell<u16>,
-    life: RefCell<Option<Life>>,
+    life: RefCell<Option<Incarnation>>,
     /// How often it has started.
     lives: Cell<u64>,
     /// Whether its disk fails: a core of it may stop, or not start.
@@ -168,7 +168,7 @@ impl<'a> Cluster<'a> {
         let host = self.simulation.add_host(&format!("store-{number}"));
         let first = self.stores.first();
         let join = first.map(|first| join(&first.host, &host, cores)).unwrap_or_default();
-        let life = Life::begin_with(&host, cores, &join, self.limits);
+        let life = Incarnation::begin_with(&host, cores, &join, self.limits);
         assert!(life.wait(self.simulation, &host), "nothing cuts the power");
         self.stores.push(Store {
             host,
@@ -205,7 +205,7 @@ impl<'a> Cluster<'a> {
         store.cores.set(cores);
         for member in (0..place).cycle().take(JOIN_TRIES_MAX) {
             let join = join(&self.stores[member].host, &store.host, cores);
-            let life = Life::begin_with(&store.host, cores, &join, self.limits);
+            let life = Incarnation::begin_with(&store.host, cores, &join, self.limits);
             while !life.is_begun() && life.refused().is_none() {
                 pinion_runtime::sleep(LOOK_EVERY).await;
             }
@@ -311,7 +311,7 @@ impl<'a> Cluster<'a> {
         store.lives.set(store.lives.get() + 1);
         let addresses = addresses_from(&store.host, store.port.get(), cores);
         let join = Join { stores: self.join_list.clone(), addresses };
-        let life = Life::begin_at(&store.host, store.port.get(), cores, &join, self.limits);
+        let life = Incarnation::begin_at(&store.host, store.port.get(), cores, &join, self.limits);
         *store.life.borrow_mut() = Some(life.clone());
         let begun = pinion_runtime::now();
         while store.host.is_up() && !life.is_begun() {

@@ -3,7 +3,7 @@
 //! and replicas hold the same.
 
 use super::cluster::{Cluster, Store};
-use super::observer::Seen;
+use super::observer::Observer;
 use pinion_shard::Shard;
 use pinion_shard::testing::{self, PeerState};
 use pinion_types::{CoreId, RegionId, StoreId};
@@ -16,10 +16,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The number of the core that a checker runs on, beside the store's own.
 pub(crate) const CHECKER: CoreId = CoreId(100);
 
-type Held = BTreeMap<RegionId, Vec<(StoreId, Shard, PeerState)>>;
+type PeersByRegion = BTreeMap<RegionId, Vec<(StoreId, Shard, PeerState)>>;
 
 /// Waits until the cluster has come to rest, and compares its replicas.
-pub(crate) async fn demand(cluster: &Cluster<'_>, seen: &mut Seen) {
+pub(crate) async fn demand(cluster: &Cluster<'_>, seen: &mut Observer) {
     let begun = pinion_runtime::now();
     loop {
         seen.look(cluster);
@@ -40,8 +40,8 @@ pub(crate) async fn demand(cluster: &Cluster<'_>, seen: &mut Seen) {
     }
 }
 
-fn held(cluster: &Cluster<'_>) -> Held {
-    let mut held = Held::new();
+fn held(cluster: &Cluster<'_>) -> PeersByRegion {
+    let mut held = PeersByRegion::new();
     for (place, store) in cluster.stores.iter().enumerate() {
         for shard in store.shards() {
             for peer in testing::peers(&shard) {
@@ -73,7 +73,7 @@ fn describe(cluster: &Cluster<'_>) -> String {
     lines.join("\n")
 }
 
-fn check(cluster: &Cluster<'_>, seen: &Seen) -> Result<Held, String> {
+fn check(cluster: &Cluster<'_>, seen: &Observer) -> Result<PeersByRegion, String> {
     for (place, store) in cluster.stores.iter().enumerate() {
         let shards = store.shards();
         if shards.is_empty() {
@@ -128,7 +128,7 @@ fn check(cluster: &Cluster<'_>, seen: &Seen) -> Result<Held, String> {
 }
 
 /// Whether all regions rested meanwhile; then their replicas held the same.
-async fn compare(cluster: &Cluster<'_>, held: &Held) -> Result<bool, String> {
+async fn compare(cluster: &Cluster<'_>, held: &PeersByRegion) -> Result<bool, String> {
     for (id, peers) in held {
         let mut contents = Vec::new();
         for (store, shard, _) in peers {

@@ -1,11 +1,11 @@
 //! What a campaign of clusters has reached: a campaign that left something out has shown nothing
 //! about it.
 
-use super::administrator::Done;
+use super::administrator::AdminCounts;
 use super::callers::Session;
 use super::cluster::{Cluster, RETAINED, VALUE_RECORDS};
-use super::nemesis::{Counts, Fault};
-use super::observer::{Seen, applied};
+use super::nemesis::{Fault, FaultCounts};
+use super::observer::{Observer, applied};
 use super::reshaper::RESHAPINGS;
 use pinion_engine::Statistics;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ impl Coverage {
         *self.counts.entry(what.into()).or_default() += count;
     }
 
-    pub(crate) fn add_faults(&mut self, counts: &Counts) {
+    pub(crate) fn add_faults(&mut self, counts: &FaultCounts) {
         for (fault, count) in Fault::ALL.iter().zip(&counts.came) {
             self.add(format!("fault: {fault:?}"), count.get());
         }
@@ -63,7 +63,7 @@ impl Coverage {
         self.add("reads of a state of bounded age", session.stale_reads.get());
     }
 
-    pub(crate) fn add_administrator(&mut self, done: &Done) {
+    pub(crate) fn add_administrator(&mut self, done: &AdminCounts) {
         self.add("asked: splits", done.splits.get());
         self.add("asked: transfers of leadership", done.transfers.get());
         self.add("asked: peers added", done.added.get());
@@ -97,7 +97,7 @@ impl Coverage {
         }
     }
 
-    pub(crate) fn add_seen(&mut self, seen: &Seen) {
+    pub(crate) fn add_seen(&mut self, seen: &Observer) {
         self.add("elections", seen.elections());
         self.add("joint configurations", seen.joint());
         self.add("applied entries compared", applied::compared());

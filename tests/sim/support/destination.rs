@@ -15,9 +15,9 @@ pub(crate) type Files = BTreeMap<String, Bytes>;
 
 /// A destination in virtual time. The real ones need threads, which the simulator does not have.
 #[derive(Clone, Default)]
-pub(crate) struct Memory(pub(crate) Rc<RefCell<Files>>);
+pub(crate) struct MemoryDestination(pub(crate) Rc<RefCell<Files>>);
 
-impl Memory {
+impl MemoryDestination {
     pub(crate) fn of(files: &Files) -> Destination {
         Destination::new(Self(Rc::new(files.clone().into())))
     }
@@ -33,7 +33,7 @@ impl Memory {
     }
 }
 
-impl Storage for Memory {
+impl Storage for MemoryDestination {
     fn locate(&self, path: &str) -> String {
         path.to_owned()
     }

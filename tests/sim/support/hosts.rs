@@ -1,6 +1,6 @@
 //! Stores on plain hosts, for tests that start and stop each of them by themselves.
 
-use super::store::{Life, PORT, join};
+use super::store::{Incarnation, PORT, join};
 use pinion_client::{Cluster, Options, RegionInfo};
 use pinion_runtime::sim::{Host, Simulation};
 use pinion_runtime::sleep;
@@ -31,13 +31,13 @@ pub(crate) async fn wait_for(cluster: &Cluster, holds: impl Fn(&[RegionInfo]) ->
 }
 
 /// Three stores, each with a voter of every region.
-pub(crate) fn start(simulation: &Simulation) -> (Vec<Host>, Vec<Life>) {
+pub(crate) fn start(simulation: &Simulation) -> (Vec<Host>, Vec<Incarnation>) {
     let mut hosts: Vec<Host> = Vec::new();
     let mut lives = Vec::new();
     for number in 1..=STORES {
         let host = simulation.add_host(&format!("store-{number}"));
         let join = hosts.first().map(|first| join(first, &host, 1)).unwrap_or_default();
-        let life = Life::begin_as(&host, 1, &join);
+        let life = Incarnation::begin_as(&host, 1, &join);
         assert!(life.wait(simulation, &host), "nothing cuts the power");
         hosts.push(host);
         lives.push(life);

@@ -2,7 +2,7 @@
 
 use super::client::{Client, connect};
 use super::cluster::Cluster;
-use super::observer::Seen;
+use super::observer::Observer;
 use super::scenario::FAMILY;
 use super::{convergence, seeds};
 use futures_util::future::select;
@@ -68,7 +68,7 @@ async fn cut_power_at(
     host.clear_disk_faults();
     cluster.restart(0, u16::try_from(1 + at % 3).unwrap()).await;
     assert_eq!(pinion_shard::testing::files_set_aside(&cluster.stores[0].shards()), 0);
-    convergence::demand(cluster, &mut Seen::default()).await;
+    convergence::demand(cluster, &mut Observer::default()).await;
     let client = connect(cluster).await;
     for (side, count) in written.iter().enumerate() {
         for number in 0..count.get() {

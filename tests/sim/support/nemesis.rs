@@ -131,12 +131,12 @@ const USUAL_NETWORK: std::ops::Range<Duration> =
 
 /// How often each fault has come, by its place in [`Fault::ALL`], and how often a store has met it.
 #[derive(Default)]
-pub(crate) struct Counts {
+pub(crate) struct FaultCounts {
     pub(crate) came: [Cell<u64>; Fault::ALL.len()],
     pub(crate) met: [Cell<u64>; Fault::ALL.len()],
 }
 
-impl Counts {
+impl FaultCounts {
     fn add(&self, fault: Fault) {
         let count = &self.came[fault as usize];
         count.set(count.get() + 1);
@@ -158,7 +158,7 @@ impl Counts {
 pub(crate) struct Nemesis<'a> {
     pub(crate) cluster: &'a Cluster<'a>,
     pub(crate) clients: &'a Host,
-    pub(crate) counts: &'a Counts,
+    pub(crate) counts: &'a FaultCounts,
     pub(crate) ends: &'a Cell<bool>,
     pub(crate) random: Random,
     /// How long the world rests at most between two.
@@ -456,8 +456,8 @@ pub(crate) async fn inject_all_faults(
     clients: &Host,
     ends: &Cell<bool>,
     mut random: Random,
-) -> Counts {
-    let counts = Counts::default();
+) -> FaultCounts {
+    let counts = FaultCounts::default();
     let mut nemesis = |faults: &'static [Fault]| Nemesis {
         cluster,
         clients,

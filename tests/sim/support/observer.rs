@@ -18,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// What has been seen of the regions.
 #[derive(Default)]
-pub(crate) struct Seen {
+pub(crate) struct Observer {
     leaders: BTreeMap<(RegionId, Term), PeerId>,
     /// By store, life, region and peer: what it last knew of its region.
     epochs: BTreeMap<(usize, u64, RegionId, PeerId), Epoch>,
@@ -32,7 +32,7 @@ pub(crate) struct Seen {
     marks: BTreeMap<(usize, u64, CoreId), Vec<PeerFingerprint>>,
 }
 
-impl Seen {
+impl Observer {
     /// Elections that somebody won.
     pub(crate) fn elections(&self) -> u64 {
         self.leaders.len() as u64

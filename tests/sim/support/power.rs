@@ -2,8 +2,8 @@
 //! moment, at an operation of its disk, and while it recovers. What was not synced is lost, torn,
 //! or there in another order.
 
-use super::store::{Life, addresses};
-use super::store_coverage::Coverage;
+use super::store::{Incarnation, addresses};
+use super::store_coverage::StoreCoverage;
 use pinion_capnp::admin;
 use pinion_capnp::client::Client;
 use pinion_engine::manifest::table_file_number;
@@ -41,16 +41,16 @@ const RESTS_MAX: usize = 20;
 /// would then be there before a write that it should have waited for.
 const SLOW_DISK: Range<Duration> = Duration::from_micros(300)..Duration::from_millis(3);
 
-struct Play<'a> {
+struct PowerRun<'a> {
     simulation: &'a Simulation,
     host: Host,
     random: Random,
     model: Model,
     cores: u16,
-    reached: Coverage,
+    reached: StoreCoverage,
 }
 
-impl Play<'_> {
+impl PowerRun<'_> {
     /// One life: starts, is checked, written to, and loses its power.
     fn round(&mut self, number: u64) {
         let life = self.start();
@@ -62,14 +62,14 @@ impl Play<'_> {
         self.end(&life);
     }
 
-    fn end(&mut self, life: &Life) {
+    fn end(&mut self, life: &Incarnation) {
         for statistics in life.statistics() {
             self.reached.add_engine(&statistics);
         }
     }
 
     /// Starts the store; its power may go a few times before it is up.
-    fn start(&mut self) -> Life {
+    fn start(&mut self) -> Incarnation {
         if !self.host.is_up() {
             self.host.start();
             self.reached.restarts += 1;
@@ -80,7 +80,7 @@ impl Play<'_> {
         let mut within = RECOVERY_IOS;
         while wanted > 0 {
             self.host.crash_at_io(self.host.io_count() + 1 + self.random.below(within));
-            let life = Life::begin(&self.host, self.cores);
+            let life = Incarnation::begin(&self.host, self.cores);
             if life.wait(self.simulation, &self.host) {
                 // It was up before that: the next cut comes earlier.
                 self.host.crash();
@@ -98,13 +98,13 @@ impl Play<'_> {
         let cores = if self.random.below(2) == 0 { 3 - self.cores } else { self.cores };
         self.reached.core_changes += u64::from(cores != self.cores && self.reached.restarts > 0);
         self.cores = cores;
-        let life = Life::begin(&self.host, self.cores);
+        let life = Incarnation::begin(&self.host, self.cores);
         assert!(life.wait(self.simulation, &self.host), "nothing cuts the power");
         life
     }
 
     /// Checks everything, and writes until the power goes.
-    fn session(&mut self, life: &Life, number: u64) {
+    fn session(&mut self, life: &Incarnation, number: u64) {
         let addresses = addresses(&self.host, self.cores);
         let open = self.model.open() as u64;
         let session =
@@ -165,7 +165,7 @@ impl Play<'_> {
             if !self.host.is_up() {
                 self.host.start();
             }
-            let life = Life::begin(&self.host, self.cores);
+            let life = Incarnation::begin(&self.host, self.cores);
             assert!(life.wait(self.simulation, &self.host));
             let session = Session::new(std::mem::replace(&mut self.model, Model::new(Vec::new())));
             let address = addresses(&self.host, self.cores).remove(0);
@@ -242,7 +242,7 @@ async fn begin(
 }
 
 /// One seed; gives what it reached, and the hash of all that happened.
-pub(crate) fn play(seed: u64, prepare: impl Fn(&Host) + Send + Sync) -> (Coverage, u64) {
+pub(crate) fn play(seed: u64, prepare: impl Fn(&Host) + Send + Sync) -> (StoreCoverage, u64) {
     run(Config::new(seed), |simulation| {
         super::store::choose_retention(seed);
         let host = simulation.add_host("store");
@@ -254,7 +254,7 @@ pub(crate) fn play(seed: u64, prepare: impl Fn(&Host) + Send + Sync) -> (Coverag
         }
         let model = Model::new(session::keys(WRITERS));
         let mut play =
-            Play { simulation, host, random, model, cores, reached: Coverage::default() };
+            PowerRun { simulation, host, random, model, cores, reached: StoreCoverage::default() };
         for number in 0..ROUNDS {
             play.round(number);
         }

@@ -11,14 +11,14 @@ const AWAY: &str = "/away";
 
 /// A kind of mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RemovalKind {
     TwoFiles,
     Folder,
     /// The segments of one log from some number on.
     LogSuffix,
 }
 
-impl Kind {
+impl RemovalKind {
     pub(crate) const ALL: [Self; 3] = [Self::TwoFiles, Self::Folder, Self::LogSuffix];
 }
 
@@ -28,12 +28,14 @@ pub(crate) struct Removal(pub(crate) Vec<PathBuf>);
 
 impl Removal {
     /// Chooses by the simulation's seed.
-    pub(crate) async fn choose(kind: Kind) -> Self {
+    pub(crate) async fn choose(kind: RemovalKind) -> Self {
         let (mut files, mut folders) = walk(Path::new(STORE)).await;
         Self(match kind {
-            Kind::TwoFiles => vec![take_of_any_kind(&mut files), take_of_any_kind(&mut files)],
-            Kind::Folder => vec![folders.swap_remove(below(folders.len()))],
-            Kind::LogSuffix => {
+            RemovalKind::TwoFiles => {
+                vec![take_of_any_kind(&mut files), take_of_any_kind(&mut files)]
+            }
+            RemovalKind::Folder => vec![folders.swap_remove(below(folders.len()))],
+            RemovalKind::LogSuffix => {
                 files.retain(|path| path.extension().is_some_and(|end| end == "log"));
                 let first = files[below(files.len())].clone();
                 files.retain(|path| path.parent() == first.parent() && *path >= first);

@@ -8,13 +8,13 @@ pub(crate) const SEED: &str = "PINION_SIM_TRACE_SEED";
 pub(crate) const PLAY: &str = "PINION_SIM_TRACE_PLAY";
 
 /// A campaign's name and how it plays a seed: the hash of all that happened, and what was reached.
-pub(crate) type Play = (&'static str, fn(u64) -> String);
+pub(crate) type ReplayCase = (&'static str, fn(u64) -> String);
 
-pub(crate) const POWER: Play = ("power", |seed| {
+pub(crate) const POWER: ReplayCase = ("power", |seed| {
     let (reached, hash) = power::play(seed, |_| {});
     account(hash, reached)
 });
-pub(crate) const CLUSTER: Play = ("cluster", |seed| {
+pub(crate) const CLUSTER: ReplayCase = ("cluster", |seed| {
     let (reached, hash) = campaign::play(seed);
     account(hash, reached)
 });

@@ -20,7 +20,7 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(5);
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A cluster whose raw region has a voter on each of five stores.
-pub(crate) struct Story<'a> {
+pub(crate) struct Scenario<'a> {
     pub(crate) cluster: &'a Cluster<'a>,
     pub(crate) region: RegionId,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Story<'a> {
 pub(crate) fn tell_of(
     seeds: std::ops::Range<u64>,
     replicas: usize,
-    story: impl AsyncFn(Story<'_>) + Send + Sync,
+    story: impl AsyncFn(Scenario<'_>) + Send + Sync,
 ) {
     tell_with(seeds, ShardLimits { replicas, ..limits() }, story);
 }
@@ -39,7 +39,7 @@ pub(crate) fn tell_of(
 pub(crate) fn tell_with(
     seeds: std::ops::Range<u64>,
     limits: ShardLimits,
-    story: impl AsyncFn(Story<'_>) + Send + Sync,
+    story: impl AsyncFn(Scenario<'_>) + Send + Sync,
 ) {
     tell_prepared(seeds, limits, || (), story);
 }
@@ -49,7 +49,7 @@ pub(crate) fn tell_prepared(
     seeds: std::ops::Range<u64>,
     limits: ShardLimits,
     prepare: fn(),
-    story: impl AsyncFn(Story<'_>) + Send + Sync,
+    story: impl AsyncFn(Scenario<'_>) + Send + Sync,
 ) {
     seeds::log_if_asked();
     for seed in seeds::fixed(seeds) {
@@ -61,7 +61,7 @@ pub(crate) fn tell_prepared(
             cluster.wait_for_voters(limits.replicas.max(1));
             simulation.block_on(async {
                 let region = region_of(&cluster, b"k1").expect("a region has the key");
-                let told = Story { cluster: &cluster, region };
+                let told = Scenario { cluster: &cluster, region };
                 for place in 0..STORES {
                     told.change(place, PeerChangeKind::AddVoter).await;
                 }
@@ -83,7 +83,7 @@ pub(crate) fn region_of(cluster: &Cluster<'_>, key: &[u8]) -> Option<RegionId> {
     peers.find(|peer| peer.serves && peer.region.contains(&stored)).map(|peer| peer.region.id)
 }
 
-impl Story<'_> {
+impl Scenario<'_> {
     /// The place of the store that leads a region, of those for which `counts`.
     pub(crate) fn leader_among(
         &self,

@@ -21,13 +21,13 @@ const FAILURES_MAX: u64 = 10;
 
 /// Prints what stores log, when the environment asks for it (`PINION_SIM_LOG=1`): for looking at
 /// one seed. It also keeps the warnings for [`logged_during`].
-struct Printer;
+struct PrintLogger;
 
 thread_local! {
     static KEPT: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-impl log::Log for Printer {
+impl log::Log for PrintLogger {
     fn enabled(&self, _: &log::Metadata<'_>) -> bool {
         log::max_level() == log::LevelFilter::Debug
     }
@@ -48,14 +48,14 @@ impl log::Log for Printer {
 
 /// Logs from here on if the environment asks for it.
 pub(crate) fn log_if_asked() {
-    if std::env::var_os("PINION_SIM_LOG").is_some() && log::set_logger(&Printer).is_ok() {
+    if std::env::var_os("PINION_SIM_LOG").is_some() && log::set_logger(&PrintLogger).is_ok() {
         log::set_max_level(log::LevelFilter::Debug);
     }
 }
 
 /// The warnings that the stores of this simulation log while something runs.
 pub(crate) async fn logged_during(work: impl Future<Output = ()>) -> Vec<String> {
-    if log::set_logger(&Printer).is_ok() {
+    if log::set_logger(&PrintLogger).is_ok() {
         log::set_max_level(log::LevelFilter::Warn);
     }
     KEPT.set(Some(Vec::new()));
@@ -69,14 +69,14 @@ pub(crate) fn from_environment(name: &str) -> Option<u64> {
 }
 
 /// What a campaign plays, and how one says so on a command line.
-pub(crate) enum Name<'a> {
+pub(crate) enum CampaignName<'a> {
     /// Seeds, of the campaign that this test is.
     Seeds(&'a str),
     /// The steps of a test that is always played whole.
     Steps(&'a str),
 }
 
-impl Name<'_> {
+impl CampaignName<'_> {
     /// The command that plays these numbers.
     fn command(&self, numbers: Range<u64>) -> String {
         match self {
@@ -90,7 +90,7 @@ impl Name<'_> {
     }
 }
 
-impl fmt::Display for Name<'_> {
+impl fmt::Display for CampaignName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Seeds(name) => write!(f, "{name}, seed"),
@@ -109,7 +109,7 @@ pub(crate) fn play<T: Default + AddAssign + Send>(
 ) -> T {
     log_if_asked();
     let from = from_environment("PINION_SIM_FROM").unwrap_or(1);
-    over(&Name::Seeds(name), from..from + count(few, many), seed)
+    over(&CampaignName::Seeds(name), from..from + count(few, many), seed)
 }
 
 /// How many seeds a campaign plays: `PINION_SIM_SEEDS`, or else `PINION_SIM_PERCENT` of `few`.
@@ -135,7 +135,7 @@ fn scaled(usual: u64) -> u64 {
 /// # Panics
 /// When one of them did.
 pub(crate) fn over<T: Default + AddAssign + Send>(
-    name: &Name<'_>,
+    name: &CampaignName<'_>,
     numbers: Range<u64>,
     play: impl Fn(u64) -> T + Sync,
 ) -> T {
@@ -168,7 +168,7 @@ pub(crate) fn over<T: Default + AddAssign + Send>(
 
 /// How far a campaign is.
 struct Progress<'a> {
-    name: &'a Name<'a>,
+    name: &'a CampaignName<'a>,
     numbers: Range<u64>,
     /// The next number that nobody plays yet.
     next: AtomicU64,
@@ -185,7 +185,7 @@ struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     #[expect(clippy::disallowed_methods, reason = "a campaign's own time is real")]
-    fn new(name: &'a Name<'a>, numbers: Range<u64>, threads: usize) -> Self {
+    fn new(name: &'a CampaignName<'a>, numbers: Range<u64>, threads: usize) -> Self {
         Self {
             name,
             next: AtomicU64::new(numbers.start),
@@ -194,8 +194,10 @@ impl<'a> Progress<'a> {
             done: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             time_max: match name {
-                Name::Seeds(_) => from_environment("PINION_SIM_SECONDS").map(Duration::from_secs),
-                Name::Steps(_) => None,
+                CampaignName::Seeds(_) => {
+                    from_environment("PINION_SIM_SECONDS").map(Duration::from_secs)
+                }
+                CampaignName::Steps(_) => None,
             },
             began: Instant::now(),
             told: AtomicU64::new(0),
@@ -290,7 +292,7 @@ mod tests {
     #[test]
     fn every_number_is_played_once_and_what_is_open_is_never_passed() {
         let numbers = 5..9;
-        let name = Name::Seeds("x");
+        let name = CampaignName::Seeds("x");
         let progress = Progress::new(&name, numbers, 2);
         assert_eq!((progress.next(0), progress.next(1)), (Some(5), Some(6)));
         progress.done(1);
@@ -309,7 +311,7 @@ mod tests {
     fn a_seed_that_fails_fails_the_campaign_and_the_others_are_played() {
         let played = AtomicU64::new(0);
         let ended = catch_unwind(AssertUnwindSafe(|| {
-            over(&Name::Steps("x"), 0..6, |number| {
+            over(&CampaignName::Steps("x"), 0..6, |number| {
                 played.fetch_add(1, Ordering::SeqCst);
                 assert_ne!(number, 1, "on purpose");
                 number
@@ -317,6 +319,6 @@ mod tests {
         }));
         assert!(ended.is_err());
         assert_eq!(played.load(Ordering::SeqCst), 6);
-        assert_eq!(over(&Name::Steps("x"), 0..6, |number| number), 15);
+        assert_eq!(over(&CampaignName::Steps("x"), 0..6, |number| number), 15);
     }
 }

@@ -24,18 +24,18 @@ pub(crate) const SLOW_DISK: std::ops::Range<Duration> =
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// One store, with a client and a plain connection.
-pub(crate) struct Alone<'a> {
+pub(crate) struct SingleStore<'a> {
     pub(crate) cluster: &'a Cluster<'a>,
     pub(crate) store: &'a Store,
     pub(crate) client: Client,
     pub(crate) connection: pinion_capnp::Client,
 }
 
-pub(crate) fn alone(test: impl AsyncFnOnce(Alone<'_>) + Send) {
+pub(crate) fn alone(test: impl AsyncFnOnce(SingleStore<'_>) + Send) {
     alone_with(limits(), test);
 }
 
-pub(crate) fn alone_with(limits: ShardLimits, test: impl AsyncFnOnce(Alone<'_>) + Send) {
+pub(crate) fn alone_with(limits: ShardLimits, test: impl AsyncFnOnce(SingleStore<'_>) + Send) {
     seeds::log_if_asked();
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start_with(simulation, &[1], limits);
@@ -44,12 +44,13 @@ pub(crate) fn alone_with(limits: ShardLimits, test: impl AsyncFnOnce(Alone<'_>) 
             // So the region knows the time, and needs no timestamp for what follows.
             client.atomic_write(Changes::default().put(b"first", b"")).await.unwrap();
             let connection = cluster.client(0).await;
-            test(Alone { cluster: &cluster, store: &cluster.stores[0], client, connection }).await;
+            test(SingleStore { cluster: &cluster, store: &cluster.stores[0], client, connection })
+                .await;
         });
     });
 }
 
-impl Alone<'_> {
+impl SingleStore<'_> {
     /// Makes a call, which waits for locks for a while.
     pub(crate) async fn ask<C, A>(&self, command: C) -> Result<Result<A, TxnRefusal>, ClientError>
     where

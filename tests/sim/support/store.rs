@@ -174,12 +174,12 @@ pub(crate) fn live_limits() -> pinion_shard::LiveLimits {
 
 /// One life of a store: from a start to a stop or a failure.
 #[derive(Clone)]
-pub(crate) struct Life {
+pub(crate) struct Incarnation {
     cores: u16,
     started: Rc<RefCell<Vec<Result<Shard, String>>>>,
 }
 
-impl Life {
+impl Incarnation {
     /// Starts the cores on a host that is up; a new store founds a cluster.
     pub(crate) fn begin(host: &Host, cores: u16) -> Self {
         Self::begin_as(host, cores, &Join::default())
@@ -306,16 +306,16 @@ pub(crate) fn addresses_from(host: &Host, first_port: u16, cores: u16) -> Vec<St
 }
 
 /// A core asked without a connection.
-pub(crate) struct Local(pub(crate) Shard);
+pub(crate) struct LocalCore(pub(crate) Shard);
 
-impl Local {
+impl LocalCore {
     /// Starts the only core of a store, on the host that this runs on.
     pub(crate) async fn start() -> Result<Self, String> {
         Ok(Self(start(CoreId(0), ports(1).remove(0), &Join::default(), limits()).await?))
     }
 }
 
-impl Store for Local {
+impl Store for LocalCore {
     fn call(&self, call: RawCall) -> impl Future<Output = Answer> {
         let service = testing::raw_service(&self.0);
         async move {

@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 
 /// Counts of what happened, summed over seeds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Coverage {
+pub(crate) struct StoreCoverage {
     pub(crate) seeds: u64,
     pub(crate) acknowledged: u64,
     pub(crate) reads: u64,
@@ -20,7 +20,7 @@ pub(crate) struct Coverage {
     pub(crate) engine: Statistics,
 }
 
-impl Coverage {
+impl StoreCoverage {
     /// Adds what a core's storage did in one life.
     pub(crate) fn add_engine(&mut self, other: &Statistics) {
         let engine = &mut self.engine;
@@ -68,7 +68,7 @@ impl Coverage {
     }
 }
 
-impl AddAssign for Coverage {
+impl AddAssign for StoreCoverage {
     fn add_assign(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.acknowledged += other.acknowledged;
@@ -84,7 +84,7 @@ impl AddAssign for Coverage {
     }
 }
 
-impl fmt::Display for Coverage {
+impl fmt::Display for StoreCoverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.counts().iter().try_for_each(|(what, count)| writeln!(f, "{count:>12} {what}"))
     }

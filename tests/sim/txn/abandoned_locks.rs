@@ -2,7 +2,7 @@
 
 use crate::support::client::{begin, read};
 use crate::support::prewrites::blind_prewrite;
-use crate::support::single_store::{Alone, PATIENCE, alone};
+use crate::support::single_store::{PATIENCE, SingleStore, alone};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use pinion_capnp::txn::GetKeys;
@@ -24,7 +24,7 @@ fn keys() -> Vec<Vec<u8>> {
 
 /// Gives each key the value `old`, and the expired lock of a transaction of its own. Every third
 /// transaction is a complete async commit of the value `value`.
-async fn leave_locks(there: &Alone<'_>) {
+async fn leave_locks(there: &SingleStore<'_>) {
     let (keys, mut puts) = (keys(), Changes::default());
     for key in &keys {
         puts = puts.put(key, b"old");

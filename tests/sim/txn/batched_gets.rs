@@ -1,6 +1,6 @@
 //! Gets of several transactions that travel in one call.
 
-use crate::support::single_store::{Alone, PATIENCE, SHORT, SLOW_DISK, alone};
+use crate::support::single_store::{PATIENCE, SHORT, SLOW_DISK, SingleStore, alone};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{join, poll};
@@ -11,7 +11,7 @@ use pinion_runtime::{now, sleep};
 use pinion_txn::Key;
 use std::pin::pin;
 
-impl Alone<'_> {
+impl SingleStore<'_> {
     async fn set(&self, key: &[u8], value: &[u8]) -> Timestamp {
         self.client.atomic_write(Changes::default().put(key, value)).await.unwrap()
     }

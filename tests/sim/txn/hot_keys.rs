@@ -3,7 +3,7 @@
 use crate::support::client::read;
 use crate::support::latency::USUAL_DISK;
 use crate::support::prewrites::{blind_prewrite, put};
-use crate::support::single_store::{Alone, PATIENCE, SHORT, SLOW_DISK, alone, alone_with};
+use crate::support::single_store::{PATIENCE, SHORT, SLOW_DISK, SingleStore, alone, alone_with};
 use crate::support::store::limits;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -79,7 +79,7 @@ fn a_condition_fails_only_when_the_write_in_its_way_is_durable() {
 }
 
 /// The answer to a one-phase commit.
-type Answer = Result<Result<Prewritten, TxnRefusal>, ClientError>;
+type CommitAnswer = Result<Result<Prewritten, TxnRefusal>, ClientError>;
 
 /// Sends pairs of a large write and a small one of the same key, which do not fit one entry. All
 /// are proposed when the disk goes on, and Raft refuses the last large ones. Returns the key of
@@ -87,7 +87,10 @@ type Answer = Result<Result<Prewritten, TxnRefusal>, ClientError>;
 ///
 /// The writes are one-phase commits with their timestamps. Atomic writes would wait for the oracle,
 /// which has the slow disk too, and a small one could then come after the refusal of its large one.
-async fn after_refusals(there: &Alone<'_>, condition: Option<Condition>) -> Vec<(String, Answer)> {
+async fn after_refusals(
+    there: &SingleStore<'_>,
+    condition: Option<Condition>,
+) -> Vec<(String, CommitAnswer)> {
     let connections = join_all((0..150).map(|_| there.cluster.client(0))).await;
     let (first_ts, issued_ts) = there.client.timestamps(400).await.unwrap().into_inner();
     let next_ts = Cell::new(first_ts);

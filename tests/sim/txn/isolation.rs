@@ -45,7 +45,7 @@ const MET_WITHIN: u64 = 50;
 
 /// What seeds have come to.
 #[derive(Default)]
-struct Reached {
+struct IsolationCoverage {
     seeds: u64,
     committed: u64,
     hosted: u64,
@@ -54,7 +54,7 @@ struct Reached {
     reshaped: Coverage,
 }
 
-impl AddAssign for Reached {
+impl AddAssign for IsolationCoverage {
     fn add_assign(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.committed += other.committed;
@@ -82,7 +82,7 @@ struct Signals {
 
 /// How a caller reaches the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum CallerRoute {
     Direct,
     Thin,
     /// As a user, who may have a limit. Stores run its transactions.
@@ -90,7 +90,7 @@ enum Way {
 }
 
 async fn call(
-    way: Way,
+    way: CallerRoute,
     stores: Vec<SocketAddr>,
     history: Rc<History>,
     mut random: Random,
@@ -98,11 +98,11 @@ async fn call(
 ) {
     let mut pauses = random.fork();
     let client = match way {
-        Way::User => sharing::connect_as_user(&stores).await,
-        Way::Direct | Way::Thin => connect_with_retries(&stores).await,
+        CallerRoute::User => sharing::connect_as_user(&stores).await,
+        CallerRoute::Direct | CallerRoute::Thin => connect_with_retries(&stores).await,
     };
     let mut caller = Caller::new(client, history, random).with_large_values();
-    if way == Way::Thin {
+    if way == CallerRoute::Thin {
         caller = caller.through(stores);
     }
     while !signals.ends.get() {
@@ -111,7 +111,8 @@ async fn call(
     }
     signals.hosted.update(|count| count + caller.hosted_commits());
     signals.large_reads.update(|count| count + caller.large_reads());
-    let refused = if way == Way::Direct { sharing::REFUSED } else { sharing::REFUSED_HOSTED };
+    let refused =
+        if way == CallerRoute::Direct { sharing::REFUSED } else { sharing::REFUSED_HOSTED };
     signals.counts.borrow_mut().add(refused, caller.quota_refusals());
     while !signals.is_calm.get() {
         sleep(LOOK_EVERY).await;
@@ -145,11 +146,12 @@ async fn let_loose(
         let caller = call(way, stores.clone(), history.clone(), random.fork(), signals.clone());
         clients.spawn_core(CoreId(number), caller)
     };
-    let way_of = |number| if number < THIN_CALLERS { Way::Thin } else { Way::Direct };
+    let way_of =
+        |number| if number < THIN_CALLERS { CallerRoute::Thin } else { CallerRoute::Direct };
     let mut tasks: Vec<_> = (0..CALLERS).map(|number| start(number, way_of(number))).collect();
     if GATES.with_borrow(Option::is_some) {
         sharing::add_user(cluster).await;
-        tasks.push(start(CALLERS + 2, Way::User));
+        tasks.push(start(CALLERS + 2, CallerRoute::User));
         let changes = sharing::administer(stores.clone(), random.fork(), signals.clone());
         tasks.push(clients.spawn_core(CoreId(CALLERS + 3), changes));
         let bursts = sharing::read_in_bursts(stores.clone(), signals.clone());
@@ -178,17 +180,17 @@ async fn let_loose(
     signals
 }
 
-fn play(seed: u64) -> Reached {
+fn play(seed: u64) -> IsolationCoverage {
     play_mix(Mix::Plain, seed)
 }
 
 /// Half of the seeds have limits and quotas, and all with `PINION_SIM_LIMITS=1`.
-fn play_mix(mix: Mix, seed: u64) -> Reached {
+fn play_mix(mix: Mix, seed: u64) -> IsolationCoverage {
     let is_asked = seeds::from_environment("PINION_SIM_LIMITS") == Some(1);
     play_with(mix, seed, is_asked || matches!(seed % 4, 1 | 2))
 }
 
-fn play_with(mix: Mix, seed: u64, has_limits: bool) -> Reached {
+fn play_with(mix: Mix, seed: u64, has_limits: bool) -> IsolationCoverage {
     run(Config::new(seed), |simulation| {
         GATES.set(has_limits.then(Vec::new));
         crate::support::store::choose_retention(seed);
@@ -217,7 +219,7 @@ fn play_with(mix: Mix, seed: u64, has_limits: bool) -> Reached {
         reshaped.add_reshapings(&cluster);
         reshaped.add_value_records(&cluster);
         reshaped.add(VALUES_READ, signals.large_reads.get());
-        Reached {
+        IsolationCoverage {
             reshaped,
             seeds: 1,
             committed: history.committed(),

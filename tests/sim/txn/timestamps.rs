@@ -28,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// What a campaign has seen.
 #[derive(Debug, Default)]
-struct Reached {
+struct TimestampCoverage {
     timestamps: usize,
     /// How often another store took over.
     takeovers: u64,
@@ -36,7 +36,7 @@ struct Reached {
     silence: Duration,
 }
 
-impl AddAssign for Reached {
+impl AddAssign for TimestampCoverage {
     fn add_assign(&mut self, other: Self) {
         self.timestamps += other.timestamps;
         self.takeovers += other.takeovers;
@@ -46,14 +46,14 @@ impl AddAssign for Reached {
 
 /// All timestamps that anybody has got.
 #[derive(Default)]
-struct Issued {
+struct IssuedTimestamps {
     all: RefCell<BTreeSet<Timestamp>>,
     latest: Cell<Timestamp>,
     last_at: Cell<Option<pinion_runtime::Instant>>,
     silence: Cell<Duration>,
 }
 
-impl Issued {
+impl IssuedTimestamps {
     /// Takes a timestamp. It must be above all that anybody had when it was asked for.
     async fn take(&self, client: &Client) {
         let before = self.latest.get();
@@ -105,12 +105,12 @@ async fn replace_oracle(cluster: &Cluster<'_>) {
     sleep(Duration::from_millis(random_u64() % 500)).await;
 }
 
-fn play(seed: u64) -> Reached {
+fn play(seed: u64) -> TimestampCoverage {
     run(Config::new(seed), |simulation| {
         let cluster = Cluster::start(simulation, &[2; STORES]);
         cluster.wait_for_voters(REPLICAS);
         simulation.block_on(async {
-            let (issued, ends) = (Issued::default(), Cell::new(false));
+            let (issued, ends) = (IssuedTimestamps::default(), Cell::new(false));
             let take = async || {
                 let client = connect(&cluster).await;
                 while !ends.get() {
@@ -136,14 +136,14 @@ fn play(seed: u64) -> Reached {
             let ahead = issued.latest.get().physical_ms() - first.physical_ms();
             assert!(ahead < passed + (1 + FAILURES) * AHEAD_MS, "{ahead} ms in {passed} ms");
             let timestamps = issued.all.borrow().len();
-            Reached { timestamps, takeovers: FAILURES, silence: issued.silence.get() }
+            TimestampCoverage { timestamps, takeovers: FAILURES, silence: issued.silence.get() }
         })
     })
 }
 
 #[test]
 fn timestamps_are_in_order_while_their_oracles_fail() {
-    let reached: Reached = seeds::play("timestamps_are_in_order", 10, 1000, play);
+    let reached: TimestampCoverage = seeds::play("timestamps_are_in_order", 10, 1000, play);
     println!("{reached:?}");
     assert!(reached.timestamps as u64 > 100 * reached.takeovers, "{reached:?}");
     assert!(reached.silence < SILENCE_MAX, "{reached:?}");

@@ -23,12 +23,12 @@ use std::time::Duration;
 
 /// What a campaign has seen.
 #[derive(Default)]
-struct Reached {
+struct TxnCoverage {
     transfers: u64,
     snapshots: u64,
 }
 
-impl AddAssign for Reached {
+impl AddAssign for TxnCoverage {
     fn add_assign(&mut self, other: Self) {
         self.transfers += other.transfers;
         self.snapshots += other.snapshots;
@@ -43,7 +43,7 @@ async fn rest() {
 
 #[test]
 fn the_sum_of_a_bank_stays_while_stores_fail() {
-    let reached: Reached = seeds::play("the_sum_of_a_bank", 6, 100, |seed| {
+    let reached: TxnCoverage = seeds::play("the_sum_of_a_bank", 6, 100, |seed| {
         run(Config::new(seed), |simulation| {
             crate::support::store::choose_retention(seed);
             // With every second seed, old versions go while they are still read.
@@ -91,7 +91,7 @@ fn the_sum_of_a_bank_stays_while_stores_fail() {
                 let movers = join_all((0..3).map(|_| move_money()));
                 futures_util::join!(movers, count(), trouble());
                 assert_eq!(bank.sum().await.unwrap(), Bank::SUM);
-                Reached { transfers: transfers.get(), snapshots: snapshots.get() }
+                TxnCoverage { transfers: transfers.get(), snapshots: snapshots.get() }
             })
         })
     });

@@ -43,7 +43,7 @@ type Copy = BTreeMap<Vec<u8>, Bytes>;
 
 /// What the writers and readers of a seed share.
 #[derive(Default)]
-struct Story {
+struct WatchSession {
     stores: Vec<SocketAddr>,
     ends: Cell<bool>,
     values: Cell<u64>,
@@ -53,7 +53,7 @@ struct Story {
     reached: RefCell<Coverage>,
 }
 
-impl Story {
+impl WatchSession {
     fn fresh_value(&self) -> Bytes {
         self.values.update(|count| count + 1);
         self.values.get().to_string().into()
@@ -93,7 +93,7 @@ fn any_key(random: &mut Random) -> Vec<u8> {
 }
 
 /// Commits in one phase, async and in two phases. Any of it may fail.
-async fn write_txns(story: &Story, mut random: Random) {
+async fn write_txns(story: &WatchSession, mut random: Random) {
     let client = story.connect().await;
     while !story.ends.get() {
         sleep(Duration::from_micros(random.below(THINKS_MAX_US))).await;
@@ -117,7 +117,7 @@ async fn write_txns(story: &Story, mut random: Random) {
     }
 }
 
-async fn write_raw(story: &Story, mut random: Random) {
+async fn write_raw(story: &WatchSession, mut random: Random) {
     let client = story.connect().await;
     while !story.ends.get() {
         sleep(Duration::from_micros(random.below(THINKS_MAX_US))).await;
@@ -137,16 +137,20 @@ async fn write_raw(story: &Story, mut random: Random) {
 }
 
 /// A watch that asks the leaders, or any store, and now and then pauses.
-struct Reader<'a> {
-    story: &'a Story,
+struct WatchReader<'a> {
+    story: &'a WatchSession,
     client: Client,
     range: WatchRange,
     from: WatchFrom,
     random: Random,
 }
 
-impl<'a> Reader<'a> {
-    async fn begin(story: &'a Story, range: WatchRange, random: Random) -> (Self, Timestamp) {
+impl<'a> WatchReader<'a> {
+    async fn begin(
+        story: &'a WatchSession,
+        range: WatchRange,
+        random: Random,
+    ) -> (Self, Timestamp) {
         let client = story.connect().await;
         let watcher = persist(async || client.watch(&range, WatchFrom::Now).await).await;
         let from = WatchFrom::Position(watcher.position());
@@ -214,8 +218,8 @@ async fn snapshot(client: &Client, at: Timestamp) -> Copy {
 }
 
 /// Builds a copy until it has the last key. Then compares it with a snapshot at each mark.
-async fn copy_txns(story: &Story, random: Random) {
-    let (mut reader, mut mark) = Reader::begin(story, WatchRange::txn(b"", b""), random).await;
+async fn copy_txns(story: &WatchSession, random: Random) {
+    let (mut reader, mut mark) = WatchReader::begin(story, WatchRange::txn(b"", b""), random).await;
     let (mut copy, mut commits) = (snapshot(&reader.client, mark).await, Commits::default());
     let mut at_marks = Vec::new();
     while !copy.contains_key(LAST) {
@@ -253,9 +257,10 @@ async fn scan_raw(client: &Client) -> Copy {
 }
 
 /// Builds a copy until it equals the final state, and begins anew whenever it is told to.
-async fn copy_raw(story: &Story, mut random: Random) {
+async fn copy_raw(story: &WatchSession, mut random: Random) {
     'watch: loop {
-        let (mut reader, _) = Reader::begin(story, WatchRange::raw(b"", b""), random.fork()).await;
+        let (mut reader, _) =
+            WatchReader::begin(story, WatchRange::raw(b"", b""), random.fork()).await;
         let (before, mut seen) = (story.values.get(), BTreeSet::new());
         let mut copy = scan_raw(&reader.client).await;
         let is_later =
@@ -285,7 +290,7 @@ async fn copy_raw(story: &Story, mut random: Random) {
 }
 
 /// Runs on the clients' host.
-async fn write_and_copy(story: Rc<Story>, mut random: Random) {
+async fn write_and_copy(story: Rc<WatchSession>, mut random: Random) {
     let (story, mut fork) = (&*story, || random.fork());
     let reshapers = [Zone::Raw, Zone::Transactional]
         .map(|zone| reshape(story.stores.clone(), zone, fork(), any_key, || story.ends.get()));
@@ -307,7 +312,7 @@ async fn let_loose(
     mut random: Random,
 ) -> Coverage {
     let stores = cluster.stores.iter().map(Store::address).collect();
-    let story = Rc::new(Story { stores, ..Story::default() });
+    let story = Rc::new(WatchSession { stores, ..WatchSession::default() });
     if is_held {
         hold(&story.connect().await, 3_600_000).await;
     }

@@ -9,10 +9,10 @@ use pinion_types::{ColumnFamily, Timestamp};
 
 /// A version as the course's tests write it: key, start and commit timestamp, and the value or
 /// `None` for a delete.
-pub(crate) type Loaded<'a> = (&'a [u8], u64, u64, Option<&'a [u8]>);
+pub(crate) type CourseVersion<'a> = (&'a [u8], u64, u64, Option<&'a [u8]>);
 
 /// Versions of keys.
-pub(crate) fn versions(versions: &[Loaded<'_>]) -> Writes {
+pub(crate) fn versions(versions: &[CourseVersion<'_>]) -> Writes {
     let mut versions = versions.to_vec();
     versions.sort_by_key(|(key, _, commit_ts, _)| (*key, *commit_ts));
     let mut writes = Writes::default();

@@ -150,7 +150,7 @@ fn test_current_write_4a() {
 
 #[test]
 fn test_most_recent_write_4a() {
-    let versions: &[Loaded<'_>] = &[
+    let versions: &[CourseVersion<'_>] = &[
         (&[16], 40, 42, Some(&[1])),
         (&[16], 50, 52, Some(&[2])),
         (&[15], 60, 62, Some(&[3])),

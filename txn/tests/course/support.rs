@@ -1,7 +1,7 @@
 //! A region that is filled with the course's records, and the course's calls.
 
 use super::loader;
-pub(crate) use super::loader::Loaded;
+pub(crate) use super::loader::CourseVersion;
 use bytes::Bytes;
 use pinion_txn::command::{
     BatchRollback, BlockedReader, CheckTxnStatus, Command, Commit, CommitPath, Prewrite,
@@ -29,7 +29,7 @@ impl Course {
     }
 
     /// A region with these versions.
-    pub(crate) fn with(versions: &[Loaded<'_>]) -> Self {
+    pub(crate) fn with(versions: &[CourseVersion<'_>]) -> Self {
         let mut course = Self::new();
         course.region.apply(&loader::versions(versions));
         course

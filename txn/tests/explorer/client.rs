@@ -1,9 +1,9 @@
 //! What clients do: read, prewrite, commit, and draw their conclusions from answers.
 
-use super::commands::{Decision, Sent};
-use super::config::{Demand, Kind, Reading, bits};
+use super::commands::{Decision, SentCommand};
+use super::config::{KeyCondition, Kind, ReadMode, bits};
 use super::queues::Event;
-use super::state::{Call, Flight, Model, Phase, Seen, State, Told};
+use super::state::{Call, ClientResult, Model, PendingWrites, Phase, State, ValueRead};
 use super::steps::Steps;
 use bytes::Bytes;
 use pinion_txn::command::{CheckTxnStatus, Commit, Prewritten, TxnStatus, Undecided};
@@ -21,7 +21,7 @@ impl Model {
         match s.txns[id].phase {
             Phase::Waiting => self.begin(s, id, out),
             Phase::Reading if s.txns[id].kind == Kind::GetNewest => self.get_newest(s, id, out),
-            Phase::Reading if self.program(id).reading != Reading::Gets => self.scan(s, id, out),
+            Phase::Reading if self.program(id).reading != ReadMode::Gets => self.scan(s, id, out),
             Phase::Reading => {
                 for key in bits(self.readable(s, id)) {
                     if s.txns[id].seen[key].is_none() {
@@ -55,10 +55,10 @@ impl Model {
         match program.kind {
             // It is for one region. A store would make a transaction of it.
             Kind::AtomicWrite if s.regions.len() == 2 && program.keys() == 3 => {
-                n.tell(id, Told::Aborted);
+                n.tell(id, ClientResult::Aborted);
             }
             Kind::AtomicWrite => {
-                if program.demands.contains(&Some(Demand::Unchanged)) {
+                if program.demands.contains(&Some(KeyCondition::Unchanged)) {
                     n.txns[id].first_read_ts = self.issue(&mut n);
                 }
                 n.txns[id].phase = Phase::Committing;
@@ -87,7 +87,9 @@ impl Model {
     /// The latest commit of a change of a key that a client was told of.
     fn acknowledged(&self, s: &State, key: usize) -> Option<Timestamp> {
         let told = s.txns.iter().enumerate().map(|(id, txn)| match txn.told {
-            Some(Told::Committed(commit_ts)) if self.program(id).changes >> key & 1 == 1 => {
+            Some(ClientResult::Committed(commit_ts))
+                if self.program(id).changes >> key & 1 == 1 =>
+            {
                 Some(commit_ts)
             }
             _ => None,
@@ -126,7 +128,7 @@ impl Model {
                 if txn.truth != Some(commit_ts) {
                     s.wrong = Some("a client believes in a commit that is none");
                 }
-                s.tell(id, Told::Committed(commit_ts));
+                s.tell(id, ClientResult::Committed(commit_ts));
             }
             _ => {}
         }
@@ -161,7 +163,7 @@ impl Model {
         let at = s.txns[id].read_ts;
         let region = s.region_of(key);
         if n.admit(region, at).is_err() {
-            n.tell(id, Told::Aborted);
+            n.tell(id, ClientResult::Aborted);
             return out.push(n, "reads too late", id, key);
         }
         if !s.must_wait(key, at) {
@@ -169,7 +171,7 @@ impl Model {
             let found = now(read::get(data, &self.keys[key], at, &s.known())).unwrap();
             if let Ok(found) = found {
                 let commit_ts = found.as_ref().map_or(Timestamp::ZERO, Found::commit_ts);
-                n.txns[id].seen[key] = Some(Seen { value: value(found.as_ref()), at });
+                n.txns[id].seen[key] = Some(ValueRead { value: value(found.as_ref()), at });
                 n.txns[id].observed_ts = n.txns[id].observed_ts.max(commit_ts);
                 self.advance(&mut n, id);
                 return out.push(n, "reads", id, key);
@@ -195,7 +197,7 @@ impl Model {
                     if s.txns[id].stood[key].is_some_and(|told| told > commit_ts && told > floor) {
                         n.wrong = Some("a newest read missed what was acknowledged before it");
                     }
-                    n.txns[id].seen[key] = Some(Seen { value: value(found.as_ref()), at });
+                    n.txns[id].seen[key] = Some(ValueRead { value: value(found.as_ref()), at });
                     n.txns[id].observed_ts = n.txns[id].observed_ts.max(commit_ts);
                 }
                 n.txns[id].phase = Phase::Over;
@@ -226,7 +228,7 @@ impl Model {
         let refused = txn.refused & !txn.known;
         if refused != 0 && txn.calls.is_empty() {
             let mut n = s.clone();
-            n.tell(id, Told::Aborted);
+            n.tell(id, ClientResult::Aborted);
             out.push(n, "says aborted", id, 0);
         }
         if self.config.quits && refused != 0 && !txn.calls.is_empty() {
@@ -260,7 +262,7 @@ impl Model {
         let txn = &s.txns[id];
         let (from, to) = (txn.seen[key].unwrap().at, txn.read_ts);
         let region = s.region_of(key);
-        let is_range = self.program(id).reading != Reading::Gets;
+        let is_range = self.program(id).reading != ReadMode::Gets;
         let keys = if is_range { self.unread(s, id, region) } else { 1 << key };
         let mut n = s.clone();
         match self.is_unchanged(&mut n, id, keys, (from, to)) {
@@ -270,13 +272,13 @@ impl Model {
                 return out.push(n, "refreshes", id, key);
             }
             Some(Ok(false)) => {
-                n.tell(id, Told::Aborted);
+                n.tell(id, ClientResult::Aborted);
                 return out.push(n, "finds a change", id, key);
             }
             // Of two that are in each other's way the younger begins anew.
             Some(Err(lock)) if lock.start_ts < txn.start_ts => {
                 let mut n = n.clone();
-                n.tell(id, Told::Aborted);
+                n.tell(id, ClientResult::Aborted);
                 out.push(n, "gives way", id, key);
             }
             Some(Err(_)) | None => {}
@@ -299,15 +301,15 @@ impl Model {
         let region = &s.regions[s.region_of(primary)];
         let status = region.data.decide(&question, &mut region.clock.clone());
         let told = match status.map(|(decided, _)| decided.answer) {
-            Ok(TxnStatus::Committed(commit_ts)) => Told::Committed(commit_ts),
-            Ok(TxnStatus::RolledBack) => Told::Aborted,
+            Ok(TxnStatus::Committed(commit_ts)) => ClientResult::Committed(commit_ts),
+            Ok(TxnStatus::RolledBack) => ClientResult::Aborted,
             Ok(_) => match txn.fate {
-                Some(read::Fate::Committed(commit_ts)) => Told::Committed(commit_ts),
-                Some(read::Fate::NotUntil(Timestamp::MAX)) => Told::Aborted,
+                Some(read::Fate::Committed(commit_ts)) => ClientResult::Committed(commit_ts),
+                Some(read::Fate::NotUntil(Timestamp::MAX)) => ClientResult::Aborted,
                 _ => return,
             },
             // What was there may have been removed.
-            Err(Undecided::Refused(TxnRefusal::TooOld(_))) => Told::Undetermined,
+            Err(Undecided::Refused(TxnRefusal::TooOld(_))) => ClientResult::Undetermined,
             Err(error) => panic!("{error:?}"),
         };
         let mut n = s.clone();
@@ -333,7 +335,7 @@ impl Model {
                     if self.config.loses {
                         out.push(n.clone(), "commits, without an answer", id, primary);
                     }
-                    n.tell(id, Told::Committed(commit_ts));
+                    n.tell(id, ClientResult::Committed(commit_ts));
                 }
                 Err(Undecided::Refused(TxnRefusal::CommitTsTooLow(ts))) => {
                     n.txns[id].min_commit_ts = ts;
@@ -343,13 +345,13 @@ impl Model {
                     return out.push(n, "has to validate again", id, primary);
                 }
                 Err(Undecided::Refused(TxnRefusal::RolledBack)) => {
-                    n.tell(id, Told::Aborted);
+                    n.tell(id, ClientResult::Aborted);
                 }
                 Err(Undecided::Refused(TxnRefusal::Committed(commit_ts))) => {
-                    n.tell(id, Told::Committed(commit_ts));
+                    n.tell(id, ClientResult::Committed(commit_ts));
                 }
                 Err(Undecided::Refused(TxnRefusal::TooOld(_))) => {
-                    n.tell(id, Told::Undetermined);
+                    n.tell(id, ClientResult::Undetermined);
                 }
                 Err(_) => n.wrong = Some("a lock has gone without a trace"),
             }
@@ -425,7 +427,7 @@ impl Model {
         &self,
         (s, mut n): (&State, State),
         (id, call): (usize, Call),
-        command: &Sent,
+        command: &SentCommand,
         decision: Decision,
         out: &mut Steps,
     ) {
@@ -443,8 +445,8 @@ impl Model {
         if s.txns[id].kind == Kind::AtomicWrite && !s.is_latched(call.keys) {
             self.note_conditions(&mut n, id, decision.decided.visible_from);
         }
-        n.regions[region].flights.push(Flight::new(id, decided_call, decision));
-        let is_cleanup = |it: &Flight| it.ended.is_some() && it.call.keys & call.keys != 0;
+        n.regions[region].flights.push(PendingWrites::new(id, decided_call, decision));
+        let is_cleanup = |it: &PendingWrites| it.ended.is_some() && it.call.keys & call.keys != 0;
         let follows = s.regions[region].flights.iter().any(is_cleanup);
         out.push(n, if follows { "follows a cleanup" } else { "is decided" }, id, 0);
     }
@@ -462,15 +464,15 @@ impl Model {
         if n.txns[id].phase == Phase::Committing {
             match refusal {
                 Some(TxnRefusal::ConditionFailed(_)) if n.txns[id].kind == Kind::AtomicWrite => {
-                    n.tell(id, Told::Aborted);
+                    n.tell(id, ClientResult::Aborted);
                 }
                 Some(TxnRefusal::Committed(commit_ts)) => {
-                    n.tell(id, Told::Committed(commit_ts));
+                    n.tell(id, ClientResult::Committed(commit_ts));
                 }
-                Some(TxnRefusal::RolledBack) => n.tell(id, Told::Aborted),
+                Some(TxnRefusal::RolledBack) => n.tell(id, ClientResult::Aborted),
                 Some(TxnRefusal::TooOld(_)) if call.is_repeated => {
                     // An earlier copy may have done it, and be forgotten.
-                    n.tell(id, Told::Undetermined);
+                    n.tell(id, ClientResult::Undetermined);
                 }
                 refusal => {
                     n.txns[id].refused |= call.keys;
@@ -490,7 +492,7 @@ impl Model {
             let data = &s.regions[s.region_of(key)].data;
             let newest = now(read::version_at(data, &self.keys[key], Timestamp::MAX)).unwrap();
             let value = value(newest.map(Found::Version).as_ref());
-            s.txns[id].seen[key] = Some(Seen { value, at: commit_ts });
+            s.txns[id].seen[key] = Some(ValueRead { value, at: commit_ts });
         }
     }
 
@@ -500,7 +502,7 @@ impl Model {
             return;
         }
         match answer {
-            Prewritten::Committed(commit_ts) => s.tell(id, Told::Committed(commit_ts)),
+            Prewritten::Committed(commit_ts) => s.tell(id, ClientResult::Committed(commit_ts)),
             Prewritten::Locked(min_commit_ts) => {
                 let txn = &mut s.txns[id];
                 txn.known |= call.keys;

@@ -1,7 +1,7 @@
 //! The commands that calls carry, and how a leader decides them with the crate's latches.
 
 use super::client::{FIRST_VALUE, TTL_MS};
-use super::config::{Demand, Kind, bits};
+use super::config::{KeyCondition, Kind, bits};
 use super::state::{Call, Model, Region, State};
 use bytes::Bytes;
 use pinion_txn::command::{
@@ -15,7 +15,7 @@ use pinion_txn::{Change, Clock, Condition, Mutation};
 use pinion_types::TxnRefusal;
 
 /// The command of a call.
-pub(crate) enum Sent {
+pub(crate) enum SentCommand {
     AtomicWrite(AtomicWrite),
     Prewrite(Prewrite),
     Computed(ComputedPrewrite),
@@ -37,7 +37,7 @@ impl<A> Decision<A> {
     }
 }
 
-impl Sent {
+impl SentCommand {
     /// `None` if it has to wait.
     pub(crate) fn acquire(&self, latches: &Latches) -> Option<LatchGuard> {
         match self {
@@ -125,7 +125,7 @@ impl Model {
         Some((acquire(&latches)?, in_flight))
     }
 
-    pub(crate) fn command(&self, s: &State, id: usize, call: Call) -> Sent {
+    pub(crate) fn command(&self, s: &State, id: usize, call: Call) -> SentCommand {
         let (program, txn) = (self.program(id), &s.txns[id]);
         let change = |key: usize| match () {
             () if program.checks >> key & 1 == 1 => Change::Check,
@@ -138,11 +138,11 @@ impl Model {
             () => Change::Put(text(self.value_of(id, key))),
         };
         let condition = |demand| match demand {
-            Demand::Absent => Some(Condition::Absent),
-            Demand::Exists => Some(Condition::Exists),
-            Demand::Equals => Some(Condition::Equals(text(FIRST_VALUE))),
-            Demand::Unchanged => Some(Condition::UnchangedSince(txn.first_read_ts)),
-            Demand::Fits => None,
+            KeyCondition::Absent => Some(Condition::Absent),
+            KeyCondition::Exists => Some(Condition::Exists),
+            KeyCondition::Equals => Some(Condition::Equals(text(FIRST_VALUE))),
+            KeyCondition::Unchanged => Some(Condition::UnchangedSince(txn.first_read_ts)),
+            KeyCondition::Fits => None,
         };
         let mutations = bits(call.keys).map(|key| Mutation {
             condition: program.demands[key].and_then(condition),
@@ -151,7 +151,7 @@ impl Model {
         let (mutations, observed_ts) = (mutations.collect(), txn.observed_ts);
         let path = match txn.kind {
             Kind::AtomicWrite => {
-                return Sent::AtomicWrite(AtomicWrite { observed_ts, mutations });
+                return SentCommand::AtomicWrite(AtomicWrite { observed_ts, mutations });
             }
             Kind::OnePhase => CommitPath::OnePhase,
             Kind::TwoPhase | Kind::GetNewest => CommitPath::TwoPhase,
@@ -177,15 +177,15 @@ impl Model {
         };
         let computed = program.computed() & call.keys;
         if computed == 0 {
-            return Sent::Prewrite(prewrite);
+            return SentCommand::Prewrite(prewrite);
         }
         let operations = bits(computed).map(|key| {
-            let is_bounded = program.demands[key] == Some(Demand::Fits);
+            let is_bounded = program.demands[key] == Some(KeyCondition::Fits);
             let bound = if is_bounded { Self::bound_of(id).into() } else { i64::MAX };
             let add = Operation::add_within(Self::amount_of(id).into(), 0..=bound);
             (self.keys[key].clone(), vec![add])
         });
-        Sent::Computed(ComputedPrewrite::new(prewrite, &operations.collect()))
+        SentCommand::Computed(ComputedPrewrite::new(prewrite, &operations.collect()))
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) enum Kind {
 
 /// How a transaction reads its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reading {
+pub(crate) enum ReadMode {
     Gets,
     Scan,
     ReverseScan,
@@ -44,7 +44,7 @@ pub(crate) enum Reading {
 
 /// A condition on a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Demand {
+pub(crate) enum KeyCondition {
     Absent,
     Exists,
     /// It has the value that transaction 0 writes.
@@ -62,9 +62,9 @@ pub(crate) struct Program {
     pub(crate) reads: u8,
     /// Of `reads`, those that it may read without a pessimistic lock.
     pub(crate) early_reads: u8,
-    pub(crate) reading: Reading,
+    pub(crate) reading: ReadMode,
     /// By key.
-    pub(crate) demands: [Option<Demand>; KEYS],
+    pub(crate) demands: [Option<KeyCondition>; KEYS],
     /// The keys that it gives a value or deletes.
     pub(crate) changes: u8,
     /// Of `changes`, those that it deletes.
@@ -104,7 +104,7 @@ impl Program {
         let mut kind = None;
         let (mut reads, mut writes, mut deletes, mut checks) = (0, 0, 0, 0);
         let (mut primary, mut previous) = (None, None);
-        let (mut reading, mut demands) = (Reading::Gets, [None; KEYS]);
+        let (mut reading, mut demands) = (ReadMode::Gets, [None; KEYS]);
         let (mut adds, mut locks) = (0, 0);
         let (mut locks_each, mut is_again, mut is_serializable) = (false, false, false);
         for word in words.split(',') {
@@ -127,13 +127,13 @@ impl Program {
                 "each" => locks_each = true,
                 "again" => is_again = true,
                 "serializable" => is_serializable = true,
-                "fits" => demand(Demand::Fits),
-                "scan" => reading = Reading::Scan,
-                "reverse" => reading = Reading::ReverseScan,
-                "absent" => demand(Demand::Absent),
-                "exists" => demand(Demand::Exists),
-                "equals" => demand(Demand::Equals),
-                "unchanged" => demand(Demand::Unchanged),
+                "fits" => demand(KeyCondition::Fits),
+                "scan" => reading = ReadMode::Scan,
+                "reverse" => reading = ReadMode::ReverseScan,
+                "absent" => demand(KeyCondition::Absent),
+                "exists" => demand(KeyCondition::Exists),
+                "equals" => demand(KeyCondition::Equals),
+                "unchanged" => demand(KeyCondition::Unchanged),
                 "p" => primary = Some(number()),
                 "after" => previous = Some((number(), true)),
                 "told" => previous = Some((number(), false)),
@@ -146,8 +146,8 @@ impl Program {
         }
         let validates = match reading {
             _ if !is_serializable || changes == 0 => 0,
-            Reading::Gets => (reads | locks) & !changes,
-            Reading::Scan | Reading::ReverseScan => reads | locks,
+            ReadMode::Gets => (reads | locks) & !changes,
+            ReadMode::Scan | ReadMode::ReverseScan => reads | locks,
         };
         if validates != 0 {
             kind = Some(Kind::TwoPhase);

@@ -1,8 +1,8 @@
 //! What must hold in every state.
 
 use super::client::{FIRST_VALUE, TTL_MS, number};
-use super::config::{Demand, KEYS, Kind, bits};
-use super::state::{Model, Phase, State, Told, Txn};
+use super::config::{KEYS, KeyCondition, Kind, bits};
+use super::state::{ClientResult, Model, Phase, State, Txn};
 use pinion_txn::command::{BlockedReader, CheckTxnStatus, TxnStatus};
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_txn::read::{self, Fate};
@@ -110,11 +110,11 @@ impl Model {
         let value = self.shown(s, key, at, id);
         match self.program(id).demands[key] {
             None => true,
-            Some(Demand::Absent) => value == 0,
-            Some(Demand::Exists) => value != 0,
-            Some(Demand::Equals) => value == FIRST_VALUE,
-            Some(Demand::Fits) => value + Self::amount_of(id) <= Self::bound_of(id),
-            Some(Demand::Unchanged) => s.txns.iter().enumerate().all(|(other, txn)| {
+            Some(KeyCondition::Absent) => value == 0,
+            Some(KeyCondition::Exists) => value != 0,
+            Some(KeyCondition::Equals) => value == FIRST_VALUE,
+            Some(KeyCondition::Fits) => value + Self::amount_of(id) <= Self::bound_of(id),
+            Some(KeyCondition::Unchanged) => s.txns.iter().enumerate().all(|(other, txn)| {
                 let is_change = other != id && self.program(other).changes >> key & 1 == 1;
                 let is_between = |ts| s.txns[id].first_read_ts < ts && ts <= at;
                 !(is_change && txn.truth.is_some_and(is_between))
@@ -131,7 +131,7 @@ impl Model {
     ) -> Option<&'static str> {
         let key = self.place_of(key);
         // Behind the GC safe point, nobody knows whether a key without a version was changed.
-        let is_unknown = self.program(id).demands[key] == Some(Demand::Unchanged)
+        let is_unknown = self.program(id).demands[key] == Some(KeyCondition::Unchanged)
             && s.txns[id].first_read_ts < s.gc_safe_point;
         let is_wrong = !is_unknown && self.holds(s, id, key, Timestamp::MAX);
         is_wrong.then_some("refused for a condition that holds")
@@ -165,7 +165,7 @@ impl Model {
         }
         let (previous, is_same) = program.previous?;
         match s.txns[previous].told {
-            Some(Told::Committed(before)) if is_same && before >= commit_ts => {
+            Some(ClientResult::Committed(before)) if is_same && before >= commit_ts => {
                 Some("one client's order is not kept")
             }
             _ => None,
@@ -232,8 +232,8 @@ impl Model {
 /// What clients and others were told is true for good.
 fn judge_told(txn: &Txn) -> Option<&'static str> {
     match (txn.told, txn.truth) {
-        (Some(Told::Aborted), Some(_)) => return Some("told aborted, and is committed"),
-        (Some(Told::Committed(told)), truth) if truth != Some(told) => {
+        (Some(ClientResult::Aborted), Some(_)) => return Some("told aborted, and is committed"),
+        (Some(ClientResult::Committed(told)), truth) if truth != Some(told) => {
             return Some("told committed, and is not, or at another timestamp");
         }
         _ => {}

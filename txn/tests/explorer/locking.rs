@@ -8,7 +8,7 @@ use super::client::number;
 use super::commands::decide;
 use super::config::{KEYS, Kind, bits};
 use super::queues::Event;
-use super::state::{Call, Model, Phase, Seen, State, Told};
+use super::state::{Call, ClientResult, Model, Phase, State, ValueRead};
 use super::steps::Steps;
 use pinion_txn::command::{LockKeys, Newest, Undecided};
 use pinion_txn::deadlock::{Detector, Wait};
@@ -27,7 +27,7 @@ pub(crate) struct Locking {
     /// The keys that a leader has taken for its present request.
     taken: u8,
     /// The versions that came with the locks of its present wait.
-    kept: [Option<Seen>; KEYS],
+    kept: [Option<ValueRead>; KEYS],
     /// The snapshot must move here.
     newest_ts: Timestamp,
     /// The keys whose pessimistic locks have refused its prewrites.
@@ -160,10 +160,10 @@ impl Model {
         n.txns[id].locking.asked |= keys;
         match n.regions[region].queues.acquire(txn.start_ts, keys) {
             Acquired::Yes => n.txns[id].locking.taken = keys,
-            Acquired::Ended => n.tell(id, Told::Aborted),
+            Acquired::Ended => n.tell(id, ClientResult::Aborted),
             Acquired::Queued(_) if is_victim(&n, id) => {
                 let mut n = n.clone();
-                n.tell(id, Told::Aborted);
+                n.tell(id, ClientResult::Aborted);
                 out.push(n, "ends a deadlock", id, region);
             }
             Acquired::Queued(_) => {}
@@ -184,7 +184,7 @@ impl Model {
             Err(Undecided::Blocked(lock)) if lock.start_ts > s.txns[id].start_ts => return,
             Err(Undecided::Refused(TxnRefusal::Committed(_))) => return,
             Err(_) => {
-                n.tell(id, Told::Aborted);
+                n.tell(id, ClientResult::Aborted);
                 return out.push(n, "gets no lock", id, 0);
             }
         };
@@ -197,7 +197,7 @@ impl Model {
             if value != self.shown(s, key, Timestamp::MAX, id) {
                 n.wrong = Some("a lock does not come with the newest value");
             }
-            n.txns[id].locking.kept[key] = Some(Seen { value, at: newest.read_ts });
+            n.txns[id].locking.kept[key] = Some(ValueRead { value, at: newest.read_ts });
         }
         let txn = &mut n.txns[id];
         txn.locking.got |= request.keys;

@@ -64,9 +64,9 @@ impl Model {
             txn.validated = [pinion_types::Timestamp::ZERO; config::KEYS];
             // A client that has locked all keys of its commit knows that the commit passed them on.
             let program = self.program(id);
-            let is_committed = matches!(txn.told, Some(state::Told::Committed(_)));
+            let is_committed = matches!(txn.told, Some(state::ClientResult::Committed(_)));
             txn.locking.end(if is_committed && program.locks != 0 { program.keys() } else { 0 });
-            if txn.told == Some(state::Told::Aborted) {
+            if txn.told == Some(state::ClientResult::Aborted) {
                 txn.seen = [None; config::KEYS];
             }
             let followers = self.config.programs.iter();

@@ -3,7 +3,7 @@
 use super::client::TTL_MS;
 use super::commands::decide;
 use super::config::{Kind, bits};
-use super::state::{Call, Flight, Model, Phase, State, Told};
+use super::state::{Call, ClientResult, Model, PendingWrites, Phase, State};
 use super::steps::Steps;
 use pinion_txn::Clock;
 use pinion_txn::command::{
@@ -16,7 +16,7 @@ use pinion_types::{Timestamp, TxnRefusal};
 
 /// How somebody asks who has met a lock.
 #[derive(Clone, Copy)]
-enum Asker {
+enum Resolver {
     /// A reader at this timestamp, while the transaction lives.
     Reader(Timestamp),
     /// Anybody, after the lock has expired.
@@ -33,10 +33,10 @@ impl Model {
         let is_decided = txn.is_dead() || matches!(txn.fate, Some(Fate::Committed(_)));
         if may_be_met && !is_decided {
             for read_ts in self.readers(s, id) {
-                self.ask(s, id, Asker::Reader(read_ts), out);
+                self.ask(s, id, Resolver::Reader(read_ts), out);
             }
             if self.config.expires {
-                self.ask(s, id, Asker::Late, out);
+                self.ask(s, id, Resolver::Late, out);
             }
             self.complete(s, id, out);
         }
@@ -44,7 +44,7 @@ impl Model {
         let is_unsent = self.program(id).locks != 0 && txn.first_read_ts == Timestamp::ZERO;
         if is_decided {
             self.resolve(s, id, out);
-        } else if txn.told == Some(Told::Aborted) && !is_unsent {
+        } else if txn.told == Some(ClientResult::Aborted) && !is_unsent {
             self.roll_back(s, id, out);
         }
     }
@@ -70,7 +70,7 @@ impl Model {
     }
 
     /// Somebody asks at the primary key, and for an async commit at the others.
-    fn ask(&self, s: &State, id: usize, asker: Asker, out: &mut Steps) {
+    fn ask(&self, s: &State, id: usize, asker: Resolver, out: &mut Steps) {
         let (program, txn) = (self.program(id), &s.txns[id]);
         let mut n = s.clone();
         let question = CheckTxnStatus {
@@ -102,8 +102,8 @@ impl Model {
 
     /// Who asks takes a timestamp first, and its call carries that. It matters to a reader whose
     /// own timestamp may not be issued yet.
-    fn tell_time(&self, s: &mut State, key: usize, asker: Asker) {
-        let Asker::Reader(read_ts) = asker else { return };
+    fn tell_time(&self, s: &mut State, key: usize, asker: Resolver) {
+        let Resolver::Reader(read_ts) = asker else { return };
         if self.config.has_computed_reads() {
             let issued = if read_ts > s.issued { self.issue(s) } else { read_ts };
             let region = s.region_of(key);
@@ -111,7 +111,7 @@ impl Model {
         }
     }
 
-    fn ask_secondary(&self, s: &State, id: usize, key: usize, asker: Asker, out: &mut Steps) {
+    fn ask_secondary(&self, s: &State, id: usize, key: usize, asker: Resolver, out: &mut Steps) {
         let mut n = s.clone();
         let question = CheckSecondaryLocks {
             start_ts: s.txns[id].start_ts,
@@ -170,7 +170,7 @@ impl Model {
                 out.push(n, "others begin a cleanup", id, key);
                 continue;
             }
-            run(&mut n, key, &resolve, Asker::Reader(Timestamp::ZERO));
+            run(&mut n, key, &resolve, Resolver::Reader(Timestamp::ZERO));
             out.push_if_new(s, n, "others resolve a lock", id, key);
         }
     }
@@ -181,14 +181,17 @@ impl Model {
         s: &State,
         (id, key): (usize, usize),
         resolve: &ResolveLock,
-    ) -> Option<Flight> {
+    ) -> Option<PendingWrites> {
         let region = self.config.defers.then(|| &s.regions[s.region_of(key)])?;
         let (latches, _in_flight) = self.latch(s, region, |it| try_now(it.acquire(resolve)))?;
         let decision = decide(resolve, &latches, &region.data, &mut region.clock.clone()).ok()?;
         let call =
             Call { keys: 1 << key, is_refreshed: false, is_repeated: false, is_decided: true };
         let unheard = Prewritten::Locked(Timestamp::ZERO);
-        decision.ended.is_some().then(|| Flight::new(id, call, decision.with_answer(unheard)))
+        decision
+            .ended
+            .is_some()
+            .then(|| PendingWrites::new(id, call, decision.with_answer(unheard)))
     }
 
     /// A client that is refused rolls back its primary key. If that is locked for an async commit,
@@ -205,14 +208,14 @@ impl Model {
             let rollback = BatchRollback { start_ts, keys: self.masked(1 << key) };
             match there.data.run(&rollback, &mut there.clock) {
                 Ok(()) => {
-                    n.tell(id, Told::Aborted);
+                    n.tell(id, ClientResult::Aborted);
                     n.txns[id].learn(Fate::NotUntil(Timestamp::MAX));
                 }
                 Err(Undecided::Refused(TxnRefusal::Committed(commit_ts))) => {
-                    n.tell(id, Told::Committed(commit_ts));
+                    n.tell(id, ClientResult::Committed(commit_ts));
                 }
                 Err(Undecided::Blocked(_)) => continue,
-                Err(_) => n.tell(id, Told::Undetermined),
+                Err(_) => n.tell(id, ClientResult::Undetermined),
             }
             out.push(n, "gives up", id, key);
         }
@@ -224,7 +227,7 @@ impl Model {
             let mut n = s.clone();
             let rollback =
                 BatchRollback { start_ts: s.txns[id].start_ts, keys: self.masked(1 << key) };
-            if run(&mut n, key, &rollback, Asker::Reader(Timestamp::ZERO)).is_some() {
+            if run(&mut n, key, &rollback, Resolver::Reader(Timestamp::ZERO)).is_some() {
                 n.txns[id].learn(Fate::NotUntil(Timestamp::MAX));
             }
             out.push_if_new(s, n, "is rolled back", id, key);
@@ -232,7 +235,7 @@ impl Model {
     }
 }
 
-impl Asker {
+impl Resolver {
     fn reader(self) -> BlockedReader {
         match self {
             Self::Reader(read_ts) => BlockedReader { read_ts, ttl_ms: TTL_MS },
@@ -243,15 +246,15 @@ impl Asker {
 
 /// Runs a command on a key, unless it is latched or the command is refused. No refusal is right but
 /// that the transaction is too old.
-fn run<C: Command>(s: &mut State, key: usize, command: &C, asker: Asker) -> Option<C::Answer> {
+fn run<C: Command>(s: &mut State, key: usize, command: &C, asker: Resolver) -> Option<C::Answer> {
     if s.is_latched(1 << key) {
         return None;
     }
     let region = s.region_of(key);
     let there = &mut s.regions[region];
     let result = match asker {
-        Asker::Reader(_) => there.data.run(command, &mut there.clock),
-        Asker::Late => {
+        Resolver::Reader(_) => there.data.run(command, &mut there.clock),
+        Resolver::Late => {
             let mut late: Clock = there.clock.clone();
             late.learn_issued(Timestamp::from_ms(2 * TTL_MS));
             there.data.run(command, &mut late)

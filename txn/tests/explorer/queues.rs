@@ -37,10 +37,10 @@ pub(crate) enum Event {
 
 /// The pessimistic locks of a region's leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Queues(Option<Rc<Recorded>>);
+pub(crate) struct Queues(Option<Rc<QueueHistory>>);
 
 #[derive(Debug)]
-struct Recorded {
+struct QueueHistory {
     history: Vec<Event>,
     view: View,
 }
@@ -59,7 +59,7 @@ struct View {
 
 /// The real queues after a history.
 #[derive(Default)]
-struct Played {
+struct ReplayedQueues {
     queues: LockQueues,
     turns: BTreeMap<usize, (usize, WriterTicket)>,
     ended: BTreeSet<Timestamp>,
@@ -71,14 +71,15 @@ impl Queues {
     /// Returns the answer if the event is a request for a key.
     fn add(&mut self, event: Event) -> Option<Acquired> {
         let history = [self.history(), &[event]].concat();
-        let mut played = Played::new(&history);
+        let mut played = ReplayedQueues::new(&history);
         let (acquired, ended) = (played.acquired, std::mem::take(&mut played.ended));
         let has_come = |turn: &WriterTicket| turn.has_come(NOW_MS, Waker::noop());
         let turns = played.turns.iter().map(|(id, (key, turn))| (*id, (*key, has_come(turn))));
         let turns = turns.collect();
-        let told = Played::new(&[&history[..], &[Event::ExpirePlaces]].concat()).into_lines();
+        let told =
+            ReplayedQueues::new(&[&history[..], &[Event::ExpirePlaces]].concat()).into_lines();
         let view = View { lines: played.into_lines(), told, turns, ended };
-        self.0 = (view != View::default()).then(|| Rc::new(Recorded { history, view }));
+        self.0 = (view != View::default()).then(|| Rc::new(QueueHistory { history, view }));
         acquired
     }
 
@@ -107,7 +108,7 @@ impl Queues {
         start_ts: Timestamp,
         keys: u8,
     ) -> Option<LockInfo> {
-        let played = Played::new(&self.0.as_ref()?.history);
+        let played = ReplayedQueues::new(&self.0.as_ref()?.history);
         let turn = played.turns.get(&writer).map(|(_, turn)| turn);
         let keys: Vec<Key> = bits(keys).map(key).collect();
         played.queues.obstacle(start_ts, keys.iter(), turn, NOW_MS)
@@ -141,7 +142,7 @@ impl Queues {
     }
 }
 
-impl Played {
+impl ReplayedQueues {
     fn new(history: &[Event]) -> Self {
         let mut played = Self::default();
         for event in history {
@@ -191,15 +192,15 @@ impl Played {
     }
 }
 
-impl PartialEq for Recorded {
+impl PartialEq for QueueHistory {
     fn eq(&self, other: &Self) -> bool {
         self.view == other.view
     }
 }
 
-impl Eq for Recorded {}
+impl Eq for QueueHistory {}
 
-impl Hash for Recorded {
+impl Hash for QueueHistory {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.view.hash(hasher);
     }

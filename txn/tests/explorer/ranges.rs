@@ -1,8 +1,8 @@
 //! What clients do that read their keys as a range.
 
 use super::client::number;
-use super::config::{KEYS, Reading, bits};
-use super::state::{Model, Seen, State, Told};
+use super::config::{KEYS, ReadMode, bits};
+use super::state::{ClientResult, Model, State, ValueRead};
 use super::steps::Steps;
 use pinion_txn::Key;
 use pinion_txn::scan::{self, ScanEnd, ScanRange};
@@ -13,14 +13,14 @@ use std::ops::ControlFlow;
 impl Model {
     /// A client scans what it has not seen yet of the next region.
     pub(crate) fn scan(&self, s: &State, id: usize, out: &mut Steps) {
-        let is_reverse = self.program(id).reading == Reading::ReverseScan;
+        let is_reverse = self.program(id).reading == ReadMode::ReverseScan;
         let mut regions = (0..s.regions.len()).filter(|region| self.unread(s, id, *region) != 0);
         let region = if is_reverse { regions.next_back() } else { regions.next() };
         let Some(region) = region.filter(|_| s.txns[id].locking.wanted == 0) else { return };
         let (keys, at) = (self.unread(s, id, region), s.txns[id].read_ts);
         let mut n = s.clone();
         if n.admit(region, at).is_err() {
-            n.tell(id, Told::Aborted);
+            n.tell(id, ClientResult::Aborted);
             return out.push(n, "scans too late", id, region);
         }
         if bits(keys).any(|key| s.must_wait(key, at)) {
@@ -42,7 +42,7 @@ impl Model {
             ScanEnd::Full | ScanEnd::Paused(_) => panic!("two keys are too few for {ended:?}"),
         };
         for key in bits(keys).filter(is_seen) {
-            n.txns[id].seen[key] = Some(Seen { value: values[key], at });
+            n.txns[id].seen[key] = Some(ValueRead { value: values[key], at });
         }
         n.txns[id].observed_ts = n.txns[id].observed_ts.max(latest);
         self.advance(&mut n, id);

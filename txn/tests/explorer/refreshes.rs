@@ -1,8 +1,8 @@
 //! Whether what a client has read is the same later: for a snapshot that moves to the versions of
 //! pessimistic locks, and for the validation of a serializable transaction.
 
-use super::config::{Reading, bits};
-use super::state::{Model, Phase, State, Told};
+use super::config::{ReadMode, bits};
+use super::state::{ClientResult, Model, Phase, State};
 use super::steps::Steps;
 use pinion_txn::read::{self, Refreshed};
 use pinion_txn::scan;
@@ -30,7 +30,7 @@ impl Model {
         let (own, known) = (s.txns[id].start_ts, s.known());
         let (start, end) = self.range(keys);
         let refreshed = match self.program(id).reading {
-            Reading::Gets => now(read::refresh(data, &self.masked(keys), (from, to), own, &known)),
+            ReadMode::Gets => now(read::refresh(data, &self.masked(keys), (from, to), own, &known)),
             _ => now(scan::refresh_range(data, &start..&end, (from, to), own, &known)),
         };
         let is_known = clock.check_read(from).is_ok();
@@ -48,7 +48,7 @@ impl Model {
                     bits(keys).for_each(|key| n.txns[id].seen[key].as_mut().unwrap().at = to);
                     self.advance(&mut n, id);
                 }
-                Some(Ok(false)) => n.tell(id, Told::Aborted),
+                Some(Ok(false)) => n.tell(id, ClientResult::Aborted),
                 Some(Err(_)) | None => {}
             }
             out.push_if_new(s, n, "refreshes for a lock", id, keys.into());
@@ -73,9 +73,9 @@ impl Model {
             let (mut n, mut step) = (s.clone(), "validates");
             match self.is_unchanged(&mut n, id, keys, (txn.read_ts, to)) {
                 Some(Ok(true)) => bits(keys).for_each(|key| n.txns[id].validated[key] = to),
-                Some(Ok(false)) => n.tell(id, Told::Aborted),
+                Some(Ok(false)) => n.tell(id, ClientResult::Aborted),
                 Some(Err(lock)) if lock.start_ts < txn.start_ts => {
-                    n.tell(id, Told::Aborted);
+                    n.tell(id, ClientResult::Aborted);
                     step = "gives way";
                 }
                 Some(Err(_)) | None => {}

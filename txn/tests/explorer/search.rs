@@ -20,13 +20,13 @@ pub(crate) struct Report {
 
 /// States that are known, by their hashes, with the number of the state before.
 #[derive(Default)]
-struct Known {
+struct Visited {
     numbers: HashMap<u64, u32>,
     before: Vec<(u32, Label)>,
     steps: BTreeSet<&'static str>,
 }
 
-impl Known {
+impl Visited {
     /// The number of a state, if it is new.
     fn add(&mut self, state: &State, before: u32, label: Label) -> Result<u32, u32> {
         self.steps.insert(label.0);
@@ -56,12 +56,12 @@ impl Known {
 #[expect(clippy::disallowed_methods, reason = "the explorer itself runs in real time")]
 pub(crate) fn explore(model: &Model, time: Duration) -> Report {
     let begun = Instant::now();
-    let mut known = Known::default();
+    let mut known = Visited::default();
     let mut queue = VecDeque::from([(model.initial(), 0)]);
     known.add(&queue[0].0, 0, ("", 0, 0)).unwrap();
     let (mut edges, mut ends) = (Vec::new(), Vec::new());
     while let Some((state, number)) = queue.pop_front() {
-        let report = |known: &Known, wrong: Option<&'static str>, at: u32| Report {
+        let report = |known: &Visited, wrong: Option<&'static str>, at: u32| Report {
             states: known.before.len(),
             is_complete: false,
             steps: known.steps.clone(),

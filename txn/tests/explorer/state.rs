@@ -36,7 +36,7 @@ pub(crate) struct Call {
 
 /// What a client was told at last.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Told {
+pub(crate) enum ClientResult {
     Committed(Timestamp),
     Aborted,
     /// Nobody can say any more what became of it.
@@ -46,7 +46,7 @@ pub(crate) enum Told {
 /// A value that was read: the number of the transaction that wrote it, from 1, or 0 for none, plus
 /// what was added since.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ValueRead {
     pub(crate) value: u8,
     /// It is right at this timestamp.
     pub(crate) at: Timestamp,
@@ -63,7 +63,7 @@ pub(crate) struct Txn {
     pub(crate) first_read_ts: Timestamp,
     pub(crate) read_ts: Timestamp,
     pub(crate) observed_ts: Timestamp,
-    pub(crate) seen: [Option<Seen>; KEYS],
+    pub(crate) seen: [Option<ValueRead>; KEYS],
     pub(crate) calls: Vec<Call>,
     /// Keys of which the client knows that they are locked, and the largest `min_commit_ts` of
     /// those locks.
@@ -78,7 +78,7 @@ pub(crate) struct Txn {
     pub(crate) locking: Locking,
     /// By key: up to when a serializable transaction has validated its read.
     pub(crate) validated: [Timestamp; KEYS],
-    pub(crate) told: Option<Told>,
+    pub(crate) told: Option<ClientResult>,
     /// By key: the `min_commit_ts` of the lock that has stood there. Whoever learned of it may use
     /// that at any later time.
     pub(crate) stood: [Option<Timestamp>; KEYS],
@@ -90,7 +90,7 @@ pub(crate) struct Txn {
 
 /// Writes that are decided and not applied.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Flight {
+pub(crate) struct PendingWrites {
     pub(crate) txn: usize,
     pub(crate) call: Call,
     pub(crate) writes: Writes,
@@ -101,7 +101,7 @@ pub(crate) struct Flight {
     pub(crate) ended: Option<Ended>,
 }
 
-impl Flight {
+impl PendingWrites {
     pub(crate) fn new(txn: usize, call: Call, decision: Decision) -> Self {
         let Decision { decided: Decided { answer, visible_from }, writes, computed, ended } =
             decision;
@@ -116,7 +116,7 @@ pub(crate) struct Region {
     pub(crate) clock: Clock,
     pub(crate) queues: Queues,
     /// In the order of the log.
-    pub(crate) flights: Vec<Flight>,
+    pub(crate) flights: Vec<PendingWrites>,
     /// Up to here the scheduler knows that no older transaction has a lock here.
     pub(crate) clean: Timestamp,
     /// The oracle's answer to a new leader, while it is on its way.
@@ -280,12 +280,12 @@ impl State {
     }
 
     /// A client gets its answer.
-    pub(crate) fn tell(&mut self, id: usize, told: Told) {
+    pub(crate) fn tell(&mut self, id: usize, told: ClientResult) {
         if self.txns[id].told.is_some_and(|before| before != told) {
             self.wrong = Some("a client was told two things");
         }
         self.txns[id].end(told);
-        if let Told::Committed(commit_ts) = told {
+        if let ClientResult::Committed(commit_ts) = told {
             self.txns[id].learn(Fate::Committed(commit_ts));
         }
     }
@@ -350,10 +350,10 @@ impl Txn {
         }
     }
 
-    fn end(&mut self, told: Told) {
+    fn end(&mut self, told: ClientResult) {
         self.phase = Phase::Over;
         self.told = Some(told);
-        if let Told::Committed(commit_ts) = told {
+        if let ClientResult::Committed(commit_ts) = told {
             self.observed_ts = self.observed_ts.max(commit_ts);
         }
     }

@@ -2,7 +2,7 @@
 
 use super::config::{KEYS, Kind, bits};
 use super::queues::{Event, Queues};
-use super::state::{Call, Model, OracleAnswer, Phase, Region, State, Told};
+use super::state::{Call, ClientResult, Model, OracleAnswer, Phase, Region, State};
 use super::steps::Steps;
 use pinion_txn::Clock;
 use pinion_txn::command::Prewritten;
@@ -111,7 +111,7 @@ impl Model {
             if s.txns[id].truth.is_none() {
                 s.txns[id].seen = [None; KEYS];
             }
-            s.txns[id].told = Some(Told::Undetermined);
+            s.txns[id].told = Some(ClientResult::Undetermined);
             s.txns[id].phase = Phase::Over;
             return;
         }
@@ -151,7 +151,7 @@ impl Model {
                 }
                 s.txns[id].change_call(call, None);
                 if s.txns[id].kind == Kind::AtomicWrite {
-                    s.tell(id, Told::Aborted);
+                    s.tell(id, ClientResult::Aborted);
                 } else if s.txns[id].phase == Phase::Committing {
                     self.send(s, id, call.keys, call.is_refreshed, call.is_repeated);
                 }

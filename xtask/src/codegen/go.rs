@@ -117,7 +117,7 @@ fn declare(name: &str, body: &Body, declarations: &mut Vec<String>) {
 fn codec(model: &Model, item: &Struct) -> [String; 3] {
     let Struct { name, data_words, pointers, body } = item;
     let encode = vec![format!("x.fill(b, b.Struct(pointer, {data_words}, {pointers}))")];
-    let place = fields::Place { model, item, path: "x".to_owned(), type_name: name.clone() };
+    let place = fields::Scope { model, item, path: "x".to_owned(), type_name: name.clone() };
     let decode = [vec![format!("*x = {name}{{}}")], place.read(body)].concat();
     [
         ("Encode(b *wire.Builder, pointer int)", encode),

@@ -3,7 +3,7 @@
 //! To save build time, a target without tests has `test = false` or `doctest = false`, and a crate
 //! has one test program, `tests/main.rs`, which must declare the files beside it as modules.
 
-use super::Fault;
+use super::Violation;
 use crate::shell;
 use anyhow::Result;
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 
 /// Checks `files`, which are relative to `root`, against the targets of the workspace there.
-pub(super) fn check(root: &Path, files: &[PathBuf]) -> Result<Vec<Fault>> {
+pub(super) fn check(root: &Path, files: &[PathBuf]) -> Result<Vec<Violation>> {
     let root = root.canonicalize()?;
     let mut cargo = shell::command("cargo", ["metadata", "--no-deps", "--format-version=1"]);
     let metadata: Value = serde_json::from_str(&shell::output(cargo.current_dir(&root))?)?;
@@ -30,7 +30,7 @@ pub(super) fn check(root: &Path, files: &[PathBuf]) -> Result<Vec<Fault>> {
         if let Some((main, target)) = own.or(owner)
             && let Some(what) = skipped(target, main, &file)?
         {
-            faults.push(Fault { path: path.clone(), line: 1, what });
+            faults.push(Violation { path: path.clone(), line: 1, what });
         }
     }
     Ok(faults)

@@ -25,7 +25,7 @@ pub(crate) fn build(program: &Path, folder: &Path) -> Result<()> {
     // Debian sorts a tilde as Cargo sorts the hyphen of a pre-release.
     let version = setup::version(program)?.replace('-', "~");
     let scratch = tempfile::tempdir()?;
-    let tree = Tree(scratch.path().join("debian/pinion"));
+    let tree = PackageTree(scratch.path().join("debian/pinion"));
     tree.add_program(program)?;
     tree.add_documents(&version)?;
     tree.write("lib/systemd/system/pinion.service", &source("pinion.service")?)?;
@@ -39,9 +39,9 @@ pub(crate) fn build(program: &Path, folder: &Path) -> Result<()> {
 }
 
 /// The files of the package, in a folder debian/pinion as dpkg's tools expect.
-struct Tree(PathBuf);
+struct PackageTree(PathBuf);
 
-impl Tree {
+impl PackageTree {
     /// Adds the program with its settings, completions and manual pages.
     fn add_program(&self, program: &Path) -> Result<()> {
         // The names of functions stay, for backtraces and profilers.

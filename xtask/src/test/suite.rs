@@ -54,7 +54,7 @@ pub(crate) fn run(arguments: &TestArguments) -> Result<()> {
     let results = if arguments.is_empty() {
         let is_short = !long && !complete;
         let skipped = if is_short { LongTests::load()? } else { LongTests::default() };
-        Suite { is_short, skipped, optional }.run()?
+        TestSuite { is_short, skipped, optional }.run()?
     } else {
         run_selected(arguments, optional)?
     };
@@ -77,7 +77,7 @@ fn run_selected(arguments: &[String], optional: &[String]) -> Result<Results> {
     Ok(results)
 }
 
-struct Suite<'a> {
+struct TestSuite<'a> {
     is_short: bool,
     skipped: LongTests,
     /// The needs that a complete run may lack.
@@ -85,14 +85,14 @@ struct Suite<'a> {
 }
 
 /// Steps that run one after another.
-type Lane<'a> = &'a (dyn Fn(&mut Results) -> Result<()> + Sync);
+type StepQueue<'a> = &'a (dyn Fn(&mut Results) -> Result<()> + Sync);
 
-impl Suite<'_> {
+impl TestSuite<'_> {
     fn run(&self) -> Result<Results> {
         let mut results = Results::default();
         self.step("crates", &FIRST).run(&mut results)?;
         self.build()?;
-        let lanes: [Lane<'_>; 4] = [
+        let lanes: [StepQueue<'_>; 4] = [
             &|results| self.run_crates(results),
             &|results| self.run_commands(results),
             &|results| self.run_clients(results),
@@ -167,8 +167,8 @@ impl Suite<'_> {
     }
 }
 
-fn side_by_side(lanes: &[Lane<'_>], results: &mut Results) -> Result<()> {
-    let run = |lane: Lane<'_>| {
+fn side_by_side(lanes: &[StepQueue<'_>], results: &mut Results) -> Result<()> {
+    let run = |lane: StepQueue<'_>| {
         let mut results = Results::default();
         if let Err(error) = lane(&mut results) {
             results.fail(&format!("{error:#}"), "cargo xtask test");

@@ -97,10 +97,10 @@ fn main() -> Result<()> {
 }
 
 /// Takes the batch, whether it is proposed at once, and the seconds.
-type Turn = fn(u64, bool, f64) -> Figures;
+type Measurement = fn(u64, bool, f64) -> Figures;
 
 /// The libraries, ours first, with what measures a turn.
-const LIBRARIES: [(&str, Turn); 3] = [
+const LIBRARIES: [(&str, Measurement); 3] = [
     (ours::Group::NAME, turn::<ours::Group>),
     (theirs::Group::<false>::NAME, turn::<theirs::Group<false>>),
     (theirs::Group::<true>::NAME, turn::<theirs::Group<true>>),

@@ -10,7 +10,7 @@ use crate::cluster::Builder;
 use crate::cores::sockets::Sockets;
 use crate::cost::{Cost, RATE};
 use crate::load::{Interface, Load, Operation, WARMUP, with_retries};
-use crate::regions::Filled;
+use crate::regions::LoadedCluster;
 use crate::rounds::{Results, System};
 use crate::server::{Server, output};
 use crate::{data_folder, setup, stores};
@@ -60,7 +60,7 @@ pub(super) fn run(arguments: &ClientsArguments, now: &Path, verdicts: &mut Verdi
 
 /// Prints the costs of gets and puts, and returns the first program's packets for a get.
 fn count_packets(arguments: &ClientsArguments, programs: &[&Path]) -> Result<f64> {
-    let stores = Store::start_all(arguments, programs, false)?;
+    let stores = ManyCoreStore::start_all(arguments, programs, false)?;
     let duration = Duration::from_secs(arguments.rounds.seconds);
     let columns = ["program", "packets", "client's us", "store's us", "a second"];
     let mut lines = Vec::new();
@@ -82,7 +82,7 @@ fn count_packets(arguments: &ClientsArguments, programs: &[&Path]) -> Result<f64
 /// Prints the stores' instructions for a get, and returns the ratio of the two programs.
 fn count_instructions(arguments: &ClientsArguments, programs: &[&Path]) -> Result<f64> {
     Callgrind::install()?;
-    let stores = Store::start_all(arguments, programs, true)?;
+    let stores = ManyCoreStore::start_all(arguments, programs, true)?;
     let counts = in_turn(arguments, &stores, |store| Ok([store.count_instructions()?]))?;
     print_header("program", &["the store's instructions for a get"]);
     for (name, [count]) in NAMES.iter().zip(&counts) {
@@ -94,8 +94,8 @@ fn count_instructions(arguments: &ClientsArguments, programs: &[&Path]) -> Resul
 /// The medians of each store's figures. Only the measured store runs.
 fn in_turn<const N: usize>(
     arguments: &ClientsArguments,
-    stores: &[Store],
-    measure: impl Fn(&Store) -> Result<[f64; N]>,
+    stores: &[ManyCoreStore],
+    measure: impl Fn(&ManyCoreStore) -> Result<[f64; N]>,
 ) -> Result<Vec<[f64; N]>> {
     let mut rounds = vec![Vec::new(); stores.len()];
     let sides: Vec<_> = stores.iter().enumerate().collect();
@@ -115,13 +115,13 @@ fn in_turn<const N: usize>(
 }
 
 /// A store with all keys, whose regions are on all cores.
-struct Store {
-    filled: Filled,
+struct ManyCoreStore {
+    filled: LoadedCluster,
     callgrind: Option<Callgrind>,
     _data: TempDir,
 }
 
-impl Store {
+impl ManyCoreStore {
     /// Starts a store of each program, and stops it with SIGSTOP.
     fn start_all(arguments: &ClientsArguments, all: &[&Path], counts: bool) -> Result<Vec<Self>> {
         let directory = arguments.directory.as_deref();
@@ -138,7 +138,7 @@ impl Store {
         let store = Builder::new(pinion, 1).cores(CORES).flags(&["--memory", &memory]);
         let store = store.settings(SETTINGS);
         let cluster = store.clone().start(data.path())?;
-        let mut filled = Filled::new(pinion, cluster, Interface::Raw, REGIONS, KEYS)?;
+        let mut filled = LoadedCluster::new(pinion, cluster, Interface::Raw, REGIONS, KEYS)?;
         stores::wait("each core has a region", || {
             let regions = filled.cluster.regions().unwrap_or_default();
             let cores: BTreeSet<_> = regions.iter().map(|it| it["core"].as_u64()).collect();
@@ -149,7 +149,7 @@ impl Store {
             filled.cluster.servers.drain(..).try_for_each(Server::stop)?;
             let store = store.each(|index, store| store.callgrind = Some(callgrind.counts(index)));
             let cluster = store.open(data.path())?;
-            filled = Filled { client: cluster.client(pinion, KEYS), cluster };
+            filled = LoadedCluster { client: cluster.client(pinion, KEYS), cluster };
             filled.client.fill(Interface::Raw)?;
         }
         Ok(Self { filled, callgrind, _data: data })

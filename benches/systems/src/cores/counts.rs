@@ -6,7 +6,7 @@ use crate::bounds::Bound;
 use crate::cluster::{Builder, data_directory};
 use crate::cost::Cost;
 use crate::load::{Load, Operation};
-use crate::regions::Filled;
+use crate::regions::LoadedCluster;
 use crate::server::{Server, output};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -65,7 +65,7 @@ pub(super) fn links(run: &mut Run, folder: &Path, cores: u16) -> Result<()> {
     Ok(())
 }
 
-fn start(run: &Run, folder: &Path, cores: u16) -> Result<Filled> {
+fn start(run: &Run, folder: &Path, cores: u16) -> Result<LoadedCluster> {
     run.start(Builder::new(&run.pinion, STORES.into()).settings(SETTINGS), cores, folder)
 }
 
@@ -93,7 +93,7 @@ struct Reading {
 }
 
 /// Takes two readings under a load. Also returns the operations between them, by the mean rate.
-fn under_load(run: &Run, filled: &Filled, load: Load) -> Result<([Reading; 2], f64)> {
+fn under_load(run: &Run, filled: &LoadedCluster, load: Load) -> Result<([Reading; 2], f64)> {
     let (warmup, duration) = (run.warmup().as_secs(), (run.duration() + READING_MAX).as_secs());
     let workload = format!("raw --no-load --workload {} {}", load.operation.name(), load.callers());
     let line = format!("{workload} --warmup {warmup}s --duration {duration}s");

@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 /// A socket's own address, and that of its peer.
-type Ends = (SocketAddr, SocketAddr);
+type SocketAddresses = (SocketAddr, SocketAddr);
 
 /// The connected sockets of all stores at one moment.
-pub(crate) struct Sockets(BTreeMap<Ends, Socket>);
+pub(crate) struct Sockets(BTreeMap<SocketAddresses, Socket>);
 
 #[derive(Clone, Copy, Default)]
 struct Socket {
@@ -77,12 +77,12 @@ impl Sockets {
     }
 
     /// The process at the other end, if it is a store.
-    fn peer(&self, (own, peer): Ends) -> Option<u32> {
+    fn peer(&self, (own, peer): SocketAddresses) -> Option<u32> {
         self.0.get(&(peer, own)).map(|socket| socket.process)
     }
 }
 
-fn parse_line(line: &str) -> Option<(Ends, Socket)> {
+fn parse_line(line: &str) -> Option<(SocketAddresses, Socket)> {
     let mut addresses = line.split_whitespace().filter_map(|word| word.parse().ok());
     let ends = (addresses.next()?, addresses.next()?);
     let words = || line.split([' ', '\t', ',']);

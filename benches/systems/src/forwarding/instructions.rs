@@ -59,12 +59,12 @@ pub(super) fn run(bench: &Bench<'_>, verdicts: &mut Verdicts) -> Result<()> {
     let InstructionsArguments { calls, counts } = &bench.arguments.instructions;
     Callgrind::install()?;
     let programs = bench.programs();
-    let clusters = at_once(&programs, |(_, program)| Counted::start(bench, program, calls))?;
+    let clusters = at_once(&programs, |(_, program)| ProfiledStores::start(bench, program, calls))?;
     print_header("instructions for an operation", &["program", "median", "least", "most"]);
     for (load, operations) in calls.iter().map(|call| call.load()) {
         for route in [Route::Routed, Route::Forwarded] {
             let row = format!("{}, {route:?}", load.operation.name()).to_lowercase();
-            let count = |it: &Counted| with_retries(|| it.count(route, load, operations));
+            let count = |it: &ProfiledStores| with_retries(|| it.count(route, load, operations));
             // The stores open their connections and fill their caches.
             at_once(&clusters, count)?;
             let rounds = (0..*counts).map(|_| at_once(&clusters, count));
@@ -103,12 +103,12 @@ fn spread(figures: &[f64], decimals: usize) -> Result<String> {
 }
 
 /// Three stores under Callgrind.
-struct Counted {
+struct ProfiledStores {
     trio: Trio,
     callgrind: Callgrind,
 }
 
-impl Counted {
+impl ProfiledStores {
     fn start(bench: &Bench<'_>, program: &Path, calls: &[Call]) -> Result<Self> {
         let callgrind = Callgrind::new(bench.arguments.directory.as_deref())?;
         let trio =

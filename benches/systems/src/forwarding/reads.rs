@@ -40,7 +40,7 @@ pub(super) enum Read {
 }
 
 /// The value that was written for a kind of read.
-pub(super) struct Written {
+pub(super) struct WrittenValue {
     read: Read,
     bytes: usize,
     /// The position of a watch just before the write.
@@ -63,7 +63,7 @@ impl Read {
         if self == Self::LargestGet { 8 << 20 } else { 2 << 20 }
     }
 
-    pub(super) async fn write_value(self, connection: &Connection) -> Result<Written> {
+    pub(super) async fn write_value(self, connection: &Connection) -> Result<WrittenValue> {
         let bytes = self.value_bytes();
         let next = Next::new(WatchRange::raw_key(KEY), WatchFrom::Now);
         let position = connection.ask_watch(&next).await?.map_err(failure)?.position;
@@ -78,11 +78,11 @@ impl Read {
         } else {
             connection.put(FAMILY, KEY, &noise(bytes), None).await?;
         }
-        Ok(Written { read: self, bytes, position })
+        Ok(WrittenValue { read: self, bytes, position })
     }
 }
 
-impl Written {
+impl WrittenValue {
     /// Reads the value, and fails unless the answer has its length.
     pub(super) async fn read(&self, connection: &Connection) -> Result<()> {
         let bytes = self.read_bytes(connection).await?;

@@ -38,7 +38,7 @@ const QUIET_READS_A_SECOND: u32 = 9;
 const SLOWEST: Figure = Figure("slowest in us", 0, |it| it.max_us);
 
 #[derive(Clone, Copy)]
-enum Read {
+enum ReadKind {
     Get,
     Scan,
 }
@@ -53,13 +53,13 @@ pub(super) fn measure(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
     }
     if bench.has(Row::RareGet) {
         let row = "a get beside a writer";
-        let [written, quiet] = beside_writer(bench, Read::Get, row, &mut results, verdicts)?;
+        let [written, quiet] = beside_writer(bench, ReadKind::Get, row, &mut results, verdicts)?;
         let bound = Bound::new(2.0, 1.2).exact();
         verdicts.add(format!("{row}: written / quiet region"), written / quiet, bound);
     }
     if bench.has(Row::RareScan) {
         let row = "a scan of ten keys beside a writer";
-        let [written, quiet] = beside_writer(bench, Read::Scan, row, &mut results, verdicts)?;
+        let [written, quiet] = beside_writer(bench, ReadKind::Scan, row, &mut results, verdicts)?;
         let (more_ms, bound) = ((written - quiet) / 1e3, Bound::new(50.0, 5.0).exact());
         verdicts.add(format!("{row}: ms more than in the quiet region"), more_ms, bound);
     }
@@ -71,15 +71,15 @@ fn first_get(bench: &Bench) -> Result<Cost> {
     let stores = start(bench, BURST_KEYS)?;
     stores.client.fill(Interface::Raw)?;
     stores.on_connection(async |connection| {
-        Read::Get.wait_us(&connection, QUIET).await?;
-        Ok(summary(&[Read::Get.wait_us(&connection, WRITTEN).await?]))
+        ReadKind::Get.wait_us(&connection, QUIET).await?;
+        Ok(summary(&[ReadKind::Get.wait_us(&connection, WRITTEN).await?]))
     })
 }
 
 /// Returns the median waits in the written and in the quiet region, in microseconds.
 fn beside_writer(
     bench: &Bench,
-    read: Read,
+    read: ReadKind,
     row: &str,
     results: &mut Results,
     verdicts: &mut Verdicts,
@@ -122,7 +122,7 @@ fn start(bench: &Bench, keys: u32) -> Result<Stores> {
     Ok(stores)
 }
 
-impl Read {
+impl ReadKind {
     /// Returns the waits in the written and in the quiet region.
     async fn in_both_regions(self, connection: &Connection) -> Result<[Vec<f64>; 2]> {
         let pause = Duration::from_secs(1) / (QUIET_READS_A_SECOND + 1);

@@ -64,12 +64,12 @@ pub(crate) struct ClientArguments {
 
 /// Makes the puts, and prints their figures as one line of JSON.
 pub(crate) fn run(arguments: &ClientArguments) -> Result<()> {
-    println!("{}", Client::connect(arguments)?.measure()?);
+    println!("{}", LoadGenerator::connect(arguments)?.measure()?);
     Ok(())
 }
 
 /// All times count from `start`.
-struct Client<'a> {
+struct LoadGenerator<'a> {
     arguments: &'a ClientArguments,
     epoll: OwnedFd,
     timer: OwnedFd,
@@ -99,7 +99,7 @@ struct Connection {
     partial_bytes: usize,
 }
 
-impl<'a> Client<'a> {
+impl<'a> LoadGenerator<'a> {
     fn connect(arguments: &'a ClientArguments) -> Result<Self> {
         ensure!(arguments.records > 0, "there is at least one record");
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -267,7 +267,7 @@ mod tests {
             }
             count
         });
-        let figures = Client::connect(&arguments).unwrap().measure().unwrap();
+        let figures = LoadGenerator::connect(&arguments).unwrap().measure().unwrap();
         (figures, server.join().unwrap())
     }
 

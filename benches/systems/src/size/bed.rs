@@ -69,7 +69,7 @@ impl Shape {
 }
 
 /// What all stores have used together.
-pub(super) struct Used {
+pub(super) struct TotalUsage {
     pub(super) processor_us: f64,
     pub(super) read_bytes: f64,
     pub(super) written_bytes: f64,
@@ -77,7 +77,7 @@ pub(super) struct Used {
     pub(super) reads: f64,
 }
 
-pub(super) struct Bed<'a> {
+pub(super) struct TestBed<'a> {
     pub(super) run: &'a Run<'a>,
     pub(super) shape: Shape,
     pub(super) column: Column,
@@ -88,7 +88,7 @@ pub(super) struct Bed<'a> {
     pub(super) folder: TempDir,
 }
 
-impl<'a> Bed<'a> {
+impl<'a> TestBed<'a> {
     pub(super) fn start(run: &'a Run<'a>, table: &str, shape: Shape) -> Result<Self> {
         Self::start_in(run, table, shape, run.folder()?)
     }
@@ -140,7 +140,7 @@ impl<'a> Bed<'a> {
     }
 
     /// Does `work`, and says what the stores have used until they are idle again.
-    pub(super) fn until_idle<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<Used> {
+    pub(super) fn until_idle<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<TotalUsage> {
         Ok(self.using(|| work().and_then(|_| self.wait_until_idle()))?.1)
     }
 
@@ -157,7 +157,7 @@ impl<'a> Bed<'a> {
     }
 
     /// Does `work`, and says what the stores have used meanwhile.
-    pub(super) fn using<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Used)> {
+    pub(super) fn using<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, TotalUsage)> {
         let sum = |of: fn(u32) -> Result<f64>| {
             self.cluster.servers.iter().map(|server| of(server.id())).sum::<Result<f64>>()
         };
@@ -172,7 +172,7 @@ impl<'a> Bed<'a> {
         let (before, result, after) = (read()?, work()?, read()?);
         let [processor_us, read_bytes, written_bytes, reads] =
             std::array::from_fn(|index| after[index] - before[index]);
-        Ok((result, Used { processor_us, read_bytes, written_bytes, reads }))
+        Ok((result, TotalUsage { processor_us, read_bytes, written_bytes, reads }))
     }
 
     /// Waits until flushes and compactions are over. A store that waits for its disk looks idle,

@@ -1,6 +1,6 @@
 //! The rows of `bench size` with real text: the package records of this machine's apt, as JSON.
 
-use super::bed::{Bed, LOGGED_BYTES, Shape};
+use super::bed::{LOGGED_BYTES, Shape, TestBed};
 use super::table::gets;
 use super::{KEY_BYTES, Run};
 use crate::bounds::Bound;
@@ -35,7 +35,7 @@ pub(super) fn compare_compression(run: &Run) -> Result<()> {
         let mut columns = Vec::new();
         for (name, settings) in COMPRESSIONS.repeat(run.arguments.rounds.get()) {
             let shape = Shape { settings, ..documents.shape(500_000_000)? };
-            let mut bed = Bed::start(run, table, shape)?;
+            let mut bed = TestBed::start(run, table, shape)?;
             name.clone_into(&mut bed.column.name);
             documents.write(&bed, is_shuffled)?;
             let used = bed.until_idle(|| bed.pinion(&format!("import raw {INPUT}")))?;
@@ -55,7 +55,7 @@ pub(super) fn compare_compression(run: &Run) -> Result<()> {
 
 pub(super) fn import_txn(run: &Run) -> Result<()> {
     let documents = Documents::of_apt()?;
-    let bed = Bed::start(run, "import txn", documents.shape(100_000_000)?)?;
+    let bed = TestBed::start(run, "import txn", documents.shape(100_000_000)?)?;
     documents.write(&bed, false)?;
     bed.pinion("cluster split --txn user4 user8 userc")?;
     bed.pinion(&format!("import txn {INPUT}"))?;
@@ -82,7 +82,7 @@ impl Documents {
     }
 
     /// Writes the bed's input. The documents repeat in their order along the sorted keys.
-    fn write(&self, bed: &Bed, is_shuffled: bool) -> Result<()> {
+    fn write(&self, bed: &TestBed, is_shuffled: bool) -> Result<()> {
         let mut keys: Vec<u64> = (0..bed.shape.keys.into()).map(key_of_record).collect();
         keys.sort_unstable();
         let mut pairs: Vec<_> = keys.into_iter().zip(self.0.iter().cycle()).collect();

@@ -1,6 +1,6 @@
 //! The row `restart`: how soon a store serves again that was killed under load.
 
-use super::bed::{Bed, Shape};
+use super::bed::{Shape, TestBed};
 use super::{KEY_BYTES, Run};
 use crate::bounds::Bound;
 use crate::server::Server;
@@ -21,7 +21,7 @@ const LOAD_TIME: Duration = Duration::from_secs(5);
 pub(super) fn measure(run: &Run) -> Result<()> {
     let pair_bytes = KEY_BYTES + VALUE_BYTES;
     let shape = Shape { stores: 2, memory_mib: 0, pair_bytes, ..Shape::of(KEYS) };
-    let mut bed = Bed::start(run, "a kill under puts", shape)?;
+    let mut bed = TestBed::start(run, "a kill under puts", shape)?;
     let keys = bed.shape.keys.into();
     shell::output(&mut bed.command(keys, "load --batch 32")?)?;
     for _ in 0..KILLS {

@@ -9,7 +9,7 @@ mod abuse;
 mod files;
 mod rows;
 
-use super::bed::{Bed, Shape};
+use super::bed::{Shape, TestBed};
 use super::sheet::Column;
 use super::{Paths, Run};
 use crate::bounds::Bound;
@@ -57,12 +57,12 @@ struct Row {
     /// The stores' settings.
     settings: &'static str,
     /// Causes it. It ends when what is returned is dropped.
-    begin: fn(&mut Stage) -> Result<Box<dyn std::any::Any>>,
+    begin: fn(&mut ShortageBed) -> Result<Box<dyn std::any::Any>>,
 }
 
 /// Where a row is played.
-struct Stage<'a> {
-    bed: Bed<'a>,
+struct ShortageBed<'a> {
+    bed: TestBed<'a>,
     /// File systems that the stores' directories are on, if they have their own.
     disks: Vec<files::Disk>,
 }
@@ -104,7 +104,7 @@ fn play(run: &Run, row: &Row, column: &Column, arguments: &ShortagesArguments) -
     let (stores, settings, folder) = (row.stores, row.settings, run.folder()?);
     let shape = Shape { stores, settings, memory_mib: arguments.memory, ..Shape::of(RECORDS) };
     let disks = rows::disks_of(row.name, folder.path())?;
-    let mut stage = Stage { bed: Bed::start_in(run, row.name, shape, folder)?, disks };
+    let mut stage = ShortageBed { bed: TestBed::start_in(run, row.name, shape, folder)?, disks };
     stage.bed.column = column.clone();
     stage.wait_until_well()?;
     shell::output(&mut stage.bench("load")?)?;
@@ -130,7 +130,7 @@ fn play(run: &Run, row: &Row, column: &Column, arguments: &ShortagesArguments) -
     Ok(())
 }
 
-impl Stage<'_> {
+impl ShortageBed<'_> {
     /// `pinion bench` with this workload and these flags.
     fn bench(&self, workload: &str) -> Result<Command> {
         self.bed.command(RECORDS.into(), &format!("{workload} --distribution zipfian"))
@@ -155,7 +155,7 @@ impl Stage<'_> {
     }
 }
 
-impl Drop for Stage<'_> {
+impl Drop for ShortageBed<'_> {
     fn drop(&mut self) {
         // The disks are unmounted after their stores end, and before their folder is removed.
         self.bed.cluster.servers.clear();

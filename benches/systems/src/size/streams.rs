@@ -1,6 +1,6 @@
 //! The row `restore` of `bench size`: sorted data that leaves a store in pages, and enters another.
 
-use super::bed::{Bed, Shape};
+use super::bed::{Shape, TestBed};
 use super::table::FULL_SPEED;
 use super::{PAIR_BYTES, Run};
 use crate::bounds::Bound;
@@ -19,7 +19,7 @@ const READ_BY_PAGES: Bound = Bound::new(1.3, 1.1).exact();
 const WRITTEN_BY_RESTORE: Bound = Bound::new(2.2, 2.0).exact();
 
 pub(super) fn measure(run: &Run) -> Result<()> {
-    let start = || Bed::start(run, "pages and a restore", Shape::of(KEYS));
+    let start = || TestBed::start(run, "pages and a restore", Shape::of(KEYS));
     let mut source = start()?;
     source.until_idle(|| source.bench(&format!("load {FULL_SPEED}")))?;
     source.restart()?;
@@ -45,7 +45,7 @@ pub(super) fn measure(run: &Run) -> Result<()> {
 }
 
 /// Reads page after page from the middle of the keys. `flag` takes the last key of the page before.
-fn scan_pages(bed: &Bed, phase: &str, flag: &str) -> Result<()> {
+fn scan_pages(bed: &TestBed, phase: &str, flag: &str) -> Result<()> {
     let (pages, mut key) = (bed.run.scaled(PAGES), "user8".to_owned());
     let mut read_stretch = || {
         for _ in 0..pages {

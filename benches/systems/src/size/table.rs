@@ -1,6 +1,6 @@
 //! The main table of `bench size`: a load, cold gets, paced overwrites and a restart.
 
-use super::bed::{Bed, Shape, Used, printed_by};
+use super::bed::{Shape, TestBed, TotalUsage, printed_by};
 use super::{KEYS_IN_A_GB, PAIR_BYTES, Run, SMALL_KEYS, peers};
 use crate::bounds::Bound;
 use crate::cost::Cost;
@@ -55,13 +55,13 @@ pub(super) fn small_and_large<'a>(
     interface: Interface,
     stores: u8,
     keys: u32,
-) -> Result<Bed<'a>> {
+) -> Result<TestBed<'a>> {
     for _ in 1..run.arguments.load_rounds.get() {
         for keys in [SMALL_KEYS, keys] {
             loaded(run, interface, stores, keys)?;
         }
     }
-    let time = |bed: &Bed| run.sheet.median(&bed.column, "load: processor us a key");
+    let time = |bed: &TestBed| run.sheet.median(&bed.column, "load: processor us a key");
     let small = time(&after_load(loaded(run, interface, stores, SMALL_KEYS)?, None)?);
     let large = loaded(run, interface, stores, keys)?;
     large.judge("load: processor time / the small load's", time(&large) / small, LOAD_GROWTH);
@@ -78,15 +78,15 @@ pub(super) fn loaded<'a>(
     interface: Interface,
     stores: u8,
     keys: u32,
-) -> Result<Bed<'a>> {
+) -> Result<TestBed<'a>> {
     let regions: usize = if interface == Interface::Txn { TXN_REGIONS } else { 1 };
     let shape = Shape { interface, stores, regions, ..Shape::of(keys) };
-    let bed = Bed::start(run, &title(interface, stores), shape)?;
+    let bed = TestBed::start(run, &title(interface, stores), shape)?;
     write(&bed, "load", &format!("load {FULL_SPEED}"), [SLOWEST_SECONDS, Bound::NONE])?;
     Ok(bed)
 }
 
-fn after_load(mut bed: Bed<'_>, bounds: Option<GetBounds>) -> Result<Bed<'_>> {
+fn after_load(mut bed: TestBed<'_>, bounds: Option<GetBounds>) -> Result<TestBed<'_>> {
     gets(&bed, "get", bounds)?;
     overwrite(&bed, bed.shape.keys / 50, Bound::NONE)?;
     for store in 0..bed.shape.stores.into() {
@@ -102,14 +102,14 @@ fn after_load(mut bed: Bed<'_>, bounds: Option<GetBounds>) -> Result<Bed<'_>> {
 }
 
 /// Overwrites so many random keys at a fixed pace.
-pub(super) fn overwrite(bed: &Bed, keys: u32, written: Bound) -> Result<()> {
+pub(super) fn overwrite(bed: &TestBed, keys: u32, written: Bound) -> Result<()> {
     let pace = format!("--rate {PACE} --duration {}s", keys.div_ceil(PACE).max(1));
     write(bed, "paced overwrites", &format!("put {FULL_SPEED} {pace}"), [Bound::NONE, written])
 }
 
 /// Measures a workload that writes, with the compactions that it leaves behind. Bytes include the
 /// log, and are those of one store; processor time is that of all stores.
-pub(super) fn write(bed: &Bed, phase: &str, workload: &str, bounds: [Bound; 2]) -> Result<()> {
+pub(super) fn write(bed: &TestBed, phase: &str, workload: &str, bounds: [Bound; 2]) -> Result<()> {
     let [slowest, written] = bounds;
     let (keys, used) = bed.using(|| {
         let printed = bed.bench(workload)?;
@@ -133,7 +133,7 @@ pub(super) fn write(bed: &Bed, phase: &str, workload: &str, bounds: [Bound; 2]) 
 }
 
 /// Notes what the callers saw.
-pub(super) fn judge_calls(bed: &Bed, phase: &str, printed: &str, slowest: Bound) -> Result<()> {
+pub(super) fn judge_calls(bed: &TestBed, phase: &str, printed: &str, slowest: Bound) -> Result<()> {
     let cost = Cost::parse(printed)?;
     bed.judge(&format!("{phase}: failed calls"), figure(printed, "/errors")?, ZERO);
     bed.judge(&format!("{phase}: the slowest call, s"), cost.max_us / 1e6, slowest);
@@ -142,10 +142,10 @@ pub(super) fn judge_calls(bed: &Bed, phase: &str, printed: &str, slowest: Bound)
 }
 
 /// Measures uniform gets, 32 in flight. Those with bounds take several turns with fio.
-pub(super) fn gets(bed: &Bed, phase: &str, bounds: Option<GetBounds>) -> Result<()> {
+pub(super) fn gets(bed: &TestBed, phase: &str, bounds: Option<GetBounds>) -> Result<()> {
     let workload = format!("get --connections 4 --depth 8 --duration {:?}", bed.run.duration());
     let (mut failed, keys) = (0.0, u64::from(bed.shape.keys));
-    let mut measure = |records| -> Result<(f64, Used)> {
+    let mut measure = |records| -> Result<(f64, TotalUsage)> {
         let (printed, used) = bed.using(|| printed_by(bed.spawn(records, &workload)?))?;
         failed += figure(&printed, "/errors")?;
         if records == keys {

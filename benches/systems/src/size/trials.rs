@@ -1,6 +1,6 @@
 //! The rows of `bench size` that each try one limit.
 
-use super::bed::{Bed, Shape, printed_by};
+use super::bed::{Shape, TestBed, printed_by};
 use super::table::{FULL_SPEED, ZERO, gets, judge_calls, overwrite, write};
 use super::{KEYS_IN_A_GB, PAIR_BYTES, Run};
 use crate::bounds::Bound;
@@ -21,13 +21,13 @@ const ORDERED_OVER_SHUFFLED: Bound = Bound::new(1.2, 1.0).exact();
 const MANY_REGIONS: u16 = 330;
 const SNAPSHOTS: &str = "pinion_snapshots_installed_total";
 
-fn load(bed: &Bed, callers: &str) -> Result<()> {
+fn load(bed: &TestBed, callers: &str) -> Result<()> {
     write(bed, "load", &format!("load {callers}"), [Bound::NONE; 2])
 }
 
 pub(super) fn regions(run: &Run) -> Result<()> {
     let shape = Shape { regions: MANY_REGIONS.into(), ..Shape::of(2_000_000) };
-    let bed = Bed::start(run, "many regions", shape)?;
+    let bed = TestBed::start(run, "many regions", shape)?;
     load(&bed, "--batch 64 --connections 4 --depth 4")?;
     gets(&bed, "get", None)?;
     bed.judge_memory()
@@ -36,7 +36,7 @@ pub(super) fn regions(run: &Run) -> Result<()> {
 /// One caller makes the puts, so each has a sync of its own, and the log is mostly padding.
 pub(super) fn flushes(run: &Run) -> Result<()> {
     let shape = Shape { regions: MANY_REGIONS.into(), memory_mib: 2048, ..Shape::of(1_200_000) };
-    let bed = Bed::start(run, "single puts", shape)?;
+    let bed = TestBed::start(run, "single puts", shape)?;
     let read = || anyhow::Ok((bed.metric(0, "pinion_flushes_total")?, bed.table_bytes()?));
     let before = read()?;
     load(&bed, "--connections 1")?;
@@ -55,7 +55,7 @@ pub(super) fn flushes(run: &Run) -> Result<()> {
 
 pub(super) fn overwrites(run: &Run) -> Result<()> {
     let shape = Shape { regions: 48, memory_mib: 64, ..Shape::of(970_000_000 / PAIR_BYTES) };
-    let bed = Bed::start(run, "overwrites", shape)?;
+    let bed = TestBed::start(run, "overwrites", shape)?;
     load(&bed, FULL_SPEED)?;
     overwrite(&bed, bed.shape.keys, WRITTEN_FOR_A_BYTE)?;
     let paced = bed.table_bytes()?;
@@ -66,7 +66,7 @@ pub(super) fn overwrites(run: &Run) -> Result<()> {
 
 pub(super) fn compression(run: &Run) -> Result<()> {
     let import = |name: &str, arrange: fn(&mut [u32])| {
-        let mut bed = Bed::start(run, "compressible pairs", Shape::of(KEYS_IN_A_GB))?;
+        let mut bed = TestBed::start(run, "compressible pairs", Shape::of(KEYS_IN_A_GB))?;
         bed.column.name = format!("{}, {name}", bed.column.name);
         let mut keys: Vec<_> = (0..bed.shape.keys).collect();
         arrange(&mut keys);
@@ -82,7 +82,7 @@ pub(super) fn compression(run: &Run) -> Result<()> {
     Ok(())
 }
 
-fn import_compressible(bed: &Bed, keys: &[u32]) -> Result<()> {
+fn import_compressible(bed: &TestBed, keys: &[u32]) -> Result<()> {
     let mut command = Command::new(&bed.run.pinion);
     command.args(["import", "--connect", &bed.cluster.addresses[0], "raw", "--format", "tsv", "-"]);
     let mut import = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
@@ -96,7 +96,7 @@ fn import_compressible(bed: &Bed, keys: &[u32]) -> Result<()> {
 }
 
 /// Stops the last of three loaded stores while a quarter of the keys is written again.
-pub(super) fn away(mut bed: Bed) -> Result<()> {
+pub(super) fn away(mut bed: TestBed) -> Result<()> {
     bed.column = bed.shape.column("a store is away");
     bed.stop(2)?;
     let client = bed.spawn(bed.shape.keys.div_ceil(4).into(), &format!("load {FULL_SPEED}"))?;
@@ -111,7 +111,8 @@ pub(super) fn away(mut bed: Bed) -> Result<()> {
 }
 
 pub(super) fn huge(run: &Run) -> Result<()> {
-    let mut bed = Bed::start(run, "huge", Shape { memory_mib: 1024, ..Shape::of(200_000_000) })?;
+    let mut bed =
+        TestBed::start(run, "huge", Shape { memory_mib: 1024, ..Shape::of(200_000_000) })?;
     load(&bed, FULL_SPEED)?;
     bed.stop(0)?;
     let seconds = bed.start_again(0)?;
@@ -123,7 +124,7 @@ pub(super) fn huge(run: &Run) -> Result<()> {
 }
 
 /// Restarts three loaded stores in turn, while transactions read and write at full speed.
-pub(super) fn rolling(mut bed: Bed) -> Result<()> {
+pub(super) fn rolling(mut bed: TestBed) -> Result<()> {
     bed.column = bed.shape.column("restarts under load");
     let mut client =
         bed.spawn(bed.shape.keys.into(), "a --batch 16 --connections 16 --duration 2h")?;
@@ -147,7 +148,7 @@ pub(super) fn rolling(mut bed: Bed) -> Result<()> {
 }
 
 /// Before it measures gets, `pinion bench` scans all keys, and says how many it had to add.
-fn check_keys(bed: &Bed) -> Result<()> {
+fn check_keys(bed: &TestBed) -> Result<()> {
     let output = bed.command(bed.shape.keys.into(), "get --duration 100ms")?.output()?;
     let said = String::from_utf8_lossy(&output.stderr);
     let added = said.lines().find_map(|line| line.strip_prefix("loaded ")?.split(' ').next());

@@ -1,7 +1,7 @@
 //! The row `values` of `bench size`: what values of 64 KiB cost the disk.
 
 use super::Run;
-use super::bed::{Bed, LOGGED_BYTES, Shape};
+use super::bed::{LOGGED_BYTES, Shape, TestBed};
 use super::table::judge_calls;
 use crate::bounds::Bound;
 use crate::load::Interface;
@@ -35,9 +35,10 @@ pub(super) fn measure(run: &Run) -> Result<()> {
 }
 
 /// Writes each key twice, four at a time. Returns the bytes that the second pass has written.
-fn overwritten<'a>(run: &'a Run<'a>, interface: Interface) -> Result<(Bed<'a>, f64)> {
+fn overwritten<'a>(run: &'a Run<'a>, interface: Interface) -> Result<(TestBed<'a>, f64)> {
     let shape = Shape { pair_bytes: 64 << 10, settings: SETTINGS, ..Shape::of(KEYS) };
-    let mut bed = Bed::start(run, "values of 64 KiB", Shape { interface, regions: 4, ..shape })?;
+    let mut bed =
+        TestBed::start(run, "values of 64 KiB", Shape { interface, regions: 4, ..shape })?;
     interface.name().clone_into(&mut bed.column.name);
     let write = |phase: &str| {
         let before = bed.metric(0, LOGGED_BYTES)?;
@@ -54,14 +55,14 @@ fn overwritten<'a>(run: &'a Run<'a>, interface: Interface) -> Result<(Bed<'a>, f
     Ok((bed, written))
 }
 
-fn count_keys(bed: &Bed) -> Result<u32> {
+fn count_keys(bed: &TestBed) -> Result<u32> {
     let (interface, limit) = (bed.shape.interface.name(), bed.shape.keys + 1);
     let keys =
         bed.pinion(&format!("{interface} scan --prefix user --keys-only --limit {limit}"))?;
     Ok(keys.lines().count().try_into()?)
 }
 
-fn scan_keys(bed: &mut Bed) -> Result<()> {
+fn scan_keys(bed: &mut TestBed) -> Result<()> {
     bed.restart()?;
     let (keys, used) = bed.using(|| count_keys(bed))?;
     ensure!(keys == bed.shape.keys, "the scan found {keys} keys");
@@ -70,7 +71,7 @@ fn scan_keys(bed: &mut Bed) -> Result<()> {
     Ok(())
 }
 
-fn judge_room(bed: &Bed, phase: &str) -> Result<()> {
+fn judge_room(bed: &TestBed, phase: &str) -> Result<()> {
     let live = Shape { keys: count_keys(bed)?, ..bed.shape }.bytes();
     let begun = Instant::now();
     let used = bed.until_idle(|| {

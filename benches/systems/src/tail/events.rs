@@ -19,7 +19,7 @@ use std::thread::sleep;
 const CALLER: &str = "raw --workload a --connections 4 --rate 500";
 const STORES: u64 = 3;
 
-type Event = fn(&mut Stage) -> Result<()>;
+type Event = fn(&mut EventBed) -> Result<()>;
 
 /// The events in their order. The restart is that of the store which SIGTERM has stopped.
 const EVENTS: [(&str, Event); 9] = [
@@ -39,7 +39,7 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
     let mut errors: [u64; EVENTS.len()] = Default::default();
     for _ in 0..bench.rounds {
         let folder = bench.folder()?;
-        let mut stage = Stage::start(&bench.pinion, folder.path())?;
+        let mut stage = EventBed::start(&bench.pinion, folder.path())?;
         for (index, (name, event)) in EVENTS.into_iter().enumerate() {
             let client = Client::new(&bench.pinion, &stage.addresses(), bench.keys);
             if index == 0 {
@@ -70,19 +70,19 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
 }
 
 /// The cluster on which the events happen.
-struct Stage<'a> {
+struct EventBed<'a> {
     pinion: &'a Path,
     directory: &'a Path,
     stores: Cluster,
 }
 
 /// Where the region of the caller's first key is.
-struct Place {
+struct RegionLocation {
     region: u64,
     leader: u64,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> EventBed<'a> {
     fn start(pinion: &'a Path, directory: &'a Path) -> Result<Self> {
         let stores = Builder::new(pinion, STORES.try_into()?).cores(2);
         let stores = stores.each(|_, store| store.listen = Listen::Consecutive);
@@ -107,10 +107,10 @@ impl<'a> Stage<'a> {
         regions.into_iter().find(|it| it["start"] == "72").context("no region has raw keys")
     }
 
-    fn place(&self) -> Result<Place> {
+    fn place(&self) -> Result<RegionLocation> {
         let region: Value = self.region()?;
         let number = |name: &str| region[name].as_u64().context("the region has no leader");
-        Ok(Place { region: number("id")?, leader: number("leader_store")? })
+        Ok(RegionLocation { region: number("id")?, leader: number("leader_store")? })
     }
 
     fn leader(&mut self) -> Result<&mut Server> {
@@ -119,12 +119,12 @@ impl<'a> Stage<'a> {
     }
 
     fn transfer_leader(&self) -> Result<()> {
-        let Place { region, leader } = self.place()?;
+        let RegionLocation { region, leader } = self.place()?;
         self.cluster(&format!("transfer-leader {region} {}", leader % STORES + 1))
     }
 
     fn move_between_cores(&self) -> Result<()> {
-        let Place { region, leader } = self.place()?;
+        let RegionLocation { region, leader } = self.place()?;
         let core: u64 = self.region()?["core"].as_u64().context("the region has no core")?;
         self.cluster(&format!("move-core {region} {leader} {}", 1 - core))
     }
@@ -147,7 +147,7 @@ impl<'a> Stage<'a> {
     /// A fourth store joins, and takes over a follower's replica.
     fn join(&mut self) -> Result<()> {
         self.stores.add_store()?;
-        let Place { region, leader } = self.place()?;
+        let RegionLocation { region, leader } = self.place()?;
         self.cluster(&format!("move-peer {region} {} {}", leader % STORES + 1, STORES + 1))?;
         self.stores.wait_until_whole()
     }

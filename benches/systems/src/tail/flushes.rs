@@ -15,10 +15,10 @@ use serde_json::Value;
 use std::path::Path;
 
 /// A store's memory, and the first digits of the keys at which it is split.
-type Shape = (&'static str, &'static str);
+type StoreShape = (&'static str, &'static str);
 
-const ROOMY: Shape = ("2G", "");
-const CROWDED: Shape = ("256M", "2468ace");
+const ROOMY: StoreShape = ("2G", "");
+const CROWDED: StoreShape = ("256M", "2468ace");
 /// So many times the keys of the other parts: more than the memtables hold.
 const KEYS_TIMES: u64 = 20;
 const PERCENTILES: [&str; 3] = ["p50", "p90", "p99"];
@@ -54,7 +54,7 @@ pub(super) fn measure(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
 }
 
 impl Side {
-    fn start(bench: &Bench, parent: &Path, (memory, digits): Shape) -> Result<Self> {
+    fn start(bench: &Bench, parent: &Path, (memory, digits): StoreShape) -> Result<Self> {
         let store = Builder::new(&bench.pinion, 1).pinned(bench.arguments.server_cpu);
         let store = store.flags(&["--memory", memory]);
         let (server, address) = store.start(&parent.join(memory))?.into_store();

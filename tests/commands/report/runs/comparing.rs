@@ -1,6 +1,6 @@
 //! Rounds, comparisons in turn, and benchmarks that run at once.
 
-use super::{Stage, first_line, interrupt, wait};
+use super::{ReportBed, first_line, interrupt, wait};
 use crate::process::{PINION, assert_refused, text};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -9,14 +9,14 @@ use std::process::Child;
 const SMALL: &str = "--records 50 --connections 2";
 
 /// Starts a long run, and waits until it measures.
-fn start(stage: &Stage, name: &str, words: &str) -> Child {
+fn start(stage: &ReportBed, name: &str, words: &str) -> Child {
     let words = format!("bench {words} {SMALL} --rate 200 --duration 3m --name {name}");
     let bench = stage.command(&words).spawn().unwrap();
     stage.wait_for_log(name, "Tag=");
     bench
 }
 
-fn announcements(stage: &Stage) -> usize {
+fn announcements(stage: &ReportBed) -> usize {
     text(&stage.server.raw(&["scan", "--cf", "lock", "--keys-only"]).stdout).lines().count()
 }
 
@@ -26,7 +26,7 @@ fn inserts(printed: &Value) -> usize {
 
 #[test]
 fn rounds_give_intervals_and_a_folder_like_any_run() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let options = "--workload d --rounds 3 --rate 300,600 --duration 600ms --threads 2 --name it";
     let printed = stage.json(&format!("bench raw {SMALL} {options}"));
     let side = &printed["rounds"][1]["sides"][0];
@@ -43,7 +43,7 @@ fn rounds_give_intervals_and_a_folder_like_any_run() {
 
 #[test]
 fn each_verdict_has_its_status() {
-    let (stage, other) = (Stage::new(), Stage::new());
+    let (stage, other) = (ReportBed::new(), ReportBed::new());
     let compare = |more: &str, status, verdict: &str| {
         let words = format!("bench raw {SMALL} --workload c --duration 400ms {more}");
         let done = stage.command(&words).output().unwrap();
@@ -65,7 +65,7 @@ fn each_verdict_has_its_status() {
 
 #[test]
 fn wrong_comparisons_are_refused() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for (options, status, message) in [
         ("--rounds 1", 2, "--rounds"),
         ("--rounds 2000 --duration 1s", 2, "10 ms"),
@@ -81,7 +81,7 @@ fn wrong_comparisons_are_refused() {
 
 #[test]
 fn the_last_of_two_runs_removes_the_records_and_their_reports_add_up() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for interface in ["raw", "txn"] {
         let words = format!("{interface} --workload d");
         let [first, second] = [1, 2].map(|it| start(&stage, &format!("{interface}{it}"), &words));
@@ -102,7 +102,7 @@ fn the_last_of_two_runs_removes_the_records_and_their_reports_add_up() {
 /// As in brianfrankcooper/YCSB#985.
 #[test]
 fn the_inserts_of_two_runs_do_not_collide() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let runs = ["one", "two"].map(|name| start(&stage, name, "raw --workload d --keep"));
     let [one, two] = runs.map(|run| inserts(&first_line(&interrupt(run, Signal::INT))));
     assert_eq!(stage.pairs("raw").len(), 50 + one + two);
@@ -110,7 +110,7 @@ fn the_inserts_of_two_runs_do_not_collide() {
 
 #[test]
 fn records_that_are_loaded_beside_a_run_stay_and_so_do_a_users_keys() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for key in ["user~bench/run/mine", "user~bench/left/mine"] {
         assert!(stage.server.raw(&["put", "--cf", "lock", key, "{}"]).status.success());
     }
@@ -122,7 +122,7 @@ fn records_that_are_loaded_beside_a_run_stay_and_so_do_a_users_keys() {
 
 #[test]
 fn a_run_waits_for_a_load_but_not_for_ever_for_a_killed_one() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let mut loading = stage.command("bench raw --records 100000000").spawn().unwrap();
     wait(|| announcements(&stage) == 1);
     loading.kill().unwrap();

@@ -1,11 +1,11 @@
 //! Benchmarks whose workload is a file or a trace.
 
-use super::{Stage, first_line};
+use super::{ReportBed, first_line};
 use crate::process::{Server, assert_refused, text};
 use std::io::Write as _;
 use std::process::Stdio;
 
-impl Stage {
+impl ReportBed {
     fn write(&self, name: &str, text: &str) {
         std::fs::write(self.directory.path().join(name), text).unwrap();
     }
@@ -15,7 +15,7 @@ impl Stage {
 #[ignore = "needs workloads"]
 fn the_files_of_ycsb_run_as_they_are() {
     let folder = std::env::var("PINION_YCSB_WORKLOADS").expect("PINION_YCSB_WORKLOADS is set");
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for name in ["a", "b", "c", "d", "e", "f", "_template"] {
         let is_template = name == "_template";
         let mut bench = stage.command("bench raw --threads 3 --records 50 --workload-file");
@@ -31,7 +31,7 @@ fn the_files_of_ycsb_run_as_they_are() {
 
 #[test]
 fn deletes_and_times_to_live_leave_other_keys_alone() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let mix = "records = 20\nmix = { read = 30, update = 30, delete = 20, scan = 10, insert = 10 }";
     stage.write("raw.toml", &format!("name = '../<b>'\nttl = '1h'\n{mix}"));
     stage.write("txn.toml", mix);
@@ -53,7 +53,7 @@ fn deletes_and_times_to_live_leave_other_keys_alone() {
 
 #[test]
 fn a_user_of_one_prefix_runs_each_kind_of_workload_within_it() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let folder = stage.directory.path();
     let pinion = |line: &str| {
         let done = stage.command(line).output().unwrap();
@@ -88,7 +88,7 @@ fn a_user_of_one_prefix_runs_each_kind_of_workload_within_it() {
 
 #[test]
 fn the_keys_of_a_workload_expire() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     stage.write("w.toml", "records = 5\nttl = '50ms'\nmix.update = 1");
     assert_eq!(stage.json("bench raw --workload-file w.toml --operations 3 --keep")["errors"], 0);
     super::wait(|| stage.pairs("raw").is_empty());
@@ -96,7 +96,7 @@ fn the_keys_of_a_workload_expire() {
 
 #[test]
 fn a_trace_keeps_the_order_of_each_key_and_finds_what_it_found() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let round = |number: u32| {
         let key = number % 3;
         ["set", "get", "delete", "get"].map(|it| format!("7,k{key},20,9,1,{it},0\n")).concat()
@@ -112,7 +112,7 @@ fn a_trace_keeps_the_order_of_each_key_and_finds_what_it_found() {
 
 #[test]
 fn a_pipe_is_replayed_until_its_wrong_line() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let mut bench = stage.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
     bench.stdin.take().unwrap().write_all(b"5.1 put a 5000\n5.2 get a\n0.1 get a\n").unwrap();
     let done = bench.wait_with_output().unwrap();
@@ -123,7 +123,7 @@ fn a_pipe_is_replayed_until_its_wrong_line() {
 
 #[test]
 fn sizes_over_the_limits_of_the_store_are_refused_before_the_run() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     stage.write("trace", "0 put a 1\n1 put b 9000000\n");
     stage.write("w.toml", "mix.read = 1\nkey_size = 5000\n");
     for (words, size) in [("--trace trace", "9000000"), ("--workload-file w.toml", "5000")] {
@@ -135,7 +135,7 @@ fn sizes_over_the_limits_of_the_store_are_refused_before_the_run() {
 
 #[test]
 fn a_request_from_a_pipe_does_not_wait_for_the_next_one() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let bench = stage.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
     // The encoding is detected from the first 4 KiB, before the run begins.
     writeln!(bench.stdin.as_ref().unwrap(), "{}", "#".repeat(4096)).unwrap();

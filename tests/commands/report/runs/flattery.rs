@@ -1,12 +1,12 @@
 //! Runs that could look better than they are, or blame the stores for a limit of the tool.
 
-use super::{Stage, first_line};
+use super::{ReportBed, first_line};
 use crate::process::{PINION, assert_refused, text};
 use std::process::Command;
 
 #[test]
 fn each_run_on_a_cluster_draws_a_seed_that_repeats_it() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let puts = "bench raw --workload put --distribution uniform --records 1000M --operations 5 \
         --no-load --keep --connections 1";
     let done = stage.command(puts).output().unwrap();
@@ -28,7 +28,7 @@ fn each_run_on_a_cluster_draws_a_seed_that_repeats_it() {
 
 #[test]
 fn scans_and_reads_count_what_they_return() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for way in ["raw", "txn", "txn --through-store"] {
         let scans =
             format!("bench {way} --workload scan --records 1 --operations 9 --connections 1");
@@ -56,7 +56,7 @@ fn scans_and_reads_count_what_they_return() {
 
 #[test]
 fn a_replay_says_that_the_order_of_a_hot_key_held_it_back() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let is_told = |keys: u32| {
         let lines: Vec<_> = (0..200).map(|it| format!("0.0 update k{} 9\n", it % keys)).collect();
         std::fs::write(stage.directory.path().join("trace"), lines.concat()).unwrap();
@@ -67,7 +67,7 @@ fn a_replay_says_that_the_order_of_a_hot_key_held_it_back() {
 
 #[test]
 fn a_trace_is_read_by_its_titles_and_a_guess_gets_a_notice() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for (lines, operations, ttl, notice) in [
         ("time,op,key\n47514.5,get,a\n47514.51,get,b", 2, None, "`time_days`"),
         ("time_days,op,key\n47514.5,get,a\n47514.51,get,b", 1, None, ""),
@@ -88,7 +88,7 @@ fn a_trace_is_read_by_its_titles_and_a_guess_gets_a_notice() {
 
 #[test]
 fn the_files_of_one_run_of_ycsb_are_not_merged_in_silence() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let calls = "HISTFAAAACR4nJNpmSzMwMDAwgABzFCaEURYzzrFYP8BInCc8QI/AGElBcQ=";
     for tag in ["READ", "VERIFY", "READ-MODIFY-WRITE"] {
         let log = format!("#[Logging for: {tag}]\n0.0,1.0,0.1,{calls}\n");
@@ -103,7 +103,7 @@ fn the_files_of_one_run_of_ycsb_are_not_merged_in_silence() {
 
 #[test]
 fn a_client_without_descriptors_says_so_and_cleans_up() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for pace in ["--depth 1", "--rate 1k"] {
         let line = format!(
             "ulimit -n 100; exec \"$0\" bench raw --connect {} --records 9 --connections 99 \
@@ -122,7 +122,7 @@ fn a_client_without_descriptors_says_so_and_cleans_up() {
 
 #[test]
 fn tables_fit_a_terminal_and_leave_out_thin_percentiles() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let words = "bench raw --records 9 --rate 90,1000M --arrivals random --duration 1s --name run";
     let plain = text(&stage.command(&format!("{words} --output plain")).output().unwrap().stdout);
     assert!(plain.lines().all(|line| line.len() <= 80), "{plain}");

@@ -1,6 +1,6 @@
 //! Open loops: the figures of each rate, the calls in flight, and the search.
 
-use super::{Stage, first_line, interrupt};
+use super::{ReportBed, first_line, interrupt};
 use crate::process::{assert_refused, text};
 use rustix::process::Signal;
 
@@ -8,7 +8,7 @@ const READS: &str = "bench raw --workload c --records 10 --connections 2";
 
 #[test]
 fn each_rate_has_its_figures_and_the_warm_up_has_none() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let words = format!("{READS} --no-load --rate 311,733 --duration 400ms --warmup 200ms");
     let printed = stage.json(&words);
     assert_eq!(printed["not_found"], printed["operations"]);
@@ -25,7 +25,7 @@ fn each_rate_has_its_figures_and_the_warm_up_has_none() {
 
 #[test]
 fn calls_in_flight_grow_within_bounds_unless_a_depth_is_given() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let in_flight = |more: &str| {
         let printed = stage.json(&format!("{READS} --rate 100000000 --timeout 60s {more}"));
         printed["calls_in_flight_max"].as_u64().unwrap()
@@ -37,7 +37,7 @@ fn calls_in_flight_grow_within_bounds_unless_a_depth_is_given() {
 
 #[test]
 fn calls_with_a_deadline_are_sent_while_the_store_stands_still() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     // Without a deadline, the size of the values would allow 34 calls in flight.
     let words = "--workload get --value-size 1M --no-load --connections 2 --rate 500 \
                  --deadline 300ms --duration 10m";
@@ -61,7 +61,7 @@ fn calls_with_a_deadline_are_sent_while_the_store_stands_still() {
 
 #[test]
 fn a_deadline_needs_a_rate_and_gives_each_operation_an_outcome() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let refused = stage.command(&format!("{READS} --deadline 1s")).output().unwrap();
     assert_refused(&refused, 2, &["needs --rate"]);
     let words = format!("{READS} --rate 100000000 --operations 500");
@@ -71,7 +71,7 @@ fn a_deadline_needs_a_rate_and_gives_each_operation_an_outcome() {
 
 #[test]
 fn a_search_reports_its_probes_and_the_rate_that_it_confirmed() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let search = |limit: &str| {
         let words = format!("{READS} --depth 1 --duration 60ms --find-rate {limit}");
         stage.command(&words).output().unwrap()
@@ -102,7 +102,7 @@ fn a_search_reports_its_probes_and_the_rate_that_it_confirmed() {
 
 #[test]
 fn transactions_count_their_retries() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let retries = |more: &str| {
         let words = format!("bench txn --workload rmw --records 1 --operations 40 {more}");
         stage.json(&words)["retries"].as_u64().unwrap()
@@ -113,7 +113,7 @@ fn transactions_count_their_retries() {
 
 #[test]
 fn clusters_of_runs_start_at_once_with_their_cores() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let runs = ["a", "b"].map(|name| {
         let words = format!("{READS} --operations 9 --cores 1 --memory 256M --name {name}");
         (name, stage.command(&words).env_remove("PINION_CONNECT").spawn().unwrap())

@@ -1,19 +1,19 @@
 //! Traces and files of YCSB, as other programs and people write them.
 
-use super::{Stage, first_line};
+use super::{ReportBed, first_line};
 use crate::process::assert_refused;
 use std::process::Output;
 
 const REPLAY: &str = "--speed max --connections 1 --trace";
 
-fn bench(stage: &Stage, options: &str, text: &str) -> Output {
+fn bench(stage: &ReportBed, options: &str, text: &str) -> Output {
     std::fs::write(stage.directory.path().join("file"), text).unwrap();
     stage.command(&format!("bench raw --reports none {options} file")).output().unwrap()
 }
 
 #[test]
 fn a_trace_means_the_same_in_each_form() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let checksum = |text| {
         let done = bench(&stage, REPLAY, text);
         assert_refused(&done, 0, &["2 requests in 1.50s"]);
@@ -41,7 +41,7 @@ fn a_trace_means_the_same_in_each_form() {
 
 #[test]
 fn an_ambiguous_trace_is_refused_with_its_line_and_cause() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     for (text, cause) in [
         ("2030-01-01T00:00:00Z get a\n2030-01-01T00:00:01 get a", "without a zone"),
         ("0 get a\n2030-01-01T00:00:01Z get a", "the first one is a number"),
@@ -69,14 +69,14 @@ fn a_replay_misses_the_keys_that_the_trace_missed() {
         round(|key| format!("1 get k{key} 5\n")),
         "2 scan old 1\n2 get old 5\n".to_owned(),
     ];
-    let done = bench(&Stage::new(), "--speed max --trace", &text.concat());
+    let done = bench(&ReportBed::new(), "--speed max --trace", &text.concat());
     assert_refused(&done, 0, &["loaded 1 key", "6000 of its 12001 reads have no value"]);
     assert_eq!(first_line(&done)["not_found"], 12_000);
 }
 
 #[test]
 fn the_proportions_of_ycsb_are_weights_and_only_misspelled_properties_are_refused() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let options = "--records 10 --operations 2000 --seed 1 --workload-file";
     let bindings = "redis.host=h\nurl=u\nreadPreference=primary\nkudu_table_num_replicas=3";
     let done = bench(&stage, options, &format!("readproportion=0.15\n{bindings}"));

@@ -1,6 +1,6 @@
 //! Benchmarks with several threads.
 
-use super::{Stage, first_line, interrupt, wait};
+use super::{ReportBed, first_line, interrupt, wait};
 use crate::process::assert_refused;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -16,7 +16,7 @@ fn calls(printed: &Value) -> u64 {
 
 #[test]
 fn every_workload_finds_its_records_and_removes_them() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let raw = "a,b,c --batch 5,d,e,f,scan,rmw,put --no-load,get --through-store";
     let txn = "d,transfer,transfer --through-store,timestamp,add --one-call,get --snapshot";
     for (interface, workloads) in [("raw", raw), ("txn", txn)] {
@@ -33,7 +33,7 @@ fn every_workload_finds_its_records_and_removes_them() {
 
 #[test]
 fn each_record_is_loaded_once_and_existing_ones_stay() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let bench = |more: &str| stage.json(&format!("bench raw {THREADS} --duration 100ms {more}"));
     // There are fewer records than threads, and then records that leave a remainder.
     for records in [2, 100] {
@@ -51,7 +51,7 @@ fn each_record_is_loaded_once_and_existing_ones_stay() {
 
 #[test]
 fn the_threads_share_each_rate_and_one_log() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let options = "--workload c --records 10 --rate 100,2 --duration 2s --name paced";
     let printed = stage.json(&format!("bench raw {THREADS} {options}"));
     assert_eq!(printed["threads"], 3);
@@ -66,7 +66,7 @@ fn the_threads_share_each_rate_and_one_log() {
 
 #[test]
 fn a_signal_stops_all_threads_and_their_records_are_removed() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let start = |more: &str| {
         stage.command(&format!("bench raw {THREADS} --duration 3m {more}")).spawn().unwrap()
     };
@@ -85,7 +85,7 @@ fn a_signal_stops_all_threads_and_their_records_are_removed() {
 
 #[test]
 fn wrong_options_are_refused_and_no_thread_stays_behind() {
-    let stage = Stage::new();
+    let stage = ReportBed::new();
     let bench = |options| stage.command(&format!("bench raw {options}")).output().unwrap();
     for (options, status, message) in [
         ("--threads 0", 2, "--threads is from 1 to 256"),

@@ -4,7 +4,7 @@ use super::generator::{Load, Random, generate, with_outcome};
 use crate::component;
 use crate::explain::writes;
 use crate::problem::Problem;
-use crate::search::{Budget, Found, search};
+use crate::search::{Budget, SearchResult, search};
 use crate::{History, Key, Limits, Operation, Outcome, Record, ValueId, Verdict, check};
 use std::collections::BTreeMap;
 
@@ -121,7 +121,7 @@ fn search_finds_order(history: &History) -> bool {
         Budget { configurations_left: u64::MAX, cache_bytes_max: usize::MAX, visited: 0 };
     component::split(history).iter().all(|component| {
         Problem::new(component, u64::MAX)
-            .is_ok_and(|problem| search(&problem, &mut budget) == Found::Order)
+            .is_ok_and(|problem| search(&problem, &mut budget) == SearchResult::Order)
     })
 }
 

@@ -42,7 +42,7 @@ pub(super) struct Load {
 }
 
 /// One call on its way.
-struct Flight {
+struct PendingCall {
     client: u32,
     invoked: u64,
     effect: u64,
@@ -53,7 +53,7 @@ struct Flight {
 /// The history of a load.
 pub(super) fn generate(load: &Load, random: &mut Random) -> History {
     let mut clocks = vec![0; usize::try_from(load.clients).unwrap()];
-    let mut flights: Vec<Flight> = (0..load.calls)
+    let mut flights: Vec<PendingCall> = (0..load.calls)
         .map(|_| {
             let client = random.index(clocks.len());
             let invoked = clocks[client] + random.below(load.delay_max);
@@ -67,13 +67,19 @@ pub(super) fn generate(load: &Load, random: &mut Random) -> History {
                 true => invoked + random.below(5 * load.delay_max),
                 false => effect,
             };
-            Flight { client: u32::try_from(client).unwrap(), invoked, effect, returned, is_unknown }
+            PendingCall {
+                client: u32::try_from(client).unwrap(),
+                invoked,
+                effect,
+                returned,
+                is_unknown,
+            }
         })
         .collect();
     flights.sort_by_key(|flight| flight.effect);
 
     let mut store = Store { load, state: BTreeMap::new(), next_value: 1 };
-    let mut calls: Vec<(Flight, Operation, Outcome)> = flights
+    let mut calls: Vec<(PendingCall, Operation, Outcome)> = flights
         .into_iter()
         .map(|flight| {
             let (operation, outcome) = store.call(random);

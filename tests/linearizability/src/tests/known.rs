@@ -8,9 +8,9 @@ const ONE: ValueId = ValueId(1);
 const TWO: ValueId = ValueId(2);
 
 /// What a test says: the first tick, the last tick, the call and what came back.
-type Said = (u64, u64, Operation, Outcome);
+type TestCall = (u64, u64, Operation, Outcome);
 
-fn history(calls: &[Said]) -> History {
+fn history(calls: &[TestCall]) -> History {
     let mut history = History::new();
     for (client, (invoked, returned, operation, outcome)) in (0..).zip(calls) {
         let call = history.invoke_at(*invoked, client, operation.clone());
@@ -19,36 +19,36 @@ fn history(calls: &[Said]) -> History {
     history
 }
 
-fn verdict(calls: &[Said]) -> Result<Verdict, Violation> {
+fn verdict(calls: &[TestCall]) -> Result<Verdict, Violation> {
     check(&history(calls), &Limits::default())
 }
 
-fn assert_right(calls: &[Said]) {
+fn assert_right(calls: &[TestCall]) {
     let verdict = verdict(calls);
     assert!(matches!(verdict, Ok(Verdict::Linearizable { .. })), "{verdict:?}");
 }
 
-fn wrong(calls: &[Said]) -> Violation {
+fn wrong(calls: &[TestCall]) -> Violation {
     verdict(calls).expect_err("this cannot have happened")
 }
 
-fn put(invoked: u64, returned: u64, key: &str, value: ValueId) -> Said {
+fn put(invoked: u64, returned: u64, key: &str, value: ValueId) -> TestCall {
     (invoked, returned, Operation::put(key, value), Outcome::Written)
 }
 
-fn put_unknown(invoked: u64, key: &str, value: ValueId) -> Said {
+fn put_unknown(invoked: u64, key: &str, value: ValueId) -> TestCall {
     (invoked, invoked, Operation::put(key, value), Outcome::Unknown)
 }
 
-fn delete(invoked: u64, returned: u64, key: &str) -> Said {
+fn delete(invoked: u64, returned: u64, key: &str) -> TestCall {
     (invoked, returned, Operation::delete(key), Outcome::Written)
 }
 
-fn delete_unknown(invoked: u64, key: &str) -> Said {
+fn delete_unknown(invoked: u64, key: &str) -> TestCall {
     (invoked, invoked, Operation::delete(key), Outcome::Unknown)
 }
 
-fn get(invoked: u64, returned: u64, key: &str, value: Option<ValueId>) -> Said {
+fn get(invoked: u64, returned: u64, key: &str, value: Option<ValueId>) -> TestCall {
     (invoked, returned, Operation::get(key), Outcome::Read(value))
 }
 
@@ -58,17 +58,17 @@ fn swap(
     [expected, new]: [ValueId; 2],
     swapped: bool,
     previous: Option<ValueId>,
-) -> Said {
+) -> TestCall {
     let operation = Operation::compare_and_swap("a", Some(expected), new);
     (at[0], at[1], operation, Outcome::Compared { swapped, previous })
 }
 
-fn put_both(invoked: u64, returned: u64, outcome: Outcome) -> Said {
+fn put_both(invoked: u64, returned: u64, outcome: Outcome) -> TestCall {
     let writes = vec![(Key::from("a"), ONE), (Key::from("b"), TWO)];
     (invoked, returned, Operation::BatchPut { writes }, outcome)
 }
 
-fn get_both(invoked: u64, returned: u64, values: [Option<ValueId>; 2]) -> Said {
+fn get_both(invoked: u64, returned: u64, values: [Option<ValueId>; 2]) -> TestCall {
     let keys = vec![Key::from("a"), Key::from("b")];
     (invoked, returned, Operation::BatchGet { keys }, Outcome::BatchRead(values.to_vec()))
 }
@@ -298,7 +298,7 @@ fn a_value_that_is_written_twice_is_refused() {
 /// orders: all orders of the rest are tried.
 fn hard(keys: u64) -> History {
     let names: Vec<Key> = (0..keys).map(|number| number.to_string().into_bytes()).collect();
-    let mut calls: Vec<Said> = Vec::new();
+    let mut calls: Vec<TestCall> = Vec::new();
     for (number, name) in (0..).zip(&names) {
         calls.push((
             0,

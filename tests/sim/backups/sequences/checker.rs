@@ -2,14 +2,14 @@
 
 use super::super::{Client, Pairs, raw, transactional};
 use super::{below, up_to_ms};
-use crate::support::destination::{Files, Memory};
+use crate::support::destination::{Files, MemoryDestination};
 use pinion_backup::{BackupId, Error, RestoreOptions, Restored, Until};
 use pinion_client::{At, ColumnFamily, Timestamp};
 use pinion_runtime::time::timeout;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Default)]
-pub(super) struct Past {
+pub(super) struct BackupHistory {
     /// The transactional and the raw keys from each timestamp on.
     pub(super) states: Vec<(Timestamp, Pairs, Pairs)>,
     /// The backups whose commands have succeeded.
@@ -19,7 +19,7 @@ pub(super) struct Past {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Asked {
+pub(super) enum RestoreTarget {
     Newest,
     Named(BackupId),
     Until(Timestamp),
@@ -27,10 +27,10 @@ pub(super) enum Asked {
 }
 
 /// A restore from the destination as it was at some step.
-pub(super) struct Question {
+pub(super) struct RestoreCase {
     pub(super) files: Files,
-    pub(super) asked: Asked,
-    pub(super) past: Past,
+    pub(super) asked: RestoreTarget,
+    pub(super) past: BackupHistory,
 }
 
 /// The backups that have a manifest, the oldest first.
@@ -56,7 +56,7 @@ pub(super) fn followed(files: &Files, from: Timestamp) -> Timestamp {
 pub(super) async fn whole(files: &Files) -> Vec<(BackupId, Timestamp)> {
     let mut backups = files.clone();
     backups.retain(|path, _| !path.starts_with("changes/"));
-    let (source, mut found) = (Memory::of(&backups), Vec::new());
+    let (source, mut found) = (MemoryDestination::of(&backups), Vec::new());
     for id in finished(files) {
         let verified = pinion_backup::verify(&source, Some(id), &drop).await;
         found.extend(verified.ok().map(|summary| (id, summary.timestamp)));
@@ -64,7 +64,7 @@ pub(super) async fn whole(files: &Files) -> Vec<(BackupId, Timestamp)> {
     found
 }
 
-impl Past {
+impl BackupHistory {
     pub(super) fn times(&self) -> Vec<Timestamp> {
         self.states.iter().map(|state| state.0).collect()
     }
@@ -93,16 +93,16 @@ impl Past {
     }
 }
 
-impl Question {
+impl RestoreCase {
     /// Restores into an empty cluster, and empties that again. Returns whether it has succeeded.
     pub(super) async fn judge(&self, client: &Client) -> bool {
         let past = &self.past;
-        let (source, plain) = (Memory::of(&self.files), RestoreOptions::default());
+        let (source, plain) = (MemoryDestination::of(&self.files), RestoreOptions::default());
         let mut options = match self.asked {
-            Asked::Newest => plain,
-            Asked::Named(id) => plain.backup(id),
-            Asked::Until(time) => plain.until(Until::Timestamp(time)),
-            Asked::Latest => plain.until(Until::Latest),
+            RestoreTarget::Newest => plain,
+            RestoreTarget::Named(id) => plain.backup(id),
+            RestoreTarget::Until(time) => plain.until(Until::Timestamp(time)),
+            RestoreTarget::Latest => plain.until(Until::Latest),
         };
         if below(3) == 0 {
             let slow = options.clone().bytes_per_second(50);
@@ -142,45 +142,45 @@ impl Question {
         outcome.is_ok()
     }
 
-    fn check_choice(&self, restored: &Restored, past: &Past) {
+    fn check_choice(&self, restored: &Restored, past: &BackupHistory) {
         let Restored { backup, timestamp, left_out, .. } = restored;
         let end = spans(&self.files).map(|span| span.1).max().unwrap_or_default();
         let newest = *finished(&self.files).last().unwrap();
         let says = |kind| left_out.iter().any(|omission| omission.kind == kind);
         match self.asked {
-            Asked::Newest => assert_eq!(backup.id, newest),
-            Asked::Named(id) => assert_eq!(backup.id, id),
-            Asked::Until(time) => assert_eq!(*timestamp, time),
-            Asked::Latest => {
+            RestoreTarget::Newest => assert_eq!(backup.id, newest),
+            RestoreTarget::Named(id) => assert_eq!(backup.id, id),
+            RestoreTarget::Until(time) => assert_eq!(*timestamp, time),
+            RestoreTarget::Latest => {
                 let made = past.backups.get(&newest).copied().unwrap_or_default();
                 assert!(*timestamp >= end.max(made), "{restored:?}");
             }
         }
-        if matches!(self.asked, Asked::Newest | Asked::Named(_)) {
+        if matches!(self.asked, RestoreTarget::Newest | RestoreTarget::Named(_)) {
             assert_eq!(*timestamp, backup.timestamp);
             let is_kept = |state: &(Timestamp, _, _)| state.0 <= followed(&self.files, *timestamp);
             let later = past.since(*timestamp);
             let changed = later.iter().find(|state| state.1 != later[0].1);
-            let is_chosen = matches!(self.asked, Asked::Named(_)) && says("later_commits");
+            let is_chosen = matches!(self.asked, RestoreTarget::Named(_)) && says("later_commits");
             assert!(is_chosen || !changed.is_some_and(is_kept));
         } else {
             assert!(says("later_raw_writes"));
         }
     }
 
-    async fn is_cause(&self, error: &Error, past: &Past) -> bool {
+    async fn is_cause(&self, error: &Error, past: &BackupHistory) -> bool {
         let (files, whole) = (&self.files, whole(&self.files).await);
         let end = spans(files).map(|span| span.1).max().unwrap_or_default();
         match (error, self.asked) {
-            (Error::OutOfReach { .. }, Asked::Until(time)) => {
+            (Error::OutOfReach { .. }, RestoreTarget::Until(time)) => {
                 !whole.iter().any(|(_, made)| (*made..=followed(files, *made)).contains(&time))
             }
-            (Error::LaterCommits { backup, .. }, Asked::Newest) => {
+            (Error::LaterCommits { backup, .. }, RestoreTarget::Newest) => {
                 let made = past.backups.get(backup).copied().unwrap_or_default();
                 let is_later = |time: &Timestamp| made < *time && *time <= end;
                 past.times().iter().any(is_later) || !past.harmed.is_empty()
             }
-            (Error::Gap { .. }, Asked::Latest) => {
+            (Error::Gap { .. }, RestoreTarget::Latest) => {
                 whole.iter().all(|(_, made)| followed(files, *made) < end)
             }
             _ => past.explains(error, files),

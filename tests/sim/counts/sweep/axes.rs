@@ -3,10 +3,10 @@
 use super::events::Event;
 use super::marks::Bounds;
 use super::point::{Load, Point};
-use super::workload::{Besides, LARGE_BYTES, Operation};
+use super::workload::{LARGE_BYTES, Operation, TransferExtra};
 
 /// A point of a row.
-pub(super) struct Step {
+pub(super) struct AxisStep {
     pub(super) label: String,
     pub(super) point: Point,
     /// The place of the earlier step with which this one is compared.
@@ -20,17 +20,17 @@ fn steps<T: Copy>(
     values: &[T],
     bounds: Bounds,
     set: impl Fn(&mut Point, T) -> String,
-) -> Vec<Step> {
+) -> Vec<AxisStep> {
     let step = |(place, value): (usize, &T)| {
         let mut point = usual;
         let label = set(&mut point, *value);
-        Step { label, point, neighbour: place.saturating_sub(1), bounds }
+        AxisStep { label, point, neighbour: place.saturating_sub(1), bounds }
     };
     values.iter().enumerate().map(step).collect()
 }
 
 /// Once the stores are busy, the wait grows with the callers.
-pub(super) fn callers(usual: Point) -> Vec<Step> {
+pub(super) fn callers(usual: Point) -> Vec<AxisStep> {
     let bounds = Bounds { wait: 6.0, ..Bounds::FLAT };
     steps(usual, &[1, 4, 16, 64, 256, 1024, 4096], bounds, |point, callers| {
         point.callers = callers;
@@ -41,7 +41,7 @@ pub(super) fn callers(usual: Point) -> Vec<Step> {
 }
 
 /// Calls for different regions share less, so the work may grow, but by less than the regions do.
-pub(super) fn regions(usual: Point) -> Vec<Step> {
+pub(super) fn regions(usual: Point) -> Vec<AxisStep> {
     let bounds = Bounds { work: 3.0, rate: 3.0, ..Bounds::FLAT };
     steps(usual, &[1, 4, 16, 64, 256], bounds, |point, regions| {
         point.regions = regions;
@@ -50,7 +50,7 @@ pub(super) fn regions(usual: Point) -> Vec<Step> {
 }
 
 /// Each figure may grow with the bytes.
-pub(super) fn value_size(usual: Point) -> Vec<Step> {
+pub(super) fn value_size(usual: Point) -> Vec<AxisStep> {
     let bounds = Bounds { work: 5.0, rate: 5.0, wait: 6.0 };
     let sizes = [16, 64, 256, 1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10];
     steps(usual, &sizes, bounds, |point, bytes| {
@@ -63,29 +63,29 @@ pub(super) fn value_size(usual: Point) -> Vec<Step> {
 }
 
 /// Transfers also add to one key. They take turns, so only their wait grows with the callers.
-pub(super) fn shared_key(usual: Point) -> Vec<Step> {
+pub(super) fn shared_key(usual: Point) -> Vec<AxisStep> {
     let bounds = Bounds { work: 3.0, wait: 8.0, ..Bounds::FLAT };
     steps(usual, &[1, 4, 16, 64], bounds, |point, callers| {
         point.callers = callers;
-        point.workload.besides = Besides::Counts;
+        point.workload.besides = TransferExtra::Counts;
         point.load = Load::Closed { operations: 200 };
         format!("{callers} callers")
     })
 }
 
 /// Transfers also put large values. Each figure may grow with the bytes.
-pub(super) fn transaction_size(usual: Point) -> Vec<Step> {
+pub(super) fn transaction_size(usual: Point) -> Vec<AxisStep> {
     let bounds = Bounds { work: 5.0, rate: 5.0, wait: 6.0 };
     steps(usual, &[1, 4, 16, 64], bounds, |point, puts| {
         point.callers = 16;
-        point.workload.besides = Besides::Puts(puts);
+        point.workload.besides = TransferExtra::Puts(puts);
         point.load = Load::Closed { operations: 32 };
         format!("{} KiB", (puts * LARGE_BYTES) >> 10)
     })
 }
 
 /// The memory shrinks beneath 4 MiB of records, or beneath about as many bytes of small puts.
-pub(super) fn memory(usual: Point) -> Vec<Step> {
+pub(super) fn memory(usual: Point) -> Vec<AxisStep> {
     let bounds = Bounds { work: 1.6, rate: 1.6, ..Bounds::FLAT };
     steps(usual, &[96, 24, 6, 2], bounds, |point, mebibytes| {
         point.memory_bytes = mebibytes << 20;
@@ -103,7 +103,7 @@ pub(super) fn memory(usual: Point) -> Vec<Step> {
 }
 
 /// An overload must leave 0.7 of the successes at the capacity. The deadlines bound the wait.
-pub(super) fn offered_load(usual: Point) -> Vec<Step> {
+pub(super) fn offered_load(usual: Point) -> Vec<AxisStep> {
     const PERCENTS: [u32; 5] = [50, 100, 150, 200, 300];
     const AT_CAPACITY: usize = 1;
     let bounds = Bounds { rate: 1.0 / 0.7, wait: Bounds::ANY, ..Bounds::FLAT };
@@ -123,7 +123,7 @@ pub(super) fn offered_load(usual: Point) -> Vec<Step> {
 
 /// Each event is compared with none, and a split with full memtables with one without. Only the
 /// wait is judged: the event's own work would count as that of the few operations.
-pub(super) fn events(usual: Point, events: &[Event]) -> Vec<Step> {
+pub(super) fn events(usual: Point, events: &[Event]) -> Vec<AxisStep> {
     let bounds = Bounds { work: Bounds::ANY, rate: Bounds::ANY, ..Bounds::FLAT };
     let mut steps = steps(usual, events, bounds, |point, event| {
         point.cores = 2;

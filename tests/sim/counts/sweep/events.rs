@@ -4,7 +4,7 @@
 use super::super::bed::key_at;
 use super::workload::Clients;
 use crate::support::cluster::{Cluster, Store};
-use crate::support::destination::Memory;
+use crate::support::destination::MemoryDestination;
 use futures_util::future::{join, join_all};
 use pinion_backup::{CreateOptions, Destination};
 use pinion_client::{MergeRegions, MoveToCore, RegionInfo, Zone};
@@ -52,7 +52,7 @@ pub(super) enum Event {
 }
 
 /// What an event acts on.
-pub(super) struct Stage<'a> {
+pub(super) struct EventBed<'a> {
     /// A client of its own, so that those of the callers learn nothing from the event.
     pub(super) operator: pinion_client::Cluster,
     pub(super) cluster: &'a Cluster<'a>,
@@ -60,7 +60,7 @@ pub(super) struct Stage<'a> {
     pub(super) zone: Zone,
 }
 
-impl Stage<'_> {
+impl EventBed<'_> {
     /// Does what comes before the event, and is not measured.
     pub(super) async fn prepare(&self, event: Event) {
         let system = self.operator.regions().await.unwrap().remove(0);
@@ -109,7 +109,7 @@ impl Stage<'_> {
             }
             Event::Join => self.join().await,
             Event::Backup => {
-                let destination = Destination::new(Memory::default());
+                let destination = Destination::new(MemoryDestination::default());
                 let options = CreateOptions::default();
                 pinion_backup::create(&self.operator, &destination, options, &drop).await.unwrap();
             }

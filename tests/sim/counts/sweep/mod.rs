@@ -18,20 +18,20 @@ mod point;
 mod workload;
 
 use crate::support::seeds::from_environment;
-use axes::Step;
+use axes::AxisStep;
 use events::Event;
 use marks::Measure;
 use point::{Figures, Point};
 use std::fmt::Write as _;
-use workload::Besides;
 use workload::Operation::{self, Get, Put, Scan, Transfer};
-use workload::Route::{self, Routed, Through};
+use workload::Routing::{self, Routed, Through};
+use workload::TransferExtra;
 
 /// A jump that the manual states.
 struct Limit {
     axis: &'static str,
     operations: &'static [Operation],
-    routes: &'static [Route],
+    routes: &'static [Routing],
     /// The labels of the steps at which it may come.
     steps: &'static [&'static str],
     measures: &'static [Measure],
@@ -39,7 +39,7 @@ struct Limit {
     statement: &'static str,
 }
 
-const BOTH: &[Route] = &[Routed, Through];
+const BOTH: &[Routing] = &[Routed, Through];
 const LIMITS: &[Limit] = &[
     Limit {
         axis: "memory",
@@ -141,10 +141,10 @@ const LIMITS: &[Limit] = &[
 ];
 
 /// The part of an axis that a plain test plays: one row, and the labels of some of its steps.
-struct Part(Operation, Route, &'static [&'static str]);
+struct Part(Operation, Routing, &'static [&'static str]);
 
 /// Plays the rows of an axis that the environment asks for, or else its usual part.
-fn sweep(axis: &str, usual: &Part, steps: impl Fn(Point) -> Vec<Step>) {
+fn sweep(axis: &str, usual: &Part, steps: impl Fn(Point) -> Vec<AxisStep>) {
     let asked = std::env::var("PINION_SIM_SWEEP").ok();
     let seed = from_environment("PINION_SIM_FROM").unwrap_or(1);
     let mut marks = Vec::new();
@@ -154,13 +154,13 @@ fn sweep(axis: &str, usual: &Part, steps: impl Fn(Point) -> Vec<Step>) {
             let steps = steps(Point { seed, ..Point::usual(operation, route) });
             if let Some(asked) = &asked {
                 // Only a transfer does anything besides.
-                let applies =
-                    operation == Transfer || steps[0].point.workload.besides == Besides::Nothing;
+                let applies = operation == Transfer
+                    || steps[0].point.workload.besides == TransferExtra::Nothing;
                 if applies && (asked == "all" || title.contains(asked)) {
                     marks.extend(play_row(axis, &title, &steps, |_| true));
                 }
             } else if (operation, route) == (usual.0, usual.1) {
-                let is_usual = |step: &Step| usual.2.contains(&step.label.as_str());
+                let is_usual = |step: &AxisStep| usual.2.contains(&step.label.as_str());
                 assert_eq!(steps.iter().filter(|step| is_usual(step)).count(), usual.2.len());
                 marks.extend(play_row(axis, &title, &steps, is_usual));
             }
@@ -173,8 +173,8 @@ fn sweep(axis: &str, usual: &Part, steps: impl Fn(Point) -> Vec<Step>) {
 fn play_row(
     axis: &str,
     title: &str,
-    steps: &[Step],
-    is_played: impl Fn(&Step) -> bool,
+    steps: &[AxisStep],
+    is_played: impl Fn(&AxisStep) -> bool,
 ) -> Vec<String> {
     let mut table = format!(
         "\n{title:<36}{:>8}{:>8}{:>8}{:>10}{:>11}{:>9}\n",
@@ -210,7 +210,7 @@ fn line(label: &str, figures: &Figures) -> String {
 }
 
 impl Limit {
-    fn covers(&self, axis: &str, step: &Step, measure: Measure) -> bool {
+    fn covers(&self, axis: &str, step: &AxisStep, measure: Measure) -> bool {
         self.axis == axis
             && self.operations.contains(&step.point.workload.operation)
             && self.routes.contains(&step.point.workload.route)

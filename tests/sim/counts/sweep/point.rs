@@ -1,9 +1,9 @@
 //! One point of the sweep: a new cluster, a load on it, and the figures of that load.
 
-use super::super::bed::Bed;
-use super::super::offered::{self, Ended, Outcome};
-use super::events::{Event, Stage};
-use super::workload::{Besides, Clients, Operation, Route, TIMEOUT, Workload};
+use super::super::bed::TestBed;
+use super::super::offered::{self, EndedCall, Outcome};
+use super::events::{Event, EventBed};
+use super::workload::{Clients, Operation, Routing, TIMEOUT, TransferExtra, Workload};
 use crate::support::cluster::Cluster;
 use crate::support::store::MEMORY_BYTES;
 use futures_util::future::{join, join_all};
@@ -66,7 +66,7 @@ pub(super) struct Figures {
 
 impl Point {
     /// The point that all rows vary.
-    pub(super) fn usual(operation: Operation, route: Route) -> Self {
+    pub(super) fn usual(operation: Operation, route: Routing) -> Self {
         Self {
             seed: 1,
             workload: Workload {
@@ -74,7 +74,7 @@ impl Point {
                 route,
                 records: 4096,
                 value_bytes: 100,
-                besides: Besides::Nothing,
+                besides: TransferExtra::Nothing,
             },
             load: Load::Closed { operations: 2000 },
             callers: 64,
@@ -90,29 +90,37 @@ impl Point {
         let layout = (self.stores, self.cores);
         let zone = self.workload.zone();
         let prepare = || MEMORY_BYTES.set(self.memory_bytes);
-        Bed::run_cluster(self.seed, prepare, layout, zone, self.regions, async |bed, cluster| {
-            let clients = Rc::new(Clients::prepare(bed, self.workload).await);
-            cluster.expect_store();
-            for store in &cluster.stores {
-                store.host.set_slowdown(self.slowdown);
-                store.host.set_disk_caps(DISK_OPERATIONS_PER_SECOND, DISK_BYTES_PER_SECOND);
-            }
-            let tally = Tally::new(&clients, cluster);
-            match self.load {
-                Load::Closed { operations } => self.closed_loop(&tally, operations).await,
-                Load::Offered { percent } => {
-                    return self.open_loop(&tally, &clients, percent).await;
+        TestBed::run_cluster(
+            self.seed,
+            prepare,
+            layout,
+            zone,
+            self.regions,
+            async |bed, cluster| {
+                let clients = Rc::new(Clients::prepare(bed, self.workload).await);
+                cluster.expect_store();
+                for store in &cluster.stores {
+                    store.host.set_slowdown(self.slowdown);
+                    store.host.set_disk_caps(DISK_OPERATIONS_PER_SECOND, DISK_BYTES_PER_SECOND);
                 }
-                Load::During(event) => {
-                    let addresses = [bed.address];
-                    let operator = pinion_client::Cluster::connect(&addresses, Options::default());
-                    let operator = operator.await.unwrap();
-                    let stage = Stage { operator, cluster, clients: &clients, zone };
-                    self.during(&tally, &stage, event).await;
+                let tally = Tally::new(&clients, cluster);
+                match self.load {
+                    Load::Closed { operations } => self.closed_loop(&tally, operations).await,
+                    Load::Offered { percent } => {
+                        return self.open_loop(&tally, &clients, percent).await;
+                    }
+                    Load::During(event) => {
+                        let addresses = [bed.address];
+                        let operator =
+                            pinion_client::Cluster::connect(&addresses, Options::default());
+                        let operator = operator.await.unwrap();
+                        let stage = EventBed { operator, cluster, clients: &clients, zone };
+                        self.during(&tally, &stage, event).await;
+                    }
                 }
-            }
-            tally.figures()
-        })
+                tally.figures()
+            },
+        )
     }
 
     /// Warms up with half as many operations.
@@ -133,12 +141,12 @@ impl Point {
     async fn open_loop(&self, tally: &Tally<'_>, clients: &Rc<Clients>, percent: u32) -> Figures {
         let mut operation = numbered(clients.clone());
         let rate = offered::capacity(&operation, self.callers).await * f64::from(percent) / 100.0;
-        if self.workload.route == Route::Through {
+        if self.workload.route == Routing::Through {
             operation = offered::bounded::<THIN_CALLS_MAX>(operation);
         }
         tally.reset();
         let calls = offered::offer(&operation, &[(rate, OFFERED_FOR)]).await;
-        let successes: Vec<&Ended> = calls.iter().filter(|call| call.is_success()).collect();
+        let successes: Vec<&EndedCall> = calls.iter().filter(|call| call.is_success()).collect();
         tally.successes.set(successes.len() as u64);
         tally.longest_wait.set(calls.iter().map(|call| call.took).max().unwrap());
         if percent < 100 && successes.len() < calls.len() {
@@ -150,7 +158,7 @@ impl Point {
         Figures { successes_per_second: count as f64 / seconds, ..tally.figures() }
     }
 
-    async fn during(&self, tally: &Tally<'_>, stage: &Stage<'_>, event: Event) {
+    async fn during(&self, tally: &Tally<'_>, stage: &EventBed<'_>, event: Event) {
         stage.prepare(event).await;
         self.closed_loop(tally, 100).await;
         tally.reset();
@@ -170,7 +178,7 @@ impl Point {
 }
 
 /// The clients' operations in their order, for an open loop.
-fn numbered(clients: Rc<Clients>) -> offered::Operation {
+fn numbered(clients: Rc<Clients>) -> offered::MakeCall {
     let begun = Cell::new(0_u64);
     Rc::new(move |timeout| {
         let clients = clients.clone();

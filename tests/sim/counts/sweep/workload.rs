@@ -1,6 +1,6 @@
 //! The operations of the sweep, and the records that they use.
 
-use crate::counts::bed::{Bed, key, key_at};
+use crate::counts::bed::{TestBed, key, key_at};
 use bytes::Bytes;
 use pinion_capnp::txn::server_txn::Begin;
 use pinion_capnp::{Client as Connection, RawRequest};
@@ -33,7 +33,7 @@ pub(super) enum Operation {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
+pub(super) enum Routing {
     /// Our client sends each call to its leader.
     Routed,
     /// The first store forwards the calls and runs the transactions. The client repeats no call.
@@ -44,15 +44,15 @@ pub(super) enum Route {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Workload {
     pub(super) operation: Operation,
-    pub(super) route: Route,
+    pub(super) route: Routing,
     pub(super) records: u64,
     pub(super) value_bytes: usize,
-    pub(super) besides: Besides,
+    pub(super) besides: TransferExtra,
 }
 
 /// What a transfer does besides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Besides {
+pub(super) enum TransferExtra {
     Nothing,
     /// It adds to a key that all transfers share.
     Counts,
@@ -77,7 +77,7 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Connects, and writes the records.
-    pub(super) async fn prepare(bed: &Bed, workload: Workload) -> Self {
+    pub(super) async fn prepare(bed: &TestBed, workload: Workload) -> Self {
         let mut thin = Vec::new();
         for _ in &bed.ours {
             thin.push(ThinClient::connect(bed.address, TIMEOUT).await.unwrap());
@@ -144,17 +144,17 @@ impl Clients {
                 let transfer =
                     Transfer { keys, besides, large: &self.noise[..LARGE_BYTES], timeout };
                 return match route {
-                    Route::Routed => transfer.routed(&self.routed[client]).await,
-                    Route::Through => transfer.hosted(&self.thin[client]).await,
+                    Routing::Routed => transfer.routed(&self.routed[client]).await,
+                    Routing::Through => transfer.hosted(&self.thin[client]).await,
                 };
             }
         };
         let reply = match route {
-            Route::Routed => {
+            Routing::Routed => {
                 let client = self.routed[client].with_timeout(timeout);
                 client.call(call).await?
             }
-            Route::Through => {
+            Routing::Through => {
                 let client = self.stock[client].with_timeout(timeout);
                 client.call(&RawRequest::new(call)).await.map_err(Error::Failed)?
             }
@@ -166,14 +166,14 @@ impl Clients {
 
 struct Transfer<'a> {
     keys: [Vec<u8>; 2],
-    besides: Besides,
+    besides: TransferExtra,
     large: &'a [u8],
     timeout: Duration,
 }
 
 impl Transfer<'_> {
     fn large_keys(&self) -> impl Iterator<Item = Vec<u8>> {
-        let count = if let Besides::Puts(count) = self.besides { count } else { 0 };
+        let count = if let TransferExtra::Puts(count) = self.besides { count } else { 0 };
         (0..count).map(|number| [&self.keys[0][..], &number.to_be_bytes()].concat())
     }
 
@@ -183,7 +183,7 @@ impl Transfer<'_> {
             let (source, target) =
                 futures_util::try_join!(transaction.get(from), transaction.get(to))?;
             self.large_keys().try_for_each(|key| transaction.put(&key, self.large))?;
-            if self.besides == Besides::Counts {
+            if self.besides == TransferExtra::Counts {
                 transaction.compute(COUNTER, pinion_client::Operation::add(1))?;
             }
             transaction.put(from, &target.unwrap())?;
@@ -200,13 +200,13 @@ impl Transfer<'_> {
         loop {
             let [source, target]: [Option<Bytes>; 2] = transaction.get([from, to]).await?;
             self.large_keys().for_each(|key| transaction.put(&key, self.large));
-            if self.besides == Besides::Counts {
+            if self.besides == TransferExtra::Counts {
                 transaction.compute(COUNTER, pinion_client::Operation::add(1));
             }
             transaction.put(from, &target.unwrap());
             transaction.put(to, &source.unwrap());
             match transaction.try_commit().await {
-                Err(error) if error.is_retryable() && self.besides == Besides::Counts => {
+                Err(error) if error.is_retryable() && self.besides == TransferExtra::Counts => {
                     transaction.restart();
                 }
                 committed => return committed.map(drop),

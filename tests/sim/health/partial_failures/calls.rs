@@ -1,7 +1,7 @@
 //! The calls that must work while a fault lasts. Each goes through each store, as that of a client
 //! which knows no regions.
 
-use super::{SECOND, Stage, Store};
+use super::{FailureBed, SECOND, Store};
 use crate::support::security::credentials;
 use futures_util::future::{join, join_all, try_join_all};
 use pinion_capnp::txn::Failure;
@@ -21,13 +21,13 @@ pub(super) const KEYS: [&str; 2] = ["a", "m"];
 const PATIENCE: Duration = Duration::from_secs(4);
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type CallResult = Result<(), Box<dyn std::error::Error>>;
 
 /// Repeats a call until it works. The error has its last outcome.
 async fn until_done(
     what: String,
     deadline: Instant,
-    call: impl AsyncFn() -> Outcome,
+    call: impl AsyncFn() -> CallResult,
 ) -> Result<(), String> {
     loop {
         let error = match timeout(deadline.since(now()).min(PATIENCE), Box::pin(call())).await {
@@ -44,7 +44,7 @@ async fn until_done(
 
 /// Writes to every region as a client that routes.
 pub(super) async fn write_everywhere(client: &Client, deadline: Instant) -> Result<(), String> {
-    let write = async || -> Outcome {
+    let write = async || -> CallResult {
         for key in KEYS {
             client.put(FAMILY, key.as_bytes(), b"value", None).await?;
             client.atomic_write(Changes::default().put(key.as_bytes(), b"value")).await?;
@@ -56,7 +56,7 @@ pub(super) async fn write_everywhere(client: &Client, deadline: Instant) -> Resu
 }
 
 pub(super) struct Calls<'a> {
-    pub(super) stage: &'a Stage<'a>,
+    pub(super) stage: &'a FailureBed<'a>,
 }
 
 impl Calls<'_> {
@@ -80,7 +80,7 @@ impl Calls<'_> {
         Connection::connect_with(address, &self.stage.credentials).await
     }
 
-    async fn raw(&self, place: usize) -> Outcome {
+    async fn raw(&self, place: usize) -> CallResult {
         let (connection, value) = (self.connect(place).await?, random_u64().to_le_bytes());
         for key in KEYS.map(|key| format!("{key}{}", random_u64())) {
             connection.put(FAMILY, key.as_bytes(), &value, None).await?;
@@ -89,7 +89,7 @@ impl Calls<'_> {
         Ok(())
     }
 
-    async fn commit(&self, place: usize) -> Outcome {
+    async fn commit(&self, place: usize) -> CallResult {
         let transaction = self.connect(place).await?.host().await?.begin(Begin::default())?;
         let puts = new_keys().map(|key| Mutation::new(key, Change::Put("value".into())));
         for step in [Step::Get(new_keys().into()), Step::Write(puts.into()), Step::Commit] {
@@ -99,7 +99,7 @@ impl Calls<'_> {
     }
 
     /// Two transactions, on this store and the next, lock two keys in opposite orders.
-    async fn deadlock(&self, place: usize) -> Outcome {
+    async fn deadlock(&self, place: usize) -> CallResult {
         let (keys, stores) = (new_keys(), self.stage.cluster.stores.len());
         let lock = |side: usize| Step::Lock(vec![keys[side % 2].clone()]);
         let mut transactions = Vec::new();
@@ -116,7 +116,7 @@ impl Calls<'_> {
         }
     }
 
-    async fn log_in(&self, place: usize) -> Outcome {
+    async fn log_in(&self, place: usize) -> CallResult {
         let token = Secret::new(&random_u64().to_string());
         let user = Some("app".into());
         let change = AccessChange::AddToken { hash: token.hash(), user, valid_for: None };
@@ -131,7 +131,7 @@ impl Calls<'_> {
     }
 
     /// The scheduler hears from every store, and every store knows all stores.
-    async fn is_heard(&self) -> Outcome {
+    async fn is_heard(&self) -> CallResult {
         let (state, listed) = join(self.stage.admin.scheduler(), async {
             self.connect(0).await?.ask(&admin::Stores).await
         })

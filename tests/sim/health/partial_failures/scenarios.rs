@@ -1,9 +1,9 @@
 //! Cut links, disks that hang, stores that are behind, host names and distance, step by step.
 
 use super::calls::Calls;
-use super::{Fault, SECOND, Stage, Store, WITHIN, gauge, health};
+use super::{FailureBed, PartialFailure, SECOND, Store, WITHIN, gauge, health};
 use crate::support::security::{connect, credentials};
-use crate::support::store::{Life, PORT, limits};
+use crate::support::store::{Incarnation, PORT, limits};
 use futures_util::future::join_all;
 use futures_util::{AsyncReadExt as _, AsyncWriteExt as _, FutureExt as _};
 use pinion_capnp::admin::AskHealth;
@@ -22,9 +22,9 @@ use pinion_types::health::Cause;
 use std::time::Duration;
 
 /// Three stores. The first leads the system region, and the second all others.
-fn three(is_secure: bool, story: impl AsyncFnOnce(&Stage<'_>) + Send) {
+fn three(is_secure: bool, story: impl AsyncFnOnce(&FailureBed<'_>) + Send) {
     run(Config::new(1), |simulation| {
-        let stage = Stage::new(simulation, &[2, 2, 1], is_secure);
+        let stage = FailureBed::new(simulation, &[2, 2, 1], is_secure);
         simulation.block_on(async {
             let leader = |region: usize| Store::id(region.min(1));
             let place = |region, voters: &[pinion_types::Peer]| {
@@ -36,7 +36,7 @@ fn three(is_secure: bool, story: impl AsyncFnOnce(&Stage<'_>) + Send) {
     });
 }
 
-impl Stage<'_> {
+impl FailureBed<'_> {
     /// The stores and causes of the judgement, and how many stores may be lost.
     async fn found(&self) -> (Vec<(u64, Cause)>, usize) {
         let verdict = self.verdict().await;
@@ -63,7 +63,7 @@ impl Stage<'_> {
 fn a_cut_link_is_named_survives_restarts_and_is_used_again_when_it_is_back() {
     three(true, async |stage| {
         let (cluster, calls) = (&stage.cluster, Calls { stage });
-        stage.begin(Fault::Cut, [0, 1, 2]);
+        stage.begin(PartialFailure::Cut, [0, 1, 2]);
         calls.all(now() + WITHIN).await.unwrap();
         for place in [1, 2] {
             cluster.stop(place).await;
@@ -91,7 +91,7 @@ fn a_cut_link_is_named_survives_restarts_and_is_used_again_when_it_is_back() {
 #[test]
 fn regions_change_and_a_store_joins_while_links_are_cut() {
     run(Config::new(1), |simulation| {
-        let mut stage = Stage::new(simulation, &[2, 2, 1], false);
+        let mut stage = FailureBed::new(simulation, &[2, 2, 1], false);
         stage.cluster.expect_store();
         simulation.block_on(async {
             let (cluster, admin) = (&stage.cluster, stage.admin.with_timeout(WITHIN));
@@ -102,8 +102,8 @@ fn regions_change_and_a_store_joins_while_links_are_cut() {
             stage.lead(place_of).await;
             let system = admin.regions().await.unwrap()[0].leader.unwrap().store;
             assert_eq!(system, Store::id(1));
-            stage.begin(Fault::Cut, [0, 1, 2]);
-            stage.begin(Fault::Cut, [3, 1, 2]);
+            stage.begin(PartialFailure::Cut, [0, 1, 2]);
+            stage.begin(PartialFailure::Cut, [3, 1, 2]);
             sleep(WITHIN / 3).await;
             let parts = admin.split(&[b"c".into()]).await.unwrap();
             let (left, right) = (parts[0].region.id, parts[1].region.id);
@@ -123,7 +123,7 @@ fn regions_change_and_a_store_joins_while_links_are_cut() {
 #[test]
 fn commits_work_over_a_link_that_is_slower_than_an_election() {
     three(false, async |stage| {
-        stage.begin(Fault::SlowLink, [0, 1, 2]);
+        stage.begin(PartialFailure::SlowLink, [0, 1, 2]);
         sleep(WITHIN / 3).await;
         let client = stage.cluster.client(1).await.with_timeout(WITHIN / 3);
         let (host, key) = (client.host().await.unwrap(), Key::new(b"a"));
@@ -140,7 +140,7 @@ fn a_link_that_comes_and_goes_stays_unused() {
     three(false, async |stage| {
         let mut slow = Vec::new();
         for round in 0..8 {
-            stage.begin(Fault::Cut, [0, 1, 2]);
+            stage.begin(PartialFailure::Cut, [0, 1, 2]);
             let ends = now() + 8 * SECOND;
             slow.extend(Calls { stage }.all(now() + 2 * SECOND).await.err().map(|_| round));
             sleep(ends.since(now())).await;
@@ -155,7 +155,7 @@ fn a_link_that_comes_and_goes_stays_unused() {
 fn a_link_that_is_back_is_used_at_once_when_the_tunnels_helper_dies() {
     for quarters in 4..8 {
         three(false, async move |stage| {
-            stage.begin(Fault::Cut, [0, 1, 2]);
+            stage.begin(PartialFailure::Cut, [0, 1, 2]);
             sleep(WITHIN / 3).await;
             stage.cluster.simulation.heal_all();
             sleep(quarters * SECOND / 4).await;
@@ -170,7 +170,7 @@ fn a_link_that_is_back_is_used_at_once_when_the_tunnels_helper_dies() {
 #[test]
 fn the_view_of_a_store_sees_beyond_its_cut_link() {
     three(false, async |stage| {
-        stage.begin(Fault::Cut, [0, 1, 2]);
+        stage.begin(PartialFailure::Cut, [0, 1, 2]);
         sleep(WITHIN / 3).await;
         let own = stage.cluster.stores[0].address();
         let viewed = stage.cluster.stores[0].host.spawn_core(CoreId(200), async move {
@@ -227,7 +227,7 @@ fn a_tunnel_needs_a_ticket_which_only_stores_and_administrators_get() {
 fn a_disk_that_hangs_is_found_without_any_call_and_only_its_store_is_not_ready() {
     run(Config::new(1), |simulation| {
         // The fourth store has no replica, so it writes nothing.
-        let mut stage = Stage::new(simulation, &[1; 3], false);
+        let mut stage = FailureBed::new(simulation, &[1; 3], false);
         simulation.block_on(async {
             let off = pinion_client::ChangeSetting {
                 name: pinion_client::BALANCE_OFF_FOR.into(),
@@ -239,7 +239,7 @@ fn a_disk_that_hangs_is_found_without_any_call_and_only_its_store_is_not_ready()
         simulation.block_on(async {
             sleep(WITHIN).await;
             assert!(stage.cluster.stores[3].shards()[0].router().iter().next().is_none());
-            stage.begin(Fault::DiskHangs, [3, 0, 1]);
+            stage.begin(PartialFailure::DiskHangs, [3, 0, 1]);
             sleep(WITHIN).await;
             assert_eq!(stage.found().await, (vec![(4, Cause::Disk)], 1));
             stage.demand(1, &[3]);
@@ -281,8 +281,12 @@ fn a_store_that_needs_a_snapshot_does_not_count_until_it_has_it() {
             }
             sleep(WITHIN / 3).await;
             cluster.restart(2, 1).await;
-            let stage =
-                Stage { cluster, admin, credentials: Credentials::default(), is_secure: false };
+            let stage = FailureBed {
+                cluster,
+                admin,
+                credentials: Credentials::default(),
+                is_secure: false,
+            };
             sleep(5 * SECOND).await;
             assert_eq!(stage.found().await, (vec![(3, Cause::Behind)], 0));
             stage.demand(0, &[]);
@@ -315,7 +319,7 @@ fn stores_and_clients_try_all_addresses_of_a_name() {
         for (place, host) in hosts.iter().enumerate() {
             let stores = (place > 0).then(|| name(0, 0)).into_iter().collect();
             let join = Join { stores, addresses: vec![name(place, 0), name(place, 1)] };
-            lives.push(Life::begin_as(host, 2, &join));
+            lives.push(Incarnation::begin_as(host, 2, &join));
             assert!(lives[place].wait(simulation, host));
         }
         simulation.run_for(WITHIN);

@@ -17,7 +17,7 @@ use pinion_types::key::Zone;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
+pub(super) enum ReadRoute {
     Get,
     SharedGet,
     Scan,
@@ -29,7 +29,7 @@ pub(super) enum Route {
     TxnReplica,
 }
 
-impl Route {
+impl ReadRoute {
     pub(super) const ALL: [Self; 9] = [
         Self::Get,
         Self::SharedGet,
@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The value of a key, which is empty if the key is absent. `None` if the store gives none.
-    pub(super) async fn read(&self, route: Route, key: &[u8], at: Timestamp) -> Option<Bytes> {
+    pub(super) async fn read(&self, route: ReadRoute, key: &[u8], at: Timestamp) -> Option<Bytes> {
         let stored = match route.zone() {
             Zone::Raw => Zone::Raw.stored(key),
             _ => Key::new(key).stored().to_vec(),
@@ -92,8 +92,8 @@ impl<'a> Reader<'a> {
         let context = Context { region: region.id, epoch, read_from, ..Context::default() };
         match route {
             // A connection whose gets are often skipped stops sharing them.
-            Route::SharedGet if !is_leader => None,
-            Route::SharedGet => self.read_shared(context, key).await,
+            ReadRoute::SharedGet if !is_leader => None,
+            ReadRoute::SharedGet => self.read_shared(context, key).await,
             _ if route.zone() == Zone::Raw => self.read_raw(route, context, key).await,
             _ => self.read_version(route, context, Key::new(key), at).await,
         }
@@ -111,9 +111,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    async fn read_raw(&self, route: Route, context: Context, key: &[u8]) -> Option<Bytes> {
+    async fn read_raw(&self, route: ReadRoute, context: Context, key: &[u8]) -> Option<Bytes> {
         let call = match route {
-            Route::Scan => {
+            ReadRoute::Scan => {
                 let (start, end) = (key.to_vec(), [key, &[0]].concat());
                 RawCall::Scan(Scan { family: FAMILY, start, end, limit: 1, ..Scan::default() })
             }
@@ -130,14 +130,14 @@ impl<'a> Reader<'a> {
 
     async fn read_version(
         &self,
-        route: Route,
+        route: ReadRoute,
         context: Context,
         key: Key,
         at: Timestamp,
     ) -> Option<Bytes> {
         let header =
             Header { context: Some(Box::new(context)), issued_ts: at, ..Header::default() };
-        let found = if route == Route::TxnSharedGet {
+        let found = if route == ReadRoute::TxnSharedGet {
             let call = InRegion { header, command: KeysAt(vec![(key, at)]) };
             self.connection.ask_txn(&call).await.ok()?.ok()?.remove(0)?
         } else {

@@ -4,7 +4,7 @@
 //! overwrite all keys, and further reads wait for the machine when it goes on. Each route has a
 //! history of its own, which also has the writes.
 
-use super::routes::{Reader, Route};
+use super::routes::{ReadRoute, Reader};
 use super::{lead_from, with_cluster, write};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Store};
@@ -28,11 +28,11 @@ const PAUSES: usize = 2;
 /// How long the cluster may take to serve again.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
-struct Play<'a> {
+struct StoppedClockRun<'a> {
     cluster: &'a Cluster<'a>,
     client: Client,
     readers: Vec<Reader<'a>>,
-    histories: [RefCell<History>; Route::ALL.len()],
+    histories: [RefCell<History>; ReadRoute::ALL.len()],
     calls: Cell<u32>,
     latest: Cell<Timestamp>,
     violations: RefCell<BTreeMap<String, String>>,
@@ -50,7 +50,7 @@ async fn until_done(what: &str, attempt: impl AsyncFn() -> bool) {
     }
 }
 
-impl Play<'_> {
+impl StoppedClockRun<'_> {
     fn next_call(&self) -> u32 {
         self.calls.replace(self.calls.get() + 1)
     }
@@ -58,7 +58,7 @@ impl Play<'_> {
     async fn write(&self, zone: Zone, key: &[u8]) -> bool {
         let number = self.next_call();
         let put = Operation::put(key, ValueId(number.into()));
-        let routes = Route::ALL.into_iter().filter(|route| route.zone() == zone);
+        let routes = ReadRoute::ALL.into_iter().filter(|route| route.zone() == zone);
         let histories = routes.map(|route| &self.histories[route as usize]);
         let calls: Vec<_> =
             histories.map(|it| (it, it.borrow_mut().invoke(number, put.clone()))).collect();
@@ -90,7 +90,7 @@ impl Play<'_> {
         Some(ts)
     }
 
-    async fn read(&self, reader: &Reader<'_>, route: Route, key: &[u8]) -> bool {
+    async fn read(&self, reader: &Reader<'_>, route: ReadRoute, key: &[u8]) -> bool {
         sleep_below_us(3000).await;
         let history = &self.histories[route as usize];
         let call = history.borrow_mut().invoke(self.next_call(), Operation::get(key));
@@ -111,7 +111,7 @@ impl Play<'_> {
 
     /// Asks all stores for all keys by all routes. Returns whether each route had an answer.
     async fn read_all(&self) -> bool {
-        let by_route = Route::ALL.map(async |route| {
+        let by_route = ReadRoute::ALL.map(async |route| {
             let reads =
                 self.readers.iter().flat_map(|it| KEYS.map(|key| self.read(it, route, key)));
             join_all(reads).await.contains(&true)
@@ -163,11 +163,11 @@ fn play(seed: u64, has_quorum_reads: bool) -> BTreeMap<String, String> {
             client.split_in(zone, &[KEYS[1].to_vec()]).await.unwrap();
         }
         lead_from(client, || if seed.is_multiple_of(2) { random.index(stores) } else { 0 }).await;
-        let play = Play {
+        let play = StoppedClockRun {
             cluster,
             client: client.with_timeout(Duration::from_millis(1500)),
             readers: join_all(cluster.stores.iter().map(Reader::connect)).await,
-            histories: Route::ALL.map(|_| RefCell::new(History::new())),
+            histories: ReadRoute::ALL.map(|_| RefCell::new(History::new())),
             calls: Cell::new(1),
             latest: Cell::new(Timestamp::ZERO),
             violations: RefCell::default(),
@@ -179,7 +179,7 @@ fn play(seed: u64, has_quorum_reads: bool) -> BTreeMap<String, String> {
         }
         play.run(random).await;
         let mut violations = play.violations.take();
-        for (route, history) in Route::ALL.iter().zip(&play.histories) {
+        for (route, history) in ReadRoute::ALL.iter().zip(&play.histories) {
             match check(&history.borrow(), &Limits::default()) {
                 Ok(verdict) => assert!(matches!(verdict, Verdict::Linearizable { .. })),
                 Err(wrong) => drop(violations.insert(format!("{route:?}"), wrong.to_string())),

@@ -66,7 +66,7 @@ fn the_leader_of_a_merged_region_answers_no_read_by_its_lease() {
         };
         futures_util::join!(get(ReadFrom::Leader), get(ReadFrom::Replica));
         cluster.simulation.heal_all();
-        convergence::demand(cluster, &mut Seen::default()).await;
+        convergence::demand(cluster, &mut Observer::default()).await;
     });
 }
 
@@ -80,7 +80,7 @@ fn a_merge_with_a_lagging_replica_is_rolled_back() {
         client.put(FAMILY, b"x", b"new", None).await.unwrap();
         assert_eq!(borders(client).await.len(), 2, "they merged without a replica");
         cluster.simulation.heal_all();
-        convergence::demand(cluster, &mut Seen::default()).await;
+        convergence::demand(cluster, &mut Observer::default()).await;
         until("no table stays", SECOND, async || !cluster.stores.iter().any(has_staged)).await;
         merge(client, both).await.unwrap();
         assert_eq!(client.get(FAMILY, b"x").await.unwrap().unwrap(), "new");
@@ -96,7 +96,7 @@ fn a_split_of_the_target_ends_the_merge() {
         client.split(&[b"c".into()]).await.unwrap();
         cluster.stores[2].host.set_io_latency(USUAL_DISK);
         assert_eq!(client.get(FAMILY, b"x").await.unwrap().unwrap(), "old");
-        convergence::demand(cluster, &mut Seen::default()).await;
+        convergence::demand(cluster, &mut Observer::default()).await;
         assert_eq!(borders(client).await, [&b""[..], b"c", b"m"]);
     });
 }
@@ -116,7 +116,7 @@ fn a_store_that_misses_the_merge_catches_up_by_snapshots() {
             let before = cluster.snapshots_installed();
             cluster.restart(2, 1).await;
             assert!(is_frozen(&cluster.stores[2], both[1]));
-            convergence::demand(cluster, &mut Seen::default()).await;
+            convergence::demand(cluster, &mut Observer::default()).await;
             assert!(cluster.snapshots_installed() > before);
             assert_eq!(client.get(FAMILY, b"x").await.unwrap().unwrap(), "new");
             until("no table stays", SECOND, async || !cluster.stores.iter().any(has_staged)).await;
@@ -169,7 +169,7 @@ fn a_backup_whose_copies_span_merges_is_restored() {
             cluster.restart(place, 2).await;
         }
         sleep(5 * SECOND).await;
-        convergence::demand(cluster, &mut Seen::default()).await;
+        convergence::demand(cluster, &mut Observer::default()).await;
         assert_eq!(connect(cluster).await.get(FAMILY, b"x").await.unwrap().unwrap(), "old");
     });
 }

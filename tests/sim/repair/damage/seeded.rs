@@ -4,7 +4,7 @@
 //! Only the last write of a log is excused, because a start cannot tell its damage from a torn
 //! write. Each round begins with the same disks.
 
-use super::{FAMILY, SOON, Scene, allow_forks, files, play};
+use super::{DamageBed, FAMILY, SOON, allow_forks, files, play};
 use crate::support::coverage::Coverage;
 use crate::support::removals::below;
 use crate::support::seeds;
@@ -34,12 +34,12 @@ const DISGUISED: [u8; 6] = [0x41, 0x06, 0x71, 0xdb, 0x01, 0xff];
 const ACCOUNTS: u8 = 4;
 
 /// The key of the last write before the kill, and its value before that write.
-type Torn = (Vec<u8>, Vec<u8>);
+type TornWrite = (Vec<u8>, Vec<u8>);
 
-impl Scene<'_> {
+impl DamageBed<'_> {
     /// Overwrites keys, so that a lost entry would bring an older value back.
-    async fn overwrite(&mut self) -> Torn {
-        let (client, mut last) = (self.connect().await, Torn::default());
+    async fn overwrite(&mut self) -> TornWrite {
+        let (client, mut last) = (self.connect().await, TornWrite::default());
         for holder in 0..ACCOUNTS {
             let txn = client.begin(TxnOptions::default()).await.unwrap();
             txn.put(&[holder.saturating_sub(1)], &[0]).unwrap();
@@ -56,7 +56,7 @@ impl Scene<'_> {
     }
 
     /// Demands the last value of each key that can be read. Returns how many reads have failed.
-    async fn demand_true_reads(&self, torn: Option<&Torn>) -> usize {
+    async fn demand_true_reads(&self, torn: Option<&TornWrite>) -> usize {
         let (client, mut failed) = (self.connect().await, 0);
         let reads = join_all(self.model.keys().map(|key| client.get(FAMILY, key))).await;
         for (read, (key, value)) in reads.into_iter().zip(&self.model) {
@@ -78,7 +78,7 @@ impl Scene<'_> {
     }
 
     /// The same for reads that the first store may answer without being the leader.
-    async fn demand_true_replica_reads(&self, torn: Option<&Torn>) {
+    async fn demand_true_replica_reads(&self, torn: Option<&TornWrite>) {
         let shards = self.cluster.stores[0].shards();
         if shards.is_empty() {
             return;
@@ -106,7 +106,7 @@ impl Scene<'_> {
         &self,
         kind: &'static [&str],
         harmed: usize,
-        torn: Option<&Torn>,
+        torn: Option<&TornWrite>,
     ) -> &'static str {
         let stores = self.cluster.stores.len();
         let mut has_refused = false;
@@ -184,7 +184,7 @@ async fn harm_file(path: &Path, mut bytes: Vec<u8>) {
     fs::write_atomically(path, &bytes).await.unwrap();
 }
 
-async fn story(mut scene: Scene<'_>, harmed: usize) -> Coverage {
+async fn story(mut scene: DamageBed<'_>, harmed: usize) -> Coverage {
     let (cluster, mut reached) = (scene.cluster, Coverage::default());
     let last = scene.overwrite().await;
     // An idle log writes an empty group, so that its last write has no entry.

@@ -1,11 +1,11 @@
 //! An operator removes files of a stopped store, or replaces them by older copies. No table is
 //! deleted that may be the only copy, and putting the files back mends each refused start.
 
-use super::{FAMILY, SOON, Scene};
+use super::{DamageBed, FAMILY, SOON};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::coverage::Coverage;
 use crate::support::interrupted_change::cut_power_at_each_operation;
-use crate::support::removals::{Kind, Removal, below, walk};
+use crate::support::removals::{Removal, RemovalKind, below, walk};
 use crate::support::seeds;
 use crate::support::store::{SEGMENT_BYTES, limits};
 use pinion_client::{MergeRegions, MoveToCore};
@@ -23,26 +23,26 @@ const REGIONS: usize = 3;
 /// A random value is known by so many of its first bytes.
 const MARK_BYTES: usize = 12;
 
-type Files = BTreeMap<PathBuf, Vec<u8>>;
+type FileContents = BTreeMap<PathBuf, Vec<u8>>;
 
 #[derive(Clone, Copy, Debug)]
-enum Mistake {
-    Remove(Kind),
+enum FileMistake {
+    Remove(RemovalKind),
     OlderLogs,
     OlderManifest,
 }
 
-const MISTAKES: [Mistake; 7] = [
-    Mistake::Remove(Kind::ALL[0]),
-    Mistake::Remove(Kind::ALL[1]),
-    Mistake::Remove(Kind::ALL[2]),
-    Mistake::OlderLogs,
-    Mistake::Remove(Kind::LogSuffix),
-    Mistake::OlderManifest,
-    Mistake::Remove(Kind::TwoFiles),
+const MISTAKES: [FileMistake; 7] = [
+    FileMistake::Remove(RemovalKind::ALL[0]),
+    FileMistake::Remove(RemovalKind::ALL[1]),
+    FileMistake::Remove(RemovalKind::ALL[2]),
+    FileMistake::OlderLogs,
+    FileMistake::Remove(RemovalKind::LogSuffix),
+    FileMistake::OlderManifest,
+    FileMistake::Remove(RemovalKind::TwoFiles),
 ];
 
-impl Mistake {
+impl FileMistake {
     /// Makes the mistake. Returns what it has taken away.
     async fn make(self) -> Removal {
         let older = match self {
@@ -79,9 +79,9 @@ fn within(folder: &str, path: &Path) -> PathBuf {
 }
 
 /// All files of the store, and its folders as empty files.
-async fn read_store() -> Files {
+async fn read_store() -> FileContents {
     let (files, folders) = walk(STORE.as_ref()).await;
-    let mut all: Files = folders.into_iter().map(|path| (path, Vec::new())).collect();
+    let mut all: FileContents = folders.into_iter().map(|path| (path, Vec::new())).collect();
     for path in files {
         // A running store may have removed it meanwhile.
         all.extend(fs::read(&path).await.ok().map(|bytes| (path, bytes)));
@@ -97,7 +97,7 @@ async fn copy_store() {
     }
 }
 
-impl Scene<'_> {
+impl DamageBed<'_> {
     /// Writes to all regions, and splits, moves or merges one.
     async fn live(&mut self) {
         self.write(30 + below(60), REGIONS, 3000).await;
@@ -124,7 +124,7 @@ impl Scene<'_> {
     }
 
     /// The keys whose values are in files with one of these ends.
-    fn keys_in(&self, files: &Files, ends: &[&str]) -> BTreeSet<Vec<u8>> {
+    fn keys_in(&self, files: &FileContents, ends: &[&str]) -> BTreeSet<Vec<u8>> {
         let marks: BTreeMap<_, _> =
             self.model.iter().map(|(key, value)| (&value[..MARK_BYTES], key)).collect();
         let start = |bytes: &[u8]| usize::from(bytes[0]) << 8 | usize::from(bytes[1]);
@@ -140,7 +140,7 @@ impl Scene<'_> {
     }
 
     /// Demands that a start has kept the keys that were in tables `before`.
-    async fn demand_kept(&self, before: &Files) {
+    async fn demand_kept(&self, before: &FileContents) {
         let is_alone = self.cluster.stores.len() == 1;
         // In a cluster, the others would serve what this store has thrown away.
         let ends: &[&str] = if is_alone { &["sst"] } else { &["sst", "log", "arc"] };
@@ -156,7 +156,7 @@ impl Scene<'_> {
     }
 }
 
-async fn story(mut scene: Scene<'_>, mistake: Mistake) -> &'static str {
+async fn story(mut scene: DamageBed<'_>, mistake: FileMistake) -> &'static str {
     scene.live().await;
     scene.kill(0);
     scene.on(0, copy_store()).await;
@@ -215,7 +215,7 @@ fn a_start_deletes_nothing_that_it_cannot_explain() {
             let mut cluster = Cluster::start_with(simulation, &[2, 1, 1][..stores], limits());
             cluster.wait_for_voters(stores);
             cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
-            let scene = Scene { cluster: &cluster, model: BTreeMap::new() };
+            let scene = DamageBed { cluster: &cluster, model: BTreeMap::new() };
             let outcome = simulation.block_on(async {
                 scene.connect().await.split(&[b"k01".to_vec(), b"k02".to_vec()]).await.unwrap();
                 story(scene, MISTAKES[number % MISTAKES.len()]).await
@@ -232,7 +232,7 @@ fn a_start_deletes_nothing_that_it_cannot_explain() {
 fn the_tables_of_an_ended_merge_are_set_aside_if_the_merged_region_lacks_them() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start_with(simulation, &[1], limits());
-        let mut scene = Scene { cluster: &cluster, model: BTreeMap::new() };
+        let mut scene = DamageBed { cluster: &cluster, model: BTreeMap::new() };
         simulation.block_on(async {
             let client = scene.connect().await;
             client.split(&[b"k01".to_vec()]).await.unwrap();

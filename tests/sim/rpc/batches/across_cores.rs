@@ -16,15 +16,15 @@ const CALLS: u8 = 80;
 const MILLISECOND: Duration = Duration::from_millis(1);
 const STALL: Duration = Duration::from_millis(500);
 
-struct Bed<'a> {
+struct CoresBed<'a> {
     cluster: &'a Cluster<'a>,
     client: Client,
     /// The keys in the order of a wave's calls, each with its core. The first core gets the list.
     keys: Vec<([u8; 1], CoreId)>,
 }
 
-impl Bed<'_> {
-    fn run(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
+impl CoresBed<'_> {
+    fn run(test: impl AsyncFnOnce(&CoresBed<'_>) + Send) {
         let quick = Duration::from_micros(50)..Duration::from_micros(100);
         let config = Config { network_delay: quick.clone(), io_latency: quick, ..Config::new(1) };
         run(config, |simulation| {
@@ -38,7 +38,7 @@ impl Bed<'_> {
                 for key in (0..CALLS).map(|first| [first]) {
                     keys.push((key, administrator.region(&key).await.unwrap().core));
                 }
-                let bed = Bed { cluster: &cluster, client: connect(&cluster).await, keys };
+                let bed = CoresBed { cluster: &cluster, client: connect(&cluster).await, keys };
                 bed.warm_up().await;
                 test(&bed).await;
             });
@@ -110,7 +110,7 @@ impl Bed<'_> {
 
 #[test]
 fn a_stalled_core_delays_one_list_by_its_patience() {
-    Bed::run(async |bed| {
+    CoresBed::run(async |bed| {
         for is_write in [false, true] {
             let [first, second] = bed.delays_of_a_stall(bed.other_core(), is_write).await;
             assert!(first < 25 * MILLISECOND && second < 5 * MILLISECOND, "{first:?}, {second:?}");
@@ -120,7 +120,7 @@ fn a_stalled_core_delays_one_list_by_its_patience() {
 
 #[test]
 fn gets_leave_the_list_of_a_stalled_core() {
-    Bed::run(async |bed| {
+    CoresBed::run(async |bed| {
         let [first, second] = bed.delays_of_a_stall(bed.first_core(), false).await;
         assert!(first < 50 * MILLISECOND && second < 5 * MILLISECOND, "{first:?}, {second:?}");
     });
@@ -128,7 +128,7 @@ fn gets_leave_the_list_of_a_stalled_core() {
 
 #[test]
 fn a_stalled_core_holds_one_list_of_writes_and_each_is_done_once() {
-    Bed::run(async |bed| {
+    CoresBed::run(async |bed| {
         let [first, second] = bed.delays_of_a_stall(bed.first_core(), true).await;
         assert!(first >= STALL && second < 5 * MILLISECOND, "{first:?}, {second:?}");
     });
@@ -138,7 +138,7 @@ fn a_stalled_core_holds_one_list_of_writes_and_each_is_done_once() {
 #[test]
 fn the_gets_of_a_lost_list_are_repeated_and_its_writes_are_not() {
     for is_write in [false, true] {
-        Bed::run(async |bed| {
+        CoresBed::run(async |bed| {
             let (simulation, host) = (bed.cluster.simulation, &bed.cluster.stores[0].host);
             let before = bed.written();
             host.pause_core(bed.other_core());

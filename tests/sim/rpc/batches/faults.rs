@@ -30,7 +30,7 @@ fn found(value: Option<&[u8]>) -> Outcome {
 }
 
 #[derive(Default)]
-struct Session {
+struct BatchSession {
     history: RefCell<History>,
     invoked: Cell<u32>,
     done: Cell<u64>,
@@ -38,14 +38,14 @@ struct Session {
 }
 
 /// A put if it has a value, otherwise a get.
-struct Invoked {
+struct Invocation {
     call: CallId,
     key: Vec<u8>,
     value: Option<[u8; 8]>,
 }
 
-impl Session {
-    fn invoke(&self, key: Vec<u8>) -> Invoked {
+impl BatchSession {
+    fn invoke(&self, key: Vec<u8>) -> Invocation {
         self.invoked.update(|count| count + 1);
         let number = self.invoked.get();
         let value = random_u64().is_multiple_of(2).then_some(u64::from(number));
@@ -54,11 +54,11 @@ impl Session {
             None => Operation::get(key.clone()),
         };
         let call = self.history.borrow_mut().invoke_at(now().as_nanos(), number, operation);
-        Invoked { call, key, value: value.map(u64::to_le_bytes) }
+        Invocation { call, key, value: value.map(u64::to_le_bytes) }
     }
 
     /// An error says whether the operation may have been done.
-    fn complete(&self, invoked: &Invoked, result: Result<Outcome, bool>) {
+    fn complete(&self, invoked: &Invocation, result: Result<Outcome, bool>) {
         self.done.update(|done| done + u64::from(result.is_ok()));
         let outcome = match result {
             Ok(outcome) => outcome,
@@ -68,7 +68,7 @@ impl Session {
         self.history.borrow_mut().complete_at(now().as_nanos(), invoked.call, outcome);
     }
 
-    async fn single(&self, client: &Client, invoked: &Invoked) {
+    async fn single(&self, client: &Client, invoked: &Invocation) {
         let result = match &invoked.value {
             Some(value) => {
                 client.put(FAMILY, &invoked.key, value, None).await.map(|()| Outcome::Written)
@@ -78,9 +78,9 @@ impl Session {
         self.complete(invoked, result.map_err(|error| error.is_undetermined()));
     }
 
-    async fn batch(&self, client: &Client, all: &[Invoked]) {
+    async fn batch(&self, client: &Client, all: &[Invocation]) {
         let mut operations = Operations::default();
-        for Invoked { key, value, .. } in all {
+        for Invocation { key, value, .. } in all {
             match value {
                 Some(value) => operations.put(FAMILY, key, value, None),
                 None => operations.get(FAMILY, key),
@@ -146,7 +146,7 @@ fn shared_calls_are_linearizable_in_trouble() {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[1, 2, 1]);
             cluster.wait_for_voters(REPLICAS);
-            let session = Session::default();
+            let session = BatchSession::default();
             simulation.block_on(async {
                 let administrator = connect(&cluster).await;
                 administrator.split(&[8, 16, 24, 32, 40].map(key)).await.unwrap();
@@ -202,7 +202,7 @@ fn lists_across_cores_are_linearizable_in_trouble() {
     let done: u64 = seeds::play("lists_across_cores_are_linearizable", 4, 100, |seed| {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[8]);
-            let session = Session::default();
+            let session = BatchSession::default();
             simulation.block_on(async {
                 let (administrator, client) = (connect(&cluster).await, connect(&cluster).await);
                 administrator.split(&[6, 12, 18, 24, 30, 36, 42].map(key)).await.unwrap();

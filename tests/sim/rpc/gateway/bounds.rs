@@ -19,7 +19,7 @@ mod valve;
 
 use super::{Client, Cluster, FAMILY, Store, connect};
 use crate::support::store::{CONNECTIONS_BYTES_MAX, FULL_SIZE, WITH_GATEWAYS, limits};
-use calls::{Kind, Size, Target};
+use calls::{ReadKind, Size, Target};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::watch::Next;
 use pinion_client::{
@@ -72,7 +72,7 @@ const HEALTHY: Regions = Regions { read: b'a', also_read: b'b', written: b'c' };
 const ON_FAULTY_STORE: Regions = Regions { read: b'd', also_read: b'e', written: b'f' };
 
 /// Four stores of one core. Each region that is read has a small value and a large one.
-struct Bed<'a> {
+struct BoundsBed<'a> {
     cluster: &'a Cluster<'a>,
     /// Sends its calls to the leaders.
     client: Client,
@@ -82,7 +82,7 @@ struct Bed<'a> {
     batches: Cell<u32>,
 }
 
-fn with_bed(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
+fn with_bed(test: impl AsyncFnOnce(&BoundsBed<'_>) + Send) {
     let config =
         Config { socket_buffer_bytes: SOCKET_BYTES, short_transfer_percent: 0, ..Config::new(1) };
     run(config, |simulation| {
@@ -101,7 +101,7 @@ fn with_bed(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
         simulation.block_on(async {
             let client = connect(&cluster).await;
             let positions = RefCell::default();
-            let bed = Bed { cluster: &cluster, client, positions, batches: Cell::new(0) };
+            let bed = BoundsBed { cluster: &cluster, client, positions, batches: Cell::new(0) };
             bed.place_regions().await;
             bed.write_values().await;
             Box::pin(test(&bed)).await;
@@ -109,7 +109,7 @@ fn with_bed(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
     });
 }
 
-impl Bed<'_> {
+impl BoundsBed<'_> {
     async fn place_regions(&self) {
         let client = &self.client;
         let off = ChangeSetting { name: BALANCE_OFF_FOR.into(), value: Some(3600) };
@@ -151,7 +151,7 @@ impl Bed<'_> {
         }
         // The gateway learns where the regions are, and connects to their stores.
         for regions in [HEALTHY, ON_FAULTY_STORE] {
-            for kind in Kind::ALL {
+            for kind in ReadKind::ALL {
                 self.call(&connection, kind, Target { regions, size: Size::Small }).await.unwrap();
             }
         }
@@ -162,7 +162,7 @@ impl Bed<'_> {
         let stream = TcpStream::connect(self.cluster.stores[GATEWAY].address()).await.unwrap();
         let valve = Valve::default();
         let connection = Connection::over(valve.around(stream)).await.unwrap();
-        for kind in [Kind::TxnKvGet, Kind::TxnGet, Kind::WatchNext] {
+        for kind in [ReadKind::TxnKvGet, ReadKind::TxnGet, ReadKind::WatchNext] {
             self.call(&connection, kind, Target::SMALL).await.unwrap();
         }
         (connection, valve)

@@ -29,7 +29,7 @@ const GATEWAY: usize = 1;
 const WRITE_MAX: Duration = Duration::from_millis(45);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum CallKind {
     Get,
     Put,
     Scan,
@@ -40,12 +40,12 @@ enum Kind {
     KeepAlive,
 }
 
-struct Bed<'a> {
+struct PriorityBed<'a> {
     cluster: &'a Cluster<'a>,
     lease: LeaseId,
 }
 
-fn with_bed(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
+fn with_bed(test: impl AsyncFnOnce(&PriorityBed<'_>) + Send) {
     run(Config::new(1), |simulation| {
         WITH_GATEWAYS.set(true);
         let admission = AdmissionLimits { calls_max: 2000, ..limits().admission };
@@ -62,7 +62,7 @@ fn with_bed(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
             };
             sleep(500 * MS).await;
             cluster.stores[LEADER].host.set_io_latency(10 * MS..11 * MS);
-            Box::pin(test(&Bed { cluster: &cluster, lease })).await;
+            Box::pin(test(&PriorityBed { cluster: &cluster, lease })).await;
         });
     });
 }
@@ -85,7 +85,7 @@ fn put(key: &[u8]) -> Vec<Mutation> {
     vec![Mutation { key: Key::new(key), change: Change::Put("".into()), condition: None }]
 }
 
-impl Bed<'_> {
+impl PriorityBed<'_> {
     /// A connection to a store's first core.
     async fn connect(&self, place: usize, is_low: bool) -> Connection {
         let credentials = Credentials::default().routing().with_low_priority(is_low);
@@ -120,34 +120,34 @@ impl Bed<'_> {
         beside(ask, work).await
     }
 
-    async fn call(&self, connection: &Connection, kind: Kind) {
+    async fn call(&self, connection: &Connection, kind: CallKind) {
         let hosted = async |call| {
             connection.host().await.unwrap().call(call).await.unwrap().unwrap();
         };
         match kind {
-            Kind::Get => drop(connection.get(FAMILY, b"raw").await.unwrap()),
-            Kind::Put => connection.put(FAMILY, b"raw", b"", None).await.unwrap(),
-            Kind::Scan => {
+            CallKind::Get => drop(connection.get(FAMILY, b"raw").await.unwrap()),
+            CallKind::Put => connection.put(FAMILY, b"raw", b"", None).await.unwrap(),
+            CallKind::Scan => {
                 connection.scan(Scan { limit: 1, ..Scan::default() }).await.unwrap();
             }
-            Kind::Cursor => {
+            CallKind::Cursor => {
                 let cursor = connection.ask(&OpenRawCursor::new(b"x", b"y")).await.unwrap().cursor;
                 let mut page = 0;
                 while !connection.ask(&ReadRawCursor::new(cursor, page, 0)).await.unwrap().is_last {
                     page += 1;
                 }
             }
-            Kind::HostedWrite => hosted(Single::AtomicWrite(put(b"hosted"))).await,
-            Kind::TxnKvWrite => {
+            CallKind::HostedWrite => hosted(Single::AtomicWrite(put(b"hosted"))).await,
+            CallKind::TxnKvWrite => {
                 let command = AtomicWrite { observed_ts: Timestamp::ZERO, mutations: put(b"kv") };
                 let call = InRegion { header: Header::default(), command };
                 connection.ask_txn(&call).await.unwrap().unwrap();
             }
-            Kind::HostedGet => {
+            CallKind::HostedGet => {
                 let keys = vec![Key::new(b"read")];
                 hosted(Single::Get(keys, Timestamp::ZERO, Source::default())).await;
             }
-            Kind::KeepAlive => {
+            CallKind::KeepAlive => {
                 let action = LeaseAction::KeepAlive(vec![self.lease]);
                 hosted(Single::Lease(LeaseCall { action, user: String::new() })).await;
             }
@@ -155,9 +155,9 @@ impl Bed<'_> {
     }
 
     /// Repeats all kinds side by side. Returns the number of calls of each, and its slowest one.
-    async fn count(&self, connection: &Connection, kinds: &[Kind]) -> Vec<(u32, Duration)> {
+    async fn count(&self, connection: &Connection, kinds: &[CallKind]) -> Vec<(u32, Duration)> {
         let end = now() + 1500 * MS;
-        let repeat = async |kind: &Kind| {
+        let repeat = async |kind: &CallKind| {
             let (mut count, mut slowest) = (0, Duration::ZERO);
             while now() < end {
                 let begun = now();
@@ -174,7 +174,7 @@ impl Bed<'_> {
 
 #[test]
 fn calls_yield_at_their_leader_only_while_it_has_an_ordinary_caller() {
-    use Kind::{Cursor, Get, HostedGet, HostedWrite, KeepAlive, Put, Scan, TxnKvWrite};
+    use CallKind::{Cursor, Get, HostedGet, HostedWrite, KeepAlive, Put, Scan, TxnKvWrite};
     let all = [Get, Put, Scan, HostedWrite, TxnKvWrite, HostedGet, KeepAlive, Cursor];
     with_bed(async |bed| {
         // No gateway forwards a cursor.

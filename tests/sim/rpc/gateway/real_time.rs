@@ -22,7 +22,7 @@ const LEADER: usize = 1;
 
 /// A way to write the key `b`. Some also write `c`, which another store leads.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum WriteMethod {
     AtomicWrite,
     Computed,
     OnePhase,
@@ -33,15 +33,15 @@ enum Way {
     Hosted,
 }
 
-const WAYS: [Way; 8] = [
-    Way::AtomicWrite,
-    Way::Computed,
-    Way::OnePhase,
-    Way::Async,
-    Way::TxnKv(LEADER),
-    Way::TxnKv(2),
-    Way::TxnKvOverRegions,
-    Way::Hosted,
+const WAYS: [WriteMethod; 8] = [
+    WriteMethod::AtomicWrite,
+    WriteMethod::Computed,
+    WriteMethod::OnePhase,
+    WriteMethod::Async,
+    WriteMethod::TxnKv(LEADER),
+    WriteMethod::TxnKv(2),
+    WriteMethod::TxnKvOverRegions,
+    WriteMethod::Hosted,
 ];
 
 /// Callers that share nothing with the test's client, so they know none of its timestamps.
@@ -52,22 +52,24 @@ struct Writers {
 }
 
 impl Writers {
-    async fn write(&self, way: Way) -> Timestamp {
+    async fn write(&self, way: WriteMethod) -> Timestamp {
         match way {
-            Way::AtomicWrite => {
+            WriteMethod::AtomicWrite => {
                 self.client.atomic_write(Changes::default().put(b"b", b"1")).await.unwrap()
             }
-            Way::Computed => {
+            WriteMethod::Computed => {
                 let changes = Changes::default().compute(b"b", Operation::add(1));
                 self.client.atomic_write(changes).await.unwrap()
             }
-            Way::OnePhase => self.transact(&[b"b"]).await,
-            Way::Async => self.transact(&[b"b", b"c"]).await,
-            Way::TxnKv(place) => self.txn_kv(place, Header::default(), vec![put("b", "1")]).await,
-            Way::TxnKvOverRegions => {
+            WriteMethod::OnePhase => self.transact(&[b"b"]).await,
+            WriteMethod::Async => self.transact(&[b"b", b"c"]).await,
+            WriteMethod::TxnKv(place) => {
+                self.txn_kv(place, Header::default(), vec![put("b", "1")]).await
+            }
+            WriteMethod::TxnKvOverRegions => {
                 self.txn_kv(LEADER, Header::default(), vec![put("b", "1"), put("c", "1")]).await
             }
-            Way::Hosted => {
+            WriteMethod::Hosted => {
                 let write = Single::AtomicWrite(vec![put("b", "1")]);
                 committed(&self.host.call(write).await.unwrap())
             }
@@ -222,7 +224,7 @@ fn each_way_takes_one_timestamp_for_a_write_even_if_its_condition_fails() {
 #[test]
 fn concurrent_writes_share_their_requests() {
     with_writers(async |cluster, _, writers| {
-        for way in [Way::AtomicWrite, Way::TxnKv(LEADER), Way::TxnKv(2)] {
+        for way in [WriteMethod::AtomicWrite, WriteMethod::TxnKv(LEADER), WriteMethod::TxnKv(2)] {
             // With quorum reads, each request to the oracle takes a round.
             let before = sum_of_cores(cluster, testing::read_rounds);
             let mut commits = join_all((0..100).map(|_| writers.write(way))).await;
@@ -265,7 +267,7 @@ fn a_write_that_gets_no_timestamp_in_time_is_refused_and_never_done() {
         let answer = writers.connections[LEADER].ask_txn(&InRegion { header, command }).await;
         assert!(!refusal(answer).may_be_done());
         cluster.simulation.heal_all();
-        writers.write(Way::AtomicWrite).await;
+        writers.write(WriteMethod::AtomicWrite).await;
         assert_eq!(client.snapshot(At::Now).await.unwrap().get(b"b late").await.unwrap(), None);
     });
 }

@@ -30,7 +30,7 @@ const CALLERS: usize = 8;
 const ROUNDS: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Route {
+enum TxnRoute {
     Lists,
     /// The store keeps nothing between the read and the commit.
     Reserved,
@@ -40,7 +40,7 @@ enum Route {
 
 /// A transaction that reads two keys and changes them.
 #[derive(Debug)]
-struct Turn {
+struct TxnCase {
     keys: [String; 2],
     found: [Option<String>; 2],
     changes: Vec<Mutation>,
@@ -49,7 +49,7 @@ struct Turn {
 }
 
 /// The rounds, in each of which every caller has a turn, and what is stored afterwards.
-fn sequence(seed: u64) -> (Vec<Vec<Turn>>, BTreeMap<String, Option<String>>) {
+fn sequence(seed: u64) -> (Vec<Vec<TxnCase>>, BTreeMap<String, Option<String>>) {
     let mut random = Random::new(seed);
     let mut model = BTreeMap::<String, Option<String>>::new();
     let mut turn = |round: usize, caller: usize| {
@@ -69,13 +69,13 @@ fn sequence(seed: u64) -> (Vec<Vec<Turn>>, BTreeMap<String, Option<String>>) {
             }
         }
         model.extend(lost.clone().map(|key| (key, Some("rival".to_owned()))));
-        Turn { keys, found, changes, lost }
+        TxnCase { keys, found, changes, lost }
     };
     let rounds = (0..ROUNDS).map(|round| (0..CALLERS).map(|it| turn(round, it)).collect());
     (rounds.collect(), model)
 }
 
-enum Begun {
+enum OpenTxn {
     Hosted(RemoteTransaction),
     Reserved(Reservation),
 }
@@ -106,23 +106,23 @@ async fn commit_reserved(
 
 /// Plays a turn once, and returns the answer to its commit.
 async fn play_turn(
-    route: Route,
+    route: TxnRoute,
     host: &RemoteHost,
     rival: &Client,
-    turn: &Turn,
+    turn: &TxnCase,
 ) -> ServerTxnResult {
     let keys: Vec<_> = turn.keys.iter().map(|key| Key::new(key.as_bytes())).collect();
     let (begun, read) = match route {
-        Route::Reserved => {
+        TxnRoute::Reserved => {
             let (reservation, read) = first_get(host, keys.clone()).await;
-            (Begun::Reserved(reservation), read)
+            (OpenTxn::Reserved(reservation), read)
         }
         _ => {
             let mut options = Begin::default();
-            options.from_replica = route == Route::Task;
+            options.from_replica = route == TxnRoute::Task;
             let transaction = host.begin(options).unwrap();
             let read = transaction.call(&Step::Get(keys.clone())).await.unwrap()?;
-            (Begun::Hosted(transaction), read)
+            (OpenTxn::Hosted(transaction), read)
         }
     };
     let Reply::Found(found, _) = read else { panic!("{read:?}") };
@@ -133,12 +133,12 @@ async fn play_turn(
         while rival.atomic_write(changes.clone()).await.is_err() {}
     }
     let mut changes = turn.changes.clone();
-    if route == Route::Task {
+    if route == TxnRoute::Task {
         changes.push(put(&format!("{}/large", turn.keys[0]), &"v".repeat(9 << 10)));
     }
     match begun {
-        Begun::Reserved(it) => commit_reserved(host, it, (keys, changes), Timestamp::ZERO).await,
-        Begun::Hosted(transaction) => {
+        OpenTxn::Reserved(it) => commit_reserved(host, it, (keys, changes), Timestamp::ZERO).await,
+        OpenTxn::Hosted(transaction) => {
             let write = transaction.call(&Step::Write(changes));
             join!(write, transaction.call(&Step::Commit)).1.unwrap()
         }
@@ -168,17 +168,17 @@ async fn change(cluster: &Cluster<'_>, client: &Client, round: usize) {
     }
 }
 
-fn play(route: Route) {
+fn play(route: TxnRoute) {
     let first = from_environment("PINION_SIM_FROM").unwrap_or(1);
     play_seeds(route, first..first + crate::support::seeds::count(2, 50));
 }
 
-fn play_seeds(route: Route, seeds: std::ops::Range<u64>) {
+fn play_seeds(route: TxnRoute, seeds: std::ops::Range<u64>) {
     for seed in seeds {
         println!("seed {seed}: {route:?}");
         with_host(seed, async |cluster, client, host| {
             let (rounds, model) = sequence(seed);
-            let play_to_end = async |turn: &Turn| loop {
+            let play_to_end = async |turn: &TxnCase| loop {
                 match (play_turn(route, &host, client, turn).await, &turn.lost) {
                     (Ok(Reply::Committed(_)), None) => return,
                     (Err(Refused(TxnRefusal::Conflict { key, .. })), Some(lost)) => {
@@ -205,23 +205,23 @@ fn play_seeds(route: Route, seeds: std::ops::Range<u64>) {
 
 #[test]
 fn transactions_in_lists_give_the_answers_of_the_model() {
-    play(Route::Lists);
+    play(TxnRoute::Lists);
 }
 
 #[test]
 fn transactions_with_reservations_give_the_answers_of_the_model() {
-    play(Route::Reserved);
+    play(TxnRoute::Reserved);
 }
 
 #[test]
 fn transactions_with_tasks_give_the_answers_of_the_model() {
-    play(Route::Task);
+    play(TxnRoute::Task);
 }
 
 #[test]
 fn a_conflict_is_not_undetermined_if_its_rollback_waits_for_a_slow_election() {
-    play_seeds(Route::Reserved, 3..4);
-    play_seeds(Route::Lists, 31..32);
+    play_seeds(TxnRoute::Reserved, 3..4);
+    play_seeds(TxnRoute::Lists, 31..32);
 }
 
 /// The tasks that 256 callers start together, after a round in which the gateway learns the way.
@@ -259,7 +259,8 @@ fn with_lease_reads_small_transactions_and_snapshot_reads_get_no_tasks() {
             let keys = ["a", "c"].map(|letter| format!("{letter}{caller}"));
             let changes =
                 keys.iter().map(|it| Mutation::new(Key::new(it.as_bytes()), Change::Delete));
-            let turn = Turn { changes: changes.collect(), keys, found: [None, None], lost: None };
+            let turn =
+                TxnCase { changes: changes.collect(), keys, found: [None, None], lost: None };
             play_turn(route, &host, client, &turn).await.unwrap();
         };
         let read = async |caller| {
@@ -268,12 +269,12 @@ fn with_lease_reads_small_transactions_and_snapshot_reads_get_no_tasks() {
             host.call(get).await.unwrap().unwrap();
         };
         let counts = [
-            tasks_of(async |caller| transfer(Route::Lists, caller).await).await,
-            tasks_of(async |caller| transfer(Route::Reserved, caller).await).await,
+            tasks_of(async |caller| transfer(TxnRoute::Lists, caller).await).await,
+            tasks_of(async |caller| transfer(TxnRoute::Reserved, caller).await).await,
             tasks_of(read).await,
         ];
         assert!(counts.iter().all(|tasks| *tasks < 256), "{counts:?}");
-        assert!(tasks_of(async |caller| transfer(Route::Task, caller).await).await >= 256);
+        assert!(tasks_of(async |caller| transfer(TxnRoute::Task, caller).await).await >= 256);
     });
 }
 

@@ -18,12 +18,12 @@ use std::time::Duration;
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A scan under way, with the pairs that it must still return.
-struct Expected {
+struct ExpectedScan {
     rest: TxnRange,
     pairs: VecDeque<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Expected {
+impl ExpectedScan {
     fn new(random: &mut Random, all: &[Vec<u8>], model: &Model) -> Self {
         let start = all[random.index(all.len() / 2)].clone();
         let end = all.get(all.len() / 2 + random.index(all.len())).cloned().unwrap_or_default();
@@ -80,10 +80,10 @@ async fn play_round(client: &Client, random: &mut Random, model: &mut Model, rou
                 let value = transaction.get(key).await.unwrap();
                 assert_eq!(value.as_deref(), model.get(key).map(Vec::as_slice));
             }
-            6 => scans.extend(Expected::new(random, &all, model).advance(&transaction).await),
+            6 => scans.extend(ExpectedScan::new(random, &all, model).advance(&transaction).await),
             _ if scans.is_empty() => {}
             _ => {
-                let scan: Expected = scans.swap_remove(random.index(scans.len()));
+                let scan: ExpectedScan = scans.swap_remove(random.index(scans.len()));
                 scans.extend(scan.advance(&transaction).await);
             }
         }

@@ -27,13 +27,13 @@ const GROUP_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Route {
     /// The size of the cluster. Each store has two cores.
     pub(super) stores: usize,
-    pub(super) entry: Entry,
-    pub(super) form: Form,
+    pub(super) entry: EntryCore,
+    pub(super) form: CallForm,
 }
 
 /// The core that gets a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entry {
+pub(super) enum EntryCore {
     Leader,
     /// The other core of the leader's store.
     OtherCore,
@@ -42,7 +42,7 @@ pub(super) enum Entry {
 
 /// The calls that carry a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum CallForm {
     /// Pipelined gets, puts and deletes.
     Plain,
     PlainWithContext,
@@ -56,12 +56,12 @@ pub(super) enum Form {
 
 impl Route {
     fn has_context(self) -> bool {
-        matches!(self.form, Form::PlainWithContext | Form::Each | Form::EachBatch)
+        matches!(self.form, CallForm::PlainWithContext | CallForm::Each | CallForm::EachBatch)
     }
 
     /// Whether the calls pass through a gateway.
     pub(super) fn is_forwarded(self) -> bool {
-        self.stores > 1 && self.entry != Entry::Leader && !self.has_context()
+        self.stores > 1 && self.entry != EntryCore::Leader && !self.has_context()
     }
 }
 
@@ -100,11 +100,11 @@ pub(super) async fn leaders(cluster: &Cluster<'_>) -> Vec<Leader> {
     }
 }
 
-type Outcome = Result<Answer, ClientError>;
+type RouteResult = Result<Answer, ClientError>;
 /// The place of a store, and one of its cores.
 type Core = (usize, u16);
 
-pub(super) struct Caller<'a> {
+pub(super) struct RouteCaller<'a> {
     cluster: &'a Cluster<'a>,
     route: Route,
     /// Where the regions were at the last look.
@@ -114,7 +114,7 @@ pub(super) struct Caller<'a> {
     skipped: Cell<usize>,
 }
 
-impl<'a> Caller<'a> {
+impl<'a> RouteCaller<'a> {
     pub(super) fn new(cluster: &'a Cluster<'a>, route: Route) -> Self {
         Self {
             cluster,
@@ -173,7 +173,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Returns `None` if the call has to be sent again.
-    fn conclude(&self, call: &Call, outcome: Outcome) -> Option<Answer> {
+    fn conclude(&self, call: &Call, outcome: RouteResult) -> Option<Answer> {
         let refusal = match outcome {
             Ok(answer) => return Some(answer),
             Err(ClientError::Refused(refusal)) => refusal,
@@ -203,9 +203,9 @@ impl<'a> Caller<'a> {
     fn entry_for(&self, call: &Call) -> Core {
         let Leader { place, core, .. } = *Leader::of(&self.leaders, &call.key);
         match self.route.entry {
-            Entry::Leader => (place, core),
-            Entry::OtherCore => (place, 1 - core),
-            Entry::OtherStore => {
+            EntryCore::Leader => (place, core),
+            EntryCore::OtherCore => (place, 1 - core),
+            EntryCore::OtherStore => {
                 let others = (1..self.route.stores).map(|step| (place + step) % self.route.stores);
                 let mut running = others.filter(|it| !self.cluster.stores[*it].shards().is_empty());
                 (running.next().unwrap(), 0)
@@ -216,7 +216,7 @@ impl<'a> Caller<'a> {
     /// Leaves no connection if the store is down.
     async fn connect(&mut self, (place, core): Core) {
         // A connection stops sending `Raw.each` for a while after a store has skipped many parts.
-        let is_reusable = !matches!(self.route.form, Form::Each | Form::EachBatch);
+        let is_reusable = !matches!(self.route.form, CallForm::Each | CallForm::EachBatch);
         self.connections.retain(|at, it| *at != (place, core) || (is_reusable && !it.is_closed()));
         if !self.connections.contains_key(&(place, core)) {
             let address = self.cluster.stores[place].host.address(PORT + core);
@@ -225,7 +225,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    async fn send_to(&self, core: Core, calls: &[&Call]) -> Vec<Outcome> {
+    async fn send_to(&self, core: Core, calls: &[&Call]) -> Vec<RouteResult> {
         let Some(connection) = self.connections.get(&core) else {
             return vec![Err(ClientError::Io("the store is down".to_owned())); calls.len()];
         };
@@ -238,17 +238,21 @@ impl<'a> Caller<'a> {
         }
         let requests = (0..calls.len()).map(|index| operations.request(index));
         match self.route.form {
-            Form::Plain => {
+            CallForm::Plain => {
                 let plain = |request: RawRequest| RawRequest::new(request.call);
                 join_all(requests.map(|request| send_plain(connection, plain(request)))).await
             }
-            Form::PlainWithContext => join_all(requests.map(|it| send_plain(connection, it))).await,
-            Form::Each | Form::EachBatch => {
+            CallForm::PlainWithContext => {
+                join_all(requests.map(|it| send_plain(connection, it))).await
+            }
+            CallForm::Each | CallForm::EachBatch => {
                 let mut each = OperationBatch::batch(operations.clone(), PATIENCE);
-                each.is_batch = self.route.form == Form::EachBatch;
+                each.is_batch = self.route.form == CallForm::EachBatch;
                 send_each(connection, &each, &self.skipped).await
             }
-            Form::Batch => join_all(calls.iter().map(|call| send_batch(connection, call))).await,
+            CallForm::Batch => {
+                join_all(calls.iter().map(|call| send_batch(connection, call))).await
+            }
         }
     }
 }
@@ -262,7 +266,7 @@ fn operation(call: &Call) -> Operation<'_> {
     Operation { family: call.family, key: &call.key, kind }
 }
 
-async fn send_plain(connection: &Connection, request: RawRequest) -> Outcome {
+async fn send_plain(connection: &Connection, request: RawRequest) -> RouteResult {
     Ok(match connection.call(&request).await? {
         RawReply::Done => Answer::Done,
         RawReply::Value(None) => Answer::NotFound,
@@ -276,7 +280,7 @@ async fn send_each(
     connection: &Connection,
     each: &OperationBatch,
     skipped: &Cell<usize>,
-) -> Vec<Outcome> {
+) -> Vec<RouteResult> {
     let answer = match connection.each(each).await {
         Ok(answer) => answer,
         Err(error) => return vec![Err(error); each.operations.len()],
@@ -301,13 +305,13 @@ async fn send_each(
     join_all((0..each.operations.len()).map(finish)).await
 }
 
-async fn send_batch(connection: &Connection, call: &Call) -> Outcome {
+async fn send_batch(connection: &Connection, call: &Call) -> RouteResult {
     let mut operations = Operations::default();
     operations.push(operation(call));
     outcome_of(connection.batch(operations).await?.at(0))
 }
 
-fn outcome_of(result: OperationResult<'_>) -> Outcome {
+fn outcome_of(result: OperationResult<'_>) -> RouteResult {
     match result {
         OperationResult::Done => Ok(Answer::Done),
         OperationResult::NotFound => Ok(Answer::NotFound),

@@ -30,7 +30,7 @@ pub(super) type Group = Vec<Call>;
 pub(super) struct Sequence {
     pub(super) phases: Vec<Phase>,
     /// What is stored after these phases.
-    pub(super) model: BTreeMap<Key, Stored>,
+    pub(super) model: BTreeMap<Key, StoredValue>,
     random: Random,
     is_disk_full: bool,
 }
@@ -46,7 +46,7 @@ pub(super) struct Phase {
     pub(super) settled: Vec<Group>,
 }
 
-pub(super) struct Stored {
+pub(super) struct StoredValue {
     pub(super) value: Vec<u8>,
     pub(super) ttl: Option<Duration>,
 }
@@ -191,7 +191,7 @@ impl Sequence {
             }
             Action::Put { .. } if self.is_disk_full => Answer::Refused(Refusal::DiskFull),
             Action::Put { value, ttl } => {
-                self.model.insert(key.clone(), Stored { value: value.clone(), ttl: *ttl });
+                self.model.insert(key.clone(), StoredValue { value: value.clone(), ttl: *ttl });
                 Answer::Done
             }
             Action::Delete => {

@@ -19,7 +19,7 @@ const NEIGHBOURS: u64 = 200;
 
 /// How the keys are written, and how some of them go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum QuotaCase {
     Delete,
     DeleteRange,
     Expire,
@@ -46,7 +46,7 @@ fn key(number: u64) -> Vec<u8> {
     format!("shop/{number:02}").into_bytes()
 }
 
-impl Way {
+impl QuotaCase {
     fn is_transactional(self) -> bool {
         matches!(self, Self::Transaction | Self::TransactionOfLargeValues)
     }
@@ -89,15 +89,16 @@ impl Way {
     }
 }
 
-fn check(way: Way, is_in_tables: bool) {
-    let cores: &[u16] = if way == Way::Expire && is_in_tables { &[1, 1, 1] } else { &[1] };
+fn check(way: QuotaCase, is_in_tables: bool) {
+    let cores: &[u16] = if way == QuotaCase::Expire && is_in_tables { &[1, 1, 1] } else { &[1] };
     with_stores(cores, async |cluster, client| {
         for number in 0..NEIGHBOURS {
             let key = format!("{}/{number}", if number % 2 == 0 { "a" } else { "z" });
             way.put(client, key.as_bytes(), KEYS + number, false).await;
         }
         for number in 0..KEYS {
-            way.put(client, &key(number), number, way == Way::Expire && way.removes(number)).await;
+            way.put(client, &key(number), number, way == QuotaCase::Expire && way.removes(number))
+                .await;
         }
         let expiry = now() + TTL;
         if is_in_tables {
@@ -116,7 +117,7 @@ fn check(way: Way, is_in_tables: bool) {
         assert_eq!(work(), before, "{way:?}: a prefix without waste is rewritten");
 
         way.remove(client).await;
-        if way == Way::Expire {
+        if way == QuotaCase::Expire {
             sleep(expiry.since(now())).await;
         }
         sleep(LIFTS_WITHIN).await;
@@ -135,7 +136,7 @@ fn check(way: Way, is_in_tables: bool) {
 
 #[test]
 fn a_quota_lifts_after_deletions_and_expiry_of_raw_keys() {
-    for way in [Way::Delete, Way::DeleteRange, Way::Expire] {
+    for way in [QuotaCase::Delete, QuotaCase::DeleteRange, QuotaCase::Expire] {
         check(way, false);
         check(way, true);
     }
@@ -143,7 +144,7 @@ fn a_quota_lifts_after_deletions_and_expiry_of_raw_keys() {
 
 #[test]
 fn a_quota_lifts_when_deleted_transactional_keys_pass_the_retention() {
-    for way in [Way::Transaction, Way::TransactionOfLargeValues] {
+    for way in [QuotaCase::Transaction, QuotaCase::TransactionOfLargeValues] {
         check(way, false);
         check(way, true);
     }

@@ -3,7 +3,7 @@
 //! A peer is looked for where it would be: among those of its store's cores, and in the store's
 //! directory. A peer's data is read from that peer alone.
 
-use super::{FAMILY, LOOK_EVERY, Story, WITHIN};
+use super::{FAMILY, LOOK_EVERY, Scenario, WITHIN};
 use crate::support::cluster::Store;
 use pinion_capnp::{
     Context, PeerChangeKind, RawCall, RawReply, RawRequest, ReadFrom, RegionInfo, admin,
@@ -13,7 +13,7 @@ use pinion_types::{LogIndex, Peer, PeerRole, Region, StoreId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-impl Story<'_> {
+impl Scenario<'_> {
     pub(crate) async fn add(&self, place: usize) {
         self.change(place, PeerChangeKind::AddVoter).await;
     }

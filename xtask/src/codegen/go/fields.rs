@@ -41,7 +41,7 @@ pub(super) fn go_type(type_name: &str, field: &Field) -> Option<String> {
 }
 
 /// A struct, or a group within it.
-pub(super) struct Place<'a> {
+pub(super) struct Scope<'a> {
     pub(super) model: &'a Model,
     pub(super) item: &'a Struct,
     /// The Go expression for it, such as `x.Page`.
@@ -49,7 +49,7 @@ pub(super) struct Place<'a> {
     pub(super) type_name: String,
 }
 
-impl Place<'_> {
+impl Scope<'_> {
     /// The statements that write a body through the builder `b`, to the struct at the offset `at`.
     pub(super) fn write(&self, body: &Body) -> Vec<String> {
         let which = |offset| format!("b.Uint16({}, {}.Which)", at(offset), self.path);

@@ -27,17 +27,17 @@ pub(super) fn function(code: &mut Code, layout: &Struct) {
             }
             code.line("value: Struct = {}");
             // A caller can act on an error of an unknown kind, but on no other unknown member.
-            Reading { is_error: layout.name.ends_with("Error") }.body(code, &layout.body, "value");
+            Decoder { is_error: layout.name.ends_with("Error") }.body(code, &layout.body, "value");
             code.line("return value");
         },
     );
 }
 
-struct Reading {
+struct Decoder {
     is_error: bool,
 }
 
-impl Reading {
+impl Decoder {
     fn body(&self, code: &mut Code, body: &Body, dict: &str) {
         for field in body.fields.iter().filter(|field| field.discriminant.is_none()) {
             match &field.kind {

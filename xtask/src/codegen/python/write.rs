@@ -21,7 +21,7 @@ pub(super) fn function(code: &mut Code, layout: &Struct) {
         }
         code.block("for value in values:", |code| {
             code.line(format!("{} = 0", variables(layout).join(" = ")));
-            Writing { data_words: layout.data_words.into() }.body(code, &layout.body, "value");
+            Encoder { data_words: layout.data_words.into() }.body(code, &layout.body, "value");
             code.line(format!("heads.append(_pack_{words}({}))", variables(layout).join(", ")));
             if layout.pointers > 0 {
                 code.line(format!("free -= {words}"));
@@ -34,11 +34,11 @@ pub(super) fn function(code: &mut Code, layout: &Struct) {
     });
 }
 
-struct Writing {
+struct Encoder {
     data_words: u32,
 }
 
-impl Writing {
+impl Encoder {
     fn body(&self, code: &mut Code, body: &Body, dict: &str) {
         for field in body.fields.iter().filter(|field| field.discriminant.is_none()) {
             let get = format!("item := {dict}.get(\"{}\")", field.name);

@@ -73,13 +73,13 @@ impl Disk {
     }
 
     /// Makes the disk slow until what is returned is dropped.
-    pub(super) fn slow_down(&self) -> Result<Changed> {
+    pub(super) fn slow_down(&self) -> Result<FileChange> {
         std::fs::write(self.rate(), SLOW_BITS)?;
-        Ok(Changed::Written(self.rate()))
+        Ok(FileChange::Written(self.rate()))
     }
 
     /// Takes all the room that is left until what is returned is dropped.
-    pub(super) fn fill(&self) -> Result<Changed> {
+    pub(super) fn fill(&self) -> Result<FileChange> {
         let ballast = self.mounted().join("ballast");
         let free = shell::output(
             shell::command("df", ["--output=avail", "--block-size=1"]).arg(self.mounted()),
@@ -88,7 +88,7 @@ impl Disk {
         // The file system needs a little for itself.
         let length = (free / 100 * 99).to_string();
         shell::output(shell::command("fallocate", ["--length", &length]).arg(&ballast))?;
-        Ok(Changed::Made(ballast))
+        Ok(FileChange::Made(ballast))
     }
 }
 
@@ -113,14 +113,14 @@ impl Drop for Disk {
 }
 
 /// A change of a file that is undone in the end.
-pub(super) enum Changed {
+pub(super) enum FileChange {
     /// The file was made.
     Made(PathBuf),
     /// The file was empty.
     Written(PathBuf),
 }
 
-impl Drop for Changed {
+impl Drop for FileChange {
     fn drop(&mut self) {
         let undone = match self {
             Self::Made(path) => std::fs::remove_file(path),

@@ -1,7 +1,7 @@
 //! The rows of the table.
 
 use super::files::{self, Disk};
-use super::{Row, Stage, abuse};
+use super::{Row, ShortageBed, abuse};
 use crate::load::Client;
 use crate::{setup, shell};
 use anyhow::Result;
@@ -121,7 +121,7 @@ pub(super) fn disks_of(row: &str, home: &Path) -> Result<Vec<Disk>> {
     })
 }
 
-fn no_descriptors(stage: &mut Stage) -> Result<Box<dyn Any>> {
+fn no_descriptors(stage: &mut ShortageBed) -> Result<Box<dyn Any>> {
     let (server, address) = (&stage.bed.cluster.servers[0], &stage.bed.cluster.addresses[0]);
     let open = std::fs::read_dir(format!("/proc/{}/fd", server.id()))?.count();
     let limit = format!("--nofile={}", open + SPARE_FILES);
@@ -130,7 +130,7 @@ fn no_descriptors(stage: &mut Stage) -> Result<Box<dyn Any>> {
     Ok(Box::new(abuse::idle(address, 4 * SPARE_FILES)?))
 }
 
-fn memory_limit(stage: &mut Stage) -> Result<Box<dyn Any>> {
+fn memory_limit(stage: &mut ShortageBed) -> Result<Box<dyn Any>> {
     const VALUE_BYTES: u16 = 1000;
     let (cluster, budget) = (&stage.bed.cluster, u64::from(stage.bed.shape.memory_mib) << 20);
     let limit = abuse::MemoryLimit::set(cluster.servers[0].id(), budget / 10 * 12)?;
@@ -140,7 +140,7 @@ fn memory_limit(stage: &mut Stage) -> Result<Box<dyn Any>> {
     Ok(Box::new((abuse::keep_running(&load)?, limit)))
 }
 
-fn overload(stage: &mut Stage) -> Result<Box<dyn Any>> {
+fn overload(stage: &mut ShortageBed) -> Result<Box<dyn Any>> {
     let many = "a --no-load --connections 50 --depth 16";
     let rate = OVERLOAD * abuse::rate(&stage.bench(&format!("{many} --duration 3s"))?)?;
     let open = stage.bench(&format!("{many} --duration 1h --rate {rate:.0}"))?;
@@ -148,7 +148,7 @@ fn overload(stage: &mut Stage) -> Result<Box<dyn Any>> {
 }
 
 /// The last store stops, its files are damaged, and it starts again.
-fn damaged(stage: &mut Stage, end: &str, one_in: usize) -> Result<Box<dyn Any>> {
+fn damaged(stage: &mut ShortageBed, end: &str, one_in: usize) -> Result<Box<dyn Any>> {
     let last = stage.bed.cluster.servers.len() - 1;
     stage.bed.cluster.servers[last].kill()?;
     files::flip_bits(&stage.bed.directory(last), end, one_in)?;

@@ -1,6 +1,6 @@
 //! Each kind of call that a store forwards, with the check of its answer.
 
-use super::{Bed, Connection, FAMILY, HEALTHY, Regions};
+use super::{BoundsBed, Connection, FAMILY, HEALTHY, Regions};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::ClientError;
@@ -18,7 +18,7 @@ const SMALL_BYTES: usize = 100;
 const TRANSACTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ReadKind {
     Get,
     BatchGet,
     BatchGetOfTwoRegions,
@@ -35,7 +35,7 @@ pub(super) enum Kind {
     Put,
 }
 
-impl Kind {
+impl ReadKind {
     pub(super) const ALL: [Self; 13] = [
         Self::Get,
         Self::BatchGet,
@@ -95,7 +95,7 @@ fn failure(error: impl Debug) -> Failure {
     format!("{error:?}")
 }
 
-impl Bed<'_> {
+impl BoundsBed<'_> {
     /// Makes a call, and fails if it is refused.
     ///
     /// # Panics
@@ -103,14 +103,14 @@ impl Bed<'_> {
     pub(super) fn call<'a>(
         &'a self,
         connection: &'a Connection,
-        kind: Kind,
+        kind: ReadKind,
         target: Target,
     ) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             let values = self.values(connection, kind, target).await?;
             let count = match kind {
-                Kind::Put => 0,
-                Kind::BatchGetOfTwoRegions => 2,
+                ReadKind::Put => 0,
+                ReadKind::BatchGetOfTwoRegions => 2,
                 _ => 1,
             };
             let expected = target.keys().map(|key| target.size.value_of(&key));
@@ -122,45 +122,50 @@ impl Bed<'_> {
     async fn values(
         &self,
         connection: &Connection,
-        kind: Kind,
+        kind: ReadKind,
         target: Target,
     ) -> Result<Vec<Bytes>, Failure> {
         let keys = target.keys();
         let key = &keys[0];
         let (start, end) = (key.clone(), [key, &[0][..]].concat());
         match kind {
-            Kind::Get => Ok(Vec::from_iter(connection.get(FAMILY, key).await.map_err(failure)?)),
-            Kind::BatchGet => of_results(connection.batch_get(FAMILY, &keys[..1]).await),
-            Kind::BatchGetOfTwoRegions => of_results(connection.batch_get(FAMILY, &keys).await),
-            Kind::MixedBatch => {
+            ReadKind::Get => {
+                Ok(Vec::from_iter(connection.get(FAMILY, key).await.map_err(failure)?))
+            }
+            ReadKind::BatchGet => of_results(connection.batch_get(FAMILY, &keys[..1]).await),
+            ReadKind::BatchGetOfTwoRegions => of_results(connection.batch_get(FAMILY, &keys).await),
+            ReadKind::MixedBatch => {
                 let number = self.batches.replace(self.batches.get() + 1);
                 let mut operations = Operations::default();
                 operations.put(FAMILY, &batch_key(target.regions, number), b"", None);
                 operations.get(FAMILY, key);
                 of_results(connection.batch(operations).await)
             }
-            Kind::Scan => {
+            ReadKind::Scan => {
                 let scan = Scan { start, end, limit: 10, ..Scan::default() };
                 let page = connection.scan(scan).await.map_err(failure)?;
                 Ok(page.pairs.iter().map(|(_, value)| Bytes::copy_from_slice(value)).collect())
             }
-            Kind::FailedSwap => {
+            ReadKind::FailedSwap => {
                 let swap = connection.compare_and_swap(FAMILY, key, Some(b"other"), b"new", None);
                 let (is_swapped, previous) = swap.await.map_err(failure)?;
                 assert!(!is_swapped);
                 Ok(Vec::from_iter(previous))
             }
-            Kind::TxnKvGet => {
+            ReadKind::TxnKvGet => {
                 let command = GetKeys { keys: vec![Key::new(key)], read_ts: None };
                 let call = InRegion { header: Header::default(), command };
                 Ok(of_found(connection.ask_txn(&call).await.map_err(failure)?.map_err(failure)?))
             }
-            Kind::TxnGet | Kind::TxnScan | Kind::GetInTransaction | Kind::ScanInTransaction => {
+            ReadKind::TxnGet
+            | ReadKind::TxnScan
+            | ReadKind::GetInTransaction
+            | ReadKind::ScanInTransaction => {
                 let answer = hosted_read(connection, kind, start, end).await;
                 of_reply(answer.map_err(failure)?.map_err(failure)?)
             }
-            Kind::WatchNext => self.watched_values(connection, key).await,
-            Kind::Put => {
+            ReadKind::WatchNext => self.watched_values(connection, key).await,
+            ReadKind::Put => {
                 let key = [target.regions.written, 0];
                 let value = target.size.value_of(&key);
                 connection.put(FAMILY, &key, &value, None).await.map_err(failure)?;
@@ -190,7 +195,7 @@ impl Bed<'_> {
 
 async fn hosted_read(
     connection: &Connection,
-    kind: Kind,
+    kind: ReadKind,
     start: Vec<u8>,
     end: Vec<u8>,
 ) -> Result<ServerTxnResult, ClientError> {
@@ -207,9 +212,9 @@ async fn hosted_read(
         keys_only: false,
     };
     let step = match kind {
-        Kind::TxnGet => return host.call(Single::Get(keys, read_ts, Source::default())).await,
-        Kind::TxnScan => return host.call(Single::Scan(scan, Source::default())).await,
-        Kind::GetInTransaction => Step::Get(keys),
+        ReadKind::TxnGet => return host.call(Single::Get(keys, read_ts, Source::default())).await,
+        ReadKind::TxnScan => return host.call(Single::Scan(scan, Source::default())).await,
+        ReadKind::GetInTransaction => Step::Get(keys),
         _ => Step::Scan(scan),
     };
     let transaction = host.begin(Begin::within(TRANSACTION_TIMEOUT))?;

@@ -4,7 +4,7 @@
 //! is slow exactly if it shares its connection between the stores with large ones.
 
 use super::{
-    Bed, Connection, FAMILY, GATEWAY, HEALTHY, Kind, LEADER, MS, SECOND, Target, with_bed,
+    BoundsBed, Connection, FAMILY, GATEWAY, HEALTHY, LEADER, MS, ReadKind, SECOND, Target, with_bed,
 };
 use futures_util::future::{join_all, select};
 use futures_util::join;
@@ -25,7 +25,7 @@ const SLACK: Duration = Duration::from_millis(15);
 const SAMPLES: u32 = 8;
 
 #[derive(Clone, Copy, Debug)]
-enum Light {
+enum LightCall {
     Get,
     Put,
     KeepAlive,
@@ -34,17 +34,17 @@ enum Light {
 
 #[test]
 fn light_calls_pass_the_scans_of_another_connection() {
-    beside(async |bed, heavy| bed.call(heavy, Kind::Scan, Target::LARGE).await.unwrap());
+    beside(async |bed, heavy| bed.call(heavy, ReadKind::Scan, Target::LARGE).await.unwrap());
 }
 
 #[test]
 fn light_calls_pass_the_transactional_scans_of_another_connection() {
-    beside(async |bed, heavy| bed.call(heavy, Kind::TxnScan, Target::LARGE).await.unwrap());
+    beside(async |bed, heavy| bed.call(heavy, ReadKind::TxnScan, Target::LARGE).await.unwrap());
 }
 
 #[test]
 fn light_calls_pass_the_large_gets_of_another_connection() {
-    beside(async |bed, heavy| bed.call(heavy, Kind::Get, Target::LARGE).await.unwrap());
+    beside(async |bed, heavy| bed.call(heavy, ReadKind::Get, Target::LARGE).await.unwrap());
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn light_calls_pass_the_large_puts_of_another_connection() {
 }
 
 /// Times the light calls alone, and while another connection has one or several heavy calls.
-fn beside(heavy_call: impl AsyncFn(&Bed<'_>, &Connection) + Sync) {
+fn beside(heavy_call: impl AsyncFn(&BoundsBed<'_>, &Connection) + Sync) {
     with_bed(async |bed| {
         let (light, _) = bed.connect().await;
         let (heavy, _) = bed.connect().await;
@@ -90,12 +90,12 @@ fn beside(heavy_call: impl AsyncFn(&Bed<'_>, &Connection) + Sync) {
 }
 
 async fn slowest_times(
-    bed: &Bed<'_>,
+    bed: &BoundsBed<'_>,
     connection: &Connection,
     lease: LeaseId,
-) -> Vec<(Light, Duration)> {
+) -> Vec<(LightCall, Duration)> {
     let mut times = Vec::new();
-    for light in [Light::Get, Light::Put, Light::KeepAlive, Light::Watch] {
+    for light in [LightCall::Get, LightCall::Put, LightCall::KeepAlive, LightCall::Watch] {
         let mut slowest = Duration::ZERO;
         for sample in 0..SAMPLES {
             // Each sample meets another part of a large message.
@@ -107,23 +107,28 @@ async fn slowest_times(
     times
 }
 
-async fn time(bed: &Bed<'_>, connection: &Connection, light: Light, lease: LeaseId) -> Duration {
+async fn time(
+    bed: &BoundsBed<'_>,
+    connection: &Connection,
+    light: LightCall,
+    lease: LeaseId,
+) -> Duration {
     let begun = now();
     match light {
-        Light::Get => bed.call(connection, Kind::Get, Target::SMALL).await.unwrap(),
-        Light::Put => bed.call(connection, Kind::Put, Target::SMALL).await.unwrap(),
-        Light::KeepAlive => {
+        LightCall::Get => bed.call(connection, ReadKind::Get, Target::SMALL).await.unwrap(),
+        LightCall::Put => bed.call(connection, ReadKind::Put, Target::SMALL).await.unwrap(),
+        LightCall::KeepAlive => {
             let call =
                 LeaseCall { action: LeaseAction::KeepAlive(vec![lease]), user: String::new() };
             connection.host().await.unwrap().call(Single::Lease(call)).await.unwrap().unwrap();
         }
-        Light::Watch => return time_of_event(bed, connection).await,
+        LightCall::Watch => return time_of_event(bed, connection).await,
     }
     begun.elapsed()
 }
 
 /// The time from a write at the leader until a waiting watch has its event.
-async fn time_of_event(bed: &Bed<'_>, connection: &Connection) -> Duration {
+async fn time_of_event(bed: &BoundsBed<'_>, connection: &Connection) -> Duration {
     let key = [HEALTHY.read, b'e'];
     let next = async |from| {
         let next = Next::new(WatchRange::raw_key(&key), from);

@@ -3,8 +3,8 @@
 use super::calls::{LARGE_BYTES, batch_key};
 use super::slow_readers::{Crowd, answer_late_readers};
 use super::{
-    Bed, Connection, FAMILY, FAULTY, GATEWAY, HEALTHY, Kind, MS, ON_FAULTY_STORE, SECOND, Size,
-    Target, valve, with_bed,
+    BoundsBed, Connection, FAMILY, FAULTY, GATEWAY, HEALTHY, MS, ON_FAULTY_STORE, ReadKind, SECOND,
+    Size, Target, valve, with_bed,
 };
 use futures_util::future::{Either, join_all, select};
 use futures_util::join;
@@ -33,7 +33,7 @@ fn scan_keys(start: &[u8], end: &[u8], limit: usize) -> ScanKeys {
 }
 
 /// Reads a value of the healthy region again and again, and fails if that ever takes long.
-async fn read_promptly(bed: &Bed<'_>, connection: &Connection, key: &[u8], value: &[u8]) {
+async fn read_promptly(bed: &BoundsBed<'_>, connection: &Connection, key: &[u8], value: &[u8]) {
     sleep(100 * MS).await;
     for round in 0..12 {
         // The first calls learn that the store is stuck.
@@ -106,11 +106,12 @@ fn a_write_that_waits_for_room_is_not_done_after_its_caller_has_left() {
         let hoarders = bed.connect_many(30).await;
         let (leaving, _) = bed.connect().await;
         valve::close_all(&hoarders);
-        let hoard = hoarders.iter().map(|(it, _)| bed.call(it, Kind::Get, Target::LARGE));
+        let hoard = hoarders.iter().map(|(it, _)| bed.call(it, ReadKind::Get, Target::LARGE));
         let written = batch_key(HEALTHY, bed.batches.get());
         let leave = async {
             sleep(SECOND).await;
-            let batch = timeout(SECOND, bed.call(&leaving, Kind::MixedBatch, Target::LARGE)).await;
+            let batch =
+                timeout(SECOND, bed.call(&leaving, ReadKind::MixedBatch, Target::LARGE)).await;
             assert_eq!(batch, None, "it waits for room");
             drop(leaving);
             sleep(SECOND).await;
@@ -207,7 +208,7 @@ fn a_watch_of_several_leaders_gets_each_large_event_once_while_room_is_short() {
             assert_eq!(seen, expected);
         });
         let load = async |_| loop {
-            bed.call(&heavy, Kind::Get, Target::LARGE).await.unwrap();
+            bed.call(&heavy, ReadKind::Get, Target::LARGE).await.unwrap();
         };
         let ended = timeout(20 * SECOND, select(watch, join_all((0..20).map(load)))).await;
         assert!(ended.is_some(), "the watch has not got all events");

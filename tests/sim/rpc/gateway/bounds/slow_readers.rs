@@ -3,8 +3,8 @@
 
 use super::calls::{Failure, LARGE_BYTES, batch_key};
 use super::{
-    Bed, Connection, FAMILY, GATEWAY, HEALTHY, Kind, MS, POOL_BYTES, SECOND, Target, Valve, valve,
-    with_bed,
+    BoundsBed, Connection, FAMILY, GATEWAY, HEALTHY, MS, POOL_BYTES, ReadKind, SECOND, Target,
+    Valve, valve, with_bed,
 };
 use futures_util::future::{Either, join_all, select};
 use futures_util::join;
@@ -39,12 +39,12 @@ macro_rules! for_each_read {
         mod $name {
             #[test]
             fn late_readers_get_all_answers_within_bounded_memory() {
-                super::read_late(super::Kind::$kind);
+                super::read_late(super::ReadKind::$kind);
             }
 
             #[test]
             fn clients_that_never_read_are_closed_and_hold_up_no_other() {
-                super::never_read(super::Kind::$kind);
+                super::never_read(super::ReadKind::$kind);
             }
         }
     )*};
@@ -65,7 +65,7 @@ for_each_read! {
     watch_next: WatchNext,
 }
 
-fn read_late(kind: Kind) {
+fn read_late(kind: ReadKind) {
     with_bed(async |bed| {
         for crowd in [WIDE, DEEP] {
             let call =
@@ -79,7 +79,7 @@ fn read_late(kind: Kind) {
 fn a_client_that_reads_after_25_seconds_is_not_cut_off() {
     with_bed(async |bed| {
         let get = async |connection: &Connection, _| {
-            bed.call(&connection.with_timeout(60 * SECOND), Kind::Get, Target::LARGE).await
+            bed.call(&connection.with_timeout(60 * SECOND), ReadKind::Get, Target::LARGE).await
         };
         answer_late_readers(bed, DEEP, 25 * SECOND, get).await;
     });
@@ -94,7 +94,7 @@ fn the_puts_of_batches_with_large_answers_are_done_once() {
         let range = WatchRange::raw(&batch_key(HEALTHY, first), &[HEALTHY.also_read]);
         let mut watcher = bed.client.watch(&range, WatchFrom::Now).await.unwrap();
         let batch = async |connection: &Connection, _| {
-            bed.call(connection, Kind::MixedBatch, Target::LARGE).await
+            bed.call(connection, ReadKind::MixedBatch, Target::LARGE).await
         };
         answer_late_readers(bed, WIDE, 3 * SECOND, batch).await;
         bed.client.put(FAMILY, &last_key, b"", None).await.unwrap();
@@ -131,7 +131,7 @@ fn swaps_of_large_values_are_done_once() {
 }
 
 pub(super) async fn answer_late_readers(
-    bed: &Bed<'_>,
+    bed: &BoundsBed<'_>,
     crowd: Crowd,
     delay: Duration,
     call: impl AsyncFn(&Connection, usize) -> Result<(), Failure>,
@@ -174,7 +174,7 @@ fn check_memory() {
     assert!(growth <= GROWTH_BYTES_MAX, "the stores grew by {} KiB", growth >> 10);
 }
 
-fn never_read(kind: Kind) {
+fn never_read(kind: ReadKind) {
     const CROWD: Crowd = Crowd { connections: 12, calls: 16 };
     with_bed(async |bed| {
         let (other, _) = bed.connect().await;
@@ -191,7 +191,7 @@ fn never_read(kind: Kind) {
     });
 }
 
-async fn observe_clients_that_never_read(bed: &Bed<'_>, other: &Connection) {
+async fn observe_clients_that_never_read(bed: &BoundsBed<'_>, other: &Connection) {
     let begun = now();
     let write_timeout = Limits::default().write_timeout;
     let simulation = bed.cluster.simulation;
@@ -201,8 +201,8 @@ async fn observe_clients_that_never_read(bed: &Bed<'_>, other: &Connection) {
     let open = connections();
     for at in [SECOND, write_timeout / 2, write_timeout * 14 / 15] {
         sleep(at.saturating_sub(begun.elapsed())).await;
-        let small = Kind::ALL.map(|kind| (kind, Target::SMALL));
-        for (kind, target) in small.into_iter().chain([(Kind::Get, Target::LARGE)]) {
+        let small = ReadKind::ALL.map(|kind| (kind, Target::SMALL));
+        for (kind, target) in small.into_iter().chain([(ReadKind::Get, Target::LARGE)]) {
             let outcome = timeout(250 * MS, bed.call(other, kind, target)).await;
             assert_eq!(outcome, Some(Ok(())), "{kind:?} of a {:?} value at {at:?}", target.size);
         }

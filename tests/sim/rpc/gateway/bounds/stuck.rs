@@ -2,7 +2,8 @@
 
 use super::calls::{Failure, LARGE_BYTES};
 use super::{
-    Bed, Connection, FAULTY, HEALTHY, Kind, MS, ON_FAULTY_STORE, SECOND, Size, Target, with_bed,
+    BoundsBed, Connection, FAULTY, HEALTHY, MS, ON_FAULTY_STORE, ReadKind, SECOND, Size, Target,
+    with_bed,
 };
 use crate::support::store::limits;
 use futures_util::future::{Either, join_all, select};
@@ -22,7 +23,7 @@ const HEALTHY_TIME_MAX: Duration = Duration::from_millis(200);
 const AFTER_BROKEN_STREAM_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+enum LeaderFault {
     Paused,
     CutOff,
     /// The store is paused while it sends large answers.
@@ -32,26 +33,26 @@ enum Fault {
 macro_rules! for_each_stuck_call {
     ($($name:ident: $kind:ident,)*) => {$(
         mod $name {
-            use super::{Fault, Kind, crowd_of_stuck_calls, stuck_calls};
+            use super::{LeaderFault, ReadKind, crowd_of_stuck_calls, stuck_calls};
 
             #[test]
             fn calls_for_a_paused_store_hold_up_no_other() {
-                stuck_calls(Kind::$kind, Fault::Paused);
+                stuck_calls(ReadKind::$kind, LeaderFault::Paused);
             }
 
             #[test]
             fn calls_for_a_store_that_is_cut_off_hold_up_no_other() {
-                stuck_calls(Kind::$kind, Fault::CutOff);
+                stuck_calls(ReadKind::$kind, LeaderFault::CutOff);
             }
 
             #[test]
             fn a_store_that_stops_within_its_answers_delays_only_large_reads_and_briefly() {
-                stuck_calls(Kind::$kind, Fault::PausedInStream);
+                stuck_calls(ReadKind::$kind, LeaderFault::PausedInStream);
             }
 
             #[test]
             fn more_stuck_calls_than_a_core_admits_hold_up_no_other() {
-                crowd_of_stuck_calls(Kind::$kind);
+                crowd_of_stuck_calls(ReadKind::$kind);
             }
         }
     )*};
@@ -65,18 +66,18 @@ for_each_stuck_call! {
     txn_get: TxnGet,
 }
 
-fn stuck_calls(kind: Kind, fault: Fault) {
+fn stuck_calls(kind: ReadKind, fault: LeaderFault) {
     let sizes = [Size::Small, Size::Large].into_iter();
-    for size in sizes.filter(|size| *size == Size::Large || fault != Fault::PausedInStream) {
+    for size in sizes.filter(|size| *size == Size::Large || fault != LeaderFault::PausedInStream) {
         with_bed(async |bed| {
             let (same, _) = bed.connect().await;
             let (other, _) = bed.connect().await;
             let mut stuck = pin!(send_stuck(bed, &same, kind, size));
-            if fault != Fault::PausedInStream {
+            if fault != LeaderFault::PausedInStream {
                 begin(bed, fault).await;
             }
             let meanwhile = pin!(async {
-                if fault == Fault::PausedInStream {
+                if fault == LeaderFault::PausedInStream {
                     begin(bed, fault).await;
                 }
                 call_healthy_regions(bed, [&same, &other], fault).await;
@@ -89,7 +90,8 @@ fn stuck_calls(kind: Kind, fault: Fault) {
                 bed.host(FAULTY).resume();
                 bed.cluster.simulation.heal_all();
                 for failure in stuck.await.into_iter().filter_map(Result::err) {
-                    let is_unknown = kind == Kind::MixedBatch && failure.contains("Undetermined");
+                    let is_unknown =
+                        kind == ReadKind::MixedBatch && failure.contains("Undetermined");
                     assert!(is_unknown, "a call that waited has failed: {failure}");
                 }
             }
@@ -98,23 +100,23 @@ fn stuck_calls(kind: Kind, fault: Fault) {
 }
 
 /// Some of these calls may be refused, but none for another store.
-fn crowd_of_stuck_calls(kind: Kind) {
+fn crowd_of_stuck_calls(kind: ReadKind) {
     with_bed(async |bed| {
         let count = limits().admission.calls_max * 3 / 2 / STUCK_CALLS;
         let crowd = bed.connect_many(count).await;
         let (other, _) = bed.connect().await;
-        begin(bed, Fault::Paused).await;
+        begin(bed, LeaderFault::Paused).await;
         let stuck = join_all(crowd.iter().map(|it| send_stuck(bed, &it.0, kind, Size::Small)));
-        let meanwhile = pin!(call_healthy_regions(bed, [&crowd[0].0, &other], Fault::Paused));
+        let meanwhile = pin!(call_healthy_regions(bed, [&crowd[0].0, &other], LeaderFault::Paused));
         let ended = select(stuck, meanwhile).await;
         assert!(matches!(ended, Either::Right(_)), "no call has waited");
     });
 }
 
 async fn send_stuck(
-    bed: &Bed<'_>,
+    bed: &BoundsBed<'_>,
     connection: &Connection,
-    kind: Kind,
+    kind: ReadKind,
     size: Size,
 ) -> Vec<Result<(), Failure>> {
     let patient = connection.with_timeout(STUCK_TIMEOUT);
@@ -122,17 +124,17 @@ async fn send_stuck(
     join_all((0..STUCK_CALLS).map(|_| bed.call(&patient, kind, target))).await
 }
 
-async fn begin(bed: &Bed<'_>, fault: Fault) {
+async fn begin(bed: &BoundsBed<'_>, fault: LeaderFault) {
     let faulty = bed.host(FAULTY);
     match fault {
-        Fault::Paused => faulty.pause(),
-        Fault::CutOff => {
+        LeaderFault::Paused => faulty.pause(),
+        LeaderFault::CutOff => {
             // Otherwise the gateway would reach it through another store.
             for place in (0..bed.cluster.stores.len()).filter(|place| *place != FAULTY) {
                 bed.cluster.simulation.partition(faulty, bed.host(place));
             }
         }
-        Fault::PausedInStream => {
+        LeaderFault::PausedInStream => {
             let core = bed.core(FAULTY);
             let enough = sent_bytes(&core) + (LARGE_BYTES * 5 / 2) as u64;
             let begun = now();
@@ -154,15 +156,20 @@ fn sent_bytes(core: &Shard) -> u64 {
 }
 
 /// Makes each kind of call with each size, on the stuck calls' connection and on another one.
-async fn call_healthy_regions(bed: &Bed<'_>, [same, other]: [&Connection; 2], fault: Fault) {
+async fn call_healthy_regions(
+    bed: &BoundsBed<'_>,
+    [same, other]: [&Connection; 2],
+    fault: LeaderFault,
+) {
     sleep(100 * MS).await;
     // The second round meets calls that have waited for long, and may have been sent again.
     for round in 0..2 {
         for size in [Size::Small, Size::Large] {
             for (connection, name) in [(other, "another"), (same, "the same")] {
-                for kind in Kind::ALL {
-                    let is_large_read = size == Size::Large && kind != Kind::Put;
-                    let may_wait = is_large_read && fault == Fault::PausedInStream && round == 0;
+                for kind in ReadKind::ALL {
+                    let is_large_read = size == Size::Large && kind != ReadKind::Put;
+                    let may_wait =
+                        is_large_read && fault == LeaderFault::PausedInStream && round == 0;
                     let time_max =
                         if may_wait { AFTER_BROKEN_STREAM_TIME_MAX } else { HEALTHY_TIME_MAX };
                     let call = bed.call(connection, kind, Target { regions: HEALTHY, size });
