@@ -39,7 +39,7 @@ pub(crate) struct ForwardPermit {
 pub(crate) enum WaitsFor {
     /// The leader of its first key, if that is known.
     Leader(Option<StoreId>),
-    /// Room for its answer.
+    /// Budget for its answer.
     Budget,
     /// Other calls may wait for this one: it keeps a lease, or its transaction has locks. It may
     /// exceed the bound further than they do.
@@ -54,7 +54,7 @@ fn bound_times(class: &Admission, is_urgent: bool) -> usize {
 }
 
 impl ForwardPermit {
-    /// Admits a call that [`count`] or [`count_listed`] counts.
+    /// Admits a call that [`count`] or [`count_batched`] counts.
     pub(crate) fn new(
         frontend: &Frontend,
         bytes: usize,
@@ -103,8 +103,8 @@ pub(crate) fn admit(frontend: &Frontend, bytes: usize) -> Result<ForwardPermit, 
     admit_step(frontend, bytes, false)
 }
 
-/// The same for a step of a transaction. The owners of locks have as much room again, because their
-/// waiters may have taken all.
+/// The same for a step of a transaction. Lock holders get twice the admission limit, because their
+/// waiters may have used it up.
 pub(crate) fn admit_step(
     frontend: &Frontend,
     bytes: usize,
@@ -119,7 +119,7 @@ pub(crate) fn count(frontend: &Frontend) {
     frontend.forwarding.count(1);
 }
 
-/// Counts so many calls of a list that have their answers now.
+/// Counts so many calls of a batch that have their answers now.
 pub(crate) fn count_batched(
     frontend: &Frontend,
     is_write: bool,
@@ -161,7 +161,7 @@ pub(crate) fn has_quorum_reads(core: &Core) -> bool {
     core.regions().roster().has_quorum_reads()
 }
 
-/// Whether forwarded calls take more than half of their room.
+/// Whether forwarded calls take more than half of their admission limit.
 pub(crate) fn is_half_full(frontend: &Frontend) -> bool {
     frontend.forwarding.admission.is_half_full()
 }

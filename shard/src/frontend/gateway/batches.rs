@@ -1,10 +1,11 @@
-//! The remote route to other stores: plain gets, puts and deletes travel in lists (decision 0060).
+//! The remote route to other stores: point requests travel in batches (decision 0060).
 //!
-//! The calls of all ready connections gather in lists, by store and lane. One task then sends each
-//! list as a `Raw.each`. Gets and writes have separate lists, because only a get may be sent twice.
+//! The calls of all ready connections gather in batches, by store and traffic class. One task then
+//! sends each batch as a `Raw.each`. Gets and writes have separate batches, because only a get may
+//! be sent twice.
 //!
 //! A leader skips the gets that need its disk, if many others do not. They are sent once more as a
-//! list of their own. A get that is still open then falls back to the single route. A write that
+//! batch of their own. A get that is still open then falls back to the single route. A write that
 //! has surely changed nothing is sent again at once, ahead of later writes.
 
 use crate::frontend::Frontend;
@@ -24,10 +25,10 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 
-/// Calls of a list at most. More would save little, and the first would wait for the last.
+/// Calls of a batch at most. More would save little, and the first would wait for the last.
 const CALLS_MAX: usize = 256;
 
-/// The lists that have not left yet. The task that will send them owns them.
+/// The batches that have not left yet. The task that will send them owns them.
 #[derive(Default)]
 pub(crate) struct ForwardBatches(RefCell<Weak<RefCell<Vec<ForwardBatch>>>>);
 
@@ -39,7 +40,7 @@ struct ForwardBatch {
     in_flight: Vec<Rc<()>>,
 }
 
-/// The calls of a list have the same destination.
+/// The calls of a batch have the same destination.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Destination {
     store: StoreId,
@@ -47,7 +48,7 @@ struct Destination {
     is_write: bool,
 }
 
-/// Sends a list, and the writes that it leaves unfinished.
+/// Sends a batch, and the writes that it leaves unfinished.
 #[derive(Clone)]
 struct BatchSender {
     gateway: Gateway,
@@ -58,7 +59,7 @@ struct BatchSender {
 }
 
 impl ForwardBatches {
-    /// Sends the lists now, so that a later write does not overtake them.
+    /// Sends the batches now, so that a later write does not overtake them.
     pub(crate) fn send_now(&self) {
         let unsent = self.0.borrow().upgrade();
         for batch in unsent.map(|batches| batches.take()).unwrap_or_default() {
@@ -82,7 +83,7 @@ impl ForwardBatches {
     }
 }
 
-/// Moves a call to the list of its leader, if that is known and the call is admitted.
+/// Moves a call to the batch of its leader, if that is known and the call is admitted.
 pub(crate) fn add_to_batch(
     gateway: &Gateway,
     frontend: &Frontend,
@@ -120,7 +121,7 @@ pub(crate) fn add_to_batch(
     Some(())
 }
 
-/// `None` for a get whose value is likely too large for a list.
+/// `None` for a get whose value is likely too large for a batch.
 #[inline]
 fn class_of(operation: Operation<'_>, budget: &AnswerBudget) -> Option<WriteClass> {
     if operation.kind != OperationKind::Get {
@@ -137,8 +138,8 @@ fn class_of(operation: Operation<'_>, budget: &AnswerBudget) -> Option<WriteClas
 }
 
 impl ForwardBatch {
-    /// A list waits until its last deadline. Only a call with a deadline of its own ends earlier,
-    /// so the two kinds do not share a list.
+    /// A batch waits until its last deadline. Only a call with a deadline of its own ends earlier,
+    /// so the two kinds do not share a batch.
     fn takes(&self, calls: &PointRequests, index: usize) -> bool {
         let bytes = RegionOperations::message_bytes_of(calls.operation(index));
         self.calls.count() < CALLS_MAX
@@ -161,7 +162,7 @@ impl ForwardBatch {
         }
     }
 
-    /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
+    /// Ends the calls of the batch. With `may_repeat`, it may return skipped gets instead.
     async fn send(&mut self, may_repeat: bool) -> Option<PointRequests> {
         let Self { sender, calls, .. } = &*self;
         let mut first = sender.deadline(calls, 0);
@@ -238,7 +239,7 @@ impl BatchSender {
         }
     }
 
-    /// Forwards the only write of a list, with all its tries.
+    /// Forwards the only write of a batch, with all its tries.
     async fn write_single(&self, call: &PointRequests) {
         let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
         match raw::send(&self.gateway, &self.frontend, request, self.to.traffic_class).await {

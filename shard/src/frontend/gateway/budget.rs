@@ -1,14 +1,14 @@
 //! The memory for forwarded answers, from their first byte on the leader's socket until the
 //! caller's socket has taken them.
 //!
-//! | an answer of | needs room in |
+//! | an answer of | counts against |
 //! | --- | --- |
 //! | up to 1 KiB | nothing: it is no larger than its call |
 //! | up to 32 KiB | its connection's allowance |
-//! | more | its connection's window, and the core's room |
+//! | more | its connection's window, and the core's budget |
 //!
-//! So clients that read nothing can exhaust the core's room, but not hold up small answers.
-//! Connections with several calls in flight get half of the core's room, which leaves the rest to
+//! So clients that read nothing can exhaust the core's budget, but not hold up small answers.
+//! Connections with several calls in flight get half of the core's budget, which leaves the rest to
 //! callers that ask for one value at a time.
 
 mod quota;
@@ -18,21 +18,21 @@ use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Bytes of an answer that needs no room.
+/// Bytes of an answer that needs no reservation.
 pub(crate) const FREE_BYTES_MAX: usize = 1 << 10;
 
-/// Bytes of an answer that needs none of the core's room.
+/// Bytes of an answer that needs none of the core's budget.
 const OWN_BYTES_MAX: usize = 32 << 10;
 
 /// A connection's window is this part of the large answers that it has taken so far. A socket takes
 /// some megabytes even if its peer reads nothing, and such a peer should keep only one answer.
 const WINDOW_GROWTH_PART: usize = 8;
 
-/// The first window, in bytes, and the largest one as a part of the core's room.
+/// The first window, in bytes, and the largest one as a part of the core's budget.
 const WINDOW_BYTES_MIN: usize = 256 << 10;
 const WINDOW_PART_MAX: usize = 4;
 
-/// The room that the connections of a core share.
+/// The budget that the connections of a core share.
 pub(crate) struct CoreBudget {
     all: Rc<Quota>,
     /// The part for connections with several calls in flight.
@@ -40,7 +40,7 @@ pub(crate) struct CoreBudget {
     expected: Rc<Cell<usize>>,
 }
 
-/// The room of one connection.
+/// The budget of one connection.
 #[derive(Default)]
 pub(crate) struct ConnectionBudget {
     /// For small answers that are asked for again, and for those that arrive at the first try. A
@@ -54,14 +54,14 @@ pub(crate) struct ConnectionBudget {
     expected_small: Rc<Cell<usize>>,
 }
 
-/// Counts an answer that was asked for without room, because there is likely to be some. It
-/// holds nothing: it only keeps further calls from counting on the same bytes.
+/// Counts an answer that was asked for without a reservation, because it is likely to fit. It holds
+/// nothing: it only keeps further calls from counting on the same bytes.
 pub(crate) struct Expectation {
     counters: [Option<Rc<Cell<usize>>>; 2],
     bytes: usize,
 }
 
-/// The room of one call's answer.
+/// The memory that is reserved for one call's answer.
 pub(crate) struct Reservation {
     small: Share,
     window: Share,
@@ -69,16 +69,16 @@ pub(crate) struct Reservation {
     core: Share,
 }
 
-/// The room of an answer that is on its way to its connection.
+/// The reservation of an answer that is on its way to its connection.
 pub(crate) struct KeptReservation {
     reservation: Reservation,
     connection: Rc<ConnectionBudget>,
-    /// The pool of the core's connections counts what the core's room does not.
+    /// The pool of the core's connections counts what the core's budget does not.
     _charge: Option<AnswerPermit>,
 }
 
 impl CoreBudget {
-    /// The room is two thirds of what the core's connections may hold.
+    /// The budget is two thirds of what the core's connections may hold.
     pub(crate) fn new(connections_bytes_max: usize) -> Self {
         let bytes = connections_bytes_max / 3 * 2;
         Self { all: Quota::new(bytes), pipelined: Quota::new(bytes / 2), expected: Rc::default() }
@@ -88,7 +88,7 @@ impl CoreBudget {
         self.all.taken()
     }
 
-    /// An empty reservation for a call of the connection that has these rooms.
+    /// An empty reservation for a call of the connection that has these budgets.
     pub(crate) fn reserve(
         &self,
         connection: &ConnectionBudget,
@@ -107,8 +107,8 @@ impl CoreBudget {
         }
     }
 
-    /// Expects an answer of `bytes` for a reservation, if that would have room beside the other
-    /// expected ones.
+    /// Expects an answer of `bytes` for a reservation, if that would fit beside the other expected
+    /// ones.
     pub(crate) fn expect(
         &self,
         connection: &ConnectionBudget,
@@ -125,7 +125,7 @@ impl CoreBudget {
 }
 
 impl ConnectionBudget {
-    /// Expects a small answer of `bytes`, if that would have room beside the other expected ones.
+    /// Expects a small answer of `bytes`, if that would fit beside the other expected ones.
     pub(crate) fn expect_small(&self, bytes: usize) -> Option<Expectation> {
         let is_free = self.unreserved.is_free(self.expected_small.get(), bytes);
         is_free.then(|| Expectation::new([Some(self.expected_small.clone()), None], bytes))
@@ -162,8 +162,8 @@ impl Reservation {
         self.core.bytes() > 0
     }
 
-    /// Waits until an empty reservation has `bytes`. Gives up when a wait ends and the room is not
-    /// wanted any more.
+    /// Waits until an empty reservation has `bytes`. Gives up when a wait ends and the bytes are
+    /// not wanted any more.
     pub(crate) async fn wait_for(
         &mut self,
         connection: &ConnectionBudget,
@@ -200,15 +200,15 @@ impl Reservation {
         has_budget
     }
 
-    /// Covers an answer of `bytes` that is in memory whether or not it has room. It takes no more
-    /// of the core's room than it has, and charges the connection for the rest.
+    /// Covers an answer of `bytes` that is in memory whether or not it fits. It takes no more of
+    /// the core's budget than it has, and charges the connection for the rest.
     pub(crate) fn cover(&mut self, bytes: usize, budget: &AnswerBudget) -> Option<AnswerPermit> {
         self.set(bytes.min(self.core.bytes().max(OWN_BYTES_MAX)));
         (bytes > self.core.bytes().max(FREE_BYTES_MAX))
             .then(|| budget.charge(bytes - self.core.bytes()))
     }
 
-    /// Changes to `bytes`, whether or not there is room.
+    /// Changes to `bytes`, whether or not they fit.
     pub(crate) fn set(&mut self, bytes: usize) {
         let is_large = bytes > OWN_BYTES_MAX;
         self.small.set(if is_large || bytes <= FREE_BYTES_MAX { 0 } else { bytes });
@@ -235,8 +235,8 @@ impl Reservation {
 }
 
 impl KeptReservation {
-    /// Gives the room to the connection, which keeps it until the answer is sent. The call must
-    /// return its answer in the same poll.
+    /// Gives the reservation to the connection, which keeps it until the answer is sent. The call
+    /// must return its answer in the same poll.
     pub(crate) fn hand_over(self, budget: &AnswerBudget) {
         let bytes = self.reservation.core.bytes();
         if bytes > 0 {

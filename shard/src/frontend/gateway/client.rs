@@ -22,8 +22,8 @@ pub(crate) const CALL_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 pub(crate) const NO_ROUTE: Refusal =
     Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
 
-/// How much longer a read with this timeout may take because it waits for room. The default timeout
-/// is for the leaders alone: a caller that reads slowly has set none.
+/// How much longer a read with this timeout may take because it waits for budget. The default
+/// timeout is for the leaders alone: a caller that reads slowly has set none.
 pub(crate) fn extension_of(timeout: Option<Duration>) -> Duration {
     if timeout.is_some() { Duration::ZERO } else { CALL_TIMEOUT_MAX.saturating_sub(TIMEOUT) }
 }

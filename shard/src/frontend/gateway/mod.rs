@@ -10,8 +10,8 @@
 //! - A write whose outcome is unknown is answered with `undetermined`, and is not sent again.
 //! - While the store is cut off, a call that lacks a leader is refused, and does not wait.
 //! - No write or commit begins after the caller's deadline.
-//! - An answer has room before it is read from the leader's socket, and a call that waits
-//!   for a leader holds none (`room`, `read`).
+//! - An answer has its memory reserved before it is read from the leader's socket, and a call that
+//!   waits for a leader holds none (`budget`, `read`).
 //! - A small message does not travel behind large ones (`origin`).
 //! - The calls of a connection of low priority go through a second client, whose connections have
 //!   a low priority too.
@@ -56,14 +56,14 @@ pub(crate) struct Gateway {
     leaders: Rc<Leaders>,
     /// It is made for the first read, when the core has accepted connections.
     budget: Rc<OnceCell<CoreBudget>>,
-    /// Decides when hosted transactions begin.
+    /// Decides when server-side transactions begin.
     begin_window: Rc<Window>,
     reservations: Rc<server_txn::Reservations>,
     snapshots: Rc<server_txn::SnapshotGets>,
     timer: DeadlineTimer,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
-    /// The same with another client and other lists, for calls of low priority.
+    /// The same with another client and other batches, for calls of low priority.
     low: Option<Rc<Self>>,
 }
 
@@ -92,7 +92,7 @@ impl Gateway {
         Self { low, ..gateway }
     }
 
-    /// The gateway for the calls of the connection that has this room.
+    /// The gateway for the calls of the connection that has this budget.
     #[inline]
     fn of(&self, budget: &AnswerBudget) -> &Self {
         self.with_priority(budget.presence().forwards_as_low())
@@ -113,7 +113,7 @@ impl Gateway {
         self.budget.get_or_init(|| CoreBudget::new(forwarding::connections_bytes_max(frontend)))
     }
 
-    /// Admits and does a raw call of the connection that has this room.
+    /// Admits and does a raw call of the connection that has this budget.
     pub(crate) fn raw(
         &self,
         frontend: Frontend,
@@ -127,13 +127,13 @@ impl Gateway {
         raw::start(gateway.clone(), frontend, request, budget.clone())
     }
 
-    /// Bytes of the room that large answers have taken.
+    /// Bytes of the budget that large answers have taken.
     pub(crate) fn answer_bytes(&self) -> usize {
         self.budget.get().map_or(0, CoreBudget::taken_bytes)
     }
 
-    /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
-    /// to be an ordinary call.
+    /// Moves a point request with this stored key to a batch for its leader. Returns `false` if it
+    /// has to be an ordinary call.
     pub(crate) fn add_to_batch(
         &self,
         frontend: &Frontend,
@@ -145,12 +145,12 @@ impl Gateway {
         batches::add_to_batch(gateway, frontend, calls, index, key).is_some()
     }
 
-    /// Runs the hosted transactions of the connection that has this room.
+    /// Runs the server-side transactions of the connection that has this budget.
     pub(crate) fn txn_session(&self, frontend: Frontend, budget: AnswerBudget) -> Rc<dyn Host> {
         Rc::new(server_txn::TxnSession::new(self.clone(), frontend, budget))
     }
 
-    /// Reads the next changes of a watch, for the connection that has this room.
+    /// Reads the next changes of a watch, for the connection that has this budget.
     pub(crate) fn watch(
         &self,
         frontend: Frontend,

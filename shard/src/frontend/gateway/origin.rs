@@ -1,7 +1,9 @@
-//! The gateway's state for a connection whose calls it forwards, and the lanes of those calls.
+//! The gateway's state for a connection whose calls it forwards, and the traffic classes of those
+//! calls.
 //!
-//! The core has a connection to each leader for each [`TrafficClass`], so a small message never waits
-//! behind large ones. The leader sees the lanes as connections, and lets the light one go first.
+//! The core has a connection to each leader for each [`TrafficClass`], so a small message never
+//! waits behind large ones. The leader sees the classes as connections, and lets the light one go
+//! first.
 
 use crate::frontend::gateway::budget::ConnectionBudget;
 use pinion_capnp::client::scope::TrafficClass;
@@ -36,7 +38,7 @@ pub(crate) struct Origin {
     lone_write: RefCell<LoneWrite>,
 }
 
-/// The last write that was sent on a lane of small messages.
+/// The last write that was sent in a class of small messages.
 #[derive(Default)]
 struct LoneWrite {
     key: Vec<u8>,
@@ -44,7 +46,7 @@ struct LoneWrite {
     in_flight: Weak<()>,
 }
 
-/// The lane of a raw write. It must live until the leader has answered.
+/// The traffic class of a raw write. It must live until the leader has answered.
 pub(crate) struct WriteClass {
     pub(crate) traffic_class: TrafficClass,
     pub(crate) in_flight: Option<Rc<()>>,
@@ -63,11 +65,12 @@ impl Origin {
         self.answer_bytes[kind as usize].set(bytes);
     }
 
-    /// Finds the lane of a raw write. `small_key` is its key, if it has one key and is small.
+    /// Finds the traffic class of a raw write. `small_key` is its key, if it has one key and is
+    /// small.
     ///
-    /// Writes of one key keep their order only within a lane. So all writes take [`TrafficClass::Writes`],
-    /// but for a small one whose connection has no other call in flight. Later writes of its key
-    /// follow it.
+    /// Writes of one key keep their order only within a class. So all writes take
+    /// [`TrafficClass::Writes`], but for a small one whose connection has no other call in flight.
+    /// Later writes of its key follow it.
     #[inline]
     pub(crate) fn write_class(
         &self,
@@ -98,7 +101,7 @@ impl Origin {
     }
 }
 
-/// The lane of a read of `request_bytes` that expects a small answer.
+/// The traffic class of a read of `request_bytes` that expects a small answer.
 #[inline]
 pub(crate) fn read_class(budget: &AnswerBudget, request_bytes: usize) -> TrafficClass {
     match budget.presence().weight() {
@@ -109,7 +112,7 @@ pub(crate) fn read_class(budget: &AnswerBudget, request_bytes: usize) -> Traffic
     }
 }
 
-/// The lane of the calls with which a transaction writes `bytes`. They need no order.
+/// The traffic class of the calls with which a transaction writes `bytes`. They need no order.
 pub(crate) fn commit_class(budget: Option<&AnswerBudget>, bytes: usize) -> TrafficClass {
     match budget.map(|budget| budget.presence().weight()) {
         _ if bytes > SMALL_BYTES_MAX => TrafficClass::Writes,

@@ -25,11 +25,11 @@ use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// How long a read without a deadline waits for room at most. Those ahead of it may each keep
-/// their room until the write timeout.
+/// How long a read without a deadline waits for budget at most. Those ahead of it may each keep
+/// their budget until the write timeout.
 const BUDGET_WAIT_MAX: Duration = Duration::from_hours(1);
 
-/// Forwards a call of the connection that has this room. A write is sent before this returns, if
+/// Forwards a call of the connection that has this budget. A write is sent before this returns, if
 /// its leader is known.
 pub(crate) fn start(
     gateway: Gateway,

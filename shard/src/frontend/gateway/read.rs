@@ -1,13 +1,13 @@
 //! A forwarded call whose answer may be large. Every kind of read takes this way (decision 0082).
 //!
-//! 1. The call asks its leaders, and holds no room while it waits for them. It accepts small
-//!    answers. If the connection's last answer was large and room is free, it accepts large ones.
-//! 2. When an answer begins to arrive, it takes [room](crate::frontend::gateway::room) without
+//! 1. The call asks its leaders, and holds no budget while it waits for them. It accepts small
+//!    answers. If the connection's last answer was large and budget is free, it accepts large ones.
+//! 2. When an answer begins to arrive, it takes [budget](crate::frontend::gateway::budget) without
 //!    waiting.
-//! 3. If there is none, or a leader has said "too large: N", the call waits for room, and asks
-//!    again. The leaders have just answered, so it holds that room only briefly.
-//! 4. If they fall silent after all, the call gives the room back after [`PATIENCE`], and begins
-//!    anew. So do the calls that wait for room for the same leader.
+//! 3. If there is none, or a leader has said "too large: N", the call waits for budget, and asks
+//!    again. The leaders have just answered, so it holds that budget only briefly.
+//! 4. If they fall silent after all, the call gives the budget back after [`PATIENCE`], and begins
+//!    anew. So do the calls that wait for budget for the same leader.
 
 mod leaders;
 mod shape;
@@ -35,14 +35,14 @@ use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// How long a try holds room while no answer begins. The client doubts a silent leader after a
+/// How long a try holds budget while no answer begins. The client doubts a silent leader after a
 /// second, and must get to do that. It doubles each time that it runs out.
 const PATIENCE: Duration = Duration::from_millis(1100);
 
 /// After a slow first try it is twice that try's time, up to so many times the usual one.
 const PATIENCE_TIMES_MAX: u32 = 4;
 
-/// The time that a try with room has at least, unless the caller has set the deadline. The first
+/// The time that a try with budget has at least, unless the caller has set the deadline. The first
 /// try may have waited for a stuck region until the end.
 const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
 
@@ -53,9 +53,9 @@ pub(crate) struct ForwardedRead<'a> {
     pub(crate) budget: &'a AnswerBudget,
     pub(crate) shape: Shape<'a>,
     pub(crate) deadline: Instant,
-    /// How far the deadline may move for the time in which the call waits for room.
+    /// How far the deadline may move for the time in which the call waits for budget.
     pub(crate) extension: Duration,
-    /// The call stops waiting for room when this has no owner.
+    /// The call stops waiting for budget when this has no owner.
     pub(crate) wanted: Option<Weak<()>>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct ForwardedRead<'a> {
 pub(crate) struct ReadAttempt {
     pub(crate) deadline: Instant,
     pub(crate) is_first: bool,
-    /// No later try gets more room.
+    /// No later try gets more budget.
     pub(crate) is_last: bool,
 }
 
@@ -72,9 +72,9 @@ pub(crate) struct ReadAttempt {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan {
     First,
-    /// It takes none of the core's room, because an earlier try has held that in vain.
+    /// It takes none of the core's budget, because an earlier try has held that in vain.
     Small,
-    /// It waits for room for so many bytes.
+    /// It waits for budget for so many bytes.
     Reserve {
         bytes: usize,
         is_last: bool,
@@ -101,8 +101,9 @@ struct ReadTries<'a> {
 }
 
 impl ForwardedRead<'_> {
-    /// Makes tries until an answer has room. `bytes_of` says how large an answer is in a message.
-    /// It must run in a task: a connection does not poll its calls while its peer reads nothing.
+    /// Makes tries until an answer fits its budget. `bytes_of` says how large an answer is in a
+    /// message. It must run in a task: a connection does not poll its calls while its peer reads
+    /// nothing.
     pub(crate) async fn run<T>(
         self,
         make_try: impl AsyncFn(ReadAttempt) -> Result<T, Error>,
@@ -164,14 +165,14 @@ impl ForwardedRead<'_> {
         }
     }
 
-    /// Whether the answer of a try is delivered. If so, the reservation has room for it.
+    /// Whether the answer of a try is delivered. If so, the reservation covers it.
     fn accepts(&self, current: &Try, reservation: &mut Reservation, bytes: usize) -> bool {
-        // A watch goes on without the regions whose events had no room. Those must get their turn.
+        // A watch goes on without the regions whose events did not fit. Those must not starve.
         let is_partial = self.shape.kind == ReadKind::Watch && current.try_budget.missed() > 0;
         if is_partial && !current.is_reserved {
             return false;
         }
-        // The leaders' messages had room, and the answer has the same values.
+        // The leaders' messages fitted, and the answer has the same values.
         bytes <= 2 * current.try_budget.used()
             || current.is_last
             || self.shape.write_class.is_some()
@@ -192,7 +193,7 @@ impl ForwardedRead<'_> {
         ForwardPermit::new(self.frontend, self.shape.request_bytes, waits_for)
     }
 
-    /// Admits a try, and gives it its room. A first try waits for nothing.
+    /// Admits a try, and gives it its budget. A first try waits for nothing.
     async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<Try, Error> {
         let core = self.gateway.core_budget(self.frontend);
         let mut reservation = core.reserve(&origin.budget, self.budget);

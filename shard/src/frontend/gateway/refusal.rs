@@ -49,8 +49,8 @@ fn is_cut_off(error: &Error) -> bool {
     matches!(error, Error::TimedOut { last: ClientError::Refused(Refusal::CutOff), .. })
 }
 
-/// The refusal of a hosted transaction's call. Only `undetermined` stands for a commit that may be
-/// done; [`of_commit`] tells that to a caller.
+/// The refusal of a server-side transaction's call. Only `undetermined` stands for a commit that
+/// may be done; [`of_commit`] tells that to a caller.
 pub(crate) fn of_server_txn(error: Error) -> Failure {
     match error {
         Error::Txn(refusal) => refusal.into(),
@@ -64,7 +64,7 @@ pub(crate) fn of_server_txn(error: Error) -> Failure {
     }
 }
 
-/// The answer to the commit of a hosted transaction that has ended with this failure.
+/// The answer to the commit of a server-side transaction that has ended with this failure.
 pub(crate) fn of_commit(end: Failure) -> Failure {
     match end {
         Failure::Refused(TxnRefusal::Store(refusal))

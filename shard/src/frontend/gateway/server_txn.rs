@@ -1,16 +1,16 @@
-//! Hosted transactions: the interface `Txn` for one connection.
+//! Server-side transactions: the interface `Txn` for one connection.
 //!
 //! - `handle`: the connection's end of a transaction;
-//! - `plain`: its usual steps as rows of lists; `expiries`: its deadline meanwhile;
+//! - `taskless`: its usual steps as items of batches; `expiries`: its deadline meanwhile;
 //! - `transaction`: the task that runs all other steps in their order;
 //! - `gets`: its small reads; `snapshots`: those without a transaction;
 //! - `scans`: its scans that go on after a write;
 //! - `responder`: the way back to a call's connection;
-//! - `beginning`: when it begins on an overloaded core;
+//! - `admission`: when it begins on an overloaded core;
 //! - `caller`: whether its caller is silent, crowded or gone;
 //! - `reserved`: timestamps for the starts of later transactions; `reservations`: those of reads;
 //! - `timing`: the lines about slow calls;
-//! - `holding`: the bound on the memory of open transactions; `large`: who gets it first.
+//! - `memory`: the bound on the memory of open transactions; `large`: who gets it first.
 //!
 //! No work runs in a call's future. A connection does not poll its calls while its peer takes no
 //! answers, and a commit must neither pause with its locks nor end with its connection.
@@ -184,7 +184,7 @@ impl TxnSession {
             Single::LockQueue(call) => {
                 drop(spawn(session.wait_in_queue(*call, responder, deadline)));
             }
-            // These have small answers, and must not wait for the room of slow reads.
+            // These have small answers, and must not wait for the budget of slow reads.
             _ => drop(spawn(async move {
                 let is_keep_alive = matches!(
                     call,
@@ -308,8 +308,8 @@ impl SessionState {
         responder.send(answer);
     }
 
-    /// Answers with a page of leased keys. It is made before it asks for room: a try of a read
-    /// must have room for all that leaders send, and they send the keys of all leases.
+    /// Answers with a page of leased keys. It is made before it asks for budget: a try of a read
+    /// must have budget for all that leaders send, and they send the keys of all leases.
     async fn list_leased_keys(
         self: Rc<Self>,
         mut scan: ScanKeys,
@@ -351,7 +351,7 @@ impl SessionState {
         Ok(Reply::Deleted(deleted, resume))
     }
 
-    /// Answers a read that may be repeated, once its answer has room. Returns its error.
+    /// Answers a read that may be repeated, once its answer has budget. Returns its error.
     async fn read(
         &self,
         mut responder: Responder,

@@ -112,7 +112,8 @@ impl ForwardedCommand for AtomicWrite {
 }
 
 impl Gateway {
-    /// Admits a call of `TxnKv`, and does it wherever its region is led. `room` is for its answer.
+    /// Admits a call of `TxnKv`, and does it wherever its region is led. `budget` is for its
+    /// answer.
     pub(crate) fn forward<C: ForwardedCommand>(
         &self,
         frontend: Frontend,
@@ -191,7 +192,7 @@ impl Forwarded {
         Ok((Scope::new(commit_class(None, self.bytes)).run(sending.as_mut()).await?, None))
     }
 
-    /// Forwards a read whose answer needs room.
+    /// Forwards a read whose answer needs budget.
     async fn read<C: ForwardedCommand>(
         self,
         call: InRegion<C>,

@@ -1,4 +1,5 @@
-//! The routes use this interface for a batch of gets, puts and deletes from any sender.
+//! The routes use this interface for a batch of gets, puts and deletes from any sender. The
+//! operations for one destination form a *sub-batch*.
 
 use crate::replica::{Peer, ResultSender};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
@@ -30,13 +31,13 @@ pub(super) trait BatchSource {
     /// propose them.
     fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<ResultSender, FallbackReason>;
 
-    /// An empty list for operations from `first` on. `None` if a list would save nothing.
+    /// An empty sub-batch for operations from `first` on. `None` if a sub-batch would save nothing.
     fn new_sub_batch(&mut self, first: usize, is_write: bool) -> Option<Self::SubBatch>;
 
     /// The connection that an operation has come from, and when it came.
     fn origin(&self, index: usize) -> (CallerId, Instant);
 
-    /// Moves a part to the end of a list, where it has this context.
+    /// Moves a part to the end of a sub-batch, where it has this context.
     fn move_to(&mut self, part: Part, sub_batch: &mut Self::SubBatch, context: Context);
 
     /// Gives the operation to the core's gateway. Returns `false` if that does not take it.
@@ -46,21 +47,22 @@ pub(super) trait BatchSource {
     fn fall_back(&mut self, part: Part, why: FallbackReason);
 }
 
-/// A list of operations that answers their callers, by the indexes in the list. Each operation
+/// A sub-batch that answers the callers of its operations, by their indexes in it. Each operation
 /// gets one outcome.
 pub(super) trait BatchResponder: Sized + 'static {
     fn operations(&self) -> &OperationBatch;
 
-    /// Bytes of the values that the list's answer may have.
+    /// Bytes of the values that the sub-batch's answer may have.
     fn values_bytes_max(&self) -> usize;
 
-    /// Whether the list's gets may wait for the disk.
+    /// Whether the sub-batch's gets may wait for the disk.
     fn may_wait_for_disk(&self) -> bool;
 
-    /// Moves the gets that an answer has skipped to a list of their own, if that is worth a try.
+    /// Moves the gets that an answer has skipped to a sub-batch of their own, if that is worth a
+    /// try.
     fn take_skipped_gets(&self, answer: &OperationBatchAnswer) -> Option<Self>;
 
-    /// Answers a get. Returns `false` if the caller has no room for the value.
+    /// Answers a get. Returns `false` if the caller has no budget for the value.
     fn value(&self, index: usize, value: Option<&[u8]>) -> bool;
 
     /// Answers that a write is durable.
@@ -71,7 +73,7 @@ pub(super) trait BatchResponder: Sized + 'static {
     /// Sends an operation that has changed nothing to the single route.
     fn fall_back(&self, index: usize);
 
-    /// Moves a write to a list of its own, so that it does not keep the others in memory.
+    /// Moves a write to a sub-batch of its own, so that it does not keep the others in memory.
     fn split_off(&self, index: usize) -> Self;
 }
 

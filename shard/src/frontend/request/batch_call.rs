@@ -40,11 +40,11 @@ pub(super) const VALUES_BYTES_MAX: usize = 1 << 20;
 /// Bytes that an operation holds besides those in its message.
 const OPERATION_BYTES: usize = 192;
 
-/// Single gets wait for the disk together only if at least this percentage of their list needs it.
+/// Single gets wait for the disk together only if at least this percentage of their batch needs it.
 /// Too small: the callers of cached values wait for the disk. Too large: more gets are sent twice.
 const COLD_PERCENT_MIN: usize = 75;
 
-/// What the sender of a list allows it.
+/// What the sender of a batch allows it.
 #[derive(Clone, Copy)]
 pub(crate) struct Bounds {
     pub(super) values_bytes_max: usize,
@@ -52,7 +52,7 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// Those of a list that a connection has received.
+    /// Those of a batch that a connection has received.
     pub(crate) const OF_A_CALLER: Self =
         Self { values_bytes_max: VALUES_BYTES_MAX, may_wait_for_disk: true };
 }
@@ -104,7 +104,7 @@ struct RawBatchCall<'a> {
     started: Vec<StartedPart>,
     /// The regions whose writes would hold up the others for too long.
     slowed: Vec<RegionId>,
-    /// The room of the values while the call waits.
+    /// The permit for the values while the call waits.
     waiting_permit: Option<AnswerPermit>,
     may_wait_for_disk: bool,
     from_disk: Option<Rc<DiskGets>>,
@@ -220,12 +220,12 @@ impl RawBatchCall<'_> {
         let (collected, count) = (self.collected.clone(), missed.len());
         self.started.reserve(count);
         self.outcomes.get_or_insert_with(|| ProposalResults::with_capacity(count));
-        let result = || self.start(0..0, None);
-        self.from_disk = DiskGets::start(&frontend.reads, (&collected, budget), missed, result);
+        let sender = || self.start(0..0, None);
+        self.from_disk = DiskGets::start(&frontend.reads, (&collected, budget), missed, sender);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
     }
 
-    /// Only a store that forwards limits the answers to its lists.
+    /// Only a store that forwards limits the answers to its batches.
     fn is_forwarded(&self) -> bool {
         self.budget.answer_limit().is_some()
     }
@@ -331,8 +331,8 @@ impl RawBatchCall<'_> {
         }
     }
 
-    /// Counts a batch as one call, and single operations as the calls that they stand for. Skipped
-    /// and pending parts are counted when they end.
+    /// Counts a client's `batch` as one call, and single operations as the calls that they stand
+    /// for. Skipped and pending parts are counted when they end.
     fn count(&self, answer: &OperationBatchAnswer, refused: Option<&Refusal>, waits: Waits) {
         let metrics = self.frontend.core.metrics();
         let Counts { mut gets, mut writes, remote, .. } = self.counts;

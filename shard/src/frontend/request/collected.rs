@@ -20,7 +20,7 @@ impl Collected {
         Self { answer, bytes_max: Cell::new(bytes_max), value_bytes_max }
     }
 
-    /// Sets the result of a get, if the answer has room for it.
+    /// Sets the result of a get, if it fits the answer.
     #[inline]
     pub(super) fn add(&self, index: usize, value: Option<&[u8]>) -> bool {
         let OperationBatchAnswer { progress, results, .. } = &mut *self.answer.borrow_mut();

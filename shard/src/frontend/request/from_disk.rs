@@ -27,18 +27,19 @@ pub(super) struct DiskGets {
     collected: Rc<Collected>,
     /// The gets that have yet to start, with their numbers.
     unstarted: RefCell<std::iter::Enumerate<std::vec::IntoIter<(usize, ColdGet)>>>,
-    /// The index and the ending of each get, by its number.
+    /// The index and the result sender of each get, by its number.
     gets: RefCell<Vec<(usize, ResultSender)>>,
     answered: Cell<usize>,
-    /// Charges the connection for the list itself.
+    /// Charges the connection for the list of gets.
     charge: AnswerPermit,
-    /// The room of the values beyond those of a small answer, in steps of [`INITIAL_BUDGET_BYTES`].
+    /// The permits for the values beyond those of a small answer, in steps of
+    /// [`INITIAL_BUDGET_BYTES`].
     steps: RefCell<Vec<AnswerPermit>>,
 }
 
 impl DiskGets {
-    /// Starts the gets, each with an ending of `ending`. `None` if the values that the call has
-    /// already may not wait in memory.
+    /// Starts the gets, each with a result sender from `sender`. `None` if the values that the call
+    /// has already may not wait in memory.
     pub(super) fn start(
         reads: &Reads,
         (collected, budget): (&Rc<Collected>, &AnswerBudget),
@@ -71,7 +72,7 @@ impl DiskGets {
         self.answered.get()
     }
 
-    /// Takes spare room for the call's values and `bytes` more.
+    /// Takes spare budget for the call's values and `bytes` more.
     fn take_budget(&self, bytes: usize) -> bool {
         let needed = self.collected.answer.borrow().results.size_bytes() + bytes;
         let mut steps = self.steps.borrow_mut();
@@ -116,7 +117,7 @@ impl ColdList for DiskGets {
 }
 
 /// The results of a batch of gets, if this core may read all their regions at once, and no value
-/// needs a large read or waits for room.
+/// needs a large read or waits for budget.
 #[compiled_once(?Send)]
 pub(super) async fn get_all(
     frontend: &Frontend,

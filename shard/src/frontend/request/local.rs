@@ -234,7 +234,7 @@ impl<'a> LocalWriter<'a> {
     }
 }
 
-/// An empty command with room for `count` raw writes with `bytes` bytes of keys and values.
+/// An empty command with capacity for `count` raw writes with `bytes` bytes of keys and values.
 pub(super) fn command_for(count: usize, bytes: usize) -> WriteBatch {
     let overhead = value::ENVELOPE_BYTES_MAX + WriteBatch::OPERATION_OVERHEAD_MAX + 1;
     WriteBatch::with_capacity(bytes + count * overhead)

@@ -15,11 +15,11 @@ use std::rc::Rc;
 
 /// Bytes that are reserved for each key.
 pub(super) const KEY_BYTES_EXPECTED: usize = 32;
-/// A lookup leaves its memory to the next one, if it has room for at most so many gets.
+/// A lookup leaves its memory to the next one, if it has capacity for at most so many gets.
 const KEPT_GETS_MAX: usize = 64;
 
 thread_local! {
-    /// The empty lists of an earlier lookup.
+    /// The empty buffers of an earlier lookup.
     static SPARE: Cell<(Vec<u8>, Vec<ReadRegion>, Vec<LookupGet>)> = Cell::default();
 }
 
@@ -50,7 +50,7 @@ struct LookupGet {
 type OnMiss<'a> = dyn FnMut(usize, &Rc<Peer>, &Miss<'_>) + 'a;
 
 impl Lookup {
-    /// Makes room for so many gets, unless the lookup has some.
+    /// Reserves capacity for so many gets, unless the lookup has some.
     #[inline]
     pub(super) fn reserve_once(&mut self, count: usize) {
         if self.gets.capacity() == 0 {
@@ -61,7 +61,7 @@ impl Lookup {
         }
     }
 
-    /// Adds the get with this index in the caller's list. Its key must be in the peer's region.
+    /// Adds the get with this index in the caller's batch. Its key must be in the peer's region.
     #[inline]
     pub(super) fn add(&mut self, peer: &Rc<Peer>, index: usize, get: Operation<'_>) {
         let start = self.keys.len();
@@ -96,7 +96,7 @@ impl Lookup {
         self.peers().next().map(|peer| peer.id())
     }
 
-    /// Gives each get the index that it has in another list.
+    /// Gives each get the index that it has in another batch.
     pub(super) fn renumber(&mut self, mut new_index: impl FnMut(usize) -> usize) {
         for get in &mut self.gets {
             get.index = new_index(get.index);
@@ -209,7 +209,7 @@ impl Lookup {
         self.gets.clear();
         let Self { keys, regions, gets } = self;
         let buffers = (std::mem::take(keys), std::mem::take(regions), std::mem::take(gets));
-        // A thread that is ending frees the lists.
+        // A thread that is ending frees the buffers.
         let _ = SPARE.try_with(|spare| spare.set(buffers));
     }
 }

@@ -1,35 +1,36 @@
 //! The path of a raw request. A get, a put and a delete each take one of three routes.
 //!
-//! They arrive in batches ([`batch`]): the core's queue of single calls ([`plain`]), or the
-//! operations of one `Raw.each` ([`shared`]). [`route::divide`] gives each its route.
+//! They arrive in batches ([`batch`]): the core's queue of point requests ([`point`]), or the
+//! operations of one `Raw.each` ([`batch_call`]). [`route::divide`] gives each its route.
 //!
 //! | route | takes | file |
 //! | --- | --- | --- |
 //! | local | what this core leads, and can do from memory or with small reads | [`local`] |
-//! | remote | what another core or store leads; it leaves in a list, as a `Raw.each` | [`remote`] |
+//! | remote | what another core or store leads; it leaves in a `Raw.each` | [`remote`] |
 //! | single | all others, and all other calls: each has a future | [`single`] |
 //!
 //! The first two routes are the hot path, and have no allocation, future or task for each call.
 //! They never refuse a call that they have not started. If a call would wait or fail, it *falls
-//! back* to the single route, having changed nothing. Only that route reads large values from
-//! disk, waits for room, and says why it refuses. The metrics count the calls that fall back, each
-//! with its [`FallbackReason`](pinion_capnp_server::FallbackReason).
+//! back* to the single route, having changed nothing. Only that route reads large values from disk,
+//! waits for budget, and says why it refuses. The metrics count the calls that fall back, each with
+//! its [`FallbackReason`](pinion_capnp_server::FallbackReason).
 //!
 //! A local get that misses a small block goes to [`cold_gets`](crate::reads::cold_gets). The gets
-//! of a list or a batch wait there together ([`from_disk`]).
+//! of a batch wait there together ([`from_disk`]).
 //!
 //! # Memory
 //!
-//! A route takes room for a large answer when it knows the size, and not while the call waits. The
-//! core or store that has the answer says "too large: N", and is asked again once the connection
-//! has room for N bytes. `single/task.rs` does that between cores, and the gateway between stores.
+//! A route takes budget for a large answer when it knows the size, and not while the call waits.
+//! The core or store that has the answer says "too large: N", and is asked again once the
+//! connection has budget for N bytes. `single/task.rs` does that between cores, and the gateway
+//! between stores.
 //!
 //! # What can hold a write back
 //!
 //! | wait | for | at most | decision |
 //! | --- | --- | --- | --- |
 //! | the queue | the calls of other ready connections | 64 calls; no timer | 0060 |
-//! | a heavy connection's turn | light connections | a round of 150 us for each | 0013 |
+//! | a heavy connection's quantum | light connections | a round of 150 us for each | 0013 |
 //! | a low priority | the next burst, while others call | 0.5 s; 0.9 s if large | 0098 |
 //! | a slowed writer | flushes and compactions | 5 s, then `serverBusy` | 0051 |
 //! | group commit | further commands for the same sync | 0.5 ms | 0012 |
@@ -37,9 +38,9 @@
 //! | a deferred cleanup | the region's next command | 40 ms | 0061 |
 //! | the log | its writes in flight | `log.groups_in_flight` of them | 0012 |
 //! | a commit's news to followers | further messages for the same frame | 2 ms | 0022 |
-//! | patience | the other parts of a shared call ([`pending`]) | 10 ms on each core | 0024 |
+//! | patience | the other parts of a batch ([`pending`]) | 10 ms on each core | 0024 |
 //! | the cork | the connection's other forwarded calls | 1 ms | 0060 |
-//! | the socket | the sends of other ready connections | one turn of the core | 0011 |
+//! | the socket | the sends of other ready connections | one loop iteration | 0011 |
 
 mod batch;
 pub(crate) mod batch_call;

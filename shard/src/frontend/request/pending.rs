@@ -1,6 +1,6 @@
-//! Patience and tickets of shared calls, raw and transactional.
+//! Patience and tickets of batch calls, raw and transactional.
 //!
-//! A shared call has one answer, but its parts end at different times. Once the first part has
+//! A batch call has one answer, but its parts end at different times. Once the first part has
 //! ended, it waits for the others for the call's *patience*. A write that is still under way then
 //! goes on like a call of its own, and the answer has a *ticket* for its outcome.
 

@@ -1,5 +1,5 @@
-//! The core's queue of plain gets, puts and deletes as a batch (decision 0060). Each operation is
-//! a call of its own, and is answered as soon as it ends.
+//! The core's queue of point requests (gets, puts and deletes) as a batch (decision 0060). Each
+//! operation is a call of its own, and is answered as soon as it ends.
 
 mod writes;
 
@@ -33,7 +33,7 @@ pub(crate) fn run(frontend: &Frontend, calls: &PointRequests) {
         answer_gets(frontend, &reads.ready, calls, begun, Waits::in_region(region));
     }
     if !reads.held.is_empty() {
-        // The queue is used again at once, so these gets need a list of their own.
+        // The queue is used again at once, so these gets need a batch of their own.
         let mut held = calls.sized_for_rest(calls.count() - reads.held.len());
         reads.ready = Lookup::default();
         reads.held.renumber(|index| {
@@ -67,7 +67,7 @@ async fn answer_after_round(
 }
 
 /// Answers and counts the gets whose values are in memory. Those that need a small block leave the
-/// list, and are answered when it arrives.
+/// batch, and are answered when it arrives.
 fn answer_gets(
     frontend: &Frontend,
     gets: &Lookup,

@@ -1,8 +1,8 @@
-//! The remote route: operations that another core or store leads. Each destination gets its gets
-//! in one list and its writes in another, and runs each list as a `Raw.each`.
+//! The remote route: operations that another core or store leads. Each destination gets its gets in
+//! one sub-batch and its writes in another, and runs each sub-batch as a `Raw.each`.
 //!
-//! This file sends the lists for other cores. The gateway sends those for other stores, and
-//! delivers their answers with [`deliver_plain`].
+//! This file sends the sub-batches for other cores. The gateway sends those for other stores, and
+//! delivers their answers with [`deliver_point_requests`].
 
 use super::batch::{Access, BatchResponder, BatchSource, Part, is_get, operations_of};
 use super::batch_call::{self, Bounds};
@@ -20,7 +20,7 @@ use pinion_runtime::{Instant, compiled_once, spawn};
 use pinion_types::{CoreId, Refusal};
 use std::collections::BTreeMap;
 
-/// What the answer to a list says of a write that is not done.
+/// What the answer to a sub-batch says of a write that is not done.
 #[derive(Debug)]
 #[non_exhaustive]
 pub(crate) enum Unfinished {
@@ -32,8 +32,8 @@ pub(crate) enum Unfinished {
     Refused(Refusal),
 }
 
-/// Answers the finished calls of a list, and returns their number. The other gets fall back, and
-/// `unfinished` must end each of the other writes.
+/// Answers the finished calls of a sub-batch, and returns their number. The other gets fall back,
+/// and `unfinished` must end each of the other writes.
 pub(crate) fn deliver_point_requests(
     calls: &PointRequests,
     answer: &OperationBatchAnswer,
@@ -42,9 +42,9 @@ pub(crate) fn deliver_point_requests(
     deliver(calls, answer, unfinished)
 }
 
-/// Moves the gets that an answer has skipped to a list of their own, unless it has skipped all of
-/// them or only one. A list whose other values are in memory does not wait for the disk, but the
-/// new one does. Call this before the answer is delivered.
+/// Moves the gets that an answer has skipped to a sub-batch of their own, unless it has skipped all
+/// of them or only one. A sub-batch whose other values are in memory does not wait for the disk,
+/// but the new one does. Call this before the answer is delivered.
 pub(crate) fn take_skipped_gets(
     calls: &PointRequests,
     answer: &OperationBatchAnswer,
@@ -65,7 +65,7 @@ fn deliver(
     unfinished: &mut dyn FnMut(usize, Unfinished),
 ) -> usize {
     let mut answered = 0;
-    // A list has only gets or only writes.
+    // A sub-batch has only gets or only writes.
     let has_gets = is_get(sub_batch.operations().operations.operations().at(0));
     for (index, outcome) in answer.progress.iter().zip(answer.results.iter()).enumerate() {
         if has_gets {
@@ -97,7 +97,7 @@ fn deliver(
     answered
 }
 
-/// The lists of one batch for the other cores of this store.
+/// The sub-batches of one batch for the other cores of this store.
 pub(super) struct CoreBatches<R>(Vec<CoreBatch<R>>);
 
 struct CoreBatch<R> {
@@ -109,7 +109,7 @@ struct CoreBatch<R> {
     origin: BatchOrigin,
 }
 
-/// The connection of a list's first call, and when that came.
+/// The connection of a sub-batch's first call, and when that came.
 type BatchOrigin = (CallerId, Instant);
 
 impl<R> Default for CoreBatches<R> {
@@ -119,7 +119,7 @@ impl<R> Default for CoreBatches<R> {
 }
 
 impl<R: BatchResponder> CoreBatches<R> {
-    /// Moves a part to the list of a core. Returns `false` if it must fall back.
+    /// Moves a part to the sub-batch of a core. Returns `false` if it must fall back.
     pub(super) fn add(
         &mut self,
         frontend: &Frontend,
@@ -169,7 +169,7 @@ impl<R: BatchResponder> CoreBatch<R> {
         }
     }
 
-    /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
+    /// Ends the calls of the sub-batch. With `may_repeat`, it may return skipped gets instead.
     async fn send(&mut self, frontend: &Frontend, may_repeat: bool) -> Option<R> {
         let Self { core, is_write, calls, admitted, origin } = self;
         let call = calls.operations();
@@ -209,7 +209,7 @@ impl<R: BatchResponder> CoreBatch<R> {
     }
 }
 
-/// A core's answer to a list.
+/// A core's answer to a sub-batch.
 struct CoreReply {
     answer: OperationBatchAnswer,
     /// The outcomes of that core's tickets.
@@ -244,7 +244,7 @@ fn must_wait(core: &Core, call: &OperationBatch) -> bool {
     call.operations.contexts().chunk_by(|a, b| a == b).any(|same| write.must_wait(same[0].region))
 }
 
-/// Runs a list that another core has sent.
+/// Runs a sub-batch that another core has sent.
 async fn run_sub_batch(
     frontend: &Frontend,
     call: &OperationBatch,
@@ -271,7 +271,7 @@ async fn run_sub_batch(
     CoreReply { answer, pending }
 }
 
-/// Starts each write on the single route. A list would skip the writes of a slowed region, and
+/// Starts each write on the single route. A sub-batch would skip the writes of a slowed region, and
 /// later writes could overtake them.
 fn start_single_writes(frontend: &Frontend, call: &OperationBatch, caller: CallerId) -> CoreReply {
     let mut reply = CoreReply::skipped(call.operations.len());

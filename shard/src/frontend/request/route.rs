@@ -38,8 +38,8 @@ enum RouteTarget<'a> {
     Single,
 }
 
-/// Gives each part of a batch its route. The local writes are proposed, and the lists for other
-/// cores are sent. The caller must answer the local gets, which this returns.
+/// Gives each part of a batch its route. The local writes are proposed, and the sub-batches for
+/// other cores are sent. The caller must answer the local gets, which this returns.
 pub(super) fn divide<B: BatchSource>(
     frontend: &Frontend,
     call: &OperationBatch,

@@ -2,7 +2,7 @@
 //!
 //! - This file finds the core that does a call, or gives the call to the gateway.
 //! - `execute` does a call in one region, and `swap` and `batch` have two such calls.
-//! - `task` runs a call on another core or with reads from disk, and takes room for its answer.
+//! - `task` runs a call on another core or with reads from disk, and takes budget for its answer.
 //! - `ranges` and `batch` divide a call without a context among the regions of a lone store.
 
 mod batch;
@@ -65,9 +65,9 @@ pub(crate) async fn serve(
     }
 }
 
-/// The room of a read that names no region. If the core's connections are short of memory, a store
-/// that forwards calls limits its own answers. A larger one then comes through the gateway, which
-/// waits for room.
+/// The budget of a read that names no region. If the core's connections are short of memory, a
+/// store that forwards calls limits its own answers. A larger one then comes through the gateway,
+/// which waits for budget.
 pub(crate) fn budget_without_context(frontend: &Frontend, budget: &AnswerBudget) -> AnswerBudget {
     let is_limited = budget.presence().is_memory_short() && route::gateway(frontend).is_some();
     budget.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))

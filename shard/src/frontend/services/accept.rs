@@ -15,7 +15,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a listener rests after a connection found no place, at first and at most.
+/// How long a listener rests after a connection got no permit, at first and at most.
 const REST: Duration = Duration::from_millis(20);
 const REST_MAX: Duration = Duration::from_secs(1);
 /// How often a listener looks whether a connection that has to leave has left.
@@ -26,7 +26,7 @@ struct Listener {
     frontend: Frontend,
     server: Rc<CoreServer>,
     permits: ConnectionLimit,
-    /// How many connections in a row found no place, and how many in all.
+    /// How many connections in a row got no permit, and how many in all.
     in_a_row: u32,
     refused: u64,
     /// Lets `cluster status` name the shortage.
@@ -35,8 +35,8 @@ struct Listener {
 }
 
 impl Listener {
-    /// The place of a connection that was accepted. If none is free, another connection that is
-    /// silent gives its own: one of this core, or else one of another core.
+    /// The permit of a connection that was accepted. If none is free, another connection that is
+    /// silent gives up its own: one of this core, or else one of another core.
     async fn acquire_permit(&self) -> Option<ConnectionPermit> {
         if let Some(permit) = self.try_permit() {
             return Some(permit);
@@ -47,7 +47,7 @@ impl Listener {
                 return Some(permit);
             }
         }
-        // A pipe that ends frees no place.
+        // A pipe that ends frees no permit.
         while self.end_silent().await {
             if let Some(permit) = self.try_permit() {
                 return Some(permit);
@@ -86,7 +86,7 @@ impl Listener {
         false
     }
 
-    /// A connection found no place. Says so, and rests the longer the more did.
+    /// Reports that a connection got no permit, and pauses. The pause grows with each such one.
     async fn rest(&mut self, why: &io::Error) {
         self.in_a_row = self.in_a_row.saturating_add(1);
         self.refused += 1;
@@ -103,7 +103,7 @@ impl Listener {
     }
 }
 
-/// Gives each connection that has a place to whoever serves it.
+/// Gives each connection that has a permit to whoever serves it.
 struct Acceptor {
     frontend: Frontend,
     server: Rc<CoreServer>,
@@ -133,7 +133,7 @@ impl Acceptor {
     }
 }
 
-/// Lets a silent connection give its place, and waits until it has.
+/// Lets a silent connection give up its permit, and waits until it has.
 async fn evict_one(pool: &Pool) -> bool {
     let Some(leaving) = pool.evict_one() else { return false };
     let begun = pinion_runtime::now();

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long a core may take to answer.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 
-/// The connections that match. With `closed_by`, all are closed but the one with that room.
+/// The connections that match. With `closed_by`, all are closed but the one with that budget.
 #[compiled_once(?Send)]
 pub(super) async fn serve(
     frontend: &Frontend,

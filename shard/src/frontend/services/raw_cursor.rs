@@ -59,7 +59,7 @@ async fn open_here(
     Ok(OpenedRawCursor::new(RawCursorId::new(frontend.core.id(), number), end))
 }
 
-/// Reads a cursor's next page, when the connection has room for it.
+/// Reads a cursor's next page, when the connection has budget for it.
 pub(super) async fn read(
     core: &Core,
     call: ReadRawCursor,

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// How long a client's first message is waited for. One that routes sends it at once.
 const OPENING_MAX: Duration = Duration::from_millis(200);
-/// Connections that are waited for at a time. They cannot give their places to others yet.
+/// Connections that are waited for at a time. They cannot give their permits to others yet.
 const WAITING_MAX: usize = 64;
 /// The first and the longest pause between two looks at the socket.
 const PAUSE_MIN: Duration = Duration::from_micros(50);
@@ -72,7 +72,7 @@ impl Spreader {
         }
     }
 
-    /// The core with the fewest connections that answers and has room.
+    /// The core with the fewest connections that answers and is below its limit.
     async fn choose(&self) -> Option<Arc<CoreShare>> {
         let mut asked = Vec::new();
         while asked.len() < OFFERS_MAX {

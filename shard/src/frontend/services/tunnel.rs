@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// How long a preamble is waited for. A store sends it at once.
 const PREAMBLE_MAX: Duration = Duration::from_secs(1);
-/// Connections that are waited for at a time. They cannot give their places to others yet.
+/// Connections that are waited for at a time. They cannot give their permits to others yet.
 const WAITING_MAX: usize = 64;
 /// The buffer of each direction.
 const BUFFER_BYTES: usize = 32 << 10;

@@ -6,7 +6,7 @@
 //! - `at_once`: the same without a future, for commands that need not wait;
 //! - `atomic_write`: the timestamp of a write without a transaction;
 //! - `cleanup`: resolving the locks of a transaction that has ended;
-//! - `each`: commands of many regions in one call;
+//! - `batch_call`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
 //! - `forward`: calls that name no region;
 //! - `grace`: readers that wait before they push a commit again;
@@ -14,7 +14,7 @@
 //! - `pieces`: calls with large values;
 //! - `proposal`: the checks and the proposal that `run` and `at_once` share;
 //! - `read`: reads at a timestamp, and of the newest versions;
-//! - `room`: reads whose answers need room in the connection;
+//! - `budget`: reads whose answers need budget in the connection;
 //! - `reader`: a region's tree as the rules see it.
 
 mod ahead;
@@ -345,7 +345,8 @@ impl Frontend {
         + Send
         + 'static,
     ) -> Result<Started<T>, TxnRefusal> {
-        // Calls that wait for locks leave room for the others, above all for those that end locks.
+        // Calls that wait for locks leave capacity for the others, above all for those that end
+        // locks.
         let wait_max =
             if self.core.admission().is_half_full() { Duration::ZERO } else { LOCK_WAIT_MAX };
         call.header.lock_wait = call.header.lock_wait.min(wait_max);

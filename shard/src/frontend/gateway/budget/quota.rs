@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// A share that is alone may exceed the quota, so that every answer has room at some time.
+/// A share that is alone may exceed the quota, so that every answer fits at some time.
 #[derive(Default)]
 pub(super) struct Quota {
     max: Cell<usize>,
@@ -22,7 +22,7 @@ pub(super) struct Share {
     bytes: usize,
 }
 
-/// A caller's place in the queue, until this is dropped.
+/// A caller's position in the queue, until this is dropped.
 struct QuotaTicket<'a> {
     quota: &'a Quota,
     number: u64,
@@ -78,7 +78,7 @@ impl Share {
         is_next && quota.fits(quota.taken() - self.bytes, bytes)
     }
 
-    /// Changes the share, whether or not the quota has room.
+    /// Changes the share, whether or not it fits the quota.
     pub(super) fn set(&mut self, bytes: usize) {
         self.quota.taken.update(|taken| taken - self.bytes + bytes);
         if std::mem::replace(&mut self.bytes, bytes) > bytes {

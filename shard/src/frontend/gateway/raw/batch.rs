@@ -1,8 +1,8 @@
 //! The tries of a forwarded batch that has gets.
 //!
 //! The parts of a batch end independently. A later try repeats only parts that have changed
-//! nothing: those that had no room, and the others too if the batch only reads. It does not wait
-//! again for a region that has failed.
+//! nothing: those whose answers did not fit, and the others too if the batch only reads. It does
+//! not wait again for a region that has failed.
 
 use crate::frontend::gateway::read::{ReadAttempt, too_many_bytes};
 use pinion_capnp::{Atomicity, OperationResult, Operations, Refusal, Results};
@@ -91,7 +91,7 @@ impl<'a> BatchTries<'a> {
         let count = self.operations.len();
         let all = || Finished { results: Results::new(count), rest: (0..count).collect() };
         let Finished { mut results, mut rest } = self.finished.take().unwrap_or_else(all);
-        // Values would hold memory while the call waits for room.
+        // Values would hold memory while the call waits for budget.
         let reads_again = has_next_try && !self.is_write;
         let mut of_try = of_try.iter();
         rest.retain(|&index| {
@@ -109,7 +109,7 @@ impl<'a> BatchTries<'a> {
     }
 }
 
-/// The bytes of the answer, if the operation's part had no room.
+/// The bytes of the answer, if the operation's part did not fit.
 fn missed_bytes(result: OperationResult<'_>) -> Option<usize> {
     let OperationResult::Error(Refusal::TooLarge { what: Oversized::ForwardedAnswer, got, .. }) =
         result

@@ -12,7 +12,7 @@ pub(crate) struct Leaders {
 }
 
 impl Leaders {
-    /// Notes that a try has held room for this leader in vain.
+    /// Notes that a try has held budget for this leader in vain.
     pub(super) fn note_silence(&self, leader: Option<StoreId>) {
         self.silent_at.borrow_mut().insert(leader, now());
     }

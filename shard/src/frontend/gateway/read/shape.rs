@@ -1,4 +1,4 @@
-//! The description of a forwarded read, and the room that its answer may need.
+//! The description of a forwarded read, and the budget that its answer may need.
 
 use crate::frontend::gateway::origin::{ReadKind, SMALL_BYTES_MAX};
 use pinion_capnp::ENTRY_BYTES_MAX;
@@ -23,7 +23,7 @@ pub(crate) struct Shape<'a> {
     /// Bytes that a large answer is taken to have at least.
     pub(crate) large_bytes_min: usize,
     pub(crate) keys: usize,
-    /// The lane of the first try, if the call also writes. Such a try is never given up.
+    /// The traffic class of the first try, if the call also writes. Such a try is never given up.
     pub(crate) write_class: Option<TrafficClass>,
     /// Whether the call's transaction has locks.
     pub(crate) has_locks: bool,
@@ -42,7 +42,7 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// A page grows region by region, so a large one gets room for its bound.
+    /// A page grows region by region, so a large one gets budget for its bound.
     pub(crate) fn of_scan(stored_key: &'a [u8], bytes_max: usize, request_bytes: usize) -> Self {
         let large_bytes_min = bytes_max + bytes_max / 4;
         Self {
@@ -52,7 +52,7 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// The room for a try after one that has needed `needed` bytes, `largest` of them for one
+    /// The budget for a try after one that has needed `needed` bytes, `largest` of them for one
     /// message. Also returns whether no later try would get more.
     pub(super) fn budget_for(&self, needed: usize, largest: usize) -> (usize, bool) {
         let with_overhead = |bytes: usize| {

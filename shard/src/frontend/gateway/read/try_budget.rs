@@ -12,9 +12,9 @@ pub(super) struct TryBudget {
     reservation: RefCell<Option<Reservation>>,
     expectation: Cell<Option<Expectation>>,
     budget: AnswerBudget,
-    /// The connection's charge for answers that had to be taken without room.
+    /// The connection's charge for answers that had to be taken without budget.
     charge: Cell<Option<AnswerPermit>>,
-    /// Whether the try may take room of the core that it has not reserved.
+    /// Whether the try may take budget of the core that it has not reserved.
     may_take_core_budget: bool,
     used: Cell<usize>,
     /// When the try began, or when its last answer did.
@@ -76,7 +76,7 @@ impl TryBudget {
         self.used().min(VALUES_BYTES_MAX.max(self.largest_sent.get()))
     }
 
-    /// Gives back the room, and charges the connection for the answers that have begun.
+    /// Gives back the budget, and charges the connection for the answers that have begun.
     pub(super) fn release(&self) {
         if let Some(reservation) = &mut *self.reservation.borrow_mut() {
             reservation.set(0);

@@ -18,7 +18,7 @@ const TRIPS: u32 = 8;
 /// So many calls of a waiting transaction do not count against its connection's bound.
 const QUEUED_CALLS_MAX: usize = 4;
 
-/// The place of one transaction in the core's window.
+/// One transaction's permit of the core's window.
 #[derive(Default)]
 pub(super) struct BeginPermit {
     /// Its timeout and deadline. `None` if its caller has set none, and after its first try.
@@ -31,7 +31,7 @@ pub(super) struct BeginPermit {
 }
 
 impl BeginPermit {
-    /// Starts the transaction if the window has room.
+    /// Starts the transaction if the window has a free slot.
     pub(super) fn arrive(
         &self,
         session: &SessionState,
@@ -47,7 +47,7 @@ impl BeginPermit {
         }
     }
 
-    /// Whether the window has had no room for it.
+    /// Whether the window has had no slot for it.
     pub(super) fn must_wait(&self) -> bool {
         self.time.get().is_some() && self.started.get().is_none()
     }
@@ -87,7 +87,7 @@ impl BeginPermit {
         let connection = session.budget.presence().caller().id().number;
         self.started.set(gateway.begin_window.clone().wait(connection, work, &gateway.timer).await);
         self.count_calls(session);
-        // Another try within the same time would meet the same line.
+        // Another try within the same time would meet the same queue.
         self.started.get().map(|_| true).ok_or(Refusal::ServerBusy { retry_after: timeout })
     }
 

@@ -1,4 +1,4 @@
-//! Ends the plain transactions of a connection whose callers are silent beyond their deadlines.
+//! Ends the taskless transactions of a connection whose callers are silent beyond their deadlines.
 
 use super::taskless::TxnRunner;
 use pinion_runtime::{Instant, now, sleep, spawn};
@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// How long such a transaction may keep its place and its memory. No step is done after a deadline.
+/// How long such a transaction may keep its slot and its memory. No step is done after a deadline.
 const TICK: Duration = Duration::from_millis(50);
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Gets of a few keys as rows of lists, and the room for their answers.
+//! Gets of a few keys as items of batches, and the budget for their answers.
 
 use super::{Responder, SessionState, memory};
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
@@ -11,12 +11,12 @@ use pinion_client::{Cluster, Read, Timestamp};
 use std::rc::Rc;
 
 impl SessionState {
-    /// Whether the connection's last answer for so many keys would have fitted a list.
+    /// Whether the connection's last answer for so many keys would have fitted a batch.
     pub(super) fn expects_small_answer(&self, keys: usize) -> bool {
         Origin::of(&self.budget).last_answer_bytes(ReadKind::of_keys(keys)) <= SMALL_BYTES_MAX
     }
 
-    /// Answers a read from lists. `end` gets what is left to do, if anything.
+    /// Answers a read from batches. `end` gets what is left to do, if anything.
     pub(super) fn read_in_batch(
         self: &Rc<Self>,
         cluster: &Cluster,
@@ -41,7 +41,7 @@ impl SessionState {
         Scope::new(read_class(&self.budget, bytes)).enter(|| cluster.list_read(read, answer));
     }
 
-    /// Answers a read that has found all versions, if there is room for them now.
+    /// Answers a read that has found all versions, if there is budget for them now.
     pub(super) fn answer_found(
         &self,
         found: Option<Vec<Found>>,

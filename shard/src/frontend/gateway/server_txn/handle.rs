@@ -1,4 +1,4 @@
-//! The connection's end of a hosted transaction, and the calls that are a part of one.
+//! The connection's end of a server-side transaction, and the calls that are a part of one.
 
 use super::caller::TxnCaller;
 use super::taskless::TxnRunner;
@@ -20,7 +20,7 @@ pub(super) struct Handle {
     is_ending: Cell<bool>,
     /// Whether that step is a commit.
     commits: Cell<bool>,
-    /// The region of its latest change, for the line about a slow commit.
+    /// The region of its latest change, for the log line about a slow commit.
     changed: Cell<RegionId>,
     progress: Progress,
 }
@@ -36,7 +36,7 @@ impl SessionState {
         let (responder, begun) = Responder::new(Some(self.timer(false, RegionId(0))));
         let caller: Rc<TxnCaller> = TxnCaller::new(self, options.has_signs_of_life);
         let deadline: Instant = now() + time_for(options.timeout);
-        // With a reservation it has had its turn.
+        // With a reservation it has passed the window already.
         let timeout = options.timeout.filter(|_| options.reservation.is_none());
         caller.begin_permit.arrive(&caller.session, timeout, deadline);
         let handle = Handle {
@@ -144,7 +144,7 @@ impl Handle {
         &self.runner.settings.caller
     }
 
-    /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
+    /// Ends a wait for a lock, which would keep the transaction's other locks, unless a commit is
     /// queued behind it.
     fn give_up(&self) {
         let caller: &TxnCaller = self.caller();

@@ -1,7 +1,7 @@
 //! The order in which the large transactions of a connection get its memory: the oldest goes on.
 //!
-//! A write without room waits, but only while another large transaction makes progress: that one
-//! may be waiting for this one, in a caller that nests them.
+//! A write that does not fit waits, but only while another large transaction makes progress: that
+//! one may be waiting for this one, in a caller that nests them.
 
 use super::memory::{BUSY, TxnMemory};
 use crate::frontend::forwarding::{self, ForwardPermit};
@@ -30,7 +30,7 @@ pub(super) struct MemoryQueue(RefCell<BTreeMap<u64, LargeTxn>>);
 struct LargeTxn {
     /// When it last got memory. `None` while it commits, and when it is about to end.
     moved: Option<Instant>,
-    /// Since when it has left free room to an older one.
+    /// Since when it has left free memory to an older one.
     yields_since: Option<Instant>,
     has_bytes: bool,
     is_waiting: bool,
@@ -148,14 +148,14 @@ impl LargeTxn {
 }
 
 impl TxnMemory {
-    /// Whether a write of so many bytes has to [wait for its turn](Self::wait_for_turn).
+    /// Whether a write of so many bytes has to [wait for memory](Self::wait_for_memory).
     pub(super) fn must_wait(&self, bytes: usize) -> bool {
         self.bytes() + bytes > SMALL_BYTES_MAX
             && self.all().check_size(self.bytes() + bytes).is_ok()
             && (!self.has_budget(bytes) || self.all().queue.has_waiters())
     }
 
-    /// Admits the commit. Without room in the core it waits while another large commit of the
+    /// Admits the commit. If the core is at its limit, it waits while another large commit of the
     /// connection is under way, because a refusal would cost all of its writes again.
     pub(super) async fn admit_commit(
         &self,
@@ -171,7 +171,7 @@ impl TxnMemory {
         }
     }
 
-    /// Waits until there is room for so many bytes, or until none is to be expected. The
+    /// Waits until there is memory for so many bytes, or until none is to be expected. The
     /// transaction must end after an error.
     pub(super) async fn wait_for_memory(
         &self,

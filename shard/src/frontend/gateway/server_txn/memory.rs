@@ -67,7 +67,7 @@ impl TxnMemory {
         self.bytes.get()
     }
 
-    /// Whether the connection has room for so many more bytes of this transaction.
+    /// Whether the connection has budget for so many more bytes of this transaction.
     pub(super) fn has_budget(&self, bytes: usize) -> bool {
         let all: &SessionMemory = self.all();
         let excess: usize = (all.bytes.get() + bytes).saturating_sub(all.bytes_max);

@@ -23,7 +23,7 @@ struct AnswerFuture {
 #[derive(Default)]
 struct AnswerSlot {
     answer: Cell<Option<ServerTxnResult>>,
-    /// A large answer keeps its room until it is written.
+    /// A large answer keeps its budget until it is written.
     kept: Cell<Option<Box<(KeptReservation, AnswerBudget)>>>,
     /// Each end wakes the other when it is dropped.
     connection: Cell<Option<Waker>>,
@@ -41,7 +41,7 @@ impl Responder {
         self.0.answer.set(Some(answer));
     }
 
-    /// Sends a reply with the room that it has.
+    /// Sends a reply with the budget that it has.
     pub(super) fn send_with(
         self,
         reply: Reply,

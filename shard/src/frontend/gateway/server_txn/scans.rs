@@ -1,4 +1,4 @@
-//! The scans that the caller of a hosted transaction has begun with `Transaction.beginScan`.
+//! The scans that the caller of a server-side transaction has begun with `Transaction.beginScan`.
 
 use super::memory::{self, TxnMemory};
 use pinion_client::{OpenScan, Refusal, Transaction, TxnRefusal};
@@ -42,7 +42,7 @@ impl Scans {
         scan.ok_or_else(|| Refusal::invalid(format!("scan {id} has not begun, or has ended")))
     }
 
-    /// Counts the changes that the transaction keeps for scans. If there is no room for `wanted`
+    /// Counts the changes that the transaction keeps for scans. If there is no budget for `wanted`
     /// more bytes, it first frees those that no scan needs.
     pub(super) fn count(&self, transaction: &Transaction, memory: &TxnMemory, wanted: usize) {
         if self.replaced_bytes.get() > 0 && !memory.has_budget(wanted) {

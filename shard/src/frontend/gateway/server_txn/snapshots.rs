@@ -1,5 +1,5 @@
-//! `Txn.get`. The small gets of one turn for one store are one read, of one snapshot that is taken
-//! after all of them have arrived. A get that it does not answer takes the way of all
+//! `Txn.get`. The small gets of one loop iteration for one store are one read, of one snapshot that
+//! is taken after all of them have arrived. A get that it does not answer takes the way of all
 //! [reads](crate::frontend::gateway::read).
 
 use super::{ReadDeadline, Responder, SessionState, memory, shape_of_keys};
@@ -15,7 +15,7 @@ use pinion_txn::Key;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The groups of a gateway that still take gets, the oldest first.
+/// The batches of a gateway that still take gets, the oldest first.
 #[derive(Default)]
 pub(crate) struct SnapshotGets(RefCell<Vec<SnapshotGetBatch>>);
 
@@ -32,24 +32,24 @@ pub(super) struct GetOptions {
 struct SnapshotGet {
     session: Rc<SessionState>,
     options: GetOptions,
-    /// How many of its group's keys are its own.
+    /// How many of its batch's keys are its own.
     count: usize,
     responder: Responder,
 }
 
 struct SnapshotGetBatch {
     cluster: Cluster,
-    /// The leader of all keys, and the lane. `None` if no other get may join.
+    /// The leader of all keys, and the traffic class. `None` if no other get may join.
     to: Option<(StoreId, TrafficClass)>,
     traffic_class: TrafficClass,
     keys: Vec<Key>,
     gets: Vec<SnapshotGet>,
-    /// The first deadline of the gets. The others go on alone then.
+    /// The first deadline of the gets. The others fall back then.
     deadline: Instant,
     permit: ForwardPermit,
 }
 
-/// The snapshot that a group has taken, and whether a list has skipped the get.
+/// The snapshot that a batch has taken, and whether the leader has skipped the get.
 type TakenSnapshot = Option<(Timestamp, bool)>;
 
 impl SessionState {

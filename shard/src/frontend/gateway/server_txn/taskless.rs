@@ -1,8 +1,8 @@
-//! A hosted transaction is plain state until it must wait (decision 0106).
+//! Small optimistic transactions run without a task (decision 0106).
 //!
-//! Its beginning, its small reads and its commit are rows of the client's lists, and whatever ends
-//! a row goes on with the next steps. Only the core's window refuses anything here. For
-//! all else the transaction gets its [task](super::transaction), which takes the step anew.
+//! The beginning, the small reads and the commit are items of the client's batches. The callback of
+//! each item starts the next steps. Only the core's window refuses anything here. For all else the
+//! transaction gets its [task](super::transaction), which takes the step anew.
 
 use super::caller::TxnCaller;
 use super::memory::{self, TxnMemory};
@@ -56,7 +56,7 @@ struct TasklessTxn {
     reads: usize,
     /// Whether it gets its task when those have ended.
     needs_task: bool,
-    /// Whether a list has skipped the next read.
+    /// Whether a batch has skipped the next read.
     was_skipped: bool,
     _charge: AnswerPermit,
 }
@@ -209,7 +209,7 @@ impl TxnRunner {
         }
     }
 
-    /// Does the steps that need no list.
+    /// Does the steps that need no batch.
     fn next_start(&self, state: &mut RunnerState) -> Option<NextStep> {
         let session: &SessionState = &self.settings.caller.session;
         loop {

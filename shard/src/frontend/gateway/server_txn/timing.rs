@@ -1,4 +1,4 @@
-//! Times hosted calls for the log of slow calls. A call's region is that of its first key.
+//! Times the calls of `Txn` for the log of slow calls. A call's region is that of its first key.
 
 use super::{SessionState, first_key};
 use crate::core::slow_calls::ForwardTimer;

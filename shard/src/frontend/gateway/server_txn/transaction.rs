@@ -1,4 +1,5 @@
-//! The task of a hosted transaction that is not [plain](super::plain). It takes steps from a queue.
+//! The task of a server-side transaction that cannot run [without one](super::taskless). It takes
+//! steps from a queue.
 //!
 //! Reads run side by side. Any other step waits for the reads before it, so that they do not see
 //! its writes, and so that the commit knows what was read. Nothing reaches a region's log before
@@ -166,7 +167,7 @@ impl<'a> TaskTxn<'a> {
         }
     }
 
-    /// Begins a try. All but the first have a footprint, and wait in line for its keys.
+    /// Begins a try. All but the first have a footprint, and wait in the lock queues of its keys.
     async fn begin(
         settings: &'a TxnSettings,
         mut begun: Responder,
@@ -208,7 +209,7 @@ impl<'a> TaskTxn<'a> {
                 memory.add(memory::of_keys(&read_keys)).map_err(Error::Txn)?;
                 new.note_read(read_keys);
                 let Some(footprint) = footprint else { return Ok(()) };
-                // Like any wait in line, this one counts only against its own connection.
+                // Like any wait for a lock, this one counts only against its own connection.
                 drop(permit);
                 boxed(|| new.follow(footprint)).await?;
                 memory.add(new.kept_bytes()).map_err(Error::Txn)
@@ -357,7 +358,7 @@ impl<'a> TaskTxn<'a> {
             responder.send(Err(refusal.clone().into()));
             return Some(refusal.into());
         }
-        // Without room for the answer: the key's owner may need that to go on.
+        // Lock before reserving the answer's memory: the key's owner may need it to go on.
         if let Some(keys) = self.keys_to_lock(&step) {
             let mut locking = boxed(|| async {
                 let before = self.transaction.kept_bytes();

@@ -13,24 +13,24 @@ use std::rc::Rc;
 /// The outcome of a write that another core has skipped. `Raw.outcome` says it in the same way.
 const SKIPPED: Refusal = Refusal::ServerBusy { retry_after: RETRY_AFTER };
 
-/// Whether one core's part of a list of single gets may wait for the disk, although the other parts
-/// then wait too. A client sends skipped gets to their own cores, but a forwarding store cannot. A
-/// part of one get says too little about the rest of the list.
+/// Whether one core's part of a batch of single gets may wait for the disk, although the other
+/// parts then wait too. A client sends skipped gets to their own cores, but a forwarding store
+/// cannot. A part of one get says too little about the rest of the batch.
 pub(super) fn may_wait_as_part(is_forwarded: bool, gets: usize) -> bool {
     is_forwarded && gets > 1
 }
 
-/// Some parts of a call. The call waits for one ending for each part that writes, or for one that
+/// Some parts of a call. The call waits for one result for each part that writes, or for one that
 /// stands for all gets.
 pub(in crate::frontend::request) struct RawSubBatch {
     call: OperationBatch,
     /// The index of each get in the whole call.
     indexes: Vec<usize>,
-    /// The ending of the part that begins at each write. A list of gets has one, which ends when
-    /// the list is dropped.
+    /// The result sender of the part that begins at each write. A sub-batch of gets has one, which
+    /// ends when the sub-batch is dropped.
     senders: RefCell<Vec<Option<ResultSender>>>,
     collected: Rc<Collected>,
-    /// The list's share of the answer's bytes, for each operation.
+    /// The sub-batch's share of the answer's bytes, for each operation.
     bytes_each: usize,
     is_forwarded: bool,
 }
@@ -70,7 +70,7 @@ impl RawSubBatch {
         self.call.operations.push(context, write);
     }
 
-    /// Adds the ending of the operations that are pushed next.
+    /// Adds the result sender of the operations that are pushed next.
     pub(super) fn expect(&mut self, sender: ResultSender) {
         let senders = self.senders.get_mut();
         senders.resize_with(self.call.operations.len(), || None);

@@ -1,6 +1,6 @@
-//! The plain puts and deletes that wait for their entries. Each is answered when its entry ends.
+//! The point writes that wait for their entries. Each is answered when its entry ends.
 //!
-//! The callers own the list of these writes, and the peers only refer to it. So a write that waits
+//! The callers own the group of these writes, and the peers only refer to it. So a write that waits
 //! for a lost quorum does not stay admitted after its caller has gone.
 
 use crate::core::admission::Admitted;
@@ -16,10 +16,10 @@ use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::{OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 
-/// Bytes of ended writes that a list may keep beyond the bytes of its open ones.
+/// Bytes of ended writes that a group may keep beyond the bytes of its open ones.
 const ENDED_BYTES_MAX: usize = 8 << 10;
 
-/// The writes of one run of the queue. Those with a deadline have a list of their own, or a write
+/// The writes of one run of the queue. Those with a deadline have a group of their own, or a write
 /// without one would keep them admitted.
 #[derive(Default)]
 pub(super) struct WriteGroups {
@@ -28,7 +28,7 @@ pub(super) struct WriteGroups {
     slowed: OnceCell<Option<SlowedWrite>>,
 }
 
-/// A list that still takes writes.
+/// A group that still takes writes.
 struct OpenWriteGroup {
     writes: Rc<RefCell<PendingWrites>>,
     sink: Rc<dyn ResultSink>,
@@ -46,7 +46,7 @@ struct PendingWrites {
 }
 
 impl WriteGroups {
-    /// Moves a write to a list, unless it would wait or be refused.
+    /// Moves a write to a group, unless it would wait or be refused.
     #[inline]
     pub(super) fn admit(
         &mut self,

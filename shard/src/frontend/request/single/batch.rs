@@ -248,7 +248,7 @@ fn is_border_moved(answer: &RawAnswer) -> bool {
     matches!(answer, Err(Refusal::KeyNotInRegion { .. }))
 }
 
-/// Copies the results of one region to their places among the results of the batch.
+/// Copies the results of one region to their indexes among the results of the batch.
 fn merge(results: &mut Results, indexes: &[usize], answer: RawAnswer) {
     match answer {
         Ok(RawReply::Results(part)) => {

@@ -72,7 +72,7 @@ impl Frontend {
         request: &RawRequest,
         execution: &Execution,
     ) -> RawAnswer {
-        // A read is confirmed in a turn, and a core that has failed has no more turns.
+        // A read is confirmed by the core's loop, which does not run after the core has failed.
         self.core.check_failure()?;
         if reads(&request.call) {
             self.reads.wait_until_readable(peer).await?;

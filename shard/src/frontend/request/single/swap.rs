@@ -2,7 +2,7 @@
 //!
 //! Its answer has the key's previous value, so a short call can have a large answer. A swap that
 //! fails changes nothing: it is a read. So if the value is large and not the expected one, the call
-//! is answered as a read, which waits for room in its connection. No entry's outcome carries such
+//! is answered as a read, which waits for budget in its connection. No entry's outcome carries such
 //! a value.
 
 use crate::frontend::Frontend;

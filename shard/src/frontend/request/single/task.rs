@@ -1,5 +1,5 @@
 //! Raw calls that run in a task: those of regions on other cores, and those that read from disk.
-//! Their answers need room in the connection.
+//! Their answers need budget in the connection.
 
 use super::{Moved, answer_bytes, request_bytes};
 use crate::core::mailbox::NoAnswer;
@@ -10,18 +10,18 @@ use pinion_capnp::{RawAnswer, RawCall, RawRequest};
 use pinion_capnp_server::AnswerBudget;
 use pinion_types::{CoreId, Refusal, RegionId};
 
-/// Room for an answer of unknown size that is taken if it is spare.
+/// Budget for an answer of unknown size that is taken if it is spare.
 pub(crate) const INITIAL_BUDGET_BYTES: usize = 64 << 10;
 
 /// The message in which the core of a region answers a call.
 enum RawTaskAnswer {
     Answer(Result<RawAnswer, Moved>),
-    /// The answer is not sent, because the connection has no room for so many bytes yet.
+    /// The answer is not sent, because the connection has no budget for so many bytes yet.
     TooLarge(usize),
 }
 
 /// Lets a core execute a call in a task. Only that core learns the size of the answer. A large
-/// answer is read again when the connection has room for it.
+/// answer is read again when the connection has budget for it.
 pub(super) async fn execute(
     frontend: &Frontend,
     core: CoreId,
@@ -53,7 +53,7 @@ pub(super) async fn execute(
                     retry_after: RETRY_AFTER,
                 })));
             }
-            // A canceled call frees its room in the connection, but this task keeps the answer
+            // A canceled call frees its budget in the connection, but this task keeps the answer
             // until the write is done. So the core bounds such answers too.
             let mut _held = None;
             if is_write && bytes_max > INITIAL_BUDGET_BYTES {

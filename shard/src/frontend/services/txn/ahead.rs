@@ -17,7 +17,7 @@ pub(super) struct ReadAhead<'a> {
     /// Lists the call's keys, in the order in which they are read.
     list: &'a dyn Fn() -> Vec<Key>,
     keys: OnceCell<Vec<Key>>,
-    /// The place of the last key that needed the disk.
+    /// The index of the last key that needed the disk.
     index: Cell<usize>,
     windows: [ReadAheadWindow; ColumnFamily::ALL.len()],
 }
@@ -25,7 +25,7 @@ pub(super) struct ReadAhead<'a> {
 /// The keys that were last read together in one family.
 #[derive(Default)]
 struct ReadAheadWindow {
-    /// The place after them. No key is read ahead twice.
+    /// The index after them. No key is read ahead twice.
     end: Cell<usize>,
     held: Cell<Option<Held>>,
 }

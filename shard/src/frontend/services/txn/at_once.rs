@@ -1,4 +1,4 @@
-//! Starts the small commands of a shared call without a future, a channel or a batch for each.
+//! Starts the small commands of a batch call without a future, a channel or a write batch for each.
 //!
 //! A command takes the steps of [`run`](super::run) here without waiting, so its term and its range
 //! cannot change in between. If a step would wait or refuse, or the command writes nothing, nothing
@@ -42,7 +42,7 @@ pub(super) struct Starter<'a> {
 pub(super) struct ProposedItem {
     /// The result if the entry is applied.
     pub(super) result: CommandResult,
-    /// Its number among the endings.
+    /// Its number among the call's outcomes.
     pub(super) number: usize,
     pub(super) region: RegionId,
     pub(super) deadline: Option<Instant>,
@@ -163,7 +163,8 @@ impl<'a> Starter<'a> {
     }
 }
 
-/// Proposes a small command of a shared call. It uses the call's batch and its list of outcomes.
+/// Proposes a small command of a batch call. It uses the call's write batch and its list of
+/// outcomes.
 struct BatchSubmitter<'a, 'b> {
     frontend: &'a Frontend,
     batch: &'b mut CommandWrites<'a>,

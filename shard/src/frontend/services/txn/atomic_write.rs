@@ -5,8 +5,8 @@
 //! leader takes one after the call has arrived, and the write commits above it. No commit is more
 //! than one above the latest issued timestamp, so the write also follows every acknowledged commit.
 //!
-//! The writes of a core share their request to the oracle. Each gets its own
-//! timestamp, which leaves room for all of them to commit if they change the same key.
+//! The writes of a core share their request to the oracle. Each gets its own timestamp, so that all
+//! of them can commit if they change the same key.
 
 use super::RETRY_AFTER;
 use super::run::Started;

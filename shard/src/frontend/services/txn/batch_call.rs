@@ -151,7 +151,7 @@ impl TxnBatchCall<'_> {
         }
         metrics.called_together(CallKind::TxnWrite, done, self.begun, None, waits);
         if self.outcomes.open() > 0 {
-            // The futures wait for these endings now, each until its own deadline.
+            // The futures wait for these outcomes now, each until its own deadline.
             self.outcomes = ProposalResults::default();
         }
     }

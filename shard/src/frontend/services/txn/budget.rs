@@ -1,8 +1,8 @@
-//! Reads whose answers need room in the connection.
+//! Reads whose answers need budget in the connection.
 //!
 //! A connection does not go on with its calls while its peer takes no answers, so whatever a call
 //! has read stays in memory. As for raw calls, a read that can be large runs in a task. If its
-//! answer is large, it is read again when the connection has room for it.
+//! answer is large, it is read again when the connection has budget for it.
 
 use super::facts::{has_read_too_much, read_bytes_max};
 use super::{Effect, Started};
@@ -17,10 +17,10 @@ use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
 use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
-/// By how much the room of a scan grows with each attempt at least, because its later pairs may be
-/// larger than the first.
+/// By how much the budget of a scan grows with each attempt at least, because its later pairs may
+/// be larger than the first.
 const SCAN_BUDGET_FACTOR: usize = 2;
-/// By how much the room of a get of several keys grows with each attempt. Too small: more is read
+/// By how much the budget of a get of several keys grows with each attempt. Too small: more is read
 /// twice. Too large: connections are charged for memory that they do not use.
 const GET_BUDGET_FACTOR: usize = 4;
 /// Bytes of the largest key and a small value. A page ends with the pair that passes its limit, and
@@ -33,7 +33,7 @@ pub(super) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
     /// although it waits for the disk.
     const STOPS_EARLY: bool = false;
 
-    /// Bytes of an answer that need no room if the read runs in its connection, and does not stop
+    /// Bytes of an answer that need no budget if the read runs in its connection, and does not stop
     /// early.
     const FREE_BYTES: usize = usize::MAX;
 
@@ -56,14 +56,14 @@ pub(super) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
         0
     }
 
-    /// If the read has given up for lack of room, the room for the next attempt.
+    /// If the read has given up for lack of budget, the budget for the next attempt.
     fn budget_wanted(&self, _: &TxnRefusal) -> Option<usize> {
         None
     }
 
-    /// The room for the next attempt, after this answer of `bytes` bytes had none.
+    /// The budget for the next attempt, after this answer of `bytes` bytes had none.
     fn budget_after(&self, _: &Self::Answer, bytes: usize) -> usize {
-        // With some more room, an answer that grows all the time is not read for ever.
+        // With some more budget, an answer that grows all the time is not read for ever.
         bytes + bytes / 8
     }
 }
@@ -71,7 +71,7 @@ pub(super) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
 /// The message in which the core of a region answers a read.
 enum TxnTaskAnswer<C: BudgetedRead> {
     Answer(C::Answer),
-    /// The connection has no room for so many bytes yet, and gets its call back.
+    /// The connection has no budget for so many bytes yet, and gets its call back.
     TooLarge(usize, Box<InRegion<C>>),
 }
 
@@ -114,7 +114,8 @@ impl Frontend {
             match sent.await? {
                 Ok(TxnTaskAnswer::Answer(answer)) => return Ok(Ok(answer)),
                 Ok(TxnTaskAnswer::TooLarge(bytes, again)) => {
-                    // The wanted room is an estimate, so the answer may still be within the limit.
+                    // The wanted budget is an estimate, so the answer may still be within the
+                    // limit.
                     if bytes_max == limit {
                         budget.check_answer(bytes)?;
                     }
@@ -153,7 +154,7 @@ impl Frontend {
     }
 }
 
-/// Takes spare room for a first attempt. Also returns how large its answer may be. A gateway
+/// Takes spare budget for a first attempt. Also returns how large its answer may be. A gateway
 /// raises its limit on answers only when it expects a large one, which is then read only once.
 fn first_permit(budget: &AnswerBudget, bytes_bound: usize) -> (Option<AnswerPermit>, usize) {
     let limit = budget.answer_limit().filter(|_| !budget.presence().is_memory_short());

@@ -2,11 +2,11 @@
 //!
 //! A command holds the present value of each of its keys until it is applied. A short call may name
 //! thousands of keys with large values. So a command that has read more than a little drops it,
-//! waits for room, and reads again. One that would read too much is refused, unless it has only one
-//! key: a lock can always be resolved.
+//! waits for budget, and reads again. One that would read too much is refused, unless it has only
+//! one key: a lock can always be resolved.
 //!
-//! A commit that shares a latch also copies the values that the commits before it write. Those
-//! take no room here: they were admitted with their own calls.
+//! A commit that shares a latch also copies the values that the commits before it write. Those take
+//! no budget here: they were admitted with their own calls.
 
 use super::ahead::ReadAhead;
 use super::reader::{PeerReader, TreeCursor};
@@ -24,15 +24,15 @@ use pinion_types::{ColumnFamily, Oversized, Refusal};
 use std::cell::Cell;
 use std::ops::Range;
 
-/// Bytes that a command reads without room, and so many more for each key. Commands with small
+/// Bytes that a command reads without budget, and so many more for each key. Commands with small
 /// values never wait behind those with large ones.
 pub(super) const FREE_BYTES: usize = 16 << 10;
 const FREE_KEY_BYTES: usize = 256;
-/// Room that is taken for each key until its size is known. Larger values are read several times.
+/// Budget that is taken for each key until its size is known. Larger values are read several times.
 const KEY_BYTES: usize = 65 << 10;
 
 impl Frontend {
-    /// Reads the facts of a command that has its latches, and returns the room that they take.
+    /// Reads the facts of a command that has its latches, and returns the permit for their memory.
     pub(super) async fn read_facts(
         &self,
         peer: &Peer,
@@ -85,8 +85,8 @@ pub(super) fn has_read_too_much(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::TooLarge { what: Oversized::PresentValues, .. })
 }
 
-/// Bytes of records that a get may read if its answer has room for `answer_bytes`. Values of up to
-/// 64 KiB always fit.
+/// Bytes of records that a get may read if its answer has budget for `answer_bytes`. Values of up
+/// to 64 KiB always fit.
 pub(super) fn get_bytes_max(keys: usize, answer_bytes: usize) -> usize {
     answer_bytes.saturating_add(keys * KEY_BYTES).min(read_bytes_max(keys))
 }
@@ -95,7 +95,7 @@ pub(super) fn get_bytes_max(keys: usize, answer_bytes: usize) -> usize {
 pub(super) struct BoundedReader<'a> {
     region: PeerReader<'a>,
     ahead: &'a ReadAhead<'a>,
-    /// The core whose turns it takes to read from disk. `None` if the caller has a turn.
+    /// The core whose permits it takes to read from disk. `None` if the caller has a permit.
     permits: Option<&'a Frontend>,
     bytes: Cell<usize>,
     bytes_max: usize,
@@ -130,7 +130,7 @@ impl<'a> BoundedReader<'a> {
     }
 
     /// Reads a value and its length from disk, in a task: a command's connection might not give the
-    /// turn back. The task drops a value that is too large.
+    /// permit back. The task drops a value that is too large.
     async fn get_with_permit(
         &self,
         frontend: &Frontend,

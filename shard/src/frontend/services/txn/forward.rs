@@ -23,8 +23,8 @@ use std::time::Duration;
 /// finds out meanwhile whether the lock's client is gone.
 const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// Does a call wherever its region is led. `here` does it on this store. A call whose answer may
-/// be large needs `room`.
+/// Does a call wherever its region is led. `here` does it on this store. A call whose answer may be
+/// large needs `budget`.
 pub(super) fn anywhere<'a, C, F>(
     frontend: &'a Frontend,
     call: InRegion<C>,
@@ -54,7 +54,7 @@ where
                 answer => return answer,
             }
         }
-        // The gateway takes room when it knows the size of the answer.
+        // The gateway takes budget when it knows the size of the answer.
         let taken = budget.map(|budget| budget.charge(0));
         call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
         call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));

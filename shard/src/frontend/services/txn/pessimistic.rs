@@ -29,7 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// are.
 const REPORT_SPACING: Duration = Duration::from_millis(1);
 
-/// The part of a core's room for locks that one transaction may take.
+/// The part of a core's budget for locks that one transaction may take.
 pub(super) fn share_of(budget: usize) -> usize {
     budget / 4 * 3
 }
@@ -40,7 +40,7 @@ pub(super) fn too_many_locks(limit: usize, got: usize) -> TxnRefusal {
     TxnRefusal::TooLarge { what: Oversized::other(what), limit: limit as u64, got: got as u64 }
 }
 
-/// Waits in line for keys, and reads their newest versions.
+/// Waits in the lock queues of keys, and reads their newest versions.
 pub(super) async fn lock_keys(
     frontend: &Frontend,
     header: &Header,
@@ -178,7 +178,7 @@ fn check_lock_budget(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
         }
     }
     match is_full() {
-        // Transactions that kept their locks and waited for room would wait for each other.
+        // Transactions that kept their locks and waited for budget would wait for each other.
         true if own > wanted => {
             let what = Oversized::other("the bytes of all pessimistic locks on a core");
             let got = (roster.lock_queues_bytes() + wanted) as u64;

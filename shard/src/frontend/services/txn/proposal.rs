@@ -33,7 +33,7 @@ pub(super) struct Attempt<'a, C, V> {
     pub(super) facts: &'a [Facts<V>],
 }
 
-/// The steps in which an ordinary command differs from a command of a shared call.
+/// The steps in which an ordinary command differs from a command of a batch call.
 pub(super) trait Submitter<'a> {
     /// The proof that the command is admitted.
     type Permit;
@@ -71,8 +71,8 @@ pub(super) enum NotProposedReason<A> {
 }
 
 impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
-    /// Decides the command, and proposes its writes if all checks pass. `turn` is the command's
-    /// turn in the queue of a pessimistic lock, if it has waited for one.
+    /// Decides the command, and proposes its writes if all checks pass. `ticket` is the command's
+    /// ticket in the queue of a pessimistic lock, if it has waited for one.
     #[inline]
     pub(super) fn propose<'b, P: Submitter<'b>>(
         self,

@@ -40,7 +40,7 @@ pub(super) const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 /// Timestamps that a command asks for at most. One is enough, unless others name timestamps that
 /// are ahead of the oracle.
 const QUESTIONS_MAX: usize = 3;
-/// Bytes that a batch has room for at first, for each key: two versions with small values.
+/// Bytes that a batch has capacity for at first, for each key: two versions with small values.
 pub(super) const KEY_BYTES_EXPECTED: usize = 384;
 
 /// A call that is done, or only waits for its entry.
@@ -50,7 +50,7 @@ pub(super) enum Started<A> {
         /// The answer if the entry is applied.
         answer: A,
         result: oneshot::Receiver<ProposalResult>,
-        /// The room of the values that were read. The entry has a copy of them.
+        /// The permit for the values that were read. The entry has a copy of them.
         permit: Option<AnswerPermit>,
     },
 }

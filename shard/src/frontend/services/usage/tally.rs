@@ -155,7 +155,7 @@ fn stored(zone: Zone, range: &UsageRange) -> UsageRange {
     zone.stored_start(&range.start)..end
 }
 
-/// The places of the sorted keys that lie in a range. An empty end is no end.
+/// The indexes of the sorted keys that lie in a range. An empty end is no end.
 fn within(keys: &[Vec<u8>], range: &UsageRange) -> Range<usize> {
     let end = keys.partition_point(|key| range.end.is_empty() || *key < range.end);
     keys.partition_point(|key| *key < range.start)..end

@@ -1,9 +1,9 @@
 //! Refuses pieces that are not of the cluster's history, as after it has gone back to a copy.
 //!
-//! A mark must lie in the cluster's spans of time. An index and a term do not name an entry across
-//! two histories, since both count their terms on from the copy. So a place in a log has a
-//! *witness*: a timestamp that was issued after the entry's term had begun. If the witness is of
-//! this history, then so is the term.
+//! A resolved timestamp must lie in the cluster's spans of time. An index and a term do not name an
+//! entry across two histories, since both count their terms on from the copy. So a position in a
+//! log has a *witness*: a timestamp that was issued after the entry's term had begun. If the
+//! witness is of this history, then so is the term.
 
 use super::PieceOutcome;
 use crate::cluster::system_region::ClusterCall;
@@ -76,8 +76,8 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Gives the places in the outcomes of the call's pieces their witnesses. While the oracle does
-    /// not answer, a piece keeps the one that it has.
+    /// Gives the positions in the outcomes of the call's pieces their witnesses. While the oracle
+    /// does not answer, a piece keeps the one that it has.
     pub(super) fn witnessed(self, mut outcomes: Vec<PieceOutcome>) -> Vec<PieceOutcome> {
         for (&(region, came_with), outcome) in self.pieces.iter().zip(&mut outcomes) {
             // A piece of another core comes back unchecked.

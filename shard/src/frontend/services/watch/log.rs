@@ -77,7 +77,7 @@ fn position_of(piece: &mut Piece) -> &mut LogPosition {
 }
 
 impl LogReader<'_> {
-    /// Brings the piece's place to this peer's log, and waits until that is applied so far.
+    /// Brings the piece's position to this peer's log, and waits until that is applied so far.
     pub(super) async fn enter(&self, piece: &mut Piece) -> Result<(), Stop> {
         let (peer, position) = (self.peer, position_of(piece));
         if position.region != peer.id() {
@@ -95,8 +95,8 @@ impl LogReader<'_> {
         if has_applied(peer, position) { Ok(()) } else { Err(Stop::Lost) }
     }
 
-    /// Delivers the changes after the piece's place, and moves that. After an error too, the place
-    /// is that of the last event.
+    /// Delivers the changes after the piece's position, and moves that. After an error too, the
+    /// position is that of the last event.
     pub(super) async fn follow(&self, piece: &mut Piece, events: &mut Events) -> Result<End, Stop> {
         loop {
             let (index, term) = position_of(piece).entry;
@@ -127,7 +127,7 @@ impl LogReader<'_> {
         }
     }
 
-    /// Like [`Self::follow`], for a place that a merge has taken out of the logs. Each step ends
+    /// Like [`Self::follow`], for a position that a merge has taken out of the logs. Each step ends
     /// the answer, since the piece may go on in another region.
     pub(super) async fn follow_tail(
         &self,
@@ -158,7 +158,8 @@ impl LogReader<'_> {
         Err(Stop::Lost)
     }
 
-    /// Reads an entry, and moves the piece's place past it. Returns an end if the reading has one.
+    /// Reads an entry, and moves the piece's position past it. Returns an end if the reading has
+    /// one.
     async fn pass(
         &self,
         piece: &mut Piece,
@@ -178,7 +179,7 @@ impl LogReader<'_> {
         Ok(end)
     }
 
-    /// Why the log has no entries after a place.
+    /// Why the log has no entries after a position.
     fn gap(&self) -> Stop {
         match self.peer.is_leaving() || self.peer.is_gone() {
             true => Refusal::RegionNotFound(self.peer.id()).into(),

@@ -1,4 +1,5 @@
-//! The call `read`: the next changes of some pieces, and new marks for transactional ones.
+//! The call `read`: the next changes of some pieces, and new resolved timestamps for transactional
+//! ones.
 
 use super::events::Events;
 use super::history::History;
@@ -24,9 +25,9 @@ const BUSY: Refusal = Refusal::ServerBusy { retry_after: RETRY_AFTER };
 enum Prepared {
     /// Its changes can be read.
     Ready(Ready),
-    /// It has got its first place, or lost its place. That is the answer.
+    /// It has got its first position, or lost its position. That is the answer.
     Changed(Piece),
-    /// Its place is in the log of a region that was merged.
+    /// Its position is in the log of a region that was merged.
     Merged(Rc<Peer>, Piece),
 }
 
@@ -79,12 +80,14 @@ pub(super) async fn read(
     PieceResults(history.witnessed(outcomes), events.finish())
 }
 
-/// A transactional watch first gets its places in the logs, and then its first mark.
+/// A transactional watch first gets its positions in the logs, and then its first resolved
+/// timestamp.
 fn has_resolved_ts(keys: Keys, piece: &Piece) -> bool {
     keys == Keys::Transactional && piece.mark > Timestamp::ZERO
 }
 
-/// Gives a piece a place in the peer's log, and takes a mark at `at` if the piece can have one.
+/// Assigns a piece a position in the peer's log. Takes a resolved timestamp at `at` if the piece
+/// can have one.
 async fn prepare(
     reader: &LogReader<'_>,
     mut piece: Piece,
@@ -137,7 +140,7 @@ async fn prepare(
     Ok(Prepared::Ready(Ready { peer: peer.clone(), piece, resolved }))
 }
 
-/// A transactional piece whose changes after its mark must come from the versions.
+/// A transactional piece whose changes after its resolved timestamp must come from the versions.
 fn without_position(piece: &Piece) -> Piece {
     Piece::new(&piece.start, &piece.end, piece.mark)
 }
@@ -186,7 +189,7 @@ async fn read_piece(
     Ok(advanced)
 }
 
-/// Reads a raw piece whose place is in no log any more.
+/// Reads a raw piece whose position is in no log any more.
 async fn read_tail(reader: &LogReader<'_>, mut piece: Piece, events: &mut Events) -> PieceOutcome {
     let count = events.count();
     let pieces = match reader.follow_tail(&mut piece, events).await {

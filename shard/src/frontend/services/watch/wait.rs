@@ -1,4 +1,4 @@
-//! The call `wait`. It moves the places of pieces past the entries that do not concern them, so
+//! The call `wait`. It moves the positions of pieces past the entries that do not concern them, so
 //! that a reader of rare keys never has to read those.
 
 use super::events::Events;

@@ -1,4 +1,5 @@
-//! What watches read of transactional keys besides the log: marks, and the versions after a mark.
+//! Watches of transactional keys read two things besides the log: resolved timestamps, and the
+//! versions after one.
 
 use super::{PeerReader, check_led, finish_read};
 use crate::error::ShardError;
@@ -16,7 +17,7 @@ pub(in crate::frontend::services) struct ResolvedTs {
     pub(in crate::frontend::services) ts: Timestamp,
     /// All commits up to `ts` are in the log up to here.
     pub(in crate::frontend::services) position: LogPosition,
-    /// The lock that holds the mark back, if it has expired.
+    /// The lock that holds the resolved timestamp back, if it has expired.
     pub(in crate::frontend::services) expired_lock: Option<LockInfo>,
     leadership: Rc<Leadership>,
 }
@@ -47,8 +48,8 @@ impl ResolvedTs {
     }
 }
 
-/// Delivers the versions of a piece that were committed after its mark, from `from` on. Returns
-/// where they go on if `events` is full. After an error, `events` has no new ones.
+/// Delivers the versions of a piece that were committed after its resolved timestamp, from `from`
+/// on. Returns where they go on if `events` is full. After an error, `events` has no new ones.
 pub(in crate::frontend::services) async fn read_versions(
     peer: &Peer,
     (piece, from): (&Piece, CatchUp),
