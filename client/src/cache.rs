@@ -35,8 +35,8 @@ impl Entry {
     pub(crate) fn target(&self, tries: u32) -> Option<StoreId> {
         let in_turn = || {
             let count = self.region.peers.len();
-            let place = (tries as usize).checked_rem(count)?;
-            Some(self.region.peers[place].store)
+            let index = (tries as usize).checked_rem(count)?;
+            Some(self.region.peers[index].store)
         };
         self.leader.get().or_else(in_turn)
     }

@@ -3,14 +3,14 @@
 use crate::attempt;
 use crate::cache::{Cache, Entry};
 use crate::elections::Elections;
-use crate::gathering::Gathering;
 use crate::lease::records::Shown;
-use crate::lease::{LockLines, Renewals};
+use crate::lease::{LockQueues, Renewals};
 use crate::notices::Failovers;
-use crate::pool::{self, Dialer, Pool, Whom};
+use crate::pool::{self, Dialer, ExpectedStore, Pool};
+use crate::read_budget::ReadBudget;
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
-use crate::txn::{Clocks, Lines, Lists, Replicas};
+use crate::txn::{Clocks, KeyQueues, Lists, Replicas};
 use crate::within::SilentStores;
 use crate::{Error, Options};
 use futures_util::future::LocalBoxFuture;
@@ -63,7 +63,7 @@ pub(crate) struct Known {
     pub(crate) timer: DeadlineTimer,
     pub(crate) dialer: Dialer,
     /// Which core runs the transactions of a client with prefixes; see [`crate::hosted`].
-    pub(crate) host_turn: Cell<Option<u64>>,
+    pub(crate) gateway_cursor: Cell<Option<u64>>,
     stores_asked: Cell<Option<Instant>>,
     /// Stores that said that they stop, and when.
     leaving: RefCell<SmallMap<StoreId, Instant>>,
@@ -79,12 +79,12 @@ pub(crate) struct Known {
     pub(crate) clocks: Clocks,
     /// Tasks that remove the locks of transactions which are over.
     pub(crate) cleanups: Cell<usize>,
-    pub(crate) gathering: Gathering,
+    pub(crate) read_budget: ReadBudget,
     pub(crate) replicas: Replicas,
-    pub(crate) lines: Lines,
+    pub(crate) key_queues: KeyQueues,
     pub(crate) renewals: Renewals,
     pub(crate) leases_since: Cell<Since>,
-    pub(crate) lock_lines: LockLines,
+    pub(crate) lock_queues: LockQueues,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,
 }
@@ -163,12 +163,12 @@ impl Cluster {
     ) -> Result<Self, Error> {
         let mut last = ClientError::Closed("no address is given".to_owned());
         let mut other = None;
-        for (place, address) in addresses.iter().enumerate() {
+        for (index, address) in addresses.iter().enumerate() {
             // A store that is starting answers when it has started. Where there is no other one to
             // ask it is waited for.
-            let is_last = place + 1 == addresses.len();
-            let patience = if is_last { options.call_timeout } else { pool::STEP_MAX };
-            let (connection, info) = match pool::connect(*address, None, patience, &dialer).await {
+            let is_last = index + 1 == addresses.len();
+            let step_max = if is_last { options.call_timeout } else { pool::STEP_MAX };
+            let (connection, info) = match pool::connect(*address, None, step_max, &dialer).await {
                 Ok(reached) => reached,
                 Err(ClientError::Denied(why)) => {
                     other = Some(Error::Denied(why));
@@ -192,7 +192,7 @@ impl Cluster {
                 stores: StoreList::new(dialer.home.clone()).into(),
                 timer: dialer.timer.clone(),
                 dialer,
-                host_turn: Cell::default(),
+                gateway_cursor: Cell::default(),
                 stores_asked: Cell::default(),
                 leaving: RefCell::default(),
                 silent_stores: SilentStores::default(),
@@ -203,12 +203,12 @@ impl Cluster {
                 was_limited: Cell::default(),
                 clocks: Clocks::default(),
                 cleanups: Cell::default(),
-                gathering: Gathering::default(),
+                read_budget: ReadBudget::default(),
                 replicas: Replicas::default(),
-                lines: Lines::default(),
+                key_queues: KeyQueues::default(),
                 renewals: Renewals::default(),
                 leases_since: Cell::new(Since::NEVER),
-                lock_lines: LockLines::default(),
+                lock_queues: LockQueues::default(),
                 watch_pool: Rc::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
@@ -364,8 +364,8 @@ impl Cluster {
                 break;
             }
         }
-        let whom = Whom { cluster: self.known.id, store };
-        let connect = |address| self.pool.get(address, whom, &self.known.dialer).boxed_local();
+        let expected = ExpectedStore { cluster: self.known.id, store };
+        let connect = |address| self.pool.get(address, expected, &self.known.dialer).boxed_local();
         for way in &ways {
             match connect_any(way, connect).await {
                 Ok((address, connection)) => {
@@ -441,7 +441,8 @@ impl Cluster {
         &self,
         ask: impl AsyncFn(&Connection) -> Result<T, ClientError>,
     ) -> Option<(StoreId, T)> {
-        let store = self.known.dialer.home.as_ref().filter(|home| home.routes.is_some())?.place.0;
+        let store =
+            self.known.dialer.home.as_ref().filter(|home| home.routes.is_some())?.location.0;
         let asked = async { ask(&self.store_connection(store).await?).await };
         Some((store, self.known.timer.until(now() + ASK_MAX, asked).await?.ok()?))
     }
@@ -475,7 +476,7 @@ impl Cluster {
 
     /// Asks a store, now and then and beside the calls, on which cores its regions are.
     pub(crate) fn learn_cores(&self, store: StoreId, region: RegionId) {
-        if !self.known.stores.borrow_mut().take_turn_to_ask(store, region) {
+        if !self.known.stores.borrow_mut().try_begin_refresh(store, region) {
             return;
         }
         // The lane of the call that raised the question has a connection already.

@@ -6,8 +6,8 @@ mod builder;
 mod following;
 mod inner;
 mod lists;
+mod memory_budget;
 mod queue;
-mod room;
 mod serving;
 
 // The documentation of `Client` lists its methods in the order of these groups.
@@ -146,8 +146,8 @@ impl Client {
     }
 
     /// Waits until a call may copy so many bytes.
-    pub(crate) async fn make_room(&self, bytes: usize) -> Result<LargeCall, Error> {
-        self.queue.make_room(bytes, self.deadline()).await
+    pub(crate) async fn reserve_bytes(&self, bytes: usize) -> Result<LargeCall, Error> {
+        self.queue.reserve_bytes(bytes, self.deadline()).await
     }
 
     /// Like [`Self::run`], for work that holds copies.
@@ -238,7 +238,7 @@ macro_rules! handles {
             $($(#[$doc])*
             pub async fn $name(&self, $($argument: $given),*) -> Result<$answer, $crate::Error> {
                 $($check?;)?
-                let copies = None $(.or(Some(self.make_room($bytes).await?)))?;
+                let copies = None $(.or(Some(self.reserve_bytes($bytes).await?)))?;
                 let ($($argument,)*) = ($($owned,)*);
                 let work = move |cluster: $crate::Cluster| async move {
                     cluster.$name($($lent),*).await

@@ -38,18 +38,18 @@ impl Cluster {
         call: impl AsyncFn(Connection, Duration) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
         loop {
-            let turn = self.known.host_turn.get().unwrap_or_else(random_u64);
-            self.known.host_turn.set(Some(turn));
-            let failure = match self.try_host(turn, is_write, retry, &call).await {
+            let cursor = self.known.gateway_cursor.get().unwrap_or_else(random_u64);
+            self.known.gateway_cursor.set(Some(cursor));
+            let failure = match self.try_host(cursor, is_write, retry, &call).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
             if let Failure::Again(why, Pause::Growing) | Failure::Final(Error::Undetermined(why)) =
                 &failure
             {
-                let store: StoreId = self.known.stores.borrow().in_turn(turn).0;
+                let store: StoreId = self.known.stores.borrow().round_robin(cursor).0;
                 notices::failover(self, store, why);
-                self.known.host_turn.set(Some(turn.wrapping_add(1)));
+                self.known.gateway_cursor.set(Some(cursor.wrapping_add(1)));
                 self.learn_stores().await;
             }
             retry.after(failure).await?;
@@ -58,13 +58,13 @@ impl Cluster {
 
     async fn try_host<T>(
         &self,
-        turn: u64,
+        cursor: u64,
         is_write: bool,
         retry: &Retry,
         call: impl AsyncFn(Connection, Duration) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         let again = |error| Failure::Again(error, Pause::Growing);
-        let (store, core) = self.known.stores.borrow().in_turn(turn);
+        let (store, core) = self.known.stores.borrow().round_robin(cursor);
         let connected = self.connect_to_core(store, |_| core).await;
         let (address, connection) = connected.map_err(again)?;
         // A store that hangs must not use up the time of a call that can go to another one.

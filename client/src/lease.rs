@@ -6,15 +6,15 @@
 //! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
 //! - `lock`: locks and elections;
 //! - `waiter`: how one caller takes a lock;
-//! - `line`: the order of the waiters; `failover`: their way to a new keeper.
+//! - `lock_queues`: the order of the waiters; `failover`: their way to a new keeper.
 
 mod failover;
 mod held;
 mod holder;
 mod keep_alive;
 mod leader;
-mod line;
 mod lock;
+mod lock_queues;
 pub(crate) mod members;
 pub(crate) mod records;
 mod waiter;
@@ -22,8 +22,8 @@ mod waiter;
 pub use held::Lease;
 pub(crate) use held::Renewals;
 pub use leader::Leader;
-pub(crate) use line::LockLines;
 pub use lock::Lock;
+pub(crate) use lock_queues::LockQueues;
 pub use waiter::{LockObstacle, LockOptions};
 
 use crate::handle::handles;
@@ -221,8 +221,8 @@ impl Cluster {
 
     /// Returns a state for each waiter, or none if the stores keep no line for the lock.
     #[compiled_once(?Send)]
-    pub async fn line_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
-        let pool = if call.may_wait() { &self.known.lock_lines.pool } else { &self.pool };
+    pub async fn queue_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
+        let pool = if call.may_wait() { &self.known.lock_queues.pool } else { &self.pool };
         let cluster = Self { pool: pool.clone(), ..self.clone() };
         let hosted = |call| Single::LockQueue(Box::new(call));
         let ask = async |cluster: &Self| cluster.lease_states(&call, hosted).await;

@@ -76,7 +76,7 @@ impl Dialer {
 
 /// Whom a connection must lead to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Whom {
+pub(crate) struct ExpectedStore {
     pub(crate) cluster: u64,
     pub(crate) store: StoreId,
 }
@@ -110,19 +110,19 @@ impl Pool {
     pub(crate) async fn get(
         &self,
         address: SocketAddr,
-        whom: Whom,
+        expected: ExpectedStore,
         dialer: &Dialer,
     ) -> Result<Connection, ClientError> {
-        if let Some(connection) = self.ready(whom.store, address) {
+        if let Some(connection) = self.ready(expected.store, address) {
             return Ok(connection);
         }
-        let key = (whom.store, Scope::traffic_class(), address);
+        let key = (expected.store, Scope::traffic_class(), address);
         let connecting = {
             let mut slots = self.slots.borrow_mut();
             match slots.get(&key) {
                 Some(Slot::Connecting(connecting)) => connecting.clone(),
                 _ => {
-                    let attempt = spawn(connect_to(address, whom, dialer.clone()));
+                    let attempt = spawn(connect_to(address, expected, dialer.clone()));
                     let connecting = attempt.boxed_local().shared();
                     slots.insert(key, Slot::Connecting(connecting.clone()));
                     connecting
@@ -161,19 +161,21 @@ impl Pool {
 }
 
 /// Connects, and asks who is there. `store` is the one that is expected, if that is known. Each
-/// round trip may take `patience`.
+/// round trip may take `step_max`.
 #[compiled_once(?Send)]
 pub(crate) async fn connect(
     address: SocketAddr,
     store: Option<StoreId>,
-    patience: Duration,
+    step_max: Duration,
     dialer: &Dialer,
 ) -> Result<(Connection, StoreInfo), ClientError> {
-    let (begun, timeout) = (now(), patience.max(STEPS_MAX * STEP_MAX));
-    let credentials = dialer.credentials.clone().with_step_max(patience);
+    let (begun, timeout) = (now(), step_max.max(STEPS_MAX * STEP_MAX));
+    let credentials = dialer.credentials.clone().with_step_max(step_max);
     let connect = async || {
         let connection = match &dialer.home {
-            Some(home) if address == OWN_CORE => (home.open)(store.unwrap_or(home.place.0)).await?,
+            Some(home) if address == OWN_CORE => {
+                (home.open)(store.unwrap_or(home.location.0)).await?
+            }
             _ => Connection::connect_with(address, &credentials).await?,
         };
         let info = credentials.step(1, connection.ask(&admin::Info)).await??;
@@ -182,7 +184,7 @@ pub(crate) async fn connect(
         dialer.note(connection.identity());
         Ok((connection, info))
     };
-    let logins_end = begun + patience.max(2 * STEP_MAX);
+    let logins_end = begun + step_max.max(2 * STEP_MAX);
     let connecting = async {
         loop {
             match connect().await {
@@ -203,17 +205,17 @@ pub(crate) async fn connect(
 /// Connects to a store, and to no other one that may listen there by now.
 async fn connect_to(
     address: SocketAddr,
-    whom: Whom,
+    expected: ExpectedStore,
     dialer: Dialer,
 ) -> Result<Connection, ClientError> {
-    let (connection, info) = connect(address, Some(whom.store), STEP_MAX, &dialer).await?;
-    if info.cluster != whom.cluster {
+    let (connection, info) = connect(address, Some(expected.store), STEP_MAX, &dialer).await?;
+    if info.cluster != expected.cluster {
         dialer.other_store.note(address, info.cluster);
-        let (requested, actual) = (whom.cluster, info.cluster);
+        let (requested, actual) = (expected.cluster, info.cluster);
         return Err(Refusal::ClusterNotMatch { requested, actual }.into());
     }
-    if info.store != whom.store {
-        return Err(Refusal::StoreNotMatch { requested: whom.store, actual: info.store }.into());
+    if info.store != expected.store {
+        return Err(Refusal::StoreNotMatch { requested: expected.store, actual: info.store }.into());
     }
     Ok(connection)
 }

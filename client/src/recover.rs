@@ -377,8 +377,8 @@ fn successor(cluster: u64, lost: &[StoreId]) -> u64 {
 /// attempt that ended halfway, more may have been lost.
 fn leads_to(from: u64, to: u64, lost: &[StoreId]) -> bool {
     let some = |chosen: u32| -> Vec<StoreId> {
-        let places = lost.iter().enumerate().take(LOST_MAX);
-        places.filter(|(place, _)| chosen >> place & 1 == 1).map(|(_, store)| *store).collect()
+        let numbered = lost.iter().enumerate().take(LOST_MAX);
+        numbered.filter(|(index, _)| chosen >> index & 1 == 1).map(|(_, store)| *store).collect()
     };
     let choices = 1_u32 << lost.len().min(LOST_MAX);
     (1..choices).any(|chosen| successor(from, &some(chosen)) == to) || successor(from, lost) == to

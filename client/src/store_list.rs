@@ -65,9 +65,9 @@ impl StoreList {
     }
 
     /// The core of another store to which the calls for one of its cores go.
-    fn place_for(&self, known: &Known, core: CoreId) -> usize {
+    fn endpoint_index(&self, known: &Known, core: CoreId) -> usize {
         match &self.home {
-            Some(home) => usize::from(home.place.1.0) % known.endpoints.names().len().max(1),
+            Some(home) => usize::from(home.location.1.0) % known.endpoints.names().len().max(1),
             None => usize::from(core.0),
         }
     }
@@ -108,14 +108,14 @@ impl StoreList {
     }
 
     /// The core whose turn it is. The next turn is that of another store.
-    pub(crate) fn in_turn(&self, turn: u64) -> (StoreId, CoreId) {
+    pub(crate) fn round_robin(&self, cursor: u64) -> (StoreId, CoreId) {
         let mut stores = self.stores();
         stores.retain(|store| !self.known[store].record.addresses.is_empty());
-        let pick = |turn: u64, count: usize| turn.checked_rem(count as u64).unwrap_or(0);
-        let store = usize::try_from(pick(turn, stores.len())).ok().and_then(|at| stores.get(at));
+        let pick = |cursor: u64, count: usize| cursor.checked_rem(count as u64).unwrap_or(0);
+        let store = usize::try_from(pick(cursor, stores.len())).ok().and_then(|at| stores.get(at));
         let store = store.copied().unwrap_or_default();
         let cores = self.known.get(&store).map_or(0, |known| known.record.addresses.len());
-        (store, CoreId(u16::try_from(pick(turn >> 32, cores)).unwrap_or(0)))
+        (store, CoreId(u16::try_from(pick(cursor >> 32, cores)).unwrap_or(0)))
     }
 
     /// What the cluster says of its stores.
@@ -138,7 +138,8 @@ impl StoreList {
             return vec![vec![OWN_CORE]];
         }
         let Some(known) = self.known.get(&store) else { return Vec::new() };
-        let [own, first] = [self.place_for(known, core), 0].map(|it| known.endpoints.known(it));
+        let [own, first] =
+            [self.endpoint_index(known, core), 0].map(|it| known.endpoints.known(it));
         let mut ways: Vec<Vec<SocketAddr>> = Vec::new();
         for mut way in [own, first, known.reached.into_iter().collect()] {
             way.retain(|address| !ways.iter().any(|earlier| earlier.contains(address)));
@@ -153,7 +154,7 @@ impl StoreList {
             return Some(OWN_CORE);
         }
         let known = self.known.get(&store)?;
-        known.endpoints.first(self.place_for(known, self.core_of(store, region)))
+        known.endpoints.first(self.endpoint_index(known, self.core_of(store, region)))
     }
 
     /// The core of a store that a region is on; 0 where that is not known.
@@ -169,15 +170,15 @@ impl StoreList {
     }
 
     /// Whether it is time to ask a store for its regions' cores. Who is told so does ask.
-    pub(crate) fn take_turn_to_ask(&mut self, store: StoreId, region: RegionId) -> bool {
+    pub(crate) fn try_begin_refresh(&mut self, store: StoreId, region: RegionId) -> bool {
         let Some(known) = self.known.get_mut(&store) else { return false };
         // A store of one core has nothing to tell.
         if known.endpoints.names().len() < 2 {
             return false;
         }
-        let patience =
+        let interval =
             if known.cores.contains_key(&region) { known.cores_fresh() } else { CORES_FRESH / 20 };
-        let is_due = known.cores_asked.is_none_or(|asked| asked.elapsed() >= patience);
+        let is_due = known.cores_asked.is_none_or(|asked| asked.elapsed() >= interval);
         if is_due {
             known.cores_asked = Some(now());
         }

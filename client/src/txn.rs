@@ -18,7 +18,7 @@
 //! - `draft`: a small transaction as plain state;
 //! - `versions`: which versions are kept, and what they are;
 //! - `pessimistic`: waiting in line for keys; `held`: keeping those locks, and giving them up;
-//! - `lines`: the waiters of one client; `caller`: when a store stops waiting for somebody;
+//! - `key_queues`: the waiters of one client; `caller`: when a store stops waiting for somebody;
 //! - `free`: locking the first free keys of a range;
 //! - `leased`: keys with leases, and demands that leases live;
 //! - `obstacles`: what the lease keeper would have to wait for;
@@ -41,11 +41,11 @@ mod delete_range;
 mod draft;
 mod free;
 mod held;
+mod key_queues;
 mod leased;
 mod leased_keys;
 mod limits;
 mod lineage;
-mod lines;
 mod lists;
 mod locks;
 mod mutations;
@@ -69,10 +69,10 @@ mod tries;
 mod versions;
 
 pub use caller::Caller;
-pub(crate) use caller::Patience;
+pub(crate) use caller::WaitPolicy;
 pub use draft::Draft;
+pub(crate) use key_queues::KeyQueues;
 pub(crate) use limits::{Size, check_size};
-pub(crate) use lines::Lines;
 pub(crate) use lists::Lists;
 pub use lists::{Failures, Read};
 pub use open_scans::OpenScan;
@@ -334,7 +334,7 @@ impl Cluster {
         Transaction {
             start_ts,
             begun: pinion_runtime::now(),
-            patience: Patience::default(),
+            wait_policy: WaitPolicy::default(),
             has_next_try: false,
             leasing: leased::Leasing::default(),
             snapshot,
@@ -437,7 +437,7 @@ impl Cluster {
 pub struct Transaction {
     start_ts: Timestamp,
     begun: pinion_runtime::Instant,
-    patience: Patience,
+    wait_policy: WaitPolicy,
     /// Whether it surely runs again if it gives way.
     has_next_try: bool,
     leasing: leased::Leasing,

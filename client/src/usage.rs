@@ -78,7 +78,7 @@ impl Cluster {
         // The answer may take seconds, so an empty call first finds a store that runs and knows it.
         let probe = async |connection: &Connection| connection.ask(&AskUsage::default()).await;
         let store = match &self.known.dialer.home {
-            Some(home) => home.place.0,
+            Some(home) => home.location.0,
             None => self.ask_around(probe, |_| true).await?.remove(0).0,
         };
         let connection = self.store_connection(store).await?;

@@ -53,7 +53,7 @@ impl Cluster {
             WatchFrom::Now | WatchFrom::After(_) if hosted.is_some() => {
                 confined::next(&cluster, range, from, Duration::ZERO).await?.0
             }
-            WatchFrom::Now => place(&cluster, after(Timestamp::ZERO)).await?,
+            WatchFrom::Now => start_position(&cluster, after(Timestamp::ZERO)).await?,
             WatchFrom::After(mark) if range.keys == Keys::Transactional => {
                 let issued = self.timestamp().await?;
                 if mark > issued {
@@ -73,7 +73,7 @@ impl Cluster {
 
 /// Gives all pieces of a new watch the present ends of their logs, and their first mark.
 #[compiled_once(?Send)]
-async fn place(cluster: &Cluster, position: Position) -> Result<Position, Error> {
+async fn start_position(cluster: &Cluster, position: Position) -> Result<Position, Error> {
     let mut position = read_while(cluster, position, false, |piece| piece.log.is_none()).await?;
     if position.keys == Keys::Transactional {
         // Everything before those ends was committed at this timestamp or earlier.

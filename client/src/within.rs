@@ -24,7 +24,7 @@ type Open = dyn Fn(StoreId) -> LocalBoxFuture<'static, Result<Connection, Client
 /// Where the client runs, and how it connects to that core.
 #[derive(Clone)]
 pub(crate) struct Home {
-    pub(crate) place: (StoreId, CoreId),
+    pub(crate) location: (StoreId, CoreId),
     pub(crate) open: Rc<Open>,
     /// Grows when the route to another store changes. If it is set, `open` connects to all stores.
     pub(crate) routes: Option<Rc<Cell<u64>>>,
@@ -33,7 +33,7 @@ pub(crate) struct Home {
 impl Home {
     /// Whether [`Self::open`] connects to this store.
     pub(crate) fn opens(&self, store: StoreId) -> bool {
-        self.routes.is_some() || store == self.place.0
+        self.routes.is_some() || store == self.location.0
     }
 }
 
@@ -74,12 +74,12 @@ impl Cluster {
     /// Connects from a core of one of the cluster's stores. `open` connects to that core. With
     /// `routes`, which counts their changes, it also connects to the other stores.
     pub fn within(
-        place: (StoreId, CoreId),
+        location: (StoreId, CoreId),
         open: Rc<Open>,
         routes: Option<Rc<Cell<u64>>>,
         credentials: Credentials,
     ) -> LocalBoxFuture<'static, Result<Self, Error>> {
-        let home = Some(Home { place, open, routes });
+        let home = Some(Home { location, open, routes });
         let dialer = Dialer { credentials, home, ..Dialer::default() };
         Box::pin(Self::connect_to_first(&[OWN_CORE], Options::default(), dialer))
     }

@@ -57,7 +57,7 @@ impl Client {
         atomicity: Atomicity,
     ) -> Result<Results, Error> {
         operations.check_ttls()?;
-        let copies = self.make_room(operations.size_bytes()).await?;
+        let copies = self.reserve_bytes(operations.size_bytes()).await?;
         let work = async move |cluster: crate::Cluster| {
             let contents = Contents::of(&operations);
             contents.finish(cluster.run_batch(operations, atomicity).await?)

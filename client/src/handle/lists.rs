@@ -3,7 +3,7 @@
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
 use super::deadline::Deadline;
-use super::serving::Places;
+use super::serving::Permits;
 use crate::raw::listed::{Outcome, Outcomes};
 use crate::{Cluster, Error, Operations};
 use pinion_capnp::Operation;
@@ -49,7 +49,7 @@ pub(super) struct Answer {
 struct Started {
     slots: Arc<Slots>,
     indexes: Range<usize>,
-    places: Places,
+    permits: Permits,
 }
 
 impl List {
@@ -85,10 +85,10 @@ impl List {
     }
 
     /// Starts an operation for each of the places.
-    pub(super) fn start(&mut self, cluster: &Cluster, places: Places) {
-        let indexes: Range<usize> = self.started..self.started + places.count();
+    pub(super) fn start(&mut self, cluster: &Cluster, permits: Permits) {
+        let indexes: Range<usize> = self.started..self.started + permits.count();
         self.started = indexes.end;
-        let started = Started { slots: self.slots.clone(), indexes: indexes.clone(), places };
+        let started = Started { slots: self.slots.clone(), indexes: indexes.clone(), permits };
         cluster.start_listed(&self.operations, indexes, Rc::new(started));
     }
 
@@ -107,13 +107,13 @@ impl Drop for List {
 
 impl Outcomes for Started {
     fn deliver(&self, outcomes: &mut dyn Iterator<Item = (usize, Outcome)>) {
-        self.places.release(self.slots.answer(outcomes));
+        self.permits.release(self.slots.answer(outcomes));
     }
 }
 
 impl Drop for Started {
     fn drop(&mut self) {
-        if self.places.count() > 0 {
+        if self.permits.count() > 0 {
             self.slots.fail(self.indexes.clone(), super::thread_has_ended);
         }
     }

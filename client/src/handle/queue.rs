@@ -7,7 +7,7 @@
 
 use super::deadline::Deadline;
 use super::lists::{Answer, List};
-use super::room::{Room, Ticket};
+use super::memory_budget::{MemoryBudget, Ticket};
 use crate::{Cluster, Error};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::Operation;
@@ -75,16 +75,16 @@ pub(crate) struct LargeCall {
 }
 
 struct Queue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     call_timeout: Duration,
 }
 
-struct State {
+struct QueueState {
     items: VecDeque<Item>,
     /// Whether an item may have a deadline.
     has_deadlines: bool,
     /// One for each [`Bound`].
-    rooms: [Room; 2],
+    budgets: [MemoryBudget; 2],
     /// The thread, while it waits for an item, and while it waits for waiters or deadlines.
     taker: Option<Waker>,
     ticker: Option<Waker>,
@@ -99,7 +99,7 @@ enum Bound {
 }
 
 /// A caller that asks for room. Dropping it leaves the line.
-struct Entering<'a> {
+struct Acquire<'a> {
     queue: &'a Queue,
     bound: Bound,
     bytes: usize,
@@ -108,10 +108,10 @@ struct Entering<'a> {
 }
 
 pub(super) fn new(call_timeout: Duration) -> (Sender, Receiver) {
-    let state = Mutex::new(State {
+    let state = Mutex::new(QueueState {
         items: VecDeque::new(),
         has_deadlines: false,
-        rooms: [QUEUED_BYTES_MAX, LARGE_BYTES_MAX].map(Room::new),
+        budgets: [QUEUED_BYTES_MAX, LARGE_BYTES_MAX].map(MemoryBudget::new),
         taker: None,
         ticker: None,
         is_closed: false,
@@ -127,10 +127,10 @@ impl Sender {
     }
 
     pub(super) async fn send(&self, job: Job, deadline: Option<Deadline>) -> Result<(), Error> {
-        let mut entering = Entering::new(&self.0, Bound::Queued, JOB_BYTES, deadline);
+        let mut acquire = Acquire::new(&self.0, Bound::Queued, JOB_BYTES, deadline);
         let mut job: Option<Item> = Some(Item::Job(job, JOB_BYTES, deadline));
         poll_fn(|context| {
-            let mut state = ready!(entering.poll(context))?;
+            let mut state = ready!(acquire.poll(context))?;
             state.items.extend(job.take());
             announce(state, deadline);
             Poll::Ready(Ok(()))
@@ -158,9 +158,9 @@ impl Sender {
         deadline: Option<Deadline>,
     ) -> Result<Answer, Error> {
         let bytes: usize = operation.size_bytes() + OPERATION_BYTES;
-        let mut entering = Entering::new(&self.0, Bound::Queued, bytes, deadline);
+        let mut acquire = Acquire::new(&self.0, Bound::Queued, bytes, deadline);
         poll_fn(|context| {
-            let mut state = ready!(entering.poll(context))?;
+            let mut state = ready!(acquire.poll(context))?;
             let answer: Answer = state.enlist(operation, deadline);
             announce(state, deadline);
             Poll::Ready(Ok(answer))
@@ -169,7 +169,7 @@ impl Sender {
     }
 
     /// Waits until a call may copy so many bytes.
-    pub(super) async fn make_room(
+    pub(super) async fn reserve_bytes(
         &self,
         bytes: usize,
         deadline: Option<Deadline>,
@@ -177,8 +177,8 @@ impl Sender {
         if bytes <= SMALL_BYTES_MAX {
             return Ok(LargeCall::default());
         }
-        let mut entering = Entering::new(&self.0, Bound::Large, bytes, deadline);
-        poll_fn(|context| entering.poll(context).map_ok(drop)).await?;
+        let mut acquire = Acquire::new(&self.0, Bound::Large, bytes, deadline);
+        poll_fn(|context| acquire.poll(context).map_ok(drop)).await?;
         Ok(LargeCall { bytes: Some((self.0.clone(), bytes)), deadline })
     }
 }
@@ -208,7 +208,7 @@ impl Receiver {
                     return Poll::Pending;
                 }
             };
-            state.rooms[Bound::Queued as usize].release(bytes, woken);
+            state.budgets[Bound::Queued as usize].release(bytes, woken);
             Poll::Ready(state.items.pop_front())
         })
     }
@@ -217,11 +217,11 @@ impl Receiver {
     /// `end` gets the items whose deadlines have passed.
     pub(super) async fn look_after_waiters(&self, end: impl Fn(Item)) -> Infallible {
         // The calls that time out first make room, so that some for other stores can succeed.
-        let patience: Duration = self.0.call_timeout.saturating_add(self.0.call_timeout / 4);
+        let wait_max: Duration = self.0.call_timeout.saturating_add(self.0.call_timeout / 4);
         loop {
             poll_fn(|context| {
                 let mut state = self.0.lock();
-                if state.has_deadlines || state.rooms.iter().any(Room::has_waiters) {
+                if state.has_deadlines || state.budgets.iter().any(MemoryBudget::has_waiters) {
                     return Poll::Ready(());
                 }
                 state.ticker.get_or_insert_with(|| context.waker().clone());
@@ -229,11 +229,11 @@ impl Receiver {
             })
             .await;
             sleep(TICK).await;
-            self.0.change(|State { rooms: [queued, large], .. }, woken| {
-                large.refuse_after(now(), patience, woken);
-                for room in [large, queued] {
-                    room.wake_late(now(), woken);
-                    room.tick(woken);
+            self.0.change(|QueueState { budgets: [queued, large], .. }, woken| {
+                large.refuse_after(now(), wait_max, woken);
+                for budget in [large, queued] {
+                    budget.wake_late(now(), woken);
+                    budget.tick(woken);
                 }
             });
             self.0.change(|state, woken| state.take_late(now(), woken)).into_iter().for_each(&end);
@@ -245,8 +245,8 @@ impl Drop for Receiver {
     fn drop(&mut self) {
         let items: VecDeque<Item> = self.0.change(|state, woken| {
             state.is_closed = true;
-            for room in &mut state.rooms {
-                room.refuse_all(woken);
+            for budget in &mut state.budgets {
+                budget.refuse_all(woken);
             }
             std::mem::take(&mut state.items)
         });
@@ -265,7 +265,7 @@ impl LargeCall {
         if !error.is_some_and(is_late)
             && let Some((queue, _)) = &self.bytes
         {
-            queue.lock().rooms[Bound::Large as usize].note_answer();
+            queue.lock().budgets[Bound::Large as usize].note_answer();
         }
     }
 }
@@ -273,18 +273,19 @@ impl LargeCall {
 impl Drop for LargeCall {
     fn drop(&mut self) {
         if let Some((queue, bytes)) = &self.bytes {
-            queue.change(|state, woken| state.rooms[Bound::Large as usize].release(*bytes, woken));
+            queue
+                .change(|state, woken| state.budgets[Bound::Large as usize].release(*bytes, woken));
         }
     }
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Wakes callers only after the change: a waker may run any code.
-    fn change<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Waker>) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut QueueState, &mut Vec<Waker>) -> T) -> T {
         let mut woken: Vec<Waker> = Vec::new();
         let result: T = change(&mut self.lock(), &mut woken);
         woken.into_iter().for_each(Waker::wake);
@@ -292,7 +293,7 @@ impl Queue {
     }
 }
 
-impl State {
+impl QueueState {
     fn enlist(&mut self, operation: Operation<'_>, deadline: Option<Deadline>) -> Answer {
         if let Some(Item::List(list)) = self.items.back_mut()
             && list.takes(operation)
@@ -315,23 +316,23 @@ impl State {
         (late, self.items) = self.items.drain(..).partition(is_late);
         self.has_deadlines = self.items.iter().any(|item| item.deadline().is_some());
         let bytes: usize = late.iter().map(Item::queued_bytes).sum();
-        self.rooms[Bound::Queued as usize].release(bytes, woken);
+        self.budgets[Bound::Queued as usize].release(bytes, woken);
         late
     }
 }
 
-impl<'a> Entering<'a> {
+impl<'a> Acquire<'a> {
     fn new(queue: &'a Queue, bound: Bound, bytes: usize, deadline: Option<Deadline>) -> Self {
         Self { queue, bound, bytes, ticket: None, deadline }
     }
 
-    fn poll(&mut self, context: &Context<'_>) -> Poll<Result<MutexGuard<'a, State>, Error>> {
+    fn poll(&mut self, context: &Context<'_>) -> Poll<Result<MutexGuard<'a, QueueState>, Error>> {
         let mut state = self.queue.lock();
         if state.is_closed {
             return Poll::Ready(Err(Error::Ended));
         }
-        let room: &mut Room = &mut state.rooms[self.bound as usize];
-        match room.poll_enter(self.bytes, &mut self.ticket, context.waker()) {
+        let budget: &mut MemoryBudget = &mut state.budgets[self.bound as usize];
+        match budget.poll_enter(self.bytes, &mut self.ticket, context.waker()) {
             Poll::Ready(true) => Poll::Ready(Ok(state)),
             Poll::Ready(false) => Poll::Ready(Err(Error::timed_out(self.queue.call_timeout))),
             Poll::Pending => {
@@ -339,7 +340,7 @@ impl<'a> Entering<'a> {
                     if deadline.at <= now() {
                         return Poll::Ready(Err(deadline.error()));
                     }
-                    room.wake_at(deadline.at, ticket);
+                    budget.wake_at(deadline.at, ticket);
                 }
                 let ticker: Option<Waker> = state.ticker.take();
                 drop(state);
@@ -350,17 +351,17 @@ impl<'a> Entering<'a> {
     }
 }
 
-impl Drop for Entering<'_> {
+impl Drop for Acquire<'_> {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            let waker: Option<Waker> = self.queue.lock().rooms[self.bound as usize].leave(ticket);
+            let waker: Option<Waker> = self.queue.lock().budgets[self.bound as usize].leave(ticket);
             drop(waker);
         }
     }
 }
 
 /// Tells the thread of a change, which may have added an item with this deadline.
-fn announce(mut state: MutexGuard<'_, State>, deadline: Option<Deadline>) {
+fn announce(mut state: MutexGuard<'_, QueueState>, deadline: Option<Deadline>) {
     let taker: Option<Waker> = state.taker.take();
     let ticker: Option<Waker> = deadline.and_then(|_| state.ticker.take());
     state.has_deadlines |= deadline.is_some();

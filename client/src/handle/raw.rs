@@ -97,7 +97,7 @@ impl Client {
     }
 
     async fn operate_alone(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
-        let copies = self.make_room(operation.size_bytes()).await?;
+        let copies = self.reserve_bytes(operation.size_bytes()).await?;
         let call = operation.to_call();
         match self.run_large(copies, async move |cluster| cluster.call(call).await).await? {
             RawReply::Value(value) => Ok(value),

@@ -30,7 +30,7 @@ struct Running {
 }
 
 /// Counts calls as under way, until they are released or this is dropped.
-pub(super) struct Places {
+pub(super) struct Permits {
     running: Rc<Running>,
     count: Cell<usize>,
 }
@@ -75,18 +75,18 @@ async fn serve(current: &Current, queue: &Receiver, count_max: usize) {
         waker: Cell::default(),
     });
     loop {
-        running.free_places().await;
+        running.free_permits().await;
         let item = poll_fn(|context| queue.poll_next(context)).await;
         if item.is_some() && current.may_be_replaced() {
             current.follow().await;
         }
         match item {
             Some(Item::Job(job, _, deadline)) => {
-                let place: Places = running.add(1);
+                let permit: Permits = running.add(1);
                 let call = job(Deadline::limit(deadline, &current.get()));
                 spawn(async move {
                     call.await;
-                    drop(place);
+                    drop(permit);
                 });
             }
             Some(Item::List(list)) => start_list(list, &running).await,
@@ -99,9 +99,9 @@ async fn start_list(mut list: List, running: &Rc<Running>) {
     let cluster = running.current.get();
     while list.left() > 0 {
         let free: usize = match list.deadline {
-            None => running.free_places().await,
+            None => running.free_permits().await,
             Some(Deadline { at, .. }) => {
-                let free = cluster.known.timer.until(at, running.free_places()).await;
+                let free = cluster.known.timer.until(at, running.free_permits()).await;
                 free.unwrap_or(0)
             }
         };
@@ -123,7 +123,7 @@ fn end_late(item: Item) {
 
 impl Running {
     /// Waits until a place is free, and returns how many are.
-    async fn free_places(&self) -> usize {
+    async fn free_permits(&self) -> usize {
         self.until(|| {
             let waiting: usize = self.current.get().known.elections.calls_for_lost_regions();
             let more: usize = waiting.min(self.count_max.saturating_mul(WAITING_TIMES_MAX));
@@ -145,13 +145,13 @@ impl Running {
         .await
     }
 
-    fn add(self: &Rc<Self>, count: usize) -> Places {
+    fn add(self: &Rc<Self>, count: usize) -> Permits {
         self.count.update(|all| all + count);
-        Places { running: self.clone(), count: Cell::new(count) }
+        Permits { running: self.clone(), count: Cell::new(count) }
     }
 }
 
-impl Places {
+impl Permits {
     pub(super) fn count(&self) -> usize {
         self.count.get()
     }
@@ -163,7 +163,7 @@ impl Places {
     }
 }
 
-impl Drop for Places {
+impl Drop for Permits {
     fn drop(&mut self) {
         self.release(self.count());
     }

@@ -3,7 +3,7 @@
 //! A new keeper waits 1.5 s for the waiters of the former one. An ordinary call may need 2 s to
 //! give up a store that has lost power: one for the direct connection, and one for a tunnel.
 
-use super::line::PAUSE;
+use super::lock_queues::PAUSE;
 use crate::{Cluster, Error, Zone};
 use futures_util::future::{Either, select};
 use pinion_capnp::Client as Connection;

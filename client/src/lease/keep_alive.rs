@@ -39,9 +39,9 @@ type Renewed = (Instant, Vec<LeaseState>);
 pub(super) fn note_connection(cluster: &Cluster) {
     let known = &cluster.known;
     let stores = known.stores.borrow();
-    let address = match known.host_turn.get().filter(|_| cluster.is_confined()) {
-        Some(turn) => {
-            let (store, core) = stores.in_turn(turn);
+    let address = match known.gateway_cursor.get().filter(|_| cluster.is_confined()) {
+        Some(cursor) => {
+            let (store, core) = stores.round_robin(cursor);
             Some((store, stores.addresses(store, core)))
         }
         None => keeper(cluster)

@@ -1,7 +1,7 @@
 //! The value of a lock: reading it with the fencing number, and changing it.
 
 use crate::handle::handles;
-use crate::txn::Patience;
+use crate::txn::WaitPolicy;
 use crate::{At, Cluster, Error, LeaseId, Snapshot, Transaction, TxnOptions};
 use bytes::Bytes;
 use pinion_capnp::txn::{Found, LeasedEdit};
@@ -129,7 +129,7 @@ impl Claim {
             };
             let timeout = retry.deadline.since(now());
             let options = TxnOptions { timeout, ..TxnOptions::default() };
-            match cluster.run_until_committed(options, Patience::default(), put).await {
+            match cluster.run_until_committed(options, WaitPolicy::default(), put).await {
                 Err(Error::Txn(TxnRefusal::ConditionFailed(_))) => {}
                 committed => {
                     self.version = committed?.1;

@@ -6,7 +6,7 @@
 
 use super::leader::version;
 use crate::retry::{Failure, Pause};
-use crate::txn::Patience;
+use crate::txn::WaitPolicy;
 use crate::{
     At, Caller, Cluster, Error, Refusal, Snapshot, Timestamp, Transaction, TxnOptions, TxnPair,
     TxnRange,
@@ -173,8 +173,8 @@ async fn visit<'a>(
         Ok(counted.map(|counted| (members, counted)).unwrap_or_default())
     };
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
-    let patience = caller.map(Patience::of).unwrap_or_default();
-    Ok(cluster.with_lease_records().run_until_committed(options, patience, work).await?.0)
+    let wait_policy = caller.map(WaitPolicy::of).unwrap_or_default();
+    Ok(cluster.with_lease_records().run_until_committed(options, wait_policy, work).await?.0)
 }
 
 /// Deletes members with their keys and fence records, and the count if their lease has `ended`.

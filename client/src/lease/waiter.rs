@@ -2,9 +2,9 @@
 //! it when it is absent. A waiter whose time is over makes a last try, which passes dead waiters.
 
 use super::leader::version;
-use super::line::{PAUSE, Ticket, Turn, is_first_for_try};
+use super::lock_queues::{IsFirst, LockTicket, PAUSE, is_first_for_try};
 use super::{Lease, Lock};
-use crate::txn::Patience;
+use crate::txn::WaitPolicy;
 use crate::{
     At, Client, Cluster, Error, ErrorCode, LeaseError, LeaseId, Timestamp, Transaction, TxnOptions,
     WatchFrom, WatchRange, Watcher,
@@ -109,7 +109,7 @@ impl Lock {
         let waiter = Waiter { cluster, name, options, client, begun: now() };
         let mut lease = waiter.grant(waiter.options.wait.is_some()).await?;
         loop {
-            match waiter.stand_in_line(&lease).await {
+            match waiter.wait_in_queue(&lease).await {
                 Ok(Ok(fence)) => return Ok(Ok(Self::new(cluster, name, lease, fence))),
                 Ok(Err(obstacle)) => {
                     drop(lease.revoke().await);
@@ -154,16 +154,17 @@ impl Waiter<'_> {
     }
 
     /// Returns an obstacle only when the wait is over.
-    async fn stand_in_line(&self, lease: &Lease) -> Result<Tried, Error> {
-        let (ticket, mut watcher) = (Ticket::new(self.cluster, self.name, lease.id()), None);
-        let is_due = |turn: &Turn| turn.as_ref().map_or_else(|it| !keeps_lease(it), |it| *it);
+    async fn wait_in_queue(&self, lease: &Lease) -> Result<Tried, Error> {
+        let (ticket, mut watcher) = (LockTicket::new(self.cluster, self.name, lease.id()), None);
+        let is_due =
+            |is_first: &IsFirst| is_first.as_ref().map_or_else(|it| !keeps_lease(it), |it| *it);
         loop {
             timeout(
                 self.left().min(TTL_MAX),
-                select(pin!(ticket.turn(is_due)), pin!(lease.lost())),
+                select(pin!(ticket.wait_for(is_due)), pin!(lease.lost())),
             )
             .await;
-            let tried = match ticket.turn(|_| true).await {
+            let tried = match ticket.wait_for(|_| true).await {
                 Ok(false) if self.left().is_zero() => Box::pin(self.last_try(lease.id())).await,
                 Err(error) if self.left().is_zero() => return Err(error),
                 _ if lease.is_lost() => return Err(LeaseError::Ended(lease.id()).into()),
@@ -212,7 +213,7 @@ async fn take(
     };
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
     let (is_put, commit_ts) =
-        cluster.run_until_committed(options, Patience::default(), put).await?;
+        cluster.run_until_committed(options, WaitPolicy::default(), put).await?;
     Ok(is_put.then_some(commit_ts).ok_or(LockObstacle::Holder))
 }
 

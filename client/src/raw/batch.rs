@@ -116,11 +116,11 @@ impl Cluster {
         mut retry: Retry,
     ) -> Results {
         let mut results = Results::new(operations.len());
-        let gathered = self.known.gathering.begin();
+        let reservation = self.known.read_budget.begin();
         let second_try = SECOND_TRY_TIME.min(retry.timeout / SECOND_TRY_PART_MAX);
         let early_deadline = now() + retry.timeout.saturating_sub(second_try);
         loop {
-            let round = Round::new(self, operations, atomicity, &retry, &gathered, &mut results);
+            let round = Round::new(self, operations, atomicity, &retry, &reservation, &mut results);
             let failures = round.run(&parts).await;
             let (mut rest, mut failed) = (Vec::new(), None);
             for (indexes, failure) in failures {
@@ -162,7 +162,7 @@ impl Cluster {
         indexes: impl Iterator<Item = usize> + Clone,
     ) -> Result<Vec<Part>, Failure> {
         let mut parts: Vec<Part> = Vec::new();
-        let mut places: HashMap<RegionId, usize> = HashMap::default();
+        let mut part_indexes: HashMap<RegionId, usize> = HashMap::default();
         let (mut buffer, mut last) = (Vec::new(), 0);
         let mut unasked = Some(indexes.clone());
         for index in indexes {
@@ -172,7 +172,7 @@ impl Cluster {
                 let stored_key = |index| Zone::Raw.stored(operations.at(index).key);
                 let all = || unasked.take().into_iter().flatten().map(stored_key).collect();
                 let entry = self.locate_among(stored, all).await?;
-                last = *places.entry(entry.region.id).or_insert(parts.len());
+                last = *part_indexes.entry(entry.region.id).or_insert(parts.len());
                 if last == parts.len() {
                     parts.push((entry, Vec::new()));
                 }

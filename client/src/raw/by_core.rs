@@ -7,7 +7,7 @@
 use super::batch::Part;
 use super::mismatch;
 use crate::cluster::Cluster;
-use crate::gathering::Gathered;
+use crate::read_budget::ReadReservation;
 use crate::retry::{Failure, Retry};
 use crate::{Atomicity, OperationKind, OperationResult, Operations, Refusal, Results};
 use futures_util::future::join_all;
@@ -32,7 +32,7 @@ pub(super) struct Round<'a, 'p> {
     operations: &'a Operations,
     atomicity: Atomicity,
     retry: &'a Retry,
-    gathered: &'a Gathered<'a>,
+    gathered: &'a ReadReservation<'a>,
     results: RefCell<&'a mut Results>,
     failures: RefCell<Vec<Failed<'p>>>,
 }
@@ -52,7 +52,7 @@ impl<'a, 'p> Round<'a, 'p> {
         operations: &'a Operations,
         atomicity: Atomicity,
         retry: &'a Retry,
-        gathered: &'a Gathered<'a>,
+        gathered: &'a ReadReservation<'a>,
         results: &'a mut Results,
     ) -> Self {
         let (results, failures) = (RefCell::new(results), RefCell::default());

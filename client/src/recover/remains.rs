@@ -176,9 +176,9 @@ fn gaps<'a>(ranges: impl Iterator<Item = &'a (Vec<u8>, Vec<u8>)>) -> Vec<(Vec<u8
         let holds = |(start, end): &(Vec<u8>, Vec<u8>)| {
             *start < border && (end.is_empty() || border < *end)
         };
-        if let Some(place) = gaps.iter().position(holds) {
-            let end = std::mem::replace(&mut gaps[place].1, border.clone());
-            gaps.insert(place + 1, (border, end));
+        if let Some(index) = gaps.iter().position(holds) {
+            let end = std::mem::replace(&mut gaps[index].1, border.clone());
+            gaps.insert(index + 1, (border, end));
         }
     }
     gaps

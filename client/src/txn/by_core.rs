@@ -24,12 +24,12 @@ impl Cluster {
     ) -> Vec<Option<Found>> {
         let backoff = &self.txn_lists.gets.backoff;
         let mut by_core: BTreeMap<Core, Vec<(usize, Rc<Entry>)>> = BTreeMap::new();
-        for (place, (_, key)) in keys.iter().enumerate() {
+        for (index, (_, key)) in keys.iter().enumerate() {
             if let Some(entry) = self.known.cache.borrow().find(key.stored())
                 && let Some(core) = self.leading_core(&entry)
             {
                 self.release_cleanup_of(core, key);
-                by_core.entry(core).or_default().push((place, entry));
+                by_core.entry(core).or_default().push((index, entry));
             }
         }
         by_core.retain(|_, gets| {
@@ -39,12 +39,12 @@ impl Cluster {
         let send = async |gets: &[(usize, Rc<Entry>)]| {
             let (entry, retry) = (&gets[0].1, retry.clone());
             let header = self.txn_header(entry, &retry, Duration::ZERO);
-            let call = KeysAt(gets.iter().map(|(place, _)| (keys[*place].1.clone(), at)).collect());
+            let call = KeysAt(gets.iter().map(|(index, _)| (keys[*index].1.clone(), at)).collect());
             let answers = self.try_txn(entry, &retry, header, call).await;
             let answers = answers.ok().and_then(Result::ok).unwrap_or_default();
             backoff.note_outcome(gets.len(), answers.iter().flatten().count());
-            for ((place, _), answer) in gets.iter().zip(answers) {
-                found.borrow_mut()[*place] = answer;
+            for ((index, _), answer) in gets.iter().zip(answers) {
+                found.borrow_mut()[*index] = answer;
             }
         };
         join_all(by_core.values().flat_map(|gets| gets.chunks(KeysAt::COUNT_MAX)).map(send)).await;

@@ -32,13 +32,13 @@ pub trait Caller {
 
 /// What ends a transaction's waits besides its deadline.
 #[derive(Clone, Default)]
-pub(crate) struct Patience {
+pub(crate) struct WaitPolicy {
     /// From when on it does not wait for the locks of living transactions.
     until: Cell<Option<Instant>>,
     pub(super) caller: Option<Rc<dyn Caller>>,
 }
 
-impl Patience {
+impl WaitPolicy {
     pub(crate) fn of(caller: Rc<dyn Caller>) -> Self {
         Self { until: Cell::new(None), caller: Some(caller) }
     }
@@ -82,7 +82,7 @@ impl Transaction {
     /// timestamp that no other transaction has, and when it was asked for.
     #[doc(hidden)]
     pub fn serve(&mut self, caller: Rc<dyn Caller>, reserved: Option<(Timestamp, Instant)>) {
-        self.patience.caller = Some(caller);
+        self.wait_policy.caller = Some(caller);
         (self.start_ts, self.begun) = reserved.unwrap_or((self.start_ts, self.begun));
     }
 }

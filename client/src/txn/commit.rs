@@ -143,9 +143,10 @@ impl<'a> Committing<'a> {
     ) -> LocalBoxFuture<'_, Result<Timestamp, Error>> {
         boxed(|| async move {
             let primary = self.primary.clone();
-            let signs = signs_of_life(self.cluster, self.transaction, primary, self.may_have_locks);
+            let heartbeats =
+                send_heartbeats(self.cluster, self.transaction, primary, self.may_have_locks);
             let Either::Left((committed, _)) =
-                select(pin!(self.run(mutations, first)), pin!(signs)).await;
+                select(pin!(self.run(mutations, first)), pin!(heartbeats)).await;
             committed
         })
     }
@@ -354,8 +355,8 @@ impl<'a> Committing<'a> {
         if self.path == CommitPath::OnePhase {
             return vec![mutations];
         }
-        if let Some(place) = mutations.iter().position(|there| there.key == self.primary) {
-            mutations.swap(0, place);
+        if let Some(index) = mutations.iter().position(|there| there.key == self.primary) {
+            mutations.swap(0, index);
         }
         let mut chunks: Vec<Vec<Mutation>> = vec![Vec::new()];
         let mut bytes = 0;
@@ -562,7 +563,7 @@ pub(super) fn ttl_ms(begun: Instant) -> u64 {
 
 /// Keeps the locks of a transaction alive that takes long to commit. It must be polled after each
 /// poll of the commit: nothing wakes it when `may_have_locks` is set.
-async fn signs_of_life(
+async fn send_heartbeats(
     cluster: &Cluster,
     transaction: &Transaction,
     primary: Key,

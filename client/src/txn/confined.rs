@@ -61,13 +61,13 @@ impl Transaction {
     /// Runs the transaction for somebody else, as a store does. It then takes no lock by itself on
     /// a key that these rights may not write.
     pub fn act_for(&self, rights: Rc<Rights>) {
-        self.locking.for_whom.replace(Some(rights));
+        self.locking.rights.replace(Some(rights));
     }
 
     /// Those of the keys that the transaction may lock.
     pub fn writable(&self, mut keys: Vec<Key>) -> Vec<Key> {
         let own = self.snapshot.cluster().known.dialer.prefixes();
-        let other = self.locking.for_whom.borrow();
+        let other = self.locking.rights.borrow();
         for prefixes in
             own.as_deref().into_iter().chain(other.as_deref().and_then(Rights::prefixes))
         {

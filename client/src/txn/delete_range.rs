@@ -1,7 +1,7 @@
 //! Deleting a range of transactional keys. The deletes are ordinary ones, so snapshots hold.
 
 use super::commit::KEYS_AT_ONCE_MAX;
-use super::{Caller, Patience, Transaction, TxnOptions, TxnRange};
+use super::{Caller, Transaction, TxnOptions, TxnRange, WaitPolicy};
 use crate::{Cluster, Error};
 use pinion_types::Refusal;
 use std::rc::Rc;
@@ -62,7 +62,7 @@ impl Cluster {
             Ok((page.pairs.len() as u64, resume))
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
-        let patience = caller.map(Patience::of).unwrap_or_default();
-        Ok(self.run_until_committed(options, patience, delete).await?.0)
+        let wait_policy = caller.map(WaitPolicy::of).unwrap_or_default();
+        Ok(self.run_until_committed(options, wait_policy, delete).await?.0)
     }
 }

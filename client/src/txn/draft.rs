@@ -56,7 +56,7 @@ impl Draft {
     }
 
     /// Whether it has room for so many more keys, of so many bytes.
-    pub(crate) fn has_room(&self, keys: usize, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, keys: usize, bytes: usize) -> bool {
         self.seen.len().max(self.writes.len()) + keys <= Commit::KEYS_MAX
             && self.bytes + bytes <= Commit::BYTES_MAX
     }
@@ -72,7 +72,7 @@ impl Draft {
         };
         let slots: Vec<(Key, Option<Found>)> = keys.map(own).collect();
         let bytes: usize = slots.iter().map(|(key, _)| key.stored().len()).sum();
-        if !self.has_room(slots.len(), bytes) {
+        if !self.has_capacity(slots.len(), bytes) {
             return None;
         }
         for (key, _) in slots.iter().filter(|(_, found)| found.is_none()) {
@@ -104,7 +104,7 @@ impl Draft {
 
     /// Whether it takes all of these changes.
     pub fn takes(&self, mutations: &[Mutation]) -> bool {
-        self.has_room(mutations.len(), Commit::bytes_of(mutations))
+        self.has_capacity(mutations.len(), Commit::bytes_of(mutations))
             && mutations.iter().all(|it| it.condition.is_none() && !is_near(&it.key))
     }
 
@@ -114,28 +114,28 @@ impl Draft {
         if mutation.change == Change::Check {
             self.note_read(&mutation.key);
         }
-        match self.place_of(&mutation.key) {
+        match self.index_of(&mutation.key) {
             Ok(_) if mutation.change == Change::Check => {}
-            Ok(place) => self.writes[place] = mutation,
-            Err(place) => self.writes.insert(place, mutation),
+            Ok(index) => self.writes[index] = mutation,
+            Err(index) => self.writes.insert(index, mutation),
         }
     }
 
     /// See [`Transaction::written_bytes`].
     pub fn written_bytes(&self, key: &Key) -> Option<usize> {
-        Some(super::value_len(&self.writes[self.place_of(key).ok()?].change))
+        Some(super::value_len(&self.writes[self.index_of(key).ok()?].change))
     }
 
     pub(crate) fn take_writes(&mut self) -> Vec<Mutation> {
         std::mem::take(&mut self.writes)
     }
 
-    fn place_of(&self, key: &Key) -> Result<usize, usize> {
+    fn index_of(&self, key: &Key) -> Result<usize, usize> {
         self.writes.binary_search_by(|written| written.key.cmp(key))
     }
 
     fn own_version(&self, key: &Key) -> Option<Found> {
-        super::mutations::version_after(&self.writes[self.place_of(key).ok()?].change)
+        super::mutations::version_after(&self.writes[self.index_of(key).ok()?].change)
     }
 
     /// Whether prewrites do not check all that its commit must.
@@ -228,8 +228,9 @@ impl Cluster {
 
     /// `None` if the commit has to wait for something, or to validate its reads.
     fn admit_draft(&self, draft: &Draft) -> Option<Admitted> {
-        let lines = &self.known.lines;
-        let has_waiters = !lines.is_empty() && draft.writes.iter().any(|it| lines.has(&it.key));
+        let key_queues = &self.known.key_queues;
+        let has_waiters =
+            !key_queues.is_empty() && draft.writes.iter().any(|it| key_queues.has(&it.key));
         match draft.writes.first() {
             _ if has_waiters || draft.needs_validation() => None,
             Some(first) if !draft.has_begun => self.admit_key_at_once(&first.key, Beginning::Write),

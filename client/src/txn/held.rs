@@ -32,12 +32,12 @@ pub(super) struct Held {
 impl Held {
     /// Starts the task. It lets the locks expire after the transaction's deadline, and while its
     /// caller is silent.
-    pub(super) fn new(Transaction { snapshot, start_ts, patience, .. }: &Transaction) -> Self {
+    pub(super) fn new(Transaction { snapshot, start_ts, wait_policy, .. }: &Transaction) -> Self {
         let (cluster, deadline, start_ts) =
             (snapshot.cluster().clone(), snapshot.deadline, *start_ts);
         let (is_alive, mut ended) = oneshot::channel();
         let held = Self { cluster: cluster.clone(), keys: Rc::default(), _is_alive: is_alive };
-        let (keys, caller) = (held.keys.clone(), patience.caller.clone());
+        let (keys, caller) = (held.keys.clone(), wait_policy.caller.clone());
         let silence = move || caller.as_ref()?.silence();
         let every = if silence().is_some() { LISTEN_EVERY } else { RENEW_EVERY };
         drop(spawn(async move {

@@ -1,6 +1,6 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
-use super::{Caller, Patience, Read, Snapshot, Transaction, TxnOptions, value_len};
+use super::{Caller, Read, Snapshot, Transaction, TxnOptions, WaitPolicy, value_len};
 use crate::{Cluster, Error};
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
@@ -199,7 +199,7 @@ impl Cluster {
                 other => transaction.edit_leased(other, user),
             })
         };
-        let patience = Patience::until(pinion_runtime::now() + lock_wait, caller);
-        Ok(self.run_until_committed(options, patience, write).await?.1)
+        let wait_policy = WaitPolicy::until(pinion_runtime::now() + lock_wait, caller);
+        Ok(self.run_until_committed(options, wait_policy, write).await?.1)
     }
 }

@@ -1,6 +1,6 @@
 //! The lease keeper's tries, which name what is in their way instead of waiting for it.
 
-use super::{Patience, Transaction, TxnOptions, TxnOutcome};
+use super::{Transaction, TxnOptions, TxnOutcome, WaitPolicy};
 use crate::lease::members::{self, LOOKUPS_MAX};
 use crate::retry::Retry;
 use crate::{Cluster, Error};
@@ -80,14 +80,15 @@ impl Cluster {
             members::delete(transaction, id, records).await
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
-        let (options, patience) = match attempt.class {
-            AttemptClass::Queued => (options, Patience::default()),
+        let (options, wait_policy) = match attempt.class {
+            AttemptClass::Queued => (options, WaitPolicy::default()),
             _ => (
                 TxnOptions { tries_max: 1, lock_wait: Duration::ZERO, ..options },
-                Patience::until(now(), None),
+                WaitPolicy::until(now(), None),
             ),
         };
-        let deleted = self.with_lease_records().run_until_committed(options, patience, work).await;
+        let deleted =
+            self.with_lease_records().run_until_committed(options, wait_policy, work).await;
         deleted.map(drop).map_err(|error| met.get().unwrap_or_else(|| obstacle_of(&error, id)))
     }
 

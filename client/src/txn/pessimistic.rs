@@ -7,7 +7,7 @@
 
 use super::commit::KEYS_AT_ONCE_MAX;
 use super::held::Held;
-use super::lines::Place;
+use super::key_queues::KeyWaiter;
 use super::refresh::{AtLock, Refresh};
 use super::reported_wait::ReportedWait;
 use super::{Transaction, is_alive};
@@ -46,7 +46,7 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Locking {
     is_pessimistic: Cell<bool>,
     /// The rights of the caller for whom a store runs it.
-    pub(super) for_whom: RefCell<Option<Rc<Rights>>>,
+    pub(super) rights: RefCell<Option<Rc<Rights>>>,
     /// The keys that the caller has asked for, each with the timestamp that came with its lock.
     pub(super) promised: RefCell<BTreeMap<Key, Timestamp>>,
     /// `None` until it asks for a lock.
@@ -82,7 +82,7 @@ struct Waiting<'a> {
     reported: ReportedWait,
     begun: Instant,
     /// Its place among the client's waiters for its first key, until it has that.
-    place: Option<Place<'a>>,
+    waiter: Option<KeyWaiter<'a>>,
 }
 
 impl Locking {
@@ -227,11 +227,17 @@ impl Transaction {
     /// Fails if the transaction has no locks, and has read and written a key that another one of
     /// its client waits for. The store would refuse that key, and lock the others in vain.
     pub(super) fn give_way_to_waiters(&self) -> Result<(), Error> {
-        if self.locking.is_in_use() || self.patience.is_over() {
+        if self.locking.is_in_use() || self.wait_policy.is_over() {
             return Ok(());
         }
-        let (lines, writes) = (&self.snapshot.cluster().known.lines, self.writes.borrow());
-        match self.seen.borrow().keys.iter().find(|key| lines.has(key) && writes.contains_key(*key))
+        let (key_queues, writes) =
+            (&self.snapshot.cluster().known.key_queues, self.writes.borrow());
+        match self
+            .seen
+            .borrow()
+            .keys
+            .iter()
+            .find(|key| key_queues.has(key) && writes.contains_key(*key))
         {
             Some(key) => Err(Error::Txn(TxnRefusal::Locked(marker(key, None)))),
             None => Ok(()),
@@ -247,7 +253,7 @@ impl Transaction {
     /// Locks keys, and moves the snapshot to where it has their newest versions.
     #[compiled_once(?Send)]
     pub(super) async fn lock_and_move(&self, keys: Vec<Key>) -> Result<(), Error> {
-        let _turn = self.locking.one_at_a_time.lock().await;
+        let _guard = self.locking.one_at_a_time.lock().await;
         if let Some(host) = &self.snapshot.hosted {
             return self.lock_at_host(host, keys).await;
         }
@@ -314,7 +320,7 @@ impl<'a> Waiting<'a> {
             in_the_way: None,
             reported: ReportedWait::default(),
             begun: now(),
-            place: None,
+            waiter: None,
         }
     }
 
@@ -328,7 +334,7 @@ impl<'a> Waiting<'a> {
         keys.sort_unstable();
         keys.dedup();
         let (mut rest, mut at_once) = (keys.as_slice(), KEYS_AT_ONCE_MAX);
-        let mut turn = self.line_up(keys.first()).await?;
+        let mut permit = self.enter_queue(keys.first()).await?;
         while let Some(first) = rest.first() {
             locking.ask_for(self.transaction, &[]);
             let entry = match cluster.locate(first.stored()).await {
@@ -341,12 +347,15 @@ impl<'a> Waiting<'a> {
             let is_here = |key: &&Key| entry.region.contains(key.stored());
             let part = &rest[..rest.iter().take(at_once).take_while(is_here).count()];
             locking.ask_for(self.transaction, part);
-            let _waits = cluster.known.lines.enter(first);
+            let _waits = cluster.known.key_queues.enter(first);
             let has_locks = self.transaction.has_locks();
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
             // The store's answer names the lock, and must come before the deadline.
-            let wait =
-                self.transaction.patience.shorten(wait).min(self.retry.deadline.since(now()) / 2);
+            let wait = self
+                .transaction
+                .wait_policy
+                .shorten(wait)
+                .min(self.retry.deadline.since(now()) / 2);
             let mut request = LockKeys::new(*start_ts, self.read_ts, part.to_vec());
             request.keys_only = self.keys_only;
             (request.has_locks, request.report_after_ms) = (has_locks, self.report_after_ms());
@@ -356,8 +365,8 @@ impl<'a> Waiting<'a> {
                 Ok(Ok(LockOutcome::Locked(newest))) => {
                     (self.in_the_way, self.first_report) = (None, None);
                     self.reported.forget();
-                    if let Some((place, _)) = self.place.take().zip(turn.take()) {
-                        place.arrive();
+                    if let Some((waiter, _)) = self.waiter.take().zip(permit.take()) {
+                        waiter.arrive();
                     }
                     self.read_ts = self.read_ts.max(newest.read_ts);
                     locking.note_locked(part, newest);
@@ -386,21 +395,21 @@ impl<'a> Waiting<'a> {
 
     /// Waits behind the client's other waiters for a key. A transaction that may have locks does
     /// not, because the deadlock detector must hear of its wait.
-    async fn line_up(&mut self, key: Option<&Key>) -> Result<Option<SemaphorePermit>, Error> {
-        let Transaction { locking, snapshot, patience, .. } = self.transaction;
+    async fn enter_queue(&mut self, key: Option<&Key>) -> Result<Option<SemaphorePermit>, Error> {
+        let Transaction { locking, snapshot, wait_policy, .. } = self.transaction;
         let Some(key) = key.filter(|_| locking.state.borrow().is_none()) else { return Ok(None) };
         locking.ask_for(self.transaction, &[]);
         let known = &snapshot.cluster().known;
-        let place = &*self.place.insert(known.lines.enter(key));
-        let (mut turn, mut look) = (pin!(place.turn()), now());
+        let waiter = &*self.waiter.insert(known.key_queues.enter(key));
+        let (mut permit, mut look) = (pin!(waiter.acquire()), now());
         loop {
-            if let Some(turn) = known.timer.until(look, turn.as_mut()).await {
-                return Ok(Some(turn));
+            if let Some(permit) = known.timer.until(look, permit.as_mut()).await {
+                return Ok(Some(permit));
             }
-            if !patience.lasts(self.begun, place.moved())? || now() >= self.retry.deadline {
+            if !wait_policy.lasts(self.begun, waiter.moved())? || now() >= self.retry.deadline {
                 return Err(Error::Txn(TxnRefusal::Locked(marker(key, None))));
             }
-            look = self.retry.deadline.min(now() + patience.shorten(WAIT_ALONE));
+            look = self.retry.deadline.min(now() + wait_policy.shorten(WAIT_ALONE));
         }
     }
 
@@ -441,8 +450,8 @@ impl<'a> Waiting<'a> {
     /// Fails if the transaction may not wait any longer for a lock.
     async fn go_on(&mut self, lock: LockInfo, pauses: bool) -> Result<(), Error> {
         self.wait = REPORT_EVERY.min(2 * self.wait);
-        let moved = self.place.as_ref().map_or(self.begun, Place::moved);
-        if !self.transaction.patience.lasts(self.begun, moved)? {
+        let moved = self.waiter.as_ref().map_or(self.begun, KeyWaiter::moved);
+        if !self.transaction.wait_policy.lasts(self.begun, moved)? {
             return Err(Error::Txn(TxnRefusal::Locked(lock)));
         }
         if pauses || now() + self.wait >= self.retry.deadline {

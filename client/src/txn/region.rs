@@ -89,7 +89,7 @@ impl Cluster {
         stored: impl Fn(&T) -> &[u8],
     ) -> Result<Vec<Part<T>>, Failure> {
         let mut parts: Vec<Part<T>> = Vec::new();
-        let mut places: HashMap<*const Entry, usize> = HashMap::default();
+        let mut part_indexes: HashMap<*const Entry, usize> = HashMap::default();
         let (mut things, mut has_asked, mut last) = (things.into_iter(), false, 0);
         while let Some(thing) = things.next() {
             let key = stored(&thing);
@@ -99,7 +99,7 @@ impl Cluster {
                     false => things.as_slice().iter().map(|it| stored(it).to_vec()).collect(),
                 };
                 let entry = self.locate_among(key, rest).await?;
-                last = *places.entry(Rc::as_ptr(&entry)).or_insert(parts.len());
+                last = *part_indexes.entry(Rc::as_ptr(&entry)).or_insert(parts.len());
                 if last == parts.len() {
                     parts.push((entry, Vec::new()));
                 }

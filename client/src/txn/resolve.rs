@@ -234,7 +234,7 @@ impl Cluster {
                 let Some(core) = cluster.leading_core(entry).filter(|_| is_small) else {
                     return true;
                 };
-                let keys = [0, keys.len() - 1].map(|place| keys[place].clone());
+                let keys = [0, keys.len() - 1].map(|index| keys[index].clone());
                 let cleanup = Cleanup::new(entry.clone(), keys, start_ts, commit_ts);
                 cluster.list_cleanup(core, cleanup, hold_max);
                 false

@@ -272,14 +272,14 @@ impl Snapshot {
         admitted: Admitted,
     ) -> Result<Read, Error> {
         let admitted: Cell<Admitted> = Cell::new(admitted);
-        let find = async |(place, (key, slot)): (usize, &mut (Key, Option<Found>))| {
+        let find = async |(index, (key, slot)): (usize, &mut (Key, Option<Found>))| {
             let found: Result<Found, Error> = match slot.take() {
                 Some(found) => {
                     let held = Scope::hold(value_bytes(std::slice::from_ref(&found)));
                     held.map(|()| found).map_err(Error::Failed)
                 }
                 None => {
-                    let failed = failures.0.iter().find(|it| it.0 == place).map(|it| it.1.clone());
+                    let failed = failures.0.iter().find(|it| it.0 == index).map(|it| it.1.clone());
                     boxed(|| self.find_alone(key, retry.clone(), admitted.take(), failed)).await
                 }
             };
@@ -341,7 +341,7 @@ impl Snapshot {
     pub(super) fn values_of(&self, found: Vec<Found>) -> Result<Vec<Option<Bytes>>, Error> {
         let stored = found.iter().filter(|it| it.commit_ts != Timestamp::ZERO);
         let bytes: usize = stored.flat_map(|it| &it.value).map(Bytes::len).sum();
-        self.cluster.known.gathering.check_values(bytes)?;
+        self.cluster.known.read_budget.check_values(bytes)?;
         Ok(found.into_iter().map(|found| found.value).collect())
     }
 
@@ -361,11 +361,11 @@ impl Snapshot {
             let shared = self.cluster.get_by_core(&left, self.read_ts(), &retry).await;
             take_shared(shared, &mut left, &mut found);
         }
-        let gathered = &self.cluster.known.gathering.begin();
-        gathered.add_values(value_bytes(&found))?;
+        let reservation = &self.cluster.known.read_budget.begin();
+        reservation.add_values(value_bytes(&found))?;
         let mut keys_at_once = KEYS_AT_ONCE;
         // A gateway takes room for the answer only when all regions have answered.
-        let mut no_room = None;
+        let mut budget_error = None;
         while !left.is_empty() {
             let parts = self.cluster.part_by_region(left.clone(), |(_, key)| key.stored()).await;
             let parts = match parts {
@@ -388,7 +388,7 @@ impl Snapshot {
                 async move {
                     let answer = self.try_read(&entry, &retry, get).await;
                     if let Ok(Ok(values)) = &answer {
-                        gathered.add_values(value_bytes(values))?;
+                        reservation.add_values(value_bytes(values))?;
                     }
                     Ok::<_, Refusal>((part, answer))
                 }
@@ -400,14 +400,14 @@ impl Snapshot {
             for (part, answer) in answers {
                 match answer {
                     Ok(Ok(values)) => {
-                        for ((place, _), value) in part.iter().zip(values) {
-                            found[*place] = value;
+                        for ((index, _), value) in part.iter().zip(values) {
+                            found[*index] = value;
                         }
-                        left.retain(|(place, _)| !part.iter().any(|(there, _)| there == place));
+                        left.retain(|(index, _)| !part.iter().any(|(there, _)| there == index));
                     }
                     Err(Failure::Final(error @ Error::Failed(ClientError::NoRoom(_)))) => {
-                        no_room = Some(error);
-                        left.retain(|(place, _)| !part.iter().any(|(there, _)| there == place));
+                        budget_error = Some(error);
+                        left.retain(|(index, _)| !part.iter().any(|(there, _)| there == index));
                     }
                     Err(Failure::Final(Error::Refused(Refusal::TooLarge { .. })))
                         if part.len() > 1 =>
@@ -420,7 +420,7 @@ impl Snapshot {
             }
         }
         self.note_try(true, &mut admitted, &retry);
-        no_room.map_or(Ok(found), Err)
+        budget_error.map_or(Ok(found), Err)
     }
 
     /// The pairs of a range, in ascending order, up to `scan.limit`.
@@ -451,9 +451,9 @@ impl Snapshot {
 /// Moves the versions that shared calls have brought to `found`, and drops their keys from `left`.
 fn take_shared(shared: Vec<Option<Found>>, left: &mut Vec<(usize, Key)>, found: &mut [Found]) {
     let mut shared = shared.into_iter();
-    left.retain(|(place, _)| {
+    left.retain(|(index, _)| {
         let Some(version) = shared.next().flatten() else { return true };
-        found[*place] = version;
+        found[*index] = version;
         false
     });
 }

@@ -36,12 +36,12 @@ struct Question {
 
 impl Question {
     /// The first timestamp of the answer, for the caller at this place.
-    fn poll(&self, place: usize, cx: &mut Context<'_>) -> Poll<Result<Timestamp, Error>> {
+    fn poll(&self, slot: usize, cx: &mut Context<'_>) -> Poll<Result<Timestamp, Error>> {
         match &*self.answer.borrow() {
             Some(Ok(issued)) => Poll::Ready(Ok(issued.first)),
             Some(Err(error)) => Poll::Ready(Err(error.clone())),
             None => {
-                self.waiting.borrow_mut()[place] = Some(cx.waker().clone());
+                self.waiting.borrow_mut()[slot] = Some(cx.waker().clone());
                 Poll::Pending
             }
         }
@@ -77,10 +77,10 @@ impl Clocks {
         let question = unsent.back().expect("there is one now").clone();
         let mut waiting = question.waiting.borrow_mut();
         waiting.push(None);
-        let place = waiting.len() - 1;
+        let slot = waiting.len() - 1;
         drop(waiting);
         let before = question.count.replace(question.count.get() + count);
-        (question, place, before)
+        (question, slot, before)
     }
 
     pub(super) fn note_issued(&self, ts: Timestamp) {
@@ -114,11 +114,11 @@ impl Cluster {
     }
 
     pub(super) async fn first_of(&self, count: u32) -> Result<Timestamp, Error> {
-        let (question, place, before) = self.known.clocks.join_question(count);
+        let (question, slot, before) = self.known.clocks.join_question(count);
         if !self.known.clocks.is_asking.replace(true) {
             drop(pinion_runtime::spawn(self.clone().ask_for_all()));
         }
-        let first = poll_fn(|cx| question.poll(place, cx)).await?;
+        let first = poll_fn(|cx| question.poll(slot, cx)).await?;
         Ok(Timestamp(first.0 + u64::from(before)))
     }
 

@@ -6,7 +6,7 @@
 
 use super::limits::KEYS_MAX;
 use super::pessimistic::unasked;
-use super::{Patience, Transaction, TxnOptions, TxnRange};
+use super::{Transaction, TxnOptions, TxnRange, WaitPolicy};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error};
 use pinion_runtime::now;
@@ -101,8 +101,8 @@ impl Transaction {
         self.footprint.replace(footprint);
         let mut bytes = 0;
         for (start, end) in ranges {
-            let room = KEYS_MAX.saturating_sub(self.footprint.borrow().keys.len());
-            let mut rest = Some(TxnRange::new(&start, &end).keys_only(true).limit(room));
+            let keys_left = KEYS_MAX.saturating_sub(self.footprint.borrow().keys.len());
+            let mut rest = Some(TxnRange::new(&start, &end).keys_only(true).limit(keys_left));
             while let Some(range) = rest.filter(|_| bytes < RANGE_KEY_BYTES_MAX) {
                 let page = self.snapshot.scan_page(&range).await?;
                 bytes += page.pairs.iter().map(|it| size_of::<Key>() + it.key.len()).sum::<usize>();
@@ -136,17 +136,17 @@ impl Cluster {
         options: TxnOptions,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        Ok(self.run_until_committed(options, Patience::default(), work).await?.0)
+        Ok(self.run_until_committed(options, WaitPolicy::default(), work).await?.0)
     }
 
     /// The same, with the timestamp of the commit. Every kind of client runs its tries here.
     pub(crate) fn run_until_committed<T>(
         &self,
         options: TxnOptions,
-        patience: Patience,
+        wait_policy: WaitPolicy,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> impl Future<Output = Result<(T, Timestamp), Error>> {
-        self.go_on_until_committed(None, options, patience, work)
+        self.go_on_until_committed(None, options, wait_policy, work)
     }
 
     /// The same. `first` is the first try, if that has begun as a draft.
@@ -154,7 +154,7 @@ impl Cluster {
         &self,
         mut first: Option<Box<Transaction>>,
         options: TxnOptions,
-        patience: Patience,
+        wait_policy: WaitPolicy,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<(T, Timestamp), Error> {
         let (mut retry, mut footprint) = (Retry::new(options.timeout), None);
@@ -173,7 +173,7 @@ impl Cluster {
             let transaction = begun.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
             let transaction = transaction.map_err(|error| error.unless_late_for(cause.take()))?;
             let transaction = Transaction {
-                patience: patience.clone(),
+                wait_policy: wait_policy.clone(),
                 has_next_try: options.tries_max == u32::MAX,
                 ..transaction.with_deadline(retry.deadline)
             };
@@ -198,7 +198,7 @@ impl Cluster {
             };
             let done = done.await;
             let error = match done {
-                Err(Error::Txn(TxnRefusal::Locked(_))) if transaction.patience.is_over() => {
+                Err(Error::Txn(TxnRefusal::Locked(_))) if transaction.wait_policy.is_over() => {
                     return done;
                 }
                 Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,

@@ -41,9 +41,9 @@ impl Watcher {
     pub fn position_within_range(&self) -> Vec<u8> {
         let mut position = self.position.clone();
         let start = position.pieces[0].start.clone();
-        for place in position.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
-            if place.region_start < start {
-                place.region_start.clone_from(&start);
+        for log in position.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
+            if log.region_start < start {
+                log.region_start.clone_from(&start);
             }
         }
         position.encode()
@@ -53,12 +53,11 @@ impl Watcher {
     /// named counts afterwards, so a forged one reveals nothing.
     pub async fn restore_bounds(&mut self) -> Result<(), Error> {
         let start = self.position.pieces[0].start.clone();
-        for place in self.position.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
-            if place.region_start <= start {
+        for log in self.position.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
+            if log.region_start <= start {
                 // A region that is gone was merged into the one that has the range's start.
-                let found = start_of(&self.cluster, place.region, &start).await?;
-                place.region_start =
-                    found.filter(|it| *it < start).unwrap_or_else(|| start.clone());
+                let found = start_of(&self.cluster, log.region, &start).await?;
+                log.region_start = found.filter(|it| *it < start).unwrap_or_else(|| start.clone());
             }
         }
         Ok(())

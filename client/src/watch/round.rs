@@ -31,7 +31,7 @@ const ROUND_BYTES_MAX: usize = 1 << 20;
 /// Reads under way at most.
 const READS_MAX: usize = 16;
 /// How long an answer may take at first, besides the time that the store is told to wait.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// Expired locks that a round resolves at most. Each resolves others of its region too.
 const LOCKS_MAX: usize = 16;
 
@@ -46,7 +46,7 @@ pub(super) struct Round<'a> {
     advanced: BTreeMap<usize, Vec<Piece>>,
     events: Vec<Event>,
     locks: Vec<LockInfo>,
-    patience: Duration,
+    answer_max: Duration,
     /// Why some piece was not reached.
     pub(super) failure: Option<Failure>,
     pub(super) notes_fences: bool,
@@ -71,7 +71,7 @@ impl<'a> Round<'a> {
             advanced: BTreeMap::new(),
             events: Vec::new(),
             locks: Vec::new(),
-            patience: PATIENCE * (1 + retry.tries.min(8) / 2),
+            answer_max: ANSWER_MAX * (1 + retry.tries.min(8) / 2),
             failure: None,
             notes_fences: false,
             bytes_max: ROUND_BYTES_MAX,
@@ -81,7 +81,7 @@ impl<'a> Round<'a> {
     /// Reads the pieces that `is_meant` accepts.
     pub(super) async fn read(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Result<(), Error> {
         let groups = self.groups(is_meant).await;
-        let (cluster, keys, patience) = (self.cluster, self.position.keys, self.patience);
+        let (cluster, keys, answer_max) = (self.cluster, self.position.keys, self.answer_max);
         let bytes = Cell::new(0);
         let bytes_max = self.bytes_max;
         // The calls that are under way together share a bound that is smaller than usual.
@@ -91,7 +91,7 @@ impl<'a> Round<'a> {
         let reads = groups.into_iter().map(async |mut group| {
             let call = ReadPieces(keys, std::mem::take(&mut group.pieces), call_bytes_max);
             match bytes.get() < bytes_max {
-                true => Some((group.ask(cluster, &call, patience).await, group)),
+                true => Some((group.ask(cluster, &call, answer_max).await, group)),
                 false => None,
             }
         });
@@ -103,15 +103,15 @@ impl<'a> Round<'a> {
             self.take(&group, answer)?;
         }
         // A gateway reads the pieces that had no room in its next round.
-        let had_no_room =
+        let was_over_budget =
             |it: &mut Failure| matches!(it, Failure::Final(Error::Failed(ClientError::NoRoom(_))));
-        self.failure.take_if(|failure| !self.events.is_empty() && had_no_room(failure));
+        self.failure.take_if(|failure| !self.events.is_empty() && was_over_budget(failure));
         // Other pieces may have events for ever, and must not hide the error.
         if let Some(Failure::Final(error)) = &self.failure {
             return Err(error.clone());
         }
         self.position.is_busy |= !self.events.is_empty();
-        let cluster = cluster.with_timeout(patience);
+        let cluster = cluster.with_timeout(answer_max);
         let locks = self.locks.iter().take(LOCKS_MAX);
         // A lock that stays is reported again.
         let resolved = join_all(locks.map(|lock| cluster.resolve(lock))).await;
@@ -124,10 +124,11 @@ impl<'a> Round<'a> {
     #[compiled_once(?Send)]
     pub(super) async fn wait(&mut self, time: Duration) {
         let groups = self.groups(|_| true).await;
-        let (cluster, keys, patience) = (self.cluster, self.position.keys, self.patience + time);
+        let (cluster, keys, answer_max) =
+            (self.cluster, self.position.keys, self.answer_max + time);
         let waits = groups.into_iter().map(async |mut group| {
             let call = WaitForPieces(keys, std::mem::take(&mut group.pieces), time);
-            (group.ask(cluster, &call, patience).await, group)
+            (group.ask(cluster, &call, answer_max).await, group)
         });
         let mut answers: FuturesUnordered<_> = waits.collect();
         while !self.position.is_busy
@@ -209,13 +210,13 @@ impl<'a> Round<'a> {
                 continue;
             };
             let core = self.cluster.known.stores.borrow().core_of(store, region);
-            let place = open.entry((store, core)).or_insert(groups.len());
-            if groups.get(*place).is_none_or(|group| group.members.len() == PIECES_MAX) {
-                *place = groups.len();
+            let group_index = open.entry((store, core)).or_insert(groups.len());
+            if groups.get(*group_index).is_none_or(|group| group.members.len() == PIECES_MAX) {
+                *group_index = groups.len();
                 groups.push(Group { store, members: Vec::new(), pieces: Vec::new() });
             }
-            groups[*place].pieces.push((region, self.position.pieces[index].clone()));
-            groups[*place].members.push((index, entry));
+            groups[*group_index].pieces.push((region, self.position.pieces[index].clone()));
+            groups[*group_index].members.push((index, entry));
         }
         groups
     }
@@ -271,7 +272,7 @@ const CALLS_MAX: usize = 512;
 
 impl Group {
     /// All who wait for a new connection get the same one, so it may be full at once.
-    async fn connection_with_room(
+    async fn connection_with_capacity(
         &self,
         cluster: &Cluster,
     ) -> Result<(SocketAddr, Connection), ClientError> {
@@ -292,15 +293,15 @@ impl Group {
         &self,
         cluster: &Cluster,
         call: &C,
-        patience: Duration,
+        answer_max: Duration,
     ) -> Result<PieceResults, ClientError> {
         let mut reached = None;
         let asked = async {
-            let (address, connection) = self.connection_with_room(cluster).await?;
+            let (address, connection) = self.connection_with_capacity(cluster).await?;
             reached = Some(address);
             connection.ask_watch(call).await
         };
-        let answer = timeout(patience, asked).await;
+        let answer = timeout(answer_max, asked).await;
         match (&answer, reached) {
             (None, Some(address)) => cluster.pool.forget(self.store, address),
             (Some(_), Some(_)) => {}
@@ -313,7 +314,7 @@ impl Group {
                 drop(pinion_runtime::spawn(async move { cluster.learn_stores().await }));
             }
         }
-        match answer.unwrap_or(Err(ClientError::TimedOut(patience)))? {
+        match answer.unwrap_or(Err(ClientError::TimedOut(answer_max)))? {
             results if results.0.len() == self.members.len() => Ok(results),
             _ => Err(malformed()),
         }

@@ -41,5 +41,5 @@ pub(crate) async fn put_leased(
 /// Enters a line with one call, and returns whether the lease is first.
 pub(crate) async fn enter(client: &Client, key: &[u8], id: LeaseId) -> Result<bool, Error> {
     let line = QueueCall { key: key.to_vec(), waiting: vec![id], ..QueueCall::default() };
-    Ok(client.line_call(line).await?.remove(0)?.is_first)
+    Ok(client.queue_call(line).await?.remove(0)?.is_first)
 }

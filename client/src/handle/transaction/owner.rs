@@ -7,7 +7,7 @@
 use super::buffer::Buffer;
 use super::route::Try;
 use crate::handle::catch_panic;
-use crate::txn::{Caller, Patience};
+use crate::txn::{Caller, WaitPolicy};
 use crate::{Client, ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
 use futures_channel::{mpsc, oneshot};
 use futures_util::future::{Either, LocalBoxFuture, select};
@@ -152,8 +152,8 @@ async fn run(
         serve(transaction, requests, caller).await
     };
     if repeats {
-        let patience: Patience = Patience::of(caller.clone());
-        return Ok(cluster.go_on_until_committed(first, options, patience, work).await?.1);
+        let wait_policy: WaitPolicy = WaitPolicy::of(caller.clone());
+        return Ok(cluster.go_on_until_committed(first, options, wait_policy, work).await?.1);
     }
     let timeout = options.timeout;
     let transaction: Transaction = match first {

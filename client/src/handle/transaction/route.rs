@@ -116,7 +116,7 @@ impl Try {
     /// `None` unless it is a draft that takes the change.
     fn write_draft(&self, key: &[u8], bytes: usize, change: impl FnOnce() -> Change) -> Option<()> {
         self.with_draft(|_, draft| {
-            let is_small: bool = !key.is_empty() && draft.has_room(1, key.len() + bytes);
+            let is_small: bool = !key.is_empty() && draft.has_capacity(1, key.len() + bytes);
             let mutation: Mutation = is_small.then(|| Mutation::new(Key::new(key), change()))?;
             draft.takes(std::slice::from_ref(&mutation)).then(|| draft.write(mutation))
         })?

@@ -12,13 +12,13 @@ impl Transaction {
     /// Waits in line for a key that it changes without having read it, if other transactions of its
     /// client do. A commit over several regions would lock its other keys in vain, and give way.
     #[compiled_once(?Send)]
-    pub(super) async fn join_lines(&self) -> Result<(), Error> {
-        if self.locking.is_in_use() || self.patience.is_over() || self.writes_one_region() {
+    pub(super) async fn join_queues(&self) -> Result<(), Error> {
+        if self.locking.is_in_use() || self.wait_policy.is_over() || self.writes_one_region() {
             return Ok(());
         }
-        let lines = &self.snapshot.cluster().known.lines;
+        let key_queues = &self.snapshot.cluster().known.key_queues;
         let mut keys: Vec<Key> =
-            self.writes.borrow().keys().filter(|key| lines.has(key)).cloned().collect();
+            self.writes.borrow().keys().filter(|key| key_queues.has(key)).cloned().collect();
         // The commit locks the other keys in their order.
         keys.truncate(1);
         keys.retain(|key| !self.seen.borrow().keys.contains(key));
@@ -50,7 +50,7 @@ impl Committing<'_> {
     pub(super) async fn get_past(&mut self, lock: LockInfo) -> Result<(), TxnRefusal> {
         let has_lost = self.note_race(&lock) && self.may_stop_racing(&lock);
         if has_lost || lock.ttl_ms == PESSIMISTIC_TTL_MS {
-            return self.get_in_line(lock).await;
+            return self.wait_in_queue(lock).await;
         }
         let fate = self.cluster.get_past(&lock, None, &mut self.retry).await;
         let is_alive = fate.map(is_alive);
@@ -58,7 +58,7 @@ impl Committing<'_> {
         let gives_way = self.has_locks() && lock.start_ts < self.transaction.start_ts;
         match is_alive {
             Ok(false) => Ok(()),
-            Ok(true) if !gives_way && !self.transaction.patience.is_over() => {
+            Ok(true) if !gives_way && !self.transaction.wait_policy.is_over() => {
                 let waited = self.cluster.wait_for(&lock, &mut self.retry).await;
                 waited.map_err(|_| TxnRefusal::Locked(lock))
             }
@@ -75,22 +75,22 @@ impl Committing<'_> {
 
     /// A commit that nobody runs again must not fail where waiting could succeed.
     fn may_stop_racing(&self, lock: &LockInfo) -> bool {
-        self.transaction.has_next_try || self.may_wait_in_line(&Key::new(&lock.key))
+        self.transaction.has_next_try || self.may_wait_in_queue(&Key::new(&lock.key))
     }
 
     /// It may not if its own locks may be in the owner's way, or if it has read the key, which the
     /// owner is about to change.
-    fn may_wait_in_line(&self, key: &Key) -> bool {
+    fn may_wait_in_queue(&self, key: &Key) -> bool {
         !(self.has_locks()
             || self.transaction.locking.is_in_use()
             || self.transaction.seen.borrow().keys.contains(key)
-            || self.transaction.patience.is_over())
+            || self.transaction.wait_policy.is_over())
     }
 
     /// Waits in line for the key of a lock, or gives way.
-    async fn get_in_line(&self, lock: LockInfo) -> Result<(), TxnRefusal> {
+    async fn wait_in_queue(&self, lock: LockInfo) -> Result<(), TxnRefusal> {
         let key = Key::new(&lock.key);
-        let gives_way = !self.may_wait_in_line(&key);
+        let gives_way = !self.may_wait_in_queue(&key);
         match gives_way || self.transaction.lock_for_writing(vec![key]).await.is_err() {
             true => Err(TxnRefusal::Locked(lock)),
             false => Ok(()),

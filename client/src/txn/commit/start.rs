@@ -37,8 +37,8 @@ impl Transaction {
         if self.concerns_leases() {
             return self.commit_with_leases().await;
         }
-        if !self.snapshot.cluster().known.lines.is_empty() {
-            self.join_lines().await?;
+        if !self.snapshot.cluster().known.key_queues.is_empty() {
+            self.join_queues().await?;
         }
         let locked = match self.reads_slowly() {
             true => self.prepare_commit().await?,

@@ -302,7 +302,7 @@ impl SessionState {
         let ask = Box::pin(async {
             drop(forwarding::admit(&self.frontend, 0)?);
             let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
-            cluster.line_call(call).await.map(Leases).map(Reply::Leases)
+            cluster.queue_call(call).await.map(Leases).map(Reply::Leases)
         });
         let answer = self.while_wanted(&mut responder, deadline, ask).await;
         responder.send(answer);

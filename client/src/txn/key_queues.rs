@@ -14,21 +14,21 @@ use std::rc::Rc;
 const AT_STORE_MAX: usize = 128;
 
 #[derive(Default)]
-pub(crate) struct Lines(RefCell<BTreeMap<Key, Rc<Line>>>);
+pub(crate) struct KeyQueues(RefCell<BTreeMap<Key, Rc<KeyQueue>>>);
 
-struct Line {
+struct KeyQueue {
     at_store: Semaphore<AT_STORE_MAX>,
     moved: Cell<Instant>,
 }
 
 /// A waiter's place, until it is dropped.
-pub(super) struct Place<'a> {
-    lines: &'a Lines,
+pub(super) struct KeyWaiter<'a> {
+    all: &'a KeyQueues,
     key: Key,
-    line: Rc<Line>,
+    queue: Rc<KeyQueue>,
 }
 
-impl Lines {
+impl KeyQueues {
     /// Whether a transaction of the client waits for the key.
     pub(super) fn has(&self, key: &Key) -> bool {
         self.0.borrow().contains_key(key)
@@ -38,35 +38,35 @@ impl Lines {
         self.0.borrow().is_empty()
     }
 
-    pub(super) fn enter(&self, key: &Key) -> Place<'_> {
-        let new = || Rc::new(Line { at_store: Semaphore::default(), moved: Cell::new(now()) });
-        let line = self.0.borrow_mut().entry(key.clone()).or_insert_with(new).clone();
-        Place { lines: self, key: key.clone(), line }
+    pub(super) fn enter(&self, key: &Key) -> KeyWaiter<'_> {
+        let new = || Rc::new(KeyQueue { at_store: Semaphore::default(), moved: Cell::new(now()) });
+        let queue = self.0.borrow_mut().entry(key.clone()).or_insert_with(new).clone();
+        KeyWaiter { all: self, key: key.clone(), queue }
     }
 }
 
-impl Place<'_> {
+impl KeyWaiter<'_> {
     /// Waits until the waiter may ask the store. It may for as long as it keeps the result.
-    pub(super) async fn turn(&self) -> SemaphorePermit {
-        self.line.at_store.acquire().await
+    pub(super) async fn acquire(&self) -> SemaphorePermit {
+        self.queue.at_store.acquire().await
     }
 
     /// When a waiter of this client last got the key, or the first one came.
     pub(super) fn moved(&self) -> Instant {
-        self.line.moved.get()
+        self.queue.moved.get()
     }
 
     /// Notes that the waiter has got the key.
     pub(super) fn arrive(self) {
-        self.line.moved.set(now());
+        self.queue.moved.set(now());
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for KeyWaiter<'_> {
     fn drop(&mut self) {
         // The other reference is the map's.
-        if Rc::strong_count(&self.line) == 2 {
-            self.lines.0.borrow_mut().remove(&self.key);
+        if Rc::strong_count(&self.queue) == 2 {
+            self.all.0.borrow_mut().remove(&self.key);
         }
     }
 }

@@ -9,7 +9,7 @@ const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(2
 
 /// The bytes of all such reads of a client.
 #[derive(Default)]
-pub(crate) struct Gathering {
+pub(crate) struct ReadBudget {
     bytes: Cell<usize>,
     bytes_max: Cell<Option<usize>>,
     /// Bytes of the values of one get of several transactional keys at most.
@@ -17,8 +17,8 @@ pub(crate) struct Gathering {
 }
 
 /// The bytes of one read, until it is dropped.
-pub(crate) struct Gathered<'a> {
-    all: &'a Gathering,
+pub(crate) struct ReadReservation<'a> {
+    all: &'a ReadBudget,
     bytes: Cell<usize>,
 }
 
@@ -26,19 +26,19 @@ impl Cluster {
     /// Bounds the bytes that unfinished reads over several regions hold, for all clones. Further
     /// values are refused with [`Refusal::ServerBusy`]. A read that is alone may hold more.
     pub fn limit_gathered_bytes(&self, bytes_max: usize) {
-        self.known.gathering.bytes_max.set(Some(bytes_max));
+        self.known.read_budget.bytes_max.set(Some(bytes_max));
     }
 
     /// Bounds the bytes of the values of one get of several transactional keys, for all clones. A
     /// get that finds more fails with [`Refusal::TooLarge`].
     pub fn limit_batch_get_bytes(&self, bytes_max: usize) {
-        self.known.gathering.values_bytes_max.set(Some(bytes_max));
+        self.known.read_budget.values_bytes_max.set(Some(bytes_max));
     }
 }
 
-impl Gathering {
-    pub(crate) fn begin(&self) -> Gathered<'_> {
-        Gathered { all: self, bytes: Cell::new(0) }
+impl ReadBudget {
+    pub(crate) fn begin(&self) -> ReadReservation<'_> {
+        ReadReservation { all: self, bytes: Cell::new(0) }
     }
 
     /// Refuses a get whose values have so many bytes.
@@ -51,7 +51,7 @@ impl Gathering {
     }
 }
 
-impl Gathered<'_> {
+impl ReadReservation<'_> {
     /// Adds values of transactional keys.
     pub(crate) fn add_values(&self, bytes: usize) -> Result<(), Refusal> {
         self.all.check_values(self.bytes.get() + bytes)?;
@@ -69,7 +69,7 @@ impl Gathered<'_> {
     }
 }
 
-impl Drop for Gathered<'_> {
+impl Drop for ReadReservation<'_> {
     fn drop(&mut self) {
         self.all.bytes.update(|all| all - self.bytes.get());
     }

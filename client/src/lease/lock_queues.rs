@@ -21,77 +21,77 @@ use std::time::Duration;
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
 /// Whether a waiter is first, or why the last call could not tell.
-pub(super) type Turn = Result<bool, Error>;
+pub(super) type IsFirst = Result<bool, Error>;
 
 /// The locks for which a client has waiters.
 #[derive(Default)]
-pub(crate) struct LockLines {
-    by_key: RefCell<BTreeMap<Vec<u8>, Rc<Line>>>,
+pub(crate) struct LockQueues {
+    by_key: RefCell<BTreeMap<Vec<u8>, Rc<LockQueue>>>,
     /// The connections of the calls that wait, which would use up those of other calls.
     pub(super) pool: Rc<Pool>,
 }
 
 /// A lease's position in a line. Dropping it leaves the line.
-pub(super) struct Ticket {
-    line: Rc<Line>,
+pub(super) struct LockTicket {
+    queue: Rc<LockQueue>,
     id: LeaseId,
 }
 
 #[derive(Default)]
-struct Line {
-    waiters: RefCell<BTreeMap<LeaseId, Entry>>,
+struct LockQueue {
+    waiters: RefCell<BTreeMap<LeaseId, WaiterState>>,
     task: Cell<Option<Waker>>,
 }
 
-struct Entry {
+struct WaiterState {
     /// `None` until the first answer.
-    turn: Option<Turn>,
+    is_first: Option<IsFirst>,
     waker: Option<Waker>,
 }
 
-impl Ticket {
+impl LockTicket {
     pub(super) fn new(cluster: &Cluster, key: &[u8], id: LeaseId) -> Self {
-        let mut lines = cluster.known.lock_lines.by_key.borrow_mut();
-        let line = lines.entry(key.to_vec()).or_insert_with(|| {
-            let line = Rc::new(Line::default());
-            drop(spawn(line.clone().run(cluster.clone(), key.to_vec())));
-            line
+        let mut queues = cluster.known.lock_queues.by_key.borrow_mut();
+        let queue = queues.entry(key.to_vec()).or_insert_with(|| {
+            let queue = Rc::new(LockQueue::default());
+            drop(spawn(queue.clone().run(cluster.clone(), key.to_vec())));
+            queue
         });
-        let mut waiters = line.waiters.borrow_mut();
-        let turn = waiters.range(..id).next().map(|_| Ok(false));
-        waiters.insert(id, Entry { turn, waker: None });
-        wake(line.task.take());
-        Self { line: line.clone(), id }
+        let mut waiters = queue.waiters.borrow_mut();
+        let is_first = waiters.range(..id).next().map(|_| Ok(false));
+        waiters.insert(id, WaiterState { is_first, waker: None });
+        wake(queue.task.take());
+        Self { queue: queue.clone(), id }
     }
 
     /// Waits for an answer that `is_wanted` accepts.
-    pub(super) async fn turn(&self, is_wanted: impl Fn(&Turn) -> bool) -> Turn {
+    pub(super) async fn wait_for(&self, is_wanted: impl Fn(&IsFirst) -> bool) -> IsFirst {
         poll_fn(|context| {
-            let mut waiters = self.line.waiters.borrow_mut();
+            let mut waiters = self.queue.waiters.borrow_mut();
             let entry = waiters.get_mut(&self.id).expect("only the ticket removes its entry");
             entry.waker = Some(context.waker().clone());
-            entry.turn.clone().filter(&is_wanted).map_or(Poll::Pending, Poll::Ready)
+            entry.is_first.clone().filter(&is_wanted).map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
 }
 
-impl Drop for Ticket {
+impl Drop for LockTicket {
     fn drop(&mut self) {
-        self.line.waiters.borrow_mut().remove(&self.id);
-        wake(self.line.task.take());
+        self.queue.waiters.borrow_mut().remove(&self.id);
+        wake(self.queue.task.take());
     }
 }
 
 /// Asks whether a lease is first among the waiters that have asked lately.
-pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId) -> Turn {
+pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId) -> IsFirst {
     let call = QueueCall { key: key.to_vec(), waiting: vec![id], ..QueueCall::default() };
-    let states = cluster.line_call(call).await?;
+    let states = cluster.queue_call(call).await?;
     // The answer is empty if the stores keep no line.
     states.into_iter().next().map_or(Ok(true), |state| Ok(state?.is_first))
 }
 
-impl Line {
+impl LockQueue {
     async fn run(self: Rc<Self>, cluster: Cluster, key: Vec<u8>) {
         let (mut named, mut is_behind) = (Vec::new(), false);
         while !named.is_empty() || !self.waiters.borrow().is_empty() {
@@ -103,7 +103,7 @@ impl Line {
             let wait = if waits { WAIT_MAX } else { WAIT_MIN };
             let call = QueueCall { key: key.clone(), waiting, leaving, wait, user: String::new() };
             let patient = cluster.with_timeout(cluster.options.call_timeout.saturating_add(wait));
-            let ask = pin!(patient.line_call(call));
+            let ask = pin!(patient.queue_call(call));
             let answer = match select(ask, pin!(self.changed(&named))).await {
                 Either::Left((answer, _)) => answer,
                 Either::Right(_) if waits => continue,
@@ -114,7 +114,7 @@ impl Line {
                 timeout(if answer.is_ok() { WAIT_MAX } else { PAUSE }, self.changed(&named)).await;
             }
         }
-        cluster.known.lock_lines.by_key.borrow_mut().remove(&key);
+        cluster.known.lock_queues.by_key.borrow_mut().remove(&key);
     }
 
     fn earliest(&self) -> Vec<LeaseId> {
@@ -134,16 +134,18 @@ impl Line {
     fn tell(&self, named: &[LeaseId], answer: Result<&[LeaseState], &Error>) -> bool {
         let (mut waiters, mut is_behind) = (self.waiters.borrow_mut(), true);
         for (index, id) in named.iter().enumerate() {
-            let turn = match answer.map(|states| states.get(index)) {
+            let is_first = match answer.map(|states| states.get(index)) {
                 Ok(Some(Ok(info))) => Ok(info.is_first),
                 Ok(Some(Err(error))) => Err(Error::Lease(*error)),
                 // The stores keep no line, so the earliest waiter of each client tries.
                 Ok(None) => Ok(index == 0),
                 Err(error) => Err(error.clone()),
             };
-            is_behind &= turn == Ok(false);
-            if let Some(entry) = waiters.get_mut(id).filter(|it| it.turn.as_ref() != Some(&turn)) {
-                entry.turn = Some(turn);
+            is_behind &= is_first == Ok(false);
+            if let Some(entry) =
+                waiters.get_mut(id).filter(|it| it.is_first.as_ref() != Some(&is_first))
+            {
+                entry.is_first = Some(is_first);
                 wake(entry.waker.take());
             }
         }
