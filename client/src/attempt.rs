@@ -2,8 +2,8 @@
 
 use crate::cache::Entry;
 use crate::cluster::Cluster;
-use crate::hosted::time_for_store;
 use crate::retry::{DOUBT_AFTER, Failure, Pause, Retry};
+use crate::via_gateway::time_for_store;
 use crate::{Error, Refusal, notices};
 use futures_util::FutureExt as _;
 use pinion_capnp::admin;

@@ -62,7 +62,7 @@ pub(crate) struct Known {
     pub(crate) stores: RefCell<StoreList>,
     pub(crate) timer: DeadlineTimer,
     pub(crate) dialer: Dialer,
-    /// Which core runs the transactions of a client with prefixes; see [`crate::hosted`].
+    /// Which core runs the transactions of a client with prefixes; see [`crate::via_gateway`].
     pub(crate) gateway_cursor: Cell<Option<u64>>,
     stores_asked: Cell<Option<Instant>>,
     /// Stores that said that they stop, and when.

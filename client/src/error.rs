@@ -230,7 +230,7 @@ impl Error {
     }
 
     /// The failure of a transaction that a store runs.
-    pub(crate) fn from_hosted(failure: Failure) -> Self {
+    pub(crate) fn from_gateway(failure: Failure) -> Self {
         match failure {
             Failure::Refused(refusal) => Self::from_txn(refusal),
             Failure::Compute(error) => Self::Compute(error),

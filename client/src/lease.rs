@@ -153,14 +153,14 @@ impl Cluster {
     async fn lease_states<C>(
         &self,
         call: &C,
-        hosted: fn(C) -> Single,
+        to_single: fn(C) -> Single,
     ) -> Result<Vec<LeaseState>, Error>
     where
         C: Method<TxnKv, Answer = Result<Leases, TxnRefusal>> + Clone,
     {
         let Leases(states) = match self.is_confined() {
             false => self.ask_scheduler(call).await?.map_err(Error::from_txn)?,
-            true => match self.single(hosted(call.clone()), &mut self.retry()).await? {
+            true => match self.single(to_single(call.clone()), &mut self.retry()).await? {
                 Reply::Leases(leases) => leases,
                 _ => unreachable!("an answer is read by its method"),
             },
@@ -224,8 +224,8 @@ impl Cluster {
     pub async fn queue_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
         let pool = if call.may_wait() { &self.known.lock_queues.pool } else { &self.pool };
         let cluster = Self { pool: pool.clone(), ..self.clone() };
-        let hosted = |call| Single::LockQueue(Box::new(call));
-        let ask = async |cluster: &Self| cluster.lease_states(&call, hosted).await;
+        let to_single = |call| Single::LockQueue(Box::new(call));
+        let ask = async |cluster: &Self| cluster.lease_states(&call, to_single).await;
         let states = failover::at_keeper(&cluster, ask).await?;
         if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }
     }

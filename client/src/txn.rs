@@ -91,7 +91,7 @@ pub use versions::Version;
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::handle::handles;
-use crate::hosted::Hosted;
+use crate::via_gateway::ServerTxn;
 use crate::windows::Beginning;
 use bytes::Bytes;
 use pinion_capnp::Client as Connection;
@@ -318,12 +318,14 @@ impl Cluster {
         options: TxnOptions,
         deadline: Option<pinion_runtime::Instant>,
     ) -> Result<Transaction, Error> {
-        let (hosted, start_ts) = match self.is_confined() {
-            true => Hosted::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?,
+        let (server_txn, start_ts) = match self.is_confined() {
+            true => {
+                ServerTxn::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?
+            }
             false => (None, self.timestamp().await?),
         };
         let mut transaction = self.transaction_at(start_ts, options);
-        transaction.snapshot.hosted = hosted.map(Box::new);
+        transaction.snapshot.server_txn = server_txn.map(Box::new);
         Ok(transaction)
     }
 
@@ -660,8 +662,8 @@ impl Transaction {
 
     /// Counts a key as read, because the caller has checked it.
     pub(crate) fn note_checked(&self, key: Key) {
-        if let Some(hosted) = &self.snapshot.hosted {
-            hosted.checked.borrow_mut().insert(key.clone());
+        if let Some(server_txn) = &self.snapshot.server_txn {
+            server_txn.checked.borrow_mut().insert(key.clone());
         }
         self.seen.borrow_mut().keys.insert(key);
     }

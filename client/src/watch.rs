@@ -33,7 +33,7 @@ pub struct Watcher {
     cluster: Cluster,
     position: Position,
     /// If a store reads for it: the range, and how long its next read may wait.
-    hosted: Option<(WatchRange, Duration)>,
+    at_gateway: Option<(WatchRange, Duration)>,
     /// About how many bytes a batch may have, if fewer than usual.
     bytes_max: Option<usize>,
 }
@@ -48,9 +48,9 @@ impl Cluster {
         let cluster = Self { pool: self.known.watch_pool.clone(), ..self.clone() };
         let (start, end) = range.stored()?;
         let after = |mark| Position::new(self.id(), range.keys, Piece::new(&start, &end, mark));
-        let hosted = self.is_confined().then(|| (range.clone(), Duration::ZERO));
+        let at_gateway = self.is_confined().then(|| (range.clone(), Duration::ZERO));
         let position = match from {
-            WatchFrom::Now | WatchFrom::After(_) if hosted.is_some() => {
+            WatchFrom::Now | WatchFrom::After(_) if at_gateway.is_some() => {
                 confined::next(&cluster, range, from, Duration::ZERO).await?.0
             }
             WatchFrom::Now => start_position(&cluster, after(Timestamp::ZERO)).await?,
@@ -67,7 +67,7 @@ impl Cluster {
             }
             _ => return Err(Refusal::invalid("raw keys have no timestamps to begin at").into()),
         };
-        Ok(Watcher { cluster, position, hosted, bytes_max: None })
+        Ok(Watcher { cluster, position, at_gateway, bytes_max: None })
     }
 }
 
@@ -152,7 +152,7 @@ impl Watcher {
 
     /// Waits for a change, for `time` and a second at most. Returns whether a read is due.
     pub async fn wait(&mut self, time: Duration) -> bool {
-        if let Some((_, wait)) = &mut self.hosted {
+        if let Some((_, wait)) = &mut self.at_gateway {
             *wait = time.min(WAIT_MAX);
             return true;
         }
@@ -177,7 +177,7 @@ impl Watcher {
 
     #[compiled_once(?Send)]
     async fn read_changes(&mut self) -> Result<WatchBatch, Error> {
-        if let Some((range, wait)) = &mut self.hosted {
+        if let Some((range, wait)) = &mut self.at_gateway {
             let (from, wait) = (WatchFrom::Position(self.position.encode()), std::mem::take(wait));
             let batch;
             (self.position, batch) = confined::next(&self.cluster, range, from, wait).await?;
@@ -221,11 +221,11 @@ impl Watcher {
     /// Another watcher at the same position.
     #[must_use]
     pub fn duplicate(&self) -> Self {
-        let Self { cluster, position, hosted, .. } = self;
+        let Self { cluster, position, at_gateway, .. } = self;
         Self {
             cluster: cluster.clone(),
             position: position.clone(),
-            hosted: hosted.clone(),
+            at_gateway: at_gateway.clone(),
             ..*self
         }
     }

@@ -3,8 +3,8 @@
 use super::pessimistic::unasked;
 use super::{Snapshot, Transaction, TxnRange};
 use crate::Error;
-use crate::hosted::{Hosted, committed};
 use crate::retry::Retry;
+use crate::via_gateway::{ServerTxn, committed};
 use pinion_capnp::txn::server_txn::{Reply, Step};
 use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_runtime::{compiled_once, now};
@@ -21,39 +21,43 @@ const ASK_OTHERS_MIN: Duration = Duration::from_secs(2);
 
 impl Snapshot {
     /// Whether a store does its reads.
-    pub(super) fn is_hosted(&self) -> bool {
-        self.hosted.is_some() || self.cluster().is_confined()
+    pub(super) fn uses_gateway(&self) -> bool {
+        self.server_txn.is_some() || self.cluster().is_confined()
     }
 
     #[compiled_once(?Send)]
-    pub(super) async fn find_at_host(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
+    pub(super) async fn find_at_gateway(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
         let mut retry = self.retry();
-        let (found, read_ts) = match &self.hosted {
-            Some(hosted) => hosted.get(keys, &retry).await?,
-            None => self.cluster().hosted_get(keys, self.read_ts(), &mut retry).await?,
+        let (found, read_ts) = match &self.server_txn {
+            Some(server_txn) => server_txn.get(keys, &retry).await?,
+            None => self.cluster().gateway_get(keys, self.read_ts(), &mut retry).await?,
         };
         self.read_ts.update(|known| known.max(read_ts));
         Ok(found)
     }
 
     #[compiled_once(?Send)]
-    pub(super) async fn page_at_host(
+    pub(super) async fn page_at_gateway(
         &self,
         range: &TxnRange,
         retry: &mut Retry,
     ) -> Result<TxnPage, Error> {
         let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
-        match &self.hosted {
-            Some(hosted) => hosted.scan(scan, retry).await,
-            None => self.cluster().hosted_scan(scan, retry).await,
+        match &self.server_txn {
+            Some(server_txn) => server_txn.scan(scan, retry).await,
+            None => self.cluster().gateway_scan(scan, retry).await,
         }
     }
 }
 
 impl Transaction {
     #[compiled_once(?Send)]
-    pub(super) async fn lock_at_host(&self, host: &Hosted, keys: Vec<Key>) -> Result<(), Error> {
-        let moved = host.lock(keys, &self.snapshot.retry()).await?;
+    pub(super) async fn lock_at_gateway(
+        &self,
+        server_txn: &ServerTxn,
+        keys: Vec<Key>,
+    ) -> Result<(), Error> {
+        let moved = server_txn.lock(keys, &self.snapshot.retry()).await?;
         self.snapshot.read_ts.update(|known| known.max(moved.unwrap_or_default()));
         Ok(())
     }
@@ -77,17 +81,20 @@ impl Transaction {
     }
 
     #[compiled_once(?Send)]
-    pub(super) async fn commit_at_host(&self, host: &Hosted) -> Result<Timestamp, Error> {
+    pub(super) async fn commit_at_gateway(
+        &self,
+        server_txn: &ServerTxn,
+    ) -> Result<Timestamp, Error> {
         self.compute_here(self.computed_and_seen()).await?;
         // The footprint needs the keys after a failure.
         let written: Vec<Key> = self.writes.borrow().keys().cloned().collect();
         if self.locking.is_pessimistic() {
-            unasked(self.lock_at_host(host, self.writable(written.clone())).await)?;
+            unasked(self.lock_at_gateway(server_txn, self.writable(written.clone())).await)?;
         }
         self.footprint.borrow_mut().of_commit = written;
         let step = if self.is_serializable.get() { Step::CommitSerializable } else { Step::Commit };
         let (key, retry) = (self.changed_key(), self.snapshot.retry());
-        match (host.exchange(self.take_edits(host), &step, &retry).await, key) {
+        match (server_txn.exchange(self.take_edits(server_txn), &step, &retry).await, key) {
             (Err(doubt), Some(key)) if doubt.is_undetermined() => {
                 let time = retry.deadline.since(now()).max(ASK_OTHERS_MIN);
                 self.find_out(key, time).await.unwrap_or(Err(doubt))
@@ -96,14 +103,14 @@ impl Transaction {
             (Err(doubt), None) if doubt.is_undetermined() => {
                 Err(Error::Txn(TxnRefusal::RolledBack))
             }
-            (reply, _) => reply.map(committed).map_err(|error| host.or_rolled_back(error)),
+            (reply, _) => reply.map(committed).map_err(|error| server_txn.or_rolled_back(error)),
         }
     }
 
     /// Takes all that the store needs for the commit.
-    fn take_edits(&self, host: &Hosted) -> Vec<LeasedEdit> {
+    fn take_edits(&self, server_txn: &ServerTxn) -> Vec<LeasedEdit> {
         let (mut computed, leases, checked) =
-            (self.computed.take(), self.leasing.take(), host.checked.take());
+            (self.computed.take(), self.leasing.take(), server_txn.checked.take());
         let demand = |lease: &_| LeasedEdit { edit: None, lease: Some(*lease) };
         let mut edits: Vec<LeasedEdit> = leases.demanded.iter().map(demand).collect();
         for mut mutation in self.take_mutations() {
@@ -124,15 +131,15 @@ impl Transaction {
         edits
     }
 
-    pub(super) async fn lock_free_at_host(
+    pub(super) async fn lock_free_at_gateway(
         &self,
-        host: &Hosted,
+        server_txn: &ServerTxn,
         range: &TxnRange,
     ) -> Result<Vec<TxnPair>, Error> {
         let (mut pairs, retry) = (Vec::new(), self.snapshot.retry());
         while let limit @ 1.. = range.0.limit.saturating_sub(pairs.len()) {
             let step = Step::LockFree(ScanKeys { limit, ..range.0.clone() });
-            let Reply::Page(mut page, read_ts) = host.step(&step, &retry).await? else {
+            let Reply::Page(mut page, read_ts) = server_txn.step(&step, &retry).await? else {
                 unreachable!("an answer is read by its method")
             };
             self.snapshot.read_ts.update(|known| known.max(read_ts));

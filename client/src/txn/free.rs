@@ -45,8 +45,8 @@ impl Transaction {
             range.0.limit,
         )?;
         self.locking.check()?;
-        let pairs = match &self.snapshot.hosted {
-            Some(host) => self.lock_free_at_host(host, range).await,
+        let pairs = match &self.snapshot.server_txn {
+            Some(server_txn) => self.lock_free_at_gateway(server_txn, range).await,
             None => self.lock_free_here(range, true).await,
         };
         pairs.inspect_err(|error| self.locking.end(error))

@@ -26,7 +26,7 @@ impl Snapshot {
             return Ok(TxnPage::default());
         }
         if cluster.is_confined() {
-            return cluster.hosted_leased_keys(scan).await;
+            return cluster.gateway_leased_keys(scan).await;
         }
         let since = cluster.leases_since().await?;
         if since == Since::NEVER {

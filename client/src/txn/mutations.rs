@@ -13,8 +13,8 @@ use std::time::Duration;
 impl Snapshot {
     /// The values of keys with the timestamps of their commits, in the order of the keys.
     pub async fn versions(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
-        if self.is_hosted() {
-            return self.find_at_host(keys).await;
+        if self.uses_gateway() {
+            return self.find_at_gateway(keys).await;
         }
         if keys.len() > Read::KEYS_MAX {
             return self.find_in_regions(keys).await;
@@ -172,7 +172,7 @@ impl Cluster {
         lock_wait: Duration,
     ) -> Result<Timestamp, Error> {
         if self.is_confined() && !edits.is_empty() {
-            return Box::pin(self.hosted_write(edits.to_vec(), timeout)).await;
+            return Box::pin(self.gateway_write(edits.to_vec(), timeout)).await;
         }
         let edits: Vec<LeasedEdit> = edits.iter().cloned().map(LeasedEdit::from).collect();
         self.edit_for((None, ""), &edits, timeout, lock_wait).await

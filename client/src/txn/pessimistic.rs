@@ -254,8 +254,8 @@ impl Transaction {
     #[compiled_once(?Send)]
     pub(super) async fn lock_and_move(&self, keys: Vec<Key>) -> Result<(), Error> {
         let _guard = self.locking.one_at_a_time.lock().await;
-        if let Some(host) = &self.snapshot.hosted {
-            return self.lock_at_host(host, keys).await;
+        if let Some(server_txn) = &self.snapshot.server_txn {
+            return self.lock_at_gateway(server_txn, keys).await;
         }
         let mut waiting = Waiting::new(self, false);
         let locked = waiting.lock(keys).await;

@@ -277,8 +277,8 @@ impl Snapshot {
     }
 
     async fn page_of_region(&self, range: &TxnRange, retry: &mut Retry) -> Result<FlatPage, Error> {
-        if self.is_hosted() {
-            return self.page_at_host(range, retry).await.map(FlatPage::from);
+        if self.uses_gateway() {
+            return self.page_at_gateway(range, retry).await.map(FlatPage::from);
         }
         let place = range.0.locator().expect("each scan begins somewhere");
         loop {

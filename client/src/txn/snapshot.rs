@@ -4,8 +4,8 @@ use super::lists::{Failures, Lone, Read};
 use super::{TxnOptions, TxnRange};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
-use crate::hosted::Hosted;
 use crate::retry::{Failure, Retry};
+use crate::via_gateway::ServerTxn;
 use crate::windows::{Admitted, Beginning};
 use crate::{ClientError, Error};
 use bytes::Bytes;
@@ -69,7 +69,7 @@ pub struct Snapshot {
     /// What was learned about transactions whose locks were in the way.
     known: RefCell<KnownTransactions>,
     /// The store's half of the transaction that has this snapshot, if a store runs that.
-    pub(super) hosted: Option<Box<Hosted>>,
+    pub(super) server_txn: Option<Box<ServerTxn>>,
 }
 
 impl Cluster {
@@ -134,7 +134,7 @@ impl Snapshot {
             has_begun: Cell::new(false),
             beginning: Beginning::Read,
             known: RefCell::default(),
-            hosted: None,
+            server_txn: None,
         }
     }
 
@@ -234,8 +234,8 @@ impl Snapshot {
 
     /// The version of a key.
     pub(super) async fn find_one(&self, key: Key) -> Result<Found, Error> {
-        if self.is_hosted() {
-            return Ok(self.find_at_host(std::slice::from_ref(&key)).await?.remove(0));
+        if self.uses_gateway() {
+            return Ok(self.find_at_gateway(std::slice::from_ref(&key)).await?.remove(0));
         }
         Ok(self.find_few(vec![(key, None)]).await?.slots.remove(0).1.unwrap_or_default())
     }

@@ -1,8 +1,8 @@
 //! A client that knows no regions and leaves all to one store, as those in other languages do.
 
 use super::{Changes, TxnRange, TxnScan};
-use crate::hosted::{Hosted, committed, found, outcome, page};
 use crate::retry::Retry;
+use crate::via_gateway::{ServerTxn, committed, found, outcome, page};
 use crate::{ClientError, Credentials, Error, TxnPage};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -33,7 +33,7 @@ pub struct ThinClient {
 /// A transaction that the store runs. Dropping it rolls it back.
 pub struct ThinTransaction<'a> {
     client: &'a ThinClient,
-    hosted: Box<Hosted>,
+    server_txn: Box<ServerTxn>,
     /// Changes that leave with the next read, or with the commit.
     unsent: RefCell<Vec<LeasedEdit>>,
     /// The scans that have begun since the last change. The store does not know them yet.
@@ -100,11 +100,11 @@ impl ThinClient {
     ) -> Result<ThinTransaction<'_>, Error> {
         let mut options = Begin::within(self.timeout);
         choose(&mut options);
-        let hosted = Hosted::open((&self.connection, &self.host), &self.timer, options)
+        let server_txn = ServerTxn::open((&self.connection, &self.host), &self.timer, options)
             .map_err(Error::Failed)?;
         Ok(ThinTransaction {
             client: self,
-            hosted: Box::new(hosted),
+            server_txn: Box::new(server_txn),
             unsent: RefCell::default(),
             new_scans: RefCell::default(),
             latest_scan_id: Cell::new(0),
@@ -153,7 +153,7 @@ impl ThinTransaction<'_> {
             let read = async |range: &TxnRange| self.page_of(&open, range).await;
             let pairs = TxnRange::from(scan).collect(read).await;
             if let Some(id) = open.id.get() {
-                drop(self.hosted.send(Vec::new(), &Step::EndScan(id)));
+                drop(self.server_txn.send(Vec::new(), &Step::EndScan(id)));
             }
             pairs
         }
@@ -185,7 +185,7 @@ impl ThinTransaction<'_> {
     /// earlier tries. If that fails, the next read or the commit does.
     pub fn restart(&self) {
         self.unsent.take();
-        self.hosted.restart();
+        self.server_txn.restart();
     }
 
     /// Buffers a change, after it has told the store of the scans that must not see it.
@@ -195,7 +195,7 @@ impl ThinTransaction<'_> {
             let id = self.latest_scan_id.get();
             let begin = Step::BeginScan(id, scan.start.clone(), scan.end.clone());
             scan.id.set(Some(id));
-            scan.begun.set(Some(self.hosted.send(self.unsent.take(), &begin)));
+            scan.begun.set(Some(self.server_txn.send(self.unsent.take(), &begin)));
         }
         self.unsent.borrow_mut().push(edit.into());
     }
@@ -213,6 +213,6 @@ impl ThinTransaction<'_> {
     }
 
     async fn step(&self, step: Step) -> Result<Reply, Error> {
-        self.hosted.exchange(self.unsent.take(), &step, &Retry::new(self.client.timeout)).await
+        self.server_txn.exchange(self.unsent.take(), &step, &Retry::new(self.client.timeout)).await
     }
 }

@@ -98,7 +98,7 @@ impl Cluster {
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
         if self.is_confined() {
             let mut retry = self.retry();
-            return Ok(Box::pin(self.hosted_get(&[], Timestamp::ZERO, &mut retry)).await?.1);
+            return Ok(Box::pin(self.gateway_get(&[], Timestamp::ZERO, &mut retry)).await?.1);
         }
         self.first_of(1).await
     }

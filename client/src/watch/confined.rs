@@ -29,7 +29,7 @@ pub(super) async fn next(
         (next.wait, next.timeout) = (wait, Some(time.saturating_sub(wait)));
         connection.ask_watch(&next).await
     };
-    match cluster.at_host(false, &mut retry, ask).await? {
+    match cluster.at_gateway(false, &mut retry, ask).await? {
         Ok(batch) => Ok((Position::decode(&batch.position)?, batch)),
         Err(Stop::Lost) => Err(Error::WatchLost),
         Err(Stop::Refused(refusal)) => Err(Error::from_txn(refusal)),

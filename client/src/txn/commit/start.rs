@@ -31,8 +31,8 @@ impl Transaction {
             self.writes.take();
             return self.finish_commit(unfinished).await;
         }
-        if let Some(host) = &self.snapshot.hosted {
-            return self.commit_at_host(host).await;
+        if let Some(server_txn) = &self.snapshot.server_txn {
+            return self.commit_at_gateway(server_txn).await;
         }
         if self.concerns_leases() {
             return self.commit_with_leases().await;

@@ -3,11 +3,11 @@
 //! Such a client gets neither `TxnKv` nor the pieces of watches. So one core of one store runs its
 //! transactions and watches, until that fails and the next one takes over.
 //!
-//! - `transaction`: a transaction that a store runs, for these clients and for thin ones.
+//! - `server_txn`: a transaction that a store runs, for these clients and for thin ones.
 
-mod transaction;
+mod server_txn;
 
-pub(crate) use transaction::{Hosted, outcome};
+pub(crate) use server_txn::{ServerTxn, outcome};
 
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage, notices};
@@ -31,7 +31,7 @@ const PROMPT_MAX: Duration = Duration::from_millis(750);
 impl Cluster {
     /// Makes a call at the hosting store, and again at others while nothing was done. `call` gets
     /// the time that the store has.
-    pub(crate) async fn at_host<T>(
+    pub(crate) async fn at_gateway<T>(
         &self,
         is_write: bool,
         retry: &mut Retry,
@@ -40,7 +40,7 @@ impl Cluster {
         loop {
             let cursor = self.known.gateway_cursor.get().unwrap_or_else(random_u64);
             self.known.gateway_cursor.set(Some(cursor));
-            let failure = match self.try_host(cursor, is_write, retry, &call).await {
+            let failure = match self.try_gateway(cursor, is_write, retry, &call).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
@@ -56,7 +56,7 @@ impl Cluster {
         }
     }
 
-    async fn try_host<T>(
+    async fn try_gateway<T>(
         &self,
         cursor: u64,
         is_write: bool,
@@ -123,11 +123,11 @@ impl Cluster {
                 answer => Ok(answer),
             }
         };
-        self.at_host(is_write, retry, ask).await?.map_err(Error::from_hosted)
+        self.at_gateway(is_write, retry, ask).await?.map_err(Error::from_gateway)
     }
 
     /// Reads keys at a timestamp, or at a new one if that is 0. Returns the timestamp too.
-    pub(crate) async fn hosted_get(
+    pub(crate) async fn gateway_get(
         &self,
         keys: &[Key],
         at: Timestamp,
@@ -139,7 +139,7 @@ impl Cluster {
         in_parts(keys, get).await
     }
 
-    pub(crate) async fn hosted_scan(
+    pub(crate) async fn gateway_scan(
         &self,
         scan: ScanKeys,
         retry: &mut Retry,
@@ -147,11 +147,11 @@ impl Cluster {
         self.single(Single::Scan(scan, Source::default()), retry).await.map(page)
     }
 
-    pub(crate) async fn hosted_leased_keys(&self, scan: ScanKeys) -> Result<TxnPage, Error> {
+    pub(crate) async fn gateway_leased_keys(&self, scan: ScanKeys) -> Result<TxnPage, Error> {
         self.single(Single::LeasedKeys(scan), &mut self.retry()).await.map(page)
     }
 
-    pub(crate) async fn hosted_write(
+    pub(crate) async fn gateway_write(
         &self,
         edits: Vec<Edit>,
         timeout: Duration,

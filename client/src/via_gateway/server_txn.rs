@@ -21,15 +21,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// The longest time that a store gives a transaction. The client's own deadlines come first.
-const LIFE_MAX: Duration = Duration::from_mins(10);
+const LIFETIME_MAX: Duration = Duration::from_mins(10);
 /// Bytes of one call's changes at most, unless its only change has more. They fit any message.
 const WRITE_BYTES_MAX: usize = 32 << 10;
 /// Bytes that a lease adds to a change.
 const LEASE_BYTES: usize = 64;
 /// How often the store hears from a transaction that may have locks.
-const SIGN_EVERY: Duration = Duration::from_secs(1);
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 
-pub(crate) struct Hosted {
+pub(crate) struct ServerTxn {
     remote: RemoteTransaction,
     connection: Connection,
     timer: DeadlineTimer,
@@ -42,7 +42,7 @@ pub(crate) struct Hosted {
     pub(crate) checked: RefCell<BTreeSet<Key>>,
 }
 
-impl Hosted {
+impl ServerTxn {
     /// Begins a transaction without waiting for the store.
     pub(crate) fn open(
         (connection, host): (&Connection, &RemoteHost),
@@ -51,7 +51,7 @@ impl Hosted {
     ) -> Result<Self, ClientError> {
         options.has_signs_of_life = true;
         let (remote, connection, timer) = (host.begin(options)?, connection.clone(), timer.clone());
-        let hosted = Self {
+        let server_txn = Self {
             remote,
             connection,
             timer,
@@ -60,9 +60,9 @@ impl Hosted {
             checked: RefCell::default(),
         };
         if options.is_pessimistic {
-            hosted.give_signs_of_life();
+            server_txn.start_heartbeats();
         }
-        Ok(hosted)
+        Ok(server_txn)
     }
 
     /// Begins a transaction at any store, and returns the timestamp of its snapshot too. `deadline`
@@ -76,16 +76,17 @@ impl Hosted {
         let mut retry = cluster.retry();
         retry.deadline = deadline.map_or(retry.deadline, |it| it.min(retry.deadline));
         let call = async |connection: Connection, _| {
-            let mut begin = Begin::within(deadline.map_or(LIFE_MAX, time_for_store).min(LIFE_MAX));
+            let mut begin =
+                Begin::within(deadline.map_or(LIFETIME_MAX, time_for_store).min(LIFETIME_MAX));
             begin.is_strict = options.strict;
-            let mut hosted =
+            let mut server_txn =
                 Self::open((&connection, &connection.host().await?), &cluster.known.timer, begin)?;
-            hosted.names_limit = deadline.is_some();
-            let answer = flatten(hosted.remote.call(&Step::Get(Vec::new())).await)?;
-            Ok((hosted, answer))
+            server_txn.names_limit = deadline.is_some();
+            let answer = flatten(server_txn.remote.call(&Step::Get(Vec::new())).await)?;
+            Ok((server_txn, answer))
         };
-        let (hosted, answer) = cluster.at_host(false, &mut retry, call).await?;
-        Ok((hosted, found(answer.map_err(Error::from_hosted)?).1))
+        let (server_txn, answer) = cluster.at_gateway(false, &mut retry, call).await?;
+        Ok((server_txn, found(answer.map_err(Error::from_gateway)?).1))
     }
 
     /// Reads keys from the snapshot, and returns its timestamp too.
@@ -139,7 +140,7 @@ impl Hosted {
 
     /// Begins the next try, without a round trip of its own.
     pub(crate) fn restart(&self) {
-        self.give_signs_of_life();
+        self.start_heartbeats();
         drop(self.remote.call(&Step::Restart));
     }
 
@@ -168,17 +169,18 @@ impl Hosted {
             return Err(Error::Failed(ClientError::Closed("the call was not sent".to_owned())));
         }
         if matches!(step, Step::Lock(_) | Step::LockFree(_)) {
-            self.give_signs_of_life();
+            self.start_heartbeats();
         }
         let is_commit = matches!(step, Step::Commit | Step::CommitSerializable);
         let deadline = if is_commit { retry.deadline + GRACE } else { retry.deadline };
         let write = |part| self.remote.call(&Step::EditLeased(part, String::new()));
         let mut both =
             pin!(join(join_all(parts(edits).into_iter().map(write)), self.remote.call(step)));
-        let mut answers = self.timer.until(deadline.min(now() + SIGN_EVERY), both.as_mut()).await;
+        let mut answers =
+            self.timer.until(deadline.min(now() + HEARTBEAT_EVERY), both.as_mut()).await;
         if answers.is_none() {
             // A commit may be waiting in line.
-            self.give_signs_of_life();
+            self.start_heartbeats();
             answers = self.timer.until(deadline, both).await;
         }
         let (writes, answer) =
@@ -188,12 +190,12 @@ impl Hosted {
         outcome(denied.unwrap_or(answer), is_commit)
     }
 
-    fn give_signs_of_life(&self) {
+    fn start_heartbeats(&self) {
         self.signs.get_or_init(|| {
             let (is_open, mut ended) = oneshot::channel();
             let (connection, timer) = (self.connection.clone(), self.timer.clone());
             drop(spawn(async move {
-                while timer.until(now() + SIGN_EVERY, &mut ended).await.is_none() {
+                while timer.until(now() + HEARTBEAT_EVERY, &mut ended).await.is_none() {
                     timer.until(now() + GRACE, connection.message_bytes_max()).await;
                 }
             }));
@@ -208,7 +210,7 @@ pub(crate) fn outcome(
     is_commit: bool,
 ) -> Result<Reply, Error> {
     match flatten(answer) {
-        Ok(answer) => answer.map_err(Error::from_hosted),
+        Ok(answer) => answer.map_err(Error::from_gateway),
         Err(error) if is_commit && error.may_be_committed() => Err(Error::Undetermined(error)),
         Err(ClientError::TimedOut(after)) => Err(Error::timed_out(after)),
         Err(error) => Err(Error::from_sent(error, false)),
