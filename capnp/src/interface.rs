@@ -6,11 +6,11 @@
 //! call, by which a client sends it. `pinion-capnp-server` expands it to the trait that a store
 //! implements, and to an enum by which a connection reads any of the calls.
 //!
-//! A row has the method's number, its name, and the type of its call. With `budget`, the service also
-//! gets its connection's budget for answers. After `or` stands a second call with the same number,
-//! and the function that recognizes its parameters. The braces hold the rule by which a store
-//! admits the call. Its keys come in this order, and the server's `serve/admission` defines their
-//! values:
+//! A row has the method's number, its name, and the type of its call. With `budget`, the service
+//! also gets its connection's budget for answers. After `or` stands a second call with the same
+//! number, and the function that recognizes its parameters. The braces hold the rule by which a
+//! store admits the call. Its keys come in this order, and the server's `serve/admission` defines
+//! their values:
 //!
 //! | key | meaning | default |
 //! | --- | --- | --- |
@@ -70,7 +70,7 @@ pub trait Answer: Sized + 'static {
     /// Writes the results.
     fn write(&self, results: <Self::Results as Owned>::Builder<'_>);
 
-    /// Writes why a call was refused. `false` if the schema's results have no place for that: the
+    /// Writes why a call was refused. `false` if the schema's results have no field for that: the
     /// caller then gets an exception.
     fn write_refusal(refusal: &Refusal, results: <Self::Results as Owned>::Builder<'_>) -> bool {
         let _ = (refusal, results);

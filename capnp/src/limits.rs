@@ -21,10 +21,10 @@ pub const TXN_VALUE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2 - (1 << 20);
 /// Bytes of a transactional value that every release and every setting allows.
 pub const SMALL_TXN_VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// How long the finished parts of a shared call wait for the others at most, in milliseconds.
+/// How long the finished parts of a batch wait for the others at most, in milliseconds.
 const PATIENCE_MS_MAX: u32 = 1000;
 
-/// The patience of a shared call that asks for so many milliseconds.
+/// The patience of a batch that asks for so many milliseconds.
 pub(crate) fn patience(ms: u32) -> Duration {
     Duration::from_millis(ms.min(PATIENCE_MS_MAX).into())
 }

@@ -8,8 +8,9 @@
 //! waits.
 //!
 //! Invariants:
-//! - The calls of one line start in the order of their arrival, and the lines take turns.
-//! - A call is refused only in its line, so it has changed nothing.
+//! - The calls of one queue start in the order of their arrival, and the queues are served round
+//!   robin.
+//! - A call is refused only in its queue, so it has changed nothing.
 
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, sleep, spawn};
@@ -26,7 +27,8 @@ const SIZE_FIRST: u64 = 256;
 const SIZE_MIN: u64 = 24;
 /// Sizes are counted in such parts of a call, so that one answer can change them a little.
 const PARTS: u64 = 256;
-/// Work should spend one part in so many of its timeout at the core. It may wait in line for half.
+/// Work should spend one part in so many of its timeout at the core. It may wait in the queue for
+/// half.
 const TIMEOUT_PART: u32 = 3;
 /// A shorter target would starve the batches of a core.
 const TARGET_MIN: Duration = Duration::from_millis(10);
@@ -36,7 +38,7 @@ const STUCK_AFTER_MAX: Duration = Duration::from_millis(500);
 /// Waiters are judged by the longest latency of so long a time. On a core that runs in fits, as
 /// under a quota, most calls are quick, but hardly any work escapes a pause.
 const PEAK_FOR: Duration = Duration::from_secs(1);
-/// A call leaves its line when one part in so many of its time is left, so that its caller still
+/// A call leaves its queue when one part in so many of its time is left, so that its caller still
 /// hears of the refusal.
 const REFUSAL_PART: u32 = 16;
 
@@ -104,7 +106,7 @@ struct SlowTail {
 #[derive(Default)]
 struct WaitQueues {
     by_name: HashMap<u64, VecDeque<Waiter>>,
-    /// The names of the lines, in the order of their turns. No line is empty.
+    /// The names of the queues, in round-robin order. No queue is empty.
     rotation: VecDeque<u64>,
     /// The first deadline among the newest waiters, who are enough to fill a window. A single one
     /// with much time must not make a whole burst give way.
@@ -119,8 +121,8 @@ struct Waiter {
     sender: oneshot::Sender<Started>,
 }
 
-/// Whether a waiter should give its turn to newer ones, because it would end after its deadline.
-/// Work has lately taken `took`. In a burst the newest waiter has no more time, so none gives way.
+/// Whether a waiter should give way to newer ones, because it would end after its deadline. Work
+/// has lately taken `took`. In a burst the newest waiter has no more time, so none gives way.
 pub fn gives_way(left: Duration, took: Duration, newest_left: Duration) -> bool {
     left < (took * 3 / 2).min(newest_left / 2)
 }
@@ -156,7 +158,7 @@ impl Window {
     /// Starts a call, unless it has to [`wait`](Self::wait).
     #[inline]
     pub fn try_start(&self) -> Option<Started> {
-        // Whoever makes room lets the waiters start, so there are none now.
+        // A call that frees a slot lets the waiters start, so there are none now.
         self.has_space().then(|| self.start(false, now()))
     }
 
@@ -166,7 +168,7 @@ impl Window {
         self.start(true, now())
     }
 
-    /// Waits in a line until a call may start. Returns `None` if it cannot meet its deadline.
+    /// Waits in a queue until a call may start. Returns `None` if it cannot meet its deadline.
     #[compiled_once(?Send)]
     pub async fn wait(
         self: Rc<Self>,
@@ -329,7 +331,7 @@ impl Window {
         Started { is_commit, number: started.get(), open: self.open(), at, backlog: Duration::ZERO }
     }
 
-    /// Fills the window from the lines.
+    /// Fills the window from the queues.
     fn start_waiters(&self) {
         let mut queues = self.queues.borrow_mut();
         let now = now();
@@ -416,7 +418,7 @@ impl WaitQueues {
         queue.push_back(waiter);
     }
 
-    /// Takes the next waiter that is wanted, and drops those before it in their lines.
+    /// Takes the next waiter that is wanted, and drops those before it in their queues.
     fn take_next(&mut self, is_wanted: impl Fn(&Waiter) -> bool) -> Option<Waiter> {
         loop {
             let name = self.rotation.pop_front()?;

@@ -93,8 +93,8 @@ link_methods! {
         @8 set_gc_barrier(GcBarrier);
         /// Leaves a region alone that an administrator is about to change.
         @10 hold_region(HoldRegion);
-        /// Takes messages, in their order, and their store's sign of life. Never waits: a service
-        /// drops the messages that it has no room for.
+        /// Takes messages, in their order, and their store's heartbeat. Never waits: a service
+        /// drops the messages that it has no space for.
         @11 frame(Frame);
         /// Says which peers are still in their terms.
         @12 confirm_terms(ConfirmTerms);
@@ -143,7 +143,7 @@ impl LinkService for NoLinks {
 /// Bytes of a message between two stores at most.
 pub(crate) const MESSAGE_BYTES_MAX: usize = pinion_capnp::ENTRY_BYTES_MAX + (8 << 20);
 /// Messages of a batch at most: 16,384. More would let a small batch take much memory; fewer would
-/// cut a turn of a core with very many regions into several calls.
+/// cut an iteration of a core with very many regions into several calls.
 pub(crate) const MESSAGES_MAX: u32 = 1 << 14;
 /// Words of a region's message, all that has a length of its own aside.
 const ENVELOPE_WORDS: usize = 24;

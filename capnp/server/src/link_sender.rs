@@ -3,13 +3,13 @@
 //! Messages gather, and when the link's task runs, everything that has gathered goes as one call,
 //! without waiting for the answers to earlier ones. The task connects when there is something to
 //! send. Invariants:
-//! - Sending never waits and never fails: what there is no room for is dropped, and whoever leads
+//! - Sending never waits and never fails: a message that does not fit is dropped, and whoever leads
 //!   the region is told that its peer is unreachable. Consensus sends again.
 //! - What waits and what is under way is bounded by [`LinkLimits`] and by the core's budget.
 //! - While the link is down, nothing is kept: it would be stale when the other store is back.
 //! - `lost` is called by the task and with nothing borrowed, never from within
 //!   [`LinkSender::send`]: the caller may be in the midst of what its peer wants done. Losses of
-//!   one turn are told once for each peer.
+//!   one iteration are told once for each peer.
 //! - Snapshots have a connection of their own, so that they hold up no messages.
 
 mod budget;
@@ -103,7 +103,7 @@ struct State {
     /// Bytes of the messages that are sent and not yet acknowledged.
     in_flight_bytes: usize,
     account: Account,
-    /// The sign of life that the next frame carries.
+    /// The store heartbeat that the next frame carries.
     liveness: Option<Liveness>,
     /// After a failure, for a pause: nothing is taken.
     is_down: bool,
@@ -197,7 +197,7 @@ impl LinkSender {
         self.0.0.state.borrow_mut().queue.regions = regions;
     }
 
-    /// Sends a sign of life. It is dropped if the link is down.
+    /// Sends a store heartbeat. It is dropped if the link is down.
     pub fn send_liveness(&self, liveness: Liveness) {
         let mut state = self.0.0.state.borrow_mut();
         if !state.is_down {
@@ -206,7 +206,7 @@ impl LinkSender {
         }
     }
 
-    /// Sends a message, or drops it when there is no room or the link is down. Never waits.
+    /// Sends a message, or drops it when the queue is full or the link is down. Never waits.
     ///
     /// # Panics
     /// When the message is of a peer to itself or to its own storage: such a one is never sent.
@@ -406,7 +406,7 @@ impl Shared {
         let mut state = self.state.borrow_mut();
         state.statistics.lost += receivers.len() as u64;
         state.lost.extend(receivers);
-        // Another turn tells of them.
+        // Another iteration tells of them.
         state.wake();
     }
 

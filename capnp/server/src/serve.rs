@@ -2,9 +2,9 @@
 //!
 //! A connection is one task and speaks Cap'n Proto's RPC protocol (level 1) by itself instead of
 //! through capnp-rpc, which spends more on a call than the engine does and takes calls without
-//! bound. One turn of the task
+//! bound. One iteration of the task
 //! 1. reads what the socket has and starts the calls in it, in order; raw gets, puts and deletes
-//!    join the core's queue, and start only if that hands them back;
+//!    join the core's queue, and get a future only if they fall back;
 //! 2. collects the answers of all calls that are done;
 //! 3. sends them all with one write.
 //!
@@ -117,7 +117,7 @@ pub enum ConnectionError {
     /// The peer does not read its answers.
     #[error("the peer left answers unread for {0:?}")]
     SlowReader(Duration),
-    /// There was no room for all connections.
+    /// The pool had no slot or no memory for all connections.
     #[error(transparent)]
     Crowded(#[from] Crowded),
     /// The pool was closed, and all calls that had begun were answered.

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// An answer that is under way. Dropping it says that the connection has ended.
 pub type Promise = LocalBoxFuture<'static, ServerTxnResult>;
 
-/// Runs the hosted transactions of one connection.
+/// Runs the server transactions of one connection.
 pub trait Host {
     /// Begins a transaction. The promise ends when it has its snapshot, or has failed. Of the keys
     /// that it reads, it locks only those that `rights` may write.
@@ -27,7 +27,7 @@ pub trait Host {
     fn call(&self, call: Single, timeout: Option<Duration>, rights: &Rights) -> Promise;
 }
 
-/// A hosted transaction. Dropping it rolls it back, unless it was told to commit.
+/// A server transaction. Dropping it rolls it back, unless it was told to commit.
 pub trait Transaction {
     /// Does a step after all earlier ones, whether or not their promises are polled.
     fn call(&self, step: Step) -> Promise;

@@ -83,7 +83,7 @@ fn message<R: SystemRecord>(
 pub struct StoreSettings {
     /// The store's replicas move to other stores.
     pub draining: bool,
-    /// Where the store stands, by kind of place.
+    /// The store's labels, by kind of failure domain.
     pub labels: BTreeMap<String, String>,
     /// The store has left the cluster, and its replicas were replaced. This is for good.
     pub removed: bool,

@@ -1,7 +1,7 @@
 //! A client of one store, over one connection.
 //!
-//! Calls run concurrently: each is a future, and what is called in one turn of the core leaves with
-//! one write. It routes nothing and retries nothing. Runs on `pinion_runtime`.
+//! Calls run concurrently: each is a future, and what is called in one iteration of the event loop
+//! leaves with one write. It routes nothing and retries nothing. Runs on `pinion_runtime`.
 
 mod backoff;
 mod connection;

@@ -63,7 +63,8 @@ pub(crate) struct Returned {
 }
 
 impl ReceiveBuffer {
-    /// Room for the socket to write to, never empty. Grows as bytes come, not as headers promise.
+    /// Free space for the socket to write to, never empty. Grows as bytes come, not as headers
+    /// promise.
     pub fn spare(&mut self) -> &mut [u8] {
         if self.start == self.end {
             self.start = 0;
@@ -119,7 +120,7 @@ impl ReceiveBuffer {
         *self = Self { words, start: 0, end: held.len(), discarding: 0 };
     }
 
-    /// The socket wrote `count` bytes to the room.
+    /// The socket wrote `count` bytes to the free space.
     pub fn filled(&mut self, count: usize) {
         if self.discarding > 0 {
             self.discarding -= count;
@@ -149,7 +150,7 @@ impl ReceiveBuffer {
         Ok(is_known.then_some(Returned { answer, bytes }))
     }
 
-    /// Makes room for all of the first message, so that it is not copied while it grows.
+    /// Reserves space for all of the first message, so that it is not copied while it grows.
     pub(crate) fn reserve(&mut self, length: usize) {
         if length > self.capacity().max(BUFFER_KEPT_BYTES_MAX) {
             self.move_to_new(length + BUFFER_BYTES);
@@ -163,7 +164,7 @@ impl ReceiveBuffer {
         self.discarding = length - there;
     }
 
-    /// Room for bytes of the discarded message alone.
+    /// Space for bytes of the discarded message alone.
     fn spare_for_discarding(&mut self) -> &mut [u8] {
         let bytes = self.discarding.min(BUFFER_KEPT_BYTES_MAX);
         if self.capacity() < bytes {
@@ -231,7 +232,7 @@ fn answer_id(message: &[u8]) -> Option<u32> {
     const RETURN: u64 = 3;
     let (words, _) = message.as_chunks::<8>();
     let word = |index: usize| words.get(index).copied().map(u64::from_le_bytes);
-    // The place and the data words of the struct that a pointer names.
+    // The offset and the data words of the struct that a pointer names.
     let follow = |index: usize| {
         let pointer = word(index).filter(|pointer| pointer.trailing_zeros() >= 2)?;
         let offset = usize::try_from((pointer & 0xffff_ffff) >> 2).ok()?;
@@ -273,7 +274,7 @@ impl SendBuffer {
         }
     }
 
-    /// Makes room for a large message. Doubling would leave much of the buffer unused.
+    /// Reserves space for a large message. Doubling would leave much of the buffer unused.
     #[inline]
     pub fn reserve_if_large(&mut self, bytes: usize) {
         if bytes > BUFFER_KEPT_BYTES_MAX && self.len() < bytes {

@@ -7,7 +7,7 @@ use capnp::any_pointer;
 use capnp::message::{Builder, HeapAllocator};
 use capnp_rpc::rpc_capnp::{exception, message, return_};
 
-/// A message with room for `words` words in its first segment.
+/// A message with capacity for `words` words in its first segment.
 pub fn message(words: usize) -> Builder<HeapAllocator> {
     let words = u32::try_from(words).unwrap_or(u32::MAX).min(1 << 24);
     Builder::new(HeapAllocator::new().first_segment_words(words))
@@ -35,7 +35,7 @@ pub fn exception(answer: u32, kind: exception::Type, reason: &str) -> Builder<He
     builder
 }
 
-/// A `Return` with a refusal as an exception, for methods whose results have no place for one.
+/// A `Return` with a refusal as an exception, for methods whose results have no field for one.
 pub fn refusal(answer: u32, refusal: &Refusal) -> Builder<HeapAllocator> {
     exception(answer, type_of(refusal), &crate::convert::sight::refusal(refusal).to_string())
 }
@@ -76,7 +76,7 @@ pub fn begin_return(builder: &mut Builder<HeapAllocator>, answer: u32) -> return
     returned
 }
 
-/// The place for the results of a `Return` that keeps nothing for its call.
+/// The builder for the results of a `Return` that keeps nothing for its call.
 pub fn begin_results(
     builder: &mut Builder<HeapAllocator>,
     answer: u32,

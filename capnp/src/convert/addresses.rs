@@ -1,7 +1,7 @@
 //! The addresses that `notLeader` names on the wire.
 //!
-//! [`Refusal`](crate::Refusal) has no place for one, and is written deep inside of many answers. So
-//! a connection lends its store's addresses to the thread for the length of a turn.
+//! [`Refusal`](crate::Refusal) has no field for one, and is written deep inside of many answers. So
+//! a connection lends its store's addresses to the thread for the length of an iteration.
 
 use pinion_types::StoreId;
 use std::cell::RefCell;

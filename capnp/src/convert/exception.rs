@@ -32,7 +32,7 @@ pub fn no_authority_key(store: StoreId) -> Refusal {
     ))
 }
 
-/// The type of the exception for a refusal, in methods whose results have no place for one.
+/// The type of the exception for a refusal, in methods whose results have no field for one.
 pub(crate) fn type_of(refusal: &Refusal) -> Type {
     match refusal {
         Refusal::ServerBusy { .. } | Refusal::RateLimited { .. } => Type::Overloaded,
@@ -64,7 +64,7 @@ pub(crate) fn read_exception(reader: Reader<'_>) -> capnp::Result<ClientError> {
     })
 }
 
-/// The words count only in their place, because other denials quote a caller's key.
+/// The words count only at their position, because other denials quote a caller's key.
 fn lacks_authority_key(why: &str) -> bool {
     let id_and_rest = why.strip_prefix("store ").and_then(|rest| rest.split_once(' '));
     id_and_rest.is_some_and(|(_, rest)| rest.starts_with(NO_AUTHORITY_KEY))

@@ -1,8 +1,8 @@
 //! Keeps the keys of others out of the errors that a user with prefixes gets.
 //!
 //! Errors are written deep inside of many answers. So a connection lends its peer's rights to the
-//! thread for the length of a turn, as it does with [`addresses`](super::addresses), and every
-//! writer of an error asks here.
+//! thread for the length of an iteration, as it does with [`addresses`](super::addresses), and
+//! every writer of an error asks here.
 
 use crate::calls::txn::Failure;
 use pinion_security::{Access, Prefixes, Rights};

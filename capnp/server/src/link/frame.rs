@@ -45,7 +45,7 @@ const ENTRY_BYTES: usize = 8;
 pub struct Frame {
     /// The messages. None is a proposal or a snapshot.
     pub messages: Vec<RegionMessage>,
-    /// The sending store's sign of life.
+    /// The sending store's heartbeat.
     pub liveness: Option<Liveness>,
 }
 

@@ -1,8 +1,8 @@
 //! The memory that the links of a core share.
 //!
-//! While the budget has room, a link is bounded only by its own limits. When it is used up, each
-//! link may still hold an equal part of it, so a store that does not read starves no other one.
-//! Together the links hold less than twice the budget, and a few messages each.
+//! While the budget is not used up, a link is bounded only by its own limits. When it is used up,
+//! each link may still hold an equal part of it, so a store that does not read starves no other
+//! one. Together the links hold less than twice the budget, and a few messages each.
 
 use std::cell::Cell;
 use std::rc::Rc;

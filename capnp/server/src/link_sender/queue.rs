@@ -66,7 +66,7 @@ pub(super) struct Batch {
 }
 
 impl Queue {
-    /// Puts a message in, or gives its receiver back when there is no room for it.
+    /// Puts a message in, or gives its receiver back when the queue is full.
     pub(super) fn push(
         &mut self,
         message: RegionMessage,

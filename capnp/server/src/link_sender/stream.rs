@@ -61,8 +61,8 @@ impl Alarm {
         let timer =
             || -> Pin<Box<dyn Future<Output = ()>>> { Box::pin(sleep(deadline.since(now))) };
         if self.0.get_or_insert_with(timer).as_mut().poll(context).is_ready() {
-            // The next turn sets a new timer. Here `now` does not move on, and a very short timer
-            // would be over again and again.
+            // The next iteration sets a new timer. Here `now` does not move on, and a very short
+            // timer would be over again and again.
             self.0 = None;
             context.waker().wake_by_ref();
         }
@@ -95,7 +95,7 @@ impl<'s> Stream<'s> {
         }
     }
 
-    /// One turn. Ready when the connection is over.
+    /// Runs one iteration. Ready when the connection is over.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<End> {
         let now = now();
         let slice = TimeSlice::begin(now);

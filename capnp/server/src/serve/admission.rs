@@ -4,7 +4,7 @@
 //!
 //! | rule | what waits or fails | module |
 //! | --- | --- | --- |
-//! | fairness | a heavy connection waits for its turn, and is not read meanwhile | [`fairness`] |
+//! | fairness | a heavy connection waits in a fair queue, and is not read meanwhile | [`fairness`] |
 //! | rates | a message above its user's limit waits unread, and is then refused | [`throttle`] |
 //! | rights | a call that the session may not make is denied | [`guard`], [`permits`] |
 //! | priority | the future of a call of low priority waits for a burst | [`priority`] |
@@ -95,7 +95,7 @@ impl Admission {
 
 /// Fairness.
 impl Admission {
-    /// Whether the connection may have a turn now. If not, it is woken when it may.
+    /// Whether the connection may run an iteration now. If not, it is woken when it may.
     #[inline]
     pub(super) fn may_run(
         &mut self,
@@ -107,7 +107,7 @@ impl Admission {
         fair_queue.may_run(&mut self.usage, now, busy_percent, context)
     }
 
-    /// Ends a turn that began at `begun`.
+    /// Ends an iteration that began at `begun`.
     #[inline]
     pub(super) fn has_run(&mut self, fair_queue: &FairQueue, begun: Instant) {
         fair_queue.has_run(&mut self.usage, begun);
@@ -125,7 +125,7 @@ impl Admission {
         self.usage.add_bytes(bytes);
     }
 
-    /// The recent calls. Within a turn, this grows by one with each call.
+    /// The recent calls. Within an iteration, this grows by one with each call.
     #[inline]
     pub(super) fn recent_calls(&self) -> usize {
         self.usage.calls()
@@ -145,7 +145,7 @@ impl Admission {
         self.throttle.is_some()
     }
 
-    /// Pays for a plain call of so many bytes, if it may start now.
+    /// Pays for a point request of so many bytes, if it may start now.
     #[inline]
     pub(super) fn pay_point(&mut self, bytes: usize, now: Instant) -> bool {
         self.throttle.as_mut().is_none_or(|throttle| throttle.pay_point(bytes, now))
@@ -245,8 +245,8 @@ impl Admission {
 
 /// Priority. `has_forwarded` says whether calls are in flight that the store may have forwarded.
 impl Admission {
-    /// Follows the caller's priority, before a turn's calls and after each call that may change it.
-    /// Returns whether new calls must wait until those in flight have ended.
+    /// Follows the caller's priority, before an iteration's calls and after each call that may
+    /// change it. Returns whether new calls must wait until those in flight have ended.
     #[inline]
     pub(super) fn review_priority(
         &mut self,
@@ -273,7 +273,7 @@ impl Admission {
         self.priority.poll_change(presence, has_forwarded, context);
     }
 
-    /// Whether new calls wait for a burst in this turn.
+    /// Whether new calls wait for a burst in this iteration.
     #[inline]
     pub(super) fn holds_new_calls(&self) -> bool {
         self.priority.is_held()

@@ -1,9 +1,9 @@
-//! Room for large answers that come from another core of the store.
+//! The memory budget for large answers that come from another core of the store.
 //!
 //! The connection takes an answer only when its peer has taken those before it. Until then an
 //! answer from another core would wait in memory, and a peer can ask for a thousand of them at
-//! once. So a caller takes room before it fetches a large answer. A core bounds its reads from disk
-//! in the same way.
+//! once. So a caller takes a permit before it fetches a large answer. A core bounds its reads from
+//! disk in the same way.
 
 use super::unsent::KeptPermit;
 use super::{Presence, Tickets};
@@ -16,7 +16,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Room for the answers that other cores send a connection. Clones share it.
+/// The memory budget for the answers that other cores send a connection. Clones share it.
 #[derive(Clone, Debug)]
 pub struct AnswerBudget(Rc<Inner>, AnswerLimit);
 
@@ -26,7 +26,7 @@ type AnswerLimit = Option<std::num::NonZeroU32>;
 #[derive(Debug)]
 struct Inner {
     max: usize,
-    /// The part of the room that answers which are ready may take now, and what they have taken.
+    /// The part of the budget that answers which are ready may take now, and what they have taken.
     ready_max: Cell<usize>,
     ready: Cell<usize>,
     taken: Cell<usize>,
@@ -41,14 +41,14 @@ struct Inner {
     presence: Presence,
     /// The limit for the calls that start from now on.
     next_limit: Cell<AnswerLimit>,
-    /// The room of the answer that a call has just returned.
+    /// The permit of the answer that a call has just returned.
     kept: RefCell<Option<KeptPermit>>,
     /// The forwarder's state for the connection.
     caller: OnceCell<Rc<dyn Any>>,
 }
 
 impl AnswerBudget {
-    /// Room for `bytes_max` bytes. One answer always has room.
+    /// A budget of `bytes_max` bytes. One answer always fits.
     pub fn new(bytes_max: usize) -> Self {
         Self(
             Rc::new(Inner {
@@ -75,19 +75,19 @@ impl AnswerBudget {
         &self.0.tickets
     }
 
-    /// The state of the connection that has this room.
+    /// The state of the connection that has this budget.
     pub fn presence(&self) -> &Presence {
         &self.0.presence
     }
 
-    /// Waits until there is room for `bytes` more bytes, and takes it until the returned value is
-    /// dropped. Callers get it in the order in which they came.
+    /// Waits until `bytes` more bytes fit, and takes them until the permit is dropped. Callers get
+    /// permits in the order in which they came.
     pub async fn take(&self, bytes: usize) -> AnswerPermit {
         let waiter = Waiter { budget: self, number: self.0.next.replace(self.0.next.get() + 1) };
         poll_fn(|context| waiter.poll(bytes, true, context)).await
     }
 
-    /// The same for an answer that waits for nothing but room. Such answers also keep to the
+    /// The same for an answer that waits for nothing but a permit. Such answers also keep to the
     /// connection's allowance. Others do not, since one that is stuck would hold up all.
     pub async fn take_for_ready(&self, bytes: usize) -> AnswerPermit {
         let Inner { next, ready, ready_max, .. } = &*self.0;
@@ -99,14 +99,14 @@ impl AnswerBudget {
         taken
     }
 
-    /// Takes room for an answer of at most `bytes` bytes, if it is there and nobody waits for it.
-    /// Most answers are much smaller, so the connection is not charged for it.
+    /// Takes a permit for an answer of at most `bytes` bytes, if they fit and nobody waits. Most
+    /// answers are much smaller, so the connection is not charged for it.
     pub fn try_take(&self, bytes: usize) -> Option<AnswerPermit> {
         (self.0.waiting.borrow().is_empty() && self.fits(bytes)).then(|| self.taken(bytes, 0))
     }
 
-    /// The same for a call that may wait long. It uses only spare room, and answers that are ready
-    /// do not wait for it.
+    /// The same for a call that may wait long. It uses only the spare part of the budget, and
+    /// answers that are ready do not wait for it.
     pub fn try_take_spare(&self, bytes: usize) -> Option<AnswerPermit> {
         let Inner { waiting, estimated, taken, max, .. } = &*self.0;
         let used = taken.get() + estimated.get();
@@ -119,8 +119,8 @@ impl AnswerBudget {
         Some(taken)
     }
 
-    /// Charges the connection for the part of an answer that a call has collected. This takes no
-    /// room, because the call may need that for the other parts.
+    /// Charges the connection for the part of an answer that a call has collected. This takes
+    /// nothing from the budget, because the call may need that for the other parts.
     pub fn charge(&self, bytes: usize) -> AnswerPermit {
         self.taken(0, bytes)
     }
@@ -130,7 +130,7 @@ impl AnswerBudget {
         self.1.map(|limit| limit.get() as usize)
     }
 
-    /// The same room for a call whose answer has this limit.
+    /// The same budget for a call whose answer has this limit.
     #[must_use]
     pub fn with_answer_limit(&self, bytes_max: Option<u32>) -> Self {
         Self(self.0.clone(), bytes_max.and_then(std::num::NonZeroU32::new))
@@ -162,7 +162,7 @@ impl AnswerBudget {
         self.0.kept.replace(Some(KeptPermit { bytes, _permit: permit }));
     }
 
-    /// The forwarder's state for this connection. It must not hold the room.
+    /// The forwarder's state for this connection. It must not hold the budget.
     #[inline]
     pub fn caller<T: 'static>(&self, new: impl FnOnce() -> T) -> Rc<T> {
         let caller = self.0.caller.get_or_init(|| Rc::new(new())).clone();
@@ -183,7 +183,7 @@ impl AnswerBudget {
         self.0.next_limit.get().is_some()
     }
 
-    /// The room for a call that starts now.
+    /// The budget for a call that starts now.
     pub(super) fn for_new_call(&self) -> Self {
         Self(self.0.clone(), self.0.next_limit.get())
     }
@@ -193,7 +193,7 @@ impl AnswerBudget {
         self.0.kept.take()
     }
 
-    /// Bytes of the answers that have room, as far as their size is known.
+    /// Bytes of the answers that have permits, as far as their size is known.
     pub(super) fn bytes(&self) -> usize {
         self.0.known.get()
     }
@@ -222,7 +222,7 @@ impl AnswerBudget {
     }
 }
 
-/// A caller's place among those that wait, until it is dropped.
+/// A caller's entry in the wait queue. Dropping it leaves the queue.
 struct Waiter<'a> {
     budget: &'a AnswerBudget,
     number: u64,
@@ -251,7 +251,7 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// Room for an answer, until it is dropped.
+/// A part of the budget that an answer holds until the permit is dropped.
 #[derive(Debug)]
 pub struct AnswerPermit {
     budget: AnswerBudget,
@@ -262,12 +262,13 @@ pub struct AnswerPermit {
 }
 
 impl AnswerPermit {
-    /// Takes `bytes` of room in place of an estimate, without waiting: they are in memory already.
+    /// Takes `bytes` of the budget in place of an estimate, without waiting: they are in memory
+    /// already.
     pub fn resize(&mut self, bytes: usize) {
         *self = self.budget.taken(bytes, bytes);
     }
 
-    /// The room that this is a part of.
+    /// The budget that this is a part of.
     pub fn budget(&self) -> &AnswerBudget {
         &self.budget
     }

@@ -1,7 +1,7 @@
 //! Who is at the other end of a connection, and how much it has called.
 //!
-//! Cost: the connection adds its calls and bytes once in each turn. No timer runs, because a rate
-//! is calculated for the time at which it is read.
+//! Cost: the connection adds its calls and bytes once in each iteration. No timer runs, because a
+//! rate is calculated for the time at which it is read.
 
 use pinion_capnp::admin::{ClientInfo, client_name};
 use pinion_capnp::generated::pinion_capnp::pinion::describe_params;
@@ -41,7 +41,7 @@ pub struct CallerId {
     pub core: Option<CoreId>,
 }
 
-/// These are boxed because each room has a caller, and most rooms have no connection.
+/// These are boxed because each budget has a caller, and most budgets have no connection.
 #[derive(Debug, Default)]
 struct Names {
     address: Option<SocketAddr>,
@@ -78,13 +78,13 @@ impl Caller {
         Some(self.store.get()).filter(|store| *store != StoreId(0))
     }
 
-    /// The connection that the room's calls have come from.
+    /// The connection that the budget's calls have come from.
     #[inline]
     pub fn id(&self) -> CallerId {
         self.id.get()
     }
 
-    /// Says which connection the room's calls have come from.
+    /// Says which connection the budget's calls have come from.
     #[inline]
     pub fn set_id(&self, id: CallerId) {
         self.id.set(id);
@@ -194,7 +194,7 @@ pub(super) struct Counts {
 pub(super) struct Meter {
     calls: Cell<u64>,
     bytes: Cell<u64>,
-    /// The period of the last turn, counted from the clock's start.
+    /// The period of the last iteration, counted from the clock's start.
     period: Cell<u64>,
     /// The totals at the start of that period and of those before it, the latest first.
     starts: Cell<[Counts; PERIODS]>,

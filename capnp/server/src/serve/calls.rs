@@ -1,11 +1,11 @@
 //! The calls that a connection has in flight, polled by the connection's task.
 //!
-//! A call's place, with its waker, is used again for later calls. When no call is in flight, all
-//! but a few places are given back: a client that once had many calls at the same time would
-//! otherwise hold memory for as many from then on.
+//! A call's slot, with its waker, is used again for later calls. When no call is in flight, all but
+//! a few slots are given back: a client that once had many calls at the same time would otherwise
+//! hold memory for as many from then on.
 //!
-//! Wakers have to be thread-safe by their contract, hence the atomics: a
-//! bit for each place, set by its waker and taken by the connection's turn.
+//! Wakers have to be thread-safe by their contract, hence the atomics: a bit for each slot, set by
+//! its waker and taken by the connection's iteration.
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::{ArcWake, AtomicWaker, waker};
@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
-/// Places that are kept while no call is in flight.
+/// Slots that are kept while no call is in flight.
 const SLOTS_KEPT: usize = 64;
-/// Places that have their bits from the beginning, at most.
+/// Slots that have their bits from the beginning, at most.
 const FIRST_SLOTS_MAX: usize = 16 << 10;
 
 /// Calls in flight, each known by its question. Each counts with the memory of a future `F`.
@@ -26,14 +26,14 @@ pub(super) struct Calls<F: Future> {
     slots: Vec<Slot<F::Output>>,
     free: Vec<usize>,
     by_question: HashMap<u32, usize>,
-    /// Places of calls that were never polled, in the order of the calls.
+    /// Slots of calls that were never polled, in the order of the calls.
     fresh: Vec<usize>,
-    /// Places of calls that are to be polled; the next one last.
+    /// Slots of calls that are to be polled; the next one last.
     due: Vec<usize>,
-    /// Places of calls that were due when there was no room for answers; the next one first.
+    /// Slots of calls that were due when there was no space for answers; the next one first.
     postponed: Vec<usize>,
     woken: Arc<Woken>,
-    /// The bits of earlier places, if the limit on calls has grown.
+    /// The bits of earlier slots, if the limit on calls has grown.
     outgrown: Vec<Arc<Woken>>,
     /// Bytes that all calls are charged.
     bytes: usize,
@@ -53,12 +53,12 @@ pub(super) struct Slot<T> {
     dependent: usize,
     /// Whether a `Finish` of the peer drops the call.
     pub(super) may_cancel: bool,
-    /// Whether the call pauses while there is no room for answers.
+    /// Whether the call pauses while there is no space for answers.
     pub(super) may_postpone: bool,
     is_postponed: bool,
 }
 
-/// Which places were woken, and the task that is to look at them.
+/// Which slots were woken, and the task that is to look at them.
 struct Woken {
     bits: Vec<AtomicU64>,
     task: AtomicWaker,
@@ -130,7 +130,7 @@ impl<F: Future> Calls<F> {
         self.bytes
     }
 
-    /// Bytes of memory that the calls take: those that they are charged, their futures and places.
+    /// Bytes of memory that the calls take: those that they are charged, their futures and slots.
     pub(super) fn held_bytes(&self) -> usize {
         self.bytes + self.len() * size_of::<F>() + size_of_val(self.slots.as_slice())
     }
@@ -165,7 +165,7 @@ impl<F: Future> Calls<F> {
         }
     }
 
-    /// Gives back all places but `kept`, if no call is in flight.
+    /// Gives back all slots but `kept`, if no call is in flight.
     pub(super) fn shrink(&mut self, kept: usize) {
         if !self.by_question.is_empty() || self.slots.len() <= kept {
             return;
@@ -182,7 +182,7 @@ impl<F: Future> Calls<F> {
         self.by_question.contains_key(&question)
     }
 
-    /// Adds a call, to be polled in the next turn.
+    /// Adds a call, to be polled in the next iteration.
     ///
     /// # Panics
     /// When the question is in flight already: the caller looks first.
@@ -259,8 +259,8 @@ impl<F: Future> Calls<F> {
         if std::mem::take(&mut slot.is_postponed) {
             self.postponed.retain(|&postponed| postponed != index);
         }
-        // A call canceled before its first turn leaves its place in `fresh`, where it must not be
-        // found twice.
+        // A call canceled before its first iteration leaves its slot in `fresh`, where it must not
+        // be found twice.
         self.fresh.retain(|&fresh| fresh != index);
         self.free.push(index);
         self.shrink(SLOTS_KEPT);
@@ -268,7 +268,7 @@ impl<F: Future> Calls<F> {
 
     /// The next call that is done: its question and its result. New calls are polled first, in
     /// their order. `Pending` when every call that was woken has been polled; the task is woken
-    /// when there is more to do. Without room for answers, calls are postponed until there is.
+    /// when there is more to do. Without space for answers, calls are postponed until there is.
     pub(super) fn poll_next(
         &mut self,
         context: &mut Context<'_>,
@@ -283,7 +283,7 @@ impl<F: Future> Calls<F> {
                 return Poll::Pending;
             }
             while let Some(index) = self.due.pop() {
-                // A waker may outlive its place.
+                // A waker may outlive its slot.
                 let Some(slot) = self.slots.get_mut(index) else { continue };
                 let Some(future) = slot.future.as_mut().map(Pin::as_mut) else { continue };
                 if !has_space && slot.may_postpone {

@@ -47,13 +47,13 @@ const ANSWERS_PART: usize = 4;
 /// A connection may read one part in so many of its allowance ahead.
 const READ_AHEAD_PART: usize = 4;
 
-/// How often a turn goes round at most before other tasks of the core get theirs.
+/// Rounds of one iteration at most, before the connection yields to the core's other tasks.
 const ROUNDS_MAX: usize = 16;
 
 pub(super) struct Connection<S, F: Future, M, J> {
     stream: S,
     pub(super) limits: Rc<Limits>,
-    /// These two limits, lowered to what the pool allows in this turn.
+    /// These two limits, lowered to what the pool allows in this iteration.
     pub(super) bytes_in_flight_max: usize,
     answer_bytes_max: usize,
     receive: ReceiveBuffer,
@@ -73,7 +73,7 @@ pub(super) struct Connection<S, F: Future, M, J> {
     pub(super) admission: Admission,
     watch: Watch,
     pub(super) membership: Membership,
-    /// Room for the answers that other cores send.
+    /// The memory budget for the answers that other cores send.
     pub(super) budget: AnswerBudget,
     unsent: Unsent,
     acknowledgements: Acknowledgements,
@@ -130,7 +130,7 @@ where
         }
     }
 
-    /// One turn. Ready when the connection is over.
+    /// Runs one iteration. Ready when the connection is over.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let now = now();
         let _sight = self.admission.begin_iteration(self.budget.presence(), now);
@@ -272,7 +272,7 @@ where
             if !(started || received || collected || sent) {
                 return Poll::Pending;
             }
-            // Most turns have work for one round, and need not read the clock.
+            // Most iterations have work for one round, and need not read the clock.
             if round > 0 && slice.is_over() {
                 break;
             }
@@ -334,7 +334,7 @@ where
             true => self.first_scan_bytes(),
             false => 0,
         };
-        // Large forwarded answers have room of their own.
+        // Large forwarded answers have a budget of their own.
         self.receive.capacity()
             + self.ahead.held_bytes()
             + self.send.capacity().saturating_sub(self.unsent.bytes())
@@ -349,7 +349,7 @@ where
         self.calls.len() + self.points.inbox.borrow().len()
     }
 
-    /// Whether plain calls have yet to run, or their outcomes to be collected.
+    /// Whether point requests have yet to run, or their outcomes to be collected.
     fn has_point_work(&self) -> bool {
         self.points.has_queued() || self.points.inbox.borrow().has_outcomes()
     }
@@ -412,13 +412,13 @@ where
 
     /// Starts a call that is charged `bytes` bytes.
     pub(super) fn start(&mut self, question: u32, bytes: usize, rule: Rule, mut task: Task) {
-        // The last places are for calls that end soon: the owner of a lock may be behind them.
+        // The last slots are for calls that end soon: the owner of a lock may be behind them.
         if let Task::Txn(call) = &mut task
             && 8 * self.calls_in_flight() >= WAITERS_EIGHTHS_MAX * self.limits.calls_in_flight_max
         {
             call.shorten_wait();
         }
-        // A wrong token must not keep a place that a caller with an identity needs.
+        // A wrong token must not keep a slot that a caller with an identity needs.
         if !self.admission.guard().is_anonymous() {
             self.membership.called(self.watch.received);
         }
@@ -449,8 +449,8 @@ where
         }
     }
 
-    /// Writes the answers of calls that are done to the send buffer. Without room there, only calls
-    /// go on that other callers may wait for. Says whether there were any answers.
+    /// Writes the answers of calls that are done to the send buffer. Without space there, only
+    /// calls go on that other callers may wait for. Says whether there were any answers.
     fn collect_answers(&mut self, context: &mut Context<'_>, slice: TimeSlice) -> bool {
         let mut any = false;
         let (answers, unsent) = (self.cork.answers, self.send.len());

@@ -62,7 +62,7 @@ where
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
-    /// Queues the message if it is a plain call that passes all checks. Any other message needs
+    /// Queues the message if it is a point request that passes all checks. Any other message needs
     /// [`Self::handle`].
     pub(super) fn queue_message(&mut self, message: &[u8], now: Instant) -> bool {
         let Some(call) = PointMessage::read(message) else { return false };
@@ -411,7 +411,7 @@ where
             DecodeError::Refused(refusal) => raw_answer(id, method, &Err(refusal)),
         })?;
         self.admission.guard().check_keys(id, |keys| permits::raw(keys, &request.call))?;
-        // A forwarded scan takes room when its page is ready, and holds none while it waits.
+        // A forwarded scan takes a permit when its page is ready, and holds none while it waits.
         let answer_bytes = match &request.call {
             RawCall::Scan(_) | RawCall::ScanWithTtls(_)
                 if request.context.is_none() && self.points.service_forwards() =>
@@ -454,7 +454,7 @@ where
             PINION_BOUND_ANSWERS => {
                 let params: pinion::bound_answers_params::Reader<'_> =
                     params.get_as().map_err(|error| rpc::malformed(question, &error))?;
-                // Earlier gets that the queue hands back now start without this limit.
+                // Earlier gets that fall back from the queue now start without this limit.
                 self.collect_points();
                 self.budget.limit_later_answers(params.get_bytes_max());
                 self.send.push(&rpc::empty(question));

@@ -6,21 +6,21 @@
 pub enum FallbackReason {
     /// The connection's admission holds or refuses the call, or limits its answer.
     Admission,
-    /// The core has no room for another call, or its disk is full.
+    /// The core admits no further call, or its disk is full.
     Busy,
     /// A command of a transaction meets another one, or its rules let it write nothing.
     Conflict,
     /// A command of a transaction has to read from disk.
     Disk,
-    /// The write or the value is large, or the connection has no room for the answer.
+    /// The write or the value is large, or the connection has no space for the answer.
     Large,
     /// This core has no leader for the key that can serve the call at once.
     Leader,
-    /// An earlier write or list of the connection has yet to start, and must not be overtaken.
+    /// An earlier write or batch of the connection has yet to start, and must not be overtaken.
     Order,
-    /// The call is for another core or store, and no list has brought its answer.
+    /// The call is for another core or store, and no batch has brought its answer.
     Remote,
-    /// The answer to a list leaves the operation out, so that its caller sends it again.
+    /// The answer to a batch leaves the operation out, so that its caller sends it again.
     Skipped,
     /// The write has to wait for flushes or compactions.
     Slowed,

@@ -1,7 +1,7 @@
-//! The plain calls that one connection has in flight, and their outcomes.
+//! The point requests that one connection has in flight, and their outcomes.
 //!
-//! Any task of the core writes results here. Refusals wait for the connection's turn, because their
-//! text depends on its rights. All deadlines of a connection share one timer.
+//! Any task of the core writes results here. Refusals wait for the connection's iteration, because
+//! their text depends on its rights. All deadlines of a connection share one timer.
 
 use super::{AnswerBudget, FallbackReason};
 use pinion_capnp::frame::SendBuffer;
@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
-/// Names a call. The peer may use a question again while a list still has the earlier call.
+/// Names a call. The peer may use a question again while a batch still has the earlier call.
 #[derive(Clone, Copy)]
 pub(super) struct CallId {
     question: u32,
@@ -42,7 +42,7 @@ pub(super) struct Inbox {
     pub(super) forwarded: usize,
     /// Gets that wait for the disk.
     pub(super) on_disk: usize,
-    /// The connection's room.
+    /// The connection's answer budget.
     pub(super) budget: Option<AnswerBudget>,
     /// These calls are in flight until the connection takes them.
     returned: Vec<(CallId, Returned)>,
@@ -50,7 +50,7 @@ pub(super) struct Inbox {
     /// No call in flight has an earlier deadline.
     first_deadline: Option<Instant>,
     timer: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    /// The connection's task, between its turns.
+    /// The connection's task, between its iterations.
     task: Option<Waker>,
 }
 
@@ -190,7 +190,7 @@ impl Inbox {
         returned.filter_map(|(id, it)| Some((id.question, self.remove(id)?, it))).collect()
     }
 
-    /// Begins a turn of the connection, and refuses the calls whose deadlines have passed.
+    /// Begins an iteration of the connection, and refuses the calls whose deadlines have passed.
     pub(super) fn begin_iteration(&mut self, now: Instant) {
         self.task = None;
         if self.first_deadline.is_none_or(|first| now < first) {
@@ -200,13 +200,13 @@ impl Inbox {
         let refusals = late.map(|(&question, call)| {
             (CallId { question, serial: call.serial }, Returned::Refused(Refusal::TimedOut))
         });
-        // They go first, so that a late write that was handed back does not start.
+        // They go first, so that a late write that has fallen back does not start.
         self.returned.splice(..0, refusals);
         let deadlines = self.in_flight.values().filter_map(|call| call.deadline);
         (self.first_deadline, self.timer) = (deadlines.filter(|at| now < *at).min(), None);
     }
 
-    /// Ends a turn. The task is woken by the next outcome or deadline.
+    /// Ends an iteration. The task is woken by the next outcome or deadline.
     pub(super) fn end_iteration(&mut self, context: &mut Context<'_>) {
         if self.has_outcomes() {
             return context.waker().wake_by_ref();

@@ -1,5 +1,5 @@
-//! The connections of a core together: how much memory they hold, and which of them ends when there
-//! is no room for all.
+//! The connections of a core together: how much memory they hold, and which of them ends when the
+//! pool is full.
 //!
 //! A single connection stays within its [`Limits`](pinion_capnp::Limits), but thousands of them
 //! together can take more than the store has. So each tells the pool what it holds. When the pool
@@ -9,8 +9,9 @@
 //! Long before that, connections are held back: each has an [allowance](Membership::allowance) for
 //! its calls and answers, which shrinks as the pool fills.
 //!
-//! An evicted connection frees its memory in its next turn, and the others let it go first. So the
-//! pool exceeds its bound only until then, and only by what one connection took in one turn.
+//! An evicted connection frees its memory in its next iteration, and the others let it go first. So
+//! the pool exceeds its bound only until then, and only by what one connection took in one
+//! iteration.
 
 mod clients;
 mod closed;
@@ -26,9 +27,9 @@ use std::rc::Rc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-/// A connection that has never called keeps its place for this long, whoever else wants it.
+/// A connection that has never called keeps its slot for this long, whoever else wants it.
 const INTRODUCTION: Duration = Duration::from_secs(1);
-/// A connection that has called keeps its place for this long after its last message.
+/// A connection that has called keeps its slot for this long after its last message.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
 /// How long clients get to learn that the pool is closed: more than a round trip.
 pub(super) const CLOSE_WAIT: Duration = Duration::from_millis(100);
@@ -57,9 +58,9 @@ pub struct Pool {
     traffic: Cell<Traffic>,
     held_back: Cell<HeldBack>,
     fair_queue: Rc<FairQueue>,
-    /// When the connection began its turn that runs.
+    /// When the running connection began its iteration.
     iteration_began: Cell<Instant>,
-    /// The number of that connection, or 0 between turns.
+    /// The number of that connection, or 0 between iterations.
     running: Cell<u64>,
     is_closed: Cell<bool>,
     /// These replace the limits with which the connections have begun.
@@ -163,8 +164,8 @@ impl Pool {
         self.held_back.get()
     }
 
-    /// When the connection that runs began its turn. A call that has come in it needs no look at
-    /// the clock of its own.
+    /// When the connection that runs began its iteration. A call that has come in it needs no look
+    /// at the clock of its own.
     pub fn iteration_began(&self) -> Instant {
         self.iteration_began.get()
     }
@@ -179,7 +180,7 @@ impl Pool {
         self.members.borrow().contains_key(&id)
     }
 
-    /// Ends the connection that needs its place the least, and returns its number. `None` if all
+    /// Ends the connection that needs its slot the least, and returns its number. `None` if all
     /// have called lately or have just been opened.
     pub fn evict_one(&self) -> Option<u64> {
         let now = now();
@@ -250,7 +251,7 @@ impl Member {
     }
 }
 
-/// A connection's place in the pool, until it is dropped.
+/// A connection's slot in the pool, until it is dropped.
 pub(super) struct Membership {
     pool: Rc<Pool>,
     id: u64,
@@ -278,14 +279,14 @@ impl Membership {
         self.pool.bytes() > self.pool.bytes_max / OPEN_PART
     }
 
-    /// The connection begins a turn.
+    /// The connection begins an iteration.
     pub(super) fn begin_iteration(&self, now: Instant) {
         self.pool.iteration_began.set(now);
         self.pool.running.set(self.id);
         self.member.meter.advance(now);
     }
 
-    /// The connection ends a turn in which so many calls have come.
+    /// The connection ends an iteration in which so many calls have come.
     #[inline]
     pub(super) fn count_calls(&self, calls: usize) {
         self.pool.running.set(0);
@@ -305,7 +306,7 @@ impl Membership {
         self.pool.is_closed.get()
     }
 
-    /// The turns of all connections.
+    /// The fair queue of all connections.
     pub(super) fn fair_queue(&self) -> &Rc<FairQueue> {
         &self.pool.fair_queue
     }

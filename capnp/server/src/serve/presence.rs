@@ -24,7 +24,7 @@ pub enum Weight {
     Bulky,
 }
 
-/// The connection writes this, and its hosted transactions and forwarded calls read it.
+/// The connection writes this, and its server transactions and forwarded calls read it.
 #[derive(Debug, Default)]
 pub struct Presence {
     caller: Caller,

@@ -1,7 +1,8 @@
-//! The queue of plain calls: raw gets, puts and deletes, which run together and without a future.
+//! The queue of point requests: raw gets, puts and deletes, which run together and without a
+//! future.
 //!
 //! The connections of a core put these calls into one queue. The first connection that needs its
-//! answers has the service run the whole queue. The service answers a call, or moves it to a list
+//! answers has the service run the whole queue. The service answers a call, or moves it to a batch
 //! that it answers later. Every other call goes back to its connection as an ordinary call.
 
 use super::inbox::{CallId, Inbox, Returned};
@@ -24,9 +25,9 @@ const CALLS_ENOUGH: usize = 16;
 pub(super) const WRITE_BYTES_MAX: usize = 8 << 10;
 /// The largest value that a lookup answers, in bytes. An inbox is charged to its connection late.
 const VALUE_BYTES_MAX: usize = 16 << 10;
-/// Bytes that a new list reserves at most. No admission counts them until they are used.
+/// Bytes that a new batch reserves at most. No admission counts them until they are used.
 const RESERVED_BYTES_MAX: usize = 16 << 10;
-/// How long the finished calls of a list wait for the others on the core that runs it.
+/// How long the finished calls of a batch wait for the others on the core that runs it.
 const PATIENCE: Duration = Duration::from_millis(10);
 
 /// The gets, puts and deletes that the connections of a core have received and not run yet.
@@ -40,15 +41,17 @@ struct QueueInner {
     last: Weak<RefCell<Inbox>>,
 }
 
-/// Plain calls of any connections. A call is *open* until the list's owner answers it, moves it to
-/// another list, or hands it back. The owner must do one of these for each call.
+/// A batch of point requests from any connections. A call is *open* until the batch's owner answers
+/// it, moves it to another batch, or lets it fall back. The owner must do one of these for each
+/// call.
 #[derive(Default)]
 pub struct PointRequests {
     batch: OperationBatch,
     callers: Vec<ReplyTo>,
 }
 
-/// A get that has left its list, and waits for the disk. Its owner must answer it or hand it back.
+/// A get that has left its batch, and waits for the disk. Its owner must answer it or let it fall
+/// back.
 pub struct PointGet {
     caller: ReplyTo,
     context: Context,
@@ -65,14 +68,14 @@ struct ReplyTo {
 }
 
 impl PointRequests {
-    /// An empty list with room for `count` calls with `bytes` bytes of keys and values.
+    /// An empty batch with capacity for `count` calls with `bytes` bytes of keys and values.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
         let operations = RegionOperations::with_capacity(count, bytes);
         let batch = OperationBatch { operations, is_batch: false, patience: PATIENCE };
         Self { batch, callers: Vec::with_capacity(count) }
     }
 
-    /// An empty list with room for the calls from `index` on.
+    /// An empty batch with capacity for the calls from `index` on.
     #[must_use]
     pub fn sized_for_rest(&self, index: usize) -> Self {
         let (count, bytes) =
@@ -117,7 +120,7 @@ impl PointRequests {
         RawRequest { context, deadline: caller.deadline, call: operations.call(index) }
     }
 
-    /// Shows `look` the room of the call's connection.
+    /// Shows `look` the answer budget of the call's connection.
     #[inline]
     pub fn with_budget<T>(&self, index: usize, look: impl FnOnce(&AnswerBudget) -> T) -> T {
         look(self.callers[index].inbox.borrow().budget.as_ref().expect("a connection has a budget"))
@@ -129,20 +132,20 @@ impl PointRequests {
         self.with_budget(index, |budget| budget.presence().caller().id())
     }
 
-    /// Whether the list still has to end the call.
+    /// Whether the batch still has to end the call.
     #[inline]
     pub fn is_open(&self, index: usize) -> bool {
         self.callers[index].is_open.get()
     }
 
-    /// Whether a write was handed back to the call's connection, and has not started yet. Later
-    /// writes must be handed back too, or they would overtake it.
+    /// Whether a write has fallen back to the call's connection, and has not started yet. Later
+    /// writes must fall back too, or they would overtake it.
     #[inline]
     pub fn follows_returned_write(&self, index: usize) -> bool {
         self.callers[index].inbox.borrow().has_returned_write()
     }
 
-    /// Answers a get. If the connection has no room, returns `false` and leaves the call open.
+    /// Answers a get. If the connection has no space, returns `false` and leaves the call open.
     #[inline]
     pub fn answer(&self, index: usize, value: Option<&[u8]>) -> bool {
         self.callers[index].answer(value)
@@ -167,12 +170,12 @@ impl PointRequests {
         caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(self.request(index), why)));
     }
 
-    /// Hands back all open calls.
+    /// Lets all open calls fall back.
     pub fn fall_back_rest(&self, why: FallbackReason) {
         (0..self.count()).filter(|it| self.is_open(*it)).for_each(|it| self.fall_back(it, why));
     }
 
-    /// Moves an open call to the end of another list, where it has this context.
+    /// Moves an open call to the end of another batch, where it has this context.
     #[inline]
     pub fn move_to(&self, index: usize, target: &mut Self, context: Context) {
         target.batch.operations.push(context, self.operation(index));
@@ -180,7 +183,7 @@ impl PointRequests {
         assert!(self.callers[index].is_open.take(), "a call is in one list at a time");
     }
 
-    /// The same for a list that goes to another store.
+    /// The same for a batch that goes to another store.
     pub fn forward_to(&self, index: usize, target: &mut Self, context: Context) {
         self.move_to(index, target, context);
         if let Some(caller) = target.callers.last_mut() {
@@ -189,7 +192,7 @@ impl PointRequests {
         }
     }
 
-    /// Moves an open call to a list of its own, so that it does not keep the others in memory.
+    /// Moves an open call to a batch of its own, so that it does not keep the others in memory.
     #[must_use]
     pub fn split_off(&self, index: usize) -> Self {
         let mut alone = Self::with_capacity(1, 0);
@@ -197,7 +200,7 @@ impl PointRequests {
         alone
     }
 
-    /// Takes an open get out of the list.
+    /// Takes an open get out of the batch.
     #[inline]
     pub fn take_get(&self, index: usize) -> PointGet {
         let caller = self.callers[index].clone();
@@ -385,7 +388,7 @@ impl QueueEnd {
         let calls = &mut queue.0.borrow_mut().calls;
         if calls.callers.get(index).is_some_and(|it| Rc::ptr_eq(&it.inbox, &self.inbox)) {
             self.service.run(calls);
-            // Only gets whose values have found no room are still open.
+            // Only gets whose values did not fit are still open.
             calls.fall_back_rest(FallbackReason::Large);
             calls.callers.clear();
             calls.batch.operations.clear();

@@ -1,8 +1,8 @@
 //! Bytes that a connection has taken from its socket before it can handle them.
 //!
-//! A connection has a short turn, so on an overloaded core the backlog gathers in its socket, and
-//! the commits of begun transactions wait there behind new ones. Reading ahead shows how long that
-//! wait is (decision 0104).
+//! A connection's iteration is short, so on an overloaded core the backlog gathers in its socket,
+//! and the commits of begun transactions wait there behind new ones. Reading ahead shows how long
+//! that wait is (decision 0104).
 
 use futures_util::io::AsyncRead;
 use pinion_runtime::Instant;

@@ -1,4 +1,4 @@
-//! Starts the calls of hosted transactions. They reach their host as they are read, so that their
+//! Starts the calls of server transactions. They reach their host as they are read, so that their
 //! order does not depend on when the connection polls them.
 
 use super::admission::guard::Guard;

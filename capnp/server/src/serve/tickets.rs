@@ -1,4 +1,4 @@
-//! Tickets for the slow parts of shared calls.
+//! Tickets for the slow parts of batches.
 //!
 //! A call has one answer, but its parts end at different times. So a slow part goes on in a task of
 //! its own, and the answer has a ticket with which the caller asks for the part's result.

@@ -1,18 +1,18 @@
-//! The room that forwarded answers keep until the socket has taken them.
+//! The permits that forwarded answers keep until the socket has taken them.
 
 use pinion_runtime::Instant;
 use std::any::Any;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The room of one answer. Dropping it gives the room back.
+/// The permit of one answer. Dropping it returns the bytes to their budget.
 #[derive(Debug)]
 pub(super) struct KeptPermit {
     pub(super) bytes: usize,
     pub(super) _permit: Box<dyn Any>,
 }
 
-/// The answers in a connection's send buffer that keep room.
+/// The answers in a connection's send buffer that keep permits.
 #[derive(Default)]
 pub(super) struct Unsent {
     /// Each answer's end, as an offset in all that the connection sends, and when it came.
@@ -28,7 +28,7 @@ impl Unsent {
         self.answers.push_back((self.sent + ahead as u64, now, permit));
     }
 
-    /// Counts bytes that the socket has taken. Returns whether that has freed room.
+    /// Counts bytes that the socket has taken. Returns whether that has released a permit.
     #[inline]
     pub(super) fn advance(&mut self, bytes: usize) -> bool {
         self.sent += bytes as u64;
@@ -39,7 +39,7 @@ impl Unsent {
         self.bytes < before
     }
 
-    /// Gives back the room that was kept for `time_max`. The connection is then charged for those
+    /// Releases the permits that were kept for `time_max`. The connection is then charged for those
     /// answers, so a peer that reads very slowly holds up no other.
     pub(super) fn expire(&mut self, now: Instant, time_max: Duration) {
         while let Some((.., permit)) =
@@ -49,7 +49,7 @@ impl Unsent {
         }
     }
 
-    /// Bytes of the room that is kept.
+    /// Bytes of the permits that are kept.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

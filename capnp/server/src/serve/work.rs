@@ -151,8 +151,8 @@ pub(super) struct Loader {
     last: Cell<Option<oneshot::Receiver<()>>>,
 }
 
-/// A call's place in its stream: it waits for the one before it, and its own end lets the next one
-/// go.
+/// A call's position in its stream: it waits for the one before it, and its own end lets the next
+/// one go.
 pub(super) struct ChunkOrder {
     previous: Option<oneshot::Receiver<()>>,
     _done: oneshot::Sender<()>,
@@ -169,7 +169,7 @@ impl Loader {
         }
     }
 
-    /// The next place in the stream.
+    /// The next position in the stream.
     pub(super) fn next_order(&self) -> ChunkOrder {
         let (sender, receiver) = oneshot::channel();
         ChunkOrder { previous: self.last.replace(Some(receiver)), _done: sender }

@@ -1,4 +1,4 @@
-//! How far a hosted transaction has come. That decides how a user's limit treats its next step.
+//! How far a server transaction has come. That decides how a user's limit treats its next step.
 
 use pinion_capnp::txn::server_txn::Step;
 use pinion_runtime::Instant;

@@ -29,8 +29,9 @@ pub trait RawService: 'static {
         std::future::ready(Ok(OperationBatchAnswer::skipped(call.operations.len())))
     }
 
-    /// The queue in which connections collect calls for [`run_point_requests`](Self::run_point_requests). Without
-    /// one, each of them goes to [`call`](Self::call).
+    /// The queue in which connections collect calls for
+    /// [`run_point_requests`](Self::run_point_requests). Without one, each of them goes to
+    /// [`call`](Self::call).
     fn point_queue(&self) -> Option<&PointQueue> {
         None
     }

@@ -14,7 +14,7 @@ pinion_capnp::txn_kv_methods!(service, {
     /// The calls of transactions, as a store serves them. The inner error says that a rule of
     /// transactions refused the call; the outer one, that the store did.
     pub trait TxnService by TxnCall in txn {
-        /// Serves the interface `Txn` to the connection that has this room, if the store can.
+        /// Serves the interface `Txn` to the connection that has this budget, if the store can.
         fn host(&self, budget: &AnswerBudget) -> Option<Rc<dyn server_txn::Host>> {
             let _ = budget;
             None

@@ -26,7 +26,7 @@ pub fn encode_table(table: &Table, earlier: Option<&[u8]>) -> Result<Bytes, Malf
         changed.set_root(message(earlier)?.get_root::<access_table::Reader<'_>>()?)?;
     }
     write_table(changed.get_root()?, table);
-    // A copy leaves out the room of the lists that were replaced.
+    // A copy leaves out the space of the lists that were replaced.
     let mut compact = Builder::new_default();
     compact.set_root(changed.get_root_as_reader::<access_table::Reader<'_>>()?)?;
     let mut bytes = vec![FORMAT];

@@ -151,7 +151,7 @@ fn a_call_that_a_service_does_not_implement_is_refused() {
         assert_eq!(invalid(client.ask(&call).await), refused("join"));
         let call = admin::TransferLeader { region: RegionId(1), to: StoreId(1) };
         assert_eq!(invalid(client.ask(&call).await), refused("transfer_leader"));
-        // The answer to this one has no place for a refusal.
+        // The answer to this one has no field for a refusal.
         let error = client.ask(&admin::Info).await.unwrap_err();
         assert_eq!(error, ClientError::Exception(refused("info")));
     })

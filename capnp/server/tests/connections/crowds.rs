@@ -66,7 +66,7 @@ fn halves_of_messages_take_no_more_than_the_pool_has() {
         }
         let begun = now();
         let most = POOL_BYTES_MAX / HALF_BYTES;
-        // An evicted connection holds its memory until its next turn.
+        // An evicted connection holds its memory until its next iteration.
         let is_settled = || ends.borrow().len() >= HALVES - most && pool.bytes() <= POOL_BYTES_MAX;
         while !is_settled() && begun.elapsed() < WAIT_MAX {
             sleep(Duration::from_millis(5)).await;

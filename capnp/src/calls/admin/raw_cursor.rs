@@ -101,7 +101,7 @@ impl ReadRawCursor {
 }
 
 impl RawCursorPage {
-    /// An empty page with room for so many bytes of keys and values.
+    /// An empty page with capacity for so many bytes of keys and values.
     pub fn with_capacity(family: ColumnFamily, bytes: usize) -> Self {
         Self { family, bytes: Vec::with_capacity(bytes), ..Self::default() }
     }

@@ -352,7 +352,7 @@ pub struct DrainStore {
     pub cancel: bool,
     /// Nothing is changed.
     pub dry_run: bool,
-    /// Drain it even if some regions have no other place. Without this, nothing is changed then.
+    /// Drain it even if some regions fit on no other store. Without this, nothing is changed then.
     pub allow_partial: bool,
 }
 

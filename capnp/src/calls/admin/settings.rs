@@ -123,7 +123,7 @@ impl Answer for Vec<SettingState> {
 pub struct LabelStore {
     /// The store.
     pub store: StoreId,
-    /// Places by their kind, such as `zone` and `a`, instead of all that the store had.
+    /// Failure domains by their kind, such as `zone` and `a`, instead of all that the store had.
     pub labels: BTreeMap<String, String>,
 }
 

@@ -27,7 +27,7 @@ pub struct RegionOperations {
 }
 
 impl RegionOperations {
-    /// An empty list with room for `count` operations with `bytes` bytes of keys and values.
+    /// An empty list with capacity for `count` operations with `bytes` bytes of keys and values.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
         let operations = Operations::with_capacity(count, bytes);
         Self { operations, contexts: Vec::with_capacity(count) }
@@ -105,7 +105,7 @@ pub struct OperationBatch {
 impl OperationBatch {
     /// Operations of one call at most. The store runs them without letting other calls run.
     pub const COUNT_MAX: usize = 1024;
-    /// Bytes that a client puts into a shared call at most. A larger call would save nothing.
+    /// Bytes that a client puts into a batch at most. A larger call would save nothing.
     pub const BYTES_MAX: usize = 256 << 10;
 
     /// A call with some parts of a batch.

@@ -85,7 +85,7 @@ enum PackedKind {
 }
 
 impl Operations {
-    /// An empty list with room for `count` operations with `bytes` bytes of keys and values.
+    /// An empty list with capacity for `count` operations with `bytes` bytes of keys and values.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
         Self {
             bytes: Vec::with_capacity(bytes),

@@ -42,7 +42,7 @@ impl PageBounds {
 }
 
 impl Pairs {
-    /// An empty list with room for `count` pairs of `bytes` bytes.
+    /// An empty list with capacity for `count` pairs of `bytes` bytes.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
         let bytes = Vec::with_capacity(bytes + count * 2 * WORD_BYTES);
         Self { bytes, lengths: Vec::with_capacity(count), size_bytes: 0, ttls: None }
@@ -71,7 +71,7 @@ impl Pairs {
         self.push(key, value);
     }
 
-    /// Makes room for a pair of `bytes` bytes, and for further ones of the mean size.
+    /// Reserves space for a pair of `bytes` bytes, and for further ones of the mean size.
     #[cold]
     fn grow(&mut self, bounds: PageBounds, bytes: usize) {
         let count = self.len() + 1;
@@ -132,7 +132,7 @@ impl Pairs {
         self.lengths.is_empty()
     }
 
-    /// How many pairs it has room for.
+    /// Its capacity in pairs.
     pub(crate) fn capacity(&self) -> usize {
         self.lengths.capacity()
     }

@@ -291,7 +291,7 @@ impl Check<'_> {
         Ok((start.to_vec(), end.to_vec()))
     }
 
-    /// Makes room for a list's operations.
+    /// Reserves space for a list's operations.
     fn list(&self, length: u32) -> Result<Operations, Refusal> {
         self.list_with_values(length, 0)
     }

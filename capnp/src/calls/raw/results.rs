@@ -49,7 +49,7 @@ impl Results {
         Self { bytes: Vec::new(), items: vec![PackedResult::Done; count] }
     }
 
-    /// Makes room for `bytes` more bytes of values.
+    /// Reserves space for `bytes` more bytes of values.
     pub fn reserve(&mut self, bytes: usize) {
         self.bytes.reserve(bytes);
     }

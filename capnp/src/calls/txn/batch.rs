@@ -16,7 +16,7 @@ const COMMAND_WORDS: usize = 32;
 /// Words of a result that is no error.
 const RESULT_WORDS: usize = 8;
 
-/// A command that may share a call with others.
+/// A command that may travel in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BatchedCommand {

@@ -42,7 +42,7 @@ impl FlatPage {
         Self { resume, ..Self::default() }
     }
 
-    /// An empty page with room for `count` pairs of `bytes` bytes.
+    /// An empty page with capacity for `count` pairs of `bytes` bytes.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
         Self { pairs: Pairs::with_capacity(count, bytes), ..Self::default() }
     }

@@ -23,7 +23,7 @@ use pinion_types::{Refusal, Timestamp, TxnRefusal};
 pub enum LockOutcome {
     /// The transaction has all keys.
     Locked(Newest),
-    /// It is still in line for this key, behind this owner if the key has one.
+    /// It is still queued for this key, behind this owner if the key has one.
     Waiting(Key, Option<Timestamp>),
 }
 

@@ -1,4 +1,4 @@
-//! Hosted transactions: those that a store runs for its caller, by the interfaces `Txn` and
+//! Server transactions: those that a store runs for its caller, by the interfaces `Txn` and
 //! `Transaction`. `wire` converts their calls and answers.
 
 pub mod wire;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Open transactions of a connection at most. It keeps as many ended ones.
 pub const TRANSACTIONS_MAX: usize = 1024;
 
-/// The options of a hosted transaction.
+/// The options of a server transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
@@ -125,7 +125,7 @@ pub enum Single {
     Reserve,
     /// A call about leases. The connection sets its user.
     Lease(LeaseCall),
-    /// Stands in the line for a lock. The connection sets its user.
+    /// Waits in the queue for a lock. The connection sets its user.
     LockQueue(Box<QueueCall>),
     /// The first read of a transaction, which reserves its timestamp. The options have no timeout.
     FirstGet(Vec<Key>, Begin),

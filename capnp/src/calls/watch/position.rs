@@ -1,4 +1,4 @@
-//! How far a reader has come: its range in pieces, each with a place in a region's log.
+//! How far a reader has come: its range in pieces, each with a position in a region's log.
 
 use crate::convert::region::{read_family, write_family};
 use crate::convert::{DecodeError, check_length, list_length, too_large};
@@ -113,7 +113,7 @@ impl Keys {
 }
 
 impl LogPosition {
-    /// The place after an entry of a region that begins at a stored key.
+    /// The position after an entry of a region that begins at a stored key.
     pub fn after(entry: (LogIndex, Term), region: RegionId, region_start: &[u8]) -> Self {
         let region_start = region_start.to_vec();
         Self { region, region_start, version: 0, entry, operations: 0, witness: Timestamp::ZERO }
@@ -121,7 +121,7 @@ impl LogPosition {
 }
 
 impl Piece {
-    /// A range of stored keys that is complete up to `mark`, and has no place in a log.
+    /// A range of stored keys that is complete up to `mark`, and has no position in a log.
     pub fn new(start: &[u8], end: &[u8], mark: Timestamp) -> Self {
         Self { start: start.to_vec(), end: end.to_vec(), mark, ..Self::default() }
     }

@@ -1,15 +1,15 @@
-//! Decides whether calls are shared, after the store has skipped many of their parts.
+//! Decides whether calls are batched, after the store has skipped many of their parts.
 
 use std::cell::Cell;
 
-/// A shared call is in vain if the store skips more than this percentage of its operations. Each
-/// skipped one has lost a round trip.
+/// A batch is in vain if the store skips more than this percentage of its operations. Each skipped
+/// one has lost a round trip.
 const SKIPPED_PERCENT_MAX: usize = 25;
-/// Callers that make their own calls after a shared call in vain, at most. Too small: more gets of
-/// keys on disk take two round trips. Too large: sharing begins late when it pays again.
+/// Callers that make their own calls after a batch in vain, at most. Too small: more gets of keys
+/// on disk take two round trips. Too large: batching begins late when it pays again.
 const PAUSE_MAX: u32 = 4095;
 
-/// Pauses the sharing of calls while it does not pay.
+/// Pauses batching while it does not pay.
 #[derive(Debug, Default)]
 pub struct SharingBackoff {
     /// How many of the next callers do not share, and how many will not after the next call in
@@ -19,13 +19,13 @@ pub struct SharingBackoff {
 }
 
 impl SharingBackoff {
-    /// Counts a caller, and says whether it shares a call.
+    /// Counts a caller, and says whether it joins a batch.
     pub fn may_share(&self) -> bool {
         self.pause.replace(self.pause.get().saturating_sub(1)) == 0
     }
 
-    /// Notes the outcome of a shared call. The pause doubles with each call in vain. Calls that
-    /// were under way when a pause began do not count.
+    /// Notes the outcome of a batch. The pause doubles with each call in vain. Calls that were
+    /// under way when a pause began do not count.
     pub fn note_outcome(&self, asked: usize, answered: usize) {
         if self.pause.get() > 0 {
             return;

@@ -1,7 +1,7 @@
 //! The asking end of a connection: questions, and the task that sends them and reads the answers.
 //!
-//! All calls made in one turn of the core leave with one write; all answers of one read wake their
-//! callers together.
+//! All calls made in one iteration of the event loop leave with one write; all answers of one read
+//! wake their callers together.
 
 mod budgets;
 mod outbox;
@@ -34,7 +34,7 @@ use std::task::{Context, Poll, Waker};
 
 /// Calls in flight at most; one more is refused.
 const CALLS_MAX: usize = 1 << 16;
-/// Bytes of an answer at most: what a server may put in one, with room.
+/// Bytes of an answer at most: what a server may put in one, with a margin.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of answers that a forwarder's connection reads before their callers get to take them.
 const POLL_BYTES_MAX: usize = 256 << 10;
@@ -52,11 +52,11 @@ pub enum Response {
     Loaded(u64),
     /// Any other call's answer.
     Answer(Box<dyn Any>),
-    /// A part of a shared call has changed nothing.
+    /// A part of a batch has changed nothing.
     Skipped,
     /// A part was not sent, because its group had too few parts.
     Unsent,
-    /// A part of a shared call is under way.
+    /// A part of a batch is under way.
     Pending(Ticket),
 }
 
@@ -81,7 +81,7 @@ struct State {
     task: Option<Waker>,
     groups: [Group; Kind::ALL.len()],
     backoffs: [SharingBackoff; Kind::ALL.len()],
-    /// Bytes of the parts of a shared call at most. It is 0 if the server knows no such calls.
+    /// Bytes of the parts of a batch at most. It is 0 if the server knows no such calls.
     shared_bytes_max: usize,
     budgets: Budgets,
     /// The store and its version, once they are known.
@@ -97,11 +97,11 @@ struct State {
 enum Question {
     Free,
     Waiting {
-        /// `None` for a part of a shared call. The server does not know its question.
+        /// `None` for a part of a batch. The server does not know its question.
         target: Option<Target>,
         waker: Option<Waker>,
     },
-    /// A shared call, with the questions of its parts.
+    /// A batch, with the questions of its parts.
     Shared {
         target: Target,
         kind: Kind,
@@ -157,18 +157,18 @@ impl Shared {
         self.0.borrow_mut().store = Some(name);
     }
 
-    /// Allows shared calls whose parts have up to `bytes_max` bytes.
+    /// Allows batches whose parts have up to `bytes_max` bytes.
     pub(super) fn share_up_to(&self, bytes_max: usize) {
         self.0.borrow_mut().shared_bytes_max = bytes_max;
     }
 
-    /// Counts a caller, and says whether its `bytes` should go in a shared call.
+    /// Counts a caller, and says whether its `bytes` should go in a batch.
     pub(super) fn may_share(&self, kind: Kind, bytes: usize) -> bool {
         let state = self.0.borrow();
         bytes <= state.shared_bytes_max && state.backoffs[kind as usize].may_share()
     }
 
-    /// Notes how many operations of a shared call the server did not skip.
+    /// Notes how many operations of a batch the server did not skip.
     pub(super) fn note_outcome(&self, kind: Kind, asked: usize, taken: usize) {
         self.0.borrow().backoffs[kind as usize].note_outcome(asked, taken);
     }
@@ -289,7 +289,7 @@ impl State {
         }
     }
 
-    /// Gives each part of a shared call its reply.
+    /// Gives each part of a batch its reply.
     fn answer_parts(&mut self, kind: Kind, parts: &[u32], reply: Result<Response, ClientError>) {
         let replies = split_reply(kind, parts.len(), reply);
         let taken = replies.iter().filter(|reply| !matches!(reply, Ok(Response::Skipped))).count();

@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// One of a client's connections to a store. A message delays only those of its own lane.
+/// One of a client's connections to a store. A message delays only those of its own class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum TrafficClass {
@@ -64,7 +64,7 @@ thread_local! {
 }
 
 impl Scope {
-    /// A scope whose calls take this lane.
+    /// A scope whose calls take this traffic class.
     pub fn new(traffic_class: TrafficClass) -> Self {
         Self { settings: Settings { traffic_class, ..Settings::default() }, budget: None }
     }
@@ -110,7 +110,7 @@ impl Scope {
         result
     }
 
-    /// The lane of the future that is being polled.
+    /// The traffic class of the future that is being polled.
     #[inline]
     pub fn traffic_class() -> TrafficClass {
         SETTINGS.get().traffic_class
@@ -128,7 +128,7 @@ impl Scope {
         Self::limit() > 0
     }
 
-    /// Takes memory from its budget for a value that a shared call has brought.
+    /// Takes memory from its budget for a value that a batch has brought.
     pub fn hold(bytes: usize) -> Result<(), super::ClientError> {
         match Self::budget() {
             Some(budget) if !budget.try_take(bytes) => {

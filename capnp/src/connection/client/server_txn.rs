@@ -1,4 +1,4 @@
-//! Hosted transactions from this end, with promise pipelining.
+//! Server transactions from this end, with promise pipelining.
 
 use super::connection::{Pending, Response, Target, read_capability};
 use super::{Client, ClientError, answer, capability};

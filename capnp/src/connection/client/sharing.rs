@@ -1,5 +1,5 @@
-//! The calls of a client that may share one call with others. They have the results of ordinary
-//! calls: this module sends a skipped part again, and asks for the outcome of a pending one.
+//! The calls of a client that may travel in a batch. They have the results of ordinary calls: this
+//! module sends a skipped part again, and asks for the outcome of a pending one.
 
 use super::connection::{ReadKind, Response, Target};
 use super::groups::{ANY_PARTS, EACH, Kind, check_count, command_reply, skips_all};
@@ -16,7 +16,7 @@ use crate::{Context, Operation, OperationKind, RawCall, RawReply, RawRequest, Re
 use capnp_rpc::rpc_capnp::payload;
 use std::ops::RangeInclusive;
 
-/// Bytes of a call that may wait for others. To copy a larger one costs more than sharing saves.
+/// Bytes of a call that may wait for others. To copy a larger one costs more than batching saves.
 const PART_BYTES_MAX: usize = 8 << 10;
 
 pub(super) const LIMITS: Target =
@@ -29,7 +29,7 @@ pub(super) struct StoreLimits {
     bounds_answers: bool,
 }
 
-/// Refuses a store before release 0.4.0. Returns how many bytes a shared call may have.
+/// Refuses a store before release 0.4.0. Returns how many bytes a batch may have.
 pub(super) fn check_limits(
     limits: &Result<StoreLimits, ClientError>,
 ) -> Result<usize, ClientError> {
@@ -44,7 +44,7 @@ pub(super) fn check_limits(
     }
 }
 
-/// What a shared call says of one of its raw parts.
+/// What a batch says of one of its raw parts.
 pub enum PartReply {
     /// The part has ended.
     Finished(RawReply),
@@ -52,13 +52,14 @@ pub enum PartReply {
     Pending(Ticket),
     /// The store has skipped it, so it has changed nothing.
     Skipped,
-    /// It cannot be shared, or too few calls have joined it.
+    /// It cannot be batched, or too few calls have joined it.
     Unsent,
 }
 
 impl Client {
-    /// Like [`call`](Self::call), but gets, puts and deletes that start in one turn of the core
-    /// share a call. The request's context should name a region that the connection's core leads.
+    /// Like [`call`](Self::call), but gets, puts and deletes that start in one iteration of the
+    /// event loop form a batch. The request's context should name a region that the connection's
+    /// core leads.
     pub async fn call_shared(&self, request: &RawRequest) -> Result<RawReply, ClientError> {
         let reply = match self.call_as_part(request, ANY_PARTS).await? {
             PartReply::Finished(reply) => Some(reply),
@@ -71,8 +72,8 @@ impl Client {
         }
     }
 
-    /// The first step of [`call_shared`](Self::call_shared). The request joins a shared call,
-    /// which is sent only if the number of its parts is in the range `parts`.
+    /// The first step of [`call_shared`](Self::call_shared). The request joins a batch, which is
+    /// sent only if the number of its parts is in the range `parts`.
     pub async fn call_as_part(
         &self,
         request: &RawRequest,
@@ -81,7 +82,7 @@ impl Client {
         let Some((context, operation)) = as_part(request) else { return Ok(PartReply::Unsent) };
         let kind = raw_kind(operation.kind != OperationKind::Get);
         let bytes = RegionOperations::message_bytes_of(operation);
-        // A shared call has no scope.
+        // A batch has no scope.
         let is_scoped = kind == Kind::Gets && Scope::limit() > 0;
         if is_scoped || !self.may_share(kind, bytes) {
             return Ok(PartReply::Unsent);
@@ -106,8 +107,8 @@ impl Client {
         }
     }
 
-    /// The number of the shared call that a get or a write would join now. It changes when that
-    /// call is closed. `None` if the connection has ended.
+    /// The number of the batch that a get or a write would join now. It changes when that call is
+    /// closed. `None` if the connection has ended.
     pub fn unsent_call(&self, is_write: bool) -> Option<u64> {
         let shared = &self.handle.0;
         (!shared.is_closed()).then(|| shared.groups_closed(raw_kind(is_write)))
@@ -187,7 +188,7 @@ impl Client {
         Ok(results)
     }
 
-    /// Sends a prewrite, in one call with the others of this turn of the core.
+    /// Sends a prewrite, in one call with the others of this iteration of the event loop.
     pub async fn prewrite_shared(
         &self,
         call: &Prewrite,
@@ -241,8 +242,8 @@ fn as_part(request: &RawRequest) -> Option<(&Context, Operation<'_>)> {
         .then_some((context, Operation { family, key, kind }))
 }
 
-/// Reads how many bytes the parts of a shared call may have. Their sizes are estimates, so they get
-/// half of a message.
+/// Reads how many bytes the parts of a batch may have. Their sizes are estimates, so they get half
+/// of a message.
 fn read_limits(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     let limits: pinion_capnp::pinion::limits_results::Reader<'_> =
         payload.get_content().get_as()?;

@@ -44,7 +44,7 @@ const ACTIVE_FOR: Duration = Duration::from_millis(50);
 /// How often the core's processor time is looked at, and heavy connections may pause.
 const PERIOD: Duration = Duration::from_millis(2);
 
-/// The turns of a core's connections.
+/// The fair queue of a core's connections.
 #[derive(Default)]
 pub(in crate::serve) struct FairQueue {
     heaviest: Cell<Load>,
@@ -70,7 +70,7 @@ pub(super) struct Usage {
     has_called: bool,
     pub(super) is_low_priority: bool,
     first_call: Option<Instant>,
-    /// When its turn began, if that is part of a round.
+    /// When its iteration began, if that is part of a round.
     in_round: Option<Instant>,
     state: Rc<Cell<QueueState>>,
 }
@@ -112,7 +112,7 @@ impl Usage {
         self.add_bytes(CALL_BYTES);
     }
 
-    /// The recent calls. Within a turn, this grows by one with each call.
+    /// The recent calls. Within an iteration, this grows by one with each call.
     #[inline]
     pub(super) fn calls(&self) -> usize {
         self.load.calls
@@ -176,7 +176,7 @@ impl FairQueue {
         true
     }
 
-    /// Notes that a connection has ended the turn that it began at `begun`.
+    /// Notes that a connection has ended the iteration that it began at `begun`.
     pub(super) fn has_run(&self, usage: &mut Usage, begun: Instant) {
         if let Some(begun) = usage.in_round.take() {
             self.used.update(|used| used + begun.elapsed());
@@ -256,7 +256,7 @@ mod tests {
     use std::future::poll_fn;
     use std::task::Poll;
 
-    /// Runs a turn with so many calls, which takes 100 us. Returns whether it had to wait.
+    /// Runs an iteration with so many calls, which takes 100 us. Returns whether it had to wait.
     async fn iterate(fair_queue: &Rc<FairQueue>, usage: &mut Usage, calls: usize) -> bool {
         let mut has_waited = false;
         poll_fn(|context| {

@@ -89,9 +89,10 @@ pub(super) enum Hold {
 /// Whether a `Finish` cancels a call. It must not if the caller could later take a change for done
 /// that was dropped or left half done.
 ///
-/// Later calls of a load wait for `done`, and through it for the chunks before it. A hosted call
-/// stays in its transaction's queue, so it must count until it ends. A store takes a call on its
-/// link for failed once it has given it up, and a ticket's part goes on by itself.
+/// Later calls of a load wait for `done`, and through it for the chunks before it. A call of a
+/// server transaction stays in its transaction's queue, so it must count until it ends. A store
+/// takes a call on its link for failed once it has given it up, and a ticket's part goes on by
+/// itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cancel {
     Never,

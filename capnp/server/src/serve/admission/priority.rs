@@ -8,7 +8,7 @@
 //! - A held call has done nothing, and holds nothing that another connection needs.
 //! - The raw writes of a connection start in their order, also when its priority changes.
 //!
-//! Cost: an ordinary connection tests two flags for each turn, and one for each call.
+//! Cost: an ordinary connection tests two flags for each iteration, and one for each call.
 
 mod bursts;
 mod claim;
@@ -39,7 +39,7 @@ const CHANGE_MAX: Duration = Duration::from_secs(11);
 pub(super) struct Priority {
     /// Whether the priority is low, or has been until lately.
     is_special: bool,
-    /// Whether new calls are held in this turn.
+    /// Whether new calls are held in this iteration.
     is_held: bool,
     /// Each held call has a clone.
     queues: Option<Rc<HoldQueues>>,
@@ -119,7 +119,7 @@ impl Priority {
         (bursts, forwards): (&Rc<Bursts>, bool),
         start: impl FnOnce(Task) -> Pin<Box<F>>,
     ) -> Task {
-        // The writes of `TxnKv` have no room, by which a forwarder would know their caller.
+        // The writes of `TxnKv` get no answer budget, by which a forwarder would know their caller.
         let needs_scope = task.takes_latches() && forwards;
         if claim.is_none() && !needs_scope {
             return task;

@@ -4,9 +4,10 @@
 //! refused. The connection reads on, and calls that no limit concerns pass those that wait.
 //!
 //! Invariants:
-//! - Waiting calls start in the order of their arrival. Only a step that needs no credit, or
-//!   whose transaction holds locks, passes them, and never an earlier step of its own transaction.
-//!   So do a poll with the overdraft and a retry whose turn was taken. Raw writes stay in order.
+//! - Waiting calls start in the order of their arrival. Only a step that needs no credit, or whose
+//!   transaction holds locks, passes them, and never an earlier step of its own transaction. So do
+//!   a poll with the overdraft and a retry that another call has overtaken. Raw writes stay in
+//!   order.
 //! - A watch that has begun is never refused.
 //! - A call pays when it starts.
 //!
@@ -75,7 +76,7 @@ pub(super) struct Throttle {
     advanced: Vec<Rc<dyn Transaction>>,
     next_sweep: Instant,
     timer: Option<(Instant, Sleep)>,
-    /// Counts since the end of the last turn.
+    /// Counts since the end of the last iteration.
     held_back: HeldBack,
 }
 
@@ -133,7 +134,7 @@ impl Throttle {
         }
     }
 
-    /// Pays for a plain call, if it may start now.
+    /// Pays for a point request, if it may start now.
     #[inline]
     pub(super) fn pay_point(&mut self, bytes: usize, now: Instant) -> bool {
         let may_start = self.waiting.is_empty() && self.credit.is_available(now);
@@ -310,7 +311,8 @@ impl Throttle {
         Some(Resumed { message: due.message, target, arrived })
     }
 
-    /// The index of a step that is the next of its transaction, and need not wait for its turn.
+    /// The index of a step that is the next of its transaction, and need not wait for earlier
+    /// calls.
     fn find_free_step(&mut self, now: Instant) -> Option<usize> {
         loop {
             let transaction = self.advanced.pop()?;
@@ -367,7 +369,7 @@ impl Throttle {
         None
     }
 
-    /// Answers `serverBusy`. The connection keeps its place in line for the next try.
+    /// Answers `serverBusy`. The connection keeps its position in the queue for the next try.
     fn refuse(&mut self, request: &Request, send: &mut SendBuffer, now: Instant) {
         // The calls that still wait here start first, or are refused soon.
         let backlog = self.credit.time_for(self.waiting.len(), self.waiting_bytes).min(WAIT_MAX);
@@ -402,7 +404,7 @@ impl Throttle {
         self.waiting_bytes + self.waiting.len() * size_of::<Waiting>()
     }
 
-    /// Ends a turn, in which the service has skipped so many parts of shared calls.
+    /// Ends an iteration, in which the service has skipped so many parts of batches.
     pub(super) fn settle(
         &mut self,
         skipped: usize,

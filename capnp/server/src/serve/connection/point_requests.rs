@@ -1,4 +1,4 @@
-//! A connection's use of the core's queue of plain calls. It is on the hot path.
+//! A connection's use of the core's queue of point requests. It is on the hot path.
 
 use super::{Answered, Connection, Rule, Task};
 use crate::serve::FallbackReason;
@@ -57,8 +57,8 @@ where
         Ok(())
     }
 
-    /// Whether the turn should end now, so that other connections add their calls to the queue. A
-    /// light connection must not queue behind heavy ones.
+    /// Whether the iteration should end now, so that other connections add their calls to the
+    /// queue. A light connection must not queue behind heavy ones.
     pub(super) fn waits_for_others(&self, now: Instant) -> bool {
         self.points.has_queued()
             && !self.ended
@@ -74,7 +74,7 @@ where
         self.budget.presence().set_load(self.admission.weight(), self.calls_in_flight());
     }
 
-    /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
+    /// Runs the queue, takes the answers to point requests, and starts those that have fallen back.
     pub(in crate::serve) fn collect_points(&mut self) {
         self.offer_space();
         self.points.run();

@@ -52,13 +52,13 @@ impl Pool {
         list
     }
 
-    /// The connection whose turn runs.
+    /// The connection that is running.
     #[inline]
     pub fn running(&self) -> CallerId {
         CallerId { number: self.running.get(), core: None }
     }
 
-    /// The room of a connection of this pool, while it is open.
+    /// The answer budget of a connection of this pool, while it is open.
     pub fn budget_of(&self, id: CallerId) -> Option<AnswerBudget> {
         self.members.borrow().get(&id.number).map(|member| member.budget.clone())
     }

@@ -19,8 +19,8 @@ use std::time::Duration;
 const ACTIVE_FOR: Duration = Duration::from_millis(250);
 /// The word that the cores share is written at most so often.
 const ACTIVITY_STEP: Duration = Duration::from_millis(10);
-/// The load of a burst, as the turns count it: about 100 small calls. One call always fits. Too
-/// small: held calls share no syncs and packets. Too large: ordinary calls wait behind a burst.
+/// The load of a burst, as the fair queue counts it: about 100 small calls. One call always fits.
+/// Too small: held calls share no syncs and packets. Too large: ordinary calls wait behind a burst.
 const BURST_BYTES_MAX: usize = 128 << 10;
 /// Bursts take at most one part in so many of the time.
 const TIME_PART: u32 = 8;

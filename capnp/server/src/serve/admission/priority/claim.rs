@@ -38,14 +38,14 @@ pub(in crate::serve::admission) struct Claim {
     bytes: usize,
     /// When it starts without a burst.
     until: Instant,
-    /// The line in which it waits for earlier calls of its connection.
+    /// The queue in which it waits for earlier calls of its connection.
     queue: Option<HoldQueue>,
     /// Whether its burst lasts until it has ended.
     is_measured: bool,
 }
 
-/// The held calls of a connection wait here in their order, and the first of a line waits for a
-/// burst. So the connections take turns.
+/// The held calls of a connection wait here in their order, and the first of a queue waits for a
+/// burst. So the connections are served round robin.
 #[derive(Default)]
 pub(super) struct HoldQueues([Semaphore<1>; 2]);
 

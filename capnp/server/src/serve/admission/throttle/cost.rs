@@ -120,7 +120,7 @@ pub(super) fn of(
     Ok(Some(Cost { kind, calls: keys.max(1) as usize, timeout_ms }))
 }
 
-/// Whether the call keeps a lease or a place in a lock's line, or releases them.
+/// Whether the call keeps a lease or a position in a lock's queue, or releases them.
 fn keeps_or_ends_leases(request: txn::lease_request::Reader<'_>) -> bool {
     use txn::lease_request::{KeepAlive, Revoke};
     request.has_line() || matches!(request.which(), Ok(KeepAlive(_) | Revoke(_)))

@@ -1,7 +1,7 @@
 //! One connection's share of its user's buckets.
 //!
 //! A connection spends a portion without touching the shared words, and settles at the end of its
-//! turn. Between its turns it keeps only its places in the buckets' lines.
+//! iteration. Between its iterations it keeps only its positions in the buckets' queues.
 //!
 //! The bytes of an answer are known too late to hold its call back. So each call pays in advance
 //! for an answer like the recent ones, and the real answer corrects that.
@@ -40,7 +40,7 @@ struct Balance {
     /// Calls pass while this is positive. Without a limit it is always 1.
     balance_ps: i64,
     position: Option<QueuePosition>,
-    /// Whether a call was refused while the connection had this place.
+    /// Whether a call was refused while the connection had this position.
     was_refused: bool,
 }
 
@@ -66,7 +66,7 @@ impl Credit {
         &self.buckets
     }
 
-    /// Whether a call may pass now, whatever it costs. If not, the connection stands in line.
+    /// Whether a call may pass now, whatever it costs. If not, the connection joins the queue.
     #[inline]
     pub(super) fn is_available(&mut self, now: Instant) -> bool {
         (self.calls.balance_ps > 0 && self.bytes.balance_ps > 0) || self.refill(now)
@@ -92,12 +92,12 @@ impl Credit {
         true
     }
 
-    /// The time until the connection's places are due.
+    /// The time until the connection's positions are due.
     pub(super) fn wait(&self, now: Instant) -> Duration {
         self.calls.wait(&self.buckets.calls, now).max(self.bytes.wait(&self.buckets.bytes, now))
     }
 
-    /// Keeps the connection's places due for a retry, once the line has passed them.
+    /// Keeps the connection's positions due for a retry, once the queue has passed them.
     pub(super) fn note_refusal(&mut self) {
         for account in [&mut self.calls, &mut self.bytes] {
             account.was_refused = account.position.is_some();
@@ -178,7 +178,7 @@ impl Credit {
             self.buckets.charge_overdraft(self.time_for(0, bytes));
         }
         self.keep_advances(self.unanswered - signed(count));
-        // A refunded advance is no portion. It would let a call of any size pass the line.
+        // A refunded advance is no portion. It would let a call of any size bypass the queue.
         if !had_portion && self.bytes.balance_ps > 0 {
             let unused_ps = std::mem::take(&mut self.bytes.balance_ps);
             self.buckets.bytes.refund((unused_ps / PS_PER_NS).unsigned_abs());
@@ -201,7 +201,7 @@ impl Credit {
         }
     }
 
-    /// Ends a turn.
+    /// Ends an iteration.
     pub(super) fn settle(&mut self, calls_in_flight: usize, now: Instant) {
         self.keep_advances(signed(calls_in_flight));
         self.calls.settle(&self.buckets.calls, now);
@@ -233,7 +233,7 @@ impl Balance {
         self.balance_ps = self.balance_ps.saturating_sub(cost_ps);
     }
 
-    /// Takes a place if the balance is used up.
+    /// Takes a position if the balance is used up.
     fn enqueue(&mut self, bucket: &Bucket, now: Instant) {
         if self.balance_ps <= 0 {
             self.settle(bucket, now);

@@ -1,4 +1,4 @@
-//! The answer to a poll of a watch for which its user's limit has no room.
+//! The answer to a poll of a watch that its user's rate limit does not allow.
 //!
 //! A refusal would end the watch at its client's deadline. So the poll gets an empty batch with its
 //! own position. Like a refusal, that reads nothing and costs nothing.

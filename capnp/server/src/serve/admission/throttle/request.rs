@@ -14,7 +14,7 @@ pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 const WORKING_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The same for a chunk of a bulk load. A refusal ends the load, and waiting is its flow control.
 const CHUNK_WAIT_MAX: Duration = Duration::from_mins(5);
-/// The holder of a lock may start a step so long before its place in the user's line is due.
+/// The holder of a lock may start a step so long before its position in the user's queue is due.
 const HOLDER_LEAD: Duration = Duration::from_millis(250);
 /// It goes first until it has had the rate for so long. Otherwise it could starve its user's other
 /// calls.

@@ -1,4 +1,4 @@
-//! Keeps the turn of refused calls when a large call of their user passes them.
+//! Keeps the queue position of refused calls when a large call of their user passes them.
 //!
 //! The debt of the large call would refuse their retries, and the next large call would pass them
 //! again. A store cannot tell a retry from a new call. So it lets as many small calls pass, as a
