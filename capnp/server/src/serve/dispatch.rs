@@ -89,10 +89,10 @@ where
     fn start_txn_get(&mut self, call: &PointMessage<'_>, bytes: usize) -> bool {
         let PointMessage { question, export, method, .. } = *call;
         let Some(Target::Host(host)) = self.exports.imported(export) else { return false };
-        let may_start: bool = !self.admission.is_limited() && self.check_question(question).is_ok();
+        let may_start = !self.admission.is_limited() && self.check_question(question).is_ok();
         let get = may_start.then(|| call.txn_get(&self.limits.request)).flatten();
         let Some((get, rule)) = get.zip(Rule::of(method)) else { return false };
-        let guard: &Guard = self.admission.guard();
+        let guard = self.admission.guard();
         let start = |()| server_txn::start(&*host, guard, (question, ResultsKind::Get), get);
         match guard.admit(question, method).and_then(start) {
             Ok(task) => self.start(question, bytes, rule, task),

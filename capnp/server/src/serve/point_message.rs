@@ -40,13 +40,13 @@ impl<'a> PointMessage<'a> {
         let [[0, 0, 0, 0, ..], segment @ ..] = message.as_chunks::<8>().0 else { return None };
         let root = Struct::at(segment, 0).filter(|root| root.u16(0) == Some(CALL))?;
         let call = root.child(0)?;
-        let method: (u64, u16) = (u64::from_le_bytes(call.field(1)?), call.u16(2)?);
+        let method = (u64::from_le_bytes(call.field(1)?), call.u16(2)?);
         // The tags 0 say that the results go to the caller, and that the target is imported.
         if !matches!(method, (RAW, _) | (TXN, TXN_GET)) || call.u16(3)? != 0 {
             return None;
         }
         let target = call.child(0).filter(|target| target.u16(2) == Some(0))?;
-        let params: Struct<'a> = call.child(1)?.child(0)?;
+        let params = call.child(1)?.child(0)?;
         Some(Self { question: call.u32(0)?, export: target.u32(0)?, method, params })
     }
 
@@ -54,7 +54,7 @@ impl<'a> PointMessage<'a> {
     #[inline]
     pub(super) fn raw(&self, limits: &RequestLimits) -> Option<(Operation<'a>, u32)> {
         let method = RawMethod::of(self.method.1).filter(|_| self.method.0 == RAW)?;
-        let request: &Struct<'a> = &self.params;
+        let request = &self.params;
         let (kind, context, key_bytes_max) = match method {
             RawMethod::Get => (OperationKind::Get, 1, KEY_BYTES_MAX),
             RawMethod::Delete => (OperationKind::Delete, 1, KEY_BYTES_MAX),
@@ -69,7 +69,7 @@ impl<'a> PointMessage<'a> {
             return None;
         }
         let (family, key) = (read_family(request.u16(0)?.try_into()).ok()?, request.bytes(0)?);
-        let operation: Operation<'a> = Operation { family, key, kind };
+        let operation = Operation { family, key, kind };
         (1..=key_bytes_max).contains(&key.len()).then_some((operation, request.u32(1)?))
     }
 }

@@ -105,7 +105,7 @@ impl Scope {
     /// Runs a function in the scope.
     pub fn enter<T>(mut self, work: impl FnOnce() -> T) -> T {
         self.swap_with_current();
-        let result: T = work();
+        let result = work();
         self.swap_with_current();
         result
     }

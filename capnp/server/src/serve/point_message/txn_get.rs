@@ -23,21 +23,21 @@ impl PointMessage<'_> {
         if self.method != (TXN, TXN_GET) {
             return None;
         }
-        let request: &Struct<'_> = &self.params;
-        let timeout_ms: u32 = if request.is_null(0) { 0 } else { timeout_ms(&request.child(0)?)? };
+        let request = &self.params;
+        let timeout_ms = if request.is_null(0) { 0 } else { timeout_ms(&request.child(0)?)? };
         let (first, size) = follow(request.segment, request.pointer(1)?, LIST)?;
-        let count: usize = (size >> 3) as usize;
+        let count = (size >> 3) as usize;
         if size & 7 != POINTERS || !(1..=KEYS_MAX.min(limits.operations_max)).contains(&count) {
             return None;
         }
-        let mut keys: Vec<Key> = Vec::with_capacity(count);
+        let mut keys = Vec::with_capacity(count);
         for pointer in first..first + count {
-            let key: &[u8] = bytes_at(request.segment, pointer)?;
+            let key = bytes_at(request.segment, pointer)?;
             keys.push((1..=KEY_BYTES_MAX).contains(&key.len()).then(|| Key::new(key))?);
         }
-        let at: Timestamp = Timestamp(u64::from_le_bytes(request.field(0)?));
+        let at = Timestamp(u64::from_le_bytes(request.field(0)?));
         let [from_replica, reserves] = [1, 2].map(|bit| Some(request.u16(4)? & bit != 0));
-        let source: Source = Source::new(from_replica?, request.u32(3)?);
+        let source = Source::new(from_replica?, request.u32(3)?);
         let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
         Some((Single::of_get(keys, at, source, reserves?), timeout))
     }
@@ -49,7 +49,7 @@ fn timeout_ms(header: &Struct<'_>) -> Option<u32> {
     let is_empty = |(tag, size): (usize, u32)| {
         size == STRUCTS && matches!(header.segment.get(tag), Some([0, 0, 0, 0, ..]))
     };
-    let knows_none: bool =
+    let knows_none =
         header.is_null(1) || follow(header.segment, header.pointer(1)?, LIST).is_some_and(is_empty);
     header.u32(4).filter(|_| header.is_null(0) && knows_none)
 }

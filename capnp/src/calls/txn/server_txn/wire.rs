@@ -257,7 +257,7 @@ impl Single {
                 let get: get_request::Reader<'_> = params.get_as()?;
                 let source = Source::new(get.get_from_replica(), get.get_age_max_ms());
                 let InRegion { header, command } = GetKeys::read(get, limits)?;
-                let at: Timestamp = command.read_ts.unwrap_or_default();
+                let at = command.read_ts.unwrap_or_default();
                 (Self::of_get(command.keys, at, source, get.get_reserve()), header.timeout)
             }
             TXN_SCAN => {
@@ -317,7 +317,7 @@ impl Single {
     #[inline]
     pub fn of_get(keys: Vec<Key>, at: Timestamp, source: Source, reserves: bool) -> Self {
         if reserves && at == Timestamp::ZERO {
-            let options: Begin = Begin { from_replica: source.from_replica, ..Begin::default() };
+            let options = Begin { from_replica: source.from_replica, ..Begin::default() };
             return Self::FirstGet(keys, options);
         }
         Self::Get(keys, at, source)

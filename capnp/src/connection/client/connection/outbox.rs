@@ -61,8 +61,8 @@ impl Shared {
 impl State {
     /// Refuses the calls for keys that wait behind the buffer. Returns whether there were any.
     pub(super) fn withdraw_unsent(&mut self, error: &ClientError) -> bool {
-        let mut waiting: VecDeque<Message> = std::mem::take(&mut self.outbox.waiting);
-        let before: usize = waiting.len();
+        let mut waiting = std::mem::take(&mut self.outbox.waiting);
+        let before = waiting.len();
         waiting.retain(|message| !question_of(message).is_some_and(|id| self.refuse(id, error)));
         self.outbox.waiting = waiting;
         self.outbox.waiting.len() < before
@@ -93,6 +93,6 @@ impl State {
 fn question_of(message: &Message) -> Option<u32> {
     let root: message::Reader<'_> = message.get_root_as_reader().ok()?;
     let Ok(message::Call(Ok(call))) = root.which() else { return None };
-    let is_raw: bool = call.get_interface_id() == RAW && call.get_method_id() != RAW_OUTCOME;
+    let is_raw = call.get_interface_id() == RAW && call.get_method_id() != RAW_OUTCOME;
     (is_raw || call.get_interface_id() == TxnKv::ID).then(|| call.get_question_id())
 }

@@ -31,7 +31,7 @@ impl ReservedCommit {
         params: Reader<'_>,
         limits: &RequestLimits,
     ) -> Result<(Single, Option<Duration>), DecodeError> {
-        let header: Header = Header::read(params.get_header()?)?;
+        let header = Header::read(params.get_header()?)?;
         let commit = Self {
             options: Begin {
                 is_strict: params.get_strict(),
