@@ -141,8 +141,8 @@ impl TxnSession {
     /// Starts a call that is no part of a transaction.
     fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
-        let session: Rc<SessionState> = self.0.clone();
-        let deadline: Instant = ForwardTimer::arrival(&session.frontend.core) + time_for(timeout);
+        let session = self.0.clone();
+        let deadline = ForwardTimer::arrival(&session.frontend.core) + time_for(timeout);
         let limit = ReadDeadline { deadline, extension: extension_of(timeout) };
         if let Single::Get(keys, at, source) = call {
             return session.get(keys, GetOptions { at, source, has_all_keys, limit });

@@ -58,7 +58,7 @@ async fn answer_after_round(
     };
     let ((), waits) = metrics.watch(begun, pin!(confirming)).await;
     answer_gets(&frontend, &reads.held, &calls, begun, waits);
-    let are_confirmed: bool = reads.held.len() == calls.count();
+    let are_confirmed = reads.held.len() == calls.count();
     calls.fall_back_rest(if are_confirmed {
         FallbackReason::Large
     } else {

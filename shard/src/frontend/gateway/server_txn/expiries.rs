@@ -1,7 +1,7 @@
 //! Ends the taskless transactions of a connection whose callers are silent beyond their deadlines.
 
 use super::taskless::TxnRunner;
-use pinion_runtime::{Instant, now, sleep, spawn};
+use pinion_runtime::{now, sleep, spawn};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -30,7 +30,7 @@ impl Expiries {
     async fn tick(self: Rc<Self>) {
         while !self.runners.borrow().is_empty() {
             sleep(TICK).await;
-            let time: Instant = now();
+            let time = now();
             let stays =
                 |runner: &Weak<TxnRunner>| runner.upgrade().is_some_and(|it| it.end_if_late(time));
             self.runners.borrow_mut().retain(stays);

@@ -26,14 +26,14 @@ impl SessionState {
     ) {
         let bytes: usize = read.keys().map(memory::of_key).sum();
         let leader = read.keys().next().and_then(|key| cluster.known_leader(key.stored()));
-        let waits_for: WaitsFor = WaitsFor::Leader(leader.map(|(store, _)| store));
+        let waits_for = WaitsFor::Leader(leader.map(|(store, _)| store));
         let Ok(permit) = ForwardPermit::new(&self.frontend, bytes, waits_for) else {
             return end(Some((read, responder)));
         };
-        let session: Rc<Self> = self.clone();
+        let session = self.clone();
         let answer = move |mut read: Read, _| {
             drop(permit);
-            let count: usize = read.keys().len();
+            let count = read.keys().len();
             let answered =
                 session.answer_found(read.take_found_in(0..count), read.read_ts(), responder);
             end(answered.err().map(|responder| (read, responder)));
@@ -49,10 +49,10 @@ impl SessionState {
         responder: Responder,
     ) -> Result<(), Responder> {
         let Some(found) = found else { return Err(responder) };
-        let kind: ReadKind = ReadKind::of_keys(found.len());
-        let reply: Reply = Reply::Found(found, read_ts);
-        let bytes: usize = reply.size_bytes();
-        let origin: Rc<Origin> = Origin::of(&self.budget);
+        let kind = ReadKind::of_keys(found.len());
+        let reply = Reply::Found(found, read_ts);
+        let bytes = reply.size_bytes();
+        let origin = Origin::of(&self.budget);
         origin.note_answer(kind, bytes);
         let mut kept: Option<KeptReservation> = None;
         if bytes > FREE_BYTES_MAX {

@@ -4,10 +4,10 @@ use super::caller::TxnCaller;
 use super::taskless::TxnRunner;
 use super::transaction::TxnSettings;
 use super::{Responder, SessionState, time_for};
-use pinion_capnp::txn::server_txn::{Begin, Reply, ReservedCommit, ServerTxnResult, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, ReservedCommit, Step};
 use pinion_capnp_server::server_txn::{self, Progress, Promise, Transaction as _};
 use pinion_client::{Refusal, Timestamp};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::now;
 use pinion_security::Rights;
 use pinion_txn::Key;
 use pinion_types::RegionId;
@@ -34,8 +34,8 @@ impl SessionState {
         read_keys: Vec<Key>,
     ) -> (Handle, Promise) {
         let (responder, begun) = Responder::new(Some(self.timer(false, RegionId(0))));
-        let caller: Rc<TxnCaller> = TxnCaller::new(self, options.has_signs_of_life);
-        let deadline: Instant = now() + time_for(options.timeout);
+        let caller = TxnCaller::new(self, options.has_signs_of_life);
+        let deadline = now() + time_for(options.timeout);
         // With a reservation it has passed the window already.
         let timeout = options.timeout.filter(|_| options.reservation.is_none());
         caller.begin_permit.arrive(&caller.session, timeout, deadline);
@@ -59,15 +59,15 @@ impl SessionState {
         options: (Begin, Rc<Rights>),
         keys: Vec<Key>,
     ) -> Promise {
-        let asked: Instant = now();
+        let asked = now();
         let (handle, begun) = self.clone().begin(options, Vec::new());
         // The connection counts the one call.
         handle.caller().begin_permit.note_last_call(&self);
-        let reading: Promise = handle.call(Step::Get(keys));
+        let reading = handle.call(Step::Get(keys));
         Box::pin(async move {
-            let answer: ServerTxnResult = reading.await;
+            let answer = reading.await;
             drop((handle, begun));
-            let reply: Reply = answer?;
+            let reply = answer?;
             let Reply::Found(_, read_ts) = reply else { return Ok(reply) };
             let reservation =
                 self.gateway.reservations.issue(&self.frontend.core, (read_ts, asked));
@@ -85,9 +85,9 @@ impl SessionState {
         let (handle, begun) = self.begin((options, rights), read_keys);
         handle.observe(observed_ts);
         drop(handle.call(write));
-        let committing: Promise = handle.call(Step::Commit);
+        let committing = handle.call(Step::Commit);
         Box::pin(async move {
-            let answer: ServerTxnResult = committing.await;
+            let answer = committing.await;
             drop(begun);
             answer
         })
@@ -96,7 +96,7 @@ impl SessionState {
 
 impl server_txn::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
-        let caller: &TxnCaller = self.caller();
+        let caller = self.caller();
         self.progress.note(&step);
         caller.begin_permit.note_call(&caller.session);
         match step {
@@ -147,7 +147,7 @@ impl Handle {
     /// Ends a wait for a lock, which would keep the transaction's other locks, unless a commit is
     /// queued behind it.
     fn give_up(&self) {
-        let caller: &TxnCaller = self.caller();
+        let caller = self.caller();
         caller.begin_permit.note_last_call(&caller.session);
         self.is_ending.set(true);
         caller.has_given_up.set(!self.commits.get());

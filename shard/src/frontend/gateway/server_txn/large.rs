@@ -49,7 +49,7 @@ impl MemoryQueue {
     /// Notes that a large transaction has got memory.
     pub(super) fn note_progress(&self, age: u64) {
         let mut txns = self.0.borrow_mut();
-        let txn: &mut LargeTxn = txns.entry(age).or_insert_with(LargeTxn::new);
+        let txn = txns.entry(age).or_insert_with(LargeTxn::new);
         txn.moved = Some(now());
         txn.has_bytes = true;
     }
@@ -80,27 +80,27 @@ impl MemoryQueue {
     /// `is_full` says that the connection reads no further calls.
     fn look(&self, age: u64, has_budget: bool, is_full: bool) -> QueueDecision {
         let mut txns = self.0.borrow_mut();
-        let own: &mut LargeTxn = txns.entry(age).or_insert_with(LargeTxn::new);
+        let own = txns.entry(age).or_insert_with(LargeTxn::new);
         if own.is_refused {
             return QueueDecision::Refused;
         }
         own.is_waiting = true;
-        let is_first: bool = !txns.range(..age).any(|(_, txn)| txn.is_waiting);
+        let is_first = !txns.range(..age).any(|(_, txn)| txn.is_waiting);
         if is_first && has_budget {
             // If all grew in step, the oldest would soon need the memory of the others again.
             let is_writing = |it: &LargeTxn| it.moved.is_some() && it.makes_progress();
-            let is_behind: bool = txns.range(..age).any(|(_, txn)| is_writing(txn));
-            let own: &mut LargeTxn = txns.entry(age).or_insert_with(LargeTxn::new);
+            let is_behind = txns.range(..age).any(|(_, txn)| is_writing(txn));
+            let own = txns.entry(age).or_insert_with(LargeTxn::new);
             if !is_behind || own.yields_since.get_or_insert_with(now).elapsed() >= PATIENCE {
                 return QueueDecision::Go;
             }
         } else if is_first {
-            let is_behind: bool = txns.range(..age).any(|(_, txn)| txn.makes_progress());
-            let is_memory_coming: bool = txns.values().any(|txn| txn.moved.is_none());
+            let is_behind = txns.range(..age).any(|(_, txn)| txn.makes_progress());
+            let is_memory_coming = txns.values().any(|txn| txn.moved.is_none());
             // The writes of waiters keep the connection from reading those that could end.
             let is_in_way =
                 |it: &LargeTxn| !is_memory_coming && (is_full || (it.has_bytes && !is_behind));
-            let has_progress: bool = txns.values().any(LargeTxn::makes_progress);
+            let has_progress = txns.values().any(LargeTxn::makes_progress);
             let mut younger = txns.range_mut(age + 1..).rev().map(|(_, txn)| txn);
             match younger.find(|txn| txn.is_waiting && is_in_way(txn)) {
                 Some(youngest) => youngest.refuse(),
@@ -179,9 +179,9 @@ impl TxnMemory {
         has_locks: bool,
         deadline: Instant,
     ) -> Result<(), TxnRefusal> {
-        let queue: &MemoryQueue = &self.all().queue;
-        let age: u64 = self.caller.age;
-        let end: Instant = if has_locks { deadline.min(now() + HOLDER_WAIT_MAX) } else { deadline };
+        let queue = &self.all().queue;
+        let age = self.caller.age;
+        let end = if has_locks { deadline.min(now() + HOLDER_WAIT_MAX) } else { deadline };
         loop {
             if now() >= deadline {
                 return Err(Refusal::TimedOut.into());

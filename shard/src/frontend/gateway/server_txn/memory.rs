@@ -69,8 +69,8 @@ impl TxnMemory {
 
     /// Whether the connection has budget for so many more bytes of this transaction.
     pub(super) fn has_budget(&self, bytes: usize) -> bool {
-        let all: &SessionMemory = self.all();
-        let excess: usize = (all.bytes.get() + bytes).saturating_sub(all.bytes_max);
+        let all = self.all();
+        let excess = (all.bytes.get() + bytes).saturating_sub(all.bytes_max);
         excess == 0
             || (self.bytes() + bytes <= SMALL_BYTES_MAX.min(all.bytes_max)
                 && excess <= all.bytes_max / PASSING_PART
@@ -110,7 +110,7 @@ impl TxnMemory {
 
     /// Counts so many bytes less. The connection's charge follows with the next that are counted.
     pub(super) fn release(&self, bytes: usize) {
-        let bytes: usize = bytes.min(self.bytes());
+        let bytes = bytes.min(self.bytes());
         self.bytes.update(|own| own - bytes);
         self.all().bytes.update(|all| all - bytes);
     }

@@ -34,7 +34,7 @@ pub(crate) struct Reservations {
 impl Reservations {
     /// Reserves a timestamp that no transaction has, and that was asked for at the given time.
     pub(super) fn issue(&self, core: &Core, start: (Timestamp, Instant)) -> Reservation {
-        let mut number: u64 = self.next.get();
+        let mut number = self.next.get();
         let (word, round) = word_of(number);
         if number.is_multiple_of(WORD_BITS) || word.load(Ordering::Relaxed) >> WORD_BITS != round {
             number = NEXT_WORD.fetch_add(1, Ordering::Relaxed) * WORD_BITS;
@@ -51,7 +51,7 @@ impl SessionState {
     /// Uses up the reservation of a transaction. Returns its start, and when that was asked for.
     pub(super) fn redeem(&self, options: &Begin) -> Option<(Timestamp, Instant)> {
         let Reservation([ts, asked, number, proof]) = options.reservation?;
-        let is_named: bool = options.start_ts.is_none_or(|named| named.0 == ts);
+        let is_named = options.start_ts.is_none_or(|named| named.0 == ts);
         (is_named && proof == hash(&self.frontend.core, [ts, asked, number]) && take(number))
             .then_some((Timestamp(ts), Instant::from_nanos(asked)))
     }
@@ -64,8 +64,8 @@ fn hash(core: &Core, facts: [u64; 3]) -> u64 {
 
 /// The word of a reservation, and the round that the word has while the reservation is valid.
 fn word_of(number: u64) -> (&'static AtomicU64, u64) {
-    let word: u64 = number / WORD_BITS;
-    let index: usize = usize::try_from(word % WORDS as u64).expect("the ring is small");
+    let word = number / WORD_BITS;
+    let index = usize::try_from(word % WORDS as u64).expect("the ring is small");
     (&RING[index], (word / WORDS as u64) & u64::from(u32::MAX))
 }
 

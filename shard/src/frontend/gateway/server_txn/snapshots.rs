@@ -9,7 +9,7 @@ use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::server_txn::{Reply, Source};
 use pinion_capnp::txn::{Found, KeysAt};
 use pinion_capnp_server::server_txn::Promise;
-use pinion_client::{Cluster, Error, Read, Snapshot, StoreId, Timestamp};
+use pinion_client::{Cluster, Error, Read, StoreId, Timestamp};
 use pinion_runtime::{Instant, spawn};
 use pinion_txn::Key;
 use std::cell::RefCell;
@@ -60,16 +60,15 @@ impl SessionState {
         let first = keys.first().and_then(known);
         let region = first.map_or_else(|| self.region_of(keys.first()), |(_, it)| it.region);
         let (responder, promise) = Responder::new(Some(self.timer(false, region)));
-        let leader: Option<StoreId> = first.map(|(store, _)| store);
-        let is_newest: bool = options.at == Timestamp::ZERO;
-        let may_batch: bool = keys.len() <= Read::KEYS_MAX
+        let leader = first.map(|(store, _)| store);
+        let is_newest = options.at == Timestamp::ZERO;
+        let may_batch = keys.len() <= Read::KEYS_MAX
             && !options.source.from_replica
             && (!is_newest || self.needs_newest(options.source))
             && self.expects_small_answer(keys.len());
         // A get must not wait for the leader of another one.
         let has_one_leader = || keys.iter().skip(1).all(|key| known(key).map(|it| it.0) == leader);
-        let common_leader: Option<StoreId> =
-            leader.filter(|_| may_batch && is_newest && has_one_leader());
+        let common_leader = leader.filter(|_| may_batch && is_newest && has_one_leader());
         let get = SnapshotGet { session: self.clone(), options, count: keys.len(), responder };
         match may_batch {
             true => gateway.snapshots.add(keys, get, (leader, common_leader)),
@@ -87,9 +86,9 @@ impl SnapshotGets {
         (leader, common_leader): (Option<StoreId>, Option<StoreId>),
     ) {
         let SessionState { gateway, frontend, budget, .. } = &*get.session;
-        let bytes: usize = memory::of_keys(&keys);
-        let traffic_class: TrafficClass = read_class(budget, bytes);
-        let to: Option<(StoreId, TrafficClass)> = common_leader.map(|store| (store, traffic_class));
+        let bytes = memory::of_keys(&keys);
+        let traffic_class = read_class(budget, bytes);
+        let to = common_leader.map(|store| (store, traffic_class));
         let mut batches = self.0.borrow_mut();
         let takes = |it: &&mut SnapshotGetBatch| {
             it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX
@@ -109,7 +108,7 @@ impl SnapshotGets {
         else {
             return get.fall_back(keys, None);
         };
-        let deadline: Instant = get.options.limit.deadline;
+        let deadline = get.options.limit.deadline;
         let batch = SnapshotGetBatch {
             cluster,
             to,
@@ -124,9 +123,9 @@ impl SnapshotGets {
             return batch.take_snapshot();
         }
         batches.push(batch);
-        let all: Rc<Self> = self.clone();
+        let all = self.clone();
         spawn(async move {
-            let oldest: SnapshotGetBatch = all.0.borrow_mut().remove(0);
+            let oldest = all.0.borrow_mut().remove(0);
             oldest.take_snapshot();
         });
     }
@@ -135,7 +134,7 @@ impl SnapshotGets {
 impl SnapshotGetBatch {
     /// All of its gets have asked for the same snapshot.
     fn take_snapshot(self) {
-        let at: Timestamp = self.gets[0].options.at;
+        let at = self.gets[0].options.at;
         if at != Timestamp::ZERO && self.cluster.knows_as_issued(at) {
             return self.read(at);
         }
@@ -162,7 +161,7 @@ impl SnapshotGetBatch {
             for get in gets {
                 let own = first..first + get.count;
                 first = own.end;
-                let found: Option<Vec<Found>> = read.take_found_in(own.clone());
+                let found = read.take_found_in(own.clone());
                 let SnapshotGet { session, options, count, responder } = get;
                 let Err(responder) = session.answer_found(found, issued, responder) else {
                     continue;
@@ -187,7 +186,7 @@ impl SnapshotGet {
         } = self;
         spawn(async move {
             let get = async |deadline: Instant| {
-                let snapshot: Snapshot = match taken {
+                let snapshot = match taken {
                     None => session.snapshot(at, source, has_all_keys, deadline).await?,
                     Some((at, was_skipped)) => {
                         let snapshot = session.cluster(deadline).await?.snapshot_at_issued(at);

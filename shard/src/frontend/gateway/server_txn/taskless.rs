@@ -4,7 +4,6 @@
 //! each item starts the next steps. Only the core's window refuses anything here. For all else the
 //! transaction gets its [task](super::transaction), which takes the step anew.
 
-use super::caller::TxnCaller;
 use super::memory::{self, TxnMemory};
 use super::transaction::{self, FirstTry, Queued, TASK_BYTES, TxnSettings, answer_after};
 use super::{Responder, SessionState, for_caller};
@@ -81,9 +80,9 @@ impl TxnRunner {
     /// has its snapshot, or has failed.
     pub(super) fn begin(settings: TxnSettings, begun: Responder, read_keys: Vec<Key>) -> Rc<Self> {
         let state = RefCell::new(RunnerState { stage: TxnStage::Waiting, steps: VecDeque::new() });
-        let runner: Rc<Self> = Rc::new(Self { settings, state, is_advancing: Cell::new(false) });
+        let runner = Rc::new(Self { settings, state, is_advancing: Cell::new(false) });
         let TxnSettings { caller, options, deadline, .. } = &runner.settings;
-        let is_taskless: bool = !options.is_pessimistic
+        let is_taskless = !options.is_pessimistic
             && !options.from_replica
             && (options.start_ts.is_none() || options.reservation.is_some())
             && read_keys.len() <= Draft::KEYS_MAX
@@ -125,8 +124,8 @@ impl TxnRunner {
         if options.reservation.is_some() {
             return self.open(session.redeem(options).map(|start| (cluster, start)), opening);
         }
-        let runner: Rc<Self> = self.clone();
-        let asked: Instant = now();
+        let runner = self.clone();
+        let asked = now();
         cluster.clone().list_timestamp(*deadline, move |issued| {
             drop(permit);
             runner.open(issued.and_then(Result::ok).map(|ts| (cluster, (ts, asked))), opening);
@@ -164,9 +163,9 @@ impl TxnRunner {
         let session: &SessionState = &caller.session;
         caller.begin_permit.end(session, true);
         let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
-        let mut draft: Draft = cluster.draft(start, strict, Some(*deadline));
+        let mut draft = cluster.draft(start, strict, Some(*deadline));
         draft.set_serializable(options.is_serializable);
-        let memory: TxnMemory = TxnMemory::new(caller);
+        let memory = TxnMemory::new(caller);
         if !read_keys.is_empty() {
             memory.count(memory::of_keys(&read_keys));
             for key in &read_keys {
@@ -196,7 +195,7 @@ impl TxnRunner {
             return;
         }
         loop {
-            let next: Option<NextStep> = self.next_start(&mut self.state.borrow_mut());
+            let next = self.next_start(&mut self.state.borrow_mut());
             match next {
                 Some(NextStep::Read(cluster, read, responder)) => {
                     self.read(&cluster, read, responder)
@@ -213,7 +212,7 @@ impl TxnRunner {
     fn next_start(&self, state: &mut RunnerState) -> Option<NextStep> {
         let session: &SessionState = &self.settings.caller.session;
         loop {
-            let open: &mut TasklessTxn = match &mut state.stage {
+            let open = match &mut state.stage {
                 TxnStage::Open(open) => open,
                 TxnStage::Ended(end) => {
                     match state.steps.pop_front()? {
@@ -235,8 +234,8 @@ impl TxnRunner {
                 return None;
             }
             let is_read = |next: &Queued| matches!(next, Ok((Step::Get(_), _)));
-            let next: Queued = state.steps.pop_front_if(|next| open.reads == 0 || is_read(next))?;
-            let left: Queued = match next {
+            let next = state.steps.pop_front_if(|next| open.reads == 0 || is_read(next))?;
+            let left = match next {
                 late if now() >= self.settings.deadline => late,
                 Ok((Step::Get(keys), responder)) => match open.begin_read(session, &keys) {
                     Some(read) => {
@@ -266,7 +265,7 @@ impl TxnRunner {
     }
 
     fn read(self: &Rc<Self>, cluster: &Cluster, read: Read, responder: Responder) {
-        let runner: Rc<Self> = self.clone();
+        let runner = self.clone();
         self.settings.caller.session.read_in_batch(cluster, read, responder, move |left| {
             let mut state = runner.state.borrow_mut();
             let RunnerState { stage: TxnStage::Open(open), steps } = &mut *state else {
@@ -278,7 +277,7 @@ impl TxnRunner {
                 Some((read, responder)) => {
                     open.needs_task = true;
                     open.was_skipped |= read.was_listed();
-                    let keys: Vec<Key> = read.into_keys();
+                    let keys = read.into_keys();
                     open.memory.release(memory::of_keys(&keys));
                     steps.push_front(Ok((Step::Get(keys), responder)));
                 }
@@ -290,12 +289,12 @@ impl TxnRunner {
 
     fn commit(self: &Rc<Self>, open: TasklessTxn, permit: ForwardPermit, responder: Responder) {
         let TasklessTxn { cluster, mut draft, memory, .. } = open;
-        let caller: &Rc<TxnCaller> = &self.settings.caller;
+        let caller = &self.settings.caller;
         if !cluster.try_observe(caller.observed_ts.get()) {
             draft.make_strict();
         }
-        let scope: Scope = Scope::new(commit_class(Some(&caller.session.budget), memory.bytes()));
-        let runner: Rc<Self> = self.clone();
+        let scope = Scope::new(commit_class(Some(&caller.session.budget), memory.bytes()));
+        let runner = self.clone();
         let end = move |end: Result<Timestamp, Box<Transaction>>| match end {
             Ok(commit_ts) => {
                 responder.send(Ok(Reply::Committed(commit_ts)));
@@ -314,7 +313,7 @@ impl TxnRunner {
 
     fn hand_over(&self, state: &mut RunnerState) {
         let TasklessTxn { cluster, draft, memory, was_skipped, .. } = state.stage.take_open();
-        let transaction: Box<Transaction> = cluster.transaction_of(draft);
+        let transaction = cluster.transaction_of(draft);
         if was_skipped {
             transaction.read_next_alone();
         }
@@ -328,7 +327,7 @@ impl TxnRunner {
 
 impl RunnerState {
     fn start_task(&mut self, settings: &TxnSettings, first: FirstTry) {
-        let task: UnboundedSender<Queued> = transaction::spawn_task(settings.clone(), first);
+        let task = transaction::spawn_task(settings.clone(), first);
         for step in std::mem::take(&mut self.steps) {
             drop(task.unbounded_send(step));
         }
@@ -347,10 +346,9 @@ impl TxnStage {
 
 impl TasklessTxn {
     fn begin_read(&mut self, session: &SessionState, keys: &[Key]) -> Option<Read> {
-        let bytes: usize = memory::of_keys(keys);
-        let may_batch: bool =
-            self.memory.has_budget(bytes) && session.expects_small_answer(keys.len());
-        let read: Read = may_batch.then(|| self.draft.read(keys.iter().cloned()))??;
+        let bytes = memory::of_keys(keys);
+        let may_batch = self.memory.has_budget(bytes) && session.expects_small_answer(keys.len());
+        let read = may_batch.then(|| self.draft.read(keys.iter().cloned()))??;
         self.memory.count(bytes);
         self.reads += 1;
         Some(read)

@@ -13,7 +13,7 @@ use crate::frontend::request::pending::{SlowWrite, wait_with_patience};
 use crate::replica::{ProposalResult, ProposalResults};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult};
-use pinion_capnp_server::{AnswerBudget, CallerId, FallbackReason, TxnService as _};
+use pinion_capnp_server::{AnswerBudget, CallerId, TxnService as _};
 use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
@@ -98,7 +98,7 @@ impl TxnBatchCall<'_> {
                 yield_now().await;
                 slice = TimeSlice::begin(now());
             }
-            let why: FallbackReason = match starter.start(&command) {
+            let why = match starter.start(&command) {
                 Ok(proposed) => {
                     self.items.push(ItemState::Proposed(proposed));
                     continue;

@@ -64,7 +64,7 @@ impl Frontend {
             return None;
         };
         let peer = self.txn_peer(header).ok().filter(|peer| !peer.needs_quorum());
-        let found: Option<Found> = peer.and_then(|it| {
+        let found = peer.and_then(|it| {
             self.read_at_once(&it, header, key, at, &mut ReadCheck::new(&self.reads))
         });
         if found.is_none() {
@@ -82,8 +82,7 @@ impl Frontend {
         KeysAt(gets): &KeysAt,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        let peers: Vec<Option<Rc<Peer>>> =
-            prefetched_peers(&self.core, self.txn_peer(header)?, gets);
+        let peers = prefetched_peers(&self.core, self.txn_peer(header)?, gets);
         let mut check = ReadCheck::new(&self.reads);
         let (mut answers, mut bytes) = (vec![None; gets.len()], 0);
         for ((answer, (key, at)), peer) in answers.iter_mut().zip(gets).zip(peers) {
@@ -100,7 +99,7 @@ impl Frontend {
         {
             answers.fill(None);
         }
-        let skipped: usize = answers.iter().filter(|answer| answer.is_none()).count();
+        let skipped = answers.iter().filter(|answer| answer.is_none()).count();
         self.core.metrics().count_fallbacks(FallbackReason::Skipped, skipped);
         Ok(answers)
     }
@@ -456,8 +455,8 @@ fn prefetched_peers(
     gets: &[(Key, Timestamp)],
 ) -> Vec<Option<Rc<Peer>>> {
     let keys = gets.iter().map(|(key, _)| key);
-    let mut last: Rc<Peer> = named;
-    let mut has_others: bool = false;
+    let mut last = named;
+    let mut has_others = false;
     let peer_of = |key: &Key| {
         if !last.region().contains(key.stored()) {
             has_others = true;
