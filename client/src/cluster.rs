@@ -3,7 +3,7 @@
 use crate::attempt;
 use crate::cache::{Cache, Entry};
 use crate::elections::Elections;
-use crate::lease::records::Shown;
+use crate::lease::records::RecordVisibility;
 use crate::lease::{LockQueues, Renewals};
 use crate::notices::Failovers;
 use crate::pool::{self, Dialer, ExpectedStore, Pool};
@@ -49,7 +49,7 @@ pub struct Cluster {
     /// Steps of transactions that go over the pool's connections together.
     pub(crate) txn_lists: Rc<Lists>,
     pub(crate) options: Rc<Options>,
-    pub(crate) shown: Shown,
+    pub(crate) shown: RecordVisibility,
 }
 
 /// What is known of the cluster.
@@ -215,8 +215,13 @@ impl Cluster {
             let pool = Rc::new(Pool::default());
             pool.put(info.store, *address, connection);
             let (known, options) = (Rc::new(known), Rc::new(options));
-            let cluster =
-                Self { known, pool, txn_lists: Rc::default(), options, shown: Shown::Ordinary };
+            let cluster = Self {
+                known,
+                pool,
+                txn_lists: Rc::default(),
+                options,
+                shown: RecordVisibility::Ordinary,
+            };
             cluster.learn_stores().await;
             return Ok(cluster);
         }

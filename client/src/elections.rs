@@ -64,7 +64,7 @@ pub(crate) struct Election {
 struct Search {
     entry: Rc<Entry>,
     begun: Instant,
-    outcome: Cell<Option<Outcome>>,
+    outcome: Cell<Option<SearchOutcome>>,
     /// Members whose last probe has failed.
     failed: Cell<usize>,
     /// Whether a member denies probes or does not know them, so that it could lead unnoticed.
@@ -73,7 +73,7 @@ struct Search {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum SearchOutcome {
     /// A member leads in a term that the calls have not tried yet.
     Elected,
     /// The calls go on after their own pauses.
@@ -182,7 +182,7 @@ impl fmt::Debug for Election {
 
 impl Search {
     fn has_elected(&self) -> bool {
-        self.outcome.get() == Some(Outcome::Elected)
+        self.outcome.get() == Some(SearchOutcome::Elected)
     }
 
     fn is_lost(&self) -> bool {
@@ -220,10 +220,11 @@ impl Prober {
     async fn run(&self) {
         let region = &self.search.entry.region;
         let members = region.peers.iter().map(|member| Box::pin(self.watch(member.store)));
-        let outcome: Outcome = match select(select_all(members), pin!(self.until_moved())).await {
-            Either::Left(((outcome, ..), _)) => outcome,
-            Either::Right(_) => Outcome::Released,
-        };
+        let outcome: SearchOutcome =
+            match select(select_all(members), pin!(self.until_moved())).await {
+                Either::Left(((outcome, ..), _)) => outcome,
+                Either::Right(_) => SearchOutcome::Released,
+            };
         self.cluster.known.elections.searches.borrow_mut().remove(&region.id);
         self.search.outcome.set(Some(outcome));
         self.search.changed.notify();
@@ -239,13 +240,13 @@ impl Prober {
     }
 
     /// Probes one member until it has news, or no call waits.
-    async fn watch(&self, store: StoreId) -> Outcome {
+    async fn watch(&self, store: StoreId) -> SearchOutcome {
         let mut pause = PROBE_PAUSE_MIN;
         let mut has_failed = false;
         loop {
             sleep(pause).await;
             if !self.has_waiters() || self.cluster.known.silent_stores.is_cut_off() {
-                return Outcome::Released;
+                return SearchOutcome::Released;
             }
             let answer = self.cluster.known.timer.until(now() + ASK_MAX, self.probe(store)).await;
             if let Some(Err(ClientError::Denied(_) | ClientError::Unimplemented(_))) = answer {
@@ -290,7 +291,7 @@ impl Prober {
     }
 
     /// Notes what a member says. `None` if the search goes on.
-    fn judge(&self, store: StoreId, info: RegionInfo) -> Option<Outcome> {
+    fn judge(&self, store: StoreId, info: RegionInfo) -> Option<SearchOutcome> {
         let known = &self.search.entry.region;
         let order = |epoch: pinion_types::Epoch| (epoch.version, epoch.conf_ver);
         let is_newer = order(info.region.epoch) > order(known.epoch);
@@ -298,14 +299,14 @@ impl Prober {
             self.cluster.known.cache.borrow_mut().insert(info.region, Some(store));
             self.search.entry.set_leader(store);
             let is_new = self.search.entry.note_term(info.term);
-            return Some(if is_new { Outcome::Elected } else { Outcome::Released });
+            return Some(if is_new { SearchOutcome::Elected } else { SearchOutcome::Released });
         }
         if is_newer {
             self.cluster.known.cache.borrow_mut().insert(info.region, None);
-            return Some(Outcome::Released);
+            return Some(SearchOutcome::Released);
         }
         // This member has not applied yet the change that has added the leader.
         let leader = info.leader.filter(|_| info.region.id == known.id)?;
-        known.peer_on(leader.store).is_none().then_some(Outcome::Released)
+        known.peer_on(leader.store).is_none().then_some(SearchOutcome::Released)
     }
 }

@@ -52,7 +52,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
-use transaction::{Steps, Taker};
+use transaction::{StepReceiver, Steps};
 
 /// The client of a cluster, for any thread and any executor. [`Client::builder`] connects one.
 ///
@@ -91,7 +91,7 @@ impl Client {
     async fn start(builder: ClientBuilder) -> Result<Self, Error> {
         let (queue, jobs) = queue::new(builder.options.call_timeout);
         let steps: Arc<Steps> = Arc::default();
-        let taker: Taker = Taker(steps.clone());
+        let taker: StepReceiver = StepReceiver(steps.clone());
         let (ready, connected) = oneshot::channel();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()

@@ -179,7 +179,7 @@ impl Cluster {
     /// The same client, which sees the records of leases and may write them.
     #[must_use]
     pub fn with_lease_records(&self) -> Self {
-        Self { shown: records::Shown::All, ..self.clone() }
+        Self { shown: records::RecordVisibility::All, ..self.clone() }
     }
 
     /// Does a call about leases for its user. A store passes the `caller` that it serves.

@@ -32,14 +32,14 @@ type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>
 /// other. A connection to one of them must not be taken for a connection to the other.
 #[derive(Default)]
 pub(crate) struct Pool {
-    slots: RefCell<BTreeMap<(StoreId, TrafficClass, SocketAddr), Slot>>,
+    slots: RefCell<BTreeMap<(StoreId, TrafficClass, SocketAddr), ConnectionSlot>>,
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
     pub(crate) across_cores: AcrossCores,
     pub(crate) windows: Windows,
 }
 
-enum Slot {
+enum ConnectionSlot {
     Ready(Connection),
     /// Whoever wants the connection waits for the same attempt.
     Connecting(Connecting),
@@ -96,13 +96,16 @@ impl Pool {
     /// The connection to the store at an address, if one is open.
     pub(crate) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
         match self.slots.borrow().get(&(store, Scope::traffic_class(), address))? {
-            Slot::Ready(connection) if !connection.is_closed() => Some(connection.clone()),
+            ConnectionSlot::Ready(connection) if !connection.is_closed() => {
+                Some(connection.clone())
+            }
             _ => None,
         }
     }
 
     pub(crate) fn has_open_connection(&self) -> bool {
-        let is_open = |slot: &Slot| matches!(slot, Slot::Ready(it) if !it.is_closed());
+        let is_open =
+            |slot: &ConnectionSlot| matches!(slot, ConnectionSlot::Ready(it) if !it.is_closed());
         self.slots.borrow().values().any(is_open)
     }
 
@@ -120,11 +123,11 @@ impl Pool {
         let connecting = {
             let mut slots = self.slots.borrow_mut();
             match slots.get(&key) {
-                Some(Slot::Connecting(connecting)) => connecting.clone(),
+                Some(ConnectionSlot::Connecting(connecting)) => connecting.clone(),
                 _ => {
                     let attempt = spawn(connect_to(address, expected, dialer.clone()));
                     let connecting = attempt.boxed_local().shared();
-                    slots.insert(key, Slot::Connecting(connecting.clone()));
+                    slots.insert(key, ConnectionSlot::Connecting(connecting.clone()));
                     connecting
                 }
             }
@@ -132,11 +135,11 @@ impl Pool {
         let connected = connecting.await;
         let mut slots = self.slots.borrow_mut();
         // The first of those who waited puts it in its place.
-        if let Some(Slot::Connecting(there)) = slots.get(&key)
+        if let Some(ConnectionSlot::Connecting(there)) = slots.get(&key)
             && there.peek().is_some()
         {
             match &connected {
-                Ok(connection) => slots.insert(key, Slot::Ready(connection.clone())),
+                Ok(connection) => slots.insert(key, ConnectionSlot::Ready(connection.clone())),
                 Err(_) => slots.remove(&key),
             };
         }
@@ -147,14 +150,14 @@ impl Pool {
     pub(crate) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
         self.slots
             .borrow_mut()
-            .insert((store, Scope::traffic_class(), address), Slot::Ready(connection));
+            .insert((store, Scope::traffic_class(), address), ConnectionSlot::Ready(connection));
     }
 
     /// Lets go of a connection on which no answer came: the next call makes a new one.
     pub(crate) fn forget(&self, store: StoreId, address: SocketAddr) {
         let key = (store, Scope::traffic_class(), address);
         let mut slots = self.slots.borrow_mut();
-        if matches!(slots.get(&key), Some(Slot::Ready(_))) {
+        if matches!(slots.get(&key), Some(ConnectionSlot::Ready(_))) {
             slots.remove(&key);
         }
     }

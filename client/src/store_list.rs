@@ -16,13 +16,13 @@ const CORES_FRESH: Duration = Duration::from_secs(10);
 
 /// The cluster's stores.
 pub(crate) struct StoreList {
-    known: SmallMap<StoreId, Known>,
+    known: SmallMap<StoreId, KnownStore>,
     /// The core that the client runs on, if it is [`within`](crate::within) a store.
     home: Option<Home>,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownStore {
     record: StoreRecord,
     endpoints: Endpoints,
     /// Where it was reached, whatever it says of itself.
@@ -36,7 +36,7 @@ struct Known {
     cores_changed: Option<Instant>,
 }
 
-impl Known {
+impl KnownStore {
     /// How long the cores are believed. Moves follow splits and other moves, so the time is short
     /// after a change, and then doubles. A long list is asked for less often.
     fn cores_fresh(&self) -> Duration {
@@ -65,7 +65,7 @@ impl StoreList {
     }
 
     /// The core of another store to which the calls for one of its cores go.
-    fn endpoint_index(&self, known: &Known, core: CoreId) -> usize {
+    fn endpoint_index(&self, known: &KnownStore, core: CoreId) -> usize {
         match &self.home {
             Some(home) => usize::from(home.location.1.0) % known.endpoints.names().len().max(1),
             None => usize::from(core.0),

@@ -338,7 +338,7 @@ impl Cluster {
             begun: pinion_runtime::now(),
             wait_policy: WaitPolicy::default(),
             has_next_try: false,
-            leasing: leased::Leasing::default(),
+            leasing: leased::NamedLeases::default(),
             snapshot,
             options,
             writes: RefCell::default(),
@@ -351,7 +351,7 @@ impl Cluster {
             is_serializable: Cell::new(false),
             is_bulk: Cell::new(false),
             has_lease_records: Cell::new(false),
-            locking: pessimistic::Locking::default(),
+            locking: pessimistic::PessimisticLocks::default(),
             footprint: RefCell::default(),
             unfinished: RefCell::default(),
             open_steps: OpenSteps::default(),
@@ -442,7 +442,7 @@ pub struct Transaction {
     wait_policy: WaitPolicy,
     /// Whether it surely runs again if it gives way.
     has_next_try: bool,
-    leasing: leased::Leasing,
+    leasing: leased::NamedLeases,
     snapshot: Snapshot,
     options: TxnOptions,
     /// What it does to keys.
@@ -455,7 +455,7 @@ pub struct Transaction {
     values: RefCell<ValueBuffer>,
     size: Cell<Size>,
     /// What it has read, to find out whether others have changed it.
-    seen: RefCell<Seen>,
+    seen: RefCell<ReadSet>,
     /// What the store is to compute. Each of these keys has a check in `writes`.
     computed: RefCell<BTreeMap<Key, Vec<Operation>>>,
     is_serializable: Cell<bool>,
@@ -463,7 +463,7 @@ pub struct Transaction {
     is_bulk: Cell<bool>,
     /// Whether its commit has checked the caller's keys, and added the records of its leases.
     has_lease_records: Cell<bool>,
-    locking: pessimistic::Locking,
+    locking: pessimistic::PessimisticLocks,
     /// What earlier tries have used, and a commit that has failed.
     footprint: RefCell<Footprint>,
     /// The commit that a list has begun for its draft.
@@ -473,12 +473,12 @@ pub struct Transaction {
 
 /// Keys and ranges that a transaction has read.
 #[derive(Clone, Default)]
-struct Seen {
+struct ReadSet {
     keys: BTreeSet<Key>,
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Seen {
+impl ReadSet {
     /// Whether the transaction has read anything.
     fn has_any(&self) -> bool {
         self.count() > 0

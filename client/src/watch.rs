@@ -20,7 +20,7 @@ use crate::{Cluster, Error};
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
 use pinion_runtime::compiled_once;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
-use round::{FENCED, Round};
+use round::{FENCED, WatchRound};
 use std::time::Duration;
 
 /// How long a watcher waits while its mark is below a change that it has delivered. Shorter: more
@@ -94,7 +94,7 @@ async fn read_while(
 ) -> Result<Position, Error> {
     let mut retry = cluster.retry();
     while position.pieces.iter().any(&is_left) {
-        let mut round = Round::new(cluster, &position, &retry);
+        let mut round = WatchRound::new(cluster, &position, &retry);
         round.notes_fences = notes_fences;
         round.read(&is_left).await?;
         let failure = round.failure.take();
@@ -158,7 +158,7 @@ impl Watcher {
         }
         let is_behind = self.mark() < self.position.newest_ts;
         if !self.position.is_busy {
-            let mut round = Round::new(&self.cluster, &self.position, &self.cluster.retry());
+            let mut round = WatchRound::new(&self.cluster, &self.position, &self.cluster.retry());
             round.wait(time.min(if is_behind { MARK_WAIT } else { WAIT_MAX })).await;
             self.position = round.finish().0;
         }
@@ -185,7 +185,7 @@ impl Watcher {
         }
         let mut retry = self.cluster.retry();
         loop {
-            let mut round = Round::new(&self.cluster, &self.position, &retry);
+            let mut round = WatchRound::new(&self.cluster, &self.position, &retry);
             round.bytes_max = round.bytes_max.min(self.bytes_max.unwrap_or(usize::MAX));
             round.read(|_| true).await?;
             let failure = round.failure.take();

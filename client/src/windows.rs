@@ -21,10 +21,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The windows of a pool's connections. They outlast the connections.
 #[derive(Default)]
-pub(crate) struct Windows(RefCell<SmallMap<Name, Rc<Window>>>);
+pub(crate) struct Windows(RefCell<SmallMap<WindowKey, Rc<Window>>>);
 
 /// Each kind of work has its own window, so that reads do not wait for slow writes.
-type Name = (StoreId, CoreId, TrafficClass, Beginning);
+type WindowKey = (StoreId, CoreId, TrafficClass, Beginning);
 
 /// What a call begins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

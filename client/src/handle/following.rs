@@ -12,9 +12,9 @@ use std::rc::Rc;
 
 /// Clones share the clusters.
 #[derive(Clone)]
-pub(super) struct Current(Rc<State>);
+pub(super) struct Current(Rc<Clusters>);
 
-struct State {
+struct Clusters {
     cluster: RefCell<Cluster>,
     former: RefCell<Vec<Cluster>>,
     builder: ClientBuilder,
@@ -22,7 +22,7 @@ struct State {
 
 impl Current {
     pub(super) fn new(cluster: Cluster, builder: ClientBuilder) -> Self {
-        Self(Rc::new(State { cluster: cluster.into(), former: RefCell::default(), builder }))
+        Self(Rc::new(Clusters { cluster: cluster.into(), former: RefCell::default(), builder }))
     }
 
     pub(super) fn get(&self) -> Cluster {

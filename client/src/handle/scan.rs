@@ -19,13 +19,13 @@ pub struct ScanStream<'a> {
     pairs: std::vec::IntoIter<Pair>,
     /// The next page, if it arrived as soon as it was asked for.
     next: Option<Result<Vec<Pair>, Error>>,
-    ahead: Ahead,
+    ahead: Prefetch,
     has_ended: bool,
 }
 
 /// Whether a stream asks for a page before it is needed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ahead {
+enum Prefetch {
     No,
     Yes,
     /// A transaction's page counts as read, so it may cause a conflict.
@@ -98,15 +98,15 @@ impl<'a> ScanStream<'a> {
     /// # Ok(()) });
     /// ```
     pub fn read_ahead(mut self) -> Self {
-        if self.ahead == Ahead::No {
-            self.ahead = Ahead::Yes;
+        if self.ahead == Prefetch::No {
+            self.ahead = Prefetch::Yes;
         }
         self
     }
 
     /// Makes [`Self::read_ahead`] do nothing.
     pub(super) fn within_transaction(self) -> Self {
-        Self { ahead: Ahead::Never, ..self }
+        Self { ahead: Prefetch::Never, ..self }
     }
 
     /// `read` returns the first pairs of a range, and the rest of the range.
@@ -123,7 +123,7 @@ impl<'a> ScanStream<'a> {
             }
         });
         let (pages, pairs) = (pages.boxed().fuse(), Vec::new().into_iter());
-        Self { pages, pairs, next: None, ahead: Ahead::No, has_ended: false }
+        Self { pages, pairs, next: None, ahead: Prefetch::No, has_ended: false }
     }
 
     /// `read` returns the first page of a transactional range.
@@ -160,7 +160,7 @@ impl Stream for ScanStream<'_> {
             };
             self.pairs = page?.into_iter();
             // One poll gives the call to the client's thread, which needs no further one.
-            if self.ahead == Ahead::Yes
+            if self.ahead == Prefetch::Yes
                 && let Poll::Ready(next) = self.pages.poll_next_unpin(context)
             {
                 self.next = next;

@@ -6,7 +6,7 @@ use super::following::Current;
 use super::inner::OwnThread;
 use super::lists::List;
 use super::queue::{Item, Receiver};
-use super::transaction::Taker;
+use super::transaction::StepReceiver;
 use crate::Error;
 use futures_channel::oneshot;
 use futures_util::future::select;
@@ -39,7 +39,7 @@ pub(super) struct Permits {
 pub(super) fn run(
     builder: ClientBuilder,
     queue: Receiver,
-    steps: Taker,
+    steps: StepReceiver,
     ready: oneshot::Sender<Result<u64, Error>>,
 ) {
     let calls_max: usize = builder.options.calls_max.max(1);

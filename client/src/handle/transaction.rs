@@ -9,13 +9,13 @@ mod owner;
 mod route;
 mod steps;
 
-pub(super) use steps::{Steps, Taker};
+pub(super) use steps::{StepReceiver, Steps};
 
 use super::{Client, ScanStream};
 use crate::txn::OpenSteps;
 use crate::{Error, LeaseId, Operation, Timestamp, Transaction, TxnOptions, TxnPage, TxnRange};
 use bytes::Bytes;
-use owner::Next;
+use owner::NextTry;
 use route::Try;
 use std::ops::ControlFlow;
 use std::sync::OnceLock;
@@ -292,8 +292,8 @@ impl SendTransaction {
     pub async fn commit(self) -> Result<Timestamp, Error> {
         self.open_steps.check()?;
         match self.attempt.end(Ok(())).await {
-            Next::Done(done) => done,
-            Next::Try(_) => unreachable!("a closure only borrows its transaction"),
+            NextTry::Done(done) => done,
+            NextTry::Try(_) => unreachable!("a closure only borrows its transaction"),
         }
     }
 
@@ -488,8 +488,8 @@ impl SendTransaction {
 
     async fn start(client: &Client, options: TxnOptions, repeats: bool) -> Result<Self, Error> {
         match Try::begin(client, options, repeats).await {
-            Next::Try(attempt) => Ok(Self::of(attempt)),
-            Next::Done(done) => Err(done.expect_err("no try has run")),
+            NextTry::Try(attempt) => Ok(Self::of(attempt)),
+            NextTry::Done(done) => Err(done.expect_err("no try has run")),
         }
     }
 
@@ -513,11 +513,11 @@ impl SendTransaction {
             (false, None) => return ControlFlow::Break(result),
         };
         match self.attempt.end(end.clone()).await {
-            Next::Try(attempt) => ControlFlow::Continue(Self::of(attempt)),
-            Next::Done(Err(error)) if end.as_ref() != Err(&error) => {
+            NextTry::Try(attempt) => ControlFlow::Continue(Self::of(attempt)),
+            NextTry::Done(Err(error)) if end.as_ref() != Err(&error) => {
                 ControlFlow::Break(Err(error.into()))
             }
-            Next::Done(_) => ControlFlow::Break(result),
+            NextTry::Done(_) => ControlFlow::Break(result),
         }
     }
 }

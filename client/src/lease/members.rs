@@ -36,7 +36,7 @@ struct Member {
 
 /// What becomes of the members of a lease.
 #[derive(Clone, Copy)]
-enum Fate<'a> {
+enum MemberAction<'a> {
     Kept,
     /// The stale ones go, except for these.
     Pruned(&'a [Key]),
@@ -69,7 +69,7 @@ pub(crate) async fn delete(
 
 /// The keys that belong to a lease.
 pub(super) async fn keys(cluster: &Cluster, id: LeaseId) -> Result<Vec<Vec<u8>>, Error> {
-    Ok(keys_of(visit(cluster, id, Fate::Kept, None).await?.0))
+    Ok(keys_of(visit(cluster, id, MemberAction::Kept, None).await?.0))
 }
 
 /// Deletes the keys of a lease that has just ended, and returns them. `None` if it had no members,
@@ -79,7 +79,7 @@ pub(super) async fn delete_for(
     id: LeaseId,
     caller: Option<Rc<dyn Caller>>,
 ) -> Result<Option<Vec<Vec<u8>>>, Error> {
-    let (mut members, counted) = visit(cluster, id, Fate::Deleted, caller).await?;
+    let (mut members, counted) = visit(cluster, id, MemberAction::Deleted, caller).await?;
     // The keeper was faster.
     if members.is_empty() && counted > Timestamp::ZERO {
         let before = At::Timestamp(Timestamp(counted.0 - 1));
@@ -143,7 +143,7 @@ fn keys_of(members: Vec<Member>) -> Vec<Vec<u8>> {
 pub(crate) async fn prune(cluster: &Cluster, id: LeaseId, kept: &[Key]) -> Result<(), Error> {
     // The caller's own transaction is not in doubt.
     let late = |_| Error::timed_out(cluster.options.call_timeout);
-    visit(cluster, id, Fate::Pruned(kept), None).await.map(drop).map_err(late)
+    visit(cluster, id, MemberAction::Pruned(kept), None).await.map(drop).map_err(late)
 }
 
 /// Returns the members, and the version of their count if it has deleted them.
@@ -151,7 +151,7 @@ pub(crate) async fn prune(cluster: &Cluster, id: LeaseId, kept: &[Key]) -> Resul
 async fn visit<'a>(
     cluster: &'a Cluster,
     id: LeaseId,
-    fate: Fate<'a>,
+    action: MemberAction<'a>,
     caller: Option<Rc<dyn Caller>>,
 ) -> Result<(Vec<Member>, Timestamp), Error> {
     if cluster.leases_since().await? == Since::NEVER {
@@ -160,15 +160,15 @@ async fn visit<'a>(
     let work = async |transaction: &Transaction| {
         let (mut members, count) =
             (read(Source::Transaction(transaction), id).await?, Record::Count(id).key());
-        match fate {
-            Fate::Kept => return Ok((members, Timestamp::ZERO)),
-            Fate::Pruned(kept) => {
+        match action {
+            MemberAction::Kept => return Ok((members, Timestamp::ZERO)),
+            MemberAction::Pruned(kept) => {
                 members.retain(|it| it.key.is_none() && !kept.contains(&Key::new(&it.record)));
                 members.iter().try_for_each(|_| transaction.compute(&count, Operation::add(-1)))?;
             }
-            Fate::Deleted => {}
+            MemberAction::Deleted => {}
         }
-        let ended = matches!(fate, Fate::Deleted).then_some(id);
+        let ended = matches!(action, MemberAction::Deleted).then_some(id);
         let counted = remove(transaction, &members, ended).await?;
         Ok(counted.map(|counted| (members, counted)).unwrap_or_default())
     };

@@ -14,7 +14,7 @@ use pinion_types::Timestamp;
 
 /// Which keys under the prefix of the records a client's scans and watches show.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shown {
+pub(crate) enum RecordVisibility {
     /// The view of a user with prefixes.
     Nothing,
     /// The view of an administrator.
@@ -29,7 +29,7 @@ impl Cluster {
     /// store uses it for users with prefixes.
     #[must_use]
     pub fn without_lease_prefix(self) -> Self {
-        Self { shown: Shown::Nothing, ..self }
+        Self { shown: RecordVisibility::Nothing, ..self }
     }
 
     /// Since when the cluster keeps leases. A client with prefixes sees no records, and always gets
@@ -56,17 +56,17 @@ impl Cluster {
         self.with_timeout(retry.deadline.since(now())).leases_since().await
     }
 
-    pub(crate) fn shown(&self) -> Shown {
-        if self.is_confined() { Shown::Nothing } else { self.shown }
+    pub(crate) fn shown(&self) -> RecordVisibility {
+        if self.is_confined() { RecordVisibility::Nothing } else { self.shown }
     }
 
     /// Whether the key may be one that this client does not show.
     pub(crate) fn may_hide(&self, key: &[u8]) -> bool {
         record::is_reserved(key)
             && match self.shown() {
-                Shown::Nothing => true,
-                Shown::Ordinary => record::has_form(key),
-                Shown::All => false,
+                RecordVisibility::Nothing => true,
+                RecordVisibility::Ordinary => record::has_form(key),
+                RecordVisibility::All => false,
             }
     }
 
@@ -74,7 +74,7 @@ impl Cluster {
     #[compiled_once(?Send)]
     pub(crate) async fn hides_from(&self, retry: &Retry) -> Result<Timestamp, Error> {
         match self.shown() {
-            Shown::Nothing => Ok(Timestamp::ZERO),
+            RecordVisibility::Nothing => Ok(Timestamp::ZERO),
             _ => Ok(self.leases_since_within(retry).await?.0),
         }
     }

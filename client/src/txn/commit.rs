@@ -19,8 +19,8 @@ mod start;
 
 use super::lists::Commit;
 use super::mutations::condition_bytes;
-use super::region::Part;
-use super::{Seen, Transaction};
+use super::region::RegionPart;
+use super::{ReadSet, Transaction};
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -61,7 +61,7 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 pub(super) const CALLS_MAX: usize = 16;
 
 /// A commit under way. The futures of its rare steps are boxed, so that its own is small.
-struct Committing<'a> {
+struct Committer<'a> {
     cluster: &'a Cluster,
     transaction: &'a Transaction,
     retry: Retry,
@@ -76,7 +76,7 @@ struct Committing<'a> {
     is_doubtful: bool,
     /// Whether a prewrite that locks keys was sent.
     may_have_locks: &'a Cell<bool>,
-    reads_to_validate: Option<Box<Seen>>,
+    reads_to_validate: Option<Box<ReadSet>>,
     /// A key whose prewrite a quota has refused.
     over_quota: Option<Box<Key>>,
     /// The last lock that was in its way.
@@ -84,12 +84,12 @@ struct Committing<'a> {
 }
 
 /// The answer to a prewrite.
-pub(super) type Answer = Result<Result<Prewritten, TxnRefusal>, Failure>;
+pub(super) type PrewriteAnswer = Result<Result<Prewritten, TxnRefusal>, Failure>;
 /// What a prewrite named, and its answer.
-type Answered = (Vec<Mutation>, Answer);
+type Answered = (Vec<Mutation>, PrewriteAnswer);
 
 /// The outcome of a round of prewrites.
-enum Round {
+enum PrewriteRound {
     /// The transaction is committed.
     Committed(Timestamp),
     /// These are not locked yet.
@@ -100,7 +100,7 @@ enum Round {
     Refused(TxnRefusal),
 }
 
-impl<'a> Committing<'a> {
+impl<'a> Committer<'a> {
     fn new(transaction: &'a Transaction, commit: &Commit, may_have_locks: &'a Cell<bool>) -> Self {
         let mut retry = transaction.snapshot.retry();
         retry.deadline = commit.deadline;
@@ -164,21 +164,21 @@ impl<'a> Committing<'a> {
                 false => self.judge(std::mem::take(&mut first)).await,
                 true => match self.part(&mut left, &keys).await {
                     Ok(parts) => self.prewrite(parts).await,
-                    Err(failure) => Round::Left(left.clone(), Some(failure)),
+                    Err(failure) => PrewriteRound::Left(left.clone(), Some(failure)),
                 },
             };
             match round {
-                Round::Committed(commit_ts) => return Ok(commit_ts),
-                Round::Refused(refusal) => return self.give_up(&keys, refusal).await,
+                PrewriteRound::Committed(commit_ts) => return Ok(commit_ts),
+                PrewriteRound::Refused(refusal) => return self.give_up(&keys, refusal).await,
                 // One entry of the region's log does not take all of it. Nothing was written.
-                Round::Left(
+                PrewriteRound::Left(
                     rest,
                     Some(Failure::Final(Error::Refused(Refusal::TooLarge { .. }))),
                 ) if self.path == CommitPath::OnePhase && self.fits_one_phase(keys.len()) => {
                     left = rest;
                     self.path = self.choose_path(usize::MAX, &keys);
                 }
-                Round::Left(rest, failure) => {
+                PrewriteRound::Left(rest, failure) => {
                     left = rest;
                     if let Some(failure) = failure
                         && let Err(late) = self.retry.after(failure).await
@@ -186,7 +186,7 @@ impl<'a> Committing<'a> {
                         return self.end_late(&keys, late).await;
                     }
                 }
-                Round::Conflict(rest, refusal) => {
+                PrewriteRound::Conflict(rest, refusal) => {
                     left = rest;
                     if !Box::pin(self.refresh(&refusal)).await.unwrap_or(false) {
                         return self.give_up(&keys, refusal).await;
@@ -213,7 +213,7 @@ impl<'a> Committing<'a> {
         &mut self,
         left: &mut Vec<Mutation>,
         keys: &[Key],
-    ) -> Result<Vec<Part<Mutation>>, Failure> {
+    ) -> Result<Vec<RegionPart<Mutation>>, Failure> {
         let first = self.cluster.locate(left[0].key.stored()).await?;
         let parts = match left.iter().all(|there| first.region.contains(there.key.stored())) {
             true => vec![(first, std::mem::take(left))],
@@ -254,7 +254,7 @@ impl<'a> Committing<'a> {
 
     /// Sends one round of prewrites, to all regions at the same time. The primary key goes first:
     /// signs of life are for its lock.
-    async fn prewrite(&mut self, mut parts: Vec<Part<Mutation>>) -> Round {
+    async fn prewrite(&mut self, mut parts: Vec<RegionPart<Mutation>>) -> PrewriteRound {
         parts.sort_by_key(|(entry, _)| !entry.region.contains(self.primary.stored()));
         self.may_have_locks.set(self.path != CommitPath::OnePhase);
         let mut calls = Vec::new();
@@ -378,14 +378,14 @@ impl<'a> Committing<'a> {
         chunks
     }
 
-    async fn judge(&mut self, answers: Vec<Answered>) -> Round {
+    async fn judge(&mut self, answers: Vec<Answered>) -> PrewriteRound {
         let (mut left, mut failure, mut conflict) = (Vec::new(), None, None);
         let (mut blocked, mut by_quota) = (Vec::new(), None);
         for (mutations, answer) in answers {
             match answer {
                 Ok(
                     Ok(Prewritten::Committed(commit_ts)) | Err(TxnRefusal::Committed(commit_ts)),
-                ) => return Round::Committed(commit_ts),
+                ) => return PrewriteRound::Committed(commit_ts),
                 Ok(Ok(Prewritten::Locked(min_commit_ts))) => {
                     self.min_commit_ts = self.min_commit_ts.max(min_commit_ts);
                 }
@@ -405,7 +405,7 @@ impl<'a> Committing<'a> {
                     left.extend(mutations);
                     conflict = Some(refusal);
                 }
-                Ok(Err(refusal)) => return Round::Refused(refusal),
+                Ok(Err(refusal)) => return PrewriteRound::Refused(refusal),
                 Err(Failure::Final(Error::Refused(refusal))) if refusal.quota().is_some() => {
                     self.over_quota = mutations.into_iter().next().map(|it| Box::new(it.key));
                     by_quota = Some(refusal);
@@ -418,16 +418,16 @@ impl<'a> Committing<'a> {
             }
         }
         if let Some(refusal) = by_quota {
-            return Round::Refused(refusal.into());
+            return PrewriteRound::Refused(refusal.into());
         }
         for lock in blocked {
             if let Err(refusal) = Box::pin(self.get_past(lock)).await {
-                return Round::Refused(refusal);
+                return PrewriteRound::Refused(refusal);
             }
         }
         match conflict {
-            Some(refusal) => Round::Conflict(left, refusal),
-            None => Round::Left(left, failure),
+            Some(refusal) => PrewriteRound::Conflict(left, refusal),
+            None => PrewriteRound::Left(left, failure),
         }
     }
 

@@ -23,13 +23,13 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 const LISTEN_EVERY: Duration = Duration::from_millis(400);
 
 /// The keys that a transaction has asked for. Dropping this gives them up.
-pub(super) struct Held {
+pub(super) struct HeldKeys {
     cluster: Cluster,
     pub(super) keys: Rc<RefCell<BTreeSet<Key>>>,
     _is_alive: oneshot::Sender<()>,
 }
 
-impl Held {
+impl HeldKeys {
     /// Starts the task. It lets the locks expire after the transaction's deadline, and while its
     /// caller is silent.
     pub(super) fn new(Transaction { snapshot, start_ts, wait_policy, .. }: &Transaction) -> Self {
@@ -63,7 +63,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldKeys {
     fn drop(&mut self) {
         self.cluster.known.cleanups.update(|count| count + 1);
     }

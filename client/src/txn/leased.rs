@@ -5,7 +5,7 @@ use super::commit::CALLS_MAX;
 use super::{At, Transaction, check_size};
 use crate::Error;
 use crate::lease::members;
-use crate::lease::records::Shown;
+use crate::lease::records::RecordVisibility;
 use crate::retry::Retry;
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The leases that a transaction names. Most name none.
 #[derive(Default)]
-pub(super) struct Leasing(RefCell<Option<Box<Named>>>);
+pub(super) struct NamedLeases(RefCell<Option<Box<Named>>>);
 
 #[derive(Default)]
 pub(super) struct Named {
@@ -33,7 +33,7 @@ pub(super) struct Named {
     user: String,
 }
 
-impl Leasing {
+impl NamedLeases {
     pub(super) fn is_in_use(&self) -> bool {
         self.0.borrow().is_some()
     }
@@ -103,7 +103,7 @@ impl Transaction {
         let is_changed =
             |key: &&Key| writes[*key] != Change::Check || self.computed.borrow().contains_key(*key);
         let key = of_record_form(writes.keys()).find(is_changed)?;
-        (self.snapshot.cluster().shown() != Shown::All).then(|| key.clone())
+        (self.snapshot.cluster().shown() != RecordVisibility::All).then(|| key.clone())
     }
 
     /// Keeps the caller from changing records, and from using its keys as those of a lease.

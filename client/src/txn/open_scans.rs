@@ -36,7 +36,7 @@ pub(super) enum Saved {
 /// The open scans of a transaction, and the states that they may still read.
 #[derive(Default)]
 pub(super) struct OpenScans {
-    scans: BTreeMap<u64, Rest>,
+    scans: BTreeMap<u64, RemainingRange>,
     latest: u64,
     /// The states of each key, in the order of their numbers.
     saved: BTreeMap<Key, Vec<(u64, Saved)>>,
@@ -48,7 +48,7 @@ pub(super) struct OpenScans {
 }
 
 /// The part of its range that a scan may still read.
-struct Rest {
+struct RemainingRange {
     handle: Weak<OnceLock<u64>>,
     start: Key,
     end: Option<Key>,
@@ -99,7 +99,7 @@ impl OpenScans {
     pub(super) fn advance(&mut self, scan: &OpenScan, start: &[u8], end: &[u8]) -> Option<u64> {
         let number = *scan.0.get()?;
         let rest = self.scans.get_mut(&number)?;
-        let next = Rest::new(scan, start, end);
+        let next = RemainingRange::new(scan, start, end);
         if !rest.handle.ptr_eq(&next.handle) || !rest.includes(&next) {
             return None;
         }
@@ -123,7 +123,7 @@ impl OpenScans {
         self.tidy();
         self.latest += 1;
         scan.0.set(self.latest).expect("a scan begins once");
-        let rest = Rest::new(scan, start, end);
+        let rest = RemainingRange::new(scan, start, end);
         self.bytes += rest.size_bytes();
         self.scans.insert(self.latest, rest);
     }
@@ -153,7 +153,7 @@ impl OpenScans {
 
     fn sweep(&mut self) {
         self.scans.retain(|_, rest| rest.is_open());
-        self.bytes = self.scans.values().map(Rest::size_bytes).sum();
+        self.bytes = self.scans.values().map(RemainingRange::size_bytes).sum();
         self.replaced_bytes = 0;
         self.saved.retain(|key, states| {
             let mut previous = 0;
@@ -171,7 +171,7 @@ impl OpenScans {
 }
 
 /// Whether a scan with a number above `previous`, and up to `number`, may still read a key.
-fn is_needed(scans: &BTreeMap<u64, Rest>, key: &Key, previous: u64, number: u64) -> bool {
+fn is_needed(scans: &BTreeMap<u64, RemainingRange>, key: &Key, previous: u64, number: u64) -> bool {
     let readers = scans.range(previous + 1..).take_while(|(scan, _)| **scan <= number);
     readers.enumerate().any(|(index, (_, rest))| {
         index >= PROBED_SCANS_MAX || (rest.is_open() && rest.contains(key))
@@ -196,7 +196,7 @@ impl Saved {
     }
 }
 
-impl Rest {
+impl RemainingRange {
     fn new(scan: &OpenScan, start: &[u8], end: &[u8]) -> Self {
         let end = (!end.is_empty()).then(|| Key::new(end));
         Self { handle: Arc::downgrade(&scan.0), start: Key::new(start), end }

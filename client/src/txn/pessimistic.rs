@@ -6,7 +6,7 @@
 //! each lock was taken, and fails if the lock has had a later owner that committed.
 
 use super::commit::KEYS_AT_ONCE_MAX;
-use super::held::Held;
+use super::held::HeldKeys;
 use super::key_queues::KeyWaiter;
 use super::refresh::{AtLock, Refresh};
 use super::reported_wait::ReportedWait;
@@ -43,21 +43,21 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// A transaction's pessimistic locks.
 #[derive(Default)]
-pub(super) struct Locking {
+pub(super) struct PessimisticLocks {
     is_pessimistic: Cell<bool>,
     /// The rights of the caller for whom a store runs it.
     pub(super) rights: RefCell<Option<Rc<Rights>>>,
     /// The keys that the caller has asked for, each with the timestamp that came with its lock.
     pub(super) promised: RefCell<BTreeMap<Key, Timestamp>>,
     /// `None` until it asks for a lock.
-    state: RefCell<Option<Box<State>>>,
+    state: RefCell<Option<Box<LockState>>>,
     /// A transaction waits for one key at a time.
     one_at_a_time: Mutex<()>,
 }
 
-struct State {
+struct LockState {
     /// The locks, or the error with which they and the transaction have ended.
-    held: Result<Held, Error>,
+    held: Result<HeldKeys, Error>,
     /// The keys that it has, each with the timestamp of its lock, and its version if that was sent.
     locked: BTreeMap<Key, (Option<Found>, Timestamp)>,
     kept_bytes: usize,
@@ -66,7 +66,7 @@ struct State {
 }
 
 /// One wait for keys.
-struct Waiting<'a> {
+struct LockWait<'a> {
     transaction: &'a Transaction,
     retry: Retry,
     read_ts: Timestamp,
@@ -85,7 +85,7 @@ struct Waiting<'a> {
     waiter: Option<KeyWaiter<'a>>,
 }
 
-impl Locking {
+impl PessimisticLocks {
     pub(super) fn is_pessimistic(&self) -> bool {
         self.is_pessimistic.get()
     }
@@ -113,7 +113,7 @@ impl Locking {
 
     /// Notes that a commit has written these keys, which has passed their locks on.
     pub(super) fn forget(&self, keys: &[Key]) {
-        if let Some(State { held: Ok(held), .. }) = self.state.borrow().as_deref() {
+        if let Some(LockState { held: Ok(held), .. }) = self.state.borrow().as_deref() {
             held.keys.borrow_mut().retain(|key| keys.binary_search(key).is_err());
         }
     }
@@ -122,8 +122,8 @@ impl Locking {
     pub(super) fn ask_for(&self, transaction: &Transaction, keys: &[Key]) {
         let mut state = self.state.borrow_mut();
         let state = state.get_or_insert_with(|| {
-            Box::new(State {
-                held: Ok(Held::new(transaction)),
+            Box::new(LockState {
+                held: Ok(HeldKeys::new(transaction)),
                 locked: BTreeMap::new(),
                 kept_bytes: 0,
                 newest_ts: Timestamp::ZERO,
@@ -257,7 +257,7 @@ impl Transaction {
         if let Some(server_txn) = &self.snapshot.server_txn {
             return self.lock_at_gateway(server_txn, keys).await;
         }
-        let mut waiting = Waiting::new(self, false);
+        let mut waiting = LockWait::new(self, false);
         let locked = waiting.lock(keys).await;
         // The keys that it has got are of use without the others.
         as_far_as_possible(locked.clone())?;
@@ -278,7 +278,7 @@ impl Transaction {
     /// Waits in line for keys that the transaction is about to write.
     #[compiled_once(?Send)]
     pub(super) async fn lock_for_writing(&self, keys: Vec<Key>) -> Result<(), Error> {
-        unasked(Waiting::new(self, true).lock(keys).await)
+        unasked(LockWait::new(self, true).lock(keys).await)
     }
 }
 
@@ -302,7 +302,7 @@ fn as_far_as_possible(locked: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-impl<'a> Waiting<'a> {
+impl<'a> LockWait<'a> {
     fn new(transaction: &'a Transaction, keys_only: bool) -> Self {
         let newest_ts = transaction.locking.state.borrow().as_ref().map(|state| state.newest_ts);
         let read_ts = transaction.read_ts().max(newest_ts.unwrap_or_default());

@@ -6,7 +6,7 @@ use super::open_scans::Saved;
 use super::{OpenScan, Snapshot, Transaction, TxnScan};
 use crate::Error;
 use crate::holding::NextRegion;
-use crate::lease::records::Shown;
+use crate::lease::records::RecordVisibility;
 use crate::retry::Retry;
 use crate::windows::Admitted;
 use bytes::Bytes;
@@ -231,7 +231,7 @@ impl Snapshot {
             let found = match has_hidden && part.begins_in_lease_prefix() {
                 true => self.page_among_records(&part, retry).await,
                 false => match self.page_of_region(&part, retry).await {
-                    Ok(it) if self.cluster().shown() == Shown::Nothing => {
+                    Ok(it) if self.cluster().shown() == RecordVisibility::Nothing => {
                         Ok(part.without_lease_prefix(it))
                     }
                     Ok(it) if it.iter().any(|pair| self.cluster().may_hide(pair.key)) => {
@@ -370,7 +370,7 @@ impl Transaction {
             };
         }
         let shown = self.snapshot.cluster().shown();
-        if shown == Shown::Ordinary {
+        if shown == RecordVisibility::Ordinary {
             // A refresh of the range may pass these keys together with the records around them.
             let among = page.iter().filter(|pair| record::is_reserved(pair.key));
             self.seen.borrow_mut().keys.extend(among.map(|pair| Key::new(pair.key)));
@@ -378,7 +378,7 @@ impl Transaction {
         let TxnRange(seen, _) = range.seen_by(&page);
         let (ScanKeys { mut start, end, .. }, ranges) = (seen, &mut self.seen.borrow_mut().ranges);
         // A user with prefixes has read nothing under the prefix of the leases.
-        if shown == Shown::Nothing
+        if shown == RecordVisibility::Nothing
             && start.as_slice() <= record::PREFIX
             && (end.is_empty() || record::END <= end.as_slice())
         {

@@ -2,7 +2,7 @@
 //! nobody changes it at or below that timestamp any more.
 
 use super::commit::{KEYS_AT_ONCE_MAX, refused_key};
-use super::{Seen, Transaction, is_alive};
+use super::{ReadSet, Transaction, is_alive};
 use crate::Error;
 use crate::cache::Entry;
 use crate::retry::Retry;
@@ -58,7 +58,7 @@ impl<'a> Refresh<'a> {
     /// The inner error says what has changed, or is locked.
     pub(super) async fn run(
         mut self,
-        mut left: Seen,
+        mut left: ReadSet,
         retry: &mut Retry,
     ) -> Result<Result<(), TxnRefusal>, Error> {
         let cluster = self.transaction.snapshot.cluster();
@@ -113,7 +113,7 @@ impl<'a> Refresh<'a> {
 
     /// Takes all of `left`, and divides it into calls.
     #[compiled_once(?Send)]
-    async fn divide(&self, left: &mut Seen, retry: &mut Retry) -> Result<Vec<Piece>, Error> {
+    async fn divide(&self, left: &mut ReadSet, retry: &mut Retry) -> Result<Vec<Piece>, Error> {
         let cluster = self.transaction.snapshot.cluster();
         let mut pieces = Vec::new();
         while !left.keys.is_empty() {

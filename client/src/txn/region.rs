@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Things of one region.
-pub(super) type Part<T> = (Rc<Entry>, Vec<T>);
+pub(super) type RegionPart<T> = (Rc<Entry>, Vec<T>);
 
 impl Cluster {
     /// The header of a call for a region. The store waits for other transactions' locks for
@@ -87,8 +87,8 @@ impl Cluster {
         &self,
         things: Vec<T>,
         stored: impl Fn(&T) -> &[u8],
-    ) -> Result<Vec<Part<T>>, Failure> {
-        let mut parts: Vec<Part<T>> = Vec::new();
+    ) -> Result<Vec<RegionPart<T>>, Failure> {
+        let mut parts: Vec<RegionPart<T>> = Vec::new();
         let mut part_indexes: HashMap<*const Entry, usize> = HashMap::default();
         let (mut things, mut has_asked, mut last) = (things.into_iter(), false, 0);
         while let Some(thing) = things.next() {

@@ -2,7 +2,7 @@
 
 use super::commit::{CALLS_MAX, KEYS_AT_ONCE_MAX};
 use super::lists::Cleanup;
-use super::region::Part;
+use super::region::RegionPart;
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
@@ -229,7 +229,7 @@ impl Cluster {
         drop(pinion_runtime::spawn(async move {
             let is_small = keys.len() <= KEYS_AT_ONCE_MAX;
             let parts = cluster.part_by_region(keys, Key::stored).await;
-            let mut parts: Vec<Part<Key>> = parts.unwrap_or_default();
+            let mut parts: Vec<RegionPart<Key>> = parts.unwrap_or_default();
             parts.retain(|(entry, keys)| {
                 let Some(core) = cluster.leading_core(entry).filter(|_| is_small) else {
                     return true;

@@ -20,13 +20,13 @@ pub(crate) struct Clocks {
     /// The largest one that it knows to be issued.
     issued: Cell<Timestamp>,
     /// Questions that were not sent yet, oldest first. Only the last one is added to.
-    unsent: RefCell<VecDeque<Rc<Question>>>,
+    unsent: RefCell<VecDeque<Rc<OracleRequest>>>,
     is_asking: Cell<bool>,
 }
 
 /// A question to the oracle, for the timestamps of all who wait.
 #[derive(Default)]
-struct Question {
+struct OracleRequest {
     /// Timestamps that it asks for.
     count: Cell<u32>,
     /// Each has a place. A place is nothing while its owner is not waiting.
@@ -34,7 +34,7 @@ struct Question {
     answer: RefCell<Option<Result<Issued, Error>>>,
 }
 
-impl Question {
+impl OracleRequest {
     /// The first timestamp of the answer, for the caller at this place.
     fn poll(&self, slot: usize, cx: &mut Context<'_>) -> Poll<Result<Timestamp, Error>> {
         match &*self.answer.borrow() {
@@ -66,9 +66,9 @@ impl Clocks {
 
     /// Joins a question that was not sent yet. Returns it, the caller's place in it, and the offset
     /// of the caller's first timestamp.
-    fn join_question(&self, count: u32) -> (Rc<Question>, usize, u32) {
+    fn join_question(&self, count: u32) -> (Rc<OracleRequest>, usize, u32) {
         let mut unsent = self.unsent.borrow_mut();
-        let is_open = |last: &Rc<Question>| last.count.get() + count <= TIMESTAMPS_MAX;
+        let is_open = |last: &Rc<OracleRequest>| last.count.get() + count <= TIMESTAMPS_MAX;
         if !unsent.back().is_some_and(is_open) {
             // All callers of a question may have given up while the oracle was away.
             unsent.retain(|question| Rc::strong_count(question) > 1);

@@ -39,7 +39,7 @@ const LOCKS_MAX: usize = 16;
 pub(super) const FENCED: Timestamp = Timestamp::MAX;
 
 /// A round under way.
-pub(super) struct Round<'a> {
+pub(super) struct WatchRound<'a> {
     cluster: &'a Cluster,
     position: Position,
     /// What stands for the piece of each index, as far as answers have come.
@@ -55,13 +55,13 @@ pub(super) struct Round<'a> {
 }
 
 /// The pieces of one call, by their indexes.
-struct Group {
+struct PieceGroup {
     store: StoreId,
     members: Vec<(usize, Rc<Entry>)>,
     pieces: Pieces,
 }
 
-impl<'a> Round<'a> {
+impl<'a> WatchRound<'a> {
     pub(super) fn new(cluster: &'a Cluster, position: &Position, retry: &Retry) -> Self {
         let mut position = position.clone();
         position.is_busy = false;
@@ -195,12 +195,12 @@ impl<'a> Round<'a> {
     }
 
     /// Divides the pieces into calls. They begin at a random piece, so that none is always last.
-    async fn groups(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Vec<Group> {
+    async fn groups(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Vec<PieceGroup> {
         let mut located = self.locate(is_meant).await;
         let random = u32::try_from(random_u64() >> 32).expect("32 bits are left");
         let first = (random as usize).checked_rem(located.len()).unwrap_or(0);
         located.rotate_left(first);
-        let mut groups: Vec<Group> = Vec::new();
+        let mut groups: Vec<PieceGroup> = Vec::new();
         let mut open: SmallMap<(StoreId, CoreId), usize> = SmallMap::new();
         for (index, entry) in located {
             let region = entry.region.id;
@@ -213,7 +213,7 @@ impl<'a> Round<'a> {
             let group_index = open.entry((store, core)).or_insert(groups.len());
             if groups.get(*group_index).is_none_or(|group| group.members.len() == PIECES_MAX) {
                 *group_index = groups.len();
-                groups.push(Group { store, members: Vec::new(), pieces: Vec::new() });
+                groups.push(PieceGroup { store, members: Vec::new(), pieces: Vec::new() });
             }
             groups[*group_index].pieces.push((region, self.position.pieces[index].clone()));
             groups[*group_index].members.push((index, entry));
@@ -224,7 +224,7 @@ impl<'a> Round<'a> {
     /// Takes over the answer to a call. An error ends the watch.
     fn take(
         &mut self,
-        group: &Group,
+        group: &PieceGroup,
         answer: Result<PieceResults, ClientError>,
     ) -> Result<(), Error> {
         let (cluster, store) = (self.cluster, group.store);
@@ -270,7 +270,7 @@ impl<'a> Round<'a> {
 /// as many, and reads would queue behind waits.
 const CALLS_MAX: usize = 512;
 
-impl Group {
+impl PieceGroup {
     /// All who wait for a new connection get the same one, so it may be full at once.
     async fn connection_with_capacity(
         &self,

@@ -38,32 +38,32 @@ pub(super) struct Terms {
 }
 
 /// A first try that has begun as a draft.
-pub(super) struct First {
+pub(super) struct FirstTry {
     pub(super) transaction: Box<Transaction>,
     /// `None` if only its commit is left.
     pub(super) requests: Option<Requests>,
 }
 
 /// What the client's thread has for a caller.
-pub(super) enum Next {
+pub(super) enum NextTry {
     Try(Try),
     Done(Result<Timestamp, Error>),
 }
 
-type Read = Box<dyn FnOnce(&Transaction) -> LocalBoxFuture<'_, ()> + Send>;
+type ReadJob = Box<dyn FnOnce(&Transaction) -> LocalBoxFuture<'_, ()> + Send>;
 /// Where the caller waits between two tries.
-struct Waiting(RefCell<Option<oneshot::Sender<Next>>>);
+struct WaitingCaller(RefCell<Option<oneshot::Sender<NextTry>>>);
 
-impl Caller for Waiting {
+impl Caller for WaitingCaller {
     fn has_given_up(&self) -> bool {
         self.0.borrow().as_ref().is_some_and(oneshot::Sender::is_canceled)
     }
 }
 
 enum Request {
-    Read(Read),
+    Read(ReadJob),
     /// Commits the try, or fails it with this error.
-    End(Result<(), Error>, oneshot::Sender<Next>),
+    End(Result<(), Error>, oneshot::Sender<NextTry>),
 }
 
 impl Owner {
@@ -92,16 +92,16 @@ impl Owner {
     pub(super) fn end(
         &self,
         result: Result<(), Error>,
-        caller: oneshot::Sender<Next>,
+        caller: oneshot::Sender<NextTry>,
     ) -> Result<(), Error> {
         self.requests.unbounded_send(Request::End(result, caller)).map_err(|_| Error::Ended)
     }
 }
 
 /// The end of a commit that has got no answer from the client's thread.
-pub(super) fn lost_commit() -> Next {
+pub(super) fn lost_commit() -> NextTry {
     let why = ClientError::Closed("the client's thread ended during the commit".to_owned());
-    Next::Done(Err(Error::Undetermined(why)))
+    NextTry::Done(Err(Error::Undetermined(why)))
 }
 
 /// Does a read for as long as its caller waits.
@@ -119,15 +119,15 @@ pub(super) fn start(
     cluster: &Cluster,
     terms: Terms,
     options: TxnOptions,
-    caller: Option<oneshot::Sender<Next>>,
-    first: Option<First>,
+    caller: Option<oneshot::Sender<NextTry>>,
+    first: Option<FirstTry>,
 ) {
     let cluster: Cluster = cluster.clone();
     spawn(async move {
-        let caller: Rc<Waiting> = Rc::new(Waiting(RefCell::new(caller)));
+        let caller: Rc<WaitingCaller> = Rc::new(WaitingCaller(RefCell::new(caller)));
         let done = catch_panic(run(&cluster, options, terms.repeats, &caller, first)).await;
         if let Some(caller) = caller.0.take() {
-            drop(caller.send(Next::Done(done.map_err(|error| cluster.explain(error)))));
+            drop(caller.send(NextTry::Done(done.map_err(|error| cluster.explain(error)))));
         }
         drop(terms);
     });
@@ -137,8 +137,8 @@ async fn run(
     cluster: &Cluster,
     options: TxnOptions,
     repeats: bool,
-    caller: &Rc<Waiting>,
-    first: Option<First>,
+    caller: &Rc<WaitingCaller>,
+    first: Option<FirstTry>,
 ) -> Result<Timestamp, Error> {
     let (first, requests) = first.map(|it| (it.transaction, it.requests)).unzip();
     let of_first: Cell<Option<Option<Requests>>> = Cell::new(requests);
@@ -168,9 +168,9 @@ async fn run(
 }
 
 /// Hands a try to the caller.
-fn hand_out(transaction: &Transaction, caller: &Waiting) -> Result<Requests, Error> {
+fn hand_out(transaction: &Transaction, caller: &WaitingCaller) -> Result<Requests, Error> {
     let (owner, requests) = Owner::new(Buffer::default());
-    let next: Next = Next::Try(Try::of_owner(transaction.start_ts(), owner));
+    let next: NextTry = NextTry::Try(Try::of_owner(transaction.start_ts(), owner));
     caller.0.take().ok_or(Error::Ended)?.send(next).map_err(|_| Error::Ended)?;
     Ok(requests)
 }
@@ -179,7 +179,7 @@ fn hand_out(transaction: &Transaction, caller: &Waiting) -> Result<Requests, Err
 async fn serve(
     transaction: &Transaction,
     Requests(buffer, mut received): Requests,
-    caller: &Waiting,
+    caller: &WaitingCaller,
 ) -> Result<(), Error> {
     let mut reads = FuturesUnordered::new();
     loop {

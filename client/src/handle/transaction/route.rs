@@ -4,7 +4,7 @@
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
 use super::buffer::Buffer;
-use super::owner::{self, Next, Owner, Terms};
+use super::owner::{self, NextTry, Owner, Terms};
 use super::steps::Step;
 use crate::{Client, Draft, Error, Read, Timestamp, TxnOptions, notices};
 use bytes::Bytes;
@@ -22,14 +22,14 @@ pub(super) struct Try {
 
 impl Try {
     /// Begins the first try. If it `repeats`, all tries share the timeout.
-    pub(super) async fn begin(client: &Client, options: TxnOptions, repeats: bool) -> Next {
+    pub(super) async fn begin(client: &Client, options: TxnOptions, repeats: bool) -> NextTry {
         let (caller, next) = oneshot::channel();
         drop(client.steps.send(Step::Begin(
             Terms { client: client.clone(), cluster: client.id, repeats },
             client.within_timeout(options),
             caller,
         )));
-        next.await.unwrap_or(Next::Done(Err(Error::Ended)))
+        next.await.unwrap_or(NextTry::Done(Err(Error::Ended)))
     }
 
     pub(super) fn of_draft(terms: Terms, draft: Draft) -> Self {
@@ -94,7 +94,7 @@ impl Try {
     }
 
     /// Commits the try, or fails it.
-    pub(super) async fn end(mut self, result: Result<(), Error>) -> Next {
+    pub(super) async fn end(mut self, result: Result<(), Error>) -> NextTry {
         let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
         let (caller, next) = oneshot::channel();
         let sent: Result<(), Error> = match draft.take_if(|_| result.is_ok()) {
@@ -103,11 +103,11 @@ impl Try {
             }
             None => self.owner().end(result, caller),
         };
-        let next: Next = match sent {
+        let next: NextTry = match sent {
             Ok(()) => next.await.unwrap_or_else(|_| owner::lost_commit()),
-            Err(error) => Next::Done(Err(error)),
+            Err(error) => NextTry::Done(Err(error)),
         };
-        if let Next::Done(done) = &next {
+        if let NextTry::Done(done) = &next {
             notices::if_undetermined(done.as_ref().err());
         }
         next

@@ -5,7 +5,7 @@
 
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
-use super::owner::{self, First, Next, Requests, Terms};
+use super::owner::{self, FirstTry, NextTry, Requests, Terms};
 use super::route::Try;
 use crate::handle::catch_panic;
 use crate::handle::following::Current;
@@ -18,26 +18,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 pub(super) enum Step {
-    Begin(Terms, TxnOptions, oneshot::Sender<Next>),
+    Begin(Terms, TxnOptions, oneshot::Sender<NextTry>),
     /// A read, with the id of its cluster.
     Read(u64, Read, oneshot::Sender<Result<Read, Error>>),
-    Commit(Terms, Draft, oneshot::Sender<Next>),
+    Commit(Terms, Draft, oneshot::Sender<NextTry>),
     /// Gives a draft a task, which takes its further requests.
     HandOver(Terms, Draft, Requests),
 }
 
 #[derive(Default)]
-pub(in crate::handle) struct Steps(Mutex<State>);
+pub(in crate::handle) struct Steps(Mutex<StepQueue>);
 
 #[derive(Default)]
-struct State {
+struct StepQueue {
     steps: Vec<Step>,
     taker: Option<Waker>,
     is_closed: bool,
 }
 
 /// The end of the client's thread. Dropping it drops all steps, now and later.
-pub(in crate::handle) struct Taker(pub(in crate::handle) Arc<Steps>);
+pub(in crate::handle) struct StepReceiver(pub(in crate::handle) Arc<Steps>);
 
 impl Steps {
     /// Fails if the client's thread has ended.
@@ -54,12 +54,12 @@ impl Steps {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, StepQueue> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Taker {
+impl StepReceiver {
     /// Starts the steps as they come.
     pub(in crate::handle) async fn run(self, current: Current) {
         let mut taken: Vec<Step> = Vec::new();
@@ -81,10 +81,10 @@ impl Taker {
     }
 }
 
-impl Drop for Taker {
+impl Drop for StepReceiver {
     fn drop(&mut self) {
-        let closed = State { is_closed: true, ..State::default() };
-        let left: State = std::mem::replace(&mut *self.0.lock(), closed);
+        let closed = StepQueue { is_closed: true, ..StepQueue::default() };
+        let left: StepQueue = std::mem::replace(&mut *self.0.lock(), closed);
         drop(left);
     }
 }
@@ -108,9 +108,9 @@ impl Step {
                 let options: TxnOptions = draft.options().clone();
                 let own: Cluster = cluster.clone();
                 cluster.commit_draft(draft, move |end| match end {
-                    Ok(commit_ts) => drop(caller.send(Next::Done(Ok(commit_ts)))),
+                    Ok(commit_ts) => drop(caller.send(NextTry::Done(Ok(commit_ts)))),
                     Err(transaction) => {
-                        let first = First { transaction, requests: None };
+                        let first = FirstTry { transaction, requests: None };
                         owner::start(&own, terms, options, Some(caller), Some(first));
                     }
                 });
@@ -118,14 +118,14 @@ impl Step {
             Self::HandOver(terms, draft, requests) => {
                 let options: TxnOptions = draft.options().clone();
                 let transaction = cluster.transaction_of(draft);
-                let first = First { transaction, requests: Some(requests) };
+                let first = FirstTry { transaction, requests: Some(requests) };
                 owner::start(cluster, terms, options, None, Some(first));
             }
         }
     }
 }
 
-fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::Sender<Next>) {
+fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::Sender<NextTry>) {
     let terms = Terms { cluster: cluster.id(), ..terms };
     let begun: Instant = now();
     let deadline: Instant = begun + options.timeout;
@@ -136,9 +136,9 @@ fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::
         drop(caller.send(match issued {
             Ok(start_ts) => {
                 let deadline: Option<Instant> = terms.repeats.then_some(deadline);
-                Next::Try(Try::of_draft(terms, own.draft((start_ts, begun), options, deadline)))
+                NextTry::Try(Try::of_draft(terms, own.draft((start_ts, begun), options, deadline)))
             }
-            Err(error) => Next::Done(Err(own.explain(error))),
+            Err(error) => NextTry::Done(Err(own.explain(error))),
         }));
     });
 }

@@ -1,6 +1,6 @@
 //! A prewrite that meets a lock: the commit resolves it, waits for it, or gives way.
 
-use super::Committing;
+use super::Committer;
 use crate::Error;
 use crate::txn::{Transaction, is_alive};
 use pinion_runtime::compiled_once;
@@ -35,7 +35,7 @@ impl Transaction {
     }
 }
 
-impl Committing<'_> {
+impl Committer<'_> {
     pub(super) fn is_own(&self, refusal: &TxnRefusal) -> bool {
         let TxnRefusal::Locked(lock) = refusal else { return false };
         lock.start_ts == self.transaction.start_ts

@@ -1,28 +1,28 @@
 //! The refreshes of a commit: after a conflict on a key that was not read, and to validate the
 //! reads of a serializable transaction.
 
-use super::Committing;
+use super::Committer;
 use crate::Error;
 use crate::txn::refresh::{AtLock, Refresh};
-use crate::txn::{Seen, Transaction};
+use crate::txn::{ReadSet, Transaction};
 use pinion_txn::{Change, Key};
 use pinion_types::TxnRefusal;
 
 impl Transaction {
     /// What a serializable transaction has read and does not overwrite. Its prewrites check the
     /// rest.
-    pub(super) fn reads_to_validate(&self) -> Option<Box<Seen>> {
+    pub(super) fn reads_to_validate(&self) -> Option<Box<ReadSet>> {
         if !self.is_serializable.get() {
             return None;
         }
         let (seen, writes) = (self.seen.borrow(), self.writes.borrow());
         let is_only_read = |key: &&Key| matches!(writes.get(*key), None | Some(Change::Check));
         let keys = seen.keys.iter().filter(is_only_read).cloned().collect();
-        Some(Seen { keys, ranges: seen.ranges.clone() }).filter(Seen::has_any).map(Box::new)
+        Some(ReadSet { keys, ranges: seen.ranges.clone() }).filter(ReadSet::has_any).map(Box::new)
     }
 }
 
-impl Committing<'_> {
+impl Committer<'_> {
     /// Moves the snapshot to the present, if nothing that was read has changed since. `conflict`
     /// says which key has changed.
     pub(super) async fn refresh(&mut self, conflict: &TxnRefusal) -> Result<bool, Error> {
@@ -50,7 +50,7 @@ impl Committing<'_> {
         };
         let span = from_ts..self.min_commit_ts;
         let refresh = Refresh::new(self.transaction, span, AtLock::PassYounger);
-        refresh.run(Seen::clone(reads), &mut self.retry).await.unwrap_or_else(|error| {
+        refresh.run(ReadSet::clone(reads), &mut self.retry).await.unwrap_or_else(|error| {
             Err(match error {
                 Error::Txn(refusal) => refusal,
                 Error::Refused(refusal) => refusal.into(),

@@ -1,10 +1,10 @@
 //! Prepares a commit, and gives it to the lists or to the slow route.
 
-use super::{Answered, Committing};
+use super::{Answered, Committer};
 use crate::Error;
 use crate::retry::Retry;
 use crate::txn::lists::{Commit, Unfinished};
-use crate::txn::{Seen, Transaction};
+use crate::txn::{ReadSet, Transaction};
 use crate::windows::{Admitted, Beginning};
 use futures_channel::oneshot;
 use pinion_runtime::compiled_once;
@@ -98,11 +98,11 @@ impl Transaction {
     async fn commit_alone(
         &self,
         mut whole: Commit,
-        reads_to_validate: Option<Box<Seen>>,
+        reads_to_validate: Option<Box<ReadSet>>,
         admitted: Admitted,
     ) -> Result<Timestamp, Error> {
         let may_have_locks = Cell::new(false);
-        let mut commit = Committing::new(self, &whole, &may_have_locks);
+        let mut commit = Committer::new(self, &whole, &may_have_locks);
         commit.reads_to_validate = reads_to_validate;
         let mutations: Vec<Mutation> = std::mem::take(&mut whole.mutations);
         // Most commits end with their first call. They need none of the large future of `go_on`.
@@ -125,7 +125,7 @@ impl Transaction {
     async fn finish_commit(&self, unfinished: Box<Unfinished>) -> Result<Timestamp, Error> {
         let Unfinished { commit: whole, path, answers } = *unfinished;
         let may_have_locks = Cell::new(path != CommitPath::OnePhase);
-        let mut commit = Committing::new(self, &whole, &may_have_locks);
+        let mut commit = Committer::new(self, &whole, &may_have_locks);
         commit.path = path;
         let answers = answers.into_iter().map(|(range, it)| (whole.mutations[range].to_vec(), it));
         let answers: Vec<Answered> = answers.collect();

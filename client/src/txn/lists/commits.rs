@@ -8,7 +8,7 @@ use super::{Core, End, while_in_time};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
-use crate::txn::commit::{Answer, async_path, path_of_part, primary_of, ttl_ms};
+use crate::txn::commit::{PrewriteAnswer, async_path, path_of_part, primary_of, ttl_ms};
 use crate::txn::mutations::condition_bytes;
 use crate::windows::Admitted;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
@@ -49,7 +49,7 @@ pub(in crate::txn) struct Unfinished {
     pub(in crate::txn) commit: Commit,
     pub(in crate::txn) path: CommitPath,
     /// The answer for each range of the mutations. There are none if nothing was sent.
-    pub(in crate::txn) answers: Vec<(Range<usize>, Answer)>,
+    pub(in crate::txn) answers: Vec<(Range<usize>, PrewriteAnswer)>,
 }
 
 type Outcome = Result<Timestamp, Box<Unfinished>>;
@@ -88,7 +88,7 @@ struct Part {
     entry: Rc<Entry>,
     core: Core,
     counted: Admitted,
-    answer: Option<Answer>,
+    answer: Option<PrewriteAnswer>,
 }
 
 impl Commit {
@@ -236,7 +236,7 @@ impl Cluster {
             let (Some(entry), BatchedCommand::Prewrite(call)) = (entry_of(&part), command) else {
                 continue;
             };
-            let answer: Answer = match (result, &failure) {
+            let answer: PrewriteAnswer = match (result, &failure) {
                 (Some(CommandResult::Prewrite(answer)), _) => {
                     entry.note_answer(store);
                     Ok(answer)
@@ -320,7 +320,7 @@ impl Cluster {
         }
     }
 
-    fn note_prewrite(&self, (row, place): &PartOf, answer: Answer) {
+    fn note_prewrite(&self, (row, place): &PartOf, answer: PrewriteAnswer) {
         let mut open = row.state.borrow_mut();
         let Some(State { commit, parts, .. }) = &mut *open else { return };
         let counted: Admitted = std::mem::take(&mut parts[*place].counted);
@@ -386,7 +386,8 @@ impl State {
         let silence =
             || Failure::Again(ClientError::TimedOut(self.commit.begun.elapsed()), Pause::Growing);
         let answer = |part: Part| (part.range, part.answer.unwrap_or_else(|| Err(silence())));
-        let answers: Vec<(Range<usize>, Answer)> = self.parts.into_iter().map(answer).collect();
+        let answers: Vec<(Range<usize>, PrewriteAnswer)> =
+            self.parts.into_iter().map(answer).collect();
         Box::new(Unfinished { commit: self.commit, path: self.path, answers })
     }
 }
