@@ -41,7 +41,7 @@ use crate::{BackupId, Destination, Error, Event, Summary, catalog};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use leases::Leases;
-use part::Part;
+use part::RestorePart;
 use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Timestamp, Zone};
 use pinion_runtime::compiled_once;
@@ -59,7 +59,7 @@ pub struct RestoreOptions {
     /// The backup of the unfinished restore that is continued. Nobody may have chosen it.
     recorded_backup: Option<BackupId>,
     until: Option<Until>,
-    part: Option<Part>,
+    part: Option<RestorePart>,
     zone: Option<Zone>,
     settings: bool,
     /// `None` leaves it to [`Self::has_all_keys`].
@@ -101,13 +101,13 @@ impl RestoreOptions {
 
     /// Restores only the keys with this prefix, and leaves rules and settings alone.
     pub fn prefix(self, prefix: &[u8]) -> Self {
-        Self { part: Some(Part::Prefix(prefix.to_vec())), ..self }
+        Self { part: Some(RestorePart::Prefix(prefix.to_vec())), ..self }
     }
 
     /// Restores only the keys from `start` and before `end`, and leaves rules and settings alone.
     /// An empty `end` is no end. This takes the place of a [prefix](Self::prefix).
     pub fn range(self, start: &[u8], end: &[u8]) -> Self {
-        Self { part: Some(Part::Range(KeyRange::new(start, end))), ..self }
+        Self { part: Some(RestorePart::Range(KeyRange::new(start, end))), ..self }
     }
 
     /// Restores only raw or only transactional keys, and leaves rules and settings alone.
@@ -205,7 +205,7 @@ async fn restore_boxed(
     let options = &unfinished::complete(options, &earlier, observer)?;
     let manifest = Box::pin(choice::choose(destination, options, observer)).await?;
     let reader = Reader { destination, manifest: &manifest };
-    let range = Part::keys(options.part.as_ref());
+    let range = RestorePart::keys(options.part.as_ref());
     let is_shared = !options.has_all_keys();
     let target = Target::new(cluster, Pace::new(options.bytes_per_second), is_shared).await?;
     let replay = match options.until.filter(|_| options.zone != Some(Zone::Raw)) {

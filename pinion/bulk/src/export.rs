@@ -48,7 +48,7 @@ pub type Explain = fn(anyhow::Error, &ConnectArguments, Notation) -> anyhow::Err
 /// Runs the mode.
 pub fn run(arguments: &ExportArguments, explain: Explain) -> anyhow::Result<ExitCode> {
     let arguments = arguments.clone();
-    let plan = Plan::new(&arguments.command)
+    let plan = ExportPlan::new(&arguments.command)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     block_on(async move {
         let client = arguments.connection.open_with(arguments.priority).await?;
@@ -66,7 +66,7 @@ pub fn run(arguments: &ExportArguments, explain: Explain) -> anyhow::Result<Exit
 }
 
 /// The range of an export, and its format.
-struct Plan {
+struct ExportPlan {
     start: Vec<u8>,
     end: Vec<u8>,
     encoder: Encoder,
@@ -79,7 +79,7 @@ enum Source {
     Txn(Snapshot),
 }
 
-impl Plan {
+impl ExportPlan {
     fn new(command: &ExportCommand) -> anyhow::Result<Self> {
         let (ExportCommand::Raw { options, .. } | ExportCommand::Txn { options, .. }) = command;
         let (compression, name) = Compression::of_name(&options.file)?;

@@ -13,7 +13,7 @@ mod tests;
 use crate::limited;
 use crate::options::export::{Existing, Format, ImportArguments, ImportCommand, ImportOptions};
 use crate::options::file::ExtraCells;
-use crate::rows::{BatchOptions, Batches, Record, Records, Table, WideTable, counted};
+use crate::rows::{BatchOptions, Batches, Record, RecordSource, Table, WideTable, counted};
 use anyhow::ensure;
 use documents::Documents;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -344,7 +344,7 @@ fn parse(
     input: Box<dyn Read>,
     format: Format,
     options: &ImportOptions,
-) -> anyhow::Result<Box<dyn Records>> {
+) -> anyhow::Result<Box<dyn RecordSource>> {
     let (file, notation) = (&options.input, Notation::new(options.hex));
     let is_csv = format == Format::Csv;
     Ok(match (format, &options.key_field) {
@@ -359,12 +359,12 @@ fn parse(
 
 /// The pairs of a file that an import takes.
 struct Selection {
-    records: Box<dyn Records>,
+    records: Box<dyn RecordSource>,
     options: ImportOptions,
     is_raw: bool,
 }
 
-impl Records for Selection {
+impl RecordSource for Selection {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         let ImportOptions { from_line, input, .. } = &self.options;
         while let Some((line, record)) = self.records.record()? {

@@ -3,7 +3,7 @@
 
 use crate::options::bench::ReportArguments;
 use crate::reports::{
-    Comparison, Folder, NAMED, Row, Run, Verdict, all, has_enough, latency_text, sum,
+    Comparison, Folder, NAMED, Row, SavedRun, Verdict, all, has_enough, latency_text, sum,
 };
 use pinion_console::failure::Failure;
 use pinion_console::printer::Output;
@@ -78,10 +78,10 @@ pub fn run(arguments: &ReportArguments) -> anyhow::Result<ExitCode> {
 }
 
 /// Reads the runs, and counts the logs that do not tell their unit.
-fn open(arguments: &ReportArguments) -> anyhow::Result<(Vec<Run>, usize)> {
+fn open(arguments: &ReportArguments) -> anyhow::Result<(Vec<SavedRun>, usize)> {
     let (mut runs, mut without_unit) = (Vec::new(), 0);
     for path in &arguments.runs {
-        let mut run = Run::open(path, || {
+        let mut run = SavedRun::open(path, || {
             without_unit += 1;
             arguments.unit.get(without_unit - 1).or(arguments.unit.last()).copied()
         })?;

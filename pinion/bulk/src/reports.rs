@@ -55,7 +55,7 @@ pub(crate) use percentiles::{NAMED, brief, full, micros};
 pub(crate) use progress::Progress;
 pub(crate) use recorder::{Feed, Latencies, Log, Recorder, add};
 pub(crate) use rounds::{Answer, Look, ROUNDS_IN_TURN, Round, Rounds};
-pub(crate) use run::{Run, Step};
+pub(crate) use run::{SavedRun, Step};
 pub(crate) use sum::sum;
 pub(crate) use verdict::Verdict;
 

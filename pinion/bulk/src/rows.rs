@@ -23,7 +23,7 @@ mod warnings;
 mod wide_header;
 mod wide_table;
 
-pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
+pub(super) use batches::{BatchOptions, Batches, RecordSource, progress_bar};
 pub(super) use escapes::{Mark, needs_mark, unmarked_bytes};
 pub(super) use pairs::Pairs;
 #[cfg(test)]
@@ -84,7 +84,7 @@ impl FileArguments {
 
 /// The meaning of a file's rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum RowKind {
     /// The pairs of `raw batch-put`, whose values may have tabs.
     Batch,
     /// The pairs of `import`. A third cell may be the time to live of a file without its header.
@@ -99,7 +99,7 @@ pub struct Rows {
     /// Up to two lines that are to be read again, with their numbers.
     unread: VecDeque<(u64, Vec<u8>)>,
     format: FileArguments,
-    kind: Kind,
+    kind: RowKind,
     separator: u8,
     /// The separator that the file's first line has named.
     named_separator: Option<u8>,
@@ -135,7 +135,7 @@ impl Rows {
         format: &FileArguments,
         notation: Notation,
     ) -> anyhow::Result<Self> {
-        let mut rows = Self::at_start(input, format, notation, Kind::Steps)?;
+        let mut rows = Self::at_start(input, format, notation, RowKind::Steps)?;
         let is_step = !format.header && format.skip_lines == 0;
         rows.read_separator_line(format.separator, |_, _| is_step).map(|()| rows)
     }
@@ -144,7 +144,7 @@ impl Rows {
         input: impl Read + 'static,
         format: &FileArguments,
         notation: Notation,
-        kind: Kind,
+        kind: RowKind,
     ) -> anyhow::Result<Self> {
         Ok(Self {
             lines: Lines::new(input, &format.name())?,
@@ -300,7 +300,7 @@ impl Rows {
         if cells.iter().any(|cell| cell.starts_with(b"\"")) {
             self.note(QUOTES);
         }
-        if self.kind == Kind::Steps {
+        if self.kind == RowKind::Steps {
             let last = cells.iter().rposition(|cell| !cell.trim_ascii().is_empty());
             cells = cells.get(1..=last.unwrap_or(0)).unwrap_or_default();
         }
@@ -351,7 +351,7 @@ impl Rows {
         self.line_ends.look_at(self.lines.previous_end(), text, self.lines.number);
         let Some(line) = line else { return Ok(None) };
         let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK) else { return Ok(Some(line)) };
-        let is_mark = self.kind == Kind::Steps
+        let is_mark = self.kind == RowKind::Steps
             || self.format.escapes
             || self.lines.begins_with_mark
             || (self.format.quotes && rest.starts_with(b"\""))
@@ -383,8 +383,8 @@ impl Rows {
         if cells.len() < 2 || cells.get(self.key_column).is_none_or(Vec::is_empty) {
             return Ok(true);
         }
-        if matches!(self.kind, Kind::Documents | Kind::Steps) {
-            return Ok(self.kind == Kind::Steps || !self.format.no_escapes);
+        if matches!(self.kind, RowKind::Documents | RowKind::Steps) {
+            return Ok(self.kind == RowKind::Steps || !self.format.no_escapes);
         }
         let is_dump = self.is_plain() && !self.has_header && cells.len() == 2;
         ensure!(
@@ -402,7 +402,7 @@ impl Rows {
             Ok(_) => self.note(SPACES),
             Err(_) => self.note("the text is not UTF-8; its bytes are kept as they are"),
         }
-        let read = if self.kind == Kind::Steps { escapes::step_bytes } else { unmarked_bytes };
+        let read = if self.kind == RowKind::Steps { escapes::step_bytes } else { unmarked_bytes };
         read(cell, self.notation, &self.format)
     }
 
@@ -412,7 +412,7 @@ impl Rows {
     }
 
     fn refuse_doubt(&self) -> anyhow::Result<()> {
-        let may_be_dump = self.is_plain() && matches!(self.kind, Kind::Batch | Kind::Import);
+        let may_be_dump = self.is_plain() && matches!(self.kind, RowKind::Batch | RowKind::Import);
         let doubt = self.doubts.first(may_be_dump, self.has_header);
         match doubt.or_else(|| self.line_ends.doubt()) {
             Some((line, doubt)) => bail!("{}: {doubt}", self.lines.place(line)),

@@ -10,7 +10,7 @@ use crate::ranges::in_family;
 use crate::replay::tree_key;
 use crate::report::Reason;
 use bytes::Bytes;
-use outcome::{Outcome, Outcomes};
+use outcome::{TxnOutcome, TxnOutcomes};
 use pinion_engine::salvage::{Doubt, Merged, Newest};
 use pinion_txn::Key;
 use pinion_txn::record::{Lock, LockKind, Version};
@@ -23,7 +23,7 @@ pub(crate) struct TxnKeys<'a> {
     plan: &'a Plan,
     /// Each family with its next record, in the order of [`ColumnFamily::ALL`].
     families: [(Merged<'a>, Option<Newest>); 3],
-    outcomes: Outcomes<'a>,
+    outcomes: TxnOutcomes<'a>,
 }
 
 /// A key as the salvage leaves it.
@@ -70,7 +70,7 @@ impl<'a> TxnKeys<'a> {
         for (merged, next) in &mut families {
             *next = merged.next_key()?;
         }
-        Ok(Self { plan, families, outcomes: Outcomes::new(&plan.sources) })
+        Ok(Self { plan, families, outcomes: TxnOutcomes::new(&plan.sources) })
     }
 
     /// The next key that has any record.
@@ -141,13 +141,13 @@ impl<'a> TxnKeys<'a> {
         };
         if let Some((lock, primary)) = lock.filter(is_held) {
             match self.outcomes.of(lock.start_ts, &primary)? {
-                Outcome::Committed if lock.unread.is_none() => {
+                TxnOutcome::Committed if lock.unread.is_none() => {
                     let reason = lock.doubt.map(Reason::Doubt);
                     return Ok((Some(lock), reason));
                 }
-                Outcome::Committed => reason = Some(Reason::Doubt(Doubt::ValueLost)),
-                Outcome::Unknown => reason = Some(Reason::Undecided),
-                Outcome::RolledBack => {}
+                TxnOutcome::Committed => reason = Some(Reason::Doubt(Doubt::ValueLost)),
+                TxnOutcome::Unknown => reason = Some(Reason::Undecided),
+                TxnOutcome::RolledBack => {}
             }
         }
         let commit_ts = newest.as_ref().map_or(Timestamp::ZERO, |newest| newest.commit_ts);

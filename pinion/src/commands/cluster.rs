@@ -85,7 +85,7 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
         let (cluster, waited) = reach(&arguments).await?;
         let deadline = timeout.map(|timeout| begun + timeout);
         let timeout = arguments.timeout.unwrap_or(DEFAULT_TIMEOUT).saturating_sub(waited);
-        let call = Call {
+        let call = ClusterContext {
             cluster,
             output: arguments.output,
             timeout,
@@ -158,7 +158,7 @@ fn escaped(mut error: anyhow::Error) -> anyhow::Error {
 }
 
 /// A cluster, and how it is shown.
-struct Call {
+struct ClusterContext {
     cluster: Cluster,
     output: ClusterOutput,
     timeout: Duration,
@@ -168,7 +168,7 @@ struct Call {
     dry_run: bool,
 }
 
-impl Call {
+impl ClusterContext {
     async fn run(&self, command: &ClusterCommand, keys: Vec<Vec<u8>>) -> anyhow::Result<ExitCode> {
         self.check(command).await?;
         if self.dry_run

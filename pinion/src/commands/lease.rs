@@ -1,6 +1,6 @@
 //! `pinion lease`: grants, prolongs, revokes and shows leases.
 
-use super::txn::{Call, explain};
+use super::txn::{TxnContext, explain};
 use crate::cli::lease::{LeaseArguments, LeaseCommand};
 use pinion_client::{Error, Leader, LeaseId, LeaseInfo};
 use pinion_console::connection::block_on;
@@ -22,7 +22,7 @@ pub(crate) fn run(arguments: LeaseArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(hex);
     check(&command, notation).map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     block_on(async move {
-        let call = Call::open(&connection, notation).await?;
+        let call = TxnContext::open(&connection, notation).await?;
         let ended = answer(&call, command).await;
         call.finish_cleanups().await;
         ended.map(|()| ExitCode::SUCCESS).map_err(|error| explain(error, &connection, notation))
@@ -41,8 +41,8 @@ pub(super) fn check(command: &LeaseCommand, notation: Notation) -> anyhow::Resul
 }
 
 /// Does a command, and prints its answer.
-pub(super) async fn answer(call: &Call, command: LeaseCommand) -> anyhow::Result<()> {
-    let Call { client, printer, .. } = call;
+pub(super) async fn answer(call: &TxnContext, command: LeaseCommand) -> anyhow::Result<()> {
+    let TxnContext { client, printer, .. } = call;
     let missing = |key: &[u8], what: &str| {
         Failure::new(exit::NOT_FOUND, format!("the key {} {what}", excerpt(key)))
     };
@@ -88,7 +88,7 @@ pub(super) async fn answer(call: &Call, command: LeaseCommand) -> anyhow::Result
 
 /// Prolongs leases after each third of the shortest time to live. It prints only the first answer:
 /// a pipe that nobody reads must not stop it.
-async fn keep_alive(call: &Call, ids: &[LeaseId], once: bool) -> anyhow::Result<()> {
+async fn keep_alive(call: &TxnContext, ids: &[LeaseId], once: bool) -> anyhow::Result<()> {
     let (mut sent, mut every) = (now(), Duration::MAX);
     let states = call.client.keep_alive(ids).await?;
     for lease in states.iter().flatten() {

@@ -19,18 +19,18 @@ use std::time::Duration;
 /// Runs the mode.
 pub(crate) fn run(arguments: &RawArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
-    let request = Request::new(&arguments.command, arguments.family, notation)
+    let request = RawRequest::new(&arguments.command, arguments.family, notation)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     let arguments = arguments.clone();
     block_on(async move {
         let client = arguments.connection.open().await?;
         let printer = Printer { notation, output: arguments.connection.output };
-        Call { client, printer, family: arguments.family }.run(request).await
+        RawContext { client, printer, family: arguments.family }.run(request).await
     })
 }
 
 /// A command with its keys and values as bytes.
-pub(super) enum Request {
+pub(super) enum RawRequest {
     Get { key: Vec<u8>, exact: bool },
     Put(Vec<u8>, Vec<u8>, Option<Duration>),
     Delete(Vec<u8>),
@@ -41,7 +41,7 @@ pub(super) enum Request {
     Ttl(Vec<u8>),
 }
 
-impl Request {
+impl RawRequest {
     pub(super) fn is_write(&self) -> bool {
         !matches!(self, Self::Get { .. } | Self::Scan { .. } | Self::Ttl(_))
     }
@@ -111,33 +111,33 @@ pub(super) fn value_argument(value: &OsStr, notation: Notation) -> anyhow::Resul
 }
 
 /// A connection, and how its answers are printed.
-pub(super) struct Call {
+pub(super) struct RawContext {
     pub(super) client: Cluster,
     pub(super) printer: Printer,
     pub(super) family: ColumnFamily,
 }
 
-impl Call {
-    pub(super) async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
+impl RawContext {
+    pub(super) async fn run(&self, request: RawRequest) -> anyhow::Result<ExitCode> {
         let (client, family) = (&self.client, self.family);
         match request {
-            Request::Get { key, exact } => {
+            RawRequest::Get { key, exact } => {
                 self.printer.value(&key, client.get(family, &key).await?.as_deref(), exact)
             }
-            Request::Put(key, value, ttl) => {
+            RawRequest::Put(key, value, ttl) => {
                 client.put(family, &key, &value, ttl).await?;
                 self.printer.done()
             }
-            Request::Delete(key) => {
+            RawRequest::Delete(key) => {
                 client.delete(family, &key).await?;
                 self.printer.done()
             }
-            Request::Scan { scan, limit } => self.scan(Scan { family, ..scan }, limit).await,
-            Request::BatchPut(load) => {
+            RawRequest::Scan { scan, limit } => self.scan(Scan { family, ..scan }, limit).await,
+            RawRequest::BatchPut(load) => {
                 load.write(client).await?;
                 self.printer.done()
             }
-            Request::DeleteRange(start, end) => {
+            RawRequest::DeleteRange(start, end) => {
                 let mut regions = 0;
                 match client.delete_range_counting(family, &start, &end, &mut regions).await {
                     Ok(()) => self.printer.done(),
@@ -145,12 +145,12 @@ impl Call {
                     Err(error) => Err(error).context("the range may be removed in part"),
                 }
             }
-            Request::Cas { key, expected, value, ttl } => {
+            RawRequest::Cas { key, expected, value, ttl } => {
                 let swap =
                     client.compare_and_swap(family, &key, expected.as_deref(), &value, ttl).await?;
                 self.printer.swap(swap.0, swap.1.as_deref())
             }
-            Request::Ttl(key) => {
+            RawRequest::Ttl(key) => {
                 self.printer.remaining(&key, client.time_to_live(family, &key).await?)
             }
         }

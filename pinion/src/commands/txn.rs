@@ -32,12 +32,12 @@ use std::time::Duration;
 /// Runs the mode.
 pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
-    let request = Request::new(&arguments.command, notation)
+    let request = TxnRequest::new(&arguments.command, notation)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     let arguments = arguments.clone();
     block_on(async move {
-        let call = Call::open(&arguments.connection, notation).await?;
-        let is_write = matches!(request, Request::Run(_) | Request::DeleteRange(..));
+        let call = TxnContext::open(&arguments.connection, notation).await?;
+        let is_write = matches!(request, TxnRequest::Run(_) | TxnRequest::DeleteRange(..));
         let work = Box::pin(call.run(request));
         let ended = if is_write {
             let signals = Signals::delay(&[SIGINT, SIGTERM, SIGHUP])?;
@@ -91,7 +91,7 @@ pub(crate) fn explain(
 }
 
 /// A command with its keys and values as bytes.
-pub(super) enum Request {
+pub(super) enum TxnRequest {
     Get { key: Vec<u8>, at: AtArguments, exact: bool },
     Scan { range: TxnRange, limit: usize, keys_only: bool, at: AtArguments },
     Run(Vec<Step>),
@@ -113,7 +113,7 @@ pub(super) struct Hold {
     lasts: Duration,
 }
 
-impl Request {
+impl TxnRequest {
     pub(super) fn new(command: &TxnCommand, notation: Notation) -> anyhow::Result<Self> {
         let compute = |key, operation| {
             anyhow::Ok(Self::Run(vec![Step::Compute(notation.argument(key)?, operation)]))
@@ -190,13 +190,13 @@ impl Request {
 }
 
 /// A connection, and how its answers are printed.
-pub(super) struct Call {
+pub(super) struct TxnContext {
     pub(super) client: Cluster,
     pub(super) printer: Printer,
     pub(super) options: TxnOptions,
 }
 
-impl Call {
+impl TxnContext {
     pub(super) async fn open(
         connection: &ConnectArguments,
         notation: Notation,
@@ -213,20 +213,20 @@ impl Call {
         finish_cleanups(&self.client).await;
     }
 
-    pub(super) async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
+    pub(super) async fn run(&self, request: TxnRequest) -> anyhow::Result<ExitCode> {
         match request {
-            Request::Get { key, at, exact } => {
+            TxnRequest::Get { key, at, exact } => {
                 let value = at.snapshot(&self.client).await?.get(&key).await?;
                 self.printer.value(&key, value.as_deref(), exact)
             }
-            Request::Scan { range, limit, keys_only, at } => {
+            TxnRequest::Scan { range, limit, keys_only, at } => {
                 let snapshot = at.snapshot(&self.client).await?;
                 self.print_pages(range, limit, keys_only, async |range| {
                     snapshot.scan_page(range).await
                 })
                 .await
             }
-            Request::Run(steps) => {
+            TxnRequest::Run(steps) => {
                 let work = async |transaction: &Transaction| {
                     for step in &steps {
                         step.play(transaction).await?;
@@ -236,12 +236,12 @@ impl Call {
                 self.client.transact(self.options.clone(), work).await?;
                 self.printer.done()
             }
-            Request::DeleteRange(start, end) => self.delete_range(&start, &end).await,
-            Request::Locks { older, limit } => self.locks(older, limit).await,
-            Request::History { key, limit } => self.history(&key, limit).await,
-            Request::Resolve { older, limit } => self.resolve(older, limit).await,
-            Request::SafePoint(hold) => self.safe_point(hold).await,
-            Request::Outcome(start_ts, primary) => {
+            TxnRequest::DeleteRange(start, end) => self.delete_range(&start, &end).await,
+            TxnRequest::Locks { older, limit } => self.locks(older, limit).await,
+            TxnRequest::History { key, limit } => self.history(&key, limit).await,
+            TxnRequest::Resolve { older, limit } => self.resolve(older, limit).await,
+            TxnRequest::SafePoint(hold) => self.safe_point(hold).await,
+            TxnRequest::Outcome(start_ts, primary) => {
                 let committed = self.client.txn_outcome(start_ts, &primary).await?;
                 match self.printer.output {
                     Output::Json => {
@@ -260,7 +260,7 @@ impl Call {
                 }
                 Ok(ExitCode::SUCCESS)
             }
-            Request::Timestamp => {
+            TxnRequest::Timestamp => {
                 let timestamp = self.client.timestamp().await?;
                 match self.printer.output {
                     Output::Json => json_line(&json!({

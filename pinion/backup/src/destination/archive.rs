@@ -21,9 +21,9 @@ use std::path::Path;
 const BLOCK_BYTES: usize = 512;
 const STANDARD_INPUT: &str = "standard input";
 
-struct Writer(File);
+struct ArchiveWriter(File);
 
-struct Reader {
+struct ArchiveReader {
     name: String,
     archive: File,
     /// The place of each file in the archive.
@@ -43,7 +43,7 @@ struct Contents {
 }
 
 pub(super) fn standard_output() -> io::Result<Destination> {
-    threads::start(Writer(io::stdout().as_fd().try_clone_to_owned()?.into()))
+    threads::start(ArchiveWriter(io::stdout().as_fd().try_clone_to_owned()?.into()))
 }
 
 pub(super) fn standard_input() -> Result<Destination, Error> {
@@ -86,7 +86,8 @@ fn read(mut archive: File, name: &str) -> Result<Destination, Error> {
     passed_over.extend(contents.beside(&root).map(|it| format!("{it} in {name} is not read")));
     let files = contents.files.into_iter();
     let files = files.filter_map(|(path, at)| Some((path.strip_prefix(&root)?.to_owned(), at)));
-    let reader = Reader { name: name.to_owned(), archive, files: files.collect(), passed_over };
+    let reader =
+        ArchiveReader { name: name.to_owned(), archive, files: files.collect(), passed_over };
     threads::start(reader).map_err(failed("read", name))
 }
 
@@ -165,7 +166,7 @@ fn root_of(path: &str) -> Option<&str> {
     folder.parse::<BackupId>().is_ok().then_some(root)
 }
 
-impl Blocking for Writer {
+impl Blocking for ArchiveWriter {
     const IS_STREAM: bool = true;
 
     fn locate(&self, path: &str) -> String {
@@ -195,7 +196,7 @@ impl Blocking for Writer {
     }
 }
 
-impl Blocking for Reader {
+impl Blocking for ArchiveReader {
     fn locate(&self, path: &str) -> String {
         if path.is_empty() { self.name.clone() } else { format!("{path} in {}", self.name) }
     }

@@ -1,7 +1,7 @@
 //! Choosing the backup from which a restore begins. A restore that would leave out something later
 //! is refused, unless its caller has named a backup or a time.
 
-use super::part::Part;
+use super::part::RestorePart;
 use super::{RestoreOptions, Until};
 use crate::format::manifest::Manifest;
 use crate::format::names::MANIFEST;
@@ -37,7 +37,7 @@ pub(super) async fn choose(
         let history = History::of(destination).await?;
         let made = Timestamp(manifest.start.timestamp);
         if let Some(end) = history.end_of_commits()
-            && has_commit_after(&history, made, &Part::keys(options.part.as_ref())).await?
+            && has_commit_after(&history, made, &RestorePart::keys(options.part.as_ref())).await?
         {
             let [time, end] = [made, end].map(time_of);
             return Err(Error::LaterCommits { backup: manifest.id(), time, end });

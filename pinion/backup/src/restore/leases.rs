@@ -43,13 +43,13 @@ pub(super) struct Leases {
     members: BTreeMap<Vec<u8>, (LeaseId, Timestamp)>,
     /// The fence records by their locks' keys, and when they were written.
     fences: BTreeMap<Vec<u8>, (Vec<u8>, Timestamp)>,
-    found: Found,
+    found: RecordsFound,
     lookalikes: Lookalikes,
 }
 
 /// Says whether the backup's keys in the form of a record are records or users' keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Found {
+enum RecordsFound {
     #[default]
     Unread,
     Lookalikes,
@@ -114,11 +114,11 @@ impl Leases {
 
     /// Reads the backup's keys in the form of a record, unless it has done so.
     pub(super) async fn read(&mut self, reader: Reader<'_>) -> Result<(), Error> {
-        if self.found != Found::Unread {
+        if self.found != RecordsFound::Unread {
             return Ok(());
         }
         let (manifest, records) = (reader.manifest, KeyRange::new(PREFIX, END));
-        self.found = Found::Lookalikes;
+        self.found = RecordsFound::Lookalikes;
         for segment in manifest.segments(Keyspace::Transactional) {
             let Some(range) = segment.range.intersection(&records) else { continue };
             let chunks = reader.index(segment.index).await?;
@@ -137,7 +137,7 @@ impl Leases {
         if manifest.configuration.access.is_none()
             && self.lookalikes.has_epoch(Timestamp(manifest.start.timestamp))
         {
-            (self.found, self.lookalikes) = (Found::UnusableRecords, Lookalikes::default());
+            (self.found, self.lookalikes) = (RecordsFound::UnusableRecords, Lookalikes::default());
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl Leases {
     /// user's keys as records even in a cluster without leases.
     fn take_records(&mut self) {
         if self.lookalikes.may_have_record() {
-            self.found = Found::Records;
+            self.found = RecordsFound::Records;
             for (key, value) in std::mem::take(&mut self.lookalikes).into_pairs() {
                 self.set(&key, Some(value.as_slice()), Timestamp::ZERO);
             }
@@ -155,7 +155,8 @@ impl Leases {
 
     /// Takes the next change after the backup into account.
     pub(super) fn note(&mut self, change: &Change<'_>) {
-        let has_records = matches!(self.found, Found::Records | Found::UnusableRecords);
+        let has_records =
+            matches!(self.found, RecordsFound::Records | RecordsFound::UnusableRecords);
         if has_records || !self.lookalikes.take(change) {
             self.set(change.key, change.value, change.commit_ts);
         }
@@ -198,7 +199,7 @@ impl Leases {
             }
             written => written?,
         };
-        let is_unusable = self.found == Found::UnusableRecords;
+        let is_unusable = self.found == RecordsFound::UnusableRecords;
         Ok(left_out.or(is_unusable.then(|| omission("an earlier release has made this backup"))))
     }
 

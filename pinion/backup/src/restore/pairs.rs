@@ -24,7 +24,7 @@ pub(super) async fn write(restore: &Restore<'_>, segments: &[Segment<'_>]) -> Re
     let regions: Vec<_> = segments.chunk_by(|a, b| region_of(a) == region_of(b)).collect();
     let (take_permit, return_permit) = flume::bounded(parallel);
     let reads_max = parallel.div_ceil(regions.len().max(1));
-    let writer = Writer { restore, take_permit, return_permit, reads_max };
+    let writer = PairWriter { restore, take_permit, return_permit, reads_max };
     let write_region = async |segments: &[Segment<'_>]| {
         for segment in segments {
             writer.write(segment).await?;
@@ -34,7 +34,7 @@ pub(super) async fn write(restore: &Restore<'_>, segments: &[Segment<'_>]) -> Re
     stream::iter(regions).map(&write_region).cold_buffer_unordered(parallel).try_collect().await
 }
 
-struct Writer<'a> {
+struct PairWriter<'a> {
     restore: &'a Restore<'a>,
     /// A bounded channel with one message for each batch in flight.
     take_permit: flume::Sender<()>,
@@ -53,7 +53,7 @@ struct Batch {
     steps: Option<u64>,
 }
 
-impl Writer<'_> {
+impl PairWriter<'_> {
     async fn write(&self, segment: &Segment<'_>) -> Result<(), Error> {
         let Restore { reader, target, options, observer, .. } = self.restore;
         let all = reader.index(segment.index).await?;

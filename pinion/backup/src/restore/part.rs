@@ -5,12 +5,12 @@ use data_encoding::HEXLOWER;
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum RestorePart {
     Prefix(Vec<u8>),
     Range(KeyRange),
 }
 
-impl Part {
+impl RestorePart {
     /// The keys of a part, or else all keys.
     pub(super) fn keys(part: Option<&Self>) -> KeyRange {
         match part {
@@ -42,7 +42,7 @@ impl Part {
 }
 
 /// The word in the record of an unfinished restore: `prefix-HEX` or `range-HEX-HEX`.
-impl fmt::Display for Part {
+impl fmt::Display for RestorePart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Prefix(prefix) => write!(f, "prefix-{}", hex(prefix)),

@@ -4,7 +4,7 @@
 //! is `prefix-HEX` or `range-HEX-HEX`. The timestamp is there if the caller has chosen a time. A
 //! caller who names only a backup chooses the time of that backup.
 
-use super::part::Part;
+use super::part::RestorePart;
 use super::{RestoreOptions, Until};
 use crate::progress::Observer;
 use crate::retry::patiently;
@@ -20,7 +20,7 @@ pub(crate) struct UnfinishedRestore {
     /// The time to which it brings the transactional keys.
     until: Option<Timestamp>,
     zone: Option<Zone>,
-    part: Option<Part>,
+    part: Option<RestorePart>,
     settings: bool,
 }
 
@@ -47,7 +47,7 @@ impl UnfinishedRestore {
         words.extend((!self.settings).then(|| "--no-settings".to_owned()));
         let has_all_keys = self.zone.is_none() && self.part.is_none();
         words.extend(has_all_keys.then(|| "--no-users".to_owned()));
-        words.extend(self.part.as_ref().map(Part::arguments));
+        words.extend(self.part.as_ref().map(RestorePart::arguments));
         words.join(" ")
     }
 
@@ -60,7 +60,7 @@ impl UnfinishedRestore {
                 ("raw", "") => found.zone = Some(Zone::Raw),
                 ("txn", "") => found.zone = Some(Zone::Transactional),
                 ("no", "settings") => found.settings = false,
-                _ => found.part = Some(Part::of_word(word)?),
+                _ => found.part = Some(RestorePart::of_word(word)?),
             }
         }
         (found.name() == name).then_some(found)
@@ -68,8 +68,8 @@ impl UnfinishedRestore {
 
     /// Whether this restore has all keys that the other one writes.
     fn covers(&self, other: &Self) -> bool {
-        let theirs = Part::keys(other.part.as_ref());
-        let has_keys = Part::keys(self.part.as_ref()).intersection(&theirs) == Some(theirs);
+        let theirs = RestorePart::keys(other.part.as_ref());
+        let has_keys = RestorePart::keys(self.part.as_ref()).intersection(&theirs) == Some(theirs);
         has_keys && self.zone.is_none_or(|zone| other.zone == Some(zone))
     }
 

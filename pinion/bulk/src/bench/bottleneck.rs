@@ -51,9 +51,9 @@ impl ClientUsage {
 
 /// Reads this thread's clocks at the start of each step.
 #[derive(Clone)]
-pub(super) struct Sampler(Rc<RefCell<(UsageMeter, Vec<Usage>)>>);
+pub(super) struct ClockSampler(Rc<RefCell<(UsageMeter, Vec<Usage>)>>);
 
-impl Sampler {
+impl ClockSampler {
     pub(super) fn start(starts: Vec<Instant>) -> Self {
         let sampler = Self(Rc::new(RefCell::new((UsageMeter::begin(), Vec::new()))));
         let shared = sampler.clone();

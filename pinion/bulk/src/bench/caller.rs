@@ -1,6 +1,6 @@
 //! One thread's client of the cluster, and the steps in which it makes its share of the calls.
 
-use super::bottleneck::Sampler;
+use super::bottleneck::ClockSampler;
 use super::call::Connection;
 use super::interrupt::or_signal;
 use super::meter::Meter;
@@ -106,7 +106,7 @@ impl Caller {
             Rc::new(Run::new(start, prepared.connections.clone(), prepared.generator.clone()));
         let (options, (count, step)) = (&run.plan.options, run.plan.steps());
         let starts = (0..count).map(|place| run.begin + step.unwrap_or_default() * place);
-        let sampler = Sampler::start(starts.collect());
+        let sampler = ClockSampler::start(starts.collect());
         let step = step.unwrap_or(Duration::MAX);
         let mut schedule = Schedule::new(&options.rate, options.batch, options.warmup, step, share);
         if options.arrivals == Arrivals::Random {

@@ -28,22 +28,22 @@ pub(super) struct Meter {
     /// Calls have planned times, so that latency and service time differ.
     is_open_loop: bool,
     intervals_in_part: u32,
-    current: Current,
+    current: OpenInterval,
     current_end: Instant,
     /// The last interval of the previous rate, with the end of that rate. It stays open for one
     /// more interval, so that a late answer counts for the rate that caused it.
-    previous: Option<(Current, Instant)>,
+    previous: Option<(OpenInterval, Instant)>,
 }
 
 /// The interval that is under way.
-struct Current {
+struct OpenInterval {
     number: u32,
     /// By kind, then of failed calls.
     latencies: Vec<Option<Histogram<u64>>>,
     service_times: Vec<Option<Histogram<u64>>>,
 }
 
-impl Current {
+impl OpenInterval {
     fn new(number: u32) -> Self {
         let none = || vec![None; Kind::ALL.len() + 1];
         Self { number, latencies: none(), service_times: none() }
@@ -86,7 +86,7 @@ impl Meter {
             intervals,
             is_open_loop,
             intervals_in_part,
-            current: Current::new(0),
+            current: OpenInterval::new(0),
             current_end: begin + interval,
             previous: None,
         }
@@ -122,14 +122,14 @@ impl Meter {
         }
         self.hand_over_previous();
         self.current_end = self.begin + self.interval * number.saturating_add(1);
-        let mut ended = std::mem::replace(&mut self.current, Current::new(number));
+        let mut ended = std::mem::replace(&mut self.current, OpenInterval::new(number));
         let first_in_part = number - number % self.intervals_in_part;
         if ended.number >= first_in_part {
             return self.hand_over(ended, self.interval);
         }
         if ended.number < first_in_part - 1 {
             self.hand_over(ended, self.interval);
-            ended = Current::new(first_in_part - 1);
+            ended = OpenInterval::new(first_in_part - 1);
         }
         self.previous = Some((ended, self.begin + self.interval * first_in_part));
     }
@@ -140,7 +140,7 @@ impl Meter {
         }
     }
 
-    fn hand_over(&self, ended: Current, length: Duration) {
+    fn hand_over(&self, ended: OpenInterval, length: Duration) {
         let start = self.interval * ended.number;
         let histograms = ended.into_histograms();
         if !histograms.is_empty() {
@@ -152,7 +152,7 @@ impl Meter {
     pub(super) fn finish(mut self, end: Instant) {
         self.advance(end);
         self.hand_over_previous();
-        let last = std::mem::replace(&mut self.current, Current::new(0));
+        let last = std::mem::replace(&mut self.current, OpenInterval::new(0));
         let length = end.since(self.begin).saturating_sub(self.interval * last.number);
         self.hand_over(last, length.max(Duration::from_millis(1)));
     }
@@ -161,7 +161,7 @@ impl Meter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reports::{Folder, Progress, Recorder, Run};
+    use crate::reports::{Folder, Progress, Recorder, SavedRun};
 
     #[test]
     fn a_late_answer_counts_for_the_rate_at_which_it_was_due() {
@@ -177,7 +177,7 @@ mod tests {
         }
         meter.finish(at(4000));
         recorder.finish().unwrap();
-        let run = Run::open(&reports.path().join("run"), || None).unwrap();
+        let run = SavedRun::open(&reports.path().join("run"), || None).unwrap();
         let calls = &run.summary["timeline"]["kinds"]["read"]["calls_per_second"];
         assert_eq!(*calls, serde_json::json!([1.0, 2.0, 1.0, 1.0]));
     }

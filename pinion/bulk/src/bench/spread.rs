@@ -18,7 +18,7 @@ const GROUP_SPAN_MAX: Duration = Duration::from_micros(500);
 pub(super) struct Spread {
     /// The most calls in flight on one connection.
     depth: usize,
-    connections: Vec<Counts>,
+    connections: Vec<ConnectionCounts>,
     /// The connections that can take a call, each after its calls so far. The group's is not here.
     ready: BinaryHeap<Reverse<(u64, usize)>>,
     /// The connection of the open group.
@@ -29,7 +29,7 @@ pub(super) struct Spread {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Counts {
+struct ConnectionCounts {
     calls: u64,
     in_flight: usize,
 }
@@ -38,7 +38,7 @@ impl Spread {
     pub(super) fn new(connections: usize, depth: usize) -> Self {
         Self {
             depth,
-            connections: vec![Counts::default(); connections],
+            connections: vec![ConnectionCounts::default(); connections],
             ready: (0..connections).map(|connection| Reverse((0, connection))).collect(),
             current: None,
             group_calls: 0,
@@ -61,7 +61,7 @@ impl Spread {
             self.group_end = planned + GROUP_SPAN_MAX;
             self.ready.pop().expect("the pacer bounds the calls in flight").0.1
         });
-        let counts: &mut Counts = &mut self.connections[connection];
+        let counts: &mut ConnectionCounts = &mut self.connections[connection];
         counts.calls += 1;
         counts.in_flight += 1;
         self.current = (counts.in_flight < self.depth).then_some(connection);
@@ -74,7 +74,7 @@ impl Spread {
 
     /// Notes that a call of the connection has ended.
     pub(super) fn give_back(&mut self, connection: usize) {
-        let counts: &mut Counts = &mut self.connections[connection];
+        let counts: &mut ConnectionCounts = &mut self.connections[connection];
         if counts.in_flight == self.depth {
             self.ready.push(Reverse((counts.calls, connection)));
         }

@@ -28,9 +28,9 @@ use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::small_map::SmallMap;
-use reading::Figure;
+use reading::Metric;
 use std::time::Duration;
-use track::{Track, Window};
+use track::{TimeRange, Track};
 
 /// How long a run waits for the sampler, which may still be connecting.
 const SAMPLER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -105,10 +105,10 @@ impl Observed {
         for track in self.stores.values() {
             let Some(rates) = track.rates(window) else { continue };
             // The stores of a demo share a process, and each reports all of its time.
-            processes.insert(track.process(), rates[Figure::Process]);
-            usage.busiest_core = usage.busiest_core.max(rates[Figure::Running]).min(1.0);
-            usage.throttled = usage.throttled.max(rates[Figure::Throttled]);
-            let disk = rates[Figure::Syncing].max(rates[Figure::Reading]);
+            processes.insert(track.process(), rates[Metric::Process]);
+            usage.busiest_core = usage.busiest_core.max(rates[Metric::Running]).min(1.0);
+            usage.throttled = usage.throttled.max(rates[Metric::Throttled]);
+            let disk = rates[Metric::Syncing].max(rates[Metric::Reading]);
             usage.busiest_disk = usage.busiest_disk.max(disk).min(1.0);
         }
         let processor = processes.values().sum::<f64>() * window.length();
@@ -119,17 +119,17 @@ impl Observed {
     /// The share of the time between two times in which a quota held the client back.
     pub(super) fn client_throttled(&self, from: Duration, to: Duration) -> f64 {
         let rates = self.client.rates(self.window(from.as_secs_f64(), to.as_secs_f64()));
-        rates.unwrap_or_default()[Figure::Throttled]
+        rates.unwrap_or_default()[Metric::Throttled]
     }
 
     /// The largest share of the time between two times that was stolen from a store or the client.
     pub(super) fn stolen(&self, from: Duration, to: Duration) -> f64 {
-        let window: Window = self.window(from.as_secs_f64(), to.as_secs_f64());
+        let window: TimeRange = self.window(from.as_secs_f64(), to.as_secs_f64());
         self.tracks().map(|(_, track)| track.stolen_share(window)).fold(0.0, f64::max)
     }
 
-    fn window(&self, from: f64, to: f64) -> Window {
-        Window { from: self.begin + from, to: self.begin + to }
+    fn window(&self, from: f64, to: f64) -> TimeRange {
+        TimeRange { from: self.begin + from, to: self.begin + to }
     }
 
     /// The stores with their ids, and then the client.

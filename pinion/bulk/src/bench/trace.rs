@@ -23,7 +23,7 @@ use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashSet;
-use reader::Reader;
+use reader::TraceReader;
 use serde_json::{Value, json};
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
@@ -59,7 +59,7 @@ pub(super) struct Trace {
 }
 
 /// One request of a trace.
-pub(super) struct Entry {
+pub(super) struct TraceEntry {
     /// From the first request.
     pub(super) time: Duration,
     pub(super) kind: Kind,
@@ -71,12 +71,12 @@ pub(super) struct Entry {
     ttl: Duration,
 }
 
-type Chunk = Result<Vec<Entry>, String>;
+type Chunk = Result<Vec<TraceEntry>, String>;
 
 /// One thread's requests.
 pub(super) struct Replay {
     chunks: flume::Receiver<Chunk>,
-    chunk: std::vec::IntoIter<Entry>,
+    chunk: std::vec::IntoIter<TraceEntry>,
     expected: u64,
     /// Why the trace could not be read to its end.
     pub(super) error: Option<String>,
@@ -154,12 +154,12 @@ impl Trace {
     fn deal(&self, threads: &[flume::Sender<Chunk>], is_load: bool, interface: Interface) {
         let mut chunks: Vec<_> = threads.iter().map(|_| Vec::new()).collect();
         // Every thread gets a chunk, even an empty one, so none waits for another's full queue.
-        let send = |chunks: &mut [Vec<Entry>]| {
+        let send = |chunks: &mut [Vec<TraceEntry>]| {
             let sent = threads.iter().zip(chunks).map(|(to, it)| to.send(Ok(std::mem::take(it))));
             sent.flatten().count() > 0
         };
         let (mut bytes, mut has_warned) = (0, false);
-        let take = |mut entry: Entry, may_pause: bool| {
+        let take = |mut entry: TraceEntry, may_pause: bool| {
             if interface == Interface::Txn
                 && !std::mem::take(&mut entry.ttl).is_zero()
                 && !std::mem::replace(&mut has_warned, true)
@@ -188,7 +188,7 @@ impl Trace {
     fn read_load(
         &self,
         keys_max: usize,
-        mut take: impl FnMut(Entry, bool) -> bool,
+        mut take: impl FnMut(TraceEntry, bool) -> bool,
     ) -> anyhow::Result<()> {
         // Each pass has a range of hashes, and the requests that earlier passes handled for it.
         let mut passes = vec![(0, u64::MAX, 0)];
@@ -205,8 +205,10 @@ impl Trace {
                     return true;
                 }
                 if position > handled && entry.kind.can_find_nothing() && entry.size > 0 {
-                    goes_on =
-                        take(Entry { kind: Kind::Insert, ttl: Duration::ZERO, ..entry }, false);
+                    goes_on = take(
+                        TraceEntry { kind: Kind::Insert, ttl: Duration::ZERO, ..entry },
+                        false,
+                    );
                 }
                 if known.len() >= keys_max {
                     let middle = u64::midpoint(low, high);
@@ -225,9 +227,9 @@ impl Trace {
     /// Gives the requests to `take` until that returns false. Requests whose time is a whole number
     /// are spread evenly over their second, which is all that Twitter's traces tell. `take` is also
     /// told whether a pipe may pause after the request.
-    fn read(&self, mut take: impl FnMut(Entry, bool) -> bool) -> anyhow::Result<Largest> {
-        let mut reader = Reader::open(&self.path, &self.prefix, self.requests == 0)?;
-        let (mut held, mut bytes, mut from) = (Vec::<Entry>::new(), 0, Duration::ZERO);
+    fn read(&self, mut take: impl FnMut(TraceEntry, bool) -> bool) -> anyhow::Result<Largest> {
+        let mut reader = TraceReader::open(&self.path, &self.prefix, self.requests == 0)?;
+        let (mut held, mut bytes, mut from) = (Vec::<TraceEntry>::new(), 0, Duration::ZERO);
         loop {
             let next = reader.next();
             let time = next.as_ref().ok().and_then(|entry| Some(entry.as_ref()?.time));
@@ -311,7 +313,7 @@ impl Trace {
     }
 }
 
-impl Entry {
+impl TraceEntry {
     /// About the bytes that its call carries.
     pub(super) fn bytes(&self) -> u64 {
         self.size.saturating_add(self.key.len() as u64)
@@ -346,7 +348,7 @@ impl Replay {
     }
 
     /// The next request; `None` at the end, or if a pipe gives none until the deadline.
-    pub(super) async fn next(&mut self, deadline: Option<Instant>) -> Option<Entry> {
+    pub(super) async fn next(&mut self, deadline: Option<Instant>) -> Option<TraceEntry> {
         while self.chunk.as_slice().is_empty() {
             match deadline {
                 Some(deadline) => timeout(deadline.since(now()), self.fill()).await??,

@@ -5,7 +5,7 @@ use super::fields::{Field, Fields, is_document, string};
 use super::json::refuse_table_options;
 use super::objects::{OBJECT_BYTES_MAX, Objects};
 use crate::options::file::{ExtraCells, FileArguments};
-use crate::rows::{Record, Records, checked_key};
+use crate::rows::{Record, RecordSource, checked_key};
 use anyhow::{Context as _, Error, bail, ensure};
 use pinion_console::lines::{ZERO_BYTE, decoded};
 use pinion_console::size::Size;
@@ -73,7 +73,7 @@ impl Documents {
     }
 }
 
-impl Records for Documents {
+impl RecordSource for Documents {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         let Some((line, document)) = self.objects.read()? else { return Ok(None) };
         self.count += 1;

@@ -2,7 +2,7 @@
 
 use super::fields::{Field, Fields, is_document, string};
 use crate::options::file::{ExtraCells, FileArguments};
-use crate::rows::{Mark, Record, Records, Title, checked_key, unmarked_bytes};
+use crate::rows::{Mark, Record, RecordSource, Title, checked_key, unmarked_bytes};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pinion_console::lines::Lines;
 use pinion_console::text::{Notation, excerpt, printable};
@@ -114,7 +114,7 @@ impl JsonLines {
     }
 }
 
-impl Records for JsonLines {
+impl RecordSource for JsonLines {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         while let Some(line) = self.read_line()? {
             let number = self.lines.number;

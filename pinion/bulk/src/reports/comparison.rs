@@ -1,7 +1,7 @@
 //! Runs side by side. The first run is the baseline of the others.
 
 use super::figures::change_percent;
-use super::{Figures, Run, all, differences};
+use super::{Figures, SavedRun, all, differences};
 use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::small_map::SmallSet;
 use serde_json::{Value, json};
@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 /// At least one run, and all runs merged.
 pub(crate) struct Comparison {
     /// The runs in the user's order.
-    pub(crate) runs: Vec<Run>,
-    pub(super) merged: Run,
+    pub(crate) runs: Vec<SavedRun>,
+    pub(super) merged: SavedRun,
     /// Whether the last run is the sum of the others. Then there is no baseline.
     has_sum: bool,
 }
@@ -35,16 +35,16 @@ pub(crate) struct Row<'a> {
 
 impl Comparison {
     /// Merges the runs: all calls together, and by rate if a run had several rates.
-    pub(crate) fn new(runs: Vec<Run>) -> Self {
+    pub(crate) fn new(runs: Vec<SavedRun>) -> Self {
         let wholes: Vec<_> = runs.iter().map(|run| &run.whole).collect();
         let rates: SmallSet<_> =
             runs.iter().flat_map(|run| &run.steps).map(|step| step.rate).cold_collect();
         let at_rate = |rate| {
-            let parts = runs.iter().flat_map(Run::parts).filter(|part| part.rate == rate);
+            let parts = runs.iter().flat_map(SavedRun::parts).filter(|part| part.rate == rate);
             Figures::merged(&parts.collect::<Vec<_>>(), rate)
         };
-        let add = |sum: u64, run: &Run| sum.checked_add(run.summary["not_found"].as_u64()?);
-        let merged = Run {
+        let add = |sum: u64, run: &SavedRun| sum.checked_add(run.summary["not_found"].as_u64()?);
+        let merged = SavedRun {
             summary: json!({ "name": "merged", "not_found": runs.iter().try_fold(0, add) }),
             whole: Figures::merged(&wholes, None),
             steps: rates.into_iter().map(at_rate).collect(),
@@ -54,13 +54,13 @@ impl Comparison {
     }
 
     /// Appends the sum of the runs.
-    pub(crate) fn add_sum(&mut self, sum: Run) {
+    pub(crate) fn add_sum(&mut self, sum: SavedRun) {
         self.runs.push(sum);
         self.has_sum = true;
     }
 
     /// The runs that limits apply to: the sum, or else all.
-    pub(crate) fn checked(&self) -> &[Run] {
+    pub(crate) fn checked(&self) -> &[SavedRun] {
         &self.runs[if self.has_sum { self.runs.len() - 1 } else { 0 }..]
     }
 
@@ -109,7 +109,7 @@ impl Comparison {
 }
 
 impl<'a> Row<'a> {
-    fn new(run: &'a Run, baseline: Option<&Run>) -> Self {
+    fn new(run: &'a SavedRun, baseline: Option<&SavedRun>) -> Self {
         let calls = |figures: &Figures| all(&figures.latencies).len();
         let row = |figures: &'a Figures, before: Option<&Figures>| Self {
             name: run.name_of(figures),
@@ -128,7 +128,7 @@ impl<'a> Row<'a> {
         };
         let mut search = run.summary["search"].clone();
         if search.is_object() {
-            let found = |run: &Run| run.summary["search"]["rate"].as_f64();
+            let found = |run: &SavedRun| run.summary["search"]["rate"].as_f64();
             let rates = baseline.and_then(found).zip(found(run));
             search["change_percent"] = rates.and_then(|(from, to)| change_percent(from, to)).into();
         }

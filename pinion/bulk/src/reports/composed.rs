@@ -22,12 +22,12 @@ pub(super) struct Composed {
     pub(super) fields: Value,
     /// The start of the log, from the Unix epoch.
     pub(super) started: Duration,
-    steps: Vec<Step>,
+    steps: Vec<StepPieces>,
     latencies: Latencies,
 }
 
 /// The pieces of one rate. They follow each other in the log, in whatever order they came.
-struct Step {
+struct StepPieces {
     fields: Value,
     intervals: Vec<Encoded>,
     latencies: Latencies,
@@ -48,7 +48,7 @@ impl Composed {
         fields["rate"] = rates.iter().flatten().copied().collect();
         fields["errors_by_kind"] = json!({});
         add_counts(&mut fields, &json!({ "operations": 0, "errors": 0, "missed": 0 }), COUNTS);
-        let step = |rate| Step {
+        let step = |rate| StepPieces {
             fields: json!({ "rate": rate }),
             intervals: Vec::new(),
             latencies: Latencies::new(),

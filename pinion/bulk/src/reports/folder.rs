@@ -1,7 +1,7 @@
 //! A run's folder.
 
 use super::log_file::LogFile;
-use super::{Comparison, Latencies, Log, Row, Run, Step, Verdict};
+use super::{Comparison, Latencies, Log, Row, SavedRun, Step, Verdict};
 use super::{interval_log, machine, page, percentiles, shown};
 use anyhow::{Context as _, ensure};
 use pinion_types::small_map::SmallSet;
@@ -105,14 +105,14 @@ impl Folder {
 
     /// The latencies over time of a run whose log is complete, as its summary will have them.
     pub(crate) fn timeline(&self) -> Value {
-        let run = Run::open(&self.path.join(LOG), || None);
+        let run = SavedRun::open(&self.path.join(LOG), || None);
         run.map(|mut run| run.summary["timeline"].take()).unwrap_or_default()
     }
 
     /// Writes all other files of a run whose log is complete.
     pub(crate) fn finish(&self, mut summary: Value, steps: &[Step]) -> anyhow::Result<()> {
         summary["name"] = self.name.as_str().into();
-        let run = Run::of_bench(summary, &LogFile::open(&self.path.join(LOG))?, steps)?;
+        let run = SavedRun::of_bench(summary, &LogFile::open(&self.path.join(LOG))?, steps)?;
         self.write_hgrms(&run.whole.latencies)?;
         self.write(SUMMARY, &format!("{:#}\n", run.summary))?;
         self.write(PAGE, &page::page(&self.name, &json!({ "runs": [run.summary] })))

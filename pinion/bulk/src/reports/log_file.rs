@@ -36,7 +36,7 @@ const EPOCH_SECONDS_MAX: f64 = 1e11;
 /// The lines of a log, in the order of their times.
 pub(super) struct LogFile {
     name: String,
-    entries: Vec<Entry>,
+    entries: Vec<LogEntry>,
     /// By tag, if tags have some of their calls in common.
     quotas: BTreeMap<String, Quota>,
     /// The unit of the values, if the log tells it.
@@ -48,7 +48,7 @@ pub(super) struct LogFile {
 }
 
 /// A line with a histogram. Times are seconds.
-struct Entry {
+struct LogEntry {
     line: u64,
     tag: String,
     start: f64,
@@ -73,14 +73,15 @@ impl LogFile {
                 tool = Tool::of_comment(comment).unwrap_or(tool);
                 started = started.or_else(|| start_time(comment));
             } else if !line.is_empty() && !line.starts_with("StartTimestamp") {
-                let entry = Entry::parse(line, lines.number, tool.default_tag());
+                let entry = LogEntry::parse(line, lines.number, tool.default_tag());
                 entries.push(entry.with_context(|| lines.place(lines.number))?);
             }
         }
         let tags: BTreeSet<_> = entries.iter().map(|entry| entry.tag.clone()).cold_collect();
         ensure!(tags.len() <= TAGS_MAX, "{name} has more than {TAGS_MAX} tags");
         let tool = Tool::of_tags(&tags).unwrap_or(tool);
-        let rename = |entry: Entry| Some(Entry { tag: tool.kind(&entry.tag, &tags)?, ..entry });
+        let rename =
+            |entry: LogEntry| Some(LogEntry { tag: tool.kind(&entry.tag, &tags)?, ..entry });
         let mut entries: Vec<_> = entries.into_iter().filter_map(rename).collect();
         entries.cold_sort_by(|a, b| a.start.total_cmp(&b.start));
         let is_ours = tool == Tool::Pinion;
@@ -139,12 +140,12 @@ impl LogFile {
     }
 
     /// The lines of each interval. Some tools read the clock again for each tag.
-    fn groups(&self) -> impl Iterator<Item = &[Entry]> {
+    fn groups(&self) -> impl Iterator<Item = &[LogEntry]> {
         self.entries.chunk_by(|a, b| b.start <= a.start + a.length / 4.0)
     }
 }
 
-impl Entry {
+impl LogEntry {
     fn decode(&self, unit: Unit, name: &str) -> anyhow::Result<Histogram<u64>> {
         encoding::decode(&self.encoded, unit)
             .with_context(|| format!("line {} of {name}", self.line))
@@ -179,7 +180,7 @@ fn start_time(comment: &str) -> Option<Duration> {
 }
 
 /// Makes the sorted times of another tool count in seconds from its first interval.
-fn count_from_first(entries: &mut [Entry]) {
+fn count_from_first(entries: &mut [LogEntry]) {
     let Some(origin) = entries.first().map(|first| first.start) else { return };
     let has_ends = has_ends(entries);
     let in_second = if origin > EPOCH_SECONDS_MAX { 1000.0 } else { 1.0 };
@@ -193,10 +194,10 @@ fn count_from_first(entries: &mut [Entry]) {
 
 /// Whether the second column has each interval's end, as older versions of the Go library write it.
 /// That is so if the intervals follow each other more closely when it is read this way.
-fn has_ends(entries: &[Entry]) -> bool {
+fn has_ends(entries: &[LogEntry]) -> bool {
     let Some(first) = entries.first() else { return false };
     let of_tag = || entries.iter().filter(|entry| entry.tag == first.tag);
-    let gaps = |end: fn(&Entry) -> f64| -> f64 {
+    let gaps = |end: fn(&LogEntry) -> f64| -> f64 {
         of_tag().zip(of_tag().skip(1)).map(|(entry, next)| (next.start - end(entry)).abs()).sum()
     };
     entries.iter().all(|entry| entry.length >= entry.start)

@@ -39,7 +39,7 @@ pub(crate) struct Round {
 /// All rounds so far.
 pub(crate) struct Rounds {
     /// One side, or the baseline and the candidate.
-    sides: Vec<Side>,
+    sides: Vec<SideRounds>,
     /// `None` stands for a closed loop.
     rates: Vec<Option<u64>>,
     margin_percent: f64,
@@ -47,7 +47,7 @@ pub(crate) struct Rounds {
     pub(crate) is_interrupted: bool,
 }
 
-struct Side {
+struct SideRounds {
     run: Composed,
     /// By rate.
     series: Vec<Series>,
@@ -96,7 +96,7 @@ impl Rounds {
         let side = |description| {
             let mut run = Composed::new(description, rates);
             run.fields["in_rounds"] = true.into();
-            Side { run, series: vec![Series::new(); rates.len()] }
+            SideRounds { run, series: vec![Series::new(); rates.len()] }
         };
         let sides = sides.into_iter().map(side).collect();
         Self { sides, rates: rates.to_vec(), margin_percent, is_interrupted: false }

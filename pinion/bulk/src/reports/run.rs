@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(super) const LOG_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// A run that was made before.
-pub(crate) struct Run {
+pub(crate) struct SavedRun {
     /// The contents of `summary.json`. For a log alone, the fields that the log gives.
     pub(crate) summary: Value,
     /// The figures of the whole run.
@@ -42,7 +42,7 @@ pub(crate) struct Step {
 /// The fields of `summary.json` that figures are made from. Earlier versions have no `missed`:
 /// they sent every operation.
 #[derive(Deserialize)]
-struct Counts {
+struct SummaryCounts {
     seconds: f64,
     operations: u64,
     errors: u64,
@@ -52,7 +52,7 @@ struct Counts {
     rate: Vec<u64>,
 }
 
-impl Run {
+impl SavedRun {
     /// Reads a run's folder or a log. `unit` is called if the log does not tell its unit.
     pub(crate) fn open(path: &Path, unit: impl FnOnce() -> Option<Unit>) -> anyhow::Result<Self> {
         if !path.is_dir() {
@@ -82,7 +82,7 @@ impl Run {
 
     /// Completes the summary of a benchmark with the figures from its log.
     pub(super) fn of_bench(summary: Value, log: &LogFile, steps: &[Step]) -> anyhow::Result<Self> {
-        let counts = Counts::deserialize(&summary)?;
+        let counts = SummaryCounts::deserialize(&summary)?;
         // A single step is the whole run, and is compared with a run of any other single rate.
         let steps = if counts.rate.len() > 1 { steps } else { &[] };
         let mut run = Self::read(summary, log, Unit::Ns, steps)?;

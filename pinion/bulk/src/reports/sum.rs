@@ -15,7 +15,7 @@ use super::differences::OBJECTS;
 use super::folder::LOG;
 use super::log_file::LogFile;
 use super::recorder::add;
-use super::{Folder, Interval, Latencies, Run, Unit, all, histogram, machine, shown};
+use super::{Folder, Interval, Latencies, SavedRun, Unit, all, histogram, machine, shown};
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
@@ -26,7 +26,11 @@ use std::time::Duration;
 
 /// Writes the sum of the runs at `paths` as a run of its own into `folder`, and returns it. The
 /// timelines of `runs` then count from the start of the sum.
-pub(crate) fn sum(runs: &mut [Run], paths: &[PathBuf], folder: &Folder) -> anyhow::Result<Run> {
+pub(crate) fn sum(
+    runs: &mut [SavedRun],
+    paths: &[PathBuf],
+    folder: &Folder,
+) -> anyhow::Result<SavedRun> {
     let (mut logs, mut starts) = (Vec::new(), Vec::new());
     for (run, path) in runs.iter().zip(paths) {
         let refusal = || format!("{}: --sum takes the folders of whole runs", shown(path));
@@ -43,8 +47,10 @@ pub(crate) fn sum(runs: &mut [Run], paths: &[PathBuf], folder: &Folder) -> anyho
     let leads: Vec<_> = starts.iter().map(|at| started.saturating_sub(*at).as_secs_f64()).collect();
     let mut sum = describe(runs)?;
     (sum.started, sum.fields["started"]) = (started, machine::iso(started).into());
-    let mut readers: Vec<_> =
-        logs.iter().map(|log| Reader { intervals: log.intervals(Unit::Ns), rest: None }).collect();
+    let mut readers: Vec<_> = logs
+        .iter()
+        .map(|log| LogReader { intervals: log.intervals(Unit::Ns), rest: None })
+        .collect();
     let mut operations = 0.0;
     for step in 0..runs[0].parts().len() {
         let (mut start, mut end) = (0.0_f64, f64::MAX);
@@ -78,11 +84,11 @@ pub(crate) fn sum(runs: &mut [Run], paths: &[PathBuf], folder: &Folder) -> anyho
             *at = at.as_f64().map(|at| at - lead).into();
         }
     }
-    Run::open(&folder.path, || None)
+    SavedRun::open(&folder.path, || None)
 }
 
 /// A sum with the settings of the runs, and the counts of the whole runs.
-fn describe(runs: &[Run]) -> anyhow::Result<Composed> {
+fn describe(runs: &[SavedRun]) -> anyhow::Result<Composed> {
     let first = &runs[0];
     let steps = first.parts().len();
     let is_shared = |name: &str| runs.iter().all(|run| run.summary[name] == first.summary[name]);
@@ -103,7 +109,7 @@ fn describe(runs: &[Run]) -> anyhow::Result<Composed> {
         description[object] = joined(runs, object).into();
     }
     for name in ["threads", "connections"] {
-        let add = |sum: u64, run: &Run| sum.checked_add(run.summary[name].as_u64()?);
+        let add = |sum: u64, run: &SavedRun| sum.checked_add(run.summary[name].as_u64()?);
         description[name] = runs.iter().try_fold(0, add).into();
     }
     let mut sum = Composed::new(description, &(0..steps).map(rate).collect::<Vec<_>>());
@@ -123,7 +129,7 @@ fn describe(runs: &[Run]) -> anyhow::Result<Composed> {
 }
 
 /// One object of all summaries, if each has it. A key that differs gets the list of its values.
-fn joined(runs: &[Run], object: &str) -> Option<Value> {
+fn joined(runs: &[SavedRun], object: &str) -> Option<Value> {
     let maps: Vec<_> =
         runs.iter().map(|run| run.summary[object].as_object()).collect::<Option<_>>()?;
     let join = |key: &String| {
@@ -136,19 +142,19 @@ fn joined(runs: &[Run], object: &str) -> Option<Value> {
 }
 
 /// The seconds of one rate, from the run's own start.
-fn span(run: &Run, step: usize) -> Range<f64> {
+fn span(run: &SavedRun, step: usize) -> Range<f64> {
     let start = |step: usize| run.summary["steps"][step]["start_seconds"].as_f64();
     start(step).unwrap_or(0.0)..start(step + 1).or(run.whole.seconds).unwrap_or(0.0)
 }
 
 /// Reads a log up to any moment.
-struct Reader<I> {
+struct LogReader<I> {
     intervals: I,
     /// The part of an interval that is not read yet.
     rest: Option<Interval>,
 }
 
-impl<I: Iterator<Item = anyhow::Result<Interval>>> Reader<I> {
+impl<I: Iterator<Item = anyhow::Result<Interval>>> LogReader<I> {
     /// Takes the calls up to this second of the run.
     fn until(&mut self, seconds: f64) -> anyhow::Result<Latencies> {
         let (end, mut taken) = (Duration::try_from_secs_f64(seconds)?, Latencies::new());
@@ -189,7 +195,7 @@ mod tests {
     use super::*;
 
     /// Adds up runs of four seconds, each given by its start in milliseconds and its rate.
-    fn sum_of(runs: &[(u64, u64)]) -> anyhow::Result<Run> {
+    fn sum_of(runs: &[(u64, u64)]) -> anyhow::Result<SavedRun> {
         let home = tempfile::tempdir()?;
         let folder = || Folder::create(home.path(), None, "run", Duration::ZERO);
         let (mut opened, mut paths) = (Vec::new(), Vec::new());
@@ -203,7 +209,7 @@ mod tests {
             (0..4).try_for_each(|_| run.add_interval(0, Duration::from_secs(1), &latencies))?;
             let folder = folder()?;
             run.write(&folder, false)?;
-            opened.push(Run::open(&folder.path, || None)?);
+            opened.push(SavedRun::open(&folder.path, || None)?);
             paths.push(folder.path.clone());
         }
         sum(&mut opened, &paths, &folder()?)

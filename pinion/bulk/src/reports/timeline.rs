@@ -28,13 +28,13 @@ pub(super) struct Timeline {
     /// Intervals that make a column.
     in_column: usize,
     /// The column that is being filled.
-    current: Current,
-    columns: Vec<Column>,
+    current: OpenColumn,
+    columns: Vec<ChartColumn>,
 }
 
 /// What several intervals in a row came to.
 #[derive(Default)]
-struct Current {
+struct OpenColumn {
     start: Duration,
     length: Duration,
     intervals: usize,
@@ -42,7 +42,7 @@ struct Current {
 }
 
 /// What is shown of a column.
-struct Column {
+struct ChartColumn {
     start: Duration,
     length: Duration,
     /// By kind of calls.
@@ -62,7 +62,7 @@ impl Timeline {
     /// Of a run with so many intervals.
     pub(super) fn new(intervals: usize) -> Self {
         let in_column = intervals.div_ceil(COLUMNS_MAX).max(1);
-        Self { in_column, current: Current::default(), columns: Vec::new() }
+        Self { in_column, current: OpenColumn::default(), columns: Vec::new() }
     }
 
     /// Takes the next interval. Where there was no call at all, the log has no interval, and a
@@ -73,7 +73,7 @@ impl Timeline {
         if interval.start > end + GAP_MIN.max(interval.length / 20) {
             self.end_column();
             let length = interval.start.saturating_sub(end);
-            self.current = Current { start: end, length, intervals: 1, ..Current::default() };
+            self.current = OpenColumn { start: end, length, intervals: 1, ..OpenColumn::default() };
         }
         if self.current.intervals >= self.in_column || self.current.histograms.is_empty() {
             self.end_column();
@@ -89,7 +89,7 @@ impl Timeline {
     }
 
     fn end_column(&mut self) {
-        let Current { start, length, intervals, histograms } = std::mem::take(&mut self.current);
+        let OpenColumn { start, length, intervals, histograms } = std::mem::take(&mut self.current);
         self.current.start = start + length;
         if intervals == 0 {
             return;
@@ -105,7 +105,7 @@ impl Timeline {
             .filter(|(_, histogram)| !histogram.is_empty())
             .map(|(tag, histogram)| (tag.to_owned(), Point::new(histogram, length)))
             .cold_collect();
-        self.columns.push(Column { start, length, points, heat });
+        self.columns.push(ChartColumn { start, length, points, heat });
     }
 
     /// The series of the plots, and the heat map.
@@ -136,7 +136,7 @@ impl Point {
     }
 }
 
-fn series(columns: &[Column], tag: &str) -> Value {
+fn series(columns: &[ChartColumn], tag: &str) -> Value {
     let points = || columns.iter().map(|column| column.points.get(tag));
     let rates = points().map(|point| point.map_or(0.0, |point| point.calls_per_second));
     let mut series = json!({ "calls_per_second": rates.collect::<Vec<_>>() });
@@ -154,10 +154,10 @@ fn row(nanos: u64) -> i32 {
 
 /// How many calls of each column took how long: rows of equal height on a logarithmic scale, of
 /// which the lowest begins at `from_us`.
-fn heat(columns: &[Column]) -> Value {
+fn heat(columns: &[ChartColumn]) -> Value {
     let rows = || columns.iter().flat_map(|column| column.heat.keys().copied());
     let (lowest, highest) = (rows().min().unwrap_or(0), rows().max().unwrap_or(0));
-    let of_column = |column: &Column| -> Vec<u64> {
+    let of_column = |column: &ChartColumn| -> Vec<u64> {
         (lowest..=highest).map(|row| column.heat.get(&row).copied().unwrap_or(0)).collect()
     };
     json!({

@@ -7,7 +7,7 @@
 
 use super::condition::{Latency, Test};
 use super::figures::change_percent;
-use super::{Condition, Figures, Run, all};
+use super::{Condition, Figures, SavedRun, all};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ type Measured = Result<(f64, String), String>;
 
 impl Verdict {
     /// Checks each rate of each run. The first run is the baseline.
-    pub(crate) fn new(runs: &[Run], conditions: &[Condition]) -> Self {
+    pub(crate) fn new(runs: &[SavedRun], conditions: &[Condition]) -> Self {
         let mut verdict = Self::default();
         for (place, run) in runs.iter().enumerate() {
             let applies = |condition: &&Condition| place > 0 || !condition.needs_baseline();
@@ -44,7 +44,7 @@ impl Verdict {
         verdict
     }
 
-    fn check(&mut self, condition: &Condition, run: &Run, baseline: &Run) {
+    fn check(&mut self, condition: &Condition, run: &SavedRun, baseline: &SavedRun) {
         let Condition { text, test, limit, or_equal } = condition;
         let unchecked = |name: &str, why: &str| format!("cannot check {text} for {name}: {why}");
         if let Some(why) = obstacle(condition, run, baseline) {
@@ -65,7 +65,7 @@ impl Verdict {
         }
     }
 
-    fn check_lost_calls(&mut self, run: &Run, conditions: &[&Condition]) {
+    fn check_lost_calls(&mut self, run: &SavedRun, conditions: &[&Condition]) {
         let has_errors = conditions.iter().any(|one| matches!(one.test, Test::Errors { .. }));
         let has_missed = conditions.iter().any(|one| matches!(one.test, Test::Missed { .. }));
         let lost =
@@ -80,8 +80,8 @@ impl Verdict {
 }
 
 /// The reason why a condition cannot be checked for a run as a whole.
-fn obstacle(condition: &Condition, run: &Run, baseline: &Run) -> Option<String> {
-    let doubt = |run: &Run| {
+fn obstacle(condition: &Condition, run: &SavedRun, baseline: &SavedRun) -> Option<String> {
+    let doubt = |run: &SavedRun| {
         let median = all(&run.whole.latencies).value_at_quantile(0.5);
         (run.is_unit_assumed && median < PLAUSIBLE_MEDIAN_NS_MIN)
             .then(|| format!("the median of {} would be {median} ns; give --unit", run.name()))
@@ -181,21 +181,26 @@ mod tests {
     const UNCHECKED: (usize, usize) = (0, 1);
 
     /// A second in which so many reads succeeded, each with the same latency.
-    fn run(operations: u64, latency_us: u64) -> Run {
+    fn run(operations: u64, latency_us: u64) -> SavedRun {
         let mut reads = histogram();
         reads.record_n(latency_us * 1000, operations).unwrap();
         let latencies = [("read".to_owned(), reads)].into();
         let whole = Figures { seconds: Some(1.0), operations, latencies, ..Figures::default() };
-        Run { summary: serde_json::json!({}), whole, steps: Vec::new(), is_unit_assumed: false }
+        SavedRun {
+            summary: serde_json::json!({}),
+            whole,
+            steps: Vec::new(),
+            is_unit_assumed: false,
+        }
     }
 
-    fn stepped(steps: &[(u64, u64)]) -> Run {
+    fn stepped(steps: &[(u64, u64)]) -> SavedRun {
         let step =
             |&(rate, latency_us)| Figures { rate: Some(rate), ..run(rate, latency_us).whole };
-        Run { steps: steps.iter().map(step).collect(), ..run(1, 1) }
+        SavedRun { steps: steps.iter().map(step).collect(), ..run(1, 1) }
     }
 
-    fn check(runs: &[Run], conditions: &str) -> (usize, usize) {
+    fn check(runs: &[SavedRun], conditions: &str) -> (usize, usize) {
         let conditions: Vec<_> = conditions.split(' ').map(|text| text.parse().unwrap()).collect();
         let verdict = Verdict::new(runs, &conditions);
         (verdict.failed.len(), verdict.unchecked.len())
@@ -240,9 +245,10 @@ mod tests {
         assert_eq!(check(&[run(0, 1)], "p99>2ms"), UNCHECKED);
         assert_eq!(check(&[run(0, 1), run(9, 1)], "slower>10%"), UNCHECKED);
         assert_eq!(check(&[run(9, 1)], "scan.p99>2ms"), UNCHECKED);
-        let interrupted = Run { summary: serde_json::json!({ "interrupted": true }), ..run(9, 1) };
+        let interrupted =
+            SavedRun { summary: serde_json::json!({ "interrupted": true }), ..run(9, 1) };
         assert_eq!(check(&[interrupted, run(9, 1)], "slower>10%"), UNCHECKED);
         assert_eq!(check(&[run(9, 1)], "errors>0"), UNCHECKED);
-        assert_eq!(check(&[Run { is_unit_assumed: true, ..run(9, 3) }], "p99>2ms"), UNCHECKED);
+        assert_eq!(check(&[SavedRun { is_unit_assumed: true, ..run(9, 3) }], "p99>2ms"), UNCHECKED);
     }
 }

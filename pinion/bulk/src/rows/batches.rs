@@ -27,7 +27,7 @@ const DAMAGE_SEARCH_BYTES: u64 = 64 << 20;
 const STORED_KEYS_MAX: usize = 450_000;
 
 /// Reads the pairs of a file.
-pub(crate) trait Records {
+pub(crate) trait RecordSource {
     /// The next pair, with the line on which it begins.
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>>;
 
@@ -50,7 +50,7 @@ pub(crate) struct BatchOptions {
 
 /// A file on its way into a cluster.
 pub(crate) struct Batches {
-    records: Box<dyn Records>,
+    records: Box<dyn RecordSource>,
     options: BatchOptions,
     /// The whole file was read once, and found to be right.
     is_checked: bool,
@@ -83,7 +83,7 @@ impl Batches {
     pub(crate) fn open(
         input: &FileArguments,
         options: BatchOptions,
-        parse: impl Fn(Box<dyn Read>) -> anyhow::Result<Box<dyn Records>>,
+        parse: impl Fn(Box<dyn Read>) -> anyhow::Result<Box<dyn RecordSource>>,
     ) -> anyhow::Result<Self> {
         let mut file = input.open()?;
         let cannot_read = || format!("cannot read {}", input.name());

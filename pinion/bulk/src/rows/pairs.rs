@@ -5,7 +5,7 @@ use super::escapes::marked_row;
 use super::index::is_index;
 use super::table::{is_header, unquoted};
 use super::{
-    EXTRA_CELLS, INDEX, Kind, Record, Records, Rows, WHOLE_ROWS, is_comment, separator_name,
+    EXTRA_CELLS, INDEX, Record, RecordSource, RowKind, Rows, WHOLE_ROWS, is_comment, separator_name,
 };
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{bail, ensure};
@@ -34,7 +34,7 @@ impl Pairs {
         format: &FileArguments,
         notation: Notation,
     ) -> anyhow::Result<Self> {
-        let mut rows = Rows::at_start(input, format, notation, Kind::Batch)?;
+        let mut rows = Rows::at_start(input, format, notation, RowKind::Batch)?;
         rows.read_separator_line(format.separator, |_, _| false)?;
         Ok(Self::of_rows(rows))
     }
@@ -62,7 +62,7 @@ impl Pairs {
     }
 }
 
-impl Records for Pairs {
+impl RecordSource for Pairs {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         if self.held.is_empty() {
             let mut bytes = 0;
@@ -104,7 +104,7 @@ impl Rows {
         }
         if self.format.extra_cells.is_none() {
             if cells.len() > 2 {
-                ensure!(self.kind == Kind::Batch, "{EXTRA_CELLS}; {WHOLE_ROWS}");
+                ensure!(self.kind == RowKind::Batch, "{EXTRA_CELLS}; {WHOLE_ROWS}");
                 ensure!(self.joins(cells), EXTRA_CELLS);
                 self.note("the value includes further cells; --extra-cells ignore leaves them out");
             }
@@ -116,7 +116,7 @@ impl Rows {
     /// Refuses the header `key,value` below other text. `import` reads its columns, so only the
     /// lines above it are to be skipped there.
     fn refuse_late_header(&self, cells: &[Vec<u8>]) -> anyhow::Result<()> {
-        let is_import = self.kind == Kind::Import;
+        let is_import = self.kind == RowKind::Import;
         let is_late = (is_import || self.count > 1) && self.count <= HEADER_ROW_MAX;
         ensure!(
             self.format.no_header || !(is_late && is_header(cells)),
@@ -157,7 +157,7 @@ impl Rows {
     /// Whether further cells are part of the value without an option. Scripts write tabs into
     /// values, but further cells of a spreadsheet are columns.
     fn joins(&self, cells: &[Vec<u8>]) -> bool {
-        self.kind == Kind::Batch && self.is_plain() && !cells.last().is_some_and(Vec::is_empty)
+        self.kind == RowKind::Batch && self.is_plain() && !cells.last().is_some_and(Vec::is_empty)
     }
 
     /// The cells of a pair. An index is left out if a key and a value follow it.
@@ -178,7 +178,7 @@ impl Rows {
             return Ok(cells);
         }
         ensure!(
-            has_index && (ignores || self.kind == Kind::Import && cells.len() == 3),
+            has_index && (ignores || self.kind == RowKind::Import && cells.len() == 3),
             "{INDEX}; otherwise {EXTRA_CELLS}"
         );
         Ok(&cells[1..])

@@ -7,8 +7,8 @@ use super::escapes::is_marked_line;
 use super::index::is_index;
 use super::quotes::split_bare;
 use super::{
-    EXTRA_CELLS, INDEX, Kind, Mark, Pairs, Record, Records, Rows, Title, WHOLE_ROWS, quotes,
-    separator_name,
+    EXTRA_CELLS, INDEX, Mark, Pairs, Record, RecordSource, RowKind, Rows, Title, WHOLE_ROWS,
+    quotes, separator_name,
 };
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
@@ -30,10 +30,10 @@ pub(crate) struct Table {
 
 /// What a header says.
 struct Columns {
-    key: Column,
-    value: Column,
-    ttl: Option<Column>,
-    expiry: Option<Column>,
+    key: TableColumn,
+    value: TableColumn,
+    ttl: Option<TableColumn>,
+    expiry: Option<TableColumn>,
     /// The index of the column in which an export marks its rows.
     mark: Option<usize>,
     /// The header's cells.
@@ -41,7 +41,7 @@ struct Columns {
 }
 
 #[derive(Clone, Copy)]
-struct Column {
+struct TableColumn {
     index: usize,
     is_hex: bool,
 }
@@ -53,13 +53,13 @@ impl Table {
         options: &FileArguments,
         is_csv: bool,
         notation: Notation,
-    ) -> anyhow::Result<Box<dyn Records>> {
+    ) -> anyhow::Result<Box<dyn RecordSource>> {
         let mut format = options.clone();
         if is_csv {
             format.separator.get_or_insert(b',');
             format.quotes = !format.no_quotes;
         }
-        let mut rows = Rows::at_start(input, &format, notation, Kind::Import)?;
+        let mut rows = Rows::at_start(input, &format, notation, RowKind::Import)?;
         rows.read_separator_line(options.separator, |next, separator| {
             !options.no_header
                 && options.skip_lines == 0
@@ -85,7 +85,7 @@ impl Table {
     }
 }
 
-impl Records for Table {
+impl RecordSource for Table {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         let separator = self.rows.separator;
         loop {
@@ -182,7 +182,7 @@ impl Columns {
     fn new(titles: Vec<Vec<u8>>) -> Option<Self> {
         let find = |wanted| {
             titles.iter().enumerate().find_map(|(index, name)| match Title::parse(name)? {
-                (title, is_hex) if title == wanted => Some(Column { index, is_hex }),
+                (title, is_hex) if title == wanted => Some(TableColumn { index, is_hex }),
                 _ => None,
             })
         };
@@ -307,7 +307,7 @@ impl Columns {
             index.and_then(|index| cells.get(index)).map(Vec::as_slice).unwrap_or_default()
         };
         let mark = Mark::of_column(cell(self.mark), &rows.format)?;
-        let mut field = |column: Column, cell: &[u8]| match mark {
+        let mut field = |column: TableColumn, cell: &[u8]| match mark {
             _ if column.is_hex => Notation::Hex.field(cell),
             Some(mark) => mark.bytes(cell, rows.notation, &rows.format),
             None => rows.field(cell),

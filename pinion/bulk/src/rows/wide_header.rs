@@ -16,7 +16,7 @@ const LISTED_MAX: usize = 10;
 pub(super) const IGNORE: &str = "pass --extra-cells ignore to leave";
 
 /// The fields of a table's documents.
-pub(super) struct Header {
+pub(super) struct WideHeader {
     /// Each field's title, and its column in the current part of the file.
     pub(super) fields: Vec<(String, usize)>,
     /// The columns of the current part that have no field.
@@ -29,7 +29,7 @@ pub(super) struct Header {
     is_below_number: bool,
 }
 
-impl Header {
+impl WideHeader {
     pub(super) fn new(
         cells: &[Vec<u8>],
         line: u64,

@@ -7,8 +7,8 @@
 use super::index::is_index;
 use super::quotes::{CELLS_MAX, split_bare};
 use super::table::{SEPARATORS, unquoted};
-use super::wide_header::{Header, IGNORE, text};
-use super::{Kind, Record, Records, Rows, checked_key, counted, is_comment};
+use super::wide_header::{IGNORE, WideHeader, text};
+use super::{Record, RecordSource, RowKind, Rows, checked_key, counted, is_comment};
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{bail, ensure};
 use pinion_capnp::limits::ENTRY_BYTES_MAX;
@@ -19,7 +19,7 @@ use std::io::{self, Read, Write};
 pub(crate) struct WideTable {
     rows: Rows,
     /// `None` if the file has no rows at all.
-    header: Option<Header>,
+    header: Option<WideHeader>,
     /// Whether `--header` is given.
     is_header_known: bool,
     /// Whether all rows below the first are data.
@@ -40,7 +40,7 @@ impl WideTable {
         if is_csv {
             format.separator.get_or_insert(b',');
         }
-        let mut rows = Rows::at_start(input, &format, notation, Kind::Documents)?;
+        let mut rows = Rows::at_start(input, &format, notation, RowKind::Documents)?;
         rows.read_separator_line(options.separator, |_, _| true)?;
         let is_header_known = options.header;
         let Some(line) = rows.first_line()? else {
@@ -57,7 +57,8 @@ impl WideTable {
             |_| false,
             |rows, cells| {
                 ensure!(cells.len() < CELLS_MAX, "the header has {CELLS_MAX} or more columns");
-                let header = Header::new(cells, rows.line, key_title, ignores_extra_cells(rows))?;
+                let header =
+                    WideHeader::new(cells, rows.line, key_title, ignores_extra_cells(rows))?;
                 rows.take_as_header(cells, header.key_column());
                 Ok(header)
             },
@@ -66,7 +67,7 @@ impl WideTable {
     }
 }
 
-impl Records for WideTable {
+impl RecordSource for WideTable {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         let Some(header) = &mut self.header else { return Ok(None) };
         let separator = self.rows.separator;
@@ -99,7 +100,7 @@ impl Records for WideTable {
     }
 }
 
-fn record(header: &Header, rows: &mut Rows, cells: &[Vec<u8>]) -> anyhow::Result<Record> {
+fn record(header: &WideHeader, rows: &mut Rows, cells: &[Vec<u8>]) -> anyhow::Result<Record> {
     check_width(header, rows, cells)?;
     for &column in &header.left_out {
         leave_out(rows, column, cells.get(column).map_or(&[], Vec::as_slice))?;
@@ -147,7 +148,7 @@ impl Write for Document {
 }
 
 /// Even an empty cell too many is refused: a separator within a cell may have shifted it.
-fn check_width(header: &Header, rows: &Rows, cells: &[Vec<u8>]) -> anyhow::Result<()> {
+fn check_width(header: &WideHeader, rows: &Rows, cells: &[Vec<u8>]) -> anyhow::Result<()> {
     let advice = if header.fields.iter().any(|(_, column)| *column >= cells.len()) {
         rows.advice(cells)
     } else if cells.len() > header.width() && !ignores_extra_cells(rows) {

@@ -13,24 +13,24 @@ use std::collections::BTreeMap;
 const KNOWN_MAX: usize = 1 << 16;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum TxnOutcome {
     Committed,
     RolledBack,
     /// It had not ended, or the record of its end is lost.
     Unknown,
 }
 
-pub(super) struct Outcomes<'a> {
+pub(super) struct TxnOutcomes<'a> {
     sources: &'a Sources,
-    known: BTreeMap<Timestamp, Outcome>,
+    known: BTreeMap<Timestamp, TxnOutcome>,
 }
 
-impl<'a> Outcomes<'a> {
+impl<'a> TxnOutcomes<'a> {
     pub(super) fn new(sources: &'a Sources) -> Self {
         Self { sources, known: BTreeMap::new() }
     }
 
-    pub(super) fn of(&mut self, start_ts: Timestamp, primary: &[u8]) -> anyhow::Result<Outcome> {
+    pub(super) fn of(&mut self, start_ts: Timestamp, primary: &[u8]) -> anyhow::Result<TxnOutcome> {
         if let Some(outcome) = self.known.get(&start_ts) {
             return Ok(*outcome);
         }
@@ -42,12 +42,12 @@ impl<'a> Outcomes<'a> {
         Ok(outcome)
     }
 
-    fn find(&self, start_ts: Timestamp, primary: &Key) -> anyhow::Result<Outcome> {
+    fn find(&self, start_ts: Timestamp, primary: &Key) -> anyhow::Result<TxnOutcome> {
         if let Some(outcome) = self.recorded(start_ts, primary)? {
             return Ok(outcome);
         }
         let Some(lock) = self.lock(start_ts, primary)?.filter(|lock| lock.summary.is_async) else {
-            return Ok(Outcome::Unknown);
+            return Ok(TxnOutcome::Unknown);
         };
         // An async commit is committed as soon as all its keys are locked.
         let mut are_all_locked = true;
@@ -57,15 +57,15 @@ impl<'a> Outcomes<'a> {
             }
             are_all_locked &= self.lock(start_ts, &key)?.is_some();
         }
-        Ok(if are_all_locked { Outcome::Committed } else { Outcome::Unknown })
+        Ok(if are_all_locked { TxnOutcome::Committed } else { TxnOutcome::Unknown })
     }
 
     /// The outcome, if a key has a version or an outcome record of the transaction.
-    fn recorded(&self, start_ts: Timestamp, key: &Key) -> anyhow::Result<Option<Outcome>> {
+    fn recorded(&self, start_ts: Timestamp, key: &Key) -> anyhow::Result<Option<TxnOutcome>> {
         match self.get(ColumnFamily::Lock, &key.at(start_ts))?.map(|it| OutcomeRecord::decode(&it))
         {
-            Some(Ok(OutcomeRecord::RolledBack)) => return Ok(Some(Outcome::RolledBack)),
-            Some(Ok(OutcomeRecord::Committed(_))) => return Ok(Some(Outcome::Committed)),
+            Some(Ok(OutcomeRecord::RolledBack)) => return Ok(Some(TxnOutcome::RolledBack)),
+            Some(Ok(OutcomeRecord::Committed(_))) => return Ok(Some(TxnOutcome::Committed)),
             _ => {}
         }
         // Both kinds of versions begin alike.
@@ -78,7 +78,7 @@ impl<'a> Outcomes<'a> {
         while !is_committed && let Some(version) = past.next_key()? {
             is_committed = is_own(version.value);
         }
-        Ok(is_committed.then_some(Outcome::Committed))
+        Ok(is_committed.then_some(TxnOutcome::Committed))
     }
 
     fn lock(&self, start_ts: Timestamp, key: &Key) -> anyhow::Result<Option<Lock<Bytes>>> {

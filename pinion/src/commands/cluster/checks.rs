@@ -1,6 +1,6 @@
 //! A command makes these checks before it asks for a change, with or without `--dry-run`.
 
-use super::{Call, warn};
+use super::{ClusterContext, warn};
 use crate::cli::cluster::{BalanceChange, ClusterCommand, RuleChange};
 use anyhow::{bail, ensure};
 use pinion_client::{ChangeSetting, RegionId, StoreId};
@@ -32,7 +32,7 @@ pub(super) fn wrong_usage(command: &ClusterCommand) -> Option<String> {
     }
 }
 
-impl Call {
+impl ClusterContext {
     /// Refuses a command that the stores would accept, but that would not do what it says.
     pub(super) async fn check(&self, command: &ClusterCommand) -> anyhow::Result<()> {
         match *command {

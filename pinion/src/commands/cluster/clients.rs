@@ -1,6 +1,6 @@
 //! `clients`: lists and closes the connections of all stores.
 
-use super::{Call, uptime, warn};
+use super::{ClusterContext, uptime, warn};
 use crate::cli::clients::{ClientFilter, ClientSort, ClientsArguments, ClientsChange};
 use crate::cli::cluster::ClusterOutput;
 use crate::commands::top::tables::bytes;
@@ -26,7 +26,7 @@ struct Answers {
     is_complete: bool,
 }
 
-impl Call {
+impl ClusterContext {
     pub(super) async fn clients(&self, arguments: &ClientsArguments) -> anyhow::Result<()> {
         if let Some(ClientsChange::Close { id, filter }) = &arguments.change {
             return self.close_clients(*id, filter).await;

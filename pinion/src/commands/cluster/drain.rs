@@ -1,6 +1,6 @@
 //! `drain`, `cancel-drain` and `remove`: empties a store, and takes it out of the cluster.
 
-use super::{Call, named, patiently, say, warn};
+use super::{ClusterContext, named, patiently, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use anyhow::{bail, ensure};
 use pinion_client::{Drain, DrainStore, RegionId, RegionInfo, StoreId, uncovered_ranges};
@@ -14,7 +14,7 @@ const LISTED_MAX: usize = 1000;
 /// How often progress is shown.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
 
-impl Call {
+impl ClusterContext {
     /// Drains a store and shows how far that is. Succeeds when the store is empty or, with
     /// `allow_partial`, keeps only followers that have no other place.
     pub(super) async fn drain(&self, call: DrainStore, wait: bool) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! `hot`: the regions with the most load, and their hot keys.
 
-use super::{Call, say, warn};
+use super::{ClusterContext, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use crate::commands::region::bound_for;
 use anyhow::ensure;
@@ -17,7 +17,7 @@ use std::num::NonZeroUsize;
 /// Rows that a terminal gets without `--limit`.
 const TERMINAL_ROWS: usize = 20;
 
-impl Call {
+impl ClusterContext {
     /// Prints the `limit` busiest replicas that answer calls.
     pub(super) async fn hot(&self, limit: Option<NonZeroUsize>) -> anyhow::Result<()> {
         let limit = row_limit(limit.map(NonZeroUsize::get), TERMINAL_ROWS);

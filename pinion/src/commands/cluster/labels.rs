@@ -1,13 +1,13 @@
 //! `labels`: sets the labels of a store.
 
-use super::{Call, say};
+use super::{ClusterContext, say};
 use crate::cli::cluster::ClusterOutput;
 use pinion_client::{CheckChange, LabelStore, StoreId};
 use pinion_console::text;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-impl Call {
+impl ClusterContext {
     /// Replaces all labels of a store, and says which of the old ones are gone.
     pub(super) async fn label(
         &self,

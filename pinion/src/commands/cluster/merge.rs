@@ -1,10 +1,10 @@
 //! `pinion cluster merge` and `move-core`.
 
-use super::Call;
+use super::ClusterContext;
 use pinion_client::{MergeRegions, MoveToCore, RegionId, StoreId};
 use pinion_types::CoreId;
 
-impl Call {
+impl ClusterContext {
     pub(super) async fn merge(&self, regions: [u64; 2]) -> anyhow::Result<()> {
         let call = MergeRegions { regions: regions.map(RegionId), dry_run: self.dry_run };
         self.print(&[self.cluster.merge(call).await?])

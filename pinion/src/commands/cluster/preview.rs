@@ -3,7 +3,7 @@
 
 use super::rules::wished_rules;
 use super::scheduler::{operator_row, operators_table, whole_seconds, wished_setting, written};
-use super::{Call, peer_changes, say};
+use super::{ClusterContext, peer_changes, say};
 use crate::cli::cluster::{BalanceChange, ClusterCommand, ClusterOutput};
 use anyhow::Context as _;
 use pinion_client::{
@@ -15,7 +15,7 @@ use pinion_types::{Peer, PeerRole};
 use serde_json::json;
 use std::process::ExitCode;
 
-impl Call {
+impl ClusterContext {
     /// Says what a command would do, if it changes something. `None` if it only asks, or says by
     /// itself what it would do.
     pub(super) async fn preview(

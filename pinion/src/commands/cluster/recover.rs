@@ -4,7 +4,7 @@ mod report;
 mod tables;
 
 use self::tables::{Findings, Outcome};
-use super::{Call, named, say, warn};
+use super::{ClusterContext, named, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use crate::commands::region::bound_for;
 use pinion_client::{RegionRemains, Remains, StoreId};
@@ -15,7 +15,7 @@ use pinion_console::text::bound;
 use serde_json::json;
 use std::process::ExitCode;
 
-impl Call {
+impl ClusterContext {
     /// Says what is left of the cluster, and lets it go on without the lost stores if that is
     /// confirmed.
     pub(super) async fn recover(&self, lost: &[u64], confirmed: bool) -> anyhow::Result<ExitCode> {

@@ -1,7 +1,7 @@
 //! Rules for ranges of keys.
 
 use super::labels::written;
-use super::{Call, say};
+use super::{ClusterContext, say};
 use crate::cli::cluster::{ClusterOutput, RuleChange};
 use crate::commands::region::bound_for;
 use anyhow::Context as _;
@@ -15,7 +15,7 @@ use pinion_console::text::{Notation, after, bound};
 use pinion_types::key::Zone;
 use serde_json::{Value, json};
 
-impl Call {
+impl ClusterContext {
     /// Prints the rules, or changes one.
     pub(super) async fn rules(&self, change: Option<&RuleChange>) -> anyhow::Result<()> {
         let wished = change.map_or(Ok(ChangeRules::None), wished_rules)?;

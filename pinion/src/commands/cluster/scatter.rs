@@ -1,6 +1,6 @@
 //! `scatter`: spreads the regions of a range of keys over the stores.
 
-use super::{Call, patiently, say, warn};
+use super::{ClusterContext, patiently, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use anyhow::{bail, ensure};
 use pinion_client::{RegionInfo, Scatter, Share, Spread, StorePlacement};
@@ -15,7 +15,7 @@ const ROUNDS_MAX: usize = 30;
 /// A round that lasts so long without a move is stuck. A move that failed is repeated after 30 s.
 const STUCK_AFTER: Duration = Duration::from_secs(45);
 
-impl Call {
+impl ClusterContext {
     /// Spreads regions, waits until that is done, and shows how they are spread.
     ///
     /// The end of a round proves nothing: the scheduler gives up after a while, and a new scheduler

@@ -1,6 +1,6 @@
 //! What the scheduler does, and what it is told to do.
 
-use super::{Call, labels, say};
+use super::{ClusterContext, labels, say};
 use crate::cli::cluster::{BalanceChange, ClusterOutput, ConfigChange};
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeSetting, OperatorInfo, Placement, RegionId, SettingState, SettingUnit,
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
 
-impl Call {
+impl ClusterContext {
     /// Says whether data and leaders are spread, or changes that.
     pub(super) async fn balance(&self, change: Option<&BalanceChange>) -> anyhow::Result<()> {
         let set = async |name: &str, value| {

@@ -1,12 +1,12 @@
 //! `pinion cluster scrub`: lets a store check its tables now.
 
-use super::{Call, say};
+use super::{ClusterContext, say};
 use crate::cli::cluster::ClusterOutput;
 use anyhow::{Context as _, ensure};
 use pinion_client::StoreId;
 use serde_json::json;
 
-impl Call {
+impl ClusterContext {
     pub(super) async fn scrub(&self, store: u64) -> anyhow::Result<()> {
         let id = StoreId(store);
         let stores = self.cluster.stores().await?;

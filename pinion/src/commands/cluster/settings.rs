@@ -1,6 +1,6 @@
 //! `pinion cluster settings` and `reload`: the stores' own settings, which their files hold.
 
-use super::{Call, say, warn};
+use super::{ClusterContext, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use crate::commands::reload::{self, shown};
 use anyhow::{Result, bail, ensure};
@@ -21,7 +21,7 @@ const OF_PLACE: [&str; 9] =
 /// A store's id, and its answer or why there is none.
 type Answer = (u64, Result<Value, String>);
 
-impl Call {
+impl ClusterContext {
     pub(super) async fn settings(&self, stores: &[u64], all: bool) -> Result<()> {
         self.cluster.check_is_monitor()?;
         let answers =

@@ -1,6 +1,6 @@
 //! `pinion cluster status`: prints the health of a cluster.
 
-use super::{Call, say};
+use super::{ClusterContext, say};
 use crate::cli::cluster::ClusterOutput;
 use crate::commands::region;
 use pinion_console::exit;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How often to look again while somebody waits.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-impl Call {
+impl ClusterContext {
     /// Says how the cluster is, and waits until it is well if that is asked for.
     pub(super) async fn status(
         &self,

@@ -7,7 +7,7 @@
 mod prefixes;
 
 use self::prefixes::{Prefix, Sample};
-use super::{Call, say, warn};
+use super::{ClusterContext, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::usage::UsageArguments;
 use crate::commands::region::bound_for;
@@ -27,7 +27,7 @@ const SAMPLES: u64 = 4096;
 /// Beside twice the rows, so many more prefixes are measured: samples rank them only roughly.
 const SPARE_PREFIXES: usize = 64;
 
-type Keys = Range<Vec<u8>>;
+type KeyRange = Range<Vec<u8>>;
 
 /// A prefix and its size.
 struct Row {
@@ -39,12 +39,12 @@ struct Row {
 struct Survey<'a> {
     cluster: &'a Cluster,
     /// The keys of the command's prefix.
-    root: Keys,
+    root: KeyRange,
     /// The first answer that was not complete.
     incomplete: Option<UsageReport>,
 }
 
-impl Call {
+impl ClusterContext {
     /// `keys` are the prefix, and the delimiter if there is one.
     pub(super) async fn usage(
         &self,
@@ -180,7 +180,7 @@ impl Survey<'_> {
     }
 
     /// The size of some ranges together.
-    async fn sum(&mut self, ranges: Vec<Keys>) -> Result<Usage, Error> {
+    async fn sum(&mut self, ranges: Vec<KeyRange>) -> Result<Usage, Error> {
         let mut sum = Usage::default();
         sum.is_complete = true;
         for usage in self.ask(ranges, 0).await?.ranges {
@@ -192,7 +192,11 @@ impl Survey<'_> {
         Ok(sum)
     }
 
-    async fn ask(&mut self, ranges: Vec<Keys>, sample_bytes: u64) -> Result<UsageReport, Error> {
+    async fn ask(
+        &mut self,
+        ranges: Vec<KeyRange>,
+        sample_bytes: u64,
+    ) -> Result<UsageReport, Error> {
         let report = self.cluster.usage_report(ranges, sample_bytes).await?;
         if self.incomplete.is_none() && !report.missing.is_empty() {
             self.incomplete = Some(report.clone());
@@ -201,18 +205,18 @@ impl Survey<'_> {
     }
 }
 
-fn keys_of(prefix: &[u8]) -> Keys {
+fn keys_of(prefix: &[u8]) -> KeyRange {
     prefix.to_vec()..after(prefix).unwrap_or_default()
 }
 
 /// Whether one of some sorted ranges has a key.
-fn contains(ranges: &[Keys], key: &[u8]) -> bool {
+fn contains(ranges: &[KeyRange], key: &[u8]) -> bool {
     let last = ranges[..ranges.partition_point(|range| *range.start <= *key)].last();
     last.is_some_and(|range| range.end.is_empty() || *key < *range.end)
 }
 
 /// The keys of those sorted prefixes that no other one begins with.
-fn innermost(prefixes: &[Prefix]) -> Vec<Keys> {
+fn innermost(prefixes: &[Prefix]) -> Vec<KeyRange> {
     let is_innermost = |(index, prefix): &(usize, &Prefix)| {
         prefixes.get(index + 1).is_none_or(|next| !next.key.starts_with(&prefix.key))
     };
@@ -220,7 +224,7 @@ fn innermost(prefixes: &[Prefix]) -> Vec<Keys> {
 }
 
 /// What is left of `all` without some of its parts, which do not overlap.
-fn gaps(all: &Keys, mut parts: Vec<Keys>) -> Vec<Keys> {
+fn gaps(all: &KeyRange, mut parts: Vec<KeyRange>) -> Vec<KeyRange> {
     parts.sort_by(|a, b| a.start.cmp(&b.start));
     let (mut gaps, mut start) = (Vec::new(), all.start.clone());
     for part in parts {

@@ -2,11 +2,11 @@
 //! now, or the scheduler will undo the change.
 
 use super::rules::wished_rules;
-use super::{Call, warn};
+use super::{ClusterContext, warn};
 use crate::cli::cluster::ClusterCommand;
 use pinion_client::{RegionId, RuleCheck, StoreId};
 
-impl Call {
+impl ClusterContext {
     /// Prints the warnings for a command. The command is done, so nothing here can fail it.
     pub(super) async fn warn_after(&self, command: &ClusterCommand) {
         match *command {

@@ -19,14 +19,14 @@ use std::process::ExitCode;
 const CACHE_BYTES: usize = 1 << 20;
 
 /// What is looked for, and how it is printed.
-struct Wanted {
+struct KeySearch {
     family: ColumnFamily,
     stored: Vec<u8>,
     printer: Printer,
     found: bool,
 }
 
-impl Wanted {
+impl KeySearch {
     fn print(
         &mut self,
         place: &str,
@@ -69,7 +69,8 @@ pub(super) async fn show(
 ) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(hex);
     let stored = Zone::Raw.stored(&notation.argument(key)?);
-    let mut wanted = Wanted { family, stored, printer: Printer { notation, output }, found: false };
+    let mut wanted =
+        KeySearch { family, stored, printer: Printer { notation, output }, found: false };
     for (id, region) in &store.regions {
         let region = region.as_ref().map_err(|error| anyhow::anyhow!("region {id}: {error}"))?;
         if !super::described(region).contains(&wanted.stored) {
@@ -85,7 +86,7 @@ fn in_log(
     store: &ExaminedStore,
     id: RegionId,
     region: &ExaminedRegion,
-    wanted: &mut Wanted,
+    wanted: &mut KeySearch,
 ) -> anyhow::Result<()> {
     let Some(Ok(log)) = store.cores.get(&region.core) else { return Ok(()) };
     let Some(entries) = log.entries.get(&id) else { return Ok(()) };
@@ -112,7 +113,7 @@ fn in_command(
     place: &str,
     index: LogIndex,
     command: &Command,
-    wanted: &mut Wanted,
+    wanted: &mut KeySearch,
 ) -> anyhow::Result<()> {
     let position = index.0;
     match command {
@@ -149,7 +150,7 @@ fn in_command(
     Ok(())
 }
 
-async fn in_tables(region: &ExaminedRegion, wanted: &mut Wanted) -> anyhow::Result<()> {
+async fn in_tables(region: &ExaminedRegion, wanted: &mut KeySearch) -> anyhow::Result<()> {
     let cache = BlockCache::new(CACHE_BYTES);
     let tree_key = [&[wanted.family.as_byte()], &wanted.stored[..]].concat();
     for (number, reference) in (0..).zip(&region.state.tables) {

@@ -2,7 +2,7 @@
 
 use super::session::Session;
 use super::statement::grammar;
-use super::terminal::Event;
+use super::terminal::EditorEvent;
 use super::words;
 use clap::Command;
 use pinion_console::text::Notation;
@@ -20,7 +20,7 @@ const KEYS_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct Completion {
     grammar: Command,
     notation: Notation,
-    events: flume::Sender<Event>,
+    events: flume::Sender<EditorEvent>,
 }
 
 /// The editor asks which keys begin with a prefix.
@@ -40,7 +40,7 @@ impl KeyQuestion {
 }
 
 impl Completion {
-    pub(super) fn new(notation: Notation, events: flume::Sender<Event>) -> Self {
+    pub(super) fn new(notation: Notation, events: flume::Sender<EditorEvent>) -> Self {
         Self { grammar: grammar(), notation, events }
     }
 
@@ -90,7 +90,7 @@ impl Completion {
         let family = family.filter(|_| before[0].eq_ignore_ascii_case("raw"));
         let prefix = self.notation.field(partial.as_bytes()).ok()?;
         let (reply, answer) = flume::bounded(1);
-        self.events.try_send(Event::Keys(KeyQuestion { family, prefix, reply })).ok()?;
+        self.events.try_send(EditorEvent::Keys(KeyQuestion { family, prefix, reply })).ok()?;
         let spell = |key: &Vec<u8>| match self.notation {
             Notation::Hex => self.notation.show(key),
             _ => words::spell(key),
@@ -167,7 +167,8 @@ mod tests {
             let words = words::split(before.as_bytes()).unwrap();
             std::thread::scope(|scope| {
                 let offered = scope.spawn(|| completion.candidates(&words, "k"));
-                let Ok(Event::Keys(question)) = questions.recv_timeout(Duration::from_secs(30))
+                let Ok(EditorEvent::Keys(question)) =
+                    questions.recv_timeout(Duration::from_secs(30))
                 else {
                     panic!("`{before}` asks for no keys");
                 };

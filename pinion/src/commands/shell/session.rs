@@ -1,7 +1,7 @@
 //! Runs the statements of a shell, and keeps its open transaction.
 
 use super::statement::Statement;
-use crate::commands::txn::{self, Request, Step};
+use crate::commands::txn::{self, Step, TxnRequest};
 use crate::commands::{lease, raw};
 use anyhow::{Context as _, bail, ensure};
 use pinion_client::{At, Error, Scan, Transaction, TxnRange};
@@ -19,7 +19,7 @@ use std::process::ExitCode;
 /// A connection, and the transaction that is open on it.
 pub(super) struct Session {
     connection: ConnectArguments,
-    call: txn::Call,
+    call: txn::TxnContext,
     state: State,
 }
 
@@ -42,7 +42,7 @@ impl Session {
         connection: ConnectArguments,
         notation: Notation,
     ) -> anyhow::Result<Self> {
-        let call = txn::Call::open(&connection, notation).await?;
+        let call = txn::TxnContext::open(&connection, notation).await?;
         Ok(Self { connection, call, state: State::Idle })
     }
 
@@ -160,10 +160,10 @@ impl Session {
         }
     }
 
-    async fn run_raw(&self, family: ColumnFamily, request: raw::Request) -> anyhow::Result<()> {
+    async fn run_raw(&self, family: ColumnFamily, request: raw::RawRequest) -> anyhow::Result<()> {
         let (client, printer) = (self.call.client.clone(), self.call.printer.clone());
         let is_write = request.is_write();
-        let status = raw::Call { client, printer, family }.run(request).await?;
+        let status = raw::RawContext { client, printer, family }.run(request).await?;
         if is_write && status != ExitCode::SUCCESS {
             bail!(Failure::new(exit::NOT_FOUND, "the key does not have the expected value"));
         }
@@ -203,17 +203,17 @@ impl Open {
             || self.transaction.lock(&[b""; 0]).await.is_err()
     }
 
-    async fn run(&mut self, request: Request, call: &txn::Call) -> anyhow::Result<()> {
+    async fn run(&mut self, request: TxnRequest, call: &txn::TxnContext) -> anyhow::Result<()> {
         let printer: &Printer = &call.printer;
         match request {
-            Request::Get { key, at, .. } if at.is_default() => {
+            TxnRequest::Get { key, at, .. } if at.is_default() => {
                 printer.value(&key, self.transaction.get(&key).await?.as_deref(), false)?;
             }
-            Request::Scan { range, limit, keys_only, at } if at.is_default() => {
+            TxnRequest::Scan { range, limit, keys_only, at } if at.is_default() => {
                 let page = async |range: &TxnRange| self.transaction.scan_page(range).await;
                 call.print_pages(range, limit, keys_only, page).await?;
             }
-            Request::Run(steps) => {
+            TxnRequest::Run(steps) => {
                 for step in steps {
                     self.play(step).await?;
                 }

@@ -25,8 +25,8 @@ pub(super) enum Statement {
     Rollback,
     /// A step that means something only in a transaction.
     Within(Step),
-    Txn(txn::Request),
-    Raw(ColumnFamily, raw::Request),
+    Txn(txn::TxnRequest),
+    Raw(ColumnFamily, raw::RawRequest),
     Help(String),
     Exit,
 }
@@ -35,7 +35,8 @@ impl Statement {
     /// Whether it commits a change, if no transaction is open afterwards.
     pub(super) fn may_write(&self) -> bool {
         match self {
-            Self::Commit | Self::Txn(txn::Request::Run(_) | txn::Request::DeleteRange(..)) => true,
+            Self::Commit
+            | Self::Txn(txn::TxnRequest::Run(_) | txn::TxnRequest::DeleteRange(..)) => true,
             Self::Lease(command) => {
                 matches!(command, LeaseCommand::Revoke { .. } | LeaseCommand::Proclaim { .. })
             }
@@ -50,8 +51,8 @@ impl Statement {
             Self::Lock(_)
             | Self::LockFree(_)
             | Self::Within(_)
-            | Self::Txn(txn::Request::Run(_)) => true,
-            Self::Txn(txn::Request::Get { at, .. } | txn::Request::Scan { at, .. }) => {
+            | Self::Txn(txn::TxnRequest::Run(_)) => true,
+            Self::Txn(txn::TxnRequest::Get { at, .. } | txn::TxnRequest::Scan { at, .. }) => {
                 at.is_default()
             }
             _ => false,
@@ -73,7 +74,7 @@ impl Statement {
             (Self::Raw(_, request), true) if request.is_write() => {
                 bail!("a raw write cannot be part of a transaction; commit or rollback first")
             }
-            (Self::Txn(txn::Request::DeleteRange(..)), true) => {
+            (Self::Txn(txn::TxnRequest::DeleteRange(..)), true) => {
                 bail!("delete-range cannot be part of a transaction; commit or rollback first")
             }
             (Self::Lease(LeaseCommand::Revoke { .. }), true) => {
@@ -151,9 +152,9 @@ impl Parser {
             | ShellCommand::Raw { command: RawCommand::Get { exact: true, .. }, .. } => {
                 bail!("the shell prints only text; use --exact on the command line")
             }
-            ShellCommand::Txn(command) => Statement::Txn(txn::Request::new(&command, notation)?),
+            ShellCommand::Txn(command) => Statement::Txn(txn::TxnRequest::new(&command, notation)?),
             ShellCommand::Raw { family, command } => {
-                Statement::Raw(family, raw::Request::new(&command, family, notation)?)
+                Statement::Raw(family, raw::RawRequest::new(&command, family, notation)?)
             }
         })
     }
@@ -277,7 +278,7 @@ mod tests {
             let shown = Notation::Escaped.show(&value).replace('"', "\\\"");
             let line = format!("put {} \"{shown}\"", words::spell(&key));
             match parser.parse(line.as_bytes()) {
-                Ok(Some(Statement::Txn(txn::Request::Run(steps)))) => {
+                Ok(Some(Statement::Txn(txn::TxnRequest::Run(steps)))) => {
                     assert_eq!(steps, [Step::Put(key, value)], "seed {seed}: {line}");
                 }
                 other => panic!("seed {seed}: {line}: {:?}", other.err()),

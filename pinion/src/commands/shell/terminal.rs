@@ -20,7 +20,7 @@ use std::path::PathBuf;
 const HISTORY_LINES_MAX: usize = 1000;
 
 /// The editor's thread sends these to the session.
-pub(super) enum Event {
+pub(super) enum EditorEvent {
     /// The answer to a prompt.
     Input(rustyline::Result<String>),
     Keys(KeyQuestion),
@@ -40,8 +40,8 @@ pub(super) async fn run(
         prompts.send(session.prompt()).context("the line editor has ended")?;
         let input = loop {
             match events.recv_async().await.context("the line editor has ended")? {
-                Event::Input(input) => break input,
-                Event::Keys(question) => question.answer(session).await,
+                EditorEvent::Input(input) => break input,
+                EditorEvent::Keys(question) => question.answer(session).await,
             }
         };
         // A Ctrl-C that came too late for the last command is not meant for the next one.
@@ -92,11 +92,11 @@ async fn run_lines(
     false
 }
 
-/// Starts the editor's thread. It answers each prompt with one [`Event::Input`].
+/// Starts the editor's thread. It answers each prompt with one [`EditorEvent::Input`].
 fn start_editor(
     history: Option<PathBuf>,
     parser: &Parser,
-) -> anyhow::Result<(flume::Sender<String>, flume::Receiver<Event>)> {
+) -> anyhow::Result<(flume::Sender<String>, flume::Receiver<EditorEvent>)> {
     let ((prompts, prompted), (sender, events)) = (flume::bounded::<String>(1), flume::bounded(1));
     let config = Config::builder()
         .completion_type(CompletionType::List)
@@ -112,7 +112,7 @@ fn start_editor(
             if let Ok(line) = &input {
                 history.add(line, &mut editor);
             }
-            if sender.send(Event::Input(input)).is_err() {
+            if sender.send(EditorEvent::Input(input)).is_err() {
                 return;
             }
         }

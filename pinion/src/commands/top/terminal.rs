@@ -18,7 +18,7 @@ use signal_hook::iterator::Signals;
 use std::io::{self, IsTerminal as _};
 use std::sync::mpsc::{self, SyncSender};
 
-enum Event {
+enum ScreenEvent {
     View(Result<Box<View>>),
     Key(Key),
     Resize,
@@ -36,7 +36,9 @@ pub(super) fn run(connection: ConnectArguments) -> Result<()> {
     let (sender, events) = mpsc::sync_channel(1);
     start("view", &sender, move |sender| observe(connection, sender))?;
     // A cluster that cannot be reached is an ordinary error, on an untouched terminal.
-    let Event::View(first) = events.recv()? else { unreachable!("only views are sent so far") };
+    let ScreenEvent::View(first) = events.recv()? else {
+        unreachable!("only views are sent so far")
+    };
     let mut screen = Screen::new(*first?);
 
     let mut signals = Signals::new([SIGWINCH, SIGINT, SIGTERM, SIGHUP, SIGQUIT])?;
@@ -44,11 +46,11 @@ pub(super) fn run(connection: ConnectArguments) -> Result<()> {
         for signal in signals.forever() {
             if signal == SIGWINCH {
                 // If the queue is full, its event causes a new picture too.
-                drop(sender.try_send(Event::Resize));
+                drop(sender.try_send(ScreenEvent::Resize));
             } else {
                 // The terminal may take no output.
                 Deadline::after(LAST_OUTPUT_MAX, Ending::Status(0)).keep();
-                return drop(sender.send(Event::Quit));
+                return drop(sender.send(ScreenEvent::Quit));
             }
         }
     })?;
@@ -57,15 +59,17 @@ pub(super) fn run(connection: ConnectArguments) -> Result<()> {
     let mut terminal = Terminal::new(TermionBackend::new(output))?;
     start("keys", &sender, |sender| {
         let keys = io::stdin().keys().map_while(Result::ok);
-        forward(keys.map(Event::Key).chain([Event::Quit]), sender);
+        forward(keys.map(ScreenEvent::Key).chain([ScreenEvent::Quit]), sender);
     })?;
     loop {
         terminal.draw(|frame| screen.draw(frame))?;
         match events.recv()? {
-            Event::Quit | Event::Key(Key::Char('q') | Key::Esc | Key::Ctrl('c')) => return Ok(()),
-            Event::Key(key) => screen.press(key),
-            Event::View(view) => screen.update(view.map(|view| *view)),
-            Event::Resize => {}
+            ScreenEvent::Quit | ScreenEvent::Key(Key::Char('q') | Key::Esc | Key::Ctrl('c')) => {
+                return Ok(());
+            }
+            ScreenEvent::Key(key) => screen.press(key),
+            ScreenEvent::View(view) => screen.update(view.map(|view| *view)),
+            ScreenEvent::Resize => {}
         }
     }
 }
@@ -73,25 +77,27 @@ pub(super) fn run(connection: ConnectArguments) -> Result<()> {
 /// Starts a thread that ends with the process.
 fn start(
     name: &str,
-    sender: &SyncSender<Event>,
-    work: impl FnOnce(&SyncSender<Event>) + Send + 'static,
+    sender: &SyncSender<ScreenEvent>,
+    work: impl FnOnce(&SyncSender<ScreenEvent>) + Send + 'static,
 ) -> Result<()> {
     let (thread, sender) = (std::thread::Builder::new().name(name.to_owned()), sender.clone());
     thread.spawn(move || work(&sender)).map(drop).context("cannot start a thread")
 }
 
-fn forward(mut events: impl Iterator<Item = Event>, sender: &SyncSender<Event>) {
+fn forward(mut events: impl Iterator<Item = ScreenEvent>, sender: &SyncSender<ScreenEvent>) {
     // The user may have quit; ignore the error.
     let _ = events.try_for_each(|event| sender.send(event));
 }
 
-fn observe(connection: ConnectArguments, sender: &SyncSender<Event>) {
+fn observe(connection: ConnectArguments, sender: &SyncSender<ScreenEvent>) {
     let views = sender.clone();
     let observed = block_on(async move {
         let mut observer = Observer::new(connection.open().await?, Keys::Shown).await?;
         let mut history = History::default();
-        while views.send(Event::View(observer.next(&mut history).await.map(Box::new))).is_ok() {}
+        while views.send(ScreenEvent::View(observer.next(&mut history).await.map(Box::new))).is_ok()
+        {
+        }
         Ok(())
     });
-    forward(observed.err().into_iter().map(|error| Event::View(Err(error))), sender);
+    forward(observed.err().into_iter().map(|error| ScreenEvent::View(Err(error))), sender);
 }

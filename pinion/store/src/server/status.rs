@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use survey::Survey;
+use survey::Surveyor;
 use views::Views;
 
 /// Connections at a time. A new one beyond that replaces the oldest that waits for its client.
@@ -114,7 +114,7 @@ impl StatusPort {
             connections_max,
             last_token: WAKER,
             cores,
-            survey: Survey::new(source.clone(), waker.clone()),
+            survey: Surveyor::new(source.clone(), waker.clone()),
             views: Views::new(source, waker.clone()),
             stops: stops.clone(),
         };
@@ -155,7 +155,7 @@ struct Server {
     connections_max: usize,
     last_token: Token,
     cores: Cores,
-    survey: Survey,
+    survey: Surveyor,
     views: Views,
     stops: Arc<AtomicBool>,
 }

@@ -19,13 +19,13 @@ const NORMAL_P99: f64 = 2.326;
 /// A log-normal distribution without `max` ends so many deviations above its median.
 const DEVIATIONS_MAX: f64 = 4.0;
 
-type Properties = BTreeMap<Spanned<String>, Value>;
+type TomlProperties = BTreeMap<Spanned<String>, Value>;
 /// Reads a number of bytes, pairs or milliseconds.
-type Unit = fn(&Value) -> anyhow::Result<u64>;
+type UnitParser = fn(&Value) -> anyhow::Result<u64>;
 
 #[derive(Deserialize)]
 struct Mix {
-    mix: Properties,
+    mix: TomlProperties,
 }
 
 pub(super) fn parse(text: &str, name: &str, interface: Interface) -> anyhow::Result<Described> {
@@ -37,7 +37,7 @@ pub(super) fn parse(text: &str, name: &str, interface: Interface) -> anyhow::Res
         let place = place(error.span().unwrap_or_default().start);
         anyhow!("{place}: {}", printable(error.message().as_bytes()))
     };
-    let properties: Properties = toml::from_str(text).map_err(malformed)?;
+    let properties: TomlProperties = toml::from_str(text).map_err(malformed)?;
     let (mut file, mut mix_place) = (Described::default(), None);
     // They come in the order of their names, so `distribution` precedes its parameters.
     for (key, value) in &properties {
@@ -112,7 +112,7 @@ fn set(file: &mut Described, key: &str, value: &Value, place: &str) -> anyhow::R
     Ok(())
 }
 
-fn amounts(value: &Value, unit: Unit) -> anyhow::Result<Amounts> {
+fn amounts(value: &Value, unit: UnitParser) -> anyhow::Result<Amounts> {
     match value {
         Value::Array(list) => {
             let weigh = |entry: &Value| {
@@ -131,7 +131,7 @@ fn amounts(value: &Value, unit: Unit) -> anyhow::Result<Amounts> {
     }
 }
 
-fn range(table: &Table, unit: Unit) -> anyhow::Result<(u64, u64)> {
+fn range(table: &Table, unit: UnitParser) -> anyhow::Result<(u64, u64)> {
     match fields(table, ["value", "min", "max"], unit)? {
         [Some(value), None, None] => Ok((value, value)),
         [None, Some(min), Some(max)] if min <= max => Ok((min, max)),
@@ -139,7 +139,7 @@ fn range(table: &Table, unit: Unit) -> anyhow::Result<(u64, u64)> {
     }
 }
 
-fn log_normal(table: &Table, unit: Unit) -> anyhow::Result<Amounts> {
+fn log_normal(table: &Table, unit: UnitParser) -> anyhow::Result<Amounts> {
     let [min, Some(median), Some(p99), max] = fields(table, ["min", "median", "p99", "max"], unit)?
     else {
         bail!("a median needs a p99")
@@ -160,7 +160,7 @@ fn log_normal(table: &Table, unit: Unit) -> anyhow::Result<Amounts> {
 fn fields<const N: usize>(
     table: &Table,
     names: [&str; N],
-    unit: Unit,
+    unit: UnitParser,
 ) -> anyhow::Result<[Option<u64>; N]> {
     let mut amounts = [None; N];
     for (key, value) in table {

@@ -36,7 +36,7 @@ const PROPORTIONS: [(&str, Kind, f64); 6] = [
 ];
 
 /// The properties that were not taken yet, each with its line and value.
-struct Properties<'a> {
+struct YcsbProperties<'a> {
     name: &'a str,
     left: BTreeMap<String, (usize, String)>,
     /// The line of the property that was taken last.
@@ -44,7 +44,7 @@ struct Properties<'a> {
 }
 
 pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
-    let mut properties = Properties { name, left: split(text), line: 1 };
+    let mut properties = YcsbProperties { name, left: split(text), line: 1 };
     ensure!(!properties.left.is_empty(), "{name} has no properties of a workload");
     let count = properties.left.len();
     properties.take("workload", "CoreWorkload, the only class that is supported", |class| {
@@ -93,7 +93,7 @@ pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
     Ok(file)
 }
 
-impl Properties<'_> {
+impl YcsbProperties<'_> {
     fn place(&self) -> String {
         format!("line {} of {}", self.line, self.name)
     }

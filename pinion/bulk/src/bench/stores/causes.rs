@@ -4,10 +4,10 @@
 //! calls' delay. Origins rank above the waits that follow from them: a follower's slow disk shows
 //! on the leader as slow replication.
 
-use super::marks::{Mark, SLOW_SYNC_MIN, lost_to_syncs, sentence, slow_disk};
-use super::reading::{Figure, Stage};
+use super::marks::{SLOW_SYNC_MIN, StoreEvent, lost_to_syncs, sentence, slow_disk};
+use super::reading::{Metric, Stage};
 use super::spans::Span;
-use super::track::{Outage, Slice, Track, Window};
+use super::track::{Outage, Slice, TimeRange, Track};
 use super::{Observed, STOLEN_SHARE_MIN, THROTTLED_SHARE_MIN, lowest, subject, time};
 use crate::reports::SATURATED;
 use pinion_types::cold_sort::ColdSort as _;
@@ -47,7 +47,7 @@ pub(super) struct Cause {
 }
 
 /// The causes of a span, the likeliest first.
-pub(super) fn of(observed: &Observed, span: &Span, run: Window) -> Vec<Cause> {
+pub(super) fn of(observed: &Observed, span: &Span, run: TimeRange) -> Vec<Cause> {
     let window = observed.window(span.earliest, span.window.to);
     let mut causes = Vec::new();
     for (store, track) in observed.tracks() {
@@ -59,10 +59,10 @@ pub(super) fn of(observed: &Observed, span: &Span, run: Window) -> Vec<Cause> {
     }
     let involves_followers = |it: &Cause| matches!(it.kind, "election" | "replication");
     if !span.is_outage && !causes.iter().any(involves_followers) {
-        let lately = Window { from: window.from - FAILOVER_MAX, ..window };
+        let lately = TimeRange { from: window.from - FAILOVER_MAX, ..window };
         for cause in &mut causes {
             let sum = cause.store.and_then(|id| observed.stores[&id].sum(lately));
-            if sum.is_some_and(|sum| sum[Figure::Calls] < 1.0) {
+            if sum.is_some_and(|sum| sum[Metric::Calls] < 1.0) {
                 cause.rank = Rank::Bystander;
             }
         }
@@ -81,7 +81,7 @@ pub(super) fn of(observed: &Observed, span: &Span, run: Window) -> Vec<Cause> {
 
 /// Sentences about troubles that lasted for most of the run, so that no span stands out for them.
 /// Each names the store that had it worst.
-pub(super) fn throughout(observed: &Observed, run: Window) -> Vec<String> {
+pub(super) fn throughout(observed: &Observed, run: TimeRange) -> Vec<String> {
     let worst = |of: &dyn Fn(&Slice) -> Option<f64>, least: f64| {
         let median = |track: &Track| lowest(2, track.within(run).filter_map(of));
         let all = observed.tracks().map(|(store, track)| (store, track, median(track)));
@@ -89,10 +89,10 @@ pub(super) fn throughout(observed: &Observed, run: Window) -> Vec<String> {
     };
     let mut sentences = Vec::new();
     for (figure, least) in [
-        (Figure::Throttled, THROTTLED_SHARE_MIN),
-        (Figure::Stolen, STOLEN_SHARE_MIN),
-        (Figure::Runnable, USUAL_SHARE_MAX),
-        (Figure::Slowed, USUAL_SHARE_MAX),
+        (Metric::Throttled, THROTTLED_SHARE_MIN),
+        (Metric::Stolen, STOLEN_SHARE_MIN),
+        (Metric::Runnable, USUAL_SHARE_MAX),
+        (Metric::Slowed, USUAL_SHARE_MAX),
     ] {
         let share = |slice: &Slice| Some(slice.figures[figure] / slice.window.length());
         if let Some((store, track, _)) = worst(&share, least) {
@@ -113,8 +113,8 @@ struct Inquiry<'a> {
     store: Option<u64>,
     track: &'a Track,
     span: &'a Span,
-    window: Window,
-    run: Window,
+    window: TimeRange,
+    run: TimeRange,
     causes: &'a mut Vec<Cause>,
 }
 
@@ -130,11 +130,11 @@ impl Inquiry<'_> {
     }
 
     /// The seconds of a figure beyond twice its usual share of the time.
-    fn excess(&self, figure: Figure) -> f64 {
+    fn excess(&self, figure: Metric) -> f64 {
         let share = |slice: &Slice| slice.figures[figure] / slice.window.length();
         let usual = lowest(4, self.track.within(self.run).map(share));
         let usual =
-            if matches!(figure, Figure::Running) { usual } else { usual.min(USUAL_SHARE_MAX) };
+            if matches!(figure, Metric::Running) { usual } else { usual.min(USUAL_SHARE_MAX) };
         self.total(|slice| (share(slice) - 2.0 * usual).clamp(0.0, 1.0) * slice.window.length())
     }
 
@@ -146,28 +146,28 @@ impl Inquiry<'_> {
             }
             // A disk that blocks a core also makes its store silent.
             let weight = if outage == Outage::Silent { 0.5 } else { 2.0 };
-            let Mark { kind, text, .. } = Mark::of_outage(self.store, outage, window);
+            let StoreEvent { kind, text, .. } = StoreEvent::of_outage(self.store, outage, window);
             self.offer(Rank::Origin, kind, weight * window.overlap(self.window), text);
         }
     }
 
     fn processors(&mut self) {
-        let throttled = self.total(|slice| slice.figures[Figure::Throttled]);
-        let text = sentence(self.store, Figure::Throttled, throttled);
+        let throttled = self.total(|slice| slice.figures[Metric::Throttled]);
+        let text = sentence(self.store, Metric::Throttled, throttled);
         self.offer(Rank::Origin, "throttled", throttled, text);
-        for (kind, figure) in [("stolen", Figure::Stolen), ("processor", Figure::Runnable)] {
+        for (kind, figure) in [("stolen", Metric::Stolen), ("processor", Metric::Runnable)] {
             let text = sentence(self.store, figure, self.total(|slice| slice.figures[figure]));
             self.offer(Rank::Origin, kind, self.excess(figure), text);
         }
         let busy = self.total(|Slice { window, figures }| {
-            let wanted = figures[Figure::Running] + figures[Figure::Runnable];
-            if wanted >= SATURATED * window.length() { figures[Figure::Running] } else { 0.0 }
+            let wanted = figures[Metric::Running] + figures[Metric::Runnable];
+            if wanted >= SATURATED * window.length() { figures[Metric::Running] } else { 0.0 }
         });
         let (kind, part) =
             if self.store.is_some() { ("busy", "core") } else { ("client", "thread") };
         let text = format!("a {part} of {} had no time to spare", subject(self.store));
         // A closed loop keeps a core busy in its fast seconds too, so that explains little.
-        let rank = if self.excess(Figure::Running) > 0.0 { Rank::Origin } else { Rank::Wait };
+        let rank = if self.excess(Metric::Running) > 0.0 { Rank::Origin } else { Rank::Wait };
         match self.client_overload() {
             Some(cost) if rank == Rank::Wait => self.offer(Rank::Origin, kind, cost, text),
             _ => self.offer(rank, kind, busy, text),
@@ -177,7 +177,7 @@ impl Inquiry<'_> {
     /// The seconds in which a client that usually has some time to spare had none, if that is most
     /// of the span. An open loop is rather busy long before its limit, so it shows no excess.
     fn client_overload(&self) -> Option<f64> {
-        let share = |slice: &Slice| slice.figures[Figure::Running] / slice.window.length();
+        let share = |slice: &Slice| slice.figures[Metric::Running] / slice.window.length();
         let usual = lowest(4, self.track.within(self.run).map(share));
         let full = self.total(|it| if share(it) >= OVERLOADED { it.window.length() } else { 0.0 });
         (self.store.is_none() && usual < OVERLOADED && 2.0 * full > self.window.length())
@@ -189,16 +189,16 @@ impl Inquiry<'_> {
         let usual = track.usual(Stage::Sync, self.run);
         let lost = self.total(|slice| lost_to_syncs(slice, usual));
         self.offer(Rank::Origin, "disk", lost, slow_disk(store, track, self.window, usual));
-        let slowed = self.total(|slice| slice.figures[Figure::Slowed]);
-        self.offer(Rank::Origin, "slowed", slowed, sentence(store, Figure::Slowed, slowed));
+        let slowed = self.total(|slice| slice.figures[Metric::Slowed]);
+        self.offer(Rank::Origin, "slowed", slowed, sentence(store, Metric::Slowed, slowed));
         if let Some(worst) = self.worst(Stage::DiskRead) {
             let text =
                 format!("{} waited for reads from disk, {} each", subject(store), time(worst));
-            let awake = self.total(|it| it.figures[Figure::Running] + it.figures[Figure::Runnable]);
-            self.offer(Rank::Origin, "disk-reads", self.excess(Figure::Reading) - awake, text);
+            let awake = self.total(|it| it.figures[Metric::Running] + it.figures[Metric::Runnable]);
+            self.offer(Rank::Origin, "disk-reads", self.excess(Metric::Reading) - awake, text);
         }
         // The regions that a split makes elect their leaders, so a split stands for both.
-        for (kind, figure) in [("split", Figure::Splits), ("election", Figure::Elections)] {
+        for (kind, figure) in [("split", Metric::Splits), ("election", Metric::Elections)] {
             let count = self.total(|slice| slice.figures[figure]);
             if count > 0.0 {
                 self.offer(Rank::Event, kind, self.span.delay, sentence(store, figure, count));

@@ -1,7 +1,7 @@
 //! The events of a store or of the client, whether or not they have delayed a call.
 
-use super::reading::{Figure, Stage};
-use super::track::{Outage, Slice, Track, Window};
+use super::reading::{Metric, Stage};
+use super::track::{Outage, Slice, TimeRange, Track};
 use super::{STOLEN_SHARE_MIN, THROTTLED_SHARE_MIN, subject, time};
 
 /// The share of stolen time that gets a mark even if the whole run has too little for its p99. A
@@ -11,16 +11,16 @@ const STOLEN_BURST_MIN: f64 = 0.1;
 pub(super) const SLOW_SYNC_MIN: f64 = 0.01;
 const SLOW_SYNC_FACTOR: f64 = 10.0;
 
-pub(super) struct Mark {
+pub(super) struct StoreEvent {
     pub(super) kind: &'static str,
     /// `None` for the client.
     pub(super) store: Option<u64>,
-    pub(super) window: Window,
+    pub(super) window: TimeRange,
     pub(super) text: String,
 }
 
-impl Mark {
-    pub(super) fn of_outage(store: Option<u64>, outage: Outage, window: Window) -> Self {
+impl StoreEvent {
+    pub(super) fn of_outage(store: Option<u64>, outage: Outage, window: TimeRange) -> Self {
         let (who, length) = (subject(store), time(window.length()));
         let (kind, text) = match outage {
             _ if store.is_none() => ("client-paused", format!("{who} stood still for {length}")),
@@ -37,21 +37,23 @@ impl Mark {
 }
 
 /// The marks of a track within a window.
-pub(super) fn of(store: Option<u64>, track: &Track, run: Window) -> Vec<Mark> {
-    let mut marks: Vec<_> =
-        track.outages(run).map(|(outage, window)| Mark::of_outage(store, outage, window)).collect();
+pub(super) fn of(store: Option<u64>, track: &Track, run: TimeRange) -> Vec<StoreEvent> {
+    let mut marks: Vec<_> = track
+        .outages(run)
+        .map(|(outage, window)| StoreEvent::of_outage(store, outage, window))
+        .collect();
     let is_in_p99: bool = track.stolen_share(run) >= STOLEN_SHARE_MIN;
     for (kind, figure, share_min) in [
-        ("election", Figure::Elections, 0.0),
-        ("split", Figure::Splits, 0.0),
-        ("slowed", Figure::Slowed, 0.0),
-        ("throttled", Figure::Throttled, THROTTLED_SHARE_MIN),
-        ("stolen", Figure::Stolen, if is_in_p99 { STOLEN_SHARE_MIN } else { STOLEN_BURST_MIN }),
+        ("election", Metric::Elections, 0.0),
+        ("split", Metric::Splits, 0.0),
+        ("slowed", Metric::Slowed, 0.0),
+        ("throttled", Metric::Throttled, THROTTLED_SHARE_MIN),
+        ("stolen", Metric::Stolen, if is_in_p99 { STOLEN_SHARE_MIN } else { STOLEN_BURST_MIN }),
     ] {
         let is_marked = |slice: &Slice| slice.figures[figure] > share_min * slice.window.length();
         for window in stretches(track, run, is_marked) {
             let amount = track.sum(window).unwrap_or_default()[figure];
-            marks.push(Mark { kind, store, window, text: sentence(store, figure, amount) });
+            marks.push(StoreEvent { kind, store, window, text: sentence(store, figure, amount) });
         }
     }
     let usual = track.usual(Stage::Sync, run);
@@ -62,28 +64,33 @@ pub(super) fn of(store: Option<u64>, track: &Track, run: Window) -> Vec<Mark> {
     };
     for window in stretches(track, run, is_slow) {
         let text = slow_disk(store, track, window, usual);
-        marks.push(Mark { kind: "disk", store, window, text });
+        marks.push(StoreEvent { kind: "disk", store, window, text });
     }
     marks
 }
 
 /// Says that a store had so much of a figure.
-pub(super) fn sentence(store: Option<u64>, figure: Figure, amount: f64) -> String {
+pub(super) fn sentence(store: Option<u64>, figure: Metric, amount: f64) -> String {
     let (who, length) = (subject(store), time(amount));
     let regions = if amount < 1.5 { "a region".to_owned() } else { format!("{amount:.0} regions") };
     match figure {
-        Figure::Elections => format!("{who} was elected leader of {regions}"),
-        Figure::Splits => format!("{who} split {regions}"),
-        Figure::Slowed => {
+        Metric::Elections => format!("{who} was elected leader of {regions}"),
+        Metric::Splits => format!("{who} split {regions}"),
+        Metric::Slowed => {
             format!("{who} slowed writers for {length}, because flushes or compactions were behind")
         }
-        Figure::Throttled => format!("a processor quota throttled {who} for {length}"),
-        Figure::Stolen => format!("the host stole {length} from each processor of {who}"),
+        Metric::Throttled => format!("a processor quota throttled {who} for {length}"),
+        Metric::Stolen => format!("the host stole {length} from each processor of {who}"),
         _ => format!("{who} waited {length} for a processor that other threads had"),
     }
 }
 
-pub(super) fn slow_disk(store: Option<u64>, track: &Track, window: Window, usual: f64) -> String {
+pub(super) fn slow_disk(
+    store: Option<u64>,
+    track: &Track,
+    window: TimeRange,
+    usual: f64,
+) -> String {
     let means = track.within(window).filter_map(|slice| slice.figures.mean(Stage::Sync));
     let how = match means.reduce(f64::max).filter(|worst| *worst > 2.0 * usual) {
         Some(worst) => format!("took {}, usually {}", time(worst), time(usual)),
@@ -96,15 +103,15 @@ pub(super) fn slow_disk(store: Option<u64>, track: &Track, window: Window, usual
 /// busy or has no processor, so those times are taken off.
 pub(super) fn lost_to_syncs(Slice { figures, .. }: &Slice, usual: f64) -> f64 {
     let usual_share = figures.mean(Stage::Sync).map_or(0.0, |mean| usual / mean);
-    let elsewhere = figures[Figure::Running] + figures[Figure::Runnable] + figures[Figure::Stolen];
+    let elsewhere = figures[Metric::Running] + figures[Metric::Runnable] + figures[Metric::Stolen];
     let lost =
-        figures[Figure::Syncing] * (1.0 - usual_share) - elsewhere - figures[Figure::Throttled];
+        figures[Metric::Syncing] * (1.0 - usual_share) - elsewhere - figures[Metric::Throttled];
     if usual_share < 0.5 { lost.max(0.0) } else { 0.0 }
 }
 
 /// The windows of neighbouring slices of which something holds.
-fn stretches(track: &Track, run: Window, holds: impl Fn(&Slice) -> bool) -> Vec<Window> {
-    let mut windows = Vec::<Window>::new();
+fn stretches(track: &Track, run: TimeRange, holds: impl Fn(&Slice) -> bool) -> Vec<TimeRange> {
+    let mut windows = Vec::<TimeRange>::new();
     for slice in track.within(run).filter(|slice| holds(slice)) {
         match windows.last_mut() {
             Some(last) if last.to >= slice.window.from => last.to = slice.window.to,

@@ -31,7 +31,7 @@ impl Stage {
 
 /// A count, or a time in seconds.
 #[derive(Clone, Copy)]
-pub(super) enum Figure {
+pub(super) enum Metric {
     // Sums over the cores.
     Calls,
     Elections,
@@ -55,27 +55,27 @@ pub(super) enum Figure {
 
 /// What has happened in some time.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Figures {
-    values: [f64; Figure::Paused as usize + 1],
+pub(super) struct Metrics {
+    values: [f64; Metric::Paused as usize + 1],
     /// The number and the seconds of each stage's waits.
     waits: [(f64, f64); Stage::ALL.len()],
 }
 
-impl Index<Figure> for Figures {
+impl Index<Metric> for Metrics {
     type Output = f64;
 
-    fn index(&self, figure: Figure) -> &f64 {
+    fn index(&self, figure: Metric) -> &f64 {
         &self.values[figure as usize]
     }
 }
 
-impl IndexMut<Figure> for Figures {
-    fn index_mut(&mut self, figure: Figure) -> &mut f64 {
+impl IndexMut<Metric> for Metrics {
+    fn index_mut(&mut self, figure: Metric) -> &mut f64 {
         &mut self.values[figure as usize]
     }
 }
 
-impl Figures {
+impl Metrics {
     pub(super) fn add(&mut self, other: &Self, factor: f64) {
         for (value, other) in self.values.iter_mut().zip(other.values) {
             *value += other * factor;
@@ -93,7 +93,7 @@ impl Figures {
 
     pub(super) fn forget_waits(&mut self) {
         self.waits = Default::default();
-        (self[Figure::Syncing], self[Figure::Reading]) = (0.0, 0.0);
+        (self[Metric::Syncing], self[Metric::Reading]) = (0.0, 0.0);
     }
 }
 
@@ -142,9 +142,9 @@ impl Reading {
         reading
     }
 
-    pub(super) fn since(&self, before: &Self) -> Figures {
-        use Figure::{Calls, Elections, Paused, Process, Splits, Stolen};
-        let mut figures = Figures::default();
+    pub(super) fn since(&self, before: &Self) -> Metrics {
+        use Metric::{Calls, Elections, Paused, Process, Splits, Stolen};
+        let mut figures = Metrics::default();
         for (it, name) in [(Process, "process_us"), (Stolen, "stolen_us"), (Paused, "paused_us")] {
             figures[it] = self.host.since(&before.host, name);
         }
@@ -156,11 +156,11 @@ impl Reading {
                 figures[it] += now.since(before, name);
             }
             for (it, name) in [
-                (Figure::Running, "running_us"),
-                (Figure::Runnable, "runnable_us"),
-                (Figure::Syncing, "syncing_us"),
-                (Figure::Reading, "disk_read_us"),
-                (Figure::Slowed, "slowed_us"),
+                (Metric::Running, "running_us"),
+                (Metric::Runnable, "runnable_us"),
+                (Metric::Syncing, "syncing_us"),
+                (Metric::Reading, "disk_read_us"),
+                (Metric::Slowed, "slowed_us"),
             ] {
                 figures[it] = figures[it].max(now.since(before, name));
             }
@@ -170,13 +170,13 @@ impl Reading {
             }
         }
         // The kernel adds up the throttled time of all processors that had work.
-        let busy_cores = (running / figures[Figure::Running]).max(1.0);
+        let busy_cores = (running / figures[Metric::Running]).max(1.0);
         let throttled = self.host.since(&before.host, "throttled_us");
         let elapsed = self.host.since(&before.host, "clock_us");
-        figures[Figure::Throttled] = (throttled / busy_cores).min(elapsed);
+        figures[Metric::Throttled] = (throttled / busy_cores).min(elapsed);
         // Some kernels also show that time as a wait for a processor, and others as a pause.
-        for it in [Figure::Runnable, Paused] {
-            figures[it] = (figures[it] - figures[Figure::Throttled]).max(0.0);
+        for it in [Metric::Runnable, Paused] {
+            figures[it] = (figures[it] - figures[Metric::Throttled]).max(0.0);
         }
         figures
     }

@@ -1,7 +1,7 @@
 //! The thread that asks the stores. Each store has a task, so a dead one holds up no other.
 
 use super::reading::Reading;
-use super::track::{Track, Window};
+use super::track::{TimeRange, Track};
 use super::{Observed, seconds};
 use pinion_client::{ClientError, Cluster, Error, StoreId};
 use pinion_console::connection::ConnectArguments;
@@ -27,7 +27,7 @@ const LIST_EVERY: Duration = Duration::from_secs(10);
 /// How long a run waits for a store's first or last reading.
 const READING_WAIT_MAX: Duration = Duration::from_secs(1);
 
-struct Sampler {
+struct StoreSampler {
     cluster: Cluster,
     observed: RefCell<Observed>,
     witness: RefCell<Witness>,
@@ -40,7 +40,7 @@ pub(super) fn run(to: ConnectArguments, requests: flume::Receiver<oneshot::Sende
         let _ = sched_setaffinity(None, &processors);
     }
     let _ = Io::Portable.block_on(async move {
-        let sampler = Sampler::start(&to).await;
+        let sampler = StoreSampler::start(&to).await;
         while let Ok(request) = requests.recv_async().await {
             let _ = request.send(match &sampler {
                 Ok(sampler) => sampler.read_all().await,
@@ -50,7 +50,7 @@ pub(super) fn run(to: ConnectArguments, requests: flume::Receiver<oneshot::Sende
     });
 }
 
-impl Sampler {
+impl StoreSampler {
     async fn start(connection: &ConnectArguments) -> anyhow::Result<Rc<Self>> {
         let (cluster, witness) = (connection.open().await?, RefCell::new(Witness::begin()));
         let sampler = Rc::new(Self { cluster, observed: RefCell::default(), witness });
@@ -109,7 +109,7 @@ impl Sampler {
     async fn read_store(&self, store: u64) {
         let from = seconds(now());
         let answer = self.cluster.store_statistics(StoreId(store)).await;
-        let asked = Window { from, to: seconds(now()) };
+        let asked = TimeRange { from, to: seconds(now()) };
         let stores = &mut self.observed.borrow_mut().stores;
         let track = stores.entry(store).or_default();
         match answer.map(|text| Reading::parse(&text)) {
@@ -149,7 +149,7 @@ impl Sampler {
                 let _ = write!(text, " {name}_us={}", nanos.parse::<u64>().unwrap_or(0) / 1000);
             }
         }
-        let asked = Window { from, to: seconds(now()) };
+        let asked = TimeRange { from, to: seconds(now()) };
         self.observed.borrow_mut().client.note(Reading::parse(&text), asked);
     }
 }

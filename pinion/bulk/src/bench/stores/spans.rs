@@ -1,7 +1,7 @@
 //! Finds the parts of a run in which the client's calls were slower than in the rest.
 
 use super::lowest;
-use super::track::Window;
+use super::track::TimeRange;
 use pinion_types::cold_sort::ColdSort as _;
 use serde_json::Value;
 
@@ -14,15 +14,15 @@ const USUAL_MAX: f64 = 0.1;
 const SPANS_MAX: usize = 50;
 
 /// A column of the client's timeline. Times are seconds.
-pub(super) struct Column {
-    pub(super) window: Window,
+pub(super) struct TimelineColumn {
+    pub(super) window: TimeRange,
     /// In the order of [`RULES`]; `None` without an answer.
     latencies: [Option<f64>; RULES.len()],
     /// The time of the slowest call that failed.
     failed: Option<f64>,
 }
 
-impl Column {
+impl TimelineColumn {
     fn slowest(&self) -> Option<f64> {
         self.latencies.into_iter().flatten().chain(self.failed).reduce(f64::max)
     }
@@ -30,7 +30,7 @@ impl Column {
 
 /// Slow columns in a row.
 pub(super) struct Span {
-    pub(super) window: Window,
+    pub(super) window: TimeRange,
     /// How much slower than usual the calls were. A cause has to explain a good part of it.
     pub(super) delay: f64,
     pub(super) slowest: Option<f64>,
@@ -41,13 +41,13 @@ pub(super) struct Span {
 }
 
 /// The columns of a summary's `timeline`.
-pub(super) fn columns(timeline: &Value) -> Vec<Column> {
+pub(super) fn columns(timeline: &Value) -> Vec<TimelineColumn> {
     let kinds = &timeline["kinds"];
     let column = |at: usize| {
         let from = timeline["start_seconds"][at].as_f64()?;
         let latency = |kind: &str, name: &str| kinds[kind][name][at].as_f64().map(|us| us / 1e6);
-        Some(Column {
-            window: Window { from, to: from + timeline["seconds"][at].as_f64()? },
+        Some(TimelineColumn {
+            window: TimeRange { from, to: from + timeline["seconds"][at].as_f64()? },
             latencies: RULES.map(|(name, ..)| latency("all", name)),
             failed: latency(crate::reports::FAILED, "max"),
         })
@@ -56,7 +56,7 @@ pub(super) fn columns(timeline: &Value) -> Vec<Column> {
 }
 
 /// The slow spans in order of time. The best quarter of the run says what is usual.
-pub(super) fn find(columns: &[Column]) -> Vec<Span> {
+pub(super) fn find(columns: &[TimelineColumn]) -> Vec<Span> {
     let usual: [f64; RULES.len()] =
         std::array::from_fn(|rule| lowest(4, columns.iter().filter_map(|it| it.latencies[rule])));
     let (mut spans, mut follows) = (Vec::<Span>::new(), false);
@@ -81,8 +81,12 @@ pub(super) fn find(columns: &[Column]) -> Vec<Span> {
     spans
 }
 
-fn judge(column: &Column, usual: [f64; RULES.len()], after: Option<&Column>) -> Option<Span> {
-    let Column { window, failed, .. } = *column;
+fn judge(
+    column: &TimelineColumn,
+    usual: [f64; RULES.len()],
+    after: Option<&TimelineColumn>,
+) -> Option<Span> {
+    let TimelineColumn { window, failed, .. } = *column;
     let delays = RULES.into_iter().enumerate().filter_map(|(rule, (_, factor, more))| {
         let (latency, usual) = (column.latencies[rule]?, usual[rule].min(USUAL_MAX));
         (latency >= (usual * factor).max(usual + more)).then_some(latency - usual)
@@ -90,7 +94,7 @@ fn judge(column: &Column, usual: [f64; RULES.len()], after: Option<&Column>) -> 
     // A search and a trace have times without calls. After a stall, calls end that have waited.
     let slowest = column.slowest();
     let is_silent =
-        slowest.is_none() && after.and_then(Column::slowest) >= Some(window.length() / 2.0);
+        slowest.is_none() && after.and_then(TimelineColumn::slowest) >= Some(window.length() / 2.0);
     let delay = delays.chain(failed).chain(is_silent.then(|| window.length())).reduce(f64::max)?;
     let earliest = window.from - slowest.unwrap_or(0.0);
     Some(Span { window, delay, slowest, earliest, is_outage: is_silent || failed.is_some() })

@@ -1,9 +1,9 @@
 //! The object `stores_side` of a summary, and its lines for the terminal.
 
-use super::marks::{self, Mark};
-use super::reading::{Figure, Figures, Stage};
-use super::spans::{self, Column, Span};
-use super::track::{Track, Window};
+use super::marks::{self, StoreEvent};
+use super::reading::{Metric, Metrics, Stage};
+use super::spans::{self, Span, TimelineColumn};
+use super::track::{TimeRange, Track};
 use super::{Observed, causes, time};
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use pinion_types::small_map::SmallMap;
@@ -32,7 +32,7 @@ impl Observed {
         // The stores that are blamed get series first, then those with the most calls.
         let mut stores: Vec<_> = self.stores.iter().collect();
         stores.retain(|(_, track)| !track.slices.is_empty());
-        let calls = |track: &Track| track.sum(run).unwrap_or_default()[Figure::Calls];
+        let calls = |track: &Track| track.sum(run).unwrap_or_default()[Metric::Calls];
         stores.cold_sort_by(|a, b| calls(b.1).total_cmp(&calls(a.1)));
         stores.cold_sort_by_key(|(id, _)| !spans.iter().any(|span| span["store"] == **id));
         let stores = stores.into_iter().enumerate().map(|(rank, (id, track))| {
@@ -70,7 +70,7 @@ impl Observed {
         all.chain(some).collect()
     }
 
-    fn span_json(&self, span: &Span, run: Window, is_complete: bool) -> Value {
+    fn span_json(&self, span: &Span, run: TimeRange, is_complete: bool) -> Value {
         let causes = causes::of(self, span, run);
         let texts: Vec<_> = causes.iter().map(|cause| cause.text.as_str()).collect();
         let (cause, text) = match causes.first() {
@@ -88,7 +88,7 @@ impl Observed {
         })
     }
 
-    fn series(&self, track: &Track, columns: &[Column]) -> Value {
+    fn series(&self, track: &Track, columns: &[TimelineColumn]) -> Value {
         let mut series = SmallMap::<String, Vec<Value>>::new();
         for column in columns {
             let window = self.window(column.window.from, column.window.to);
@@ -102,7 +102,7 @@ impl Observed {
     }
 
     /// The marks in order of time, and how many are left out.
-    fn marks(&self, run: Window) -> (Vec<Value>, usize) {
+    fn marks(&self, run: TimeRange) -> (Vec<Value>, usize) {
         let mut marks: Vec<_> =
             self.tracks().flat_map(|(store, track)| marks::of(store, track, run)).collect();
         let (all, mut counts) = (marks.len(), SmallMap::<_, usize>::new());
@@ -113,7 +113,7 @@ impl Observed {
             *count <= MARKS_MAX
         });
         marks.cold_sort_by(|a, b| a.window.from.total_cmp(&b.window.from));
-        let json = |Mark { kind, store, window, text }: &Mark| {
+        let json = |StoreEvent { kind, store, window, text }: &StoreEvent| {
             json!({
                 "kind": kind,
                 "store": store,
@@ -127,16 +127,16 @@ impl Observed {
 }
 
 /// The mean waits of a window, and the shares of its time.
-fn means(sum: Option<Figures>, window: Window) -> Value {
+fn means(sum: Option<Metrics>, window: TimeRange) -> Value {
     let waits = Stage::ALL.map(|(stage, _, name)| {
         (name, sum.and_then(|sum| sum.mean(stage)).map(|mean| (mean * 1e7).round() / 10.0))
     });
     let share = |figure| sum.map(|sum| rounded((sum[figure] / window.length()).min(1.0)));
     let shares = [
-        ("core_busy", share(Figure::Running)),
-        ("core_waiting", share(Figure::Runnable)),
-        ("stolen", share(Figure::Stolen)),
-        ("throttled", share(Figure::Throttled)),
+        ("core_busy", share(Metric::Running)),
+        ("core_waiting", share(Metric::Runnable)),
+        ("stolen", share(Metric::Stolen)),
+        ("throttled", share(Metric::Throttled)),
     ];
     let figures = waits.into_iter().chain(shares);
     Value::Object(figures.map(|(name, value)| (name.to_owned(), value.into())).cold_collect())

@@ -35,7 +35,7 @@ fn track(seconds: u32, always: Rises<'_>, trouble: Rises<'_>) -> Track {
         for (name, count) in &counters {
             write!(line, " {name}={count}").unwrap();
         }
-        let at = Window { from: second.into(), to: second.into() };
+        let at = TimeRange { from: second.into(), to: second.into() };
         track.note(Reading::parse(&format!("counters.0 {line}\nhost {line}")), at);
     }
     track
@@ -151,7 +151,7 @@ fn a_restart_leaves_a_gap_and_no_spike() {
         let text =
             format!("host life=2 clock_us={second}000000\ncounters.0 running_us={second}000");
         let at = f64::from(second + 4);
-        restarted.note(Reading::parse(&text), Window { from: at, to: at });
+        restarted.note(Reading::parse(&text), TimeRange { from: at, to: at });
     }
     let side = report(&observed([restarted]));
     let busy = side["stores"][0]["series"]["core_busy"].as_array().unwrap();
@@ -172,7 +172,7 @@ fn a_shared_process_counts_once_and_a_store_that_refuses_makes_the_usage_unknown
 fn hours_and_many_stores_stay_within_bounds() {
     let long = track(7200, &[], &[]);
     assert!(long.slices.len() <= track::SLICES_MAX);
-    let calls = long.sum(Window { from: 0.0, to: 7200.0 }).unwrap()[Figure::Calls];
+    let calls = long.sum(TimeRange { from: 0.0, to: 7200.0 }).unwrap()[Metric::Calls];
     assert!((calls - 7_200_000.0).abs() < 1.0, "{calls}");
 
     let calm = std::iter::repeat_n(track(10, &[], &[]), 99);
@@ -196,7 +196,8 @@ fn any_statistics_give_a_report_without_negative_figures() {
                     write!(text, " {name}{sign}{}", random.u64(..) >> random.u32(..64)).unwrap();
                 }
             }
-            track.note(Reading::parse(&text), Window { from: second, to: second + random.f64() });
+            track
+                .note(Reading::parse(&text), TimeRange { from: second, to: second + random.f64() });
         }
         let side = report(&observed([track])).to_string();
         assert!([":-", ",-", "[-"].iter().all(|it| !side.contains(it)), "seed {seed}: {side}");

@@ -1,7 +1,7 @@
 //! The history of one store, or of the client, in bounded memory.
 
 use super::lowest;
-use super::reading::{Figure, Figures, Reading, Stage};
+use super::reading::{Metric, Metrics, Reading, Stage};
 use pinion_types::cold_sort::ColdSort as _;
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -15,12 +15,12 @@ const ANSWER_MAX: f64 = 0.75;
 
 /// A span of time, in seconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Window {
+pub(super) struct TimeRange {
     pub(super) from: f64,
     pub(super) to: f64,
 }
 
-impl Window {
+impl TimeRange {
     pub(super) fn length(self) -> f64 {
         self.to - self.from
     }
@@ -33,8 +33,8 @@ impl Window {
 /// The time between two readings.
 #[derive(Clone, Copy)]
 pub(super) struct Slice {
-    pub(super) window: Window,
-    pub(super) figures: Figures,
+    pub(super) window: TimeRange,
+    pub(super) figures: Metrics,
 }
 
 /// Why a process gave no answers.
@@ -55,7 +55,7 @@ pub(super) struct Track {
     pub(super) slices: Vec<Slice>,
     /// A shorter slice is continued by the next reading.
     slice_seconds: f64,
-    outages: Vec<(Outage, Window)>,
+    outages: Vec<(Outage, TimeRange)>,
     last: Option<(f64, Arc<Reading>)>,
     was_paused: bool,
     /// When the first question was sent that has failed since the last answer.
@@ -66,9 +66,10 @@ pub(super) struct Track {
 
 impl Track {
     /// Takes a reading that was made at some moment of `asked`.
-    pub(super) fn note(&mut self, mut reading: Reading, asked: Window) {
+    pub(super) fn note(&mut self, mut reading: Reading, asked: TimeRange) {
         let is_same = |last: &Reading| last.host.get("life") == reading.host.get("life");
-        let silence = Window { from: self.unanswered.take().unwrap_or(asked.from), to: asked.to };
+        let silence =
+            TimeRange { from: self.unanswered.take().unwrap_or(asked.from), to: asked.to };
         let mut at = asked.to;
         match self.last.clone() {
             Some((before, last)) if is_same(&last) => {
@@ -79,27 +80,27 @@ impl Track {
                     return;
                 }
                 let mut figures = reading.since(&last);
-                let paused = figures[Figure::Paused];
+                let paused = figures[Metric::Paused];
                 if paused > 0.0 {
                     let ago = reading.host.get("clock_us").abs_diff(reading.host.get("resumed_us"));
                     let to = at - std::time::Duration::from_micros(ago).as_secs_f64();
-                    self.add_outage(Outage::Paused, Window { from: to - paused, to });
+                    self.add_outage(Outage::Paused, TimeRange { from: to - paused, to });
                 }
                 if at - silence.from - paused > ANSWER_MAX {
-                    self.add_outage(Outage::Silent, Window { to: at, ..silence });
+                    self.add_outage(Outage::Silent, TimeRange { to: at, ..silence });
                 }
                 // A write that was in flight during a pause seems slow, and the disk is not to
                 // blame. It may end just after this reading.
                 if std::mem::replace(&mut self.was_paused, paused > 0.0) || paused > 0.0 {
                     figures.forget_waits();
                 }
-                self.add_slice(Slice { window: Window { from: before, to: at }, figures });
+                self.add_slice(Slice { window: TimeRange { from: before, to: at }, figures });
                 // A core that has not answered reports this time with its next answer.
                 for (core, counters) in &last.cores {
                     reading.cores.entry(*core).or_insert_with(|| counters.clone());
                 }
             }
-            Some((from, _)) => self.add_outage(Outage::Restarted, Window { from, to: at }),
+            Some((from, _)) => self.add_outage(Outage::Restarted, TimeRange { from, to: at }),
             None => {}
         }
         self.last = Some((at, Arc::new(reading)));
@@ -126,27 +127,27 @@ impl Track {
         }
     }
 
-    fn add_outage(&mut self, outage: Outage, window: Window) {
+    fn add_outage(&mut self, outage: Outage, window: TimeRange) {
         self.outages.push((outage, window));
         self.outages.cold_sort_by(|a, b| b.1.length().total_cmp(&a.1.length()));
         self.outages.truncate(OUTAGES_MAX);
     }
 
     /// The outages that reach into a window. One that has not ended lasts to the window's end.
-    pub(super) fn outages(&self, window: Window) -> impl Iterator<Item = (Outage, Window)> {
-        let gone = self.unanswered.map(|from| (Outage::Gone, Window { from, to: window.to }));
+    pub(super) fn outages(&self, window: TimeRange) -> impl Iterator<Item = (Outage, TimeRange)> {
+        let gone = self.unanswered.map(|from| (Outage::Gone, TimeRange { from, to: window.to }));
         self.outages.iter().copied().chain(gone).filter(move |it| it.1.overlap(window) > 0.0)
     }
 
     /// The slices that reach into a window.
-    pub(super) fn within(&self, window: Window) -> impl Iterator<Item = &Slice> + Clone {
+    pub(super) fn within(&self, window: TimeRange) -> impl Iterator<Item = &Slice> + Clone {
         let first = self.slices.partition_point(|slice| slice.window.to <= window.from);
         self.slices[first..].iter().take_while(move |slice| slice.window.from < window.to)
     }
 
     /// The figures of a window. A slice at its edge counts in proportion.
-    pub(super) fn sum(&self, window: Window) -> Option<Figures> {
-        let mut sum = None::<Figures>;
+    pub(super) fn sum(&self, window: TimeRange) -> Option<Metrics> {
+        let mut sum = None::<Metrics>;
         for slice in self.within(window) {
             let share = slice.window.overlap(window) / slice.window.length();
             sum.get_or_insert_default().add(&slice.figures, share);
@@ -155,25 +156,25 @@ impl Track {
     }
 
     /// The share of a window that the host has stolen.
-    pub(super) fn stolen_share(&self, window: Window) -> f64 {
-        self.sum(window).unwrap_or_default()[Figure::Stolen] / window.length().max(f64::EPSILON)
+    pub(super) fn stolen_share(&self, window: TimeRange) -> f64 {
+        self.sum(window).unwrap_or_default()[Metric::Stolen] / window.length().max(f64::EPSILON)
     }
 
     /// The figures of a window, for each of its seconds. Slices at its edges are left out where
     /// enough remains, because the load may be quite another one beyond them.
-    pub(super) fn rates(&self, window: Window) -> Option<Figures> {
+    pub(super) fn rates(&self, window: TimeRange) -> Option<Metrics> {
         let (first, last) =
             (self.within(window).next()?.window, self.within(window).last()?.window);
         let from = if first.from < window.from { first.to } else { window.from };
-        let inner = Window { from, to: if last.to > window.to { last.from } else { window.to } };
+        let inner = TimeRange { from, to: if last.to > window.to { last.from } else { window.to } };
         let window = if inner.length() >= window.length() / 2.0 { inner } else { window };
-        let mut rates = Figures::default();
+        let mut rates = Metrics::default();
         rates.add(&self.sum(window).filter(|_| window.length() > 0.0)?, window.length().recip());
         Some(rates)
     }
 
     /// The mean wait of a stage in the best tenth of a window.
-    pub(super) fn usual(&self, stage: Stage, window: Window) -> f64 {
+    pub(super) fn usual(&self, stage: Stage, window: TimeRange) -> f64 {
         lowest(10, self.within(window).filter_map(|slice| slice.figures.mean(stage)))
     }
 

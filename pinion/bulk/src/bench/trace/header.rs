@@ -6,14 +6,14 @@ use pinion_console::text::excerpt;
 /// A space stands for any run of spaces and tabs.
 pub(super) const SEPARATORS: [u8; 5] = *b",;\t| ";
 /// The titles of each column, without case and punctuation. Messages use the first.
-const TITLES: [(Column, &str); 7] = [
-    (Column::Time, "time timestamp ts t second seconds sec secs datetime date when optime"),
-    (Column::Operation, "operation op optype command cmd method action verb"),
-    (Column::Key, "key anonymizedkey keyname objid objectid"),
-    (Column::Size, "size valuesize valsize valuelength valuelen valuebytes bytes length len"),
-    (Column::Ttl, "ttl timetolive"),
-    (Column::KeySize, "keysize keylength keylen keybytes"),
-    (Column::Client, "client clientid"),
+const TITLES: [(TraceColumn, &str); 7] = [
+    (TraceColumn::Time, "time timestamp ts t second seconds sec secs datetime date when optime"),
+    (TraceColumn::Operation, "operation op optype command cmd method action verb"),
+    (TraceColumn::Key, "key anonymizedkey keyname objid objectid"),
+    (TraceColumn::Size, "size valuesize valsize valuelength valuelen valuebytes bytes length len"),
+    (TraceColumn::Ttl, "ttl timetolive"),
+    (TraceColumn::KeySize, "keysize keylength keylen keybytes"),
+    (TraceColumn::Client, "client clientid"),
 ];
 /// The endings of a title, and how many such units a second has.
 const UNITS: [(f64, &str); 5] = [
@@ -29,7 +29,7 @@ const RESULTS: &str = "latency elapsed status result hit thread note comment";
 const AMOUNTS: &str = "size bytes len ttl expir count pairs rows results hits";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Column {
+pub(super) enum TraceColumn {
     Time,
     Operation,
     Key,
@@ -42,14 +42,14 @@ pub(super) enum Column {
 
 /// The titles of a trace. Without a header there are none.
 #[derive(Default)]
-pub(super) struct Header {
+pub(super) struct TraceHeader {
     pub(super) line: Vec<u8>,
-    pub(super) columns: Vec<Column>,
+    pub(super) columns: Vec<TraceColumn>,
     units: Vec<f64>,
     pub(super) unknown: Vec<String>,
 }
 
-impl Header {
+impl TraceHeader {
     /// Returns `None` if the line is no header.
     pub(super) fn parse(line: &[u8]) -> Option<Self> {
         let mut text = String::from_utf8_lossy(line).to_lowercase().replace('"', "");
@@ -75,9 +75,9 @@ impl Header {
                 Some((*column, endings.find_map(unit)?))
             });
             let ending = title.rsplit(|c: char| !c.is_alphanumeric()).find(|it| !it.is_empty());
-            let unknown = (Column::Unknown, ending.and_then(unit).unwrap_or(1.0));
+            let unknown = (TraceColumn::Unknown, ending.and_then(unit).unwrap_or(1.0));
             let (column, unit) = known.unwrap_or(unknown);
-            if column == Column::Unknown && !word.is_empty() {
+            if column == TraceColumn::Unknown && !word.is_empty() {
                 header.unknown.push(excerpt(title.trim().as_bytes()));
             }
             header.columns.push(column);
@@ -87,7 +87,7 @@ impl Header {
     }
 
     fn known(&self) -> usize {
-        self.columns.iter().filter(|column| **column != Column::Unknown).count()
+        self.columns.iter().filter(|column| **column != TraceColumn::Unknown).count()
     }
 
     /// Fails unless the titles alone tell how to read a line.
@@ -95,7 +95,8 @@ impl Header {
         for (column, names) in TITLES {
             let name = names.split(' ').next().unwrap_or_default();
             let count = self.columns.iter().filter(|it| **it == column).count();
-            let is_needed = matches!(column, Column::Time | Column::Operation | Column::Key);
+            let is_needed =
+                matches!(column, TraceColumn::Time | TraceColumn::Operation | TraceColumn::Key);
             ensure!(count > 0 || !is_needed, "the header has no column `{name}`");
             ensure!(count <= 1, "the header has {count} columns that mean `{name}`; rename one");
         }
@@ -103,9 +104,9 @@ impl Header {
     }
 
     /// Whether each known title stands where a format has that column.
-    pub(super) fn agrees_with(&self, format: &[Column]) -> bool {
+    pub(super) fn agrees_with(&self, format: &[TraceColumn]) -> bool {
         let mut columns = self.columns.iter().enumerate();
-        columns.all(|(index, it)| *it == Column::Unknown || format.get(index) == Some(it))
+        columns.all(|(index, it)| *it == TraceColumn::Unknown || format.get(index) == Some(it))
     }
 
     /// Whether there are unknown titles, and all of them name results.
@@ -116,9 +117,9 @@ impl Header {
     }
 
     /// Without a known title, the time is the first column.
-    pub(super) fn in_second(&self, column: Column) -> f64 {
+    pub(super) fn in_second(&self, column: TraceColumn) -> f64 {
         let index = self.columns.iter().position(|it| *it == column);
-        let index = index.or((column == Column::Time).then_some(0));
+        let index = index.or((column == TraceColumn::Time).then_some(0));
         index.and_then(|index| self.units.get(index).copied()).unwrap_or(1.0)
     }
 }

@@ -2,8 +2,8 @@
 //! and the separator, which then hold for every line.
 
 use super::super::{shape::Kind, whole};
-use super::header::Column::{self, Client, Key, KeySize, Operation, Size, Time, Ttl};
-use super::header::{Header, SEPARATORS};
+use super::header::TraceColumn::{self, Client, Key, KeySize, Operation, Size, Time, Ttl};
+use super::header::{SEPARATORS, TraceHeader};
 use super::time::{self, DATE_BYTES};
 use crate::rows::FirstCell;
 use anyhow::{Context as _, bail, ensure};
@@ -11,14 +11,14 @@ use pinion_console::text::{Notation, excerpt};
 use std::borrow::Cow;
 use std::time::Duration;
 
-const PLAIN: &[Column] = &[Time, Operation, Key, Size, Ttl];
-const TWITTER: &[Column] = &[Time, Key, KeySize, Size, Client, Operation, Ttl];
+const PLAIN: &[TraceColumn] = &[Time, Operation, Key, Size, Ttl];
+const TWITTER: &[TraceColumn] = &[Time, Key, KeySize, Size, Client, Operation, Ttl];
 
-/// The cells of a line, in the order of [`Column`].
-type Cells<'a> = [Cow<'a, [u8]>; 8];
+/// The cells of a line, in the order of [`TraceColumn`].
+type TraceCells<'a> = [Cow<'a, [u8]>; 8];
 
 pub(super) struct Layout {
-    pub(super) columns: Vec<Column>,
+    pub(super) columns: Vec<TraceColumn>,
     /// A space stands for any run of spaces and tabs.
     separator: u8,
     has_header: bool,
@@ -27,7 +27,7 @@ pub(super) struct Layout {
 }
 
 /// The fields of a line.
-pub(super) struct Fields<'a> {
+pub(super) struct TraceFields<'a> {
     pub(super) time: Duration,
     /// Times of different forms cannot be compared.
     pub(super) time_form: &'static str,
@@ -43,9 +43,9 @@ pub(super) struct Fields<'a> {
 impl Layout {
     /// The first layout that can read the first request. If none can, the likeliest one will say
     /// why.
-    pub(super) fn detect(header: &Header, line: &[u8]) -> anyhow::Result<Self> {
+    pub(super) fn detect(header: &TraceHeader, line: &[u8]) -> anyhow::Result<Self> {
         let has_header = !header.columns.is_empty();
-        let new = |columns: &[Column], separator| Self {
+        let new = |columns: &[TraceColumn], separator| Self {
             columns: columns.to_vec(),
             separator,
             has_header,
@@ -77,7 +77,7 @@ impl Layout {
         }
     }
 
-    pub(super) fn read<'a>(&self, line: &'a [u8]) -> anyhow::Result<Fields<'a>> {
+    pub(super) fn read<'a>(&self, line: &'a [u8]) -> anyhow::Result<TraceFields<'a>> {
         self.fields(self.split(line)?)
     }
 
@@ -92,9 +92,9 @@ impl Layout {
         byte == self.separator || self.separator == b' ' && byte.is_ascii_whitespace()
     }
 
-    fn split<'a>(&self, line: &'a [u8]) -> anyhow::Result<Cells<'a>> {
+    fn split<'a>(&self, line: &'a [u8]) -> anyhow::Result<TraceCells<'a>> {
         let ends = |byte: &u8| self.is_separator(*byte);
-        let mut cells = Cells::default();
+        let mut cells = TraceCells::default();
         let mut rest = line;
         for &column in &self.columns {
             if self.separator != b'\t' {
@@ -130,7 +130,7 @@ impl Layout {
     }
 
     /// The end of the first cell of `text`, if that cell may have separators without quotes.
-    fn longer_end(&self, column: Column, text: &[u8]) -> Option<usize> {
+    fn longer_end(&self, column: TraceColumn, text: &[u8]) -> Option<usize> {
         let mut separators = (0..text.len()).filter(|&at| self.is_separator(text[at]));
         match column {
             // A space may stand between a date and its time of day.
@@ -143,7 +143,7 @@ impl Layout {
         }
     }
 
-    fn fields<'a>(&self, cells: Cells<'a>) -> anyhow::Result<Fields<'a>> {
+    fn fields<'a>(&self, cells: TraceCells<'a>) -> anyhow::Result<TraceFields<'a>> {
         let [mut stamp, operation, mut key, size, mut ttl, key_size, ..] = cells;
         for cell in [&mut stamp, &mut ttl] {
             // Elsewhere, a comma may separate thousands.
@@ -179,7 +179,7 @@ impl Layout {
         let (key_size, size) = (number(&key_size, "key size")?, number(&size, "size")?);
         ensure!(kind != Kind::Scan || size > 0, "a scan reads at least one pair");
         let ttl = time::number(or_zero(&ttl), self.units.1, "time to live")?;
-        Ok(Fields { time, time_form, has_fraction, kind, key, key_size, size, ttl })
+        Ok(TraceFields { time, time_form, has_fraction, kind, key, key_size, size, ttl })
     }
 }
 

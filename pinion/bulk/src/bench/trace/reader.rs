@@ -3,9 +3,9 @@
 use super::super::plan::Largest;
 use super::super::shape::Kind;
 use super::super::{length, say};
-use super::Entry;
-use super::header::{Column, Header};
-use super::layout::{Fields, Layout};
+use super::TraceEntry;
+use super::header::{TraceColumn, TraceHeader};
+use super::layout::{Layout, TraceFields};
 use crate::compression::Decompressed;
 use anyhow::{Context as _, ensure};
 use pinion_console::lines::Lines;
@@ -21,10 +21,10 @@ const SPREADSHEET_DATES: Range<u64> = 36_526..73_051;
 /// slightly out of order, and in whole seconds that shows as one second.
 const DISORDER_MAX: Duration = Duration::from_secs(1);
 
-pub(super) struct Reader {
+pub(super) struct TraceReader {
     pub(super) lines: Lines,
     prefix: Vec<u8>,
-    header: Header,
+    header: TraceHeader,
     layout: Option<Layout>,
     /// Only the first reading of a file prints notices, each once.
     tells: bool,
@@ -37,7 +37,7 @@ pub(super) struct Reader {
     pub(super) largest: Largest,
 }
 
-impl Reader {
+impl TraceReader {
     pub(super) fn open(path: &Path, prefix: &[u8], is_first: bool) -> anyhow::Result<Self> {
         let name = if path == "-" { "standard input".into() } else { path.to_string_lossy() };
         let name = pinion_console::text::name(&name);
@@ -45,7 +45,7 @@ impl Reader {
         Ok(Self {
             lines: Lines::new(input, &name)?,
             prefix: prefix.to_vec(),
-            header: Header::default(),
+            header: TraceHeader::default(),
             layout: None,
             tells: is_first,
             tells_disorder: is_first,
@@ -56,7 +56,7 @@ impl Reader {
         })
     }
 
-    pub(super) fn next(&mut self) -> anyhow::Result<Option<Entry>> {
+    pub(super) fn next(&mut self) -> anyhow::Result<Option<TraceEntry>> {
         while let Some(line) = self.lines.read()? {
             if !self.skips(&line) {
                 return self.parse(&line).map(Some).with_context(|| self.place());
@@ -73,7 +73,7 @@ impl Reader {
     /// Whether the line has no request. It takes note of a header, which joined files repeat.
     fn skips(&mut self, line: &[u8]) -> bool {
         // Below a header, the first cell may be a key that looks like a comment or a title.
-        let is_time_first = self.header.columns.iter().skip(1).all(|it| *it != Column::Time);
+        let is_time_first = self.header.columns.iter().skip(1).all(|it| *it != TraceColumn::Time);
         let is_comment =
             is_comment(line.trim_ascii()) && (is_time_first || line.starts_with(b"# "));
         let is_blank = line.iter().all(|byte| b",;\t\x0c ".contains(byte));
@@ -83,19 +83,19 @@ impl Reader {
         if self.layout.is_some() || !is_time_first {
             return false;
         }
-        let Some(header) = Header::parse(line) else { return line.starts_with(b"sep=") };
+        let Some(header) = TraceHeader::parse(line) else { return line.starts_with(b"sep=") };
         if self.header.check().is_err() {
             self.header = header;
         }
         true
     }
 
-    fn parse(&mut self, line: &[u8]) -> anyhow::Result<Entry> {
+    fn parse(&mut self, line: &[u8]) -> anyhow::Result<TraceEntry> {
         let layout = match &mut self.layout {
             Some(layout) => layout,
             none => none.insert(Layout::detect(&self.header, line)?),
         };
-        let Fields { time, time_form, has_fraction, kind, key, key_size, size, ttl } =
+        let TraceFields { time, time_form, has_fraction, kind, key, key_size, size, ttl } =
             layout.read(line)?;
         if self.tells && self.times.is_none() {
             tell_guesses(&self.header, layout, time);
@@ -122,7 +122,7 @@ impl Reader {
         full.extend_from_slice(&key);
         // No key of memcached has a space, so padded keys stay distinct.
         full.resize(length(key_size), b' ');
-        Ok(Entry { time, kind, hash: hasher.finish(), key: full, size, ttl })
+        Ok(TraceEntry { time, kind, hash: hasher.finish(), key: full, size, ttl })
     }
 
     /// The time of the next request, from the first one. It never goes back.
@@ -144,8 +144,8 @@ impl Reader {
 }
 
 /// Says what the header and the first time leave open.
-fn tell_guesses(header: &Header, layout: &Layout, time: Duration) {
-    if header.in_second(Column::Time) <= 1.0 && SPREADSHEET_DATES.contains(&time.as_secs()) {
+fn tell_guesses(header: &TraceHeader, layout: &Layout, time: Duration) {
+    if header.in_second(TraceColumn::Time) <= 1.0 && SPREADSHEET_DATES.contains(&time.as_secs()) {
         say("pinion: times count as seconds; give a spreadsheet's dates the title `time_days`");
     }
     if !header.unknown.is_empty() {

@@ -6,9 +6,9 @@
 //!
 //! Keys are compared by 128 bits of their BLAKE3 hashes, and the values of one key by 64 bits.
 
-use super::index::{Digest, Index, RECENT_KEYS_MAX, Row};
+use super::index::{Digest, Index, IndexedRow, RECENT_KEYS_MAX};
 use crate::options::export::{Existing, ImportOptions, Winner};
-use crate::rows::{Record, Records};
+use crate::rows::{Record, RecordSource};
 use anyhow::{anyhow, bail, ensure};
 use pinion_console::text::{excerpt, name};
 use std::cell::RefCell;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 /// The keys of a file, which all its readings share.
 #[derive(Clone)]
-pub(crate) struct KeyCheck(Rc<RefCell<Keys>>);
+pub(crate) struct KeyCheck(Rc<RefCell<SeenKeys>>);
 
 impl KeyCheck {
     /// Returns `None` if each row may replace the earlier ones of its key.
@@ -25,7 +25,7 @@ impl KeyCheck {
         let winner = options.repeated_keys;
         let last_replaces = winner == Some(Winner::Last) && options.existing == Existing::Replace;
         (options.key_field.is_some() && !last_replaces).then(|| {
-            Self(Rc::new(RefCell::new(Keys {
+            Self(Rc::new(RefCell::new(SeenKeys {
                 index: Index::new(std::env::temp_dir(), RECENT_KEYS_MAX),
                 file_name: options.input.name(),
                 winner,
@@ -38,7 +38,7 @@ impl KeyCheck {
     }
 
     /// Checks one reading of the file. The reading before it must have reached the end.
-    pub(crate) fn wrap(&self, records: Box<dyn Records>) -> Box<dyn Records> {
+    pub(crate) fn wrap(&self, records: Box<dyn RecordSource>) -> Box<dyn RecordSource> {
         self.0.borrow_mut().readings += 1;
         Box::new(Checked { records, keys: self.clone(), count: 0 })
     }
@@ -59,7 +59,7 @@ impl KeyCheck {
     }
 }
 
-struct Keys {
+struct SeenKeys {
     /// The row that wins so far, for each key.
     index: Index,
     file_name: String,
@@ -72,7 +72,7 @@ struct Keys {
     has_losers: bool,
 }
 
-impl Keys {
+impl SeenKeys {
     /// Whether the row is to be written. A copy of the winner is.
     fn admits(&mut self, record: &Record, line: u64, number: u64) -> anyhow::Result<bool> {
         let is_decided = self.readings > 1;
@@ -80,7 +80,7 @@ impl Keys {
             return Ok(true);
         }
         let key = digest(&record.key);
-        let row = Row { content: digest(&record.value)[0], line, number };
+        let row = IndexedRow { content: digest(&record.value)[0], line, number };
         let known = self.index.get(key).map_err(|error| self.explain(&error))?;
         let rival = known.filter(|known| known.content != row.content);
         if is_decided {
@@ -100,7 +100,7 @@ impl Keys {
         Ok(true)
     }
 
-    fn conflict(&self, key: &[u8], earlier: Row, later: Row) -> String {
+    fn conflict(&self, key: &[u8], earlier: IndexedRow, later: IndexedRow) -> String {
         let rows = if earlier.line == later.line {
             format!("documents {} and {} on line {}", earlier.number, later.number, later.line)
         } else {
@@ -126,12 +126,12 @@ impl Keys {
 
 /// One reading of the file.
 struct Checked {
-    records: Box<dyn Records>,
+    records: Box<dyn RecordSource>,
     keys: KeyCheck,
     count: u64,
 }
 
-impl Records for Checked {
+impl RecordSource for Checked {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         while let Some((line, record)) = self.records.record()? {
             self.count += 1;

@@ -28,12 +28,12 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// The digest of a key.
 pub(super) type Digest = [u64; 2];
 /// A digest and its row, as five words in little-endian order.
-type Entry = [[u8; 8]; 5];
-const ENTRY_BYTES: u64 = size_of::<Entry>() as u64;
+type IndexEntry = [[u8; 8]; 5];
+const ENTRY_BYTES: u64 = size_of::<IndexEntry>() as u64;
 
 /// A row of a table, or a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct IndexedRow {
     /// The digest of its value.
     pub(super) content: u64,
     pub(super) line: u64,
@@ -44,10 +44,10 @@ pub(super) struct Row {
 /// The row of each key.
 pub(super) struct Index {
     directory: PathBuf,
-    recent: HashMap<Digest, Row>,
+    recent: HashMap<Digest, IndexedRow>,
     recent_max: usize,
     /// The oldest run is the first. An entry hides those of its key in older runs.
-    runs: Vec<Run>,
+    runs: Vec<SortedRun>,
     /// Knows the keys of all runs. It is empty until there is one.
     filter: Vec<u64>,
 }
@@ -63,7 +63,7 @@ impl Index {
         &self.directory
     }
 
-    pub(super) fn get(&self, key: Digest) -> io::Result<Option<Row>> {
+    pub(super) fn get(&self, key: Digest) -> io::Result<Option<IndexedRow>> {
         let recent = self.recent.get(&key).copied();
         if recent.is_some() || self.runs.is_empty() {
             return Ok(recent);
@@ -76,7 +76,7 @@ impl Index {
     }
 
     /// Replaces the key's row, if it has one.
-    pub(super) fn insert(&mut self, key: Digest, row: Row) -> io::Result<()> {
+    pub(super) fn insert(&mut self, key: Digest, row: IndexedRow) -> io::Result<()> {
         self.recent.insert(key, row);
         if self.recent.len() < self.recent_max { Ok(()) } else { self.flush() }
     }
@@ -89,9 +89,9 @@ impl Index {
             let (word, bits) = filter_bits(*key, self.filter.len());
             self.filter[word] |= bits;
         }
-        let mut run = Run::write(&self.directory, 0, entries.into_iter().map(Ok))?;
+        let mut run = SortedRun::write(&self.directory, 0, entries.into_iter().map(Ok))?;
         while let Some(older) = self.runs.pop_if(|older| older.rank == run.rank) {
-            run = Run::write(&self.directory, run.rank + 1, merged(older, run)?)?;
+            run = SortedRun::write(&self.directory, run.rank + 1, merged(older, run)?)?;
         }
         self.runs.push(run);
         Ok(())
@@ -99,37 +99,37 @@ impl Index {
 }
 
 /// A file of entries with ascending digests.
-struct Run {
+struct SortedRun {
     file: File,
     count: u64,
     /// How many merges its entries have passed.
     rank: u32,
 }
 
-impl Run {
+impl SortedRun {
     fn write(
         directory: &Path,
         rank: u32,
-        entries: impl Iterator<Item = io::Result<(Digest, Row)>>,
+        entries: impl Iterator<Item = io::Result<(Digest, IndexedRow)>>,
     ) -> io::Result<Self> {
         let file = tempfile::tempfile_in(directory)?;
         file.set_permissions(Permissions::from_mode(0o600))?;
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, file);
         let mut count = 0;
         for entry in entries {
-            let ([high, low], Row { content, line, number }) = entry?;
-            let entry: Entry = [high, low, content, line, number].map(u64::to_le_bytes);
+            let ([high, low], IndexedRow { content, line, number }) = entry?;
+            let entry: IndexEntry = [high, low, content, line, number].map(u64::to_le_bytes);
             writer.write_all(entry.as_flattened())?;
             count += 1;
         }
         Ok(Self { file: writer.into_inner()?, count, rank })
     }
 
-    fn get(&self, key: Digest) -> io::Result<Option<Row>> {
+    fn get(&self, key: Digest) -> io::Result<Option<IndexedRow>> {
         // The key can only be among these entries, whose first words lie within these bounds.
         let mut range = 0..self.count;
         let mut bounds = 0..1_u128 << 64;
-        let mut window = [Entry::default(); WINDOW_ENTRIES];
+        let mut window = [IndexEntry::default(); WINDOW_ENTRIES];
         while !range.is_empty() {
             let count = range.end - range.start;
             let length = usize::try_from(count).map_or(WINDOW_ENTRIES, |it| it.min(WINDOW_ENTRIES));
@@ -156,18 +156,21 @@ impl Run {
         Ok(None)
     }
 
-    fn entries(mut self) -> io::Result<impl Iterator<Item = io::Result<(Digest, Row)>>> {
+    fn entries(mut self) -> io::Result<impl Iterator<Item = io::Result<(Digest, IndexedRow)>>> {
         self.file.rewind()?;
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, self.file);
         Ok((0..self.count).map(move |_| {
-            let mut entry = Entry::default();
+            let mut entry = IndexEntry::default();
             reader.read_exact(entry.as_flattened_mut()).map(|()| decode(&entry))
         }))
     }
 }
 
 /// The entries of two runs in order. Of two entries with one key, the newer one stays.
-fn merged(older: Run, newer: Run) -> io::Result<impl Iterator<Item = io::Result<(Digest, Row)>>> {
+fn merged(
+    older: SortedRun,
+    newer: SortedRun,
+) -> io::Result<impl Iterator<Item = io::Result<(Digest, IndexedRow)>>> {
     let mut older = older.entries()?.peekable();
     let mut newer = newer.entries()?.peekable();
     Ok(std::iter::from_fn(move || match (older.peek(), newer.peek()) {
@@ -178,9 +181,9 @@ fn merged(older: Run, newer: Run) -> io::Result<impl Iterator<Item = io::Result<
     }))
 }
 
-fn decode(entry: &Entry) -> (Digest, Row) {
+fn decode(entry: &IndexEntry) -> (Digest, IndexedRow) {
     let [high, low, content, line, number] = entry.map(u64::from_le_bytes);
-    ([high, low], Row { content, line, number })
+    ([high, low], IndexedRow { content, line, number })
 }
 
 /// The word of a key in a filter, and its four bits there. One word costs one cache miss.
@@ -210,7 +213,7 @@ mod tests {
             for number in 0..4000 {
                 let key = keys[random.usize(..keys.len())];
                 assert_eq!(index.get(key).unwrap(), model.get(&key).copied(), "seed {seed}");
-                let row = Row { content: random.u64(..), line: number / 2, number };
+                let row = IndexedRow { content: random.u64(..), line: number / 2, number };
                 index.insert(key, row).unwrap();
                 model.insert(key, row);
                 assert!(index.recent.len() < recent_max && index.runs.len() <= 9, "seed {seed}");

@@ -5,7 +5,7 @@ use super::cores::{ANSWER_MAX, Cores};
 use super::http::{self, Request, Response};
 use super::pages::Page;
 use super::socket::Socket;
-use super::survey::Survey;
+use super::survey::Surveyor;
 use super::views::{self, Views};
 use super::visitor;
 use bytes::buf::Chain;
@@ -93,7 +93,7 @@ impl Connection {
     }
 
     /// Sends the page, if one was requested and the cores have reported or had their time.
-    pub(super) fn answer(&mut self, cores: &mut Cores, views: &mut Views, survey: &mut Survey) {
+    pub(super) fn answer(&mut self, cores: &mut Cores, views: &mut Views, survey: &mut Surveyor) {
         let (response, has_body) = match self.state {
             State::Waiting { page, has_body, since } if cores.refresh(since) => {
                 if page.question().is_some_and(|question| !survey.refresh(question, since)) {

@@ -53,11 +53,11 @@ impl Reporter {
 /// The status thread's end of the exchange.
 pub(super) struct Cores {
     answers: mpsc::Receiver<Answer>,
-    cores: Vec<Core>,
+    cores: Vec<CoreState>,
 }
 
 #[derive(Default)]
-struct Core {
+struct CoreState {
     report: Option<CoreReport>,
     made: Instant,
     /// `None` while the core owes an answer.
@@ -67,7 +67,7 @@ struct Core {
 impl Cores {
     pub(super) fn new(count: usize, waker: Arc<Waker>) -> (Self, Reporter) {
         let (sender, answers) = mpsc::channel();
-        let cores = std::iter::repeat_with(Core::default).take(count).collect();
+        let cores = std::iter::repeat_with(CoreState::default).take(count).collect();
         (Self { answers, cores }, Reporter { answers: sender, waker })
     }
 
@@ -75,7 +75,7 @@ impl Cores {
     pub(super) fn receive(&mut self) {
         for Answer { made, report, ask_again } in self.answers.try_iter() {
             let core = usize::from(report.core.0);
-            self.cores[core] = Core { report: Some(report), made, ask: Some(ask_again) };
+            self.cores[core] = CoreState { report: Some(report), made, ask: Some(ask_again) };
         }
     }
 

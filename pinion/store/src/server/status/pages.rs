@@ -2,7 +2,7 @@
 
 use super::cores::Cores;
 use super::http::{OK, Response, UNAVAILABLE};
-use super::survey::{Question, Survey};
+use super::survey::{Question, Surveyor};
 use crate::server::metrics::{self, CoreSamples};
 use pinion_client::SecurityState;
 use pinion_runtime::wall_clock;
@@ -51,7 +51,7 @@ impl Page {
         if let Self::Ready { question, .. } = self { question } else { None }
     }
 
-    pub(super) fn render(self, cores: &Cores, gate: &Gate, survey: &Survey) -> Response {
+    pub(super) fn render(self, cores: &Cores, gate: &Gate, survey: &Surveyor) -> Response {
         let Some(first) = cores.first() else {
             let status = if self == Self::Health { OK } else { UNAVAILABLE };
             return Response::text(status, "starting\n".to_owned());

@@ -43,7 +43,7 @@ impl Findings {
 }
 
 /// The status thread's end of the surveys.
-pub(super) struct Survey {
+pub(super) struct Surveyor {
     source: Source,
     waker: Arc<Waker>,
     running: Option<Receiver<Findings>>,
@@ -54,7 +54,7 @@ pub(super) struct Survey {
     budget: Budget,
 }
 
-impl Survey {
+impl Surveyor {
     pub(super) fn new(source: Source, waker: Arc<Waker>) -> Self {
         let (lack, budget) = (Some(NO_ANSWER.to_owned()), Budget::default());
         Self { source, waker, running: None, ended: None, lack, budget }

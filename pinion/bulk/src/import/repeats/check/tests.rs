@@ -15,7 +15,7 @@ type Pair = (u8, u8);
 
 struct Listed(std::vec::IntoIter<(u64, Pair)>);
 
-impl Records for Listed {
+impl RecordSource for Listed {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         Ok(self.0.next().map(|(line, (key, value))| (line, Record::new(vec![key], vec![value]))))
     }
