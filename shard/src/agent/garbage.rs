@@ -37,7 +37,7 @@ const OLD_LOCKS_MAX: usize = 1000;
 
 /// What one round has found.
 #[derive(Default)]
-struct Round {
+struct RoundFindings {
     clean: Vec<(Vec<u8>, Vec<u8>)>,
     /// A lock of each transaction that is too old.
     old: Vec<LockInfo>,
@@ -105,14 +105,14 @@ impl ClusterAgent {
 
     /// One round with the safe points that are known. Returns the new ones.
     async fn collect_once(&self, points: &SafePointsReport) -> Result<SafePointsReport, Refusal> {
-        let mut round = Round::default();
+        let mut round = RoundFindings::default();
         if points.txn > Timestamp::ZERO {
             let has_versions = |peer: &Rc<Peer>| is_transactional(&peer.region());
             let peers: Vec<_> = self.core.peers().into_iter().filter(has_versions).collect();
             let confirmations = Confirmations::ask(&self.core, &peers).await;
             for some in peers.chunks(REGIONS_AT_ONCE) {
                 let cleaned = some.iter().map(|peer| self.clean(peer, points, &confirmations));
-                for Round { clean, old } in join_all(cleaned).await.into_iter().flatten() {
+                for RoundFindings { clean, old } in join_all(cleaned).await.into_iter().flatten() {
                     round.clean.extend(clean);
                     round.old.extend(old);
                 }
@@ -150,10 +150,10 @@ impl ClusterAgent {
         peer: &Rc<Peer>,
         points: &SafePointsReport,
         confirmations: &Confirmations,
-    ) -> Result<Round, Refusal> {
+    ) -> Result<RoundFindings, Refusal> {
         if !peer.is_leader() {
             peer.tree().set_watermark(points.gc.0);
-            return Ok(Round::default());
+            return Ok(RoundFindings::default());
         }
         if !peer.serves() {
             return Err(peer.not_leader());
@@ -180,7 +180,7 @@ impl ClusterAgent {
         }
         let old = peer.with_locks(|locks| locks.transactions_before(points.txn, OLD_LOCKS_MAX));
         let clean = if old.is_empty() { vec![range] } else { Vec::new() };
-        Ok(Round { clean, old })
+        Ok(RoundFindings { clean, old })
     }
 
     /// Resolves locks of transactions that are too old. Their primary keys may be on any store, so

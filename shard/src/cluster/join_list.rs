@@ -13,7 +13,7 @@ use pinion_security::Credentials;
 use std::net::{Ipv6Addr, SocketAddr};
 
 /// A store that has answered.
-pub(crate) struct Listed {
+pub(crate) struct ListedStore {
     /// Its address as it is in the list.
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
@@ -21,8 +21,8 @@ pub(crate) struct Listed {
 }
 
 /// The answers of all stores in a list.
-pub(crate) struct Answers {
-    pub(crate) stores: Vec<Listed>,
+pub(crate) struct JoinAnswers {
+    pub(crate) stores: Vec<ListedStore>,
     /// How many of the addresses are the asking store's own.
     pub(crate) own: usize,
     /// Why a store did not answer.
@@ -35,7 +35,7 @@ pub(crate) async fn ask_all(
     names: &[String],
     own: &[String],
     credentials: &Credentials,
-) -> Answers {
+) -> JoinAnswers {
     let own_addresses = addresses_of(own).await;
     let asked = names.iter().map(async |name| {
         if own.contains(name) {
@@ -43,7 +43,7 @@ pub(crate) async fn ask_all(
         }
         ask(name, &own_addresses, credentials).await
     });
-    let mut answers = Answers { stores: Vec::new(), own: 0, error: None };
+    let mut answers = JoinAnswers { stores: Vec::new(), own: 0, error: None };
     for answer in join_all(asked).await {
         match answer {
             Ok(Some(store)) => answers.stores.push(store),
@@ -62,7 +62,7 @@ async fn ask(
     name: &str,
     own: &[SocketAddr],
     credentials: &Credentials,
-) -> Result<Option<Listed>, ClientError> {
+) -> Result<Option<ListedStore>, ClientError> {
     // A name may stand for all stores, this one included.
     let (ours, others): (Vec<_>, Vec<_>) =
         addresses_of(&[name.to_owned()]).await.into_iter().partition(|it| own.contains(it));
@@ -70,7 +70,7 @@ async fn ask(
         return Ok(None);
     }
     let (address, _, info) = meet(name, credentials).await?;
-    Ok(Some(Listed { name: name.to_owned(), address, info }))
+    Ok(Some(ListedStore { name: name.to_owned(), address, info }))
 }
 
 /// All addresses of these names. None if one of them cannot be looked up.
@@ -91,14 +91,14 @@ impl ClusterState {
         let answers = ask_all(&names, own, &credentials).await;
         let records = self.core.transport().stores().records();
         let is_common_list = answers.own > 0 && !records.is_empty();
-        let is_ours = |Listed { info, .. }: &Listed| {
+        let is_ours = |ListedStore { info, .. }: &ListedStore| {
             info.cluster == self.core.cluster_id()
                 || records.iter().any(|record| record.addresses == info.addresses)
         };
         if is_common_list || answers.stores.iter().any(is_ours) {
             return Ok(());
         }
-        let Some(Listed { name, info, .. }) = answers.stores.first() else { return Ok(()) };
+        let Some(ListedStore { name, info, .. }) = answers.stores.first() else { return Ok(()) };
         // The stores that `recover` has given up keep the old cluster id, and still list this one.
         let Ok((_, client, _)) = meet(name, &credentials).await else { return Ok(()) };
         let Ok(theirs) = client.ask(&admin::Stores).await else { return Ok(()) };
@@ -123,7 +123,7 @@ impl ClusterState {
         }
         let (own, credentials) =
             (self.core.transport().stores().own_addresses(), self.core.credentials());
-        for Listed { name, info, .. } in ask_all(&names, &own, &credentials).await.stores {
+        for ListedStore { name, info, .. } in ask_all(&names, &own, &credentials).await.stores {
             if info.cluster == self.core.cluster_id() {
                 self.core.transport().hear_store(info.store, &info.addresses);
             } else {

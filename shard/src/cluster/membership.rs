@@ -9,7 +9,7 @@
 use crate::cluster::ClusterState;
 use crate::cluster::successors;
 use crate::error::ShardError;
-use crate::replica::{Applying, Change, Peer, Proposal};
+use crate::replica::{Applying, MemberChange, Peer, Proposal};
 use pinion_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, ConfChangeTransition};
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
@@ -60,7 +60,7 @@ impl ClusterState {
         &self,
         peer: &Rc<Peer>,
         applying: Applying,
-        change: &Change,
+        change: &MemberChange,
     ) -> Result<(), ShardError> {
         let before = peer.region().peers.clone();
         if peer.change_members(&applying, change)? {

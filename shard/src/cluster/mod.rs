@@ -34,7 +34,7 @@ mod successors;
 pub(crate) mod system_region;
 pub(crate) mod timestamps;
 
-use crate::coordinator::Slot;
+use crate::coordinator::CoordinatorSlot;
 use crate::core::Core;
 use crate::proposals::Proposer;
 use crate::reads::Reads;
@@ -59,7 +59,7 @@ pub(crate) struct Inner {
     core: Core,
     reads: Reads,
     proposer: Proposer,
-    coordinator: Slot<LedRegion>,
+    coordinator: CoordinatorSlot<LedRegion>,
     ids: IdFloor,
     timestamps: TimestampQueue,
     formats: FormatState,
@@ -88,7 +88,7 @@ impl ClusterState {
             core: core.clone(),
             reads: reads.clone(),
             proposer: proposer.clone(),
-            coordinator: Slot::new(),
+            coordinator: CoordinatorSlot::new(),
             ids: IdFloor::default(),
             timestamps: TimestampQueue::default(),
             formats: FormatState::default(),
@@ -100,7 +100,7 @@ impl ClusterState {
         }))
     }
 
-    pub(crate) fn coordinator_slot(&self) -> &Slot<LedRegion> {
+    pub(crate) fn coordinator_slot(&self) -> &CoordinatorSlot<LedRegion> {
         &self.coordinator
     }
 

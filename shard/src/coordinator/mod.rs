@@ -55,7 +55,7 @@ pub(crate) struct Coordinator<R> {
 }
 
 /// A core's coordinator, if it has one.
-pub(crate) struct Slot<R> {
+pub(crate) struct CoordinatorSlot<R> {
     current: RefCell<Weak<Coordinator<R>>>,
     carryover: Rc<Carryover>,
 }
@@ -69,7 +69,7 @@ struct Carryover {
     operators_begun: Cell<u64>,
 }
 
-impl<R: SystemRegion> Slot<R> {
+impl<R: SystemRegion> CoordinatorSlot<R> {
     pub(crate) fn new() -> Self {
         Self { current: RefCell::default(), carryover: Rc::default() }
     }

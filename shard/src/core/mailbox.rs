@@ -70,7 +70,7 @@ pub(crate) enum Message {
 #[derive(Clone)]
 pub(crate) enum StartMessage {
     /// What a core has read in its logs.
-    Opened(Opened),
+    Opened(OpenedLog),
     /// To core 0: a core's regions can be opened.
     Surveyed(Vec<RegionSurvey>),
     /// From core 0: the store starts, and the logs may be changed.
@@ -83,7 +83,7 @@ pub(crate) enum StartMessage {
 
 /// What a core has read in its logs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Opened {
+pub(crate) struct OpenedLog {
     /// The core.
     pub(crate) core: CoreId,
     /// How far the core's log is durable, and those of cores that no longer exist.

@@ -5,7 +5,7 @@
 
 use crate::core::Core;
 use crate::core::metrics::{CallKind, Metrics};
-use crate::core::waits::{Parts, Waits};
+use crate::core::waits::{SlowStages, Waits};
 use pinion_capnp_server::CallerId;
 use pinion_runtime::{Instant, now};
 use pinion_types::{CoreId, RegionId};
@@ -21,20 +21,20 @@ const LINES_MAX: u32 = 10;
 const STORE_LINES_MAX: u32 = 5;
 
 /// Sends a call to the core of its connection.
-type Relay = Box<dyn Fn(CoreId, SlowCall)>;
+type SlowCallRelay = Box<dyn Fn(CoreId, SlowCall)>;
 
 /// A core's log of slow calls.
 #[derive(Default)]
 pub(crate) struct SlowLog {
     /// Calls that take longer are logged. 0 if none are.
     bound: Cell<Duration>,
-    lines: Cell<Lines>,
-    relay: OnceCell<Relay>,
+    lines: Cell<LineBudget>,
+    relay: OnceCell<SlowCallRelay>,
 }
 
 /// The lines of the present second.
 #[derive(Clone, Copy, Debug, Default)]
-struct Lines {
+struct LineBudget {
     second_began: Instant,
     written: u32,
     of_stores: u32,
@@ -89,7 +89,7 @@ impl SlowLog {
             if lines.left_out > 0 {
                 log::warn!("{} more calls were slow in that second", lines.left_out);
             }
-            lines = Lines { second_began: now(), ..Lines::default() };
+            lines = LineBudget { second_began: now(), ..LineBudget::default() };
         }
         let has_line =
             lines.written < LINES_MAX && (!is_of_store || lines.of_stores < STORE_LINES_MAX);
@@ -141,7 +141,7 @@ impl SlowCall {
             RegionId(0) => String::new(),
             region => format!(" in region {region}"),
         };
-        let parts = Parts(waits, *took);
+        let parts = SlowStages(waits, *took);
         let mut line = format!("slow call: {}{region} took {took:.1?}: {parts}", kind.name());
         if let Some(reason) = refused {
             let _ = write!(line, "; refused: {reason}");

@@ -134,9 +134,9 @@ impl Waits {
 /// The stages of a call that took so long, for the log. The rest is its core's work, for this call
 /// and for others meanwhile, and waiting for memory. For a forwarded call it is the wait for the
 /// leader.
-pub(super) struct Parts<'a>(pub(super) &'a Waits, pub(super) Duration);
+pub(super) struct SlowStages<'a>(pub(super) &'a Waits, pub(super) Duration);
 
-impl fmt::Display for Parts<'_> {
+impl fmt::Display for SlowStages<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rest = self.1;
         for (stage, nanos) in self.0.stages() {
@@ -269,7 +269,7 @@ mod tests {
         let mut waits = metrics.watching.present.get();
         waits.end(at(31));
         assert_eq!(
-            Parts(&waits, 32 * MS).to_string(),
+            SlowStages(&waits, 32 * MS).to_string(),
             "queue 2.0ms, log_write 7.0ms, replicate 20.0ms, apply 1.0ms, rest 2.0ms"
         );
     }

@@ -20,13 +20,13 @@ const PERIODS_MAX: u64 = 20;
 /// The regions whose entries wait.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    regions: RefCell<BTreeMap<RegionId, Waiting>>,
+    regions: RefCell<BTreeMap<RegionId, BacklogEntry>>,
     bytes: Cell<usize>,
     period: Cell<u64>,
     has_timer: Cell<bool>,
 }
 
-struct Waiting {
+struct BacklogEntry {
     bytes: usize,
     /// The periods of the first entry and of the last one.
     first: u64,
@@ -42,7 +42,8 @@ impl Backlog {
     /// core that has `budget` bytes for all.
     pub(crate) fn add(&self, region: RegionId, bytes: usize, budget: usize) -> bool {
         let (mut regions, now) = (self.regions.borrow_mut(), self.period.get());
-        let waiting = regions.entry(region).or_insert(Waiting { bytes: 0, first: now, last: now });
+        let waiting =
+            regions.entry(region).or_insert(BacklogEntry { bytes: 0, first: now, last: now });
         if bytes > 0 {
             (waiting.bytes, waiting.last) = (waiting.bytes + bytes, now);
         }

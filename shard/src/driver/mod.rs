@@ -30,7 +30,7 @@ use invariants::Checker;
 use std::cell::Cell;
 use std::ops::Deref;
 use std::rc::Rc;
-use writes::{Buffers, Writes};
+use writes::{IterationBuffers, LogWrites};
 
 /// A handle to the core's loop.
 #[derive(Clone)]
@@ -41,8 +41,8 @@ pub(crate) struct Inner {
     proposer: Proposer,
     cluster: ClusterState,
     changes: RegionChanges,
-    writes: Writes,
-    buffers: Buffers,
+    writes: LogWrites,
+    buffers: IterationBuffers,
     backlog: Backlog,
     invariants: Checker,
     /// How often committed entries had to wait for space in the memtables.
@@ -70,8 +70,8 @@ impl Driver {
             proposer: proposer.clone(),
             cluster: cluster.clone(),
             changes: changes.clone(),
-            writes: Writes::default(),
-            buffers: Buffers::default(),
+            writes: LogWrites::default(),
+            buffers: IterationBuffers::default(),
             backlog: Backlog::default(),
             invariants: Checker::default(),
             held_back: Cell::default(),

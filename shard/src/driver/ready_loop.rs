@@ -10,7 +10,7 @@
 
 use crate::driver::Driver;
 use crate::driver::appends::in_appends;
-use crate::replica::{Peer, Persist, Round};
+use crate::replica::{Peer, Persist, ProposalRound};
 use pinion_engine::log::Durability;
 use pinion_raft::{Entry, Message, MessageKind};
 use std::rc::Rc;
@@ -41,12 +41,12 @@ impl Driver {
             self.core.work_queue().until_asked().await;
             self.receive_messages(self.core.work_queue().take_redelivered());
             self.core.engine().log().wait_for_write_slot().await;
-            self.iterate(&Round::new(self.core.work_queue().read_clock()));
+            self.iterate(&ProposalRound::new(self.core.work_queue().read_clock()));
         }
     }
 
     /// Runs one iteration: the queued peers propose their commands, and do their work.
-    fn iterate(&self, round: &Rc<Round>) {
+    fn iterate(&self, round: &Rc<ProposalRound>) {
         let queue = self.core.work_queue().take_queue();
         for peer in &queue {
             peer.dequeued();

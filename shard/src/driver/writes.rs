@@ -13,25 +13,25 @@ const ENTRIES_KEPT: usize = 1024;
 
 /// Writes that the log has not reported as durable yet, in order.
 #[derive(Default)]
-pub(super) struct Writes {
-    queue: RefCell<VecDeque<Write>>,
+pub(super) struct LogWrites {
+    queue: RefCell<VecDeque<LogWrite>>,
     added: Notify,
 }
 
 /// Parts of iterations that the log writes together.
-struct Write {
+struct LogWrite {
     /// `None` if the parts are durable as soon as the writes before them are.
     ticket: Option<Ticket>,
     parts: Vec<(Rc<Peer>, Persist)>,
 }
 
-impl Writes {
+impl LogWrites {
     pub(super) fn is_empty(&self) -> bool {
         self.queue.borrow().is_empty()
     }
 
     pub(super) fn push(&self, ticket: Option<Ticket>, parts: Vec<(Rc<Peer>, Persist)>) {
-        self.queue.borrow_mut().push_back(Write { ticket, parts });
+        self.queue.borrow_mut().push_back(LogWrite { ticket, parts });
         self.added.notify();
     }
 
@@ -50,12 +50,12 @@ impl Writes {
 
 /// The lists that each iteration reuses.
 #[derive(Default)]
-pub(super) struct Buffers {
+pub(super) struct IterationBuffers {
     work: RefCell<Work>,
     entries: RefCell<Vec<Entry>>,
 }
 
-impl Buffers {
+impl IterationBuffers {
     /// The lists in which each peer returns its work.
     pub(super) fn work(&self) -> RefMut<'_, Work> {
         self.work.borrow_mut()

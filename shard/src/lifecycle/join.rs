@@ -1,6 +1,6 @@
 //! Joining: a new store asks the stores of a cluster to take it in.
 
-use crate::cluster::join_list::{self, Answers};
+use crate::cluster::join_list::{self, JoinAnswers};
 use crate::cluster::{known_addresses, store_list};
 use crate::error::ShardError;
 use crate::records::identity::Identity;
@@ -95,7 +95,7 @@ impl Join {
         mut tries: Tries<'_>,
     ) -> Result<Vec<SocketAddr>, ShardError> {
         loop {
-            let Answers { stores, own, error } =
+            let JoinAnswers { stores, own, error } =
                 join_list::ask_all(&self.stores, &self.addresses, credentials).await;
             if let Some(first) = stores.first() {
                 let other = stores.iter().find(|store| store.info.cluster != first.info.cluster);

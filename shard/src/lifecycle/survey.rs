@@ -4,7 +4,7 @@
 //! The cores of a start take these steps together, and [`foresee_start`] takes them alone.
 
 use crate::cluster::known_addresses;
-use crate::core::mailbox::Opened;
+use crate::core::mailbox::OpenedLog;
 use crate::error::ShardError;
 use crate::lifecycle::{found, orphans};
 use crate::records::command::{self, Body, Command};
@@ -32,10 +32,10 @@ pub(crate) struct Logs {
 impl Logs {
     /// What the other cores need to know.
     #[compiled_once(?Send)]
-    pub(crate) async fn describe(&self) -> Result<Opened, ShardError> {
+    pub(crate) async fn describe(&self) -> Result<OpenedLog, ShardError> {
         let EngineOptions { core, data_dir, .. } = self.own.options();
         let formats = FormatSet::recorded(self.own.structures())?;
-        let mut opened = Opened { core: *core, formats, ..Opened::default() };
+        let mut opened = OpenedLog { core: *core, formats, ..OpenedLog::default() };
         for log in [&self.own].into_iter().chain(&self.orphans) {
             let core = log.options().core;
             opened.positions.push((core, log.log_position()));
@@ -88,7 +88,7 @@ pub(crate) struct AllLogs {
 
 impl AllLogs {
     /// `held` is in the order of the cores.
-    pub(crate) fn new(held: Vec<Opened>) -> Self {
+    pub(crate) fn new(held: Vec<OpenedLog>) -> Self {
         let (mut all, mut directories) = (Self::default(), Vec::new());
         let mut best: HashMap<RegionId, (u64, CoreId)> = HashMap::default();
         for opened in held {

@@ -13,7 +13,7 @@ pub(crate) mod writers;
 
 use crate::core::Core;
 use deferred::Deferred;
-use rounds::Rounds;
+use rounds::ProposalRounds;
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -23,7 +23,7 @@ pub(crate) struct Proposer(Rc<Inner>);
 
 pub(crate) struct Inner {
     core: Core,
-    rounds: Rounds,
+    rounds: ProposalRounds,
     deferred: Deferred,
 }
 
@@ -40,12 +40,12 @@ impl Proposer {
     pub(crate) fn new(core: &Core) -> Self {
         Self(Rc::new(Inner {
             core: core.clone(),
-            rounds: Rounds::default(),
+            rounds: ProposalRounds::default(),
             deferred: Deferred::default(),
         }))
     }
 
-    pub(crate) fn rounds(&self) -> &Rounds {
+    pub(crate) fn rounds(&self) -> &ProposalRounds {
         &self.rounds
     }
 }

@@ -16,7 +16,7 @@
 mod tests;
 
 use crate::proposals::group_commit::GroupCommit;
-use crate::replica::{Peer, Round};
+use crate::replica::{Peer, ProposalRound};
 use futures_util::future::select;
 use pinion_runtime::{Instant, Notify, now, sleep};
 use std::cell::{Cell, RefCell};
@@ -43,7 +43,7 @@ const COMMANDS_ENOUGH: u32 = 128;
 
 /// The next round, and the one that it waits for.
 #[derive(Default)]
-pub(crate) struct Rounds {
+pub(crate) struct ProposalRounds {
     peers: RefCell<Vec<Rc<Peer>>>,
     /// The commands of the next round that callers wait for.
     commands: Cell<u32>,
@@ -56,14 +56,14 @@ pub(crate) struct Rounds {
 }
 
 struct LastRound {
-    round: Rc<Round>,
+    round: Rc<ProposalRound>,
     begun: Instant,
     commands: u32,
     /// Until when its callers are awaited. It is set by the commit.
     awaited_until: Option<Instant>,
 }
 
-impl Rounds {
+impl ProposalRounds {
     pub(crate) fn group_commit(&self) -> &GroupCommit {
         &self.group_commit
     }
@@ -148,8 +148,8 @@ impl Rounds {
     }
 
     /// Begins a round, and gives `take` each peer that has commands for it.
-    pub(crate) fn begin(&self, begun: Instant, take: impl Fn(&Rc<Peer>)) -> Rc<Round> {
-        let (round, commands) = (Round::new(begun), self.commands.take());
+    pub(crate) fn begin(&self, begun: Instant, take: impl Fn(&Rc<Peer>)) -> Rc<ProposalRound> {
+        let (round, commands) = (ProposalRound::new(begun), self.commands.take());
         self.enough.set(COMMANDS_ENOUGH);
         self.last.replace(Some(LastRound {
             round: round.clone(),

@@ -58,22 +58,22 @@ pub(crate) trait ColdList {
 }
 
 /// A get of the core's queue.
-struct Call {
+struct QueuedGet {
     caller: PointGet,
     begun: Instant,
     waits: Waits,
 }
 
 #[expect(clippy::large_enum_variant, reason = "a box would cost each call an allocation")]
-enum Asker {
-    Call(Call),
+enum Requester {
+    Call(QueuedGet),
     /// The list's call may end before its gets.
     List(Weak<dyn ColdList>, usize),
 }
 
 #[expect(clippy::large_enum_variant, reason = "a box would cost each call an allocation")]
-enum Waiting {
-    Call(Call, ColdGet),
+enum WaitingGet {
+    Call(QueuedGet, ColdGet),
     /// With the number of gets that it has started in a row.
     List(Weak<dyn ColdList>, usize),
 }
@@ -83,7 +83,7 @@ enum Waiting {
 pub(crate) struct ColdGets {
     /// The only calls of their connections, and all others. The two queues take turns, so that a
     /// lone caller does not wait behind a deep pipeline. The third queue is [`LATE`].
-    waiting: [RefCell<VecDeque<Waiting>>; 3],
+    waiting: [RefCell<VecDeque<WaitingGet>>; 3],
     next_queue: Cell<usize>,
     /// Single calls that wait or read. No admission counts them.
     calls: Cell<usize>,
@@ -130,7 +130,7 @@ impl ColdGets {
         calls.deadline(index).inspect(|deadline| self.newest_deadline.set(*deadline));
         let is_added: bool = self.add(is_lone, || {
             self.calls.update(|calls| calls + 1);
-            Waiting::Call(Call { caller: calls.take_get(index), begun, waits }, get)
+            WaitingGet::Call(QueuedGet { caller: calls.take_get(index), begun, waits }, get)
         });
         if !is_added {
             calls.fall_back(index, FallbackReason::Busy);
@@ -139,7 +139,7 @@ impl ColdGets {
 
     /// Starts the gets of a list, unless too many wait. Dropping the list cancels them.
     pub(crate) fn add_list(&self, list: Weak<dyn ColdList>) -> bool {
-        self.add(false, || Waiting::List(list, 0))
+        self.add(false, || WaitingGet::List(list, 0))
     }
 
     /// The single calls that have no answer yet.
@@ -147,7 +147,7 @@ impl ColdGets {
         self.calls.get()
     }
 
-    fn add(&self, is_lone: bool, waiting: impl FnOnce() -> Waiting) -> bool {
+    fn add(&self, is_lone: bool, waiting: impl FnOnce() -> WaitingGet) -> bool {
         let mut queue = self.waiting[usize::from(!is_lone)].borrow_mut();
         if queue.len() >= WAITING_MAX {
             return false;
@@ -159,14 +159,14 @@ impl ColdGets {
         true
     }
 
-    fn next(&self) -> Option<(Asker, ColdGet)> {
+    fn next(&self) -> Option<(Requester, ColdGet)> {
         let first = self.next_queue.get();
         self.next_queue.set(1 - first);
         self.next_of(first).or_else(|| self.next_of(1 - first)).or_else(|| self.next_of(LATE))
     }
 
     /// Whether a get should leave the disk to newer ones, which can still end in time.
-    fn is_late(&self, call: &Call) -> bool {
+    fn is_late(&self, call: &QueuedGet) -> bool {
         call.caller.deadline().is_some_and(|deadline| {
             let now = now();
             gives_way(
@@ -178,37 +178,37 @@ impl ColdGets {
     }
 
     /// Keeps a late get until the disk is free. Its connection answers it at its deadline.
-    fn postpone(&self, call: Call, get: ColdGet) {
+    fn postpone(&self, call: QueuedGet, get: ColdGet) {
         let mut late = self.waiting[LATE].borrow_mut();
         let is_over =
-            |it: &mut Waiting| matches!(it, Waiting::Call(it, _) if !it.caller.is_awaited());
+            |it: &mut WaitingGet| matches!(it, WaitingGet::Call(it, _) if !it.caller.is_awaited());
         while late.pop_front_if(is_over).is_some() {
             self.calls.update(|calls| calls - 1);
         }
-        late.push_back(Waiting::Call(call, get));
+        late.push_back(WaitingGet::Call(call, get));
     }
 
     /// The next get of a queue whose caller still waits.
-    fn next_of(&self, index: usize) -> Option<(Asker, ColdGet)> {
+    fn next_of(&self, index: usize) -> Option<(Requester, ColdGet)> {
         let mut queue = self.waiting[index].borrow_mut();
         while let Some(waiting) = queue.pop_front() {
             match waiting {
-                Waiting::Call(call, get) if call.caller.is_awaited() => {
+                WaitingGet::Call(call, get) if call.caller.is_awaited() => {
                     if index == LATE || queue.is_empty() || !self.is_late(&call) {
-                        return Some((Asker::Call(call), get));
+                        return Some((Requester::Call(call), get));
                     }
                     self.postpone(call, get);
                 }
-                Waiting::Call(..) => self.calls.update(|calls| calls - 1),
-                Waiting::List(list, started) => {
+                WaitingGet::Call(..) => self.calls.update(|calls| calls - 1),
+                WaitingGet::List(list, started) => {
                     let Some((number, get)) = list.upgrade().and_then(|it| it.next()) else {
                         continue;
                     };
                     match started + 1 {
-                        IN_A_ROW_MAX => queue.push_back(Waiting::List(list.clone(), 0)),
-                        started => queue.push_front(Waiting::List(list.clone(), started)),
+                        IN_A_ROW_MAX => queue.push_back(WaitingGet::List(list.clone(), 0)),
+                        started => queue.push_front(WaitingGet::List(list.clone(), started)),
                     }
-                    return Some((Asker::List(list, number), get));
+                    return Some((Requester::List(list, number), get));
                 }
             }
         }
@@ -246,24 +246,24 @@ pub(crate) async fn run(reads: Reads) {
 }
 
 /// Does one get.
-async fn serve(reads: &Reads, shared: &SharedReads, asker: Asker, get: ColdGet) {
+async fn serve(reads: &Reads, shared: &SharedReads, asker: Requester, get: ColdGet) {
     let take = |value: Option<&[u8]>| match &asker {
-        Asker::Call(call) => call.caller.is_awaited() && call.caller.answer(value),
-        Asker::List(list, number) => list.upgrade().is_some_and(|it| it.answer(*number, value)),
+        Requester::Call(call) => call.caller.is_awaited() && call.caller.answer(value),
+        Requester::List(list, number) => list.upgrade().is_some_and(|it| it.answer(*number, value)),
     };
-    let has_deadline = matches!(&asker, Asker::Call(call) if call.caller.deadline().is_some());
+    let has_deadline = matches!(&asker, Requester::Call(call) if call.caller.deadline().is_some());
     let started = has_deadline.then(now);
     let is_answered = get.run(shared, &take).await;
     started.inspect(|started| reads.cold_gets.read_time.set(started.elapsed()));
     match &asker {
-        Asker::Call(call) => call.end(reads, &get, is_answered),
-        Asker::List(list, number) => {
+        Requester::Call(call) => call.end(reads, &get, is_answered),
+        Requester::List(list, number) => {
             list.upgrade().inspect(|list| list.end(*number, is_answered));
         }
     }
 }
 
-impl Call {
+impl QueuedGet {
     fn end(&self, reads: &Reads, get: &ColdGet, is_answered: bool) {
         reads.cold_gets.calls.update(|calls| calls - 1);
         if is_answered {

@@ -2,8 +2,8 @@
 
 use crate::core::waits::Stage;
 use crate::reads::Reads;
-use crate::reads::read_rounds::Question;
 use crate::reads::read_rounds::ReadCheck;
+use crate::reads::read_rounds::TermQuestion;
 use crate::replica::Peer;
 use futures_util::future::join_all;
 use pinion_capnp_server::link::Confirmed;
@@ -31,7 +31,7 @@ pub(crate) async fn send(reads: Reads) {
 }
 
 /// Whether the store confirms all peers of the question in time.
-async fn ask(reads: &Reads, Question { store, peers }: &Question) -> bool {
+async fn ask(reads: &Reads, TermQuestion { store, peers }: &TermQuestion) -> bool {
     let round_trip = reads.core.transport().reachability().round_trip(*store);
     let begun = now();
     let deadline = begun + ANSWER_TIME_MAX + round_trip * ROUND_TRIPS_MAX;

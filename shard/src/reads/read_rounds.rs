@@ -34,7 +34,7 @@ const REMEMBER_FOR: Duration = Duration::from_secs(10);
 pub(crate) struct ReadRounds {
     /// Whether a task sends the rounds.
     is_open: Cell<bool>,
-    next: RefCell<Option<Round>>,
+    next: RefCell<Option<ReadRound>>,
     wanted: Notify,
     avoided_until: RefCell<SmallMap<StoreId, Instant>>,
     /// When each store has last answered, and how long its last answers took. One may be slow
@@ -46,15 +46,15 @@ pub(crate) struct ReadRounds {
 }
 
 /// The questions of one round. Dropping it fails its reads.
-pub(crate) struct Round {
+pub(crate) struct ReadRound {
     /// One for each store that may be asked, the nearest first.
-    questions: Vec<Question>,
+    questions: Vec<TermQuestion>,
     readers: oneshot::Sender<()>,
     outcome: RoundOutcome,
 }
 
 /// What a round asks one store.
-pub(crate) struct Question {
+pub(crate) struct TermQuestion {
     pub(crate) store: StoreId,
     pub(crate) peers: ConfirmTerms,
 }
@@ -97,7 +97,7 @@ impl<'a> ReadCheck<'a> {
         let round = next.get_or_insert_with(|| {
             joined.clear();
             rounds.wanted.notify();
-            Round::new(self.reads)
+            ReadRound::new(self.reads)
         });
         let leader = (peer.id(), peer.term(), peer.region().epoch.conf_ver);
         if joined.insert(leader) && (joined.len() > REGIONS_MAX || !round.add(peer)) {
@@ -116,7 +116,7 @@ impl RoundOutcome {
     }
 }
 
-impl Round {
+impl ReadRound {
     fn new(reads: &Reads) -> Self {
         let now = now();
         let mut avoided = reads.read_rounds.avoided_until.borrow_mut();
@@ -125,7 +125,7 @@ impl Round {
         times.retain(|_, (at, _)| now.since(*at) < REMEMBER_FOR);
         let least_ms = |store| Some(times.get(&store)?.1.iter().min()?.as_millis());
         let is_live = |store| reads.core.transport().reachability().is_live(store);
-        let question = |store| Question { store, peers: ConfirmTerms(Vec::new()) };
+        let question = |store| TermQuestion { store, peers: ConfirmTerms(Vec::new()) };
         let stores = reads.core.transport().stores().others().into_iter();
         let usable = stores.filter(|store| is_live(*store) && !avoided.contains_key(store));
         let mut questions: Vec<_> = usable.map(question).collect();
@@ -143,7 +143,7 @@ impl Round {
             region.has_quorum(|member| member.id == own || is_asked(member.store))
         };
         let Some(count) = (0..=self.questions.len()).find(is_enough) else { return false };
-        for Question { store, peers, .. } in &mut self.questions[..count] {
+        for TermQuestion { store, peers, .. } in &mut self.questions[..count] {
             if let Some(voter) = region.peer_on(*store).filter(|it| it.role != PeerRole::Learner) {
                 peers.0.push((region.id, voter.id, peer.term()));
             }
@@ -151,7 +151,7 @@ impl Round {
         true
     }
 
-    pub(crate) fn questions(&self) -> impl Iterator<Item = &Question> {
+    pub(crate) fn questions(&self) -> impl Iterator<Item = &TermQuestion> {
         self.questions.iter().filter(|question| !question.peers.0.is_empty())
     }
 
@@ -191,7 +191,7 @@ impl ReadRounds {
 
 impl RoundQueue<'_> {
     /// Waits for the next round. No further read joins it.
-    pub(crate) async fn next(&self) -> Round {
+    pub(crate) async fn next(&self) -> ReadRound {
         loop {
             self.0.wanted.wait().await;
             // The other ready connections add their reads.

@@ -268,7 +268,7 @@ pub(crate) fn encode_members(header: Header, seats: &[(PeerId, StoreId)]) -> Byt
 pub(crate) fn decode_members(
     context: &Bytes,
 ) -> Result<(Header, Vec<(PeerId, StoreId)>), MalformedEntry> {
-    let mut reader = Reader { rest: context.clone(), len: context.len() };
+    let mut reader = EntryDecoder { rest: context.clone(), len: context.len() };
     let (kind, header) = reader.header()?;
     if kind != KIND_MEMBERS {
         return Err(reader.malformed("not a change of members"));
@@ -283,7 +283,7 @@ pub(crate) fn decode_members(
 
 /// Decodes an entry.
 pub fn decode(entry: &Bytes) -> Result<(Header, Body), MalformedEntry> {
-    let mut reader = Reader { rest: entry.clone(), len: entry.len() };
+    let mut reader = EntryDecoder { rest: entry.clone(), len: entry.len() };
     let (kind, header) = reader.header()?;
     let body = match kind {
         KIND_COMMANDS => Body::Commands(decode_commands(&mut reader)?),
@@ -322,7 +322,7 @@ fn next_write<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
     body.split_off(..usize::try_from(u32::from_le_bytes(*len)).ok()?)
 }
 
-fn decode_commands(reader: &mut Reader) -> Result<Vec<Command>, MalformedEntry> {
+fn decode_commands(reader: &mut EntryDecoder) -> Result<Vec<Command>, MalformedEntry> {
     let mut commands = Vec::new();
     while reader.rest.has_remaining() {
         let kind = reader.u8()?;
@@ -330,7 +330,7 @@ fn decode_commands(reader: &mut Reader) -> Result<Vec<Command>, MalformedEntry> 
         commands.push(match kind {
             COMMAND_WRITE => Command::Write(body),
             COMMAND_COMPARE_AND_SWAP => {
-                let mut inner = Reader { len: reader.len, rest: body };
+                let mut inner = EntryDecoder { len: reader.len, rest: body };
                 let family = ColumnFamily::from_byte(inner.u8()?)
                     .ok_or_else(|| reader.malformed("unknown family"))?;
                 let (key, expected, new) = (inner.bytes()?, inner.optional()?, inner.optional()?);
@@ -345,7 +345,7 @@ fn decode_commands(reader: &mut Reader) -> Result<Vec<Command>, MalformedEntry> 
     Ok(commands)
 }
 
-fn decode_split(reader: &mut Reader) -> Result<Vec<NewRegion>, MalformedEntry> {
+fn decode_split(reader: &mut EntryDecoder) -> Result<Vec<NewRegion>, MalformedEntry> {
     let count = reader.u32()?;
     let mut new = Vec::new();
     for _ in 0..count {
@@ -359,12 +359,12 @@ fn decode_split(reader: &mut Reader) -> Result<Vec<NewRegion>, MalformedEntry> {
 }
 
 /// Decodes an entry step by step. Checks every length before it reads.
-pub(super) struct Reader {
+pub(super) struct EntryDecoder {
     pub(super) rest: Bytes,
     pub(super) len: usize,
 }
 
-impl Reader {
+impl EntryDecoder {
     pub(super) fn malformed(&self, what: &'static str) -> MalformedEntry {
         MalformedEntry { len: self.len, what }
     }

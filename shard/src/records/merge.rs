@@ -12,7 +12,7 @@
 //! [Metadata](super::meta) of format 3 end with `end_since` (8) and the target, as above; its id is
 //! 0 unless the region is frozen. A region for which both are 0 keeps format 2.
 
-use super::command::{self, Header, MalformedEntry, Reader};
+use super::command::{self, EntryDecoder, Header, MalformedEntry};
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use pinion_engine::StagedMerge;
 use pinion_types::{Epoch, RegionId};
@@ -78,7 +78,7 @@ impl MergeEntry {
 
     /// Decodes an entry. `None` if it is of another kind: see [`command::decode`].
     pub fn decode(entry: &Bytes) -> Result<Option<(Header, Self)>, MalformedEntry> {
-        let mut reader = Reader { rest: entry.clone(), len: entry.len() };
+        let mut reader = EntryDecoder { rest: entry.clone(), len: entry.len() };
         let (kind, header) = reader.header()?;
         let body = match kind {
             KIND_FREEZE => {

@@ -15,7 +15,7 @@ use crate::records::meta::Meta;
 use crate::region_changes::RegionChanges;
 use crate::region_changes::transfers::SENDING_MAX;
 use crate::replica::Peer;
-use crate::replica::storage::Made;
+use crate::replica::storage::BuiltSnapshot;
 use pinion_capnp_server::link;
 use pinion_capnp_server::link::SnapshotOffer;
 use pinion_raft::{Message, Snapshot, SnapshotMetadata};
@@ -78,7 +78,7 @@ impl RegionChanges {
 
     /// Makes a snapshot whose metadata match its position. `None` if the peer is deleted meanwhile,
     /// or if the region keeps changing.
-    async fn make_consistent(&self, peer: &Rc<Peer>) -> Result<Option<Made>, ShardError> {
+    async fn make_consistent(&self, peer: &Rc<Peer>) -> Result<Option<BuiltSnapshot>, ShardError> {
         let _copying = match self.core.engine().copies_tables() {
             true => match wait_to_copy(self, peer).await {
                 None => return Ok(None),
@@ -113,7 +113,7 @@ impl RegionChanges {
                 );
                 let files = Rc::new(files);
                 self.snapshots.add_made(peer.id(), files.clone());
-                return Ok(Some(Made {
+                return Ok(Some(BuiltSnapshot {
                     snapshot,
                     files,
                     used: pinion_runtime::now(),

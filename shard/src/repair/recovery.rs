@@ -41,7 +41,7 @@ const FOLLOW_ROUNDS_MAX: u32 = 20;
 
 /// What the stores have answered.
 #[derive(Default)]
-struct Answers {
+struct StoreAnswers {
     /// The stores that have answered.
     stores: SmallSet<StoreId>,
     /// Whether all stores have.
@@ -145,7 +145,7 @@ impl Repairer {
     }
 
     /// Asks all stores how their peers of these peers' regions stand.
-    async fn ask_for_standings(&self, peers: &[Rc<Peer>]) -> Answers {
+    async fn ask_for_standings(&self, peers: &[Rc<Peer>]) -> StoreAnswers {
         let regions: Vec<_> = peers.iter().map(|peer| peer.id()).collect();
         let stores = self.core.transport().stores();
         let others = stores.others().into_iter().filter(|store| !stores.has_left(*store));
@@ -158,7 +158,7 @@ impl Repairer {
         let mut answers = pinion_runtime::cold::join_all(asked).await;
         answers.push(Some((self.core.store(), self.standings(&regions).await)));
         let is_complete = answers.iter().all(Option::is_some);
-        let mut found = Answers { is_complete, ..Answers::default() };
+        let mut found = StoreAnswers { is_complete, ..StoreAnswers::default() };
         for (store, standings) in answers.into_iter().flatten() {
             found.stores.insert(store);
             for standing in standings {

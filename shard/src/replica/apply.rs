@@ -6,8 +6,8 @@
 //! harm, because an entry contains either unconditional writes only or a single condition.
 
 use super::locks::is_transactional;
-use super::propose::Waiter;
-use super::{Change, Peer, ReadValue};
+use super::propose::ProposalWaiter;
+use super::{MemberChange, Peer, ReadValue};
 use crate::error::ShardError;
 use crate::records::command::{self, Body, Command, CompareAndSwap, Header, NewRegion};
 use crate::records::merge::MergeEntry;
@@ -42,7 +42,7 @@ pub(crate) enum Slow {
     /// The log is to be compacted through a position.
     Compact(Applying, LogIndex, Term),
     /// The region's members are to change.
-    Change(Applying, Change),
+    Change(Applying, MemberChange),
 }
 
 /// An entry that is being applied.
@@ -50,11 +50,15 @@ pub(crate) struct Applying {
     /// Its index and term.
     pub(crate) position: (LogIndex, Term),
     header: Header,
-    waiters: Vec<Waiter>,
+    waiters: Vec<ProposalWaiter>,
 }
 
 impl Applying {
-    pub(super) fn new(position: (LogIndex, Term), header: Header, waiters: Vec<Waiter>) -> Self {
+    pub(super) fn new(
+        position: (LogIndex, Term),
+        header: Header,
+        waiters: Vec<ProposalWaiter>,
+    ) -> Self {
         Self { position, header, waiters }
     }
 
@@ -298,7 +302,7 @@ impl Peer {
 
     /// The callers that wait for this entry. Callers whose entry was replaced at this index by
     /// another leader's get `staleCommand`.
-    fn waiters_of(&self, entry: &Entry, now: Instant) -> Vec<Waiter> {
+    fn waiters_of(&self, entry: &Entry, now: Instant) -> Vec<ProposalWaiter> {
         let waiters = self.proposed.borrow_mut().take(entry.index, entry.term, now);
         let raw = waiters.iter().filter(|waiter| !waiter.is_transaction()).count();
         self.answered.update(|answered| answered + raw);

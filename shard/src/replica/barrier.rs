@@ -20,27 +20,27 @@ use std::time::Duration;
 /// After this many ticks without an answer a question is dropped, and its readers ask again.
 const PATIENCE_TICKS: u32 = 40;
 
-type Reader = oneshot::Sender<()>;
+type ReadSender = oneshot::Sender<()>;
 
 /// Reads that wait. A reader whose sender is dropped has to ask again.
 pub(super) struct WaitingReads {
     /// The number of the latest question to the voters.
     questions: u64,
-    unasked: Vec<Reader>,
+    unasked: Vec<ReadSender>,
     /// Questions without an answer, oldest first.
-    asked: Vec<Question>,
+    asked: Vec<ReadIndexRequest>,
     /// Reads whose index is known and not applied here yet, with the time of their question.
-    waiting: Vec<(LogIndex, Instant, Vec<Reader>)>,
+    waiting: Vec<(LogIndex, Instant, Vec<ReadSender>)>,
     /// The tree contains everything that was acknowledged before this time.
     fresh: Option<Instant>,
     pub(super) closed: Option<Rc<Closed>>,
 }
 
-struct Question {
+struct ReadIndexRequest {
     number: u64,
     asked: Instant,
     ticks_left: u32,
-    readers: Vec<Reader>,
+    readers: Vec<ReadSender>,
 }
 
 impl WaitingReads {
@@ -78,7 +78,7 @@ impl WaitingReads {
         self.asked.retain(|question| question.ticks_left > 0);
     }
 
-    fn tell(readers: Vec<Reader>) {
+    fn tell(readers: Vec<ReadSender>) {
         for reader in readers {
             // The reader may have gone; ignore the error.
             let _ = reader.send(());
@@ -148,7 +148,12 @@ impl Peer {
         // If the question cannot be sent, its readers are dropped and ask again. A follower's
         // question goes to its leader.
         if self.node.borrow_mut().read_index(context).is_ok() {
-            reads.asked.push(Question { number, asked, ticks_left: PATIENCE_TICKS, readers });
+            reads.asked.push(ReadIndexRequest {
+                number,
+                asked,
+                ticks_left: PATIENCE_TICKS,
+                readers,
+            });
         }
     }
 
@@ -162,7 +167,7 @@ impl Peer {
             let Some(at) = reads.asked.iter().position(|question| question.number == number) else {
                 continue;
             };
-            let Question { asked, readers, .. } = reads.asked.remove(at);
+            let ReadIndexRequest { asked, readers, .. } = reads.asked.remove(at);
             if index <= self.applied.get().0 {
                 reads.fresh = reads.fresh.max(Some(asked));
                 WaitingReads::tell(readers);

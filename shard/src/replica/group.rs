@@ -264,7 +264,7 @@ impl Peer {
         self.wake();
         // Raft would refuse the commands that wait for a round.
         if self.is_driven() && self.end_deferral() {
-            self.propose_pending(&super::Round::new(pinion_runtime::now()));
+            self.propose_pending(&super::ProposalRound::new(pinion_runtime::now()));
         }
         self.node.borrow_mut().transfer_leader(id);
     }

@@ -7,14 +7,14 @@
 use super::Peer;
 use super::apply::{Applying, Slow};
 use super::invariants::check_change;
-use super::propose::Waiter;
+use super::propose::ProposalWaiter;
 use crate::error::ShardError;
 use crate::records::command::{self, Header};
 use pinion_raft::{ConfChange, ConfState, Entry, RaftError};
 use pinion_types::{LogIndex, PeerId, PeerRole, Region, StoreId, Term};
 
 /// A change of members that is being applied.
-pub(crate) struct Change {
+pub(crate) struct MemberChange {
     change: ConfChange,
     /// The stores of the peers that the change names.
     seats: Vec<(PeerId, StoreId)>,
@@ -66,7 +66,7 @@ impl Peer {
     pub(super) fn begin_change(
         &self,
         entry: &Entry,
-        waiters: Vec<Waiter>,
+        waiters: Vec<ProposalWaiter>,
     ) -> Result<Option<Slow>, ShardError> {
         let malformed =
             |source| ShardError::MalformedEntry { region: self.id, index: entry.index, source };
@@ -81,7 +81,7 @@ impl Peer {
         };
         self.stamp.raise(header.stamp_ms);
         let applying = Applying::new((entry.index, entry.term), header, waiters);
-        Ok(Some(Slow::Change(applying, Change { change, seats })))
+        Ok(Some(Slow::Change(applying, MemberChange { change, seats })))
     }
 
     /// Puts a change into force, unless it was proposed in another epoch or is applied already.
@@ -89,7 +89,7 @@ impl Peer {
     pub(crate) fn change_members(
         &self,
         applying: &Applying,
-        change: &Change,
+        change: &MemberChange,
     ) -> Result<bool, ShardError> {
         let (index, _) = applying.position;
         let region = self.region.borrow().clone();

@@ -57,19 +57,19 @@ pub(crate) use group::{PENDING_LAG, Sender, is_initial};
 pub(crate) use handover::Handover;
 pub(crate) use leadership::Leadership;
 pub(crate) use locks::is_transactional;
-pub(crate) use members::Change;
+pub(crate) use members::MemberChange;
 pub(crate) use propose::{Basis, EntryTimes, Proposal, ProposalResult};
 pub(crate) use read::ReadValue;
 pub(crate) use ready::Persist;
 pub(crate) use recover::Past;
 pub(crate) use results::{ProposalResults, ResultSender, ResultSink};
-pub(crate) use round::Round;
+pub(crate) use round::ProposalRound;
 pub(crate) use scan::ScanLimits;
 
 use crate::records::merge::MergeState;
 use crate::records::meta::Meta;
 use crate::replica::stamp::Stamp;
-use crate::replica::storage::{PeerStorage, Snapshots, Wanted};
+use crate::replica::storage::{PeerStorage, SnapshotCache, WantedEntries};
 use barrier::WaitingReads;
 use compaction::{Compaction, Growth};
 use feed::Feed;
@@ -81,7 +81,7 @@ use pinion_engine::tree::Tree;
 use pinion_raft::{Entry, RawNode};
 use pinion_txn::LockTable;
 use pinion_types::{LogIndex, Region, RegionId, Term};
-use propose::{Awaited, Pending};
+use propose::{AwaitedEntries, Pending};
 use roster::Roster;
 use states::{Busy, Lifecycle};
 use std::cell::{Cell, RefCell};
@@ -97,8 +97,8 @@ pub(crate) struct Peer {
     /// The number of times that the region has moved to another core.
     generation: u64,
     node: RefCell<RawNode<PeerStorage>>,
-    wanted: Wanted,
-    snapshots: Snapshots,
+    wanted: WantedEntries,
+    snapshots: SnapshotCache,
     /// A snapshot replaces the tree.
     tree: RefCell<Tree>,
     stamp: Stamp,
@@ -122,9 +122,9 @@ pub(crate) struct Peer {
     pending: RefCell<Pending>,
     /// Whether a pending command is not deferred. The deferred ones share its entry.
     is_due: Cell<bool>,
-    proposed: RefCell<Awaited>,
+    proposed: RefCell<AwaitedEntries>,
     /// Of the proposals that the next write to the log will have.
-    round_times: RefCell<Option<Rc<Round>>>,
+    round_times: RefCell<Option<Rc<ProposalRound>>>,
     /// Callers whose entries were applied since the core last asked.
     answered: Cell<usize>,
     to_apply: RefCell<VecDeque<Entry>>,
@@ -236,7 +236,7 @@ impl Peer {
     }
 
     /// The region's snapshots.
-    pub(crate) fn snapshots(&self) -> &Snapshots {
+    pub(crate) fn snapshots(&self) -> &SnapshotCache {
         &self.snapshots
     }
 

@@ -3,7 +3,7 @@
 use super::Peer;
 use super::compaction::Compaction;
 use super::results::ResultSender;
-use super::round::{Round, RoundEntry};
+use super::round::{ProposalRound, RoundEntry};
 use crate::records::command::{self, CommandsBuilder, CompareAndSwap, Header, NewRegion};
 use crate::records::merge::MergeEntry;
 use crate::replica::storage::PeerStorage;
@@ -90,7 +90,7 @@ pub(crate) struct ProposalResult {
 
 /// A caller that waits for its command, and the latches that the command holds until it is applied
 /// or refused. The caller may go; its latches stay for as long as its command is on the way.
-pub(super) struct Waiter {
+pub(super) struct ProposalWaiter {
     answer: Caller,
     latches: Option<LatchGuard>,
     times: Option<EntryTimes>,
@@ -102,7 +102,7 @@ enum Caller {
     Shared(ResultSender),
 }
 
-impl Waiter {
+impl ProposalWaiter {
     pub(super) fn is_transaction(&self) -> bool {
         self.latches.is_some()
     }
@@ -128,29 +128,29 @@ impl Waiter {
 }
 
 /// An entry that is being built, and what its commands were checked against.
-struct Dated {
+struct PendingEntry {
     basis: Basis,
     entry_builder: EntryBuilder,
 }
 
 /// An entry that is being built, with the callers that wait for it.
 enum EntryBuilder {
-    Commands { builder: CommandsBuilder, waiters: Vec<Waiter> },
-    Split { new: Vec<NewRegion>, waiter: Waiter },
-    Merge { entry: MergeEntry, waiter: Waiter },
+    Commands { builder: CommandsBuilder, waiters: Vec<ProposalWaiter> },
+    Split { new: Vec<NewRegion>, waiter: ProposalWaiter },
+    Merge { entry: MergeEntry, waiter: ProposalWaiter },
     Compact { index: LogIndex, term: Term },
-    Change { change: ConfChange, seats: Vec<(PeerId, StoreId)>, waiter: Waiter },
+    Change { change: ConfChange, seats: Vec<(PeerId, StoreId)>, waiter: ProposalWaiter },
 }
 
 /// Commands that wait for the core's next iteration, in order.
 #[derive(Default)]
 pub(super) struct Pending {
-    entries: VecDeque<Dated>,
+    entries: VecDeque<PendingEntry>,
     /// Whether the core's next round lists the peer.
     is_in_round: bool,
     /// The memory of an earlier entry, for the next one.
     spare_builder: CommandsBuilder,
-    pub(super) spare_waiters: Vec<Waiter>,
+    pub(super) spare_waiters: Vec<ProposalWaiter>,
 }
 
 /// Entries that wait to be applied, in the order of their indexes. An index may occur several
@@ -158,13 +158,13 @@ pub(super) struct Pending {
 /// before. Only when an entry is applied at that index is it known which one it is, since the
 /// earlier entry may still exist on another member.
 #[derive(Default)]
-pub(super) struct Awaited {
-    entries: VecDeque<Proposed>,
+pub(super) struct AwaitedEntries {
+    entries: VecDeque<ProposedEntry>,
     /// The term of the last entry that was applied.
     applied_term: Term,
 }
 
-impl Awaited {
+impl AwaitedEntries {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -182,7 +182,7 @@ impl Awaited {
         );
     }
 
-    fn push(&mut self, proposed: Proposed) {
+    fn push(&mut self, proposed: ProposedEntry) {
         let at = match self.entries.back() {
             Some(last) if last.index > proposed.index => {
                 self.entries.partition_point(|there| there.index <= proposed.index)
@@ -194,7 +194,12 @@ impl Awaited {
 
     /// Removes and returns the callers that wait for the entry at `index`, which is applied now.
     /// Callers whose entry was replaced there are told that nothing was done.
-    pub(super) fn take(&mut self, index: LogIndex, term: Term, applying: Instant) -> Vec<Waiter> {
+    pub(super) fn take(
+        &mut self,
+        index: LogIndex,
+        term: Term,
+        applying: Instant,
+    ) -> Vec<ProposalWaiter> {
         let mut found = Vec::new();
         while let Some(first) = self.entries.pop_front_if(|first| first.index <= index) {
             if (first.index, first.term) == (index, term) {
@@ -218,26 +223,26 @@ impl Awaited {
             let (lost, kept): (VecDeque<_>, _) =
                 self.entries.drain(..).partition(|there| there.term < term);
             self.entries = kept;
-            lost.into_iter().for_each(Proposed::refuse);
+            lost.into_iter().for_each(ProposedEntry::refuse);
         }
     }
 
     /// Removes and returns the callers that wait for entries up to `index`.
-    fn take_through(&mut self, index: LogIndex) -> Vec<Waiter> {
+    fn take_through(&mut self, index: LogIndex) -> Vec<ProposalWaiter> {
         let count = self.entries.partition_point(|there| there.index <= index);
         self.entries.drain(..count).flat_map(|proposed| proposed.waiters).collect()
     }
 }
 
 /// An entry that waits to be applied, with its callers.
-pub(super) struct Proposed {
+pub(super) struct ProposedEntry {
     pub(super) index: LogIndex,
     pub(super) term: Term,
-    pub(super) waiters: Vec<Waiter>,
+    pub(super) waiters: Vec<ProposalWaiter>,
     round: RoundEntry,
 }
 
-impl Proposed {
+impl ProposedEntry {
     /// Tells the callers that the entry will never be applied.
     fn refuse(self) {
         for waiter in self.waiters {
@@ -248,7 +253,7 @@ impl Proposed {
 
 impl EntryBuilder {
     /// The callers of the entry.
-    fn into_waiters(self) -> Vec<Waiter> {
+    fn into_waiters(self) -> Vec<ProposalWaiter> {
         match self {
             Self::Commands { waiters, .. } => waiters,
             Self::Split { waiter, .. }
@@ -268,7 +273,13 @@ impl Pending {
         self.entries.is_empty()
     }
 
-    fn push(&mut self, proposal: Proposal, basis: Basis, waiter: Waiter, shared_bytes_max: usize) {
+    fn push(
+        &mut self,
+        proposal: Proposal,
+        basis: Basis,
+        waiter: ProposalWaiter,
+        shared_bytes_max: usize,
+    ) {
         match proposal {
             Proposal::Write(batch) => {
                 let (builder, waiters) = self.shared_entry(batch.len(), basis, shared_bytes_max);
@@ -297,18 +308,18 @@ impl Pending {
     }
 
     fn make(&mut self, basis: Basis, entry_builder: EntryBuilder) {
-        self.entries.push_back(Dated { basis, entry_builder });
+        self.entries.push_back(PendingEntry { basis, entry_builder });
     }
 
     /// Removes and returns what was checked in another term than this one.
     fn take_stale(&mut self, term: Term) -> Vec<EntryBuilder> {
-        let is_stale = |dated: &Dated| dated.basis.term != term;
+        let is_stale = |entry: &PendingEntry| entry.basis.term != term;
         if !self.entries.iter().any(is_stale) {
             return Vec::new();
         }
         let (stale, current): (VecDeque<_>, _) = self.entries.drain(..).partition(is_stale);
         self.entries = current;
-        stale.into_iter().map(|dated| dated.entry_builder).collect()
+        stale.into_iter().map(|entry| entry.entry_builder).collect()
     }
 
     /// The entry that unconditional writes share.
@@ -317,9 +328,12 @@ impl Pending {
         bytes: usize,
         basis: Basis,
         bytes_max: usize,
-    ) -> (&mut CommandsBuilder, &mut Vec<Waiter>) {
+    ) -> (&mut CommandsBuilder, &mut Vec<ProposalWaiter>) {
         let fits = match self.entries.back() {
-            Some(Dated { basis: there, entry_builder: EntryBuilder::Commands { builder, .. } }) => {
+            Some(PendingEntry {
+                basis: there,
+                entry_builder: EntryBuilder::Commands { builder, .. },
+            }) => {
                 *there == basis && (builder.count() == 0 || builder.byte_len() + bytes <= bytes_max)
             }
             _ => false,
@@ -330,9 +344,10 @@ impl Pending {
             self.make(basis, EntryBuilder::Commands { builder, waiters });
         }
         match self.entries.back_mut() {
-            Some(Dated { entry_builder: EntryBuilder::Commands { builder, waiters }, .. }) => {
-                (builder, waiters)
-            }
+            Some(PendingEntry {
+                entry_builder: EntryBuilder::Commands { builder, waiters },
+                ..
+            }) => (builder, waiters),
             _ => unreachable!("an entry for commands was just put there"),
         }
     }
@@ -360,7 +375,7 @@ impl Peer {
     /// `EpochNotMatch`.
     pub(crate) fn propose_notice(&self, batch: Vec<u8>) -> oneshot::Receiver<ProposalResult> {
         let (sender, outcome) = oneshot::channel();
-        let waiter = Waiter { answer: Caller::Own(sender), latches: None, times: None };
+        let waiter = ProposalWaiter { answer: Caller::Own(sender), latches: None, times: None };
         let basis = Basis { epoch: Epoch { version: 0, conf_ver: 0 }, term: self.term() };
         self.pending.borrow_mut().push(Proposal::Write(batch), basis, waiter, 0);
         self.end_deferral();
@@ -401,7 +416,7 @@ impl Peer {
         self.check_latches(latches.as_ref());
         let (sender, outcome) = oneshot::channel();
         let answer = Caller::Own(sender);
-        let waiter = Waiter { answer, latches, times: None };
+        let waiter = ProposalWaiter { answer, latches, times: None };
         let (got, limit) = (proposal.byte_len(), self.entry_bytes_max);
         let is_possible = got <= pinion_capnp::ENTRY_BYTES_MAX - ENTRY_OVERHEAD_BYTES;
         if got > limit && !(is_possible && super::one_key::is_for_one_key(&proposal)) {
@@ -434,11 +449,11 @@ impl Peer {
         let bytes_max = SHARED_ENTRY_BYTES_MAX.min(self.entry_bytes_max);
         let (builder, waiters) = pending.shared_entry(batch.len(), self.basis(), bytes_max);
         builder.write(batch);
-        waiters.push(Waiter { answer: Caller::Shared(result), latches, times: None });
+        waiters.push(ProposalWaiter { answer: Caller::Shared(result), latches, times: None });
     }
 
     /// Turns the queued commands into entries and gives them to Raft.
-    pub(crate) fn propose_pending(&self, round: &Rc<Round>) {
+    pub(crate) fn propose_pending(&self, round: &Rc<ProposalRound>) {
         if !self.is_due.take() {
             return;
         }
@@ -447,14 +462,14 @@ impl Peer {
         for entry_builder in pending.take_stale(self.term()) {
             self.refuse_stale(entry_builder);
         }
-        for Dated { basis, entry_builder } in pending.entries.drain(..) {
+        for PendingEntry { basis, entry_builder } in pending.entries.drain(..) {
             let header = Header { stamp_ms: self.stamp.tick(), epoch: basis.epoch };
             let (data, waiters) = match entry_builder {
                 EntryBuilder::Commands { builder, .. } if builder.count() == 0 => continue,
                 // Raft may refuse a large entry and accept a smaller one after it. If a command
                 // rests on refused writes, its whole entry is refused here.
                 EntryBuilder::Commands { ref waiters, .. }
-                    if waiters.iter().any(Waiter::is_outdated) =>
+                    if waiters.iter().any(ProposalWaiter::is_outdated) =>
                 {
                     self.refuse_stale(entry_builder);
                     continue;
@@ -502,7 +517,7 @@ impl Peer {
     /// unknown.
     pub(crate) fn abandon(&self, sends_elsewhere: bool) {
         let pending = self.pending.take().entries;
-        for waiter in pending.into_iter().flat_map(|dated| dated.entry_builder.into_waiters()) {
+        for waiter in pending.into_iter().flat_map(|entry| entry.entry_builder.into_waiters()) {
             if sends_elsewhere {
                 waiter.send(Outcome::Refused(Refusal::RegionNotFound(self.id)));
             }
@@ -538,8 +553,8 @@ impl Peer {
     /// Gives an entry to Raft and records its callers. Returns whether Raft accepted it.
     fn propose_by(
         &self,
-        round: &Rc<Round>,
-        waiters: Vec<Waiter>,
+        round: &Rc<ProposalRound>,
+        waiters: Vec<ProposalWaiter>,
         propose: impl FnOnce(&mut RawNode<PeerStorage>) -> Result<(), RaftError>,
     ) -> bool {
         debug_assert!(
@@ -551,7 +566,7 @@ impl Peer {
             Ok(()) => {
                 let (index, term) = (node.last_index(), node.hard_state().term);
                 let round = round.add_entry(!self.is_only_voter());
-                self.proposed.borrow_mut().push(Proposed { index, term, waiters, round });
+                self.proposed.borrow_mut().push(ProposedEntry { index, term, waiters, round });
                 true
             }
             Err(refused) => {

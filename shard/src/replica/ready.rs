@@ -5,7 +5,7 @@
 //! be applied before this store's own log has it durably. This is safe for the tree: the record of
 //! a flush follows the entries in the same log, so it cannot be durable before they are.
 
-use super::{Peer, Round};
+use super::{Peer, ProposalRound};
 use crate::replica::storage::kind_byte;
 use pinion_engine::log::Record;
 use pinion_raft::{Entry, Message, Role, Snapshot, Work, Write};
@@ -19,7 +19,7 @@ pub(crate) struct Persist {
     /// Raft's request: entries, hard state, and the messages to send when they are durable.
     append: Write,
     /// Of the proposals among its entries.
-    times: Option<Rc<Round>>,
+    times: Option<Rc<ProposalRound>>,
     /// Its entries in the list of the iteration. A write with a snapshot has its own list.
     entries: Range<usize>,
 }
@@ -63,7 +63,7 @@ impl Persist {
 
 impl Peer {
     /// Gives Raft the queued commands and reads.
-    pub(crate) fn collect(&self, round: &Rc<Round>) {
+    pub(crate) fn collect(&self, round: &Rc<ProposalRound>) {
         self.propose_pending(round);
         self.ask_reads();
     }

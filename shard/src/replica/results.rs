@@ -10,11 +10,11 @@ use std::task::{Poll, Waker};
 
 /// The receiving end for some writes.
 #[derive(Default)]
-pub(crate) struct ProposalResults(Rc<RefCell<State>>);
+pub(crate) struct ProposalResults(Rc<RefCell<ResultsState>>);
 
 #[derive(Default)]
-struct State {
-    slots: Vec<Slot>,
+struct ResultsState {
+    slots: Vec<ResultSlot>,
     open: usize,
     /// The times of the entry that was applied last.
     times: Option<EntryTimes>,
@@ -22,7 +22,7 @@ struct State {
     waiting: Option<(usize, Waker)>,
 }
 
-enum Slot {
+enum ResultSlot {
     Open,
     Done,
     Refused(Box<Refusal>),
@@ -43,13 +43,16 @@ pub(crate) struct ResultSender {
 
 impl ProposalResults {
     pub(crate) fn with_capacity(count: usize) -> Self {
-        Self(Rc::new(RefCell::new(State { slots: Vec::with_capacity(count), ..State::default() })))
+        Self(Rc::new(RefCell::new(ResultsState {
+            slots: Vec::with_capacity(count),
+            ..ResultsState::default()
+        })))
     }
 
     /// Adds a write. Writes are numbered from 0.
     pub(crate) fn sender(&self) -> ResultSender {
         let mut state = self.0.borrow_mut();
-        state.slots.push(Slot::Open);
+        state.slots.push(ResultSlot::Open);
         state.open += 1;
         ResultSender::new(self.0.clone(), state.slots.len() - 1)
     }
@@ -80,16 +83,16 @@ impl ProposalResults {
     /// The outcome of a write, if it has one.
     pub(crate) fn outcome(&self, number: usize) -> Option<Result<(), Refusal>> {
         match &self.0.borrow().slots[number] {
-            Slot::Done => Some(Ok(())),
-            Slot::Refused(refusal) => Some(Err((**refusal).clone())),
-            Slot::Open | Slot::Forwarded(_) => None,
+            ResultSlot::Done => Some(Ok(())),
+            ResultSlot::Refused(refusal) => Some(Err((**refusal).clone())),
+            ResultSlot::Open | ResultSlot::Forwarded(_) => None,
         }
     }
 
     /// Gives a write without an outcome a channel of its own.
     pub(crate) fn forward(&self, number: usize) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
-        self.0.borrow_mut().slots[number] = Slot::Forwarded(sender);
+        self.0.borrow_mut().slots[number] = ResultSlot::Forwarded(sender);
         receiver
     }
 }
@@ -106,16 +109,18 @@ impl ResultSender {
     }
 }
 
-impl ResultSink for RefCell<State> {
+impl ResultSink for RefCell<ResultsState> {
     fn end(&self, number: usize, result: ProposalResult) {
-        let State { slots, open, times, waiting } = &mut *self.borrow_mut();
+        let ResultsState { slots, open, times, waiting } = &mut *self.borrow_mut();
         *open -= 1;
         *times = result.times.or(*times);
-        if let Slot::Forwarded(sender) = std::mem::replace(&mut slots[number], Slot::Done) {
+        if let ResultSlot::Forwarded(sender) =
+            std::mem::replace(&mut slots[number], ResultSlot::Done)
+        {
             // The caller may have gone; ignore the error.
             let _ = sender.send(result);
         } else if let Outcome::Refused(refusal) = result.outcome {
-            slots[number] = Slot::Refused(Box::new(refusal));
+            slots[number] = ResultSlot::Refused(Box::new(refusal));
         }
         if let Some((_, waker)) = waiting.take_if(|(open_max, _)| *open <= *open_max) {
             waker.wake();

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 /// How far the entries of an iteration have come.
-pub(crate) struct Round {
+pub(crate) struct ProposalRound {
     taken: Instant,
     durable: Cell<Option<Instant>>,
     /// The entries that need other stores, and those of them that still wait.
@@ -16,11 +16,11 @@ pub(crate) struct Round {
 
 /// One entry of a round. It counts as open until it is dropped.
 pub(crate) struct RoundEntry {
-    round: Rc<Round>,
+    round: Rc<ProposalRound>,
     is_replicated: bool,
 }
 
-impl Round {
+impl ProposalRound {
     /// A round whose entries are given to Raft at `taken`.
     pub(crate) fn new(taken: Instant) -> Rc<Self> {
         let (durable, replicated, open) = Default::default();

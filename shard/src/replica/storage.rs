@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Entries that Raft has asked for and that are not in memory. Each piece has its first index and
 /// its end. Every follower that is behind may need a different piece.
 #[derive(Clone, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedEntries {
     pieces: Rc<RefCell<BTreeMap<LogIndex, LogIndex>>>,
     /// Whether a task is loading them.
     is_loading: Rc<Cell<bool>>,
@@ -22,7 +22,7 @@ pub(crate) struct Wanted {
     offered: Rc<RefCell<Vec<Entry>>>,
 }
 
-impl Wanted {
+impl WantedEntries {
     /// Whether the caller should start to load: entries are wanted, and no task loads them yet.
     pub(crate) fn begin_loading(&self) -> bool {
         !self.pieces.borrow().is_empty() && !self.is_loading.replace(true)
@@ -63,36 +63,36 @@ impl Wanted {
 
 /// A peer that is receiving a snapshot.
 #[derive(Clone, Copy)]
-pub(crate) struct Receiver {
+pub(crate) struct SnapshotReceiver {
     pub(crate) peer: PeerId,
     has_all: bool,
 }
 
 /// A snapshot and its files.
-pub(crate) struct Made {
+pub(crate) struct BuiltSnapshot {
     pub(crate) snapshot: Snapshot,
     pub(crate) files: Rc<RegionSnapshot>,
     /// When the snapshot was last needed.
     pub(crate) used: Instant,
     /// The peers that are receiving the snapshot, or have it and are still behind. `None` before it
     /// was sent for the first time.
-    pub(crate) receivers: Option<Vec<Receiver>>,
+    pub(crate) receivers: Option<Vec<SnapshotReceiver>>,
 }
 
 /// The latest snapshot of a region, and whether Raft waits for one.
 #[derive(Clone, Default)]
-pub(crate) struct Snapshots(Rc<SnapshotsInner>);
+pub(crate) struct SnapshotCache(Rc<SnapshotCacheInner>);
 
 #[derive(Default)]
-struct SnapshotsInner {
-    made: RefCell<Option<Made>>,
+struct SnapshotCacheInner {
+    made: RefCell<Option<BuiltSnapshot>>,
     wanted: Cell<bool>,
     is_building: Cell<bool>,
     /// A snapshot before this index lacks members of the region, possibly its receiver.
     from: Cell<LogIndex>,
 }
 
-impl Snapshots {
+impl SnapshotCache {
     /// Whether the caller should make a snapshot now.
     pub(crate) fn begin(&self) -> bool {
         self.0.wanted.take() && !self.0.is_building.replace(true)
@@ -103,7 +103,7 @@ impl Snapshots {
     }
 
     /// Replaces the latest snapshot.
-    pub(crate) fn set(&self, made: Option<Made>) {
+    pub(crate) fn set(&self, made: Option<BuiltSnapshot>) {
         self.0.is_building.set(false);
         self.0.wanted.set(false);
         *self.0.made.borrow_mut() = made;
@@ -120,18 +120,18 @@ impl Snapshots {
         index: Option<LogIndex>,
         peer: PeerId,
     ) -> Option<Rc<RegionSnapshot>> {
-        self.receiver_is(index, Receiver { peer, has_all: false })
+        self.receiver_is(index, SnapshotReceiver { peer, has_all: false })
     }
 
     /// A peer has received the snapshot at `index`, or a part of it.
     pub(crate) fn sent(&self, index: Option<LogIndex>, peer: PeerId, has_all: bool) {
-        drop(self.receiver_is(index, Receiver { peer, has_all }));
+        drop(self.receiver_is(index, SnapshotReceiver { peer, has_all }));
     }
 
     fn receiver_is(
         &self,
         index: Option<LogIndex>,
-        receiver: Receiver,
+        receiver: SnapshotReceiver,
     ) -> Option<Rc<RegionSnapshot>> {
         let mut made = self.0.made.borrow_mut();
         let made = made.as_mut().filter(|made| Some(made.snapshot.metadata.index) == index)?;
@@ -152,7 +152,7 @@ impl Snapshots {
     }
 
     /// The index of the latest snapshot, the bytes of its files, and its receivers.
-    pub(crate) fn latest(&self) -> Option<(LogIndex, u64, Option<Vec<Receiver>>)> {
+    pub(crate) fn latest(&self) -> Option<(LogIndex, u64, Option<Vec<SnapshotReceiver>>)> {
         let made = self.0.made.borrow();
         let made = made.as_ref()?;
         let bytes = made.files.files.iter().map(|file| file.bytes).sum();
@@ -163,8 +163,9 @@ impl Snapshots {
     pub(crate) fn forget_unused(&self, kept_for: Duration) {
         // The core's list of snapshots also holds a reference to the files, and so does every
         // transfer.
-        let is_unused =
-            |made: &mut Made| made.used.elapsed() >= kept_for && Rc::strong_count(&made.files) <= 2;
+        let is_unused = |made: &mut BuiltSnapshot| {
+            made.used.elapsed() >= kept_for && Rc::strong_count(&made.files) <= 2
+        };
         drop(self.0.made.borrow_mut().take_if(is_unused));
     }
 }
@@ -193,14 +194,14 @@ pub(crate) fn raft_entry(region: RegionId, entry: LogEntry) -> Result<Entry, Sha
     Ok(Entry { term, index, kind, data: payload })
 }
 
-/// One region's part of the core's log. Entries that are not in memory are recorded in [`Wanted`].
-/// A task loads them and tells Raft.
+/// One region's part of the core's log. Entries that are not in memory are recorded in
+/// [`WantedEntries`]. A task loads them and tells Raft.
 pub(crate) struct PeerStorage {
     log: Log,
     region: RegionId,
     initial: (HardState, ConfState),
-    wanted: Wanted,
-    snapshots: Snapshots,
+    wanted: WantedEntries,
+    snapshots: SnapshotCache,
     /// Set whenever one of those two may wait. Each iteration asks, and they are in other cache
     /// lines.
     has_missed: Cell<bool>,
@@ -218,8 +219,8 @@ impl PeerStorage {
             log,
             region,
             initial: (hard_state, conf_state),
-            wanted: Wanted::default(),
-            snapshots: Snapshots::default(),
+            wanted: WantedEntries::default(),
+            snapshots: SnapshotCache::default(),
             has_missed: Cell::new(false),
         }
     }
@@ -238,14 +239,14 @@ impl PeerStorage {
     }
 
     /// The list in which this storage records missing entries.
-    pub(crate) fn wanted(&self) -> Wanted {
+    pub(crate) fn wanted(&self) -> WantedEntries {
         self.wanted.clone()
     }
 }
 
 impl PeerStorage {
     /// The region's snapshots.
-    pub(crate) fn snapshots(&self) -> Snapshots {
+    pub(crate) fn snapshots(&self) -> SnapshotCache {
         self.snapshots.clone()
     }
 }
@@ -343,7 +344,7 @@ mod tests {
 
     #[test]
     fn pieces_that_are_wanted_take_turns() {
-        let wanted = Wanted::default();
+        let wanted = WantedEntries::default();
         assert_eq!(wanted.next(LogIndex(0)), None);
         for (low, high) in [(7, 9), (3, 20), (7, 12), (7, 8)] {
             wanted.note(LogIndex(low), LogIndex(high));

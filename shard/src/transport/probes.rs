@@ -19,7 +19,7 @@ use pinion_scheduler::Rule;
 use pinion_types::StoreId;
 use pinion_types::health::Fault;
 use pinion_types::small_map::SmallMap;
-use route::Route;
+use route::RouteProber;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Transport {
         loop {
             for store in self.stores.others() {
                 if self.is_probed(store) && !probes.routes.borrow().contains_key(&store) {
-                    let (route, all) = (Rc::new(Route::new(store)), probes.clone());
+                    let (route, all) = (Rc::new(RouteProber::new(store)), probes.clone());
                     probes.routes.borrow_mut().insert(store, route.clone());
                     self.spawn(async move |transport| route.keep_probing(transport, &all).await);
                     probes.clone().seek_scheduler(self, store, async move |transport, probes| {
@@ -85,7 +85,7 @@ struct Probes {
     replicas: usize,
     own_faults: Box<dyn Fn() -> Vec<Fault>>,
     /// The other stores that a task probes.
-    routes: RefCell<SmallMap<StoreId, Rc<Route>>>,
+    routes: RefCell<SmallMap<StoreId, Rc<RouteProber>>>,
     /// The store that has last answered as the scheduler, and when.
     scheduler: Cell<Option<(StoreId, Instant)>>,
     rules: RefCell<Vec<Rule>>,

@@ -1,7 +1,7 @@
 //! Does the tries of the keeper's [`Backlog`]: it deletes the keys of leases that have ended, and
 //! the grants that the writer has found locked.
 
-use super::writer::Writer;
+use super::writer::LeaseWriter;
 use super::{Keeper, WRITE_MAX};
 use crate::coordinator::monotonic;
 use futures_util::stream::FuturesUnordered;
@@ -19,13 +19,13 @@ const SLOWER_MAX: u32 = 10;
 
 pub(super) struct Cleaner<'a> {
     keeper: &'a Keeper,
-    writer: &'a Writer<'a>,
+    writer: &'a LeaseWriter<'a>,
     backlog: RefCell<Backlog>,
     ticked: Notify,
 }
 
 impl<'a> Cleaner<'a> {
-    pub(super) fn new(keeper: &'a Keeper, writer: &'a Writer<'a>) -> Self {
+    pub(super) fn new(keeper: &'a Keeper, writer: &'a LeaseWriter<'a>) -> Self {
         Self { keeper, writer, backlog: RefCell::default(), ticked: Notify::default() }
     }
 

@@ -4,7 +4,7 @@
 //! deletes the keys of one, so a key that is locked or unavailable holds up no other lease.
 
 use super::cleaner::Cleaner;
-use super::writer::{self, AT_ONCE, Writer};
+use super::writer::{self, AT_ONCE, LeaseWriter};
 use super::{BUSY, Keeper, WRITE_MAX};
 use crate::coordinator::{Coordinator, SystemRegion, monotonic};
 use futures_util::future::select;
@@ -85,7 +85,7 @@ async fn run(coordinator: &Coordinator<impl SystemRegion>) -> Result<(), Error> 
     });
     coordinator.leases.keeper.replace(Rc::downgrade(&keeper));
     let _stop = StopOnDrop(&keeper);
-    let writer = Writer::new(&keeper, fence, ended);
+    let writer = LeaseWriter::new(&keeper, fence, ended);
     let cleaner = Cleaner::new(&keeper, &writer);
     let counting = count(coordinator, &keeper, &cleaner);
     select(select(pin!(counting), pin!(writer.run())), pin!(cleaner.run())).await;

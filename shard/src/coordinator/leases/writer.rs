@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// How long the writer tries to resolve a lock on a grant before it leaves that to the cleaner.
 const RESOLVE_MAX: Duration = Duration::from_millis(20);
 
-pub(super) struct Writer<'a> {
+pub(super) struct LeaseWriter<'a> {
     keeper: &'a Keeper,
     /// The check of the epoch.
     fence: Mutation,
@@ -44,7 +44,7 @@ pub(super) async fn write_epoch(cluster: &Cluster) -> Result<Mutation, Error> {
     Ok(Mutation { key, change: Change::Check, condition: Some(Condition::Equals(epoch)) })
 }
 
-impl<'a> Writer<'a> {
+impl<'a> LeaseWriter<'a> {
     pub(super) fn new(keeper: &'a Keeper, fence: Mutation, ended: Vec<LeaseId>) -> Self {
         Self { keeper, fence, unfinished: RefCell::new(ended), in_doubt: RefCell::default() }
     }

@@ -24,7 +24,7 @@ const BARRIERS_BYTES_MAX: usize = 4 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// The next safe points, and the record that they replace.
-struct Wanted {
+struct SafePointUpdate {
     txn: Option<Timestamp>,
     gc: Option<Timestamp>,
     record: Option<Bytes>,
@@ -202,7 +202,7 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     async fn try_raise_safe_points(&self) -> Result<(), Refusal> {
-        let Some(Wanted { txn, gc, record, new }) = self.wanted_safe_points()? else {
+        let Some(SafePointUpdate { txn, gc, record, new }) = self.wanted_safe_points()? else {
             return Ok(());
         };
         let bytes = new.encode_over(record.as_deref()).map_err(damaged)?;
@@ -236,7 +236,7 @@ impl<R: SystemRegion> Coordinator<R> {
         Ok(())
     }
 
-    fn wanted_safe_points(&self) -> Result<Option<Wanted>, Refusal> {
+    fn wanted_safe_points(&self) -> Result<Option<SafePointUpdate>, Refusal> {
         let (retention, every) =
             (self.region.limits().retention, self.region.limits().collect_every());
         let last = self.with_oracle(|loaded| {
@@ -260,7 +260,7 @@ impl<R: SystemRegion> Coordinator<R> {
                 gc: gc.unwrap_or(points.gc()),
             };
             let is_progress = txn.is_some() || gc.is_some();
-            is_progress.then(|| Wanted { txn, gc, record: loaded.record.clone(), new })
+            is_progress.then(|| SafePointUpdate { txn, gc, record: loaded.record.clone(), new })
         })
     }
 

@@ -9,7 +9,7 @@ const NEVER: u32 = 1000;
 
 /// A round of `size` commands has entries that commit at these steps, and further commands come at
 /// those. Returns the step at which the next round begins.
-async fn next_round(rounds: &Rounds, size: u32, commits: &[u32], commands: &[u32]) -> u128 {
+async fn next_round(rounds: &ProposalRounds, size: u32, commits: &[u32], commands: &[u32]) -> u128 {
     rounds.commands.set(size);
     let begun = now();
     let round = rounds.begin(begun, |_| {});
@@ -40,7 +40,7 @@ async fn next_round(rounds: &Rounds, size: u32, commits: &[u32], commands: &[u32
 /// The same on a core whose fastest commit took two steps.
 fn once(size: u32, commits: &[u32], commands: &[u32]) -> u128 {
     sim::run(sim::Config::new(1), |simulation| {
-        let rounds = Rounds::default();
+        let rounds = ProposalRounds::default();
         simulation.block_on(next_round(&rounds, 1, &[2], &[1]));
         simulation.block_on(next_round(&rounds, size, commits, commands))
     })

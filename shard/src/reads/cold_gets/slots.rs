@@ -14,7 +14,7 @@ const WORD_BITS: usize = u64::BITS as usize;
 pub(super) struct Slots<F> {
     all: Vec<(Pin<Box<Option<F>>>, Waker)>,
     free: Vec<usize>,
-    woken: Arc<Woken>,
+    woken: Arc<WokenSlots>,
     /// The slots that are polled next.
     due: Vec<usize>,
     /// The futures that were started in this poll of the task.
@@ -23,13 +23,13 @@ pub(super) struct Slots<F> {
 
 /// A bit for each slot that was woken, and the task that polls them.
 #[derive(Default)]
-struct Woken {
+struct WokenSlots {
     bits: [AtomicU64; SLOTS_MAX / WORD_BITS],
     task: AtomicWaker,
 }
 
 struct SlotWaker {
-    woken: Arc<Woken>,
+    woken: Arc<WokenSlots>,
     slot: usize,
 }
 

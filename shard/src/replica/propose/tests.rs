@@ -4,11 +4,11 @@ use super::*;
 use futures_util::FutureExt as _;
 use pinion_engine::batch::WriteBatch;
 
-fn proposed(index: u64, term: u64) -> (Proposed, oneshot::Receiver<ProposalResult>) {
+fn proposed(index: u64, term: u64) -> (ProposedEntry, oneshot::Receiver<ProposalResult>) {
     let (answer, outcome) = oneshot::channel();
-    let waiters = vec![Waiter { answer: Caller::Own(answer), latches: None, times: None }];
-    let round = Round::new(Instant::default()).add_entry(true);
-    (Proposed { index: LogIndex(index), term: Term(term), waiters, round }, outcome)
+    let waiters = vec![ProposalWaiter { answer: Caller::Own(answer), latches: None, times: None }];
+    let round = ProposalRound::new(Instant::default()).add_entry(true);
+    (ProposedEntry { index: LogIndex(index), term: Term(term), waiters, round }, outcome)
 }
 
 #[test]
@@ -17,8 +17,11 @@ fn what_was_checked_in_a_lost_term_is_not_proposed() {
     for term in [2, 4] {
         let write = Proposal::Write(WriteBatch::default().into_bytes());
         let basis = Basis { epoch: Epoch::INITIAL, term: Term(term) };
-        let waiter =
-            Waiter { answer: Caller::Own(oneshot::channel().0), latches: None, times: None };
+        let waiter = ProposalWaiter {
+            answer: Caller::Own(oneshot::channel().0),
+            latches: None,
+            times: None,
+        };
         pending.push(write, basis, waiter, SHARED_ENTRY_BYTES_MAX);
     }
     assert_eq!(pending.take_stale(Term(4)).len(), 1);
@@ -27,7 +30,7 @@ fn what_was_checked_in_a_lost_term_is_not_proposed() {
 
 #[test]
 fn an_entry_is_refused_as_soon_as_one_of_a_later_term_is_applied_before_it() {
-    let mut awaited = Awaited::default();
+    let mut awaited = AwaitedEntries::default();
     let [lost, current] = [(9, 2), (9, 4)].map(|(index, term)| {
         let (proposed, outcome) = proposed(index, term);
         awaited.push(proposed);
@@ -47,7 +50,7 @@ fn an_entry_is_refused_as_soon_as_one_of_a_later_term_is_applied_before_it() {
 fn who_proposed_again_at_an_index_is_told_what_became_of_its_own_entry() {
     pinion_runtime::sim::run(pinion_runtime::sim::Config::new(1), |simulation| {
         simulation.block_on(async {
-            let mut awaited = Awaited::default();
+            let mut awaited = AwaitedEntries::default();
             let mut outcomes = Vec::new();
             // The leader is deposed after two entries of term 2. It is elected again in term 4
             // and proposes at the same indexes.

@@ -33,7 +33,7 @@ const ROUND_TRIP_STEP: Duration = Duration::from_millis(100);
 /// and refuse new ones, which are needed after the loss of a store.
 const RENEW_AFTER: Duration = Duration::from_secs(15);
 
-pub(super) struct Route {
+pub(super) struct RouteProber {
     store: StoreId,
     /// The connections that have answered their last probes.
     direct: RefCell<Option<Probe>>,
@@ -54,7 +54,7 @@ struct Probe {
     opened: Instant,
 }
 
-impl Route {
+impl RouteProber {
     pub(super) fn new(store: StoreId) -> Self {
         let (direct, tunnelled, error, report, info, round_trip) = Default::default();
         Self { store, direct, tunnelled, error, report, info, round_trip }
