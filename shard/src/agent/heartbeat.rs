@@ -44,7 +44,7 @@ const SPLIT_CHANGE_SHARE: u64 = 16;
 
 /// What has changed in the regions that a core leads.
 #[derive(Debug, Default)]
-struct News {
+struct RegionUpdates {
     changed: Vec<RegionReport>,
     no_longer_led: Vec<RegionId>,
     digest: Digest,
@@ -58,7 +58,7 @@ struct News {
     shortages: SmallSet<String>,
 }
 
-impl News {
+impl RegionUpdates {
     fn count(&mut self, region: RegionId, peer: &PeerSummary) {
         self.bytes += peer.bytes;
         if let Some(epoch) = peer.led_in {
@@ -125,9 +125,10 @@ impl ClusterAgent {
         let cores = self.core.all_cores().map(|core| {
             self.core.call(core, async move |agent: ClusterAgent| agent.news_of_regions(is_first))
         });
-        let of_cores: Result<Vec<News>, NoAnswer> = join_all(cores).await.into_iter().collect();
+        let of_cores: Result<Vec<RegionUpdates>, NoAnswer> =
+            join_all(cores).await.into_iter().collect();
         let of_cores = of_cores.map_err(NoAnswer::for_read)?;
-        let mut news = News::default();
+        let mut news = RegionUpdates::default();
         for of_core in of_cores {
             news.changed.extend(of_core.changed);
             news.no_longer_led.extend(of_core.no_longer_led);
@@ -182,7 +183,7 @@ impl ClusterAgent {
     }
 
     /// The state of the whole store, from the news of all its cores. It takes their shortages.
-    fn store_status(&self, news: &mut News) -> StoreStatus {
+    fn store_status(&self, news: &mut RegionUpdates) -> StoreStatus {
         let free = self.core.engine().available_bytes();
         let cores = u32::try_from(self.core.all_cores().count()).unwrap_or(u32::MAX);
         let times = |each: usize| cores.saturating_mul(u32::try_from(each).unwrap_or(u32::MAX));
@@ -203,8 +204,8 @@ impl ClusterAgent {
 
     /// What has changed in the regions that this core leads since it was last asked, or all of
     /// them.
-    fn news_of_regions(&self, all: bool) -> News {
-        let (mut news, mut told) = (News::default(), self.placement.told.borrow_mut());
+    fn news_of_regions(&self, all: bool) -> RegionUpdates {
+        let (mut news, mut told) = (RegionUpdates::default(), self.placement.told.borrow_mut());
         news.refuses_writes = !self.core.is_fit_to_lead();
         news.write_time = self.core.engine().log().write_time();
         self.core.engine().log().forget_write_time();

@@ -185,7 +185,7 @@ impl ClusterState {
     /// Proposes those changes that are not made yet as one change, and waits until it is applied.
     #[compiled_once(?Send)]
     async fn change_once(&self, peer: &Rc<Peer>, wishes: &[PeerChange]) -> Result<(), Refusal> {
-        let (basis, mut changes, mut seats) = (peer.basis(), Vec::new(), Vec::new());
+        let (basis, mut changes, mut peer_stores) = (peer.basis(), Vec::new(), Vec::new());
         for PeerChange { store, kind } in wishes {
             let there = peer.region().peer_on(*store);
             let kind = match (kind, there.map(|there| there.role)) {
@@ -201,7 +201,7 @@ impl ClusterState {
                 None => PeerId(self.allocate_ids(1).await?),
             };
             changes.push(ConfChangeSingle { kind, peer: id });
-            seats.push((id, *store));
+            peer_stores.push((id, *store));
         }
         if changes.is_empty() {
             return Ok(());
@@ -214,7 +214,7 @@ impl ClusterState {
             .check_space()
             .map_err(|error| ShardError::from(error).refusal())?;
         self.proposer
-            .propose_at_once(peer, basis, Proposal::Change(change, seats))
+            .propose_at_once(peer, basis, Proposal::Change(change, peer_stores))
             .await
             .map(drop)?;
         self.wait_until_not_joint(peer).await

@@ -41,7 +41,7 @@ const WRITE_MAX: Duration = Duration::from_secs(5);
 const END_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A grant that is not written yet, and its caller.
-type Granting = (LeaseId, Grant, oneshot::Sender<Result<(), Refusal>>);
+type PendingGrant = (LeaseId, Grant, oneshot::Sender<Result<(), Refusal>>);
 
 #[derive(Default)]
 pub(super) struct Leases {
@@ -73,7 +73,7 @@ struct Keeper {
     table: RefCell<LeaseTable>,
     /// The leases whose end is decided and not written.
     ending: RefCell<VecDeque<LeaseId>>,
-    granting: RefCell<VecDeque<Granting>>,
+    granting: RefCell<VecDeque<PendingGrant>>,
     more_to_write: Notify,
     /// An end was written or postponed, or the keeper has stopped.
     end_settled: Notify,

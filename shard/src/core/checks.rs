@@ -1,4 +1,5 @@
-//! Checks of what a call says about its region. They are made in the order of the course.
+//! Checks of what a call says about its region. They are made in the order that TinyKV's tests
+//! expect.
 
 use crate::replica::Peer;
 use pinion_capnp::Context;

@@ -1,7 +1,7 @@
 //! Refuses the writes that add data under the prefix of an exceeded quota (decision 0100).
 //!
 //! A region's leader checks a write where it checks its disk. So the check holds for every route,
-//! and for each part of a shared call by itself.
+//! and for each item of a batch by itself.
 //!
 //! Hot path. While no quota is exceeded, a write costs one look at a flag.
 

@@ -112,8 +112,8 @@ impl Metrics {
             }
             return;
         }
-        let room = self.connections().and_then(|pool| pool.budget_of(call.waits.caller));
-        let caller = room.as_ref().map(|room| room.presence().caller());
+        let budget = self.connections().and_then(|pool| pool.budget_of(call.waits.caller));
+        let caller = budget.as_ref().map(|budget| budget.presence().caller());
         if !log.take_line(caller.is_none_or(|caller| caller.store().is_some())) {
             return;
         }

@@ -10,7 +10,7 @@
 
 use crate::driver::Driver;
 use crate::driver::backlog::Backlog;
-use crate::replica::{Peer, Slow};
+use crate::replica::{Peer, SlowEntry};
 use pinion_engine::Engine;
 use pinion_raft::Message;
 use std::rc::Rc;
@@ -102,7 +102,7 @@ impl Driver {
         match applied {
             Ok(None) => self.after_applying(peer),
             Ok(Some(slow)) => {
-                if matches!(slow, Slow::Split(..) | Slow::Merge(..)) {
+                if matches!(slow, SlowEntry::Split(..) | SlowEntry::Merge(..)) {
                     // The new regions need the votes of the followers, which must split first. A
                     // merge waits for all followers.
                     peer.announce_commit();

@@ -10,7 +10,7 @@
 
 use crate::driver::Driver;
 use crate::driver::appends::in_appends;
-use crate::replica::{Peer, Persist, ProposalRound};
+use crate::replica::{Peer, PeerWrite, ProposalRound};
 use pinion_engine::log::Durability;
 use pinion_raft::{Entry, Message, MessageKind};
 use std::rc::Rc;
@@ -96,7 +96,7 @@ impl Driver {
 
     /// Takes from a peer what it has to write, and sends its messages. Starts to load the entries
     /// that its Raft node lacks.
-    fn take_from(&self, peer: &Rc<Peer>, entries: &mut Vec<Entry>) -> Option<Persist> {
+    fn take_from(&self, peer: &Rc<Peer>, entries: &mut Vec<Entry>) -> Option<PeerWrite> {
         let mut work = self.buffers.work();
         let persist = peer.take_work(&mut work, entries);
         // The log of a core that has failed may lack the committed entries.
@@ -138,7 +138,7 @@ impl Driver {
     /// Gives the records of an iteration to the log, in one append if they fit. When they are
     /// durable, the peers go on. A core that has failed writes nothing more, since earlier records
     /// may be missing.
-    pub(crate) fn persist(&self, parts: Vec<(Rc<Peer>, Persist)>, entries: &[Entry]) {
+    pub(crate) fn persist(&self, parts: Vec<(Rc<Peer>, PeerWrite)>, entries: &[Entry]) {
         if parts.is_empty() || self.core.has_failed() {
             return;
         }
@@ -186,7 +186,7 @@ impl Driver {
     }
 
     /// The records of an iteration are durable: the peers commit, apply and answer.
-    fn persisted(&self, parts: Vec<(Rc<Peer>, Persist)>) {
+    fn persisted(&self, parts: Vec<(Rc<Peer>, PeerWrite)>) {
         let (mut busy, mut parts) = (Vec::new(), parts.into_iter());
         while let Some((peer, persist)) = parts.next() {
             if let Some((next, _)) = parts.as_slice().first() {

@@ -2,7 +2,7 @@
 
 use crate::driver::Driver;
 use crate::error::ShardError;
-use crate::replica::{Peer, Persist};
+use crate::replica::{Peer, PeerWrite};
 use pinion_capnp_server::link::SnapshotKey;
 use pinion_types::Refusal;
 use std::rc::Rc;
@@ -30,7 +30,7 @@ impl Driver {
 
     /// Installs a snapshot that Raft has accepted: its files replace the peer's tree and log. Then
     /// the peer goes on.
-    pub(crate) fn install_snapshot(&self, peer: &Rc<Peer>, persist: Persist) {
+    pub(crate) fn install_snapshot(&self, peer: &Rc<Peer>, persist: PeerWrite) {
         peer.begin_installing();
         let (driver, peer) = (self.clone(), peer.clone());
         pinion_runtime::spawn(async move {

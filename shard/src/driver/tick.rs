@@ -15,7 +15,7 @@ const INQUIRE_ELECTIONS: u32 = 5;
 const WOKEN_PER_TICK: usize = 256;
 
 impl Driver {
-    /// Ticks the peers that are awake, and sends the store's signs of life.
+    /// Ticks the peers that are awake, and sends the store's heartbeat.
     /// `on_tick` runs before the peers get each tick.
     pub(crate) async fn tick(self, on_tick: impl Fn()) {
         // After a start all peers are awake. They begin to tick at the rate at which peers wake.

@@ -1,6 +1,6 @@
 //! The loop's writes to the log that are in flight, and the lists that its iterations reuse.
 
-use crate::replica::{Peer, Persist};
+use crate::replica::{Peer, PeerWrite};
 use pinion_engine::log::Ticket;
 use pinion_raft::{Entry, Work};
 use pinion_runtime::Notify;
@@ -22,7 +22,7 @@ pub(super) struct LogWrites {
 struct LogWrite {
     /// `None` if the parts are durable as soon as the writes before them are.
     ticket: Option<Ticket>,
-    parts: Vec<(Rc<Peer>, Persist)>,
+    parts: Vec<(Rc<Peer>, PeerWrite)>,
 }
 
 impl LogWrites {
@@ -30,13 +30,13 @@ impl LogWrites {
         self.queue.borrow().is_empty()
     }
 
-    pub(super) fn push(&self, ticket: Option<Ticket>, parts: Vec<(Rc<Peer>, Persist)>) {
+    pub(super) fn push(&self, ticket: Option<Ticket>, parts: Vec<(Rc<Peer>, PeerWrite)>) {
         self.queue.borrow_mut().push_back(LogWrite { ticket, parts });
         self.added.notify();
     }
 
     /// Waits until the oldest write is durable, and returns its parts. Only one task may wait.
-    pub(super) async fn next(&self) -> Result<Vec<(Rc<Peer>, Persist)>, pinion_engine::Error> {
+    pub(super) async fn next(&self) -> Result<Vec<(Rc<Peer>, PeerWrite)>, pinion_engine::Error> {
         while self.is_empty() {
             self.added.wait().await;
         }

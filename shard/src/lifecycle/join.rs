@@ -53,7 +53,7 @@ impl Join {
             )));
         }
         // If no cluster is found, nothing is written to the directory.
-        let mut members = self.find_cluster(credentials, Tries::new(self, waits)).await?;
+        let mut members = self.find_cluster(credentials, JoinAttempts::new(self, waits)).await?;
         let token = match kept {
             Some(kept) => kept.token,
             None => {
@@ -64,7 +64,7 @@ impl Join {
             }
         };
         let request = JoinRequest::new(token, self.addresses.clone());
-        let mut tries = Tries::new(self, waits);
+        let mut tries = JoinAttempts::new(self, waits);
         let joined = loop {
             let member = members[tries.count % members.len()];
             match store_list::ask_to_join(member, &request, credentials).await {
@@ -79,7 +79,7 @@ impl Join {
             }
             if tries.count.is_multiple_of(TRIES_MAX) {
                 // The stores may have moved, or others may have come.
-                members = self.find_cluster(credentials, Tries::new(self, waits)).await?;
+                members = self.find_cluster(credentials, JoinAttempts::new(self, waits)).await?;
             }
         };
         let identity = Identity { cluster: joined.cluster, store: joined.store, token };
@@ -92,7 +92,7 @@ impl Join {
     async fn find_cluster(
         &self,
         credentials: &Credentials,
-        mut tries: Tries<'_>,
+        mut tries: JoinAttempts<'_>,
     ) -> Result<Vec<SocketAddr>, ShardError> {
         loop {
             let JoinAnswers { stores, own, error } =
@@ -131,7 +131,7 @@ impl Join {
 }
 
 /// The attempts of a new store to find its cluster, or to join it.
-struct Tries<'a> {
+struct JoinAttempts<'a> {
     join: &'a Join,
     /// Whether they have no bound.
     waits: bool,
@@ -139,7 +139,7 @@ struct Tries<'a> {
     told: Option<Instant>,
 }
 
-impl<'a> Tries<'a> {
+impl<'a> JoinAttempts<'a> {
     fn new(join: &'a Join, waits: bool) -> Self {
         Self { join, waits, count: 0, told: None }
     }

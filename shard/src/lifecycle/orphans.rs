@@ -15,7 +15,7 @@ use crate::records::meta::Meta;
 use crate::records::structures::Structures;
 use crate::repair::log_positions::check_logs_exist;
 use crate::repair::state::Repair;
-use crate::replica::Past;
+use crate::replica::PeerHistory;
 use pinion_engine::log::{Durability, Record};
 use pinion_engine::{EngineOptions, Opening, RegionSurvey, core_directory, cores_directory};
 use pinion_runtime::{compiled_once, fs};
@@ -121,7 +121,7 @@ impl Shard {
                 gate: None,
             });
             for region in recovered {
-                let peer = orphan.changes.recover_peer(region, Past::Unknown).await?;
+                let peer = orphan.changes.recover_peer(region, PeerHistory::Unknown).await?;
                 orphan.core.regions().insert(&peer);
             }
             // Applying a split again may have created more regions.

@@ -24,7 +24,7 @@ use crate::records::structures::Structures;
 use crate::repair::log_positions;
 use crate::repair::scrub::ScrubOptions;
 use crate::repair::state::Repair;
-use crate::replica::{Past, Peer};
+use crate::replica::{Peer, PeerHistory};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{Limits, StoreRecord};
 use pinion_engine::{EngineOptions, Opening, RecoveredRegion, StagedMerge};
@@ -69,7 +69,7 @@ impl Shard {
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
         let mut logs = orphans::read_logs(options, sender.cores()).await?;
-        let mut early = Early::new(receiver);
+        let mut early = StartupMailbox::new(receiver);
         let kept = Structures::decode(logs.own.structures())?.identity;
         let all = early.agree_to_start(&sender, &mut logs, kept, join).await?;
         let first_unused_id = all.first_unused_id();
@@ -187,14 +187,14 @@ async fn open_peers(shard: &Shard, mut recovered: Vec<RecoveredRegion>) -> Resul
     // Peers without data are opened first.
     recovered.cold_sort_by_key(|region| (region.tree.applied().0, region.id));
     for region in recovered {
-        let peer = shard.changes.recover_peer(region, Past::Unknown).await?;
+        let peer = shard.changes.recover_peer(region, PeerHistory::Unknown).await?;
         shard.core.begin_peer(&peer);
     }
     Ok(())
 }
 
 /// The mailbox of a core that is starting. It keeps messages that are for later.
-struct Early {
+struct StartupMailbox {
     receiver: mailbox::Receiver<Message>,
     set_aside: VecDeque<Message>,
     /// The stores of the cluster: those that core 0 has recorded, or those that the cluster named
@@ -213,7 +213,7 @@ struct Early {
     waits_for_cluster: bool,
 }
 
-impl Early {
+impl StartupMailbox {
     fn new(receiver: mailbox::Receiver<Message>) -> Self {
         Self {
             receiver,

@@ -18,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOGGED_WRITE_MIN: Duration = Duration::from_millis(500);
 
 /// How a core is.
-struct Condition {
+struct CoreCondition {
     led: BTreeSet<RegionId>,
     /// Stores that do not answer the leaders on this core.
     silent: SmallSet<StoreId>,
@@ -28,7 +28,7 @@ struct Condition {
 
 /// How the store was at the last look.
 #[derive(Default)]
-struct Seen {
+struct StoreCondition {
     led: BTreeSet<RegionId>,
     /// Since when each store does not answer, and whether that was logged: one look may fall into a
     /// short pause.
@@ -39,7 +39,7 @@ struct Seen {
 impl Monitor {
     /// Logs what happens to the store, until the core stops.
     pub(crate) async fn log_events(self) {
-        let mut seen = Seen::default();
+        let mut seen = StoreCondition::default();
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
             let conditions =
@@ -55,7 +55,7 @@ impl Monitor {
         }
     }
 
-    async fn condition_of(&self, core: CoreId) -> Option<(CoreId, Condition)> {
+    async fn condition_of(&self, core: CoreId) -> Option<(CoreId, CoreCondition)> {
         if core == self.core.id() {
             return Some((core, self.condition()));
         }
@@ -64,7 +64,7 @@ impl Monitor {
         condition.ok().map(|condition| (core, condition))
     }
 
-    fn condition(&self) -> Condition {
+    fn condition(&self) -> CoreCondition {
         let mut survey = self.led.borrow_mut();
         survey.update(self.core.regions(), |peer| {
             let lost = peer.is_leader().then(|| peer.unreachable())?.into_iter();
@@ -72,13 +72,13 @@ impl Monitor {
         });
         let led = survey.facts().keys().copied().collect();
         let silent = survey.facts().values().flatten().copied().collect();
-        Condition { led, silent, write_time: self.core.engine().log().write_time() }
+        CoreCondition { led, silent, write_time: self.core.engine().log().write_time() }
     }
 }
 
-impl Seen {
+impl StoreCondition {
     /// The lines that tell what has changed, each with whether it is a warning.
-    fn look(&mut self, conditions: &[(CoreId, Condition)]) -> Vec<(bool, String)> {
+    fn look(&mut self, conditions: &[(CoreId, CoreCondition)]) -> Vec<(bool, String)> {
         let mut lines = Vec::new();
         let led = conditions.iter().flat_map(|(_, condition)| &condition.led).copied().collect();
         let before = std::mem::replace(&mut self.led, led);
@@ -151,22 +151,26 @@ impl Seen {
 mod tests {
     use super::*;
 
-    fn condition(led: impl IntoIterator<Item = u64>, silent: &[u64], write_ms: u64) -> Condition {
-        Condition {
+    fn condition(
+        led: impl IntoIterator<Item = u64>,
+        silent: &[u64],
+        write_ms: u64,
+    ) -> CoreCondition {
+        CoreCondition {
             led: led.into_iter().map(RegionId).collect(),
             silent: silent.iter().copied().map(StoreId).collect(),
             write_time: Some(Duration::from_millis(write_ms)),
         }
     }
 
-    fn lines(seen: &mut Seen, conditions: [Condition; 2]) -> Vec<String> {
+    fn lines(seen: &mut StoreCondition, conditions: [CoreCondition; 2]) -> Vec<String> {
         let conditions: Vec<_> = [CoreId(0), CoreId(1)].into_iter().zip(conditions).collect();
         seen.look(&conditions).into_iter().map(|(_, line)| line).collect()
     }
 
     #[test]
     fn regions_that_change_leaders_together_are_one_line() {
-        let mut seen = Seen::default();
+        let mut seen = StoreCondition::default();
         let at_first = lines(&mut seen, [condition(1..=9, &[], 0), condition([10], &[], 0)]);
         assert_eq!(at_first, ["this store leads 10 regions: 1, 2, 3, 4, 5, 6, 7, 8 and 2 others"]);
         // A region may move from one core to the other.
@@ -178,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_store_is_lost_when_it_is_silent_for_two_looks() {
-        let mut seen = Seen::default();
+        let mut seen = StoreCondition::default();
         let looks = [&[][..], &[2], &[], &[2], &[2], &[2], &[]];
         let said = looks.map(|silent| {
             lines(&mut seen, [condition([], silent, 0), condition([], silent, 0)]).concat()
@@ -189,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_slow_disk_is_told_once_and_when_it_is_over() {
-        let mut seen = Seen::default();
+        let mut seen = StoreCondition::default();
         let mut look = |write_ms| {
             lines(&mut seen, [condition([], &[], 1), condition([], &[], write_ms)]).concat()
         };

@@ -29,10 +29,10 @@ use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// Single calls and lists that wait for a slot. Further ones take the single route, whose admission
-/// refuses them if the core is busy.
+/// Single calls and batches that wait for a slot. Further ones take the single route, whose
+/// admission refuses them if the core is busy.
 const WAITING_MAX: usize = 2048;
-/// Gets that a list starts in a row. Then the other callers have their turn.
+/// Gets that a batch starts in a row. Then the other callers have their turn.
 const IN_A_ROW_MAX: usize = 32;
 /// The queue of the gets that would probably miss their deadlines. They go last (decision 0104).
 const LATE: usize = 2;
@@ -46,7 +46,7 @@ pub(crate) struct ColdGet {
 }
 
 /// The gets of one call, which takes their values together.
-pub(crate) trait ColdList {
+pub(crate) trait ColdBatch {
     /// Takes the next get that has yet to start, with its number.
     fn next(&self) -> Option<(usize, ColdGet)>;
 
@@ -67,15 +67,15 @@ struct QueuedGet {
 #[expect(clippy::large_enum_variant, reason = "a box would cost each call an allocation")]
 enum Requester {
     Call(QueuedGet),
-    /// The list's call may end before its gets.
-    List(Weak<dyn ColdList>, usize),
+    /// The batch's call may end before its gets.
+    Batch(Weak<dyn ColdBatch>, usize),
 }
 
 #[expect(clippy::large_enum_variant, reason = "a box would cost each call an allocation")]
 enum WaitingGet {
     Call(QueuedGet, ColdGet),
     /// With the number of gets that it has started in a row.
-    List(Weak<dyn ColdList>, usize),
+    Batch(Weak<dyn ColdBatch>, usize),
 }
 
 /// The cold gets of a core.
@@ -117,7 +117,7 @@ impl ColdGet {
 }
 
 impl ColdGets {
-    /// Takes a get from a list of plain calls. If too many wait, the get falls back.
+    /// Takes a get from a batch of point requests. If too many wait, the get falls back.
     pub(crate) fn add_call(
         &self,
         (calls, index): (&PointRequests, usize),
@@ -125,7 +125,7 @@ impl ColdGets {
         begun: Instant,
         waits: Waits,
     ) {
-        let is_lone = calls.with_budget(index, |room| room.presence().has_lone_call());
+        let is_lone = calls.with_budget(index, |budget| budget.presence().has_lone_call());
         let waits = waits.by(calls.caller_id(index));
         calls.deadline(index).inspect(|deadline| self.newest_deadline.set(*deadline));
         let is_added: bool = self.add(is_lone, || {
@@ -137,9 +137,9 @@ impl ColdGets {
         }
     }
 
-    /// Starts the gets of a list, unless too many wait. Dropping the list cancels them.
-    pub(crate) fn add_list(&self, list: Weak<dyn ColdList>) -> bool {
-        self.add(false, || WaitingGet::List(list, 0))
+    /// Starts the gets of a batch, unless too many wait. Dropping the batch cancels them.
+    pub(crate) fn add_batch(&self, batch: Weak<dyn ColdBatch>) -> bool {
+        self.add(false, || WaitingGet::Batch(batch, 0))
     }
 
     /// The single calls that have no answer yet.
@@ -200,15 +200,15 @@ impl ColdGets {
                     self.postpone(call, get);
                 }
                 WaitingGet::Call(..) => self.calls.update(|calls| calls - 1),
-                WaitingGet::List(list, started) => {
-                    let Some((number, get)) = list.upgrade().and_then(|it| it.next()) else {
+                WaitingGet::Batch(batch, started) => {
+                    let Some((number, get)) = batch.upgrade().and_then(|it| it.next()) else {
                         continue;
                     };
                     match started + 1 {
-                        IN_A_ROW_MAX => queue.push_back(WaitingGet::List(list.clone(), 0)),
-                        started => queue.push_front(WaitingGet::List(list.clone(), started)),
+                        IN_A_ROW_MAX => queue.push_back(WaitingGet::Batch(batch.clone(), 0)),
+                        started => queue.push_front(WaitingGet::Batch(batch.clone(), started)),
                     }
-                    return Some((Requester::List(list, number), get));
+                    return Some((Requester::Batch(batch, number), get));
                 }
             }
         }
@@ -249,7 +249,9 @@ pub(crate) async fn run(reads: Reads) {
 async fn serve(reads: &Reads, shared: &SharedReads, asker: Requester, get: ColdGet) {
     let take = |value: Option<&[u8]>| match &asker {
         Requester::Call(call) => call.caller.is_awaited() && call.caller.answer(value),
-        Requester::List(list, number) => list.upgrade().is_some_and(|it| it.answer(*number, value)),
+        Requester::Batch(batch, number) => {
+            batch.upgrade().is_some_and(|it| it.answer(*number, value))
+        }
     };
     let has_deadline = matches!(&asker, Requester::Call(call) if call.caller.deadline().is_some());
     let started = has_deadline.then(now);
@@ -257,8 +259,8 @@ async fn serve(reads: &Reads, shared: &SharedReads, asker: Requester, get: ColdG
     started.inspect(|started| reads.cold_gets.read_time.set(started.elapsed()));
     match &asker {
         Requester::Call(call) => call.end(reads, &get, is_answered),
-        Requester::List(list, number) => {
-            list.upgrade().inspect(|list| list.end(*number, is_answered));
+        Requester::Batch(batch, number) => {
+            batch.upgrade().inspect(|batch| batch.end(*number, is_answered));
         }
     }
 }

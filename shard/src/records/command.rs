@@ -253,11 +253,11 @@ pub(crate) fn encode_compact(header: Header, index: LogIndex, term: Term) -> Byt
 }
 
 /// The context of a change of members: the stores of the peers that it names.
-pub(crate) fn encode_members(header: Header, seats: &[(PeerId, StoreId)]) -> Bytes {
+pub(crate) fn encode_members(header: Header, peer_stores: &[(PeerId, StoreId)]) -> Bytes {
     let mut context = BytesMut::new();
     put_header(&mut context, KIND_MEMBERS, header);
-    context.put_u32_le(u32::try_from(seats.len()).expect("a change names few peers"));
-    for (peer, store) in seats {
+    context.put_u32_le(u32::try_from(peer_stores.len()).expect("a change names few peers"));
+    for (peer, store) in peer_stores {
         context.put_u64_le(peer.0);
         context.put_u64_le(store.0);
     }
@@ -273,12 +273,12 @@ pub(crate) fn decode_members(
     if kind != KIND_MEMBERS {
         return Err(reader.malformed("not a change of members"));
     }
-    let mut seats = Vec::new();
+    let mut peer_stores = Vec::new();
     for _ in 0..reader.u32()? {
-        seats.push((PeerId(reader.u64()?), StoreId(reader.u64()?)));
+        peer_stores.push((PeerId(reader.u64()?), StoreId(reader.u64()?)));
     }
     reader.end()?;
-    Ok((header, seats))
+    Ok((header, peer_stores))
 }
 
 /// Decodes an entry.
@@ -470,8 +470,11 @@ mod tests {
             start: b"rm".to_vec(),
         }];
         assert_eq!(decode(&encode_split(HEADER, &new)).unwrap().1, Body::Split(new));
-        let seats = vec![(PeerId(4), StoreId(2)), (PeerId(7), StoreId(3))];
-        assert_eq!(decode_members(&encode_members(HEADER, &seats)).unwrap(), (HEADER, seats));
+        let peer_stores = vec![(PeerId(4), StoreId(2)), (PeerId(7), StoreId(3))];
+        assert_eq!(
+            decode_members(&encode_members(HEADER, &peer_stores)).unwrap(),
+            (HEADER, peer_stores)
+        );
         assert!(decode_members(&self::commands()).is_err());
         let compact = encode_compact(HEADER, LogIndex(4), Term(2));
         assert_eq!(decode(&compact).unwrap().1, Body::Compact(LogIndex(4), Term(2)));

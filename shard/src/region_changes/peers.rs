@@ -5,7 +5,7 @@ use crate::error::ShardError;
 use crate::records::meta::Meta;
 use crate::records::structures::Tombstone;
 use crate::region_changes::RegionChanges;
-use crate::replica::{Past, Peer};
+use crate::replica::{Peer, PeerHistory};
 use pinion_engine::NewTree;
 use pinion_types::{Epoch, LogIndex, PeerId, Region, RegionId, Term};
 use std::rc::Rc;
@@ -41,7 +41,7 @@ impl RegionChanges {
         let what = format_args!("region {region}: making its peer");
         let patience = self.core.engine().patience();
         let made = patience.wait_for(what, || self.core.shutdown().is_ending(), create).await?;
-        let peer = self.recover_peer(made, Past::None).await?;
+        let peer = self.recover_peer(made, PeerHistory::None).await?;
         log::debug!("core {}: peer {own} of region {region} waits for a snapshot", self.core.id());
         // The store may have had this peer before, and have forgotten what it promised.
         self.core.repair().doubts().doubt_again(&peer);

@@ -4,7 +4,7 @@ use crate::core::Core;
 use crate::error::ShardError;
 use crate::region_changes::RegionChanges;
 use crate::replica::locks::read_locks;
-use crate::replica::{Past, Peer};
+use crate::replica::{Peer, PeerHistory};
 use bytes::Bytes;
 use pinion_engine::{RecoveredRegion, Stop};
 use pinion_runtime::compiled_once;
@@ -21,7 +21,7 @@ impl RegionChanges {
     pub(crate) async fn recover_peer(
         &self,
         found: RecoveredRegion,
-        past: Past,
+        past: PeerHistory,
     ) -> Result<Rc<Peer>, ShardError> {
         let log = self.core.engine().log();
         let stop = self.core.engine().stop_of(found.id);

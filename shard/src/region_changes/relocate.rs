@@ -21,7 +21,7 @@ use super::core_moves::hold_on_core;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::region_changes::RegionChanges;
-use crate::replica::{Handover, Past, Peer};
+use crate::replica::{Handover, Peer, PeerHistory};
 use pinion_capnp::admin::{MoveToCore, RegionInfo};
 use pinion_engine::PackedRegion;
 use pinion_types::{CoreId, PeerId, Refusal, RegionId};
@@ -45,7 +45,7 @@ const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(1
 /// A region on its way to another core.
 struct Departure {
     packed: PackedRegion,
-    past: Past,
+    past: PeerHistory,
     /// `None` if the peer starts again as a follower.
     handover: Option<Handover>,
 }
@@ -312,7 +312,8 @@ impl RegionChanges {
         peer.pack();
         let packed = engine.pack(peer.id(), meta).await?;
         let is_handed_over = handover.is_some();
-        let departure = Departure { packed, past: Past::Until(peer.promised_until()), handover };
+        let departure =
+            Departure { packed, past: PeerHistory::Until(peer.promised_until()), handover };
         let taken = match near {
             Some(near) if near.core.id() == to => near.move_in(departure).await,
             _ => self.send_packed(departure, to).await,

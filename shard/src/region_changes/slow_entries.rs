@@ -4,22 +4,28 @@
 use super::merge::Merger;
 use crate::error::ShardError;
 use crate::region_changes::RegionChanges;
-use crate::replica::{Applying, Peer, Slow};
+use crate::replica::{Applying, Peer, SlowEntry};
 use pinion_types::{LogIndex, Outcome, Term};
 use std::rc::Rc;
 
 impl RegionChanges {
-    pub(crate) async fn apply_slow(&self, peer: &Rc<Peer>, slow: Slow) -> Result<(), ShardError> {
+    pub(crate) async fn apply_slow(
+        &self,
+        peer: &Rc<Peer>,
+        slow: SlowEntry,
+    ) -> Result<(), ShardError> {
         match slow {
-            Slow::CompareAndSwap(applying, command) => {
+            SlowEntry::CompareAndSwap(applying, command) => {
                 peer.apply_condition_slowly(applying, command, self.core.engine().patience()).await
             }
-            Slow::Split(applying, new) => self.apply_split(peer, applying, new).await,
-            Slow::Merge(applying, entry) => {
+            SlowEntry::Split(applying, new) => self.apply_split(peer, applying, new).await,
+            SlowEntry::Merge(applying, entry) => {
                 Box::pin(Merger(self.clone()).apply(peer, applying, entry)).await
             }
-            Slow::Change(applying, change) => self.cluster.apply_change(peer, applying, &change),
-            Slow::Compact(applying, index, term) => {
+            SlowEntry::Change(applying, change) => {
+                self.cluster.apply_change(peer, applying, &change)
+            }
+            SlowEntry::Compact(applying, index, term) => {
                 self.apply_compaction(peer, applying, index, term);
                 Ok(())
             }

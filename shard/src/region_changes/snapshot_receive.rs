@@ -7,7 +7,7 @@ use crate::error::ShardError;
 use crate::records::meta::Meta;
 use crate::region_changes::RegionChanges;
 use crate::replica::locks::read_locks;
-use crate::replica::{Peer, Persist};
+use crate::replica::{Peer, PeerWrite};
 use pinion_capnp_server::link::{RegionMessage, SnapshotChunk, SnapshotKey, SnapshotOffer};
 use pinion_engine::NewTree;
 use pinion_types::Refusal;
@@ -117,7 +117,7 @@ impl RegionChanges {
     pub(crate) async fn install(
         &self,
         peer: &Rc<Peer>,
-        persist: &Persist,
+        persist: &PeerWrite,
     ) -> Result<(), ShardError> {
         while peer.is_applying() {
             pinion_runtime::sleep(APPLYING_WAIT).await;

@@ -39,8 +39,12 @@ pub(super) async fn send_files(
     let rate = || changes.core.live().snapshot_bytes_per_second();
     let store_rate = || changes.snapshots.limits.borrow().snapshot_rate.clone();
     let pace = Pace::new(rate(), store_rate().bytes_per_second(), round_trip);
-    let mut window =
-        Window { transfers: &changes.snapshots, pace, chunks: FuturesUnordered::new(), bytes: 0 };
+    let mut window = ChunkWindow {
+        transfers: &changes.snapshots,
+        pace,
+        chunks: FuturesUnordered::new(),
+        bytes: 0,
+    };
     let mut admitted = changes.core.admission().admitted();
     // Until the first chunk has left, it is not known whether the core serves callers.
     let mut bytes = SMALL_CHUNK_BYTES;
@@ -82,17 +86,17 @@ async fn probe(link: &LinkSender) -> Result<Duration, ClientError> {
 }
 
 /// A chunk in flight. It yields its size, and when it was sent.
-type Flight<'a> = LocalBoxFuture<'a, Result<(usize, Instant), ClientError>>;
+type ChunkInFlight<'a> = LocalBoxFuture<'a, Result<(usize, Instant), ClientError>>;
 
 /// The chunks in flight. Every wait takes their answers, and fails if one of them is refused.
-struct Window<'a> {
+struct ChunkWindow<'a> {
     transfers: &'a SnapshotTransfers,
     pace: Pace,
-    chunks: FuturesUnordered<Flight<'a>>,
+    chunks: FuturesUnordered<ChunkInFlight<'a>>,
     bytes: usize,
 }
 
-impl<'a> Window<'a> {
+impl<'a> ChunkWindow<'a> {
     fn has_space(&self, bytes: usize) -> bool {
         let part = self.transfers.limits.borrow().snapshots_bytes_max / self.transfers.sending();
         let fits = self.bytes + bytes <= part.min(WINDOW_BYTES_MAX);
@@ -142,7 +146,7 @@ impl<'a> Window<'a> {
     }
 }
 
-impl Drop for Window<'_> {
+impl Drop for ChunkWindow<'_> {
     fn drop(&mut self) {
         self.hold(0);
     }

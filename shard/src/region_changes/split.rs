@@ -11,7 +11,7 @@ use crate::records::meta::Meta;
 use crate::records::metadata;
 use crate::region_changes::RegionChanges;
 use crate::region_changes::split_flush::flush_replicas;
-use crate::replica::{Applying, Past, Peer, Proposal};
+use crate::replica::{Applying, Peer, PeerHistory, Proposal};
 use pinion_capnp::RegionInfo;
 use pinion_capnp_server::link::MarkBorders;
 use pinion_engine::NewTree;
@@ -192,7 +192,7 @@ impl RegionChanges {
             // The store may already have had a peer that waited for a snapshot. Such a peer may
             // have promised not to vote, although its data is new.
             let (id, is_new) = (region.id, !had_peers.contains(&region.id));
-            let past = if is_new { Past::None } else { Past::Unknown };
+            let past = if is_new { PeerHistory::None } else { PeerHistory::Unknown };
             let child = self.recover_peer(region, past).await?;
             core.regions().end_transition(id);
             // If the store has forgotten what the old region's peer promised, then also what this
@@ -284,11 +284,11 @@ mod tests {
             assert!(!can_divide(&region, &[new(2, "h"), new(5, second)]), "{second}");
         }
         let (left, right) = divide(&region, &[new(2, "h"), new(5, "p")]);
-        let seats = |region: &Region| -> Vec<_> {
+        let peer_stores = |region: &Region| -> Vec<_> {
             region.peers.iter().map(|peer| (peer.id.0, peer.store.0)).collect()
         };
         assert_eq!(
-            (seats(&right[0]), seats(&right[1])),
+            (peer_stores(&right[0]), peer_stores(&right[1])),
             (vec![(3, 1), (4, 2)], vec![(6, 1), (7, 2)])
         );
         assert_eq!((left.start.as_slice(), left.end.as_slice()), (&b"a"[..], &b"h"[..]));

@@ -11,7 +11,7 @@ use crate::driver::copies;
 use crate::error::ShardError;
 use crate::region_changes::recover::{compact_past_damage, flush_past_damage};
 use crate::repair::Repairer;
-use crate::replica::{Past, Peer};
+use crate::replica::{Peer, PeerHistory};
 use pinion_types::map::HashSet;
 use pinion_types::{LogIndex, PeerId, RegionId};
 use std::rc::Rc;
@@ -130,7 +130,7 @@ pub(super) async fn reopen(repairer: &Repairer, peer: &Rc<Peer>) -> Result<(), S
     compact_past_damage(&repairer.core, id, peer.encoded_meta()).await?;
     let mut found = peer.as_recovered(repairer.core.engine().log());
     found.hard_state.2 = found.hard_state.2.max(found.tree.applied().0);
-    let whole = repairer.changes.recover_peer(found, Past::Unknown).await?;
+    let whole = repairer.changes.recover_peer(found, PeerHistory::Unknown).await?;
     if peer.is_gone() {
         return Ok(());
     }

@@ -18,7 +18,7 @@ use crate::records::identity::Identity;
 use crate::records::meta::Meta;
 use crate::repair::Repairer;
 use crate::replica::locks::read_locks;
-use crate::replica::{Past, Peer};
+use crate::replica::{Peer, PeerHistory};
 use pinion_capnp::admin::{Recover, RecoverStep};
 use pinion_engine::{NewTree, RecoveredRegion};
 use pinion_types::region::INITIAL_POSITION;
@@ -163,7 +163,7 @@ impl Repairer {
         version: u64,
     ) -> Result<Rc<Peer>, ShardError> {
         let peer = match reopened {
-            Some(found) => &self.changes.recover_peer(found, Past::Unknown).await?,
+            Some(found) => &self.changes.recover_peer(found, PeerHistory::Unknown).await?,
             None => peer,
         };
         let log = self.core.engine().log();
@@ -176,7 +176,7 @@ impl Repairer {
                 hard_state: (term, vote, log.last_index(peer.id())),
                 ..peer.as_recovered(log)
             };
-            self.changes.recover_peer(found, Past::Unknown).await
+            self.changes.recover_peer(found, PeerHistory::Unknown).await
         };
         let (id, range) = (peer.id(), peer.region().clone());
         while read_locks(&peer.tree(), &range).await.is_err_and(|error| error.is_damage())
@@ -212,8 +212,11 @@ impl Repairer {
         let (index, term) = INITIAL_POSITION;
         let made = self.core.engine().create_region(new, INITIAL_POSITION, (term, 0, index)).await;
         let made = made.map_err(|error| ShardError::from(error).refusal())?;
-        let peer =
-            self.changes.recover_peer(made, Past::None).await.map_err(|error| error.refusal())?;
+        let peer = self
+            .changes
+            .recover_peer(made, PeerHistory::None)
+            .await
+            .map_err(|error| error.refusal())?;
         log::warn!("region {id} is empty: no copy is left of what was there");
         self.core.begin_peer(&peer);
         Ok(())

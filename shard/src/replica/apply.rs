@@ -32,7 +32,7 @@ pub(crate) const LARGE_MISMATCH: Refusal =
 const CHANGE_WAIT: Duration = Duration::from_millis(100);
 /// An entry that cannot be applied to the memtable alone. A separate task, which may wait, applies
 /// it.
-pub(crate) enum Slow {
+pub(crate) enum SlowEntry {
     /// The present value of the key has to be read from disk first.
     CompareAndSwap(Applying, CompareAndSwap),
     /// The region is to be split.
@@ -85,7 +85,7 @@ impl Peer {
         &self,
         bytes_max: usize,
         now: Instant,
-    ) -> Result<Option<Slow>, ShardError> {
+    ) -> Result<Option<SlowEntry>, ShardError> {
         let mut bytes = 0;
         while bytes < bytes_max && !self.is_applying() {
             if let Some(applied) = self.apply_together(bytes_max - bytes)? {
@@ -104,7 +104,7 @@ impl Peer {
         Ok(None)
     }
 
-    fn apply(&self, entry: &Entry, now: Instant) -> Result<Option<Slow>, ShardError> {
+    fn apply(&self, entry: &Entry, now: Instant) -> Result<Option<SlowEntry>, ShardError> {
         let position = (entry.index, entry.term);
         assert!(
             entry.index == self.applied.get().0.next(),
@@ -137,7 +137,7 @@ impl Peer {
             |source| ShardError::MalformedEntry { region: self.id, index: entry.index, source };
         if let Some((header, step)) = MergeEntry::decode(&entry.data).map_err(malformed)? {
             let applying = self.admit(Applying { position, header, waiters }, EpochCheck::Both);
-            return Ok(applying.map(|applying| Slow::Merge(applying, step)));
+            return Ok(applying.map(|applying| SlowEntry::Merge(applying, step)));
         }
         let (header, body) = command::decode(&entry.data).map_err(malformed)?;
         let applying = Applying { position, header, waiters };
@@ -149,8 +149,8 @@ impl Peer {
                 }
                 _ => unreachable!("a condition is alone in its entry"),
             },
-            Body::Split(new) => Ok(Some(Slow::Split(applying, new))),
-            Body::Compact(index, term) => Ok(Some(Slow::Compact(applying, index, term))),
+            Body::Split(new) => Ok(Some(SlowEntry::Split(applying, new))),
+            Body::Compact(index, term) => Ok(Some(SlowEntry::Compact(applying, index, term))),
         }
     }
 
@@ -202,14 +202,14 @@ impl Peer {
         &self,
         applying: Applying,
         command: CompareAndSwap,
-    ) -> Result<Option<Slow>, ShardError> {
+    ) -> Result<Option<SlowEntry>, ShardError> {
         match self.tree.borrow().get_cached(command.family, &command.key) {
             Some(stored) => {
                 let present = stored.map(ReadValue::new).transpose()?;
                 self.decide(applying, &command, present.as_ref());
                 Ok(None)
             }
-            None => Ok(Some(Slow::CompareAndSwap(applying, command))),
+            None => Ok(Some(SlowEntry::CompareAndSwap(applying, command))),
         }
     }
 

@@ -8,7 +8,7 @@
 //!
 //! With quorum reads a lease is not enough: see `core::read_rounds`.
 
-use super::{Closed, Peer};
+use super::{ClosedTimestamp, Peer};
 use bytes::Bytes;
 use pinion_raft::ReadState;
 use pinion_runtime::Instant;
@@ -33,7 +33,7 @@ pub(super) struct WaitingReads {
     waiting: Vec<(LogIndex, Instant, Vec<ReadSender>)>,
     /// The tree contains everything that was acknowledged before this time.
     fresh: Option<Instant>,
-    pub(super) closed: Option<Rc<Closed>>,
+    pub(super) closed: Option<Rc<ClosedTimestamp>>,
 }
 
 struct ReadIndexRequest {
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_to_a_life_before_belongs_to_no_question() {
+    fn an_answer_to_an_earlier_incarnation_belongs_to_no_question() {
         let numbers: std::collections::BTreeSet<_> =
             (0..100).map(|_| WaitingReads::new().questions).collect();
         assert_eq!(numbers.len(), 100);

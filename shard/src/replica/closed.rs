@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 /// What a follower knows for its reads, and the reads that wait for the leader's answer.
 #[derive(Default)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedTimestamp {
     /// The version of the region's epoch.
     pub(crate) version: u64,
     /// The tree has every version at or below this timestamp, or the lock that becomes it.
@@ -35,10 +35,14 @@ pub(crate) struct WaitingRead {
 
 impl Peer {
     /// The state for the present range and tree.
-    pub(crate) fn closed(&self) -> Rc<Closed> {
+    pub(crate) fn closed(&self) -> Rc<ClosedTimestamp> {
         let version = self.region().epoch.version;
         let present = &mut self.reads.borrow_mut().closed;
         present.take_if(|closed| closed.version != version);
-        present.get_or_insert_with(|| Rc::new(Closed { version, ..Closed::default() })).clone()
+        present
+            .get_or_insert_with(|| {
+                Rc::new(ClosedTimestamp { version, ..ClosedTimestamp::default() })
+            })
+            .clone()
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct Feed {
 }
 
 /// What a feed takes along to another core.
-pub(super) struct Remembered {
+pub(super) struct FeedHandover {
     void: VecDeque<LogIndex>,
     known_after: LogIndex,
     merges: VecDeque<Merged>,
@@ -81,8 +81,8 @@ impl Feed {
         }
     }
 
-    pub(super) fn remembered(&self) -> Remembered {
-        Remembered {
+    pub(super) fn remembered(&self) -> FeedHandover {
+        FeedHandover {
             void: self.void.borrow().clone(),
             known_after: self.known_after.get(),
             merges: self.merges.borrow().clone(),
@@ -91,7 +91,7 @@ impl Feed {
     }
 
     /// Continues the feed of a peer on another core that had applied the same entries.
-    pub(super) fn take_over(&self, remembered: Remembered) {
+    pub(super) fn take_over(&self, remembered: FeedHandover) {
         self.void.replace(remembered.void);
         self.known_after.set(remembered.known_after);
         self.merges.replace(remembered.merges);

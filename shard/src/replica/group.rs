@@ -32,7 +32,7 @@ pub(crate) struct Sender {
 /// Where a peer is: its store, the core that it last sent from, and when; and the version of the
 /// members that it had applied then.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seat {
+pub(super) struct PeerLocation {
     store: StoreId,
     core: CoreId,
     heard: Instant,
@@ -40,7 +40,7 @@ pub(super) struct Seat {
 }
 
 /// The store and the core that each peer has last sent from.
-pub(super) type Seats = HashMap<PeerId, Seat>;
+pub(super) type PeerLocations = HashMap<PeerId, PeerLocation>;
 
 /// Whether a message may create its receiver: a request for a vote, or the heartbeat of a leader
 /// that knows nothing of the receiver's log. All other messages are for existing peers.
@@ -74,13 +74,15 @@ impl Peer {
     /// Whether the region cannot have members that this peer does not know. That is so if the peer
     /// leads, or has just heard from a leader that knows of no later change.
     pub(crate) fn knows_all_members(&self) -> bool {
-        let is_current = |seat: &Seat| seat.conf_ver <= self.region.borrow().epoch.conf_ver;
+        let is_current =
+            |location: &PeerLocation| location.conf_ver <= self.region.borrow().epoch.conf_ver;
         let leader =
             self.leader().filter(|leader| self.has_member(leader.id) && self.is_reached(leader.id));
         self.is_only_voter()
             || self.is_leader()
-            || leader
-                .is_some_and(|leader| self.seats.borrow().get(&leader.id).is_some_and(is_current))
+            || leader.is_some_and(|leader| {
+                self.locations.borrow().get(&leader.id).is_some_and(is_current)
+            })
     }
 
     /// One tick has passed.
@@ -126,21 +128,21 @@ impl Peer {
     }
 
     fn remember(&self, from: Sender) {
-        let mut seats = self.seats.borrow_mut();
+        let mut locations = self.locations.borrow_mut();
         let Sender { peer, core, conf_ver, heard } = from;
-        let seat = Seat { store: peer.store, core, heard, conf_ver };
-        if let Some(known) = seats.get_mut(&peer.id) {
-            *known = seat;
-        } else if self.has_member(peer.id) || seats.len() < STRANGERS_MAX {
-            seats.insert(peer.id, seat);
+        let location = PeerLocation { store: peer.store, core, heard, conf_ver };
+        if let Some(known) = locations.get_mut(&peer.id) {
+            *known = location;
+        } else if self.has_member(peer.id) || locations.len() < STRANGERS_MAX {
+            locations.insert(peer.id, location);
         }
     }
 
     /// Counts the members as heard now whose stores were live while this peer was hibernating.
-    pub(super) fn renew_seats(&self) {
+    pub(super) fn renew_locations(&self) {
         for member in self.region().peers.iter().filter(|member| self.is_vouched_for(member.id)) {
-            if let Some(seat) = self.seats.borrow_mut().get_mut(&member.id) {
-                seat.heard = pinion_runtime::now();
+            if let Some(location) = self.locations.borrow_mut().get_mut(&member.id) {
+                location.heard = pinion_runtime::now();
             }
         }
     }
@@ -152,15 +154,15 @@ impl Peer {
 
     /// Forgets where peers have sent from that are no longer members.
     pub(super) fn forget_strangers(&self) {
-        self.seats.borrow_mut().retain(|id, _| self.has_member(*id));
+        self.locations.borrow_mut().retain(|id, _| self.has_member(*id));
     }
 
     /// A peer of the region by its id, if its store is known.
     pub(crate) fn member(&self, id: PeerId) -> Option<pinion_types::Peer> {
         let region = self.region.borrow();
         region.peers.iter().find(|member| member.id == id).copied().or_else(|| {
-            let seat = *self.seats.borrow().get(&id)?;
-            Some(pinion_types::Peer { id, store: seat.store, ..Default::default() })
+            let location = *self.locations.borrow().get(&id)?;
+            Some(pinion_types::Peer { id, store: location.store, ..Default::default() })
         })
     }
 
@@ -177,7 +179,7 @@ impl Peer {
 
     /// The core that this peer last sent from.
     pub(crate) fn core_of(&self, id: PeerId) -> Option<CoreId> {
-        self.seats.borrow().get(&id).map(|seat| seat.core)
+        self.locations.borrow().get(&id).map(|location| location.core)
     }
 
     /// A message to this peer was lost.
@@ -222,8 +224,8 @@ impl Peer {
     /// each member several times in that time. While the region is hibernating, the liveness of the
     /// member's store counts instead.
     pub(crate) fn is_reached(&self, id: PeerId) -> bool {
-        let seats = self.seats.borrow();
-        seats.get(&id).is_some_and(|seat| seat.heard.elapsed() <= self.silence_max)
+        let locations = self.locations.borrow();
+        locations.get(&id).is_some_and(|location| location.heard.elapsed() <= self.silence_max)
             || self.is_vouched_for(id)
     }
 

@@ -5,8 +5,8 @@
 //! leader does, above a fresh timestamp.
 
 use super::Peer;
-use super::feed::Remembered;
-use super::group::Seats;
+use super::feed::FeedHandover;
+use super::group::PeerLocations;
 use super::hibernation::Offer;
 use pinion_engine::log::Log;
 use pinion_raft::tracker::ProgressState;
@@ -15,9 +15,9 @@ use pinion_types::LogIndex;
 /// The state of a silent peer, for its successor on another core.
 pub(crate) struct Handover {
     node: pinion_raft::Handover,
-    seats: Seats,
+    locations: PeerLocations,
     offers: Vec<Offer>,
-    feed: Remembered,
+    feed: FeedHandover,
     merged_at: LogIndex,
 }
 
@@ -26,7 +26,7 @@ impl Peer {
     pub(crate) fn handover(&self) -> Option<Handover> {
         Some(Handover {
             node: self.node.borrow().handover()?,
-            seats: self.seats.borrow().clone(),
+            locations: self.locations.borrow().clone(),
             offers: self.hibernation.offers.borrow().clone(),
             feed: self.feed.remembered(),
             merged_at: self.merged_at.get(),
@@ -38,7 +38,7 @@ impl Peer {
         self.roster.role_changed.notify();
         self.feed.take_over(handover.feed);
         self.merged_at.set(handover.merged_at);
-        self.seats.replace(handover.seats);
+        self.locations.replace(handover.locations);
         self.hibernation.offers.replace(handover.offers);
         if !self.node.borrow_mut().take_over(handover.node) {
             log::warn!("region {}: its peer starts as a follower on the new core", self.id);

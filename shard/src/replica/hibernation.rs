@@ -105,7 +105,7 @@ impl Peer {
     }
 
     fn end_hibernation(&self) {
-        self.renew_seats();
+        self.renew_locations();
         self.enter_roster();
     }
 
@@ -144,7 +144,7 @@ impl Peer {
                 && !self.is_vouched_for(member.id);
         }
         // A member that comes back may lag, or may have lost its log.
-        let is_back = now.is_live && (!before.is_live || now.life != before.life);
+        let is_back = now.is_live && (!before.is_live || now.incarnation != before.incarnation);
         is_back || !self.has_live_quorum()
     }
 

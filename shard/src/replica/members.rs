@@ -5,7 +5,7 @@
 //! configuration, which the leader leaves by itself. Each step increases `conf_ver`.
 
 use super::Peer;
-use super::apply::{Applying, Slow};
+use super::apply::{Applying, SlowEntry};
 use super::invariants::check_change;
 use super::propose::ProposalWaiter;
 use crate::error::ShardError;
@@ -17,7 +17,7 @@ use pinion_types::{LogIndex, PeerId, PeerRole, Region, StoreId, Term};
 pub(crate) struct MemberChange {
     change: ConfChange,
     /// The stores of the peers that the change names.
-    seats: Vec<(PeerId, StoreId)>,
+    peer_stores: Vec<(PeerId, StoreId)>,
 }
 
 /// The Raft configuration of a region.
@@ -67,7 +67,7 @@ impl Peer {
         &self,
         entry: &Entry,
         waiters: Vec<ProposalWaiter>,
-    ) -> Result<Option<Slow>, ShardError> {
+    ) -> Result<Option<SlowEntry>, ShardError> {
         let malformed =
             |source| ShardError::MalformedEntry { region: self.id, index: entry.index, source };
         let change = ConfChange::decode(entry.kind, &entry.data).map_err(|error| {
@@ -75,13 +75,13 @@ impl Peer {
         })?;
         let epoch = self.region.borrow().epoch;
         // If Raft itself leaves a joint configuration, the change has no context.
-        let (header, seats) = match change.context.is_empty() {
+        let (header, peer_stores) = match change.context.is_empty() {
             true => (Header { stamp_ms: 0, epoch }, Vec::new()),
             false => command::decode_members(&change.context).map_err(malformed)?,
         };
         self.stamp.raise(header.stamp_ms);
         let applying = Applying::new((entry.index, entry.term), header, waiters);
-        Ok(Some(Slow::Change(applying, MemberChange { change, seats })))
+        Ok(Some(SlowEntry::Change(applying, MemberChange { change, peer_stores })))
     }
 
     /// Puts a change into force, unless it was proposed in another epoch or is applied already.
@@ -115,10 +115,10 @@ impl Peer {
                 return Err(ShardError::Raft { region: self.id, what: error.to_string() });
             }
         };
-        let seat_of =
-            |id| change.seats.iter().find(|(peer, _)| *peer == id).map(|(_, store)| *store);
+        let store_in_entry =
+            |id| change.peer_stores.iter().find(|(peer, _)| *peer == id).map(|(_, store)| *store);
         let known = |id| region.peers.iter().find(|peer| peer.id == id).map(|peer| peer.store);
-        let peers = peers_of(&state, |id| known(id).or_else(|| seat_of(id)));
+        let peers = peers_of(&state, |id| known(id).or_else(|| store_in_entry(id)));
         if peers.len() > region.peers.len() {
             // A heartbeat creates the new peer, and its answer starts the snapshot.
             self.node.borrow_mut().ping();

@@ -51,8 +51,8 @@ pub(crate) mod storage;
 pub(crate) mod witness;
 mod work;
 
-pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
-pub(crate) use closed::{Closed, WaitingRead};
+pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, SlowEntry};
+pub(crate) use closed::{ClosedTimestamp, WaitingRead};
 pub(crate) use group::{PENDING_LAG, Sender, is_initial};
 pub(crate) use handover::Handover;
 pub(crate) use leadership::Leadership;
@@ -60,8 +60,8 @@ pub(crate) use locks::is_transactional;
 pub(crate) use members::MemberChange;
 pub(crate) use propose::{Basis, EntryTimes, Proposal, ProposalResult};
 pub(crate) use read::ReadValue;
-pub(crate) use ready::Persist;
-pub(crate) use recover::Past;
+pub(crate) use ready::PeerWrite;
+pub(crate) use recover::PeerHistory;
 pub(crate) use results::{ProposalResults, ResultSender, ResultSink};
 pub(crate) use round::ProposalRound;
 pub(crate) use scan::ScanLimits;
@@ -73,7 +73,7 @@ use crate::replica::storage::{PeerStorage, SnapshotCache, WantedEntries};
 use barrier::WaitingReads;
 use compaction::{Compaction, Growth};
 use feed::Feed;
-use group::Seats;
+use group::PeerLocations;
 use hibernation::Hibernation;
 use locks::Locks;
 use log_loss::Trust;
@@ -107,7 +107,7 @@ pub(crate) struct Peer {
     merge_state: Cell<MergeState>,
     /// The last merge that this peer has applied.
     pub(crate) merged_at: Cell<LogIndex>,
-    seats: RefCell<Seats>,
+    locations: RefCell<PeerLocations>,
     /// How long a member may be silent and still count as reachable.
     silence_max: Duration,
     /// Ticks since this peer lost leadership while callers waited for its entries.
@@ -137,7 +137,7 @@ pub(crate) struct Peer {
     /// Parts of iterations that the log is writing.
     writing: Cell<usize>,
     hibernation: Hibernation,
-    needed: retention::Needed,
+    needed: retention::NeededEntries,
     roster: Rc<Roster>,
     /// Whether the peer is in the queue of the core's loop.
     queued: Cell<bool>,

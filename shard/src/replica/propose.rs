@@ -139,7 +139,7 @@ enum EntryBuilder {
     Split { new: Vec<NewRegion>, waiter: ProposalWaiter },
     Merge { entry: MergeEntry, waiter: ProposalWaiter },
     Compact { index: LogIndex, term: Term },
-    Change { change: ConfChange, seats: Vec<(PeerId, StoreId)>, waiter: ProposalWaiter },
+    Change { change: ConfChange, peer_stores: Vec<(PeerId, StoreId)>, waiter: ProposalWaiter },
 }
 
 /// Commands that wait for the core's next iteration, in order.
@@ -297,8 +297,8 @@ impl Pending {
             }
             Proposal::Split(new) => self.make(basis, EntryBuilder::Split { new, waiter }),
             Proposal::Merge(entry) => self.make(basis, EntryBuilder::Merge { entry, waiter }),
-            Proposal::Change(change, seats) => {
-                self.make(basis, EntryBuilder::Change { change, seats, waiter });
+            Proposal::Change(change, peer_stores) => {
+                self.make(basis, EntryBuilder::Change { change, peer_stores, waiter });
             }
             Proposal::Compact(index, term) => {
                 self.make(basis, EntryBuilder::Compact { index, term });
@@ -491,8 +491,8 @@ impl Peer {
                     }
                     continue;
                 }
-                EntryBuilder::Change { mut change, seats, waiter } => {
-                    change.context = command::encode_members(header, &seats);
+                EntryBuilder::Change { mut change, peer_stores, waiter } => {
+                    change.context = command::encode_members(header, &peer_stores);
                     self.propose_by(round, vec![waiter], |node| node.propose_conf_change(&change));
                     continue;
                 }

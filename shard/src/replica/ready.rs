@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 /// What a peer writes to the log in one iteration.
-pub(crate) struct Persist {
+pub(crate) struct PeerWrite {
     /// Raft's request: entries, hard state, and the messages to send when they are durable.
     append: Write,
     /// Of the proposals among its entries.
@@ -24,7 +24,7 @@ pub(crate) struct Persist {
     entries: Range<usize>,
 }
 
-impl Persist {
+impl PeerWrite {
     /// Whether the write must be synced before the peer goes on.
     pub(crate) fn must_sync(&self) -> bool {
         self.append.must_sync()
@@ -74,7 +74,7 @@ impl Peer {
         &self,
         work: &mut Work,
         all_entries: &mut Vec<Entry>,
-    ) -> Option<Persist> {
+    ) -> Option<PeerWrite> {
         let start = all_entries.len();
         let write = self.node.borrow_mut().take_work_into(work, all_entries);
         if !work.committed_entries.is_empty() {
@@ -97,7 +97,7 @@ impl Peer {
             (append.entries, entries) = (all_entries.split_off(start), 0..0);
         }
         self.writing.set(self.writing.get() + 1);
-        Some(Persist { append, times: self.round_times.take(), entries })
+        Some(PeerWrite { append, times: self.round_times.take(), entries })
     }
 
     /// Tells the followers the commit index in the next iteration, even without new entries.
@@ -107,7 +107,7 @@ impl Peer {
 
     /// A write is durable since `now`. Raft commits the entries that a quorum has. Adds the
     /// messages for other peers to `to`.
-    pub(crate) fn persisted(&self, persist: Persist, now: Instant, to: &mut Vec<Message>) {
+    pub(crate) fn persisted(&self, persist: PeerWrite, now: Instant, to: &mut Vec<Message>) {
         if let Some(times) = &persist.times {
             times.set_durable(now);
         }

@@ -8,7 +8,7 @@ use super::locks::{Locks, is_transactional};
 use super::log_loss::Trust;
 use super::members::conf_state;
 use super::propose::{Pending, entry_bytes_max};
-use super::retention::Needed;
+use super::retention::NeededEntries;
 use super::roster::Roster;
 use super::states::{Busy, Lifecycle};
 use crate::error::ShardError;
@@ -39,7 +39,7 @@ const REPLAY_BYTES_MAX: usize = 4 << 20;
 
 /// Whether a peer may have promised something before it was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Past {
+pub(crate) enum PeerHistory {
     /// No: the peer was just created.
     None,
     /// Possibly: the peer may have run before.
@@ -57,7 +57,7 @@ impl Peer {
         log: &Log,
         timing: &RaftTiming,
         found: RecoveredRegion,
-        past: Past,
+        past: PeerHistory,
         roster: Rc<Roster>,
     ) -> Result<Rc<Self>, ShardError> {
         let id = found.id;
@@ -99,7 +99,7 @@ impl Peer {
             changed_at: Cell::new(meta.changed_at),
             merge_state: Cell::new(merge_state),
             merged_at: Cell::default(),
-            seats: RefCell::default(),
+            locations: RefCell::default(),
             silence_max: timing.promise(),
             silent_ticks: Cell::new(0),
             orphaned_ticks: Cell::new(0),
@@ -118,7 +118,7 @@ impl Peer {
             compaction: Cell::new(Compaction::None),
             writing: Cell::new(0),
             hibernation: Hibernation::default(),
-            needed: Needed::default(),
+            needed: NeededEntries::default(),
             queued: Cell::new(false),
             lifecycle: Cell::new(Lifecycle::Active),
             trust: Cell::new(Trust::Whole),
@@ -254,13 +254,13 @@ fn raft_error(region: pinion_types::RegionId, error: &RaftError) -> ShardError {
 
 /// What a peer may have promised. If the members of its region never changed
 /// and it is the only one, there was nobody to promise anything to.
-fn history(past: Past, region: &Region) -> History {
+fn history(past: PeerHistory, region: &Region) -> History {
     let is_alone = region.peers.len() == 1 && region.epoch.conf_ver == Epoch::INITIAL.conf_ver;
     match past {
-        Past::None => History::New,
-        Past::Unknown if is_alone => History::Alone,
-        Past::Unknown => History::Member,
-        Past::Until(end) => History::Promised(end),
+        PeerHistory::None => History::New,
+        PeerHistory::Unknown if is_alone => History::Alone,
+        PeerHistory::Unknown => History::Member,
+        PeerHistory::Until(end) => History::Promised(end),
     }
 }
 

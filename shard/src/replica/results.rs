@@ -1,4 +1,4 @@
-//! The outcomes of the writes of one shared call. They need no channel each.
+//! The outcomes of the writes of one batch. They need no channel each.
 
 use super::{EntryTimes, ProposalResult};
 use pinion_runtime::mailbox::oneshot;

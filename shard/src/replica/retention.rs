@@ -15,7 +15,7 @@ const NOTHING: LogIndex = LogIndex(u64::MAX);
 
 /// What the other members need of a peer's log.
 #[derive(Default)]
-pub(super) struct Needed {
+pub(super) struct NeededEntries {
     /// The first entry that some member may lack; 0 while that is not known.
     from: Cell<LogIndex>,
     /// The same when this peer began to lead in a term. It counts for members that have not
@@ -31,7 +31,7 @@ impl Peer {
         limits: &Retention,
         is_down: impl Fn(StoreId) -> bool,
     ) {
-        let Needed { from, inherited } = &self.needed;
+        let NeededEntries { from, inherited } = &self.needed;
         if self.is_alone() {
             return log.retain(self.id, NOTHING);
         }

@@ -11,13 +11,13 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The liveness of another store. A store that has never sent a sign of life has none: it may be
+/// The liveness of another store. A store that has never sent a heartbeat has none: it may be
 /// of a version without hibernating regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoreLiveness {
-    /// Whether its last sign of life came within an election timeout.
+    /// Whether its last heartbeat came within an election timeout.
     pub(crate) is_live: bool,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// The epoch that the other store tells this one.
     pub(crate) epoch: u64,
     /// The epoch that this store tells the other one.

@@ -22,7 +22,7 @@ pub(super) struct FailureDetector {
     roster: Rc<Roster>,
     ticks: Cell<usize>,
     /// A random number, which is also the first epoch. This and the rest are used on core 0 only.
-    life: u64,
+    incarnation: u64,
     /// The tick of the last heartbeat, of each live store and of each core of this store.
     stores: RefCell<SmallMap<StoreId, usize>>,
     cores: RefCell<SmallMap<CoreId, usize>>,
@@ -32,7 +32,7 @@ impl FailureDetector {
     pub(super) fn new(roster: Rc<Roster>) -> Self {
         let (ticks, stores, cores) = Default::default();
         // An epoch is sent in the field of a log index, which has 62 bits.
-        Self { roster, ticks, life: pinion_runtime::random_u64() >> 4, stores, cores }
+        Self { roster, ticks, incarnation: pinion_runtime::random_u64() >> 4, stores, cores }
     }
 }
 
@@ -64,29 +64,34 @@ impl Transport {
         mut other_cores: impl Iterator<Item = CoreId>,
         timeout: usize,
     ) -> Vec<(StoreId, Liveness)> {
-        let FailureDetector { roster, ticks, life, cores, .. } = &self.detector;
+        let FailureDetector { roster, ticks, incarnation, cores, .. } = &self.detector;
         let runs =
             |core| cores.borrow().get(&core).is_some_and(|at| ticks.get() - at <= timeout / 2);
         if !other_cores.all(runs) || self.reachability.is_withdrawn() {
             return Vec::new();
         }
         let heartbeat = |to| {
-            let epoch = roster.store(to).map_or(*life, |state| state.own_epoch);
-            (to, Liveness { store: self.store, life: *life, epoch })
+            let epoch = roster.store(to).map_or(*incarnation, |state| state.own_epoch);
+            (to, Liveness { store: self.store, life: *incarnation, epoch })
         };
         self.stores.others().into_iter().map(heartbeat).collect()
     }
 
     /// Receives another store's heartbeat, on any core.
-    pub(crate) fn receive_heartbeat(&self, Liveness { store, life, epoch }: Liveness) {
+    pub(crate) fn receive_heartbeat(&self, Liveness { store, life: incarnation, epoch }: Liveness) {
         if self.stores.is_listed(store) {
             self.on_first_core(move |it| {
                 it.detector.stores.borrow_mut().insert(store, it.detector.ticks.get());
-                if it.detector.roster.store(store).is_none_or(|before| before.life != life) {
+                if it
+                    .detector
+                    .roster
+                    .store(store)
+                    .is_none_or(|before| before.incarnation != incarnation)
+                {
                     it.read_clock_of_newcomer(store);
                 }
                 it.change_liveness(store, |state| {
-                    *state = StoreLiveness { is_live: true, life, epoch, ..*state }
+                    *state = StoreLiveness { is_live: true, incarnation, epoch, ..*state }
                 });
             });
         }
@@ -94,9 +99,9 @@ impl Transport {
 
     /// Changes the liveness of a store on all cores. Runs on core 0.
     fn change_liveness(&self, store: StoreId, edit: impl FnOnce(&mut StoreLiveness)) {
-        let (before, own_epoch) = (self.detector.roster.store(store), self.detector.life);
+        let (before, own_epoch) = (self.detector.roster.store(store), self.detector.incarnation);
         let mut now =
-            before.unwrap_or(StoreLiveness { is_live: false, life: 0, epoch: 0, own_epoch });
+            before.unwrap_or(StoreLiveness { is_live: false, incarnation: 0, epoch: 0, own_epoch });
         edit(&mut now);
         if before != Some(now) {
             log::debug!("store {store}: {now:?}");

@@ -8,7 +8,7 @@ use super::single::INITIAL_BUDGET_BYTES;
 use crate::core::waits::Stage;
 use crate::frontend::Frontend;
 use crate::reads::Reads;
-use crate::reads::cold_gets::{ColdGet, ColdList};
+use crate::reads::cold_gets::{ColdBatch, ColdGet};
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{ProposalResult, ProposalResults, ResultSender};
 use pinion_capnp::raw::OperationBatch;
@@ -61,7 +61,7 @@ impl DiskGets {
         *disk_gets.unstarted.get_mut() = missed.into_iter().enumerate();
         let disk_gets = Rc::new(disk_gets);
         let weak: Weak<Self> = Rc::downgrade(&disk_gets);
-        if !reads.cold_gets().add_list(weak) {
+        if !reads.cold_gets().add_batch(weak) {
             disk_gets.skip_unstarted();
         }
         Some(disk_gets)
@@ -92,7 +92,7 @@ impl DiskGets {
     }
 }
 
-impl ColdList for DiskGets {
+impl ColdBatch for DiskGets {
     fn next(&self) -> Option<(usize, ColdGet)> {
         self.unstarted.borrow_mut().next().map(|(number, (_, get))| (number, get))
     }

@@ -1,7 +1,7 @@
 //! The faults that a store finds in itself, and in the voters of the regions that it leads.
 //!
 //! Cost: once a second, a pass over the peers that are awake. The voters of a hibernating leader
-//! are up to date, unless their store sends no signs of life.
+//! are up to date, unless their store sends no heartbeats.
 
 use super::pulse::Pulse;
 use crate::core::Core;
@@ -24,27 +24,27 @@ pub(super) const HANGS_AFTER: Duration = Duration::from_secs(10);
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// For each store, how many of its voters are behind, and the region of one of them.
-type Behind = SmallMap<StoreId, (usize, RegionId)>;
+type LaggingVoters = SmallMap<StoreId, (usize, RegionId)>;
 
 /// What a core has found in its last look.
 #[derive(Default)]
-struct Look {
+struct CoreFindings {
     log_hangs: bool,
     is_full: bool,
     /// The files that it has lost and cannot restore.
     loss: Option<String>,
     /// The last durable group of its log.
     durable: u64,
-    behind: Behind,
+    behind: LaggingVoters,
     /// The stores with which it would have to elect leaders, and that are too far away for that.
     far: SmallSet<StoreId>,
 }
 
 #[derive(Default)]
 struct CoreState {
-    look: Look,
+    look: CoreFindings,
     /// The look before. Each election and each split makes voters pending for a moment.
-    was_behind: Behind,
+    was_behind: LaggingVoters,
     /// Since when the core owes an answer.
     asked: Option<Instant>,
 }
@@ -87,7 +87,7 @@ impl OwnFaults {
 
     /// The faults as of the last looks.
     pub(super) fn faults(&self) -> Vec<Fault> {
-        let mut behind = Behind::new();
+        let mut behind = LaggingVoters::new();
         for CoreState { look, was_behind, .. } in self.cores.borrow().values() {
             let lasting = look.behind.iter().filter(|(store, _)| was_behind.contains_key(store));
             for (store, (regions, first)) in lasting {
@@ -146,8 +146,8 @@ impl OwnFaults {
     }
 }
 
-fn look(core: &Core) -> Look {
-    let (log, mut behind) = (core.engine().log(), Behind::new());
+fn look(core: &Core) -> CoreFindings {
+    let (log, mut behind) = (core.engine().log(), LaggingVoters::new());
     let reachability = core.transport().reachability();
     let is_mute = |store: &StoreId| *store != core.store() && !reachability.is_live(*store);
     let answers_only = reachability.probed().judgement().reports.keys().any(is_mute);
@@ -158,7 +158,7 @@ fn look(core: &Core) -> Look {
             behind.entry(voter.store).or_insert((0, region.id)).0 += 1;
         }
     }
-    Look {
+    CoreFindings {
         log_hangs: log.write_time().is_some_and(|time| time >= HANGS_AFTER),
         is_full: core.engine().lacks_space(),
         loss: core.repair().files().fault(),

@@ -93,11 +93,11 @@ impl RouteProber {
         };
         let (own, at) =
             (transport.store, transport.stores.advertised(self.store).unwrap_or_default());
-        let detour = match transport.reachability.tunnel_to(self.store) {
+        let via = match transport.reachability.tunnel_to(self.store) {
             Some(tunnel) => format!(", and goes through store {}", tunnel.through),
             None => String::new(),
         };
-        let what = format!("store {own} cannot reach it at {at}{detour}: {error}");
+        let what = format!("store {own} cannot reach it at {at}{via}: {error}");
         Some(Fault::new(self.store, Cause::Unreachable, what))
     }
 

@@ -11,7 +11,7 @@ use super::values::may_lack_value;
 use super::{border_within, check_led, check_start, range_within, read_page};
 use crate::core::checks;
 use crate::frontend::Frontend;
-use crate::replica::{Closed, Peer, WaitingRead, is_transactional};
+use crate::replica::{ClosedTimestamp, Peer, WaitingRead, is_transactional};
 use pinion_capnp::txn::{FlatPage, Found, Header, ScanKeys};
 use pinion_capnp::{Context, ReadFrom};
 use pinion_capnp_server::link::{ReadIndex, ReadIndexAt};
@@ -77,7 +77,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Waits until the follower may read at `at`.
-    async fn admit(&self, at: Timestamp) -> Result<Rc<Closed>, TxnRefusal> {
+    async fn admit(&self, at: Timestamp) -> Result<Rc<ClosedTimestamp>, TxnRefusal> {
         let Self { frontend, header, peer } = self;
         frontend.core.metrics().is_for(peer.id());
         frontend.core.check_failure()?;
@@ -105,7 +105,7 @@ impl<'a> Follower<'a> {
 
     /// Refuses a read unless the tree has all that is visible at `at`. A read checks that before it
     /// begins, and again at its end.
-    fn check(&self, closed: &Rc<Closed>, at: Timestamp) -> Result<(), Refusal> {
+    fn check(&self, closed: &Rc<ClosedTimestamp>, at: Timestamp) -> Result<(), Refusal> {
         let peer = &self.peer;
         let is_unsettled = peer.is_leaving()
             || peer.is_gone()
@@ -124,7 +124,7 @@ impl<'a> Follower<'a> {
 }
 
 /// Asks the leader until no read waits any more.
-async fn ask_for_all(frontend: Frontend, peer: Rc<Peer>, closed: Rc<Closed>) {
+async fn ask_for_all(frontend: Frontend, peer: Rc<Peer>, closed: Rc<ClosedTimestamp>) {
     loop {
         let reads = closed.waiting.take();
         let Some(read_ts) = reads.iter().map(|read| read.read_ts).max() else {
@@ -147,7 +147,7 @@ async fn ask_for_all(frontend: Frontend, peer: Rc<Peer>, closed: Rc<Closed>) {
 async fn catch_up(
     frontend: &Frontend,
     peer: &Rc<Peer>,
-    closed: &Closed,
+    closed: &ClosedTimestamp,
     question: ReadIndexAt,
 ) -> Option<()> {
     if closed.gc_safe_point.get().is_none() {
