@@ -239,8 +239,8 @@ pub(super) fn default_core(region: RegionId, cores: usize) -> CoreId {
     if region == RegionId::SYSTEM {
         return CoreId(0);
     }
-    let fraction: u64 = region.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-    let core: u64 = (fraction * cores as u64) >> 32;
+    let fraction = region.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+    let core = (fraction * cores as u64) >> 32;
     CoreId(u16::try_from(core).expect("cores are counted in u16"))
 }
 

@@ -156,8 +156,8 @@ impl SlowCall {
 impl ForwardTimer {
     /// Begins to time a transactional call of the connection that is being polled.
     pub(crate) fn begin(core: &Core, is_write: bool, region: RegionId) -> Self {
-        let caller: CallerId = core.metrics.running();
-        let begun: Instant = Self::arrival(core);
+        let caller = core.metrics.running();
+        let begun = Self::arrival(core);
         let kind = if is_write { CallKind::TxnWrite } else { CallKind::TxnRead };
         Self { core: core.clone(), kind, begun, caller, region }
     }

@@ -107,7 +107,7 @@ impl AllLogs {
                 }
             }
             for tombstone in opened.tombstones {
-                let there: &mut Tombstone = all.tombstones.entry(tombstone.region).or_default();
+                let there = all.tombstones.entry(tombstone.region).or_default();
                 *there = there.later(tombstone);
             }
         }
@@ -155,7 +155,7 @@ impl AllLogs {
             has_merged: self.tombstones.values().any(|tombstone| tombstone.peer == ALL_PEERS),
             is_alone,
         };
-        let mut leftovers: Leftovers = Leftovers::find(&evidence).await?;
+        let mut leftovers = Leftovers::find(&evidence).await?;
         leftovers.keep_ended_merges(data_dir, &|merge| {
             regions.iter().find(|it| it.id == merge.target).is_none_or(|target| {
                 let described = Meta::decode(target.meta.clone()).unwrap_or_default().region;

@@ -128,7 +128,7 @@ impl ColdGets {
         let is_lone = calls.with_budget(index, |budget| budget.presence().has_lone_call());
         let waits = waits.by(calls.caller_id(index));
         calls.deadline(index).inspect(|deadline| self.newest_deadline.set(*deadline));
-        let is_added: bool = self.add(is_lone, || {
+        let is_added = self.add(is_lone, || {
             self.calls.update(|calls| calls + 1);
             WaitingGet::Call(QueuedGet { caller: calls.take_get(index), begun, waits }, get)
         });

@@ -45,7 +45,7 @@ impl Transport {
     ) {
         let (routes, scheduler, rules) = Default::default();
         let own_faults = Box::new(own_faults);
-        let begun: Instant = now();
+        let begun = now();
         let probes = Rc::new(Probes { begun, replicas, own_faults, routes, scheduler, rules });
         let ask = async move |_: &Transport, _: &Probes| timeout(ASK_TIMEOUT, own_rules()).await?;
         probes.clone().seek_scheduler(self, self.store, ask);
@@ -124,8 +124,8 @@ impl Probes {
 
     /// Gives the results to all cores, if they have changed.
     fn publish(&self, transport: &Transport) {
-        let scheduler: Option<StoreId> = self.scheduler_within(SCHEDULER_SILENCE_MAX);
-        let has_sought: bool = self.begun.elapsed() >= SCHEDULER_SILENCE_MAX;
+        let scheduler = self.scheduler_within(SCHEDULER_SILENCE_MAX);
+        let has_sought = self.begun.elapsed() >= SCHEDULER_SILENCE_MAX;
         let mut probed = Probed {
             scheduler,
             has_lost_scheduler: scheduler.is_none() && has_sought,

@@ -54,7 +54,7 @@ impl Reachability {
     /// several election timeouts.
     pub(crate) fn is_cut_off(&self) -> bool {
         let Probed { judgement, has_lost_scheduler, .. } = &*self.probed();
-        let silent: usize = judgement.absent.iter().filter(|it| !self.is_live(**it)).count();
+        let silent = judgement.absent.iter().filter(|it| !self.is_live(**it)).count();
         *has_lost_scheduler && 2 * silent >= judgement.absent.len() + judgement.reports.len()
     }
 
