@@ -42,10 +42,10 @@ fn damage(directory: &Path, number: usize, changed: &[usize]) {
         // Most of a segment is unused.
         let last = bytes.chunks(4096).rposition(|block| block != [0; 4096]);
         bytes.truncate(last.map_or(0, |block| (block + 1) * 4096));
-        let places = bytes.windows(value.len()).enumerate().filter(|(_, there)| *there == value);
-        let places: Vec<usize> = places.map(|(at, _)| at).collect();
-        found += places.len();
-        for at in places.iter().flat_map(|place| changed.iter().map(move |at| place + at)) {
+        let offsets = bytes.windows(value.len()).enumerate().filter(|(_, there)| *there == value);
+        let offsets: Vec<usize> = offsets.map(|(at, _)| at).collect();
+        found += offsets.len();
+        for at in offsets.iter().flat_map(|offset| changed.iter().map(move |at| offset + at)) {
             file.write_all_at(&[bytes[at] ^ 0xff], at as u64).unwrap();
         }
     }
@@ -179,11 +179,11 @@ fn no_replica_heals_once_a_recovery_has_begun() {
     let client = Client::connect_blocking(&all, Options::default()).unwrap();
     demand_equal_replicas(&client, &all, KEYS - 1);
     drop(stores);
-    let directory = |place: usize| home.path().join((place + 1).to_string());
-    let start = |place: usize| Server::start_at(&directory(place), &all[place].to_string(), &[]);
-    let _lacking = [0, 1].map(|place| {
-        damage(&directory(place), 5, &[2, 7, 9]);
-        start(place)
+    let directory = |offset: usize| home.path().join((offset + 1).to_string());
+    let start = |offset: usize| Server::start_at(&directory(offset), &all[offset].to_string(), &[]);
+    let _lacking = [0, 1].map(|offset| {
+        damage(&directory(offset), 5, &[2, 7, 9]);
+        start(offset)
     });
     for (to, address) in [(StoreId(1), all[0]), (StoreId(2), all[1])] {
         let begin = async move {

@@ -162,15 +162,15 @@ fn open(fixture: &Path) {
     // The fixtures from before the first release with transactions have no such file.
     let state = Some(fixture.with_extension("json")).filter(|path| path.exists());
     let state = state.map(|path| fs::read_to_string(path).unwrap().parse().unwrap());
-    for life in 0..2 {
+    for incarnation in 0..2 {
         let servers = [start(home.path(), 1), start(home.path(), 2)];
         let found = found(&servers);
         let differs = expected.iter().find(|(key, value)| found.get(*key) != Some(*value));
-        assert!(differs.is_none(), "life {life}: {differs:?} is not what is found");
-        assert_eq!(found.len(), expected.len(), "life {life}: there is more than should be");
+        assert!(differs.is_none(), "life {incarnation}: {differs:?} is not what is found");
+        assert_eq!(found.len(), expected.len(), "life {incarnation}: there is more than should be");
         if let Some(listed) = &state {
             state::check_untouched(&servers, listed);
-            if life == 1 {
+            if incarnation == 1 {
                 state::check_versions(&servers, listed);
             }
         }

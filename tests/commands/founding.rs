@@ -6,14 +6,14 @@ use super::process::{Server, assert_refused, found, run, scratch, server, text};
 use super::scheduler::wait_for;
 use std::path::Path;
 
-/// Addresses of the loopback network that no other process uses. `life` changes all of them.
-fn address(store: usize, life: u8) -> String {
+/// Addresses of the loopback network that no other process uses. `incarnation` changes all of them.
+fn address(store: usize, incarnation: u8) -> String {
     let process = std::process::id() % (250 * 250);
-    format!("127.{}.{}.{}:27{life}07", 1 + process / 250, 1 + process % 250, store + 10)
+    format!("127.{}.{}.{}:27{incarnation}07", 1 + process / 250, 1 + process % 250, store + 10)
 }
 
-pub(crate) fn addresses(life: u8) -> [String; 3] {
-    [0, 1, 2].map(|store| address(store, life))
+pub(crate) fn addresses(incarnation: u8) -> [String; 3] {
+    [0, 1, 2].map(|store| address(store, incarnation))
 }
 
 pub(crate) fn is_whole(status: &serde_json::Value) -> bool {

@@ -111,11 +111,11 @@ fn single_keys_that_are_deleted_give_their_room_back() {
     deleted.unwrap().unwrap();
     // A flush alone frees a few segments of the log. The store may then take writes again, and
     // compacts only when they have filled the disk once more.
-    let has_room = || {
+    let has_space = || {
         put_large(&server, 400);
         free_mebibytes(&mounted) > taken / 2
     };
-    assert!(until(has_room), "the room of {taken} values");
+    assert!(until(has_space), "the room of {taken} values");
     assert!(until(|| put_large(&server, 400).status.success()), "writes go on");
     assert!(server.raw(&["get", "large0"]).status.success());
 }

@@ -28,7 +28,7 @@ pub(crate) fn wait_for(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-fn is_well(status: &Value) -> bool {
+fn is_healthy(status: &Value) -> bool {
     status["well"] == true && status["operators"] == 0
 }
 
@@ -52,7 +52,7 @@ fn stores_that_join_get_their_share_without_a_command() {
     let join = ["--join", &first.address];
     let _others = [start("2", &join), start("3", &join)];
     wait_until(&first.address, |status| {
-        status["stores"] == 3 && status["stores_that_may_be_lost"] == 1 && is_well(status)
+        status["stores"] == 3 && status["stores_that_may_be_lost"] == 1 && is_healthy(status)
     });
     wait_for("the leaders are not spread", || {
         let stores = listed(&first, "stores");
@@ -94,8 +94,8 @@ fn a_store_that_stays_away_is_replaced_by_itself() {
     assert_eq!(text(&servers[2].raw(&["get", "key"]).stdout), "value\n");
     let lost = cluster(&servers[0], "remove 2 --lost");
     assert!(lost.status.success(), "{}", text(&lost.stderr));
-    let well = cluster(&servers[0], "--timeout 30s status --wait");
-    assert!(well.status.success(), "{}", text(&well.stdout));
+    let healthy = cluster(&servers[0], "--timeout 30s status --wait");
+    assert!(healthy.status.success(), "{}", text(&healthy.stdout));
     // If it comes back after that, it is told so.
     wait_for("the store is not removed", || listed(&servers[0], "stores")[1]["removed"] == true);
     let returned = server(&home.path().join("2"), "127.0.0.1:0", &[]).output().unwrap();
@@ -145,7 +145,7 @@ fn a_cluster_goes_on_without_stores_that_are_lost() {
     assert_eq!(text(&server.raw(&["get", "key"]).stdout), "new\n");
     let others =
         ["4", "5"].map(|name| Server::start(&home.path().join(name), &["--join", &server.address]));
-    wait_until(&others[0].address, |status| status["stores"] == 3 && is_well(status));
+    wait_until(&others[0].address, |status| status["stores"] == 3 && is_healthy(status));
     assert_eq!(text(&others[1].raw(&["get", "key"]).stdout), "new\n");
     // The survivor starts with its old list, although that now leads to the other cluster.
     let address = server.address.clone();
@@ -272,7 +272,7 @@ fn a_store_is_drained_and_removed() {
     assert!(cluster(&servers[0], "remove 2").status.success());
     // The store ends by itself when it learns of its removal.
     assert_eq!(servers.remove(1).wait_for_end(WITHIN).code(), Some(3));
-    wait_until(&servers[0].address, |status| status["stores"] == 3 && is_well(status));
+    wait_until(&servers[0].address, |status| status["stores"] == 3 && is_healthy(status));
 }
 
 #[test]

@@ -17,8 +17,8 @@ const STALLING_DISK: &str = "mkdir outer inner
     truncate -s 1G outer/image; mkfs.ext4 -q outer/image; mount -o loop outer/image inner
     echo; read line; fsfreeze -f outer; sleep 1; fsfreeze -u outer; read line";
 
-/// The summary of a run that meets trouble after its first second. `trouble` gets its process.
-fn troubled(home: &Path, address: &str, duration: &str, trouble: impl FnOnce(Pid)) -> Value {
+/// The summary of a run that meets trouble after its first second. `fault` gets its process.
+fn run_with_fault(home: &Path, address: &str, duration: &str, fault: impl FnOnce(Pid)) -> Value {
     let line = "bench raw --workload put --records 50 --connections 8 --rate 40 --name run";
     let mut command = Command::new(PINION);
     command.args(line.split(' ')).args(["--connect", address, "--duration", duration]);
@@ -26,7 +26,7 @@ fn troubled(home: &Path, address: &str, duration: &str, trouble: impl FnOnce(Pid
     let bench = command.spawn().unwrap();
     let read = |name| std::fs::read_to_string(home.join("run").join(name)).unwrap_or_default();
     wait("the first second is logged", || read("latency.hlog").contains("Tag=")).unwrap();
-    trouble(Pid::from_child(&bench));
+    fault(Pid::from_child(&bench));
     let said = text(&bench.wait_with_output().unwrap().stderr);
     assert!(said.contains("slow from "), "{said}");
     read("summary.json").parse().unwrap()
@@ -54,7 +54,8 @@ fn assert_named(summary: &Value, cause: &str) {
 fn a_paused_store_is_named_and_its_cluster_is_described() {
     let home = scratch();
     let store = Server::start(&home.path().join("data"), &["--memory", "256M"]);
-    let summary = troubled(home.path(), &store.address, "5s", |_| pause(|it| store.signal(it)));
+    let summary =
+        run_with_fault(home.path(), &store.address, "5s", |_| pause(|it| store.signal(it)));
     assert_named(&summary, "store 1 was paused");
     assert!(summary["processor"]["stores_us_per_operation"].as_f64() > Some(0.0));
     let cluster = &summary["cluster"];
@@ -67,7 +68,10 @@ fn a_paused_client_names_itself() {
     let home = scratch();
     let store = Server::start(&home.path().join("data"), &[]);
     let stop = |bench| pause(|signal| kill_process(bench, signal).unwrap());
-    assert_named(&troubled(home.path(), &store.address, "5s", stop), "the client stood still");
+    assert_named(
+        &run_with_fault(home.path(), &store.address, "5s", stop),
+        "the client stood still",
+    );
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn a_killed_leader_and_the_election_are_named() {
     stores.extend(["2", "3"].map(|it| Server::start(&home.path().join(it), &["--join", &address])));
     wait_until(&address, is_whole);
     let mut leader = 0;
-    let summary = troubled(home.path(), &address, "8s", |_| {
+    let summary = run_with_fault(home.path(), &address, "8s", |_| {
         let regions = regions(PINION.as_ref(), &address).unwrap();
         // The raw keys begin with this byte.
         let raw = regions.iter().find(|region| region["start"] == "72").unwrap();
@@ -99,7 +103,7 @@ fn a_disk_that_stands_still_is_named() {
     BufReader::new(disk.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let store = Server::start(format!("/proc/{}/cwd/inner/data", disk.id()).as_ref(), &[]);
     let stall = |_| writeln!(disk.stdin.as_ref().unwrap()).unwrap();
-    let summary = troubled(home.path(), &store.address, "5s", stall);
+    let summary = run_with_fault(home.path(), &store.address, "5s", stall);
     drop(store);
     disk.wait().unwrap();
     assert_named(&summary, "the disk of store 1 was slow");

@@ -144,8 +144,8 @@ impl Report {
     fn take(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let after = |word: &str| {
-            let place = words.iter().position(|candidate| *candidate == word)?;
-            words.get(place + 1)?.split('/').next()?.parse().ok()
+            let position = words.iter().position(|candidate| *candidate == word)?;
+            words.get(position + 1)?.split('/').next()?.parse().ok()
         };
         self.edges = after("cov:").unwrap_or(self.edges);
         self.inputs = after("corp:").unwrap_or(self.inputs);

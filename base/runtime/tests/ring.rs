@@ -69,7 +69,7 @@ fn operations_that_nobody_waits_for_leave_others_alone() {
             Err(_) => OpenOptions::write().open(&path).await.unwrap(),
         };
         let (mut near, mut far) = connections(1).await.pop().unwrap();
-        for turn in 0..500_u32 {
+        for round in 0..500_u32 {
             let mut bytes = [0; 4];
             let unwanted = connections(1).await;
             pinion_runtime::yield_now().await;
@@ -78,9 +78,9 @@ fn operations_that_nobody_waits_for_leave_others_alone() {
                 let file = file.clone();
                 async move { file.write_at(Buffer::zeroed(ALIGNMENT), 0).await }
             });
-            near.write_all(&turn.to_le_bytes()).await.unwrap();
+            near.write_all(&round.to_le_bytes()).await.unwrap();
             far.read_exact(&mut bytes).await.unwrap();
-            assert_eq!(u32::from_le_bytes(bytes), turn);
+            assert_eq!(u32::from_le_bytes(bytes), round);
             writing.await.unwrap();
         }
         std::fs::remove_file(path).unwrap();
@@ -238,17 +238,17 @@ fn more_reads_than_the_ring_has_room_for_bring_their_own_bytes() {
 fn reads_that_nobody_waits_for_leave_later_ones_alone() {
     executor::block_on(async {
         let (file, bytes) = (pattern_file(1 << 16).await, pattern(1 << 16));
-        for turn in 0..300 {
+        for round in 0..300 {
             // The read is still queued, or the kernel has it, or it has ended.
             let mut unwanted = Box::pin(file.read_at(1, 5000));
             assert!(futures_util::poll!(&mut unwanted).is_pending());
-            match turn % 3 {
+            match round % 3 {
                 0 => {}
                 1 => pinion_runtime::after_ready_tasks().await,
                 _ => pinion_runtime::sleep(Duration::from_micros(300)).await,
             }
             drop(unwanted);
-            assert!(*file.read_at(turn as u64, 5000).await.unwrap() == bytes[turn..turn + 5000]);
+            assert!(*file.read_at(round as u64, 5000).await.unwrap() == bytes[round..round + 5000]);
         }
     })
     .unwrap();
@@ -279,9 +279,9 @@ fn connections_that_are_served_together_keep_their_bytes_in_order() {
     const SIZES: [usize; 10] = [1, 90, 1023, 7, 1024, 3, 1025, 500, 5000, 2];
     executor::block_on(async {
         let pairs = connections(30).await.into_iter().zip([7, 1024, 16_384].into_iter().cycle());
-        let talk = |((mut near, mut far), room): ((TcpStream, TcpStream), usize)| {
+        let talk = |((mut near, mut far), capacity): ((TcpStream, TcpStream), usize)| {
             pinion_runtime::spawn(async move {
-                let mut buffer = vec![0; room];
+                let mut buffer = vec![0; capacity];
                 while let count @ 1.. = far.read(&mut buffer).await.unwrap() {
                     far.write_all(&buffer[..count]).await.unwrap();
                 }

@@ -28,12 +28,12 @@ impl Member {
         Self { node, storage, applied: 0, compacted: 0 }
     }
 
-    /// Handles one `Ready`; its messages go to `bag`.
-    fn handle(&mut self, bag: &mut Vec<Message>) {
+    /// Handles one `Ready`; its messages go to `in_flight`.
+    fn handle(&mut self, in_flight: &mut Vec<Message>) {
         let mut ready = self.node.ready();
-        bag.append(&mut ready.messages);
+        in_flight.append(&mut ready.messages);
         self.storage.append(&ready.entries).expect("entries follow each other");
-        bag.append(&mut ready.messages_after_persist);
+        in_flight.append(&mut ready.messages_after_persist);
         self.applied += ready.committed_entries.len() as u64;
         black_box(&ready.committed_entries);
         self.node.advance(ready);
@@ -47,7 +47,7 @@ impl Member {
 
 struct Group {
     members: Vec<Member>,
-    bag: Vec<Message>,
+    in_flight: Vec<Message>,
     spare: Vec<Message>,
 }
 
@@ -55,7 +55,7 @@ impl Group {
     fn elected(size: u64) -> Self {
         let ids: Vec<u64> = (1..=size).collect();
         let members = ids.iter().map(|id| Member::new(*id, &ids)).collect();
-        let mut group = Self { members, bag: Vec::new(), spare: Vec::new() };
+        let mut group = Self { members, in_flight: Vec::new(), spare: Vec::new() };
         group.members[0].node.campaign();
         group.settle();
         assert_eq!(group.members[0].node.soft_state().role, Role::Leader);
@@ -66,13 +66,13 @@ impl Group {
         loop {
             for member in &mut self.members {
                 while member.node.has_ready() {
-                    member.handle(&mut self.bag);
+                    member.handle(&mut self.in_flight);
                 }
             }
-            if self.bag.is_empty() {
+            if self.in_flight.is_empty() {
                 return;
             }
-            std::mem::swap(&mut self.bag, &mut self.spare);
+            std::mem::swap(&mut self.in_flight, &mut self.spare);
             for message in self.spare.drain(..) {
                 let to = usize::try_from(message.to.0 - 1).expect("a small id");
                 self.members[to].node.step(message).expect("a member's message");

@@ -106,8 +106,8 @@ impl Values {
     }
 
     pub(crate) fn pick(&self, random: &mut Random) -> &[u8] {
-        let places = u64::try_from(self.pool.len() - self.len).expect("64-bit machine");
-        let at = usize::try_from(random.below(places)).expect("within the pool");
+        let offsets = u64::try_from(self.pool.len() - self.len).expect("64-bit machine");
+        let at = usize::try_from(random.below(offsets)).expect("within the pool");
         &self.pool[at..at + self.len]
     }
 }

@@ -379,11 +379,11 @@ async fn fill_client<E: Engine>(
     let mut record = Record::new();
     let mut last = Instant::now();
     loop {
-        let place = shared.next.fetch_add(1, Ordering::Relaxed);
-        if place >= shared.keys || shared.over(last) {
+        let position = shared.next.fetch_add(1, Ordering::Relaxed);
+        if position >= shared.keys || shared.over(last) {
             return Ok(record);
         }
-        let index = if ascending { place } else { shared.order.at(place) };
+        let index = if ascending { position } else { shared.order.at(position) };
         let value = shared.values.pick(&mut random);
         shared.check(engine.put(&key(index), value, durability).await)?;
         engine.pause().await;

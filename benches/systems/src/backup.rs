@@ -88,9 +88,9 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<()> {
         let sizes = [arguments.small, arguments.large].map(|mb| format!("{mb} MB"));
         print_header("MiB resident at most", &[&sizes[0], &sizes[1]]);
         for row in [BACKUP, RESTORE] {
-            for (place, process) in ["command", "store"].iter().enumerate() {
+            for (index, process) in ["command", "store"].iter().enumerate() {
                 let (name, small, large) =
-                    (NAMES[row], small[row].mib[place], large[row].mib[place]);
+                    (NAMES[row], small[row].mib[index], large[row].mib[index]);
                 println!("| {name}, {process} | {small:.0} | {large:.0} |");
                 let name = format!("memory of a {name}'s {process}, {} / {}", sizes[1], sizes[0]);
                 verdicts.add(name, large / small, MEMORY);

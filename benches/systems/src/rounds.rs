@@ -175,8 +175,8 @@ impl Results {
             return costs.push(cost);
         }
         let last = self.costs.iter().rposition(|it| it.0 == row);
-        let place = last.map_or(self.costs.len(), |last| last + 1);
-        self.costs.insert(place, (row, system.to_owned(), vec![cost]));
+        let index = last.map_or(self.costs.len(), |last| last + 1);
+        self.costs.insert(index, (row, system.to_owned(), vec![cost]));
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = &str> {

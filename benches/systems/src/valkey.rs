@@ -38,7 +38,7 @@ pub(crate) struct ValkeyArguments {
     #[command(flatten)]
     rounds: RoundsArguments,
     #[command(flatten)]
-    place: ServerArguments,
+    setup: ServerArguments,
 }
 
 /// The processors, folder and settings of a server and its client.
@@ -83,21 +83,21 @@ impl Row {
 
 pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
     let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
-    let (place, keys) = (&arguments.place, arguments.keys);
+    let (setup, keys) = (&arguments.setup, arguments.keys);
     let loads: Vec<_> = arguments.rows.iter().map(|row| row.load_and_bound().0).collect();
     let stock = arguments.stock.clients(&loads)?;
-    let directory = super::data_folder(place.directory.as_deref())?;
+    let directory = super::data_folder(setup.directory.as_deref())?;
     let mut systems = Systems::default();
     let only_writes = loads.iter().all(|load| load.operation.writes());
     let start = if only_writes { Store::start_cold } else { Store::start };
-    systems.add(OURS, start(place, keys, &pinion, &directory.path().join("pinion"))?)?;
+    systems.add(OURS, start(setup, keys, &pinion, &directory.path().join("pinion"))?)?;
     if let Some(earlier) = earlier {
         let data = directory.path().join("earlier");
-        systems.add(EARLIER, start(place, keys, &earlier, &data)?)?;
+        systems.add(EARLIER, start(setup, keys, &earlier, &data)?)?;
     }
     for (index, client) in stock.iter().enumerate() {
         let data = directory.path().join(format!("stock-{index}"));
-        let store = start(place, keys, &pinion, &data)?;
+        let store = start(setup, keys, &pinion, &data)?;
         systems.add(client.name(), WithStock(store, client.clone()))?;
     }
     let (mut in_memory, mut rewriting) = (Vec::new(), None);
@@ -105,10 +105,10 @@ pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
         match product.install() {
             Ok(peer) => {
                 let data = directory.path().join(index.to_string());
-                systems.add(&peer.name, Peer::start(place, keys, &peer, &data)?)?;
+                systems.add(&peer.name, Peer::start(setup, keys, &peer, &data)?)?;
                 if product == Product::Valkey && loads.iter().any(|load| load.operation.writes()) {
                     let (peer, data) = (peer.with_rewrites(), data.with_extension("rewrites"));
-                    systems.add(&peer.name, Peer::start(place, keys, &peer, &data)?)?;
+                    systems.add(&peer.name, Peer::start(setup, keys, &peer, &data)?)?;
                     rewriting = Some(peer.name);
                 }
                 in_memory.extend((product != Product::Kvrocks).then_some(peer.name));
@@ -170,20 +170,20 @@ struct Store {
 }
 
 impl Store {
-    fn start(place: &ServerArguments, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
-        warm(Self::start_cold(place, keys, pinion, directory)?, keys)
+    fn start(setup: &ServerArguments, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
+        warm(Self::start_cold(setup, keys, pinion, directory)?, keys)
     }
 
     fn start_cold(
-        place: &ServerArguments,
+        setup: &ServerArguments,
         keys: u64,
         pinion: &Path,
         directory: &Path,
     ) -> Result<Self> {
-        let store = Builder::new(pinion, 1).pinned(place.server_cpu).splitting_by_load();
-        let store = store.settings(&format!("tree.memtable_size = {:?}", place.memtable_size));
+        let store = Builder::new(pinion, 1).pinned(setup.server_cpu).splitting_by_load();
+        let store = store.settings(&format!("tree.memtable_size = {:?}", setup.memtable_size));
         let cluster = store.with_status().start(directory)?;
-        let client = Client { cpu: Some(place.client_cpu), ..cluster.client(pinion, keys) };
+        let client = Client { cpu: Some(setup.client_cpu), ..cluster.client(pinion, keys) };
         let (server, _) = cluster.into_store();
         client.fill(Interface::Raw)?;
         server.wait_until_idle()?;
@@ -226,14 +226,14 @@ struct Peer {
 
 impl Peer {
     fn start(
-        place: &ServerArguments,
+        setup: &ServerArguments,
         keys: u64,
         peer: &Installation,
         directory: &Path,
     ) -> Result<Self> {
         let benchmark = Product::Redis.install()?.tool("redis-benchmark");
-        let (server, port) = peer.start(place.server_cpu, directory)?;
-        let cpu = place.client_cpu;
+        let (server, port) = peer.start(setup.server_cpu, directory)?;
+        let cpu = setup.client_cpu;
         let rewrites_log = peer.rewrites_log;
         let client = resp::Client { benchmark, port, keys, cpu, rewrites_log };
         client.fill()?;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use pinion_raft::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata, Storage, StorageError};
 use pinion_types::{LogIndex, Term};
 
-use super::dice::Random;
+use super::random::Random;
 
 /// The state machine as of an index: here, only which configuration is in force.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +55,7 @@ impl Disk {
         self.hard_state
     }
 
-    fn place(&self, index: LogIndex) -> usize {
+    fn offset(&self, index: LogIndex) -> usize {
         usize::try_from(index.0 - self.base.0.0 - 1).unwrap()
     }
 
@@ -66,14 +66,14 @@ impl Disk {
     /// Whether the entry of this term is durable at this index, or covered by what was compacted.
     pub(crate) fn holds(&self, index: LogIndex, term: Term) -> bool {
         index <= self.base.0
-            || (index <= self.last() && self.entries[self.place(index)].term == term)
+            || (index <= self.last() && self.entries[self.offset(index)].term == term)
     }
 
     pub(crate) fn term(&self, index: LogIndex) -> Option<Term> {
         match index {
             _ if index < self.base.0 || index > self.last() => None,
             _ if index == self.base.0 => Some(self.base.1),
-            _ => Some(self.entries[self.place(index)].term),
+            _ => Some(self.entries[self.offset(index)].term),
         }
     }
 
@@ -106,7 +106,7 @@ impl Disk {
                 "a write leaves a gap before {}",
                 first.index
             );
-            let keep = self.place(first.index);
+            let keep = self.offset(first.index);
             self.entries.truncate(keep);
             self.entries.extend_from_slice(entries);
         }
@@ -120,14 +120,14 @@ impl Disk {
 
     /// What was not synced is lost. A commit index alone need not be synced, and may go back as far
     /// as it likes; true when it does.
-    pub(crate) fn crash(&mut self, dice: &mut Random) -> bool {
+    pub(crate) fn crash(&mut self, random: &mut Random) -> bool {
         self.hard_state = self.hard_state_synced;
         self.is_slow = false;
         let commit = self.hard_state.commit.0;
-        if commit == 0 || dice.percent(70) {
+        if commit == 0 || random.percent(70) {
             return false;
         }
-        self.hard_state.commit = LogIndex(dice.below(commit));
+        self.hard_state.commit = LogIndex(random.below(commit));
         true
     }
 
@@ -137,7 +137,7 @@ impl Disk {
         if let Some(term) = self.term(index)
             && index > self.base.0
         {
-            let kept_from = self.place(index) + 1;
+            let kept_from = self.offset(index) + 1;
             self.entries.drain(..kept_from);
             self.base = (index, term);
         }
@@ -175,11 +175,11 @@ impl Storage for SharedDisk {
             return Err(StorageError::TemporarilyUnavailable);
         }
         let mut size = 0;
-        let entries = disk.entries[disk.place(low)..disk.place(high)].iter().enumerate();
+        let entries = disk.entries[disk.offset(low)..disk.offset(high)].iter().enumerate();
         Ok(entries
-            .take_while(|(place, entry)| {
+            .take_while(|(offset, entry)| {
                 size += entry.size_bytes();
-                *place == 0 || size <= bytes_max
+                *offset == 0 || size <= bytes_max
             })
             .map(|(_, entry)| entry.clone())
             .collect())

@@ -18,11 +18,11 @@ use pinion_raft::{
 };
 use pinion_types::{LogIndex, PeerId, Term};
 
+use super::checker::{Checker, Verdict};
 use super::counts::Outcome;
-use super::dice::Random;
 use super::disk::{Checkpoint, Disk, SharedDisk};
-use super::judge::{Checker, Verdict};
 use super::plan::{PROMISE, Plan};
+use super::random::Random;
 
 /// What was seen of a node after its last step.
 #[derive(Clone, Copy, Default)]
@@ -64,9 +64,9 @@ pub(crate) fn has_company(state: &ConfState) -> bool {
 }
 
 /// A member's clock, off by a little that grows.
-fn clock(time: &Rc<Cell<u64>>, dice: &mut Random, drift_ppm_max: u64) -> pinion_raft::Clock {
-    let (time, offset) = (Rc::clone(time), dice.below(1_000_000));
-    let rate = 1_000_000 - drift_ppm_max + dice.below(2 * drift_ppm_max + 1);
+fn clock(time: &Rc<Cell<u64>>, random: &mut Random, drift_ppm_max: u64) -> pinion_raft::Clock {
+    let (time, offset) = (Rc::clone(time), random.below(1_000_000));
+    let rate = 1_000_000 - drift_ppm_max + random.below(2 * drift_ppm_max + 1);
     Rc::new(move || Duration::from_nanos(offset + time.get() * rate / 1_000_000))
 }
 
@@ -127,15 +127,15 @@ impl Member {
         &mut self,
         plan: &Plan,
         time: &Rc<Cell<u64>>,
-        dice: &mut Random,
-        judge: &mut Checker,
+        random: &mut Random,
+        checker: &mut Checker,
     ) -> Verdict {
-        judge.started(self.id, &self.disk.borrow())?;
+        checker.started(self.id, &self.disk.borrow())?;
         let history = self.history();
         let is_last = self.conf_state.voters == [self.id] && !has_company(&self.conf_state);
         match history {
-            History::Alone if is_last => judge.outcomes.count(Outcome::StartedAlone),
-            History::Member if is_last => judge.outcomes.count(Outcome::StartedAsLast),
+            History::Alone if is_last => checker.outcomes.count(Outcome::StartedAlone),
+            History::Member if is_last => checker.outcomes.count(Outcome::StartedAsLast),
             _ => {}
         }
         let silence =
@@ -145,17 +145,17 @@ impl Member {
             promise: PROMISE,
             drift_max: PROMISE / 20,
             history,
-            clock: clock(time, dice, 20_000),
+            clock: clock(time, random, 20_000),
         });
-        let mut timeouts = Random::new(dice.number());
+        let mut timeouts = Random::new(random.number());
         let config = Config {
             applied: self.applied,
             async_storage_writes: self.is_async,
-            apply_unpersisted: if dice.percent(50) { ApplyAhead::Yes } else { ApplyAhead::No },
-            priority: if plan.priorities { i64::try_from(dice.below(2)).unwrap() } else { 0 },
+            apply_unpersisted: if random.percent(50) { ApplyAhead::Yes } else { ApplyAhead::No },
+            priority: if plan.priorities { i64::try_from(random.below(2)).unwrap() } else { 0 },
             lease,
             logger: plan.tells.then(|| Rc::new(PrintLogger) as Rc<dyn Logger>),
-            timeout_source: Box::new(move |range| range.start + timeouts.place(range.len())),
+            timeout_source: Box::new(move |range| range.start + timeouts.index(range.len())),
             ..plan.config(self.id)
         };
         let node = RawNode::new(config, SharedDisk(Rc::clone(&self.disk)))
@@ -168,23 +168,23 @@ impl Member {
     }
 
     /// Ends without warning. Writes in the line may have been done.
-    pub(crate) fn crash(&mut self, dice: &mut Random, judge: &mut Checker) -> Verdict {
+    pub(crate) fn crash(&mut self, random: &mut Random, checker: &mut Checker) -> Verdict {
         if let Some(ready) = self.ready.take()
-            && dice.percent(50)
+            && random.percent(50)
         {
-            self.write_ready(&ready, judge)?;
+            self.write_ready(&ready, checker)?;
         }
-        for _ in 0..dice.place(self.appends.len() + 1) {
+        for _ in 0..random.index(self.appends.len() + 1) {
             if let Some(message) = self.appends.pop_front() {
-                self.write_message(&message, judge)?;
+                self.write_message(&message, checker)?;
             }
         }
         self.appends.clear();
         self.applies.clear();
         self.node = None;
         self.is_paused = false;
-        if self.disk.borrow_mut().crash(dice) {
-            judge.outcomes.count(Outcome::CommitIndexLost);
+        if self.disk.borrow_mut().crash(random) {
+            checker.outcomes.count(Outcome::CommitIndexLost);
         }
         let checkpoint = self.disk.borrow().checkpoint.clone();
         self.applied = checkpoint.index;
@@ -205,41 +205,41 @@ impl Member {
     /// Does one piece of work. What is for others goes to `out`.
     pub(crate) fn work(
         &mut self,
-        dice: &mut Random,
-        judge: &mut Checker,
+        random: &mut Random,
+        checker: &mut Checker,
         out: &mut Vec<Message>,
     ) -> Verdict {
         if let Some(ready) = self.ready.take() {
-            return self.finish(ready, judge, out);
+            return self.finish(ready, checker, out);
         }
         let can_take = self.node.as_ref().is_some_and(RawNode::has_ready);
-        if self.applies_late && !self.applies.is_empty() && dice.percent(95) {
+        if self.applies_late && !self.applies.is_empty() && random.percent(95) {
             return match (can_take, self.appends.is_empty()) {
-                (_, false) => self.append_next(judge, out),
-                (true, true) => self.take(judge, out),
+                (_, false) => self.append_next(checker, out),
+                (true, true) => self.take(checker, out),
                 (false, true) => Ok(()),
             };
         }
-        match dice.below(3) {
-            0 if !self.appends.is_empty() => self.append_next(judge, out),
-            1 if !self.applies.is_empty() => self.apply_next(judge),
-            _ if can_take => self.take(judge, out),
-            _ if !self.appends.is_empty() => self.append_next(judge, out),
-            _ => self.apply_next(judge),
+        match random.below(3) {
+            0 if !self.appends.is_empty() => self.append_next(checker, out),
+            1 if !self.applies.is_empty() => self.apply_next(checker),
+            _ if can_take => self.take(checker, out),
+            _ if !self.appends.is_empty() => self.append_next(checker, out),
+            _ => self.apply_next(checker),
         }
     }
 
-    fn take(&mut self, judge: &mut Checker, out: &mut Vec<Message>) -> Verdict {
+    fn take(&mut self, checker: &mut Checker, out: &mut Vec<Message>) -> Verdict {
         let Some(node) = &mut self.node else { return Ok(()) };
         let mut ready = node.ready();
         for read in ready.read_states.drain(..) {
-            judge.read_answered(self.id, &read.context, read.index)?;
+            checker.read_answered(self.id, &read.context, read.index)?;
         }
-        self.emits(&ready.entries, judge)?;
+        self.emits(&ready.entries, checker)?;
         for message in std::mem::take(&mut ready.messages) {
             match message.to {
                 APPEND_THREAD => {
-                    self.emits(&message.entries, judge)?;
+                    self.emits(&message.entries, checker)?;
                     self.appends.push_back(message);
                 }
                 APPLY_THREAD => self.applies.push_back(message),
@@ -254,12 +254,12 @@ impl Member {
         Ok(())
     }
 
-    fn emits(&mut self, entries: &[Entry], judge: &mut Checker) -> Verdict {
+    fn emits(&mut self, entries: &[Entry], checker: &mut Checker) -> Verdict {
         let (Some(first), Some(last), Some(node)) = (entries.first(), entries.last(), &self.node)
         else {
             return Ok(());
         };
-        judge.emitted(self.id, entries, testing::term_at(node, first.index.previous()))?;
+        checker.emitted(self.id, entries, testing::term_at(node, first.index.previous()))?;
         let is_leader = node.soft_state().role == Role::Leader;
         let term = node.hard_state().term;
         if let Some((led_in, emitted)) = self.seen.emitted
@@ -279,19 +279,19 @@ impl Member {
     fn finish(
         &mut self,
         mut ready: Box<Ready>,
-        judge: &mut Checker,
+        checker: &mut Checker,
         out: &mut Vec<Message>,
     ) -> Verdict {
-        self.write_ready(&ready, judge)?;
+        self.write_ready(&ready, checker)?;
         out.append(&mut ready.messages_after_persist);
-        self.apply(&ready.committed_entries, judge)?;
+        self.apply(&ready.committed_entries, checker)?;
         if let Some(node) = &mut self.node {
             node.advance(ready);
         }
         Ok(())
     }
 
-    fn write_ready(&mut self, ready: &Ready, judge: &mut Checker) -> Verdict {
+    fn write_ready(&mut self, ready: &Ready, checker: &mut Checker) -> Verdict {
         let is_synced = ready.must_sync || ready.snapshot.is_some();
         self.disk.borrow_mut().write(
             ready.snapshot.as_ref(),
@@ -299,21 +299,21 @@ impl Member {
             ready.hard_state,
             is_synced,
         );
-        self.take_snapshot(ready.snapshot.as_ref(), judge)?;
-        self.note_vote(judge)
+        self.take_snapshot(ready.snapshot.as_ref(), checker)?;
+        self.note_vote(checker)
     }
 
-    fn append_next(&mut self, judge: &mut Checker, out: &mut Vec<Message>) -> Verdict {
+    fn append_next(&mut self, checker: &mut Checker, out: &mut Vec<Message>) -> Verdict {
         let Some(message) = self.appends.pop_front() else { return Ok(()) };
-        self.write_message(&message, judge)?;
+        self.write_message(&message, checker)?;
         self.respond(message.responses, out)
     }
 
-    fn write_message(&mut self, message: &Message, judge: &mut Checker) -> Verdict {
+    fn write_message(&mut self, message: &Message, checker: &mut Checker) -> Verdict {
         let (snapshot, is_synced) = (message.snapshot.as_deref(), !message.responses.is_empty());
         self.disk.borrow_mut().write(snapshot, &message.entries, message.hard_state(), is_synced);
-        self.take_snapshot(snapshot, judge)?;
-        if is_synced { self.note_vote(judge) } else { Ok(()) }
+        self.take_snapshot(snapshot, checker)?;
+        if is_synced { self.note_vote(checker) } else { Ok(()) }
     }
 
     fn respond(&mut self, responses: Vec<Message>, out: &mut Vec<Message>) -> Verdict {
@@ -330,15 +330,15 @@ impl Member {
         Ok(())
     }
 
-    fn note_vote(&self, judge: &mut Checker) -> Verdict {
+    fn note_vote(&self, checker: &mut Checker) -> Verdict {
         let state = self.disk.borrow().hard_state();
-        if state.vote == NO_PEER { Ok(()) } else { judge.voted(self.id, state.term, state.vote) }
+        if state.vote == NO_PEER { Ok(()) } else { checker.voted(self.id, state.term, state.vote) }
     }
 
-    fn take_snapshot(&mut self, snapshot: Option<&Snapshot>, judge: &mut Checker) -> Verdict {
+    fn take_snapshot(&mut self, snapshot: Option<&Snapshot>, checker: &mut Checker) -> Verdict {
         if snapshot.is_some_and(|snapshot| snapshot.metadata.index > self.applied) {
             let checkpoint = self.disk.borrow().checkpoint.clone();
-            judge.restored(self.id, &checkpoint)?;
+            checker.restored(self.id, &checkpoint)?;
             self.applied = checkpoint.index;
             self.had_company |= checkpoint.had_company;
             self.configure(checkpoint.conf_state);
@@ -346,13 +346,13 @@ impl Member {
         Ok(())
     }
 
-    fn apply_next(&mut self, judge: &mut Checker) -> Verdict {
+    fn apply_next(&mut self, checker: &mut Checker) -> Verdict {
         let Some(message) = self.applies.pop_front() else { return Ok(()) };
-        self.apply(&message.entries, judge)?;
+        self.apply(&message.entries, checker)?;
         self.respond(message.responses, &mut Vec::new())
     }
 
-    fn apply(&mut self, entries: &[Entry], judge: &mut Checker) -> Verdict {
+    fn apply(&mut self, entries: &[Entry], checker: &mut Checker) -> Verdict {
         for entry in entries {
             if entry.index <= self.applied {
                 continue;
@@ -367,16 +367,16 @@ impl Member {
                 let Some(node) = &mut self.node else { return Ok(()) };
                 match node.apply_conf_change(&change) {
                     Ok(state) => {
-                        judge.configured(self.id, entry.index, &state)?;
+                        checker.configured(self.id, entry.index, &state)?;
                         self.configure(state);
                     }
                     // The snapshot that is on its way to the disk covers the rest.
                     Err(RaftError::Superseded) => return Ok(()),
                     // It does not fit, here as everywhere: nothing has changed.
-                    Err(_) => judge.configured(self.id, entry.index, &self.conf_state)?,
+                    Err(_) => checker.configured(self.id, entry.index, &self.conf_state)?,
                 }
             }
-            judge.applied(self.id, entry)?;
+            checker.applied(self.id, entry)?;
             self.applied = entry.index;
         }
         Ok(())
@@ -432,13 +432,13 @@ impl Member {
     }
 
     /// Compacts the log up to a random place that the checkpoint allows.
-    pub(crate) fn compact(&mut self, dice: &mut Random) {
+    pub(crate) fn compact(&mut self, random: &mut Random) {
         let Some(node) = &self.node else { return };
         let applied = node.applied();
         let mut disk = self.disk.borrow_mut();
         let last = disk.checkpoint.index.min(applied);
         if last >= disk.first() {
-            let index = disk.first().0 + dice.below(last.0 - disk.first().0 + 1);
+            let index = disk.first().0 + random.below(last.0 - disk.first().0 + 1);
             disk.compact(LogIndex(index));
         }
     }

@@ -10,13 +10,13 @@
 
 #![expect(clippy::unwrap_used, reason = "a test's helpers panic as the test does")]
 
+mod checker;
 mod counts;
-mod dice;
 mod disk;
-mod judge;
 mod member;
 mod plan;
 mod quorum;
+mod random;
 mod world;
 
 use std::time::{Duration, Instant};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pinion_raft::{Config, ReadOnlyOption};
 use pinion_types::PeerId;
 
-use super::dice::Random;
+use super::random::Random;
 
 /// Ticks of an election timeout.
 const ELECTION_TICK: usize = 10;
@@ -68,7 +68,7 @@ actions! {
     /// One member is cut off.
     Isolate: 2,
     /// All links work again.
-    Mend: 4,
+    Heal: 4,
     /// A message is lost.
     Lose: 20,
     /// A message is there twice.
@@ -130,50 +130,51 @@ pub(crate) struct Plan {
 impl Plan {
     /// Draws a plan. Some kinds of trouble are left out of each, since all of them at once hide
     /// what some can do.
-    pub(crate) fn draw(dice: &mut Random) -> Self {
+    pub(crate) fn draw(random: &mut Random) -> Self {
         let mut sum = 0;
         let mut weights = Vec::new();
         for (action, weight) in Action::ALL {
-            let scale = if ESSENTIAL.contains(action) { 4 } else { dice.one_of(&[0, 1, 4, 4, 12]) };
+            let scale =
+                if ESSENTIAL.contains(action) { 4 } else { random.one_of(&[0, 1, 4, 4, 12]) };
             sum += weight * scale;
             weights.push((sum, *action));
         }
-        let members = 3 + dice.below(5);
-        let check_quorum = dice.percent(60);
-        let message_bytes_max = dice.one_of(&[0, 30, 100, 1 << 20]);
+        let members = 3 + random.below(5);
+        let check_quorum = random.percent(60);
+        let message_bytes_max = random.one_of(&[0, 30, 100, 1 << 20]);
         Self {
             members,
-            founders: 1 + dice.below(members),
-            steps: 2000 + dice.below(4000),
-            reorder: dice.one_of(&[1, 1, 2, 4, 16]),
+            founders: 1 + random.below(members),
+            steps: 2000 + random.below(4000),
+            reorder: random.one_of(&[1, 1, 2, 4, 16]),
             tick: u64::try_from(PROMISE.as_nanos()).unwrap() / (ELECTION_TICK as u64)
-                * dice.one_of(&[1, 4, 10, 20])
+                * random.one_of(&[1, 4, 10, 20])
                 / 10,
-            lease: dice.percent(75),
-            priorities: dice.percent(20),
+            lease: random.percent(75),
+            priorities: random.percent(20),
             tells: std::env::var_os("PINION_RAFT_LOG").is_some(),
-            async_percent: dice.one_of(&[0, 50, 100]),
-            late_percent: dice.one_of(&[0, 0, 0, 50]),
+            async_percent: random.one_of(&[0, 50, 100]),
+            late_percent: random.one_of(&[0, 0, 0, 50]),
             weights,
-            pre_vote: dice.percent(60),
+            pre_vote: random.percent(60),
             check_quorum,
-            step_down_on_removal: dice.percent(80),
-            disable_proposal_forwarding: dice.percent(30),
-            batch_append: dice.percent(60),
+            step_down_on_removal: random.percent(80),
+            disable_proposal_forwarding: random.percent(30),
+            batch_append: random.percent(60),
             message_bytes_max,
-            inflight_messages_max: dice.place(6) + 1,
-            inflight_bytes_max: dice.one_of(&[
+            inflight_messages_max: random.index(6) + 1,
+            inflight_bytes_max: random.one_of(&[
                 0,
                 0,
                 message_bytes_max.max(1),
                 message_bytes_max + 20,
             ]),
-            trusts_ticks: check_quorum && dice.percent(15),
+            trusts_ticks: check_quorum && random.percent(15),
         }
     }
 
-    pub(crate) fn action(&self, dice: &mut Random) -> Action {
-        let drawn = dice.below(self.weights.last().unwrap().0);
+    pub(crate) fn action(&self, random: &mut Random) -> Action {
+        let drawn = random.below(self.weights.last().unwrap().0);
         self.weights[self.weights.partition_point(|(sum, _)| *sum <= drawn)].1
     }
 

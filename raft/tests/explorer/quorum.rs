@@ -29,7 +29,7 @@ pub(crate) fn may_miss(one: &ConfState, other: &ConfState) -> bool {
     ids.sort_unstable();
     ids.dedup();
     let is_in = |set: u32, id: PeerId| {
-        ids.iter().position(|one| *one == id).is_some_and(|place| set >> place & 1 == 1)
+        ids.iter().position(|one| *one == id).is_some_and(|position| set >> position & 1 == 1)
     };
     (0..1_u32 << ids.len()).any(|set| {
         is_quorum(&one.voters, &one.voters_outgoing, |id| is_in(set, id))

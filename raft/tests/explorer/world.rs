@@ -11,19 +11,19 @@ use pinion_raft::{
 };
 use pinion_types::{LogIndex, PeerId, Term};
 
+use super::checker::{Checker, Verdict};
 use super::counts::{Counts, Outcome};
-use super::dice::Random;
 use super::disk::{Checkpoint, Disk, SharedDisk};
-use super::judge::{Checker, Verdict};
 use super::member::{Member, has_company};
 use super::plan::{Action, PROMISE, Plan};
 use super::quorum::may_miss;
+use super::random::Random;
 
 /// Messages on their way; more of them are lost.
 const NETWORK_MAX: usize = 256;
 
 pub(crate) struct World {
-    dice: Random,
+    random: Random,
     plan: Plan,
     time: Rc<Cell<u64>>,
     members: Vec<Member>,
@@ -31,22 +31,22 @@ pub(crate) struct World {
     held_back: Vec<Message>,
     /// By sender and receiver, counted from 0.
     is_cut: Vec<Vec<bool>>,
-    judge: Checker,
+    checker: Checker,
     commands: u64,
     out: Vec<Message>,
     /// Who campaigned last because a leader asked it to.
     campaign_of_transfer: Option<(Term, PeerId)>,
 }
 
-fn place_of(id: PeerId) -> usize {
+fn position_of(id: PeerId) -> usize {
     usize::try_from(id.0).unwrap() - 1
 }
 
 impl World {
     /// A group as the seed says; its founders have not started.
     pub(crate) fn new(seed: u64) -> Self {
-        let mut dice = Random::new(seed);
-        let plan = Plan::draw(&mut dice);
+        let mut random = Random::new(seed);
+        let plan = Plan::draw(&mut random);
         let founders: Vec<PeerId> = (1..=plan.founders).map(PeerId).collect();
         let conf_state = ConfState { voters: founders, ..ConfState::default() };
         let founding = Checkpoint {
@@ -55,7 +55,7 @@ impl World {
             had_company: has_company(&conf_state),
             conf_state,
         };
-        let judge = Checker::new(&founding, !plan.trusts_ticks);
+        let checker = Checker::new(&founding, !plan.trusts_ticks);
         let members = (1..=plan.members)
             .map(|id| {
                 let disk = if id <= plan.founders {
@@ -63,20 +63,20 @@ impl World {
                 } else {
                     Disk::default()
                 };
-                let is_async = dice.percent(plan.async_percent);
-                Member::new(PeerId(id), disk, is_async, dice.percent(plan.late_percent))
+                let is_async = random.percent(plan.async_percent);
+                Member::new(PeerId(id), disk, is_async, random.percent(plan.late_percent))
             })
             .collect();
         let count = usize::try_from(plan.members).unwrap();
         Self {
-            dice,
+            random,
             plan,
             time: Rc::new(Cell::new(0)),
             members,
             network: VecDeque::new(),
             held_back: Vec::new(),
             is_cut: vec![vec![false; count]; count],
-            judge,
+            checker,
             commands: 0,
             out: Vec::new(),
             campaign_of_transfer: None,
@@ -84,35 +84,39 @@ impl World {
     }
 
     /// Plays the run: trouble first, then none, in which the group must find together.
-    pub(crate) fn play(&mut self, counts: &mut Counts, mut tell: impl FnMut(u64, &str)) -> Verdict {
-        for place in 0..self.members.len() {
-            self.start(place)?;
+    pub(crate) fn play(
+        &mut self,
+        counts: &mut Counts,
+        mut trace: impl FnMut(u64, &str),
+    ) -> Verdict {
+        for position in 0..self.members.len() {
+            self.start(position)?;
         }
         let mut step = 0;
         while step < self.plan.steps {
-            let action = self.plan.action(&mut self.dice);
-            let place = self.aim(action);
+            let action = self.plan.action(&mut self.random);
+            let position = self.aim(action);
             if self
-                .act(action, place)
-                .inspect_err(|_| tell(step, &format!("{action:?} {}", place + 1)))?
+                .act(action, position)
+                .inspect_err(|_| trace(step, &format!("{action:?} {}", position + 1)))?
             {
-                tell(step, &format!("{action:?} {}", place + 1));
+                trace(step, &format!("{action:?} {}", position + 1));
                 counts.count(action);
                 step += 1;
             }
         }
-        counts.of_outcomes.add(&self.judge.outcomes);
+        counts.of_outcomes.add(&self.checker.outcomes);
         counts.steps += self.plan.steps;
-        counts.commits += self.judge.committed().0;
-        counts.terms += self.judge.last_leader().map_or(0, |(term, _)| term.0);
-        tell(self.plan.steps, "all trouble ends");
+        counts.commits += self.checker.committed().0;
+        counts.terms += self.checker.last_leader().map_or(0, |(term, _)| term.0);
+        trace(self.plan.steps, "all trouble ends");
         if self.recover()? {
             return Ok(());
         }
         let nodes: Vec<String> = self.members.iter().map(Member::describe).collect();
         Err(format!(
             "the group does not find together, {} committed: {}",
-            self.judge.committed(),
+            self.checker.committed(),
             nodes.join("; ")
         ))
     }
@@ -135,82 +139,88 @@ impl World {
             }
             _ => true,
         };
-        let (count, place) = (self.members.len(), self.dice.place(self.members.len()));
-        if self.dice.percent(10) {
-            return place;
+        let (count, position) = (self.members.len(), self.random.index(self.members.len()));
+        if self.random.percent(10) {
+            return position;
         }
-        (place..place + count)
+        (position..position + count)
             .map(|at| at % count)
             .find(|at| fits(&self.members[*at]))
-            .unwrap_or(place)
+            .unwrap_or(position)
     }
 
     /// Does one action, if it makes sense now.
-    fn act(&mut self, action: Action, place: usize) -> Result<bool, String> {
+    fn act(&mut self, action: Action, position: usize) -> Result<bool, String> {
         let is_done = match action {
             Action::Deliver => return self.deliver(),
-            Action::Work => return self.work(place),
-            Action::Tick => return self.tick(place),
-            Action::Propose => self.propose(place),
-            Action::ReadIndex => self.read_index(place),
-            Action::LeaseRead => return self.lease_read(place),
-            Action::Transfer => self.transfer(place),
-            Action::ChangeOne => self.change_one(place),
-            Action::ChangeJointly => self.change_jointly(place),
-            Action::LeaveJoint => self.propose_change(place, &ConfChange::leave()),
-            Action::Crash => return self.crash(place),
-            Action::Restart => return self.restart(place),
+            Action::Work => return self.work(position),
+            Action::Tick => return self.tick(position),
+            Action::Propose => self.propose(position),
+            Action::ReadIndex => self.read_index(position),
+            Action::LeaseRead => return self.lease_read(position),
+            Action::Transfer => self.transfer(position),
+            Action::ChangeOne => self.change_one(position),
+            Action::ChangeJointly => self.change_jointly(position),
+            Action::LeaveJoint => self.propose_change(position, &ConfChange::leave()),
+            Action::Crash => return self.crash(position),
+            Action::Restart => return self.restart(position),
             Action::Checkpoint | Action::Compact | Action::SlowDisk | Action::FastDisk => {
-                self.manage_disk(action, place)
+                self.manage_disk(action, position)
             }
-            Action::Pause | Action::Resume => self.pause(place, action == Action::Pause),
+            Action::Pause | Action::Resume => self.pause(position, action == Action::Pause),
             Action::TimePasses => self.pass_time(),
-            Action::Cut | Action::Isolate | Action::Mend => self.cut(action, place),
+            Action::Cut | Action::Isolate | Action::Heal => self.cut(action, position),
             Action::Lose | Action::Duplicate | Action::HoldBack | Action::Release => {
                 self.disturb(action)
             }
             Action::Campaign
             | Action::ForgetLeader
             | Action::ReportUnreachable
-            | Action::ReportSnapshot => self.direct(action, place),
+            | Action::ReportSnapshot => self.direct(action, position),
         };
-        self.look_at(place)?;
+        self.look_at(position)?;
         Ok(is_done)
     }
 
-    fn node(&mut self, place: usize) -> Option<&mut RawNode<SharedDisk>> {
-        let member = &mut self.members[place];
+    fn node(&mut self, position: usize) -> Option<&mut RawNode<SharedDisk>> {
+        let member = &mut self.members[position];
         if member.is_paused { None } else { member.node.as_mut() }
     }
 
-    fn start(&mut self, place: usize) -> Verdict {
-        self.members[place].start(&self.plan, &self.time, &mut self.dice, &mut self.judge)?;
-        self.look_at(place)
+    fn start(&mut self, position: usize) -> Verdict {
+        self.members[position].start(
+            &self.plan,
+            &self.time,
+            &mut self.random,
+            &mut self.checker,
+        )?;
+        self.look_at(position)
     }
 
     /// Judges what a member has become; the judge can read what the member's disk has not fetched.
-    fn look_at(&mut self, place: usize) -> Verdict {
-        let disk = Rc::clone(&self.members[place].disk);
+    fn look_at(&mut self, position: usize) -> Verdict {
+        let disk = Rc::clone(&self.members[position].disk);
         let was_slow = std::mem::take(&mut disk.borrow_mut().is_slow);
-        let verdict = self.judge_member(place);
+        let verdict = self.check_member(position);
         disk.borrow_mut().is_slow = was_slow;
         verdict
     }
 
-    fn judge_member(&mut self, place: usize) -> Verdict {
-        let Self { members, judge, campaign_of_transfer, .. } = self;
-        let Some(node) = &members[place].node else { return Ok(()) };
+    fn check_member(&mut self, position: usize) -> Verdict {
+        let Self { members, checker, campaign_of_transfer, .. } = self;
+        let Some(node) = &members[position].node else { return Ok(()) };
         node.check_invariants();
-        let (role, state, seen) = (node.soft_state().role, node.hard_state(), members[place].seen);
+        let (role, state, seen) =
+            (node.soft_state().role, node.hard_state(), members[position].seen);
         let leads_in = (role == Role::Leader).then_some(state.term);
         let is_elected = leads_in.is_some() && leads_in != seen.led_in;
         if is_elected {
             if *campaign_of_transfer == Some((state.term, node.id())) {
-                judge.outcomes.count(Outcome::TransferSucceeded);
+                checker.outcomes.count(Outcome::TransferSucceeded);
             }
-            judge.elected(node, state.term, |id| {
+            checker.elected(node, state.term, |id| {
                 members
-                    .get(place_of(id))
+                    .get(position_of(id))
                     .map_or(Term(0), |member| member.disk.borrow().hard_state_synced().term)
             })?;
             for other in members.iter().filter(|other| other.id != node.id()) {
@@ -227,13 +237,13 @@ impl World {
             }
         }
         if state.commit != seen.commit {
-            judge.committing(node, seen.commit, leads_in, |id, index, term| {
+            checker.committing(node, seen.commit, leads_in, |id, index, term| {
                 members
-                    .get(place_of(id))
+                    .get(position_of(id))
                     .is_some_and(|member| member.disk.borrow().holds(index, term))
             })?;
         }
-        let seen = &mut members[place].seen;
+        let seen = &mut members[position].seen;
         (seen.commit, seen.led_in) = (state.commit, leads_in);
         Ok(())
     }
@@ -255,8 +265,10 @@ impl World {
         if window == 0 {
             return Ok(false);
         }
-        let Some(message) = self.network.remove(self.dice.place(window)) else { return Ok(false) };
-        let (from, to) = (place_of(message.from), place_of(message.to));
+        let Some(message) = self.network.remove(self.random.index(window)) else {
+            return Ok(false);
+        };
+        let (from, to) = (position_of(message.from), position_of(message.to));
         if self.is_cut[from][to] || self.members[to].node.is_none() {
             return Ok(false);
         }
@@ -267,29 +279,30 @@ impl World {
         let foreseen = self.members[to].foresee(&message, self.time.get());
         let result = self.node(to).map(|node| node.step(message));
         if let Some(outcome) = foreseen {
-            self.judge.outcomes.count(outcome);
+            self.checker.outcomes.count(outcome);
         }
         // What is refused was late, or meant for what the member no longer is.
         if let Some(Err(RaftError::Storage(_))) = result {
-            self.judge.outcomes.count(Outcome::TermUnreadable);
+            self.checker.outcomes.count(Outcome::TermUnreadable);
         }
         self.look_at(to)?;
         Ok(true)
     }
 
-    fn work(&mut self, place: usize) -> Result<bool, String> {
+    fn work(&mut self, position: usize) -> Result<bool, String> {
         let count = self.members.len();
-        let Some(place) =
-            (place..place + count).map(|at| at % count).find(|at| self.members[*at].has_work())
+        let Some(position) = (position..position + count)
+            .map(|at| at % count)
+            .find(|at| self.members[*at].has_work())
         else {
             return Ok(false);
         };
-        let newest = self.judge.newest_configuration_index();
-        self.members[place].work(&mut self.dice, &mut self.judge, &mut self.out)?;
+        let newest = self.checker.newest_configuration_index();
+        self.members[position].work(&mut self.random, &mut self.checker, &mut self.out)?;
         self.out.reverse();
         self.send();
-        self.look_at(place)?;
-        if self.judge.newest_configuration_index() != newest {
+        self.look_at(position)?;
+        if self.checker.newest_configuration_index() != newest {
             self.compare_with_leader()?;
         }
         Ok(true)
@@ -297,12 +310,12 @@ impl World {
 
     /// A configuration has come into force: the leader's may be the one before, but no other.
     fn compare_with_leader(&self) -> Verdict {
-        let Some((term, id)) = self.judge.last_leader() else { return Ok(()) };
-        let Some(node) = &self.members[place_of(id)].node else { return Ok(()) };
+        let Some((term, id)) = self.checker.last_leader() else { return Ok(()) };
+        let Some(node) = &self.members[position_of(id)].node else { return Ok(()) };
         if node.soft_state().role != Role::Leader || node.hard_state().term != term {
             return Ok(());
         }
-        let (own, newest) = (&node.tracker().configuration, self.judge.newest_configuration());
+        let (own, newest) = (&node.tracker().configuration, self.checker.newest_configuration());
         if may_miss(&own.to_conf_state(), newest) {
             return Err(format!(
                 "{id} leads with {own} while {newest} is in force: their quorums may miss each \
@@ -312,39 +325,39 @@ impl World {
         Ok(())
     }
 
-    fn tick(&mut self, place: usize) -> Result<bool, String> {
+    fn tick(&mut self, position: usize) -> Result<bool, String> {
         let passed = self.plan.tick / self.plan.members;
-        self.time.set(self.time.get() + self.dice.below(2 * passed + 1));
-        let Some(node) = self.node(place) else { return Ok(false) };
+        self.time.set(self.time.get() + self.random.below(2 * passed + 1));
+        let Some(node) = self.node(position) else { return Ok(false) };
         node.tick();
-        self.look_at(place)?;
+        self.look_at(position)?;
         Ok(true)
     }
 
-    fn propose(&mut self, place: usize) -> bool {
+    fn propose(&mut self, position: usize) -> bool {
         self.commands += 1;
         let data = Bytes::copy_from_slice(&self.commands.to_le_bytes());
-        self.node(place).is_some_and(|node| node.propose(data).is_ok())
+        self.node(position).is_some_and(|node| node.propose(data).is_ok())
     }
 
-    fn read_index(&mut self, place: usize) -> bool {
-        let name = self.judge.read_begins();
+    fn read_index(&mut self, position: usize) -> bool {
+        let name = self.checker.read_begins();
         let context = Bytes::copy_from_slice(&name.to_le_bytes());
-        self.node(place).is_some_and(|node| node.read_index(context).is_ok())
+        self.node(position).is_some_and(|node| node.read_index(context).is_ok())
     }
 
-    fn lease_read(&mut self, place: usize) -> Result<bool, String> {
-        let id = self.members[place].id;
-        let Some(index) = self.node(place).and_then(|node| node.lease_read_index()) else {
+    fn lease_read(&mut self, position: usize) -> Result<bool, String> {
+        let id = self.members[position].id;
+        let Some(index) = self.node(position).and_then(|node| node.lease_read_index()) else {
             return Ok(false);
         };
-        self.judge.lease_read(id, index)?;
+        self.checker.lease_read(id, index)?;
         Ok(true)
     }
 
-    fn transfer(&mut self, place: usize) -> bool {
-        let to = PeerId(self.dice.below(self.plan.members) + 1);
-        let Some(node) = self.node(place) else { return false };
+    fn transfer(&mut self, position: usize) -> bool {
+        let to = PeerId(self.random.below(self.plan.members) + 1);
+        let Some(node) = self.node(position) else { return false };
         node.transfer_leader(to);
         node.soft_state().role == Role::Leader
     }
@@ -357,56 +370,56 @@ impl World {
             ConfChangeKind::Remove,
         ];
         ConfChangeSingle {
-            kind: self.dice.one_of(&kinds),
-            peer: PeerId(self.dice.below(self.plan.members) + 1),
+            kind: self.random.one_of(&kinds),
+            peer: PeerId(self.random.below(self.plan.members) + 1),
         }
     }
 
-    fn change_one(&mut self, place: usize) -> bool {
+    fn change_one(&mut self, position: usize) -> bool {
         let ConfChangeSingle { kind, peer } = self.draw_change();
-        self.propose_change(place, &ConfChange::simple(kind, peer))
+        self.propose_change(position, &ConfChange::simple(kind, peer))
     }
 
-    fn change_jointly(&mut self, place: usize) -> bool {
-        let transition = self.dice.one_of(&[
+    fn change_jointly(&mut self, position: usize) -> bool {
+        let transition = self.random.one_of(&[
             ConfChangeTransition::Auto,
             ConfChangeTransition::JointImplicit,
             ConfChangeTransition::JointExplicit,
         ]);
-        let changes = (0..=self.dice.below(3)).map(|_| self.draw_change()).collect();
-        self.propose_change(place, &ConfChange::joint(transition, changes))
+        let changes = (0..=self.random.below(3)).map(|_| self.draw_change()).collect();
+        self.propose_change(position, &ConfChange::joint(transition, changes))
     }
 
-    fn propose_change(&mut self, place: usize, change: &ConfChange) -> bool {
-        self.node(place).is_some_and(|node| {
+    fn propose_change(&mut self, position: usize, change: &ConfChange) -> bool {
+        self.node(position).is_some_and(|node| {
             node.soft_state().role == Role::Leader && node.propose_conf_change(change).is_ok()
         })
     }
 
-    fn crash(&mut self, place: usize) -> Result<bool, String> {
-        if self.members[place].node.is_none() {
+    fn crash(&mut self, position: usize) -> Result<bool, String> {
+        if self.members[position].node.is_none() {
             return Ok(false);
         }
-        self.members[place].crash(&mut self.dice, &mut self.judge)?;
+        self.members[position].crash(&mut self.random, &mut self.checker)?;
         Ok(true)
     }
 
-    fn restart(&mut self, place: usize) -> Result<bool, String> {
-        if self.members[place].node.is_some() {
+    fn restart(&mut self, position: usize) -> Result<bool, String> {
+        if self.members[position].node.is_some() {
             return Ok(false);
         }
-        self.start(place)?;
+        self.start(position)?;
         Ok(true)
     }
 
-    fn manage_disk(&mut self, action: Action, place: usize) -> bool {
-        let member = &mut self.members[place];
+    fn manage_disk(&mut self, action: Action, position: usize) -> bool {
+        let member = &mut self.members[position];
         if !member.is_awake() {
             return false;
         }
         match action {
             Action::Checkpoint => member.checkpoint(),
-            Action::Compact => member.compact(&mut self.dice),
+            Action::Compact => member.compact(&mut self.random),
             Action::SlowDisk => member.disk.borrow_mut().is_slow = true,
             _ => {
                 member.disk.borrow_mut().is_slow = false;
@@ -416,8 +429,8 @@ impl World {
         true
     }
 
-    fn pause(&mut self, place: usize, is_paused: bool) -> bool {
-        let member = &mut self.members[place];
+    fn pause(&mut self, position: usize, is_paused: bool) -> bool {
+        let member = &mut self.members[position];
         let has_changed = member.node.is_some() && member.is_paused != is_paused;
         member.is_paused = is_paused && member.node.is_some();
         has_changed
@@ -425,17 +438,17 @@ impl World {
 
     fn pass_time(&mut self) -> bool {
         let longest = u64::try_from(PROMISE.as_nanos()).unwrap() * 3 / 2;
-        self.time.set(self.time.get() + self.dice.below(longest));
+        self.time.set(self.time.get() + self.random.below(longest));
         true
     }
 
-    fn cut(&mut self, action: Action, place: usize) -> bool {
-        let other = self.dice.place(self.members.len());
+    fn cut(&mut self, action: Action, position: usize) -> bool {
+        let other = self.random.index(self.members.len());
         match action {
-            Action::Cut => self.is_cut[place][other] = true,
+            Action::Cut => self.is_cut[position][other] = true,
             Action::Isolate => {
                 for at in 0..self.members.len() {
-                    (self.is_cut[place][at], self.is_cut[at][place]) = (true, true);
+                    (self.is_cut[position][at], self.is_cut[at][position]) = (true, true);
                 }
             }
             _ => self.is_cut.iter_mut().for_each(|row| row.fill(false)),
@@ -452,11 +465,11 @@ impl World {
         if self.network.is_empty() {
             return false;
         }
-        let place = self.dice.place(self.network.len());
+        let position = self.random.index(self.network.len());
         if action == Action::Duplicate {
-            let again = self.network[place].clone();
+            let again = self.network[position].clone();
             self.network.push_back(again);
-        } else if let Some(message) = self.network.remove(place)
+        } else if let Some(message) = self.network.remove(position)
             && action == Action::HoldBack
         {
             self.held_back.push(message);
@@ -465,10 +478,10 @@ impl World {
     }
 
     /// What a driver may do out of turn.
-    fn direct(&mut self, action: Action, place: usize) -> bool {
+    fn direct(&mut self, action: Action, position: usize) -> bool {
         let (other, succeeded) =
-            (PeerId(self.dice.below(self.plan.members) + 1), self.dice.percent(50));
-        let Some(node) = self.node(place) else { return false };
+            (PeerId(self.random.below(self.plan.members) + 1), self.random.percent(50));
+        let Some(node) = self.node(position) else { return false };
         match action {
             Action::Campaign => node.campaign(),
             Action::ForgetLeader => node.forget_leader(),
@@ -485,11 +498,11 @@ impl World {
         const PATIENCE: usize = 100;
 
         self.disturb(Action::Release);
-        self.cut(Action::Mend, 0);
-        for place in 0..self.members.len() {
-            self.pause(place, false);
-            self.restart(place)?;
-            self.manage_disk(Action::FastDisk, place);
+        self.cut(Action::Heal, 0);
+        for position in 0..self.members.len() {
+            self.pause(position, false);
+            self.restart(position)?;
+            self.manage_disk(Action::FastDisk, position);
         }
         let mut goal = None;
         for round in 0..PATIENCE * 10 {
@@ -497,12 +510,12 @@ impl World {
                 self.help_with_snapshots();
             }
             let needed = self.needed();
-            for (place, is_needed) in needed.into_iter().enumerate() {
+            for (position, is_needed) in needed.into_iter().enumerate() {
                 if is_needed {
-                    self.restart(place)?;
-                    self.tick(place)?;
+                    self.restart(position)?;
+                    self.tick(position)?;
                 } else {
-                    self.crash(place)?;
+                    self.crash(position)?;
                 }
             }
             while !self.network.is_empty() || self.members.iter().any(Member::has_work) {
@@ -523,7 +536,7 @@ impl World {
     /// Who is a member by what the members know. Others are switched off, as operators do: they
     /// could disturb for ever.
     fn needed(&self) -> Vec<bool> {
-        let newest = self.judge.newest_configuration();
+        let newest = self.checker.newest_configuration();
         let knows = |member: &&Member| {
             [&newest.voters, &newest.voters_outgoing].iter().any(|set| set.contains(&member.id))
         };
@@ -556,8 +569,8 @@ impl World {
     }
 
     fn propose_to_leader(&mut self) -> Option<LogIndex> {
-        let (term, id) = self.judge.last_leader()?;
-        let node = self.node(place_of(id))?;
+        let (term, id) = self.checker.last_leader()?;
+        let node = self.node(position_of(id))?;
         let leads = node.soft_state().role == Role::Leader && node.hard_state().term == term;
         (leads && node.propose(Bytes::from_static(b"at last")).is_ok()).then(|| node.last_index())
     }

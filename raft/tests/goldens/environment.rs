@@ -39,8 +39,8 @@ pub(crate) struct Recipient {
 
 impl Environment {
     fn member(&mut self, id: u64) -> &mut ScriptMember {
-        let place = usize::try_from(id).unwrap() - 1;
-        &mut self.members[place]
+        let position = usize::try_from(id).unwrap() - 1;
+        &mut self.members[position]
     }
 
     pub(crate) fn node(&mut self, id: u64) -> &mut RawNode<NodeStorage> {

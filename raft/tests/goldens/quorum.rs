@@ -28,8 +28,8 @@ pub(crate) fn run(command: &Command) -> String {
     let (incoming, outgoing) = (ids(command.values("cfg")), ids(command.values("cfgj")));
     let order = order(&incoming, &outgoing);
     let given = |key: &str, id: PeerId| -> Option<String> {
-        let place = order.iter().position(|other| *other == id)?;
-        command.values(key).get(place).filter(|value| *value != "_").cloned()
+        let position = order.iter().position(|other| *other == id)?;
+        command.values(key).get(position).filter(|value| *value != "_").cloned()
     };
     let is_joint = !command.values("cfgj").is_empty();
     let majority: MajorityConfig = incoming.into_iter().collect();

@@ -51,7 +51,7 @@ impl Input<'_> {
         self.0.split_off_first().map_or(0, |byte| byte % sides)
     }
 
-    fn place(&mut self, sides: usize) -> usize {
+    fn index(&mut self, sides: usize) -> usize {
         usize::from(self.roll(u8::try_from(sides).unwrap_or(u8::MAX)))
     }
 
@@ -76,7 +76,7 @@ impl Input<'_> {
     }
 
     fn bytes(&mut self) -> Bytes {
-        let length = self.place(9);
+        let length = self.index(9);
         Bytes::copy_from_slice(&self.number().to_le_bytes()[..length.min(8)])
     }
 
@@ -89,7 +89,7 @@ impl Input<'_> {
                 Entry {
                     index: LogIndex(index.wrapping_add(offset + skew)),
                     term: Term(term.wrapping_add(later)),
-                    kind: kinds[self.place(3)],
+                    kind: kinds[self.index(3)],
                     data: self.bytes(),
                 }
             })
@@ -115,7 +115,7 @@ impl Input<'_> {
 
     /// A message that nobody sent.
     fn message(&mut self, to: PeerId) -> Message {
-        let kind = KINDS[self.place(KINDS.len())];
+        let kind = KINDS[self.index(KINDS.len())];
         let (index, log_term) = (self.number(), self.number());
         Message {
             kind,
@@ -148,7 +148,7 @@ impl Input<'_> {
             5 => message.entries = self.entries(message.index.0, message.log_term.0),
             6 => message.commit = LogIndex(self.number()),
             7 => message.lease = self.number(),
-            8 => message.kind = KINDS[self.place(KINDS.len())],
+            8 => message.kind = KINDS[self.index(KINDS.len())],
             _ => message.snapshot = self.snapshot(),
         }
         message
@@ -156,9 +156,9 @@ impl Input<'_> {
 
     fn conf_change(&mut self) -> ConfChange {
         let kinds = [ConfChangeKind::AddVoter, ConfChangeKind::AddLearner, ConfChangeKind::Remove];
-        let mut change = ConfChange::simple(kinds[self.place(3)], self.peer());
+        let mut change = ConfChange::simple(kinds[self.index(3)], self.peer());
         for _ in 0..self.roll(3) {
-            let more = ConfChange::simple(kinds[self.place(3)], self.peer());
+            let more = ConfChange::simple(kinds[self.index(3)], self.peer());
             change.entry_kind = EntryKind::ConfChangeV2;
             change.changes.extend(more.changes);
         }
@@ -261,28 +261,28 @@ impl FuzzMember {
     }
 
     /// Does what the node asks for; the storage's part later, when writes are asynchronous.
-    fn handle(&mut self, bag: &mut Vec<Message>, setup: &Setup) {
+    fn handle(&mut self, in_flight: &mut Vec<Message>, setup: &Setup) {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             for message in ready.messages.drain(..) {
                 match message.to {
                     APPEND_THREAD => self.appends.push_back(message),
                     APPLY_THREAD => self.applies.push_back(message),
-                    _ => bag.push(message),
+                    _ => in_flight.push(message),
                 }
             }
             if setup.is_asynchronous() {
                 continue;
             }
             self.write(ready.snapshot.take(), &ready.entries);
-            bag.append(&mut ready.messages_after_persist);
+            in_flight.append(&mut ready.messages_after_persist);
             self.apply(&ready.committed_entries);
             self.node.advance(ready);
         }
-        self.judge();
+        self.check();
     }
 
-    fn judge(&mut self) {
+    fn check(&mut self) {
         self.node.check_invariants();
         let commit = self.node.hard_state().commit;
         assert!(
@@ -297,7 +297,7 @@ impl FuzzMember {
     }
 
     /// One of the two threads does its next piece of work.
-    fn work(&mut self, bag: &mut Vec<Message>, appends: bool) {
+    fn work(&mut self, in_flight: &mut Vec<Message>, appends: bool) {
         let queue = if appends { &mut self.appends } else { &mut self.applies };
         let Some(message) = queue.pop_front() else { return };
         if appends {
@@ -309,7 +309,7 @@ impl FuzzMember {
             if response.to == self.node.id() {
                 let _ = self.node.step_local(response);
             } else {
-                bag.push(response);
+                in_flight.push(response);
             }
         }
     }
@@ -336,25 +336,30 @@ pub(crate) fn play(bytes: &[u8]) -> u64 {
     let mut input = Input(bytes);
     let setup = Setup(input.roll(u8::MAX), Rc::default());
     let mut members: Vec<FuzzMember> = (1..=3).map(|id| FuzzMember::start(id, &setup)).collect();
-    let mut bag: Vec<Message> = Vec::new();
+    let mut in_flight: Vec<Message> = Vec::new();
     for _ in 0..STEPS_MAX {
         if input.is_used_up() {
             break;
         }
         setup.1.update(|milliseconds| milliseconds + 1);
-        let place = input.place(3);
-        step(&mut input, &mut members, place, &mut bag);
+        let position = input.index(3);
+        step(&mut input, &mut members, position, &mut in_flight);
         for member in &mut members {
-            member.handle(&mut bag, &setup);
+            member.handle(&mut in_flight, &setup);
         }
     }
     members.iter().map(|member| member.commit.0.min(1000)).max().unwrap_or(0)
 }
 
-/// One thing happens, at the member at `place` if it is one member's. What is refused is what this
-/// is about.
-fn step(input: &mut Input<'_>, members: &mut [FuzzMember], place: usize, bag: &mut Vec<Message>) {
-    let member = &mut members[place];
+/// One thing happens, at the member at `position` if it is one member's. What is refused is what
+/// this is about.
+fn step(
+    input: &mut Input<'_>,
+    members: &mut [FuzzMember],
+    position: usize,
+    in_flight: &mut Vec<Message>,
+) {
+    let member = &mut members[position];
     let node = &mut member.node;
     match input.roll(64) {
         0..=3 => drop(node.propose(Bytes::from_static(b"command"))),
@@ -373,23 +378,25 @@ fn step(input: &mut Input<'_>, members: &mut [FuzzMember], place: usize, bag: &m
         9 => node.campaign(),
         10..=12 => node.tick(),
         13 => (0..=input.roll(12)).for_each(|_| node.tick()),
-        14..=21 => member.work(bag, true),
-        22..=25 => member.work(bag, false),
-        26 if !bag.is_empty() => {
-            let lost = input.place(bag.len());
-            bag.swap_remove(lost);
+        14..=21 => member.work(in_flight, true),
+        22..=25 => member.work(in_flight, false),
+        26 if !in_flight.is_empty() => {
+            let lost = input.index(in_flight.len());
+            in_flight.swap_remove(lost);
         }
-        27 if !bag.is_empty() => bag.push(bag[input.place(bag.len())].clone()),
-        28 if !bag.is_empty() => {
-            let spoilt = input.place(bag.len());
-            let message = bag.swap_remove(spoilt);
+        27 if !in_flight.is_empty() => {
+            in_flight.push(in_flight[input.index(in_flight.len())].clone())
+        }
+        28 if !in_flight.is_empty() => {
+            let spoilt = input.index(in_flight.len());
+            let message = in_flight.swap_remove(spoilt);
             let message = input.spoil(message);
             deliver(message, members);
         }
         // Mostly in the order of sending, or nobody is ever elected.
-        _ if !bag.is_empty() => {
-            let next = if input.is_rare(4) { input.place(bag.len()) } else { 0 };
-            let message = bag.remove(next);
+        _ if !in_flight.is_empty() => {
+            let next = if input.is_rare(4) { input.index(in_flight.len()) } else { 0 };
+            let message = in_flight.remove(next);
             deliver(message, members);
         }
         _ => node.tick(),
@@ -398,7 +405,7 @@ fn step(input: &mut Input<'_>, members: &mut [FuzzMember], place: usize, bag: &m
 
 fn deliver(message: Message, members: &mut [FuzzMember]) {
     let to = usize::try_from(message.to.0).unwrap_or(usize::MAX);
-    if let Some(member) = to.checked_sub(1).and_then(|place| members.get_mut(place)) {
+    if let Some(member) = to.checked_sub(1).and_then(|position| members.get_mut(position)) {
         let _ = member.node.step(message);
     }
 }

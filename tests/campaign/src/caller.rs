@@ -53,33 +53,33 @@ impl Caller {
             if self.session.shared.ends.load(Relaxed) {
                 return;
             }
-            let seat = self.session.enter();
-            self.once(&seat).await;
+            let guard = self.session.enter();
+            self.once(&guard).await;
         }
     }
 
-    async fn once(&mut self, seat: &RoundGuard) {
-        let round = &*seat.0;
+    async fn once(&mut self, guard: &RoundGuard) {
+        let round = &*guard.0;
         let group = self.random.index(GROUPS);
-        let place =
+        let index =
             if self.random.below(2) == 0 { 0 } else { 1 + self.random.index(GROUP_KEYS - 1) };
         match self.random.below(100) {
-            0..22 => drop(self.get(round, group, place).await),
-            22..47 => self.put(round, group, place).await,
-            47..53 => self.delete(round, group, place).await,
-            53..65 => self.compare_and_swap(round, group, place).await,
-            65..74 => self.batch_put(round, group, place).await,
-            74..78 => self.batch_get(round, group, place, ReadTarget::Leader).await,
-            78..82 => self.scan(round, group, place, ReadTarget::Leader).await,
-            82..90 => self.replica_get(round, group, place).await,
-            90..93 => self.batch_get(round, group, place, ReadTarget::Replica).await,
-            93..96 => self.scan(round, group, place, ReadTarget::Replica).await,
-            _ => self.stale_get(round, group, place).await,
+            0..22 => drop(self.get(round, group, index).await),
+            22..47 => self.put(round, group, index).await,
+            47..53 => self.delete(round, group, index).await,
+            53..65 => self.compare_and_swap(round, group, index).await,
+            65..74 => self.batch_put(round, group, index).await,
+            74..78 => self.batch_get(round, group, index, ReadTarget::Leader).await,
+            78..82 => self.scan(round, group, index, ReadTarget::Leader).await,
+            82..90 => self.replica_get(round, group, index).await,
+            90..93 => self.batch_get(round, group, index, ReadTarget::Replica).await,
+            93..96 => self.scan(round, group, index, ReadTarget::Replica).await,
+            _ => self.stale_get(round, group, index).await,
         }
     }
 
-    async fn get(&mut self, round: &Round, group: usize, place: usize) -> Option<Option<ValueId>> {
-        let (key, begun) = (key(round.number, group, place), tick());
+    async fn get(&mut self, round: &Round, group: usize, index: usize) -> Option<Option<ValueId>> {
+        let (key, begun) = (key(round.number, group, index), tick());
         let answer = self.cluster.get(FAMILY, &key).await;
         let value = self.read(CallKind::Get, answer)?;
         let value = value.map(|bytes| self.session.decode(&key, &bytes));
@@ -87,24 +87,24 @@ impl Caller {
         Some(value)
     }
 
-    async fn put(&mut self, round: &Round, group: usize, place: usize) {
-        let (key, value) = (key(round.number, group, place), self.session.fresh());
+    async fn put(&mut self, round: &Round, group: usize, index: usize) {
+        let (key, value) = (key(round.number, group, index), self.session.fresh());
         let call = round.begin(self.number, Operation::put(key.clone(), value));
         let answer = self.cluster.put(FAMILY, &key, &encode(value), None).await;
         round.end(call, self.written(CallKind::Put, answer, |()| Outcome::Written));
     }
 
-    async fn delete(&mut self, round: &Round, group: usize, place: usize) {
-        let key = key(round.number, group, place);
+    async fn delete(&mut self, round: &Round, group: usize, index: usize) {
+        let key = key(round.number, group, index);
         let call = round.begin(self.number, Operation::delete(key.clone()));
         let answer = self.cluster.delete(FAMILY, &key).await;
         round.end(call, self.written(CallKind::Delete, answer, |()| Outcome::Written));
     }
 
     /// Swaps what it finds by a look before: it swaps often enough.
-    async fn compare_and_swap(&mut self, round: &Round, group: usize, place: usize) {
-        let Some(expected) = self.get(round, group, place).await else { return };
-        let (key, new) = (key(round.number, group, place), self.session.fresh());
+    async fn compare_and_swap(&mut self, round: &Round, group: usize, index: usize) {
+        let Some(expected) = self.get(round, group, index).await else { return };
+        let (key, new) = (key(round.number, group, index), self.session.fresh());
         let call =
             round.begin(self.number, Operation::compare_and_swap(key.clone(), expected, new));
         let there = expected.map(encode);
@@ -118,8 +118,8 @@ impl Caller {
         round.end(call, self.written(CallKind::CompareAndSwap, answer, compared));
     }
 
-    async fn batch_put(&mut self, round: &Round, group: usize, place: usize) {
-        let keys = self.neighbours(round, group, place);
+    async fn batch_put(&mut self, round: &Round, group: usize, index: usize) {
+        let keys = self.neighbours(round, group, index);
         let writes: Vec<_> = keys.into_iter().map(|key| (key, self.session.fresh())).collect();
         let mut operations = Operations::default();
         for (key, value) in &writes {
@@ -130,8 +130,8 @@ impl Caller {
         round.end(call, self.written(CallKind::BatchPut, answer, |()| Outcome::Written));
     }
 
-    async fn replica_get(&mut self, round: &Round, group: usize, place: usize) {
-        let (key, begun) = (key(round.number, group, place), tick());
+    async fn replica_get(&mut self, round: &Round, group: usize, index: usize) {
+        let (key, begun) = (key(round.number, group, index), tick());
         if let Some(value) = self.direct_get(CallKind::ReplicaGet, &key, ReadTarget::Replica).await
         {
             round.record(begun, self.number, Operation::get(key), Outcome::Read(value));
@@ -139,8 +139,8 @@ impl Caller {
     }
 
     /// A read of a state of up to so long ago is a read that was called so long ago.
-    async fn stale_get(&mut self, round: &Round, group: usize, place: usize) {
-        let (key, begun) = (key(round.number, group, place), tick());
+    async fn stale_get(&mut self, round: &Round, group: usize, index: usize) {
+        let (key, begun) = (key(round.number, group, index), tick());
         let age =
             Duration::from_millis(AGE_MS.start + self.random.below(AGE_MS.end - AGE_MS.start));
         if let Some(value) = self.direct_get(CallKind::StaleGet, &key, ReadTarget::Stale(age)).await
@@ -167,8 +167,8 @@ impl Caller {
         }
     }
 
-    async fn batch_get(&mut self, round: &Round, group: usize, place: usize, asked: ReadTarget) {
-        let (keys, begun) = (self.neighbours(round, group, place), tick());
+    async fn batch_get(&mut self, round: &Round, group: usize, index: usize, asked: ReadTarget) {
+        let (keys, begun) = (self.neighbours(round, group, index), tick());
         let mut operations = Operations::default();
         for key in &keys {
             operations.get(FAMILY, key);
@@ -201,8 +201,8 @@ impl Caller {
     }
 
     /// Scans part of a group, as far as one region has it.
-    async fn scan(&mut self, round: &Round, group: usize, place: usize, asked: ReadTarget) {
-        let (first, begun) = (key(round.number, group, place), tick());
+    async fn scan(&mut self, round: &Round, group: usize, index: usize, asked: ReadTarget) {
+        let (first, begun) = (key(round.number, group, index), tick());
         let limit = 1 + self.random.index(GROUP_KEYS);
         let range = (first.clone(), end(round.number, group));
         let scan =
@@ -213,8 +213,8 @@ impl Caller {
         };
         let RawReply::Page(page) = reply else { return self.nonsense(&reply) };
         let until = page.resume.clone().unwrap_or_else(|| end(round.number, group));
-        let keys: Vec<_> = (place..GROUP_KEYS)
-            .map(|place| key(round.number, group, place))
+        let keys: Vec<_> = (index..GROUP_KEYS)
+            .map(|index| key(round.number, group, index))
             .filter(|key| *key < until)
             .collect();
         let value = |key: &Key| {
@@ -235,10 +235,10 @@ impl Caller {
     }
 
     /// Some keys of a group that follow each other.
-    fn neighbours(&mut self, round: &Round, group: usize, place: usize) -> Vec<Key> {
+    fn neighbours(&mut self, round: &Round, group: usize, index: usize) -> Vec<Key> {
         let count = 2 + self.random.index(BATCH_KEYS_MAX - 1);
-        let first = place.min(GROUP_KEYS - count);
-        (first..first + count).map(|place| key(round.number, group, place)).collect()
+        let first = index.min(GROUP_KEYS - count);
+        (first..first + count).map(|index| key(round.number, group, index)).collect()
     }
 
     async fn direct(

@@ -3,7 +3,7 @@
 
 use crate::administrator::Administrator;
 use crate::caller::Caller;
-use crate::judge::CheckJob;
+use crate::checker::CheckJob;
 use crate::network;
 use crate::routes::Routes;
 use crate::session::Session;
@@ -45,14 +45,14 @@ pub(crate) fn start(
     load: Load,
     stores: u8,
     shared: Arc<Shared>,
-    judge: SyncSender<CheckJob>,
+    checker: SyncSender<CheckJob>,
     random: Random,
 ) -> JoinHandle<Result<()>> {
     let (ready, connected) = channel();
     let thread = std::thread::spawn(move || {
         let ended = shared.clone();
         let result =
-            pinion_runtime::executor::block_on(run(load, stores, ready, shared, judge, random))
+            pinion_runtime::executor::block_on(run(load, stores, ready, shared, checker, random))
                 .context("the clients' runtime")
                 .and_then(|result| result);
         if let Err(error) = &result {
@@ -70,7 +70,7 @@ async fn run(
     stores: u8,
     ready: Sender<()>,
     shared: Arc<Shared>,
-    judge: SyncSender<CheckJob>,
+    checker: SyncSender<CheckJob>,
     mut random: Random,
 ) -> Result<()> {
     let stores: BTreeMap<_, _> =
@@ -101,9 +101,9 @@ async fn run(
         };
         tasks.push(pinion_runtime::spawn(caller.run()));
     }
-    let transactions = transactions::run(addresses, shared, judge.clone(), random.fork());
+    let transactions = transactions::run(addresses, shared, checker.clone(), random.fork());
     tasks.push(pinion_runtime::spawn(transactions));
-    tasks.push(pinion_runtime::spawn(session.turn_rounds(cluster, judge)));
+    tasks.push(pinion_runtime::spawn(session.rotate_rounds(cluster, checker)));
     futures_util::future::join_all(tasks).await;
     Ok(())
 }

@@ -66,8 +66,8 @@ impl Cluster {
         };
         let stores = (1..=plan.stores).map(store).collect::<Result<_>>()?;
         let mut cluster = Self { stores, network, shared, stop };
-        for (place, store) in cluster.stores.iter_mut().enumerate() {
-            store.start((place > 0).then_some(1))?;
+        for (index, store) in cluster.stores.iter_mut().enumerate() {
+            store.start((index > 0).then_some(1))?;
             store.wait_until_ready()?;
         }
         let addresses: Vec<_> = (1..=plan.stores).map(network::listener).collect();
@@ -113,9 +113,9 @@ impl Cluster {
     /// Starts the stores that do not run, all at the same time, and waits until they serve.
     pub fn restart(&mut self) -> Result<()> {
         let down: Vec<usize> =
-            (0..self.stores.len()).filter(|&place| !self.stores[place].runs()).collect();
-        down.iter().try_for_each(|&place| self.stores[place].start(None))?;
-        down.iter().try_for_each(|&place| self.stores[place].wait_until_ready())
+            (0..self.stores.len()).filter(|&index| !self.stores[index].runs()).collect();
+        down.iter().try_for_each(|&index| self.stores[index].start(None))?;
+        down.iter().try_for_each(|&index| self.stores[index].wait_until_ready())
     }
 
     /// Stops every store, and looks at what they leave: every checksum, and the logs.

@@ -1,7 +1,7 @@
 //! What must hold when all trouble is over: every region has its voters, all of them hold the same,
 //! and nothing is lost.
 
-use crate::judge::Ledger;
+use crate::checker::Ledger;
 use crate::keys::decode;
 use crate::network;
 use crate::routes::connect;

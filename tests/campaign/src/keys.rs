@@ -13,8 +13,8 @@ pub(crate) const GROUP_KEYS: usize = 30;
 const VALUE_BYTES_MAX: u64 = 900;
 
 /// A key of a round.
-pub(crate) fn key(round: u64, group: usize, place: usize) -> Key {
-    format!("g{group}/{round:06}/{place:02}").into_bytes()
+pub(crate) fn key(round: u64, group: usize, index: usize) -> Key {
+    format!("g{group}/{round:06}/{index:02}").into_bytes()
 }
 
 /// What is after all keys of a group in a round.

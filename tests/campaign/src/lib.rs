@@ -2,20 +2,21 @@
 //! checked.
 //!
 //! Clients read and write at a pace (`caller`), round after round (`session`); meanwhile stores are
-//! troubled and mended ([`trouble`]), leaders and voters moved, regions split (`administrator`).
+//! troubled and mended ([`nemesis`]), leaders and voters moved, regions split (`administrator`).
 //! Others run transactions (`transactions`). Of each round it is judged whether it could have
-//! happened in one order (`judge`). At the end all replicas must hold the same, and nothing that
+//! happened in one order (`checker`). At the end all replicas must hold the same, and nothing that
 //! was acknowledged may be lost ([`convergence`]).
 //!
 //! [`play`](mod@play) puts it together, for the program `pinion-campaign`.
 
 mod administrator;
 mod caller;
+mod checker;
 pub mod clients;
 pub mod cluster;
 pub mod convergence;
-mod judge;
 pub mod keys;
+pub mod nemesis;
 pub mod network;
 pub mod play;
 mod routes;
@@ -23,4 +24,3 @@ mod session;
 pub mod shared;
 pub mod store;
 mod transactions;
-pub mod trouble;

@@ -6,9 +6,9 @@ use clap::Parser;
 use pinion_campaign::clients::Load;
 use pinion_campaign::cluster::{Plan, Stop};
 use pinion_campaign::keys::{GROUPS, border};
+use pinion_campaign::nemesis::Nemesis;
 use pinion_campaign::play::{CampaignConfig, CampaignRun, play};
 use pinion_campaign::shared::Shared;
-use pinion_campaign::trouble::Nemesis;
 use pinion_workload::Random;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -34,15 +34,15 @@ value_max = \"64K\"
 ";
 /// From so many seconds on a campaign in which some trouble never came has failed, and one in which
 /// the administrator was never granted a wish.
-const TROUBLES_WITHIN: u64 = 60;
-const WISHES_WITHIN: u64 = 300;
+const FAULTS_WITHIN: u64 = 60;
+const REQUESTS_WITHIN: u64 = 300;
 /// From an hour on a campaign in which there was less than this has failed: so many operations, and
 /// so many kills, pauses and partitions each.
 const LONG_SECONDS: u64 = 3600;
 const LONG_OPERATIONS: u64 = 1_000_000;
-const LONG_TROUBLES: u64 = 60;
+const LONG_FAULTS: u64 = 60;
 /// How often a line tells how far it is.
-const TELL_EVERY: Duration = Duration::from_secs(30);
+const PRINT_EVERY: Duration = Duration::from_secs(30);
 /// How long clients go on when all is mended.
 const CALM: Duration = Duration::from_secs(2);
 #[derive(Parser)]
@@ -124,11 +124,11 @@ fn run(
         calm: CALM,
     };
     let (mut begun, mut told) = (None, Instant::now());
-    let goes_on = |trouble: &Nemesis| {
+    let goes_on = |nemesis: &Nemesis| {
         let begun = *begun.get_or_insert_with(Instant::now);
-        if told.elapsed() >= TELL_EVERY {
+        if told.elapsed() >= PRINT_EVERY {
             told = Instant::now();
-            tell(trouble, begun.elapsed());
+            print_progress(nemesis, begun.elapsed());
         }
         begun.elapsed() < Duration::from_secs(arguments.seconds)
     };
@@ -140,25 +140,25 @@ fn run(
         rest.regions, rest.keys
     );
     println!("all stores stopped cleanly, and every checksum of theirs is right");
-    demand(arguments, &played.trouble)
+    demand(arguments, &played.nemesis)
 }
 
-fn tell(trouble: &Nemesis, time: Duration) {
-    let (shared, works) = (&trouble.cluster.shared, &trouble.cluster.shared.works);
+fn print_progress(nemesis: &Nemesis, time: Duration) {
+    let (shared, works) = (&nemesis.cluster.shared, &nemesis.cluster.shared.works);
     println!(
         "{:5} s: {} operations, {} rounds checked (slowest {} ms), {} troubles, {}",
         time.as_secs(),
         shared.operations(),
         works.rounds_checked.load(Relaxed),
         works.check_ms_max.load(Relaxed),
-        trouble.counts().map(|(_, count)| count).sum::<u64>(),
-        trouble.recoveries()
+        nemesis.counts().map(|(_, count)| count).sum::<u64>(),
+        nemesis.recoveries()
     );
 }
 
 fn report(played: &CampaignRun) {
-    let trouble = &played.trouble;
-    let (shared, works) = (&trouble.cluster.shared, &trouble.cluster.shared.works);
+    let nemesis = &played.nemesis;
+    let (shared, works) = (&nemesis.cluster.shared, &nemesis.cluster.shared.works);
     print!("{}", shared.table());
     println!("{} operations in {} s", shared.operations(), played.time.as_secs());
     let load = |count: &std::sync::atomic::AtomicU64| count.load(Relaxed);
@@ -177,10 +177,10 @@ fn report(played: &CampaignRun) {
         load(&works.write_skews),
         load(&works.sums)
     );
-    for (name, count) in trouble.counts().chain(administered(shared)) {
+    for (name, count) in nemesis.counts().chain(administered(shared)) {
         println!("{name}: {count}");
     }
-    println!("{}", trouble.recoveries());
+    println!("{}", nemesis.recoveries());
 }
 
 fn administered(shared: &Shared) -> [(&'static str, u64); 4] {
@@ -195,17 +195,17 @@ fn administered(shared: &Shared) -> [(&'static str, u64); 4] {
 }
 
 /// What a campaign must have come to that found nothing.
-fn demand(arguments: &Arguments, trouble: &Nemesis) -> Result<()> {
-    let shared = &trouble.cluster.shared;
+fn demand(arguments: &Arguments, nemesis: &Nemesis) -> Result<()> {
+    let shared = &nemesis.cluster.shared;
     let undecided = shared.works.keys_undecided.load(Relaxed);
     ensure!(undecided == 0, "{undecided} keys are undecided: the checker's limits were reached");
     let undecided = shared.works.transactions_undecided.load(Relaxed);
     ensure!(undecided == 0, "{undecided} rounds of transactions are undecided");
-    if arguments.seconds >= TROUBLES_WITHIN {
-        ensure!(trouble.had_all(), "some kind of trouble never came");
-        ensure!(trouble.packets_lost > 0, "no packet was lost");
+    if arguments.seconds >= FAULTS_WITHIN {
+        ensure!(nemesis.had_all(), "some kind of trouble never came");
+        ensure!(nemesis.packets_lost > 0, "no packet was lost");
     }
-    if arguments.seconds >= WISHES_WITHIN {
+    if arguments.seconds >= REQUESTS_WITHIN {
         let never = administered(shared).into_iter().find(|(_, count)| *count == 0);
         ensure!(never.is_none(), "what never happened: {never:?}");
     }
@@ -217,8 +217,8 @@ fn demand(arguments: &Arguments, trouble: &Nemesis) -> Result<()> {
             operations >= LONG_OPERATIONS,
             "there were {operations} operations, not {LONG_OPERATIONS}"
         );
-        for (class, count) in trouble.classes() {
-            ensure!(count >= LONG_TROUBLES, "there were {count} {class}, not {LONG_TROUBLES}");
+        for (class, count) in nemesis.classes() {
+            ensure!(count >= LONG_FAULTS, "there were {count} {class}, not {LONG_FAULTS}");
         }
     }
     Ok(())

@@ -2,12 +2,12 @@
 //! too; then all is mended, the cluster must come to rest, and what the clients saw must have been
 //! possible.
 
+use crate::checker::{self, Ledger};
 use crate::clients::{self, Load};
 use crate::cluster::{Cluster, Plan, Stop};
 use crate::convergence;
-use crate::judge::{self, Ledger};
+use crate::nemesis::Nemesis;
 use crate::shared::Shared;
-use crate::trouble::Nemesis;
 use anyhow::{Result, anyhow};
 use pinion_client::Client;
 use pinion_workload::Random;
@@ -34,12 +34,12 @@ pub struct CampaignConfig {
 /// A play whose clients have ended, and whose cluster is there.
 pub struct CampaignRun {
     /// The cluster, and what befell it.
-    pub trouble: Nemesis,
+    pub nemesis: Nemesis,
     /// How long clients were at work.
     pub time: Duration,
     client: Client,
     ledger: Ledger,
-    troubled: Result<()>,
+    injected: Result<()>,
 }
 
 /// What a cluster had when it was at rest.
@@ -65,19 +65,19 @@ pub fn play(
     goes_on: impl FnMut(&Nemesis) -> bool,
 ) -> Result<CampaignRun> {
     let (cluster, client) = Cluster::start(&setting.plan, program, work, shared.clone(), stop)?;
-    let (rounds, judge) = judge::start(shared.clone(), work.to_owned());
+    let (rounds, checker) = checker::start(shared.clone(), work.to_owned());
     let clients =
         clients::start(setting.load, setting.plan.stores, shared.clone(), rounds, random.fork());
-    let mut trouble = Nemesis::new(cluster, client.clone(), random, setting.lasts_max)?;
+    let mut nemesis = Nemesis::new(cluster, client.clone(), random, setting.lasts_max)?;
     let begun = Instant::now();
-    let troubled = trouble.run(goes_on);
+    let injected = nemesis.run(goes_on);
     shared.is_calm.store(true, Relaxed);
-    let troubled = troubled.and_then(|()| trouble.cluster.wait(setting.calm));
+    let injected = injected.and_then(|()| nemesis.cluster.wait(setting.calm));
     shared.ends.store(true, Relaxed);
     let time = begun.elapsed();
     clients.join().map_err(|_| anyhow!("the clients' thread panicked"))??;
-    let ledger = judge.join().map_err(|_| anyhow!("the checker's thread panicked"))?;
-    Ok(CampaignRun { trouble, time, client, ledger, troubled })
+    let ledger = checker.join().map_err(|_| anyhow!("the checker's thread panicked"))?;
+    Ok(CampaignRun { nemesis, time, client, ledger, injected })
 }
 
 impl CampaignRun {
@@ -87,8 +87,8 @@ impl CampaignRun {
     /// # Errors
     /// When anything is wrong, or was.
     pub fn end(&mut self, program: &Path) -> Result<FinalState> {
-        std::mem::replace(&mut self.troubled, Ok(()))?;
-        let cluster = &mut self.trouble.cluster;
+        std::mem::replace(&mut self.injected, Ok(()))?;
+        let cluster = &mut self.nemesis.cluster;
         cluster.check()?;
         let regions =
             convergence::wait_until_whole(&self.client, cluster.stores.len(), CONVERGES_WITHIN)?;

@@ -2,7 +2,7 @@
 //! back or was given up, all of its keys are read, and its history goes to the checker. So a
 //! campaign takes no more memory when it lasts longer.
 
-use crate::judge::{CheckJob, RawRound};
+use crate::checker::{CheckJob, RawRound};
 use crate::keys::{GROUP_KEYS, GROUPS, decode, key};
 use crate::routes::defect_of_call;
 use crate::shared::{CallKind, CallOutcome, Shared};
@@ -97,7 +97,11 @@ impl Session {
     }
 
     /// Begins a round after the other until the clients end, and hands over each that is over.
-    pub(crate) async fn turn_rounds(self: Rc<Self>, cluster: Cluster, judge: SyncSender<CheckJob>) {
+    pub(crate) async fn rotate_rounds(
+        self: Rc<Self>,
+        cluster: Cluster,
+        checker: SyncSender<CheckJob>,
+    ) {
         loop {
             let begun = pinion_runtime::now();
             while begun.elapsed() < ROUND && !self.shared.ends.load(Relaxed) {
@@ -113,7 +117,7 @@ impl Session {
             let history = over.history.take();
             let mut finished = CheckJob::Calls(RawRound { number: over.number, history, found });
             // The checker is a few rounds behind at most.
-            while let Err(TrySendError::Full(back)) = judge.try_send(finished) {
+            while let Err(TrySendError::Full(back)) = checker.try_send(finished) {
                 finished = back;
                 pinion_runtime::sleep(Duration::from_millis(20)).await;
             }
@@ -132,7 +136,7 @@ impl Session {
         let mut found = Vec::with_capacity(GROUPS * GROUP_KEYS);
         for group in 0..GROUPS {
             let reads = (0..GROUP_KEYS)
-                .map(|place| self.read_back_key(round, cluster, key(round.number, group, place)));
+                .map(|index| self.read_back_key(round, cluster, key(round.number, group, index)));
             for read in join_all(reads).await {
                 found.push(read?);
             }

@@ -148,8 +148,8 @@ mod tests {
         shared.fail("first");
         shared.fail("second");
         assert_eq!(shared.failure().as_deref(), Some("first"));
-        for (place, (kind, _)) in CallKind::ALL.into_iter().enumerate() {
-            assert_eq!(kind as usize, place);
+        for (index, (kind, _)) in CallKind::ALL.into_iter().enumerate() {
+            assert_eq!(kind as usize, index);
             shared.count(kind, CallOutcome::Unknown);
         }
         shared.count(CallKind::Get, CallOutcome::Done);

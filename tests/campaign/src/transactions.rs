@@ -2,7 +2,7 @@
 //! keys of its own; when it is over, its history goes to the judge, who checks isolation and the
 //! order of real time. Others move money in a bank, whose sum must stay.
 
-use crate::judge::CheckJob;
+use crate::checker::CheckJob;
 use crate::shared::Shared;
 use futures_util::future::join_all;
 use pinion_client::{Cluster, Error, Options, Refusal, Zone};
@@ -28,7 +28,7 @@ const WAIT: Duration = Duration::from_millis(20);
 pub(crate) async fn run(
     stores: Vec<SocketAddr>,
     shared: Arc<Shared>,
-    judge: SyncSender<CheckJob>,
+    checker: SyncSender<CheckJob>,
     mut random: Random,
 ) {
     let Some(cluster) = connect(&stores, &shared).await else { return };
@@ -47,7 +47,7 @@ pub(crate) async fn run(
         }
     }
     let trades = (0..2).map(|_| trade(&stores, &shared, random.fork())).collect::<Vec<_>>();
-    let rounds = turn_rounds(&stores, &shared, judge, random.fork());
+    let rounds = rotate_rounds(&stores, &shared, checker, random.fork());
     futures_util::join!(join_all(trades), rounds);
 }
 
@@ -81,10 +81,10 @@ async fn trade(stores: &[SocketAddr], shared: &Shared, mut random: Random) {
     }
 }
 
-async fn turn_rounds(
+async fn rotate_rounds(
     stores: &[SocketAddr],
     shared: &Shared,
-    judge: SyncSender<CheckJob>,
+    checker: SyncSender<CheckJob>,
     mut random: Random,
 ) {
     let clients = join_all((0..CALLERS).map(|_| connect(stores, shared))).await;
@@ -106,7 +106,7 @@ async fn turn_rounds(
         join_all(calls.collect::<Vec<_>>()).await;
         shared.works.transactions.fetch_add(history.committed(), Relaxed);
         let mut finished = CheckJob::Transactions(number, history.transcript());
-        while let Err(TrySendError::Full(back)) = judge.try_send(finished) {
+        while let Err(TrySendError::Full(back)) = checker.try_send(finished) {
             finished = back;
             sleep(WAIT).await;
         }

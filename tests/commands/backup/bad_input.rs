@@ -6,9 +6,9 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
-fn flipped(file: &[u8], place: usize) -> Vec<u8> {
+fn flipped(file: &[u8], destination: usize) -> Vec<u8> {
     let mut file = file.to_vec();
-    file[place] ^= 2;
+    file[destination] ^= 2;
     file
 }
 
@@ -141,9 +141,9 @@ fn s3_needs_credentials_and_no_message_has_them() {
     let scratch = scratch();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let list = |place: &str, more: &[(&str, &str)]| {
+    let list = |destination: &str, more: &[(&str, &str)]| {
         let mut command = std::process::Command::new(crate::process::PINION);
-        command.args(["backup", "list", place]).current_dir(&scratch).env_clear();
+        command.args(["backup", "list", destination]).current_dir(&scratch).env_clear();
         for name in ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT"] {
             command.env(name, format!("http://{address}"));
         }
@@ -154,7 +154,7 @@ fn s3_needs_credentials_and_no_message_has_them() {
     let id = ("AWS_ACCESS_KEY_ID", "hush-id");
     let (key, token) = (("AWS_SECRET_ACCESS_KEY", "hush-key"), ("AWS_SESSION_TOKEN", "hush-token"));
     let endpoint = format!("http://user:hush@{address}");
-    for (place, variables, said) in [
+    for (destination, variables, said) in [
         ("s3://bucket/b", &[][..], "credentials for S3 are missing"),
         ("s3://bucket/b", &[id, ("AWS_SECRET_ACCESS_KEY", "")], "credentials for S3 are missing"),
         ("s3://bucket/b", &[key, ("AWS_ACCESS_KEY_ID", "hush\n")], "AWS_ACCESS_KEY_ID has a"),
@@ -162,7 +162,7 @@ fn s3_needs_credentials_and_no_message_has_them() {
         ("s3://id:hush@bucket/b", &[id, key], "without credentials"),
         (&endpoint, &[id, key], "a destination is a directory"),
     ] {
-        assert_refused(&list(place, variables), 2, &[said]);
+        assert_refused(&list(destination, variables), 2, &[said]);
     }
     listener.set_nonblocking(true).unwrap();
     assert!(listener.accept().is_err(), "a request was sent");

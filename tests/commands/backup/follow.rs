@@ -8,9 +8,9 @@ use std::path::Path;
 use std::process::Command;
 
 /// Follows until a commit is in a file of the folder `b`.
-pub(super) fn follow_a_commit(home: &Path, server: &Server, place: &str) {
+pub(super) fn follow_a_commit(home: &Path, server: &Server, destination: &str) {
     let files = || files_of(&home.join("b/changes"), ".changes").len();
-    let (before, line) = (files(), format!("backup follow {place} --every 100ms"));
+    let (before, line) = (files(), format!("backup follow {destination} --every 100ms"));
     let mut follower = command(home, server, &line).spawn().unwrap();
     wait_for(|| attempt(home, server, "txn add counter 1").status.success() && files() > before);
     follower.kill().unwrap();
@@ -27,8 +27,8 @@ fn each_destination_has_one_hold() {
     let (home, server) = (scratch.path(), Server::start(&scratch.path().join("store"), &[]));
     let other = home.join("other");
     fs::create_dir(&other).unwrap();
-    for (folder, place, count) in [(home, "b", 1), (&other, "b", 2), (home, "./b/", 2)] {
-        follow_a_commit(folder, &server, place);
+    for (folder, destination, count) in [(home, "b", 1), (&other, "b", 2), (home, "./b/", 2)] {
+        follow_a_commit(folder, &server, destination);
         assert_eq!(holds(home, &server), count);
     }
     // Another machine has another destination at the same path.

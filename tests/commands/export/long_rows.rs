@@ -10,7 +10,7 @@ const MEMORY_KIB_MAX: usize = 128 << 10;
 
 #[test]
 fn millions_of_cells_are_refused_within_a_multiple_of_their_line() {
-    let place = ExportBed::new();
+    let bed = ExportBed::new();
     for (command, head, part, line) in [
         ("import raw a --format csv", "key,value\n", "1,", "line 2"),
         ("import raw a --format csv", "key,value\n", "\"\",", "line 2"),
@@ -20,11 +20,11 @@ fn millions_of_cells_are_refused_within_a_multiple_of_their_line() {
         ("raw batch-put a", "", "\t1", "line 1"),
         ("txn run a", "put\t", "1\t", "line 1"),
     ] {
-        place.write("a", &[head, &part.repeat(LINE_BYTES / part.len()), "\n"].concat());
+        bed.write("a", &[head, &part.repeat(LINE_BYTES / part.len()), "\n"].concat());
         let done = Command::new("sh")
             .args(["-c", &format!("ulimit -d {MEMORY_KIB_MAX} && exec \"$0\" {command}"), PINION])
-            .env("PINION_CONNECT", &place.server.address)
-            .current_dir(&place.files)
+            .env("PINION_CONNECT", &bed.server.address)
+            .current_dir(&bed.files)
             .output()
             .unwrap();
         assert_refused(&done, 2, &[line]);

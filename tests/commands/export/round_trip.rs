@@ -48,12 +48,12 @@ fn listed(pairs: &ExpiringPairs) -> String {
     pairs.iter().map(line).collect()
 }
 
-fn connect(place: &ExportBed) -> Client {
-    Client::connect_blocking(&[place.server.address.parse().unwrap()], Options::default()).unwrap()
+fn connect(bed: &ExportBed) -> Client {
+    Client::connect_blocking(&[bed.server.address.parse().unwrap()], Options::default()).unwrap()
 }
 
-fn ttl_ms(place: &ExportBed, key: &str) -> u64 {
-    place.told(&format!("raw ttl {key}")).trim().parse().unwrap()
+fn ttl_ms(bed: &ExportBed, key: &str) -> u64 {
+    bed.told(&format!("raw ttl {key}")).trim().parse().unwrap()
 }
 
 #[test]
@@ -110,9 +110,9 @@ fn arbitrary_keys_values_and_ttls_come_back_from_each_format_and_compression() {
 
 #[test]
 fn a_key_keeps_its_time_of_expiry_and_is_left_out_after_it() {
-    let place = ExportBed::new();
-    place.told("raw put long 1 --ttl 1h");
-    let line: Value = place.told("export raw -").parse().unwrap();
+    let bed = ExportBed::new();
+    bed.told("raw put long 1 --ttl 1h");
+    let line: Value = bed.told("export raw -").parse().unwrap();
     let expires_ms = line["expires_unix_ms"].as_u64().unwrap();
     // The file is read as if it had been written half an hour ago.
     let rows = format!(
@@ -120,122 +120,122 @@ fn a_key_keeps_its_time_of_expiry_and_is_left_out_after_it() {
         expires_ms - 1_800_000,
         expires_ms - 5_400_000
     );
-    place.write("old.csv", &rows);
+    bed.write("old.csv", &rows);
     for options in ["", " --existing keep", " --batch-size 1"] {
-        place.told("raw delete-range a z");
-        let said = place.told(&format!("import raw old.csv --ttl 5h{options}"));
+        bed.told("raw delete-range a z");
+        let said = bed.told(&format!("import raw old.csv --ttl 5h{options}"));
         assert!(said.starts_with("imported 2 pairs") && said.contains("1 expired key"), "{said}");
-        assert_eq!(place.told("raw scan --keys-only"), "half\nplain\n");
-        assert!((1_200_000..2_400_000).contains(&ttl_ms(&place, "half")));
-        assert!(ttl_ms(&place, "plain") > 3_600_000);
+        assert_eq!(bed.told("raw scan --keys-only"), "half\nplain\n");
+        assert!((1_200_000..2_400_000).contains(&ttl_ms(&bed, "half")));
+        assert!(ttl_ms(&bed, "plain") > 3_600_000);
     }
-    assert_refused(&place.run("import txn old.csv"), 2, &["line 2", "time to live"]);
-    assert!(place.told("import txn old.csv --extra-cells ignore").starts_with("imported 3 pairs"));
+    assert_refused(&bed.run("import txn old.csv"), 2, &["line 2", "time to live"]);
+    assert!(bed.told("import txn old.csv --extra-cells ignore").starts_with("imported 3 pairs"));
 
     // Rows without a header say when they expire too.
-    let rows = place.told("export raw - --format tsv --no-header --prefix half");
-    place.told("raw delete half");
-    assert_refused(&place.pipe("raw batch-put -", &rows), 0, &[]);
-    assert!((1_200_000..2_400_000).contains(&ttl_ms(&place, "half")));
+    let rows = bed.told("export raw - --format tsv --no-header --prefix half");
+    bed.told("raw delete half");
+    assert_refused(&bed.pipe("raw batch-put -", &rows), 0, &[]);
+    assert!((1_200_000..2_400_000).contains(&ttl_ms(&bed, "half")));
 }
 
 #[test]
 fn leased_keys_are_left_out_and_counted() {
-    let place = ExportBed::new();
-    let lease = place.told("lease grant 1h");
+    let bed = ExportBed::new();
+    let lease = bed.told("lease grant 1h");
     for key in ["detached", "leased", "other/leased"] {
-        place.told(&format!("txn put {key} 1 --lease {}", lease.trim()));
+        bed.told(&format!("txn put {key} 1 --lease {}", lease.trim()));
     }
-    place.told("txn put detached 2");
-    let said: Value = place.told("export txn now.tsv --no-header --output json").parse().unwrap();
+    bed.told("txn put detached 2");
+    let said: Value = bed.told("export txn now.tsv --no-header --output json").parse().unwrap();
     assert_eq!([&said["exported"], &said["leased"]], [1, 2]);
-    assert_eq!(place.read("now.tsv"), "detached\t2\n");
+    assert_eq!(bed.read("now.tsv"), "detached\t2\n");
     // The snapshot decides, also when the lease has ended since.
-    place.told(&format!("lease revoke {}", lease.trim()));
-    let past = place.run(&format!("export txn - --end m --at {}", said["timestamp"]));
+    bed.told(&format!("lease revoke {}", lease.trim()));
+    let past = bed.run(&format!("export txn - --end m --at {}", said["timestamp"]));
     assert_refused(&past, 0, &["left out 1 leased key"]);
     assert_eq!(text(&past.stdout), "{\"key\":\"detached\",\"value\":\"2\"}\n");
-    let piped = place.run("export txn - --format csv --output json");
+    let piped = bed.run("export txn - --format csv --output json");
     assert_eq!(text(&piped.stderr).parse::<Value>().unwrap()["exported"], 1);
 }
 
 #[test]
 fn an_export_is_private_and_refuses_what_it_cannot_write() {
-    let place = ExportBed::new();
-    place.told("raw put a 1");
-    place.write("open.csv", "");
+    let bed = ExportBed::new();
+    bed.told("raw put a 1");
+    bed.write("open.csv", "");
     let open = std::fs::Permissions::from_mode(0o644);
-    std::fs::set_permissions(place.files.join("open.csv"), open).unwrap();
+    std::fs::set_permissions(bed.files.join("open.csv"), open).unwrap();
     for name in ["new.csv", "open.csv"] {
-        place.told(&format!("export raw {name} --force"));
-        let mode = place.files.join(name).metadata().unwrap().permissions().mode();
+        bed.told(&format!("export raw {name} --force"));
+        let mode = bed.files.join(name).metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
     }
     for name in ["a.csv.xz", "a.csv.BZ2", "a.zip", "a.tar.gz", "a.csv.gz.zst"] {
-        let refused = place.run(&format!("export raw {name} --format csv"));
+        let refused = bed.run(&format!("export raw {name} --format csv"));
         assert_refused(&refused, 2, &["cannot be written as"]);
     }
-    place.told("raw put b 2 --cf lock");
-    assert_refused(&place.run("export raw all.csv"), 2, &["--cf default or --cf lock"]);
-    assert_eq!(place.file_count(), 2);
-    place.told("export raw - --prefix a");
-    assert_eq!(place.told("export raw - --cf default"), "{\"key\":\"a\",\"value\":\"1\"}\n");
+    bed.told("raw put b 2 --cf lock");
+    assert_refused(&bed.run("export raw all.csv"), 2, &["--cf default or --cf lock"]);
+    assert_eq!(bed.file_count(), 2);
+    bed.told("export raw - --prefix a");
+    assert_eq!(bed.told("export raw - --cf default"), "{\"key\":\"a\",\"value\":\"1\"}\n");
 }
 
 #[test]
 fn backslashes_with_two_meanings_are_refused_until_an_option_names_one() {
-    let place = ExportBed::new();
-    place.write(
+    let bed = ExportBed::new();
+    bed.write(
         "old.jsonl",
         "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"\\\\x41\"}\n",
     );
-    place.write("old.csv", "key,value\na,1\nb,\\x41\n");
-    place.write("scan.tsv", "a\t1\nb\t\\x41\n");
+    bed.write("old.csv", "key,value\na,1\nb,\\x41\n");
+    bed.write("scan.tsv", "a\t1\nb\t\\x41\n");
     for (kind, command) in [
         ("raw", "import raw old.jsonl --batch-size 1"),
         ("txn", "import txn old.csv --batch-size 1"),
         ("raw", "raw batch-put scan.tsv"),
     ] {
-        assert_refused(&place.run(command), 2, &["line ", "--escapes", "--no-escapes"]);
-        assert_eq!(place.told(&format!("{kind} scan")), "");
+        assert_refused(&bed.run(command), 2, &["line ", "--escapes", "--no-escapes"]);
+        assert_eq!(bed.told(&format!("{kind} scan")), "");
         for (option, value) in [("--escapes", "A"), ("--no-escapes", "\\x41")] {
-            place.told(&format!("{command} {option}"));
-            assert_eq!(place.told(&format!("{kind} get b --exact")), value);
+            bed.told(&format!("{command} {option}"));
+            assert_eq!(bed.told(&format!("{kind} get b --exact")), value);
         }
-        place.told(&format!("{kind} delete-range a z"));
+        bed.told(&format!("{kind} delete-range a z"));
     }
 }
 
 #[test]
 fn a_step_has_escapes_of_bytes_and_needs_an_option_for_a_double_backslash() {
-    let place = ExportBed::new();
-    place.write("byte", "put\tb\t\\x41\n");
-    place.write("double", "put\tb\tC:\\\\temp\n");
-    assert_refused(&place.run("txn run double"), 2, &["line 1", "--escapes", "--no-escapes"]);
-    assert_eq!(place.told("txn scan"), "");
+    let bed = ExportBed::new();
+    bed.write("byte", "put\tb\t\\x41\n");
+    bed.write("double", "put\tb\tC:\\\\temp\n");
+    assert_refused(&bed.run("txn run double"), 2, &["line 1", "--escapes", "--no-escapes"]);
+    assert_eq!(bed.told("txn scan"), "");
     for (arguments, value) in [
         ("byte", "A"),
         ("byte --no-escapes", r"\x41"),
         ("double --escapes", r"C:\temp"),
         ("double --no-escapes", r"C:\\temp"),
     ] {
-        place.told(&format!("txn run {arguments}"));
-        assert_eq!(place.told("txn get b --exact"), value);
+        bed.told(&format!("txn run {arguments}"));
+        assert_eq!(bed.told("txn get b --exact"), value);
     }
 }
 
 #[test]
 fn the_exports_of_the_fixtures_are_imported_without_options() {
-    let place = ExportBed::new();
+    let bed = ExportBed::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/exports");
     let expected = std::fs::read_to_string(folder.join("marks-1.txt")).unwrap();
     for name in ["jsonl", "csv.gz", "tsv.zst", "hex.csv", "ttl.tsv"] {
         let name = format!("marks-1.{name}");
-        std::fs::copy(folder.join(&name), place.files.join(&name)).unwrap();
-        place.told("raw delete-range  ");
-        place.told(&format!("import raw {name}"));
-        assert_eq!(place.told("raw scan --hex"), expected, "{name}");
-        assert_eq!(place.told("raw ttl plain"), "forever\n");
-        assert!(ttl_ms(&place, "century") > 0);
+        std::fs::copy(folder.join(&name), bed.files.join(&name)).unwrap();
+        bed.told("raw delete-range  ");
+        bed.told(&format!("import raw {name}"));
+        assert_eq!(bed.told("raw scan --hex"), expected, "{name}");
+        assert_eq!(bed.told("raw ttl plain"), "forever\n");
+        assert!(ttl_ms(&bed, "century") > 0);
     }
 }

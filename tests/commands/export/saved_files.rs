@@ -5,46 +5,46 @@ use crate::process::assert_refused;
 
 #[test]
 fn each_command_reads_a_separator_line_and_names_titles_and_an_index() {
-    let place = ExportBed::new();
-    place.write("separator.tsv", "sep=;\r\na;1\r\n");
-    place.write("titles.tsv", "key\tttl_ms\nb\t60000\n");
-    place.write("index.tsv", "\tid\tname\n0\tc\t3\n");
+    let bed = ExportBed::new();
+    bed.write("separator.tsv", "sep=;\r\na;1\r\n");
+    bed.write("titles.tsv", "key\tttl_ms\nb\t60000\n");
+    bed.write("index.tsv", "\tid\tname\n0\tc\t3\n");
     for command in ["import raw", "import txn", "raw batch-put"] {
-        place.told(&format!("{command} separator.tsv"));
-        assert_refused(&place.run(&format!("{command} titles.tsv")), 2, &["line 1", "ttl_ms"]);
-        place.told(&format!("{command} titles.tsv --no-header"));
-        assert_refused(&place.run(&format!("{command} index.tsv")), 2, &["index=False"]);
+        bed.told(&format!("{command} separator.tsv"));
+        assert_refused(&bed.run(&format!("{command} titles.tsv")), 2, &["line 1", "ttl_ms"]);
+        bed.told(&format!("{command} titles.tsv --no-header"));
+        assert_refused(&bed.run(&format!("{command} index.tsv")), 2, &["index=False"]);
     }
     for scan in ["raw scan", "txn scan"] {
-        assert_eq!(place.told(scan), "a\t1\nb\t60000\nkey\tttl_ms\n");
+        assert_eq!(bed.told(scan), "a\t1\nb\t60000\nkey\tttl_ms\n");
     }
     for steps in ["sep=;\nappend;a;2\n", "sep=\t\nappend\ta\t3\n"] {
-        assert!(place.pipe("txn run -", steps).status.success());
+        assert!(bed.pipe("txn run -", steps).status.success());
     }
-    assert_eq!(place.told("txn get a"), "123\n");
+    assert_eq!(bed.told("txn get a"), "123\n");
 }
 
 #[test]
 fn a_last_line_that_has_expired_wins() {
-    let place = ExportBed::new();
-    place.write("a.csv", "key,value,expires_unix_ms\na,old,\nb,old,5\na,new,5\nb,new,5\n");
-    place.told("raw put b kept");
+    let bed = ExportBed::new();
+    bed.write("a.csv", "key,value,expires_unix_ms\na,old,\nb,old,5\na,new,5\nb,new,5\n");
+    bed.told("raw put b kept");
     for batch_size in ["1M", "100"] {
-        let done = place.run(&format!("import raw a.csv --batch-size {batch_size}"));
+        let done = bed.run(&format!("import raw a.csv --batch-size {batch_size}"));
         assert_refused(&done, 0, &["is repeated"]);
-        assert_eq!(place.told("raw scan"), "b\tkept\n");
+        assert_eq!(bed.told("raw scan"), "b\tkept\n");
     }
 }
 
 #[test]
 fn a_file_with_a_pair_over_the_limits_writes_nothing() {
-    let place = ExportBed::new();
+    let bed = ExportBed::new();
     for (key, value) in [("k".repeat(5000), String::new()), ("k".into(), "v".repeat(9 << 20))] {
-        place.write("a.tsv", &format!("a\t1\n{key}\t{value}\n"));
+        bed.write("a.tsv", &format!("a\t1\n{key}\t{value}\n"));
         for kind in ["raw", "txn"] {
-            let done = place.run(&format!("import {kind} a.tsv --batch-size 100"));
+            let done = bed.run(&format!("import {kind} a.tsv --batch-size 100"));
             assert_refused(&done, 3, &["line 2", "nothing was written"]);
-            assert_eq!(place.told(&format!("{kind} scan")), "");
+            assert_eq!(bed.told(&format!("{kind} scan")), "");
         }
     }
 }

@@ -77,78 +77,77 @@ fn interrupt(mut bench: Child, signal: Signal) -> Output {
 
 #[test]
 fn records_that_existed_before_a_run_stay() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     for interface in ["raw", "txn"] {
         let bench = |more: &str| {
-            stage.json(&format!("bench {interface} --duration 100ms --connections 4 {more}"))
+            bed.json(&format!("bench {interface} --duration 100ms --connections 4 {more}"))
         };
-        stage.json(&format!("bench {interface} --workload load --records 1100 --batch 100"));
-        let before = stage.pairs(interface);
+        bed.json(&format!("bench {interface} --workload load --records 1100 --batch 100"));
+        let before = bed.pairs(interface);
         for more in ["--workload c --records 1500", "--workload d --records 10"] {
             assert_eq!(bench(more)["not_found"], 0, "{interface} {more}");
-            assert!(stage.pairs(interface) == before, "{interface} {more}");
+            assert!(bed.pairs(interface) == before, "{interface} {more}");
         }
         bench("--workload put --records 3000 --no-load");
-        assert_eq!(stage.pairs(interface).len(), 1100);
+        assert_eq!(bed.pairs(interface).len(), 1100);
     }
 }
 
 #[test]
 fn an_interrupted_run_reports_and_removes_its_records() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     for (interface, signal) in [("raw", Signal::INT), ("txn", Signal::TERM)] {
         // Most workers wait for a time that is minutes away.
         let options = "--records 300 --duration 3m --rate 5,9 --depth 20";
-        let bench =
-            stage.command(&format!("bench {interface} {options} --name {interface}")).spawn();
-        stage.wait_for_log(interface, "Tag=");
+        let bench = bed.command(&format!("bench {interface} {options} --name {interface}")).spawn();
+        bed.wait_for_log(interface, "Tag=");
         let printed = first_line(&interrupt(bench.unwrap(), signal));
         assert!(printed["interrupted"] == true && printed["operations"] != 0, "{printed}");
-        let reported = stage.json(&format!("report {interface}"));
+        let reported = bed.json(&format!("report {interface}"));
         assert_eq!(reported["steps"][0]["operations"], printed["operations"]);
-        assert_eq!(stage.pairs(interface).len(), 0);
+        assert_eq!(bed.pairs(interface).len(), 0);
     }
 }
 
 #[test]
 fn a_run_that_is_interrupted_before_it_measures_leaves_nothing() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     for (interface, is_loading) in [("raw", true), ("txn", true), ("raw", false)] {
         let records = if is_loading { 100_000_000 } else { 100 };
         let words = format!("bench {interface} --records {records} --warmup 3m --name cut");
-        let mut bench = stage.command(&words).args(["--timeout", "1m"]).spawn().unwrap();
+        let mut bench = bed.command(&words).args(["--timeout", "1m"]).spawn().unwrap();
         // The load goes on during a scan, and the run must then remove all of it.
-        let mut scan = stage.command(&format!("{interface} scan --limit 1 --output plain"));
+        let mut scan = bed.command(&format!("{interface} scan --limit 1 --output plain"));
         match is_loading {
             true => wait(|| !scan.output().unwrap().stdout.is_empty()),
-            false => stage.wait_for_log("cut", "StartTimestamp"),
+            false => bed.wait_for_log("cut", "StartTimestamp"),
         }
         // Ctrl-C also ends the reader of a pipe.
         drop(bench.stderr.take());
         interrupt(bench, Signal::INT);
-        assert_eq!(stage.pairs(interface).len(), 0);
-        assert!(!stage.directory.path().join("cut").exists());
+        assert_eq!(bed.pairs(interface).len(), 0);
+        assert!(!bed.directory.path().join("cut").exists());
     }
 }
 
 #[test]
 fn the_stores_of_a_run_outlive_its_ctrl_c() {
-    let stage = ReportBed::new();
-    let mut command = stage.command("bench raw --records 100 --duration 3m --name own");
+    let bed = ReportBed::new();
+    let mut command = bed.command("bench raw --records 100 --duration 3m --name own");
     let bench = command.env_remove("PINION_CONNECT").spawn().unwrap();
-    stage.wait_for_log("own", "Tag=");
+    bed.wait_for_log("own", "Tag=");
     assert_eq!(first_line(&interrupt(bench, Signal::INT))["errors"], 0);
 }
 
 #[test]
 fn a_second_signal_does_not_wait_for_the_cluster() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     let mut bench =
-        stage.command("bench raw --records 9 --duration 3m --timeout 3m").spawn().unwrap();
+        bed.command("bench raw --records 9 --duration 3m --timeout 3m").spawn().unwrap();
     let mut said = BufReader::new(bench.stderr.take().unwrap()).lines().map(Result::unwrap);
     // Without io_uring, a warning comes first.
     assert!(said.any(|line| line.starts_with("loaded")));
-    drop(stage.server);
+    drop(bed.server);
     wait(|| {
         kill_process_group(Pid::from_child(&bench), Signal::INT).unwrap();
         bench.try_wait().unwrap().is_some()
@@ -159,31 +158,31 @@ fn a_second_signal_does_not_wait_for_the_cluster() {
 
 #[test]
 fn an_overloaded_open_loop_ends_and_counts_every_operation() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     let words = "bench raw --records 100 --rate 100000000,100 --duration 2s --name over";
-    let done = stage.command(words).output().unwrap();
+    let done = bed.command(words).output().unwrap();
     assert!(done.status.success(), "{}", text(&done.stderr));
     assert!(text(&done.stderr).contains("missed the rate of 100000000 "));
-    let row = stage.json("report over");
+    let row = bed.json("report over");
     let count = |name: &str| row[name].as_u64().unwrap();
     assert_eq!(count("operations") + count("missed"), 100_000_100);
     assert_eq!(row["steps"][1]["rate"], 100);
-    let checked = stage.command("report over --fail-if p99>100s").output().unwrap();
+    let checked = bed.command("report over --fail-if p99>100s").output().unwrap();
     assert_eq!(checked.status.code(), Some(1), "{}", text(&checked.stderr));
 }
 
 #[test]
 fn values_of_a_mebibyte_are_loaded() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     let bench = "bench raw --records 33 --value-size 1M --connections 2 --timeout 60s";
-    assert_eq!(stage.json(&format!("{bench} --workload c --duration 50ms"))["not_found"], 0);
-    assert_eq!(stage.json(&format!("{bench} --workload load --batch 2"))["operations"], 33);
+    assert_eq!(bed.json(&format!("{bench} --workload c --duration 50ms"))["not_found"], 0);
+    assert_eq!(bed.json(&format!("{bench} --workload load --batch 2"))["operations"], 33);
 }
 
 #[test]
 fn a_name_that_is_taken_is_refused_before_a_record_is_written() {
-    let stage = ReportBed::new();
-    let done = stage.command("bench raw --records 100 --keep --name data").output().unwrap();
+    let bed = ReportBed::new();
+    let done = bed.command("bench raw --records 100 --keep --name data").output().unwrap();
     assert_refused(&done, 3, &["data is taken"]);
-    assert_eq!(stage.pairs("raw").len(), 0);
+    assert_eq!(bed.pairs("raw").len(), 0);
 }

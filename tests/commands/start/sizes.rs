@@ -124,14 +124,14 @@ fn what_the_machine_lacks_is_an_error_only_on_the_machine_of_the_store() {
         ("--listen 0.0.0.0:0", "beyond loopback"),
         ("--listen 0.0.0.0:0 --insecure --join a:1", "a new store cannot join"),
     ] {
-        for (place, status) in [
+        for (index, status) in [
             (String::new(), 0),
             (format!("--data-dir {}", absent.display()), 0),
             (format!("--data-dir {}", present.display()), 2),
             (format!("--data-dir {} --machine this", absent.display()), 2),
             (format!("--data-dir {} --machine other", present.display()), 0),
         ] {
-            let line = format!("config check {flags} {place}");
+            let line = format!("config check {flags} {index}");
             assert_refused(&run(&line.split_whitespace().collect::<Vec<_>>()), status, &[said]);
         }
     }

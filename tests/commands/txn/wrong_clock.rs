@@ -42,8 +42,8 @@ fn a_store_with_a_wrong_clock_is_unhealthy_and_leads_nothing_until_it_is_right()
     let leads = || cluster(&stores[0], &transfer).status.success();
     pinion_harness::stores::wait("a transfer", leads).unwrap();
     assert_eq!(text(&third.raw(&["get", "session"]).stdout), "open\n");
-    let is_well = || cluster(&stores[0], "status").status.success();
-    pinion_harness::stores::wait("a healthy cluster", is_well).unwrap();
+    let is_healthy = || cluster(&stores[0], "status").status.success();
+    pinion_harness::stores::wait("a healthy cluster", is_healthy).unwrap();
 }
 
 #[test]

@@ -43,8 +43,8 @@ impl Finder<'_> {
         &self.problem.zones[code]
     }
 
-    fn transaction(&self, (_, place): At) -> &Transaction {
-        &self.problem.transactions[place]
+    fn transaction(&self, (_, index): At) -> &Transaction {
+        &self.problem.transactions[index]
     }
 
     fn call(&self, at: At) -> CallId {

@@ -37,20 +37,20 @@ pub(crate) fn split(history: &History) -> Vec<Component<'_>> {
         calls.extend(first.map(|key| (record, key)));
     }
 
-    let mut places: HashMap<usize, usize> = HashMap::default();
+    let mut indexes: HashMap<usize, usize> = HashMap::default();
     let mut components: Vec<Component<'_>> = Vec::new();
     for (number, key) in keys.into_iter().enumerate() {
         let root = root(&mut parents, number);
-        let place = *places.entry(root).or_insert_with(|| {
+        let index = *indexes.entry(root).or_insert_with(|| {
             components.push(Component::default());
             components.len() - 1
         });
-        let component = &mut components[place];
+        let component = &mut components[index];
         component.slots.insert(key, component.keys.len());
         component.keys.push(key);
     }
     for (record, key) in calls {
-        components[places[&root(&mut parents, key)]].calls.push(record);
+        components[indexes[&root(&mut parents, key)]].calls.push(record);
     }
     for component in &mut components {
         component.calls.sort_by_key(|record| (record.invoked, record.id));

@@ -97,7 +97,7 @@ fn shown(
     let mut shown: Vec<&Record> =
         early.iter().rev().filter(wrote_seen).take(CALLS_SHOWN_MAX).copied().collect();
     shown.extend(late.iter().copied().chain(last()));
-    shown.extend(reason.calls().iter().map(|CallId(place)| &history.records()[*place]));
+    shown.extend(reason.calls().iter().map(|CallId(index)| &history.records()[*index]));
     shown.sort_by_key(|record| (record.invoked, record.id));
     shown.dedup_by_key(|record| record.id);
     shown.into_iter().cloned().collect()

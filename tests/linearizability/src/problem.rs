@@ -170,12 +170,12 @@ fn draft(record: &Record, cut: u64) -> Result<Option<Draft<'_>>, Reason> {
 /// comes first.
 fn settle(drafts: &mut [Draft<'_>], codes: &Codes<'_>) {
     let mut by_return: Vec<usize> =
-        (0..drafts.len()).filter(|&place| drafts[place].returned != NEVER).collect();
-    by_return.sort_by_key(|&place| drafts[place].returned);
-    for place in by_return {
-        let returned = drafts[place].returned;
-        for index in 0..drafts[place].requires.len() {
-            let mut seen = Some(drafts[place].requires[index]);
+        (0..drafts.len()).filter(|&position| drafts[position].returned != NEVER).collect();
+    by_return.sort_by_key(|&position| drafts[position].returned);
+    for position in by_return {
+        let returned = drafts[position].returned;
+        for index in 0..drafts[position].requires.len() {
+            let mut seen = Some(drafts[position].requires[index]);
             // A compare-and-swap that has happened has seen what it expected, which may be unknown
             // in turn.
             while let Some(writer) = seen.and_then(|seen| codes.writer(seen)) {
@@ -199,7 +199,7 @@ impl<'a> Codes<'a> {
             meanings,
             writers: Vec::new(),
         };
-        for (place, draft) in drafts.iter().enumerate() {
+        for (index, draft) in drafts.iter().enumerate() {
             for &(key, value) in &draft.writes {
                 let Some(value) = value else { continue };
                 let slot = codes.slots[key];
@@ -212,7 +212,7 @@ impl<'a> Codes<'a> {
                     draft.record.id
                 );
                 codes.meanings.push((slot, Some(value)));
-                codes.writers.push(place);
+                codes.writers.push(index);
             }
         }
         codes
@@ -260,21 +260,21 @@ fn zones(transactions: &[Transaction], codes: usize, slots: usize) -> Vec<Zone> 
     let empty =
         Zone { writer: None, first_returned: (NEVER, 0), last_invoked: (0, 0), observers: 0 };
     let mut zones = vec![empty; codes];
-    for (place, transaction) in transactions.iter().enumerate() {
+    for (index, transaction) in transactions.iter().enumerate() {
         for cell in &transaction.requires {
             zones[cell.code].observers += 1;
         }
         for cell in &transaction.writes {
             if cell.code >= slots {
-                zones[cell.code].writer = Some(place);
+                zones[cell.code].writer = Some(index);
             }
         }
         for cell in
             transaction.requires.iter().chain(&transaction.writes).filter(|cell| cell.code >= slots)
         {
             let zone = &mut zones[cell.code];
-            zone.first_returned = zone.first_returned.min((transaction.returned, place));
-            zone.last_invoked = zone.last_invoked.max((transaction.invoked, place));
+            zone.first_returned = zone.first_returned.min((transaction.returned, index));
+            zone.last_invoked = zone.last_invoked.max((transaction.invoked, index));
         }
     }
     zones

@@ -371,22 +371,22 @@ impl<'a> Search<'a> {
 /// transaction's are.
 fn events(transactions: &[Transaction]) -> (Vec<Event>, Vec<(usize, usize)>) {
     let mut times: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * transactions.len());
-    for (place, transaction) in transactions.iter().enumerate() {
-        times.push((transaction.invoked, false, place));
-        times.push((transaction.returned, true, place));
+    for (index, transaction) in transactions.iter().enumerate() {
+        times.push((transaction.invoked, false, index));
+        times.push((transaction.returned, true, index));
     }
     times.sort_unstable();
     let mut events = vec![Event::Return(u64::MAX, transactions.len())];
     let mut nodes = vec![(HEAD, HEAD); transactions.len()];
     let mut invoked_before = 0;
-    for (tick, is_return, place) in times {
+    for (tick, is_return, index) in times {
         if is_return {
-            nodes[place].1 = events.len();
+            nodes[index].1 = events.len();
             events.push(Event::Return(tick, invoked_before));
         } else {
             invoked_before += 1;
-            nodes[place].0 = events.len();
-            events.push(Event::Invocation(place));
+            nodes[index].0 = events.len();
+            events.push(Event::Invocation(index));
         }
     }
     (events, nodes)

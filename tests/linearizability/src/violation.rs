@@ -147,8 +147,8 @@ impl fmt::Display for Reason {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "not linearizable: ")?;
-        for (place, key) in self.keys.iter().take(KEYS_NAMED_MAX).enumerate() {
-            write!(f, "{}{}", if place == 0 { "" } else { ", " }, key.escape_ascii())?;
+        for (index, key) in self.keys.iter().take(KEYS_NAMED_MAX).enumerate() {
+            write!(f, "{}{}", if index == 0 { "" } else { ", " }, key.escape_ascii())?;
         }
         if self.keys.len() > KEYS_NAMED_MAX {
             write!(f, " and {} more", self.keys.len() - KEYS_NAMED_MAX)?;

@@ -66,7 +66,7 @@ pub(crate) struct Store {
     answered: u64,
     digest: Digest,
     /// Heartbeats of before a stop count for nothing.
-    life: u64,
+    incarnation: u64,
 }
 
 /// What has happened so far.
@@ -89,7 +89,7 @@ pub(crate) struct Totals {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
-    Heartbeat { store: usize, life: u64, follows: bool },
+    Heartbeat { store: usize, incarnation: u64, follows: bool },
     Done { region: RegionId, fails: bool },
     Elect(RegionId),
 }
@@ -115,11 +115,11 @@ impl Cluster {
 
     /// Adds a store in a zone, a rack and a host of its own.
     pub(crate) fn add_store(&mut self, zone: usize, rack: usize, capacity_bytes: u64) {
-        let place = self.stores.len();
-        let labels = [("zone", zone), ("rack", rack), ("host", place)];
+        let index = self.stores.len();
+        let labels = [("zone", zone), ("rack", rack), ("host", index)];
         let labels = labels.map(|(name, value)| (name.to_owned(), value.to_string()));
         let config = StoreConfig { labels: labels.into(), ..StoreConfig::default() };
-        self.view.configure_store(id(place), config, self.now);
+        self.view.configure_store(id(index), config, self.now);
         let status = StoreStatus {
             capacity_bytes,
             cores: 16,
@@ -132,7 +132,7 @@ impl Cluster {
         self.stores.push(Store { is_up: true, status, ..Store::default() });
         // The stores do not all report at the same moment.
         let offset = HEARTBEAT_EVERY.mul_f64(self.random.f64());
-        self.schedule(offset, Event::Heartbeat { store: place, life: 0, follows: true });
+        self.schedule(offset, Event::Heartbeat { store: index, incarnation: 0, follows: true });
     }
 
     /// Adds a region with voters on these stores, of which the first leads.
@@ -163,7 +163,7 @@ impl Cluster {
     pub(crate) fn split(&mut self, region: RegionId, borders: Vec<Vec<u8>>) -> Vec<Region> {
         self.steps.remove(&region);
         let mut part = self.region(region).clone();
-        let store = &mut self.stores[place_of(part.leader.expect("a leader splits"))];
+        let store = &mut self.stores[store_index(part.leader.expect("a leader splits"))];
         store.digest.remove(region, part.region.epoch);
         part.region.epoch.version += 1;
         part.bytes /= borders.len() as u64 + 1;
@@ -174,7 +174,7 @@ impl Cluster {
             store.led.insert(id);
             store.news.insert(id);
             store.digest.add(id, part.region.epoch);
-            match self.regions.get_mut(index_of(id)) {
+            match self.regions.get_mut(region_index(id)) {
                 Some(there) => there.clone_from(&part),
                 None => self.regions.push(part.clone()),
             }
@@ -184,17 +184,18 @@ impl Cluster {
         parts
     }
 
-    pub(crate) fn set_state(&mut self, place: usize, state: StoreState) {
-        self.stores[place].is_draining = state == StoreState::Draining;
-        let there = self.view.stores().find(|there| there.store == id(place));
+    pub(crate) fn set_state(&mut self, index: usize, state: StoreState) {
+        self.stores[index].is_draining = state == StoreState::Draining;
+        let there = self.view.stores().find(|there| there.store == id(index));
         let config = StoreConfig { state, ..there.expect("the store is there").config };
-        self.view.configure_store(id(place), config, self.now);
+        self.view.configure_store(id(index), config, self.now);
     }
 
     /// How many regions have too few voters on running stores, whatever the scheduler believes.
     pub(crate) fn regions_lacking_voters(&self) -> usize {
-        let is_live =
-            |peer: &&Peer| peer.role == PeerRole::Voter && self.stores[place_of(peer.store)].is_up;
+        let is_live = |peer: &&Peer| {
+            peer.role == PeerRole::Voter && self.stores[store_index(peer.store)].is_up
+        };
         let voters =
             self.regions.iter().map(|report| report.region.peers.iter().filter(is_live).count());
         voters.filter(|voters| *voters < self.view.settings().replicas).count()
@@ -206,22 +207,22 @@ impl Cluster {
     }
 
     fn region(&mut self, region: RegionId) -> &mut RegionReport {
-        &mut self.regions[index_of(region)]
+        &mut self.regions[region_index(region)]
     }
 
     /// Gives a region another leader.
-    fn lead(&mut self, region: RegionId, place: usize) {
+    fn lead(&mut self, region: RegionId, index: usize) {
         let there = self.region(region);
-        let (before, epoch) = (there.leader.replace(id(place)), there.region.epoch);
+        let (before, epoch) = (there.leader.replace(id(index)), there.region.epoch);
         there.term.0 += 1;
         if let Some(before) = before {
-            let store = &mut self.stores[place_of(before)];
+            let store = &mut self.stores[store_index(before)];
             store.led.remove(&region);
             store.news.remove(&region);
             store.no_longer_led.push(region);
             store.digest.remove(region, epoch);
         }
-        let store = &mut self.stores[place];
+        let store = &mut self.stores[index];
         store.led.insert(region);
         store.news.insert(region);
         store.digest.add(region, epoch);
@@ -243,10 +244,10 @@ impl Cluster {
     }
 
     /// A store is gone, and others lead its regions soon.
-    pub(crate) fn stop(&mut self, place: usize) {
-        let store = &mut self.stores[place];
+    pub(crate) fn stop(&mut self, index: usize) {
+        let store = &mut self.stores[index];
         store.is_up = false;
-        store.life += 1;
+        store.incarnation += 1;
         let led: Vec<RegionId> = store.led.iter().copied().collect();
         for region in led {
             self.steps.remove(&region);
@@ -255,12 +256,15 @@ impl Cluster {
     }
 
     /// A store is back, with what it had.
-    pub(crate) fn start(&mut self, place: usize) {
-        let store = &mut self.stores[place];
+    pub(crate) fn start(&mut self, index: usize) {
+        let store = &mut self.stores[index];
         store.is_up = true;
         store.answered = 0;
-        let life = store.life;
-        self.schedule(Duration::ZERO, Event::Heartbeat { store: place, life, follows: true });
+        let incarnation = store.incarnation;
+        self.schedule(
+            Duration::ZERO,
+            Event::Heartbeat { store: index, incarnation, follows: true },
+        );
     }
 
     /// Lets so much time pass.
@@ -272,7 +276,9 @@ impl Cluster {
             let Some(Reverse((at, _, event))) = self.events.pop() else { break };
             self.now = at;
             match event {
-                Event::Heartbeat { store, life, follows } => self.heartbeat(store, life, follows),
+                Event::Heartbeat { store, incarnation, follows } => {
+                    self.heartbeat(store, incarnation, follows)
+                }
                 Event::Done { region, fails } => self.finish(region, fails),
                 Event::Elect(region) => self.elect(region),
             }
@@ -293,14 +299,14 @@ impl Cluster {
 
     fn elect(&mut self, region: RegionId) {
         let report = self.region(region).clone();
-        let leader = report.leader.map(place_of);
+        let leader = report.leader.map(store_index);
         if leader.is_some_and(|leader| self.stores[leader].is_up) {
             return;
         }
         let voters: Vec<usize> =
-            Placement::of(&report.region, None).voters().map(place_of).collect();
+            Placement::of(&report.region, None).voters().map(store_index).collect();
         let able: Vec<usize> =
-            voters.iter().copied().filter(|place| self.stores[*place].is_up).collect();
+            voters.iter().copied().filter(|index| self.stores[*index].is_up).collect();
         match able.len() * 2 > voters.len() {
             true => {
                 let next = able[self.random.usize(..able.len())];
@@ -310,15 +316,15 @@ impl Cluster {
         }
     }
 
-    fn heartbeat(&mut self, place: usize, life: u64, follows: bool) {
-        if !self.stores[place].is_up || self.stores[place].life != life {
+    fn heartbeat(&mut self, index: usize, incarnation: u64, follows: bool) {
+        if !self.stores[index].is_up || self.stores[index].incarnation != incarnation {
             return;
         }
         if follows {
-            self.schedule(HEARTBEAT_EVERY, Event::Heartbeat { store: place, life, follows });
+            self.schedule(HEARTBEAT_EVERY, Event::Heartbeat { store: index, incarnation, follows });
         }
         loop {
-            let heartbeat = self.next_heartbeat(place);
+            let heartbeat = self.next_heartbeat(index);
             let has_more = heartbeat.has_more;
             let sequence = heartbeat.sequence;
             let before = self.view.operators_begun();
@@ -331,8 +337,8 @@ impl Cluster {
                 self.begin(step);
             }
             match next_report {
-                NextReport::Full => self.stores[place].answered = 0,
-                NextReport::Changes => self.stores[place].answered = sequence,
+                NextReport::Full => self.stores[index].answered = 0,
+                NextReport::Changes => self.stores[index].answered = sequence,
             }
             if !has_more && next_report == NextReport::Changes {
                 return;
@@ -377,13 +383,13 @@ impl Cluster {
         let down: Vec<StoreId> = down.map(|store| store.store).collect();
         let running: HashSet<RegionId> = view.operators().map(|operator| operator.region).collect();
         let live_voters = |region: &RegionId| {
-            let peers = self.regions[index_of(*region)].region.peers.iter();
+            let peers = self.regions[region_index(*region)].region.peers.iter();
             peers.filter(|peer| peer.role == PeerRole::Voter && !down.contains(&peer.store)).count()
         };
         for operator in new {
             let voters = live_voters(&operator.region);
             let leader = operator.from.leader().expect("a leader executes the steps");
-            let mut led = self.stores[place_of(leader)].led.iter();
+            let mut led = self.stores[store_index(leader)].led.iter();
             let overtakes =
                 led.any(|other| live_voters(other) < voters && !running.contains(other));
             self.done.repairs_out_of_order += usize::from(overtakes);
@@ -392,8 +398,8 @@ impl Cluster {
         }
     }
 
-    fn next_heartbeat(&mut self, place: usize) -> Heartbeat {
-        let store = &mut self.stores[place];
+    fn next_heartbeat(&mut self, index: usize) -> Heartbeat {
+        let store = &mut self.stores[index];
         if store.answered == 0 {
             store.news = store.led.clone();
             store.no_longer_led.clear();
@@ -405,7 +411,7 @@ impl Cluster {
             store.news = store.news.split_off(&RegionId(told[told.len() - 1].0 + 1));
         }
         let mut heartbeat = Heartbeat {
-            store: id(place),
+            store: id(index),
             status: store.status.clone(),
             sequence: store.answered + 1,
             previous: store.answered,
@@ -441,18 +447,18 @@ impl Cluster {
 
     fn finish(&mut self, region: RegionId, fails: bool) {
         let Some(kind) = self.steps.remove(&region) else { return };
-        let Some(leader) = self.region(region).leader.map(place_of) else { return };
+        let Some(leader) = self.region(region).leader.map(store_index) else { return };
         if !fails {
             match kind {
-                StepKind::TransferLeader(to) if self.stores[place_of(to)].is_up => {
-                    self.lead(region, place_of(to));
+                StepKind::TransferLeader(to) if self.stores[store_index(to)].is_up => {
+                    self.lead(region, store_index(to));
                 }
                 StepKind::TransferLeader(_) => {}
                 StepKind::ChangePeers(changes) => self.change_peers(region, leader, &changes),
             }
         }
-        let life = self.stores[leader].life;
-        self.schedule(STEP_TAKES, Event::Heartbeat { store: leader, life, follows: false });
+        let incarnation = self.stores[leader].incarnation;
+        self.schedule(STEP_TAKES, Event::Heartbeat { store: leader, incarnation, follows: false });
     }
 
     fn change_peers(
@@ -483,7 +489,7 @@ impl Cluster {
                     self.peers += 1;
                     self.done.bytes_moved += bytes;
                     self.done.last_move = now;
-                    let target = &self.stores[place_of(change.store)];
+                    let target = &self.stores[store_index(change.store)];
                     self.done.moved_to_draining += usize::from(target.is_draining);
                     self.done.arrived.insert((region, change.store));
                 }
@@ -499,15 +505,15 @@ impl Cluster {
 }
 
 /// The id of the store at a place.
-pub(crate) fn id(place: usize) -> StoreId {
-    StoreId(place as u64 + 1)
+pub(crate) fn id(index: usize) -> StoreId {
+    StoreId(index as u64 + 1)
 }
 
-pub(crate) fn place_of(store: StoreId) -> usize {
+pub(crate) fn store_index(store: StoreId) -> usize {
     usize::try_from(store.0 - 1).expect("stores fit in memory")
 }
 
-pub(crate) fn index_of(region: RegionId) -> usize {
+pub(crate) fn region_index(region: RegionId) -> usize {
     usize::try_from(region.0 - 1).expect("regions fit in memory")
 }
 

@@ -3,7 +3,7 @@
 //! A core that is asked for more than it can do serves each of its regions in part. So the rules
 //! see only the load that is served, as in a real store.
 
-use crate::cluster::{Cluster, id, index_of, key, place_of};
+use crate::cluster::{Cluster, id, key, region_index, store_index};
 use pinion_scheduler::load::cores::{CoreBalancer, Move, Resident};
 use pinion_scheduler::load::splits::Splitter;
 use pinion_scheduler::load::tracker::{CoreWork, LoadTracker, Sample, Work};
@@ -72,22 +72,22 @@ impl Cores {
     pub(crate) fn run(&mut self, cluster: &mut Cluster) {
         cluster.run(SECOND);
         self.seconds += 1;
-        for place in 0..self.stores.len() {
-            let regions = self.by_core(cluster, place);
-            let work = regions.iter().map(|regions| self.work(regions, place)).collect();
-            let (residents, store) = (self.residents(cluster, place), &mut self.stores[place]);
+        for index in 0..self.stores.len() {
+            let regions = self.by_core(cluster, index);
+            let work = regions.iter().map(|regions| self.work(regions, index)).collect();
+            let (residents, store) = (self.residents(cluster, index), &mut self.stores[index]);
             store.loads.add_round(work);
-            cluster.view.hear_load(id(place), store.loads.report());
+            cluster.view.hear_load(id(index), store.loads.report());
             if store.balancer.is_due(&store.loads, residents.len()) {
                 let moves = store.balancer.plan(&mut store.loads, &residents);
-                self.execute(place, &moves);
+                self.execute(index, &moves);
             }
             let policy =
-                cluster.view.directions_for(id(place), NextReport::Changes, cluster.now).policy;
-            let find = |region| Some(&cluster.regions[index_of(region)].region);
-            let store = &mut self.stores[place];
+                cluster.view.directions_for(id(index), NextReport::Changes, cluster.now).policy;
+            let find = |region| Some(&cluster.regions[region_index(region)].region);
+            let store = &mut self.stores[index];
             for (region, borders) in store.splitter.plan(&store.loads, &policy, find) {
-                self.split(cluster, place, region, borders);
+                self.split(cluster, index, region, borders);
             }
         }
     }
@@ -98,59 +98,60 @@ impl Cores {
         let load = |key: usize| self.sums[key + 1] - self.sums[key];
         let is_hot = |load: &f64| load * (SERVING + APPLYING) > DEMAND;
         let mut highest: f64 = 0.0;
-        for place in 0..self.stores.len() {
+        for index in 0..self.stores.len() {
             let asked = |report: &&RegionReport| {
                 let loads = self.keys_of(&report.region).map(load).filter(|load| !is_hot(load));
-                loads.sum::<f64>() * (serving(report, place) + APPLYING)
+                loads.sum::<f64>() * (serving(report, index) + APPLYING)
             };
-            for regions in self.by_core(cluster, place) {
+            for regions in self.by_core(cluster, index) {
                 highest = highest.max(regions.iter().map(asked).sum());
             }
         }
         (highest / DEMAND, (0..self.keys.len()).map(load).filter(is_hot).count())
     }
 
-    fn split(&mut self, cluster: &mut Cluster, place: usize, region: RegionId, at: Vec<Vec<u8>>) {
+    fn split(&mut self, cluster: &mut Cluster, index: usize, region: RegionId, at: Vec<Vec<u8>>) {
         let parts = cluster.split(region, at);
         for peer in &parts[0].peers {
-            let cores = &mut self.stores[place_of(peer.store)].cores;
+            let cores = &mut self.stores[store_index(peer.store)].cores;
             let core = cores.get(&region).copied().unwrap_or_default();
             cores.extend(parts.iter().map(|part| (part.id, core)));
         }
-        let (residents, store) = (self.residents(cluster, place), &mut self.stores[place]);
+        let (residents, store) = (self.residents(cluster, index), &mut self.stores[index]);
         store.loads.divide(&parts);
         let moves = store.balancer.place(&store.loads, &residents, &parts);
-        self.execute(place, &moves);
+        self.execute(index, &moves);
         self.splits += 1;
         self.last_change = self.seconds;
     }
 
-    fn execute(&mut self, place: usize, moves: &[Move]) {
-        self.stores[place].cores.extend(moves.iter().map(|next| (next.region, next.to)));
+    fn execute(&mut self, index: usize, moves: &[Move]) {
+        self.stores[index].cores.extend(moves.iter().map(|next| (next.region, next.to)));
         self.moves += moves.len() as u64;
         if !moves.is_empty() {
             self.last_change = self.seconds;
         }
     }
 
-    fn residents(&self, cluster: &Cluster, place: usize) -> Vec<Resident> {
+    fn residents(&self, cluster: &Cluster, index: usize) -> Vec<Resident> {
         let resident = |report: &RegionReport| {
-            report.region.peer_on(id(place))?;
-            let core = self.stores[place].cores.get(&report.region.id).copied().unwrap_or_default();
+            report.region.peer_on(id(index))?;
+            let core = self.stores[index].cores.get(&report.region.id).copied().unwrap_or_default();
             Some(Resident::new(
                 &report.region,
                 core,
                 report.bytes,
-                report.leader == Some(id(place)),
+                report.leader == Some(id(index)),
             ))
         };
         cluster.regions.iter().filter_map(resident).collect()
     }
 
-    fn by_core<'a>(&self, cluster: &'a Cluster, place: usize) -> Vec<Vec<&'a RegionReport>> {
+    fn by_core<'a>(&self, cluster: &'a Cluster, index: usize) -> Vec<Vec<&'a RegionReport>> {
         let mut cores = vec![Vec::new(); CORES];
-        for resident in self.residents(cluster, place) {
-            cores[usize::from(resident.core.0)].push(&cluster.regions[index_of(resident.region)]);
+        for resident in self.residents(cluster, index) {
+            cores[usize::from(resident.core.0)]
+                .push(&cluster.regions[region_index(resident.region)]);
         }
         cores
     }
@@ -161,7 +162,7 @@ impl Cores {
     }
 
     /// A second of a core with these regions.
-    fn work(&mut self, regions: &[&RegionReport], place: usize) -> CoreWork {
+    fn work(&mut self, regions: &[&RegionReport], position: usize) -> CoreWork {
         let mut all = CoreWork::default();
         for report in regions {
             let keys = self.keys_of(&report.region);
@@ -169,11 +170,11 @@ impl Cores {
                 (self.sums[keys.start], self.sums[keys.end] - self.sums[keys.start]);
             let varied = load * (1.0 + VARIATION * (2.0 * self.random.f64() - 1.0));
             let mut work = Work::default();
-            work.is_leader = report.leader == Some(id(place));
-            work.serving = whole(varied * serving(report, place) * 1e6);
+            work.is_leader = report.leader == Some(id(position));
+            work.serving = whole(varied * serving(report, position) * 1e6);
             work.applying = whole(varied * APPLYING * 1e6);
             all.regions.push((report.region.id, work));
-            for _ in 0..whole((load * serving(report, place)).min(1.0) * SAMPLES) {
+            for _ in 0..whole((load * serving(report, position)).min(1.0) * SAMPLES) {
                 let drawn = before + load * self.random.f64();
                 let index = self.sums[keys.clone()].partition_point(|sum| *sum <= drawn) - 1;
                 let sample = Sample::of_key(self.keys[keys.start + index].clone());
@@ -188,8 +189,8 @@ impl Cores {
 }
 
 /// The share of a region's load that a store has because it leads.
-fn serving(report: &RegionReport, place: usize) -> f64 {
-    if report.leader == Some(id(place)) { SERVING } else { 0.0 }
+fn serving(report: &RegionReport, index: usize) -> f64 {
+    if report.leader == Some(id(index)) { SERVING } else { 0.0 }
 }
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "small and positive")]

@@ -133,7 +133,7 @@ pub fn play(scenario: Scenario, size: Size) -> Outcome {
 }
 
 /// The zone and the rack of a store: three stores in a rack, and each rack in one zone.
-fn place(store: usize) -> (usize, usize) {
+fn location(store: usize) -> (usize, usize) {
     (store % ZONES, store % ZONES * 1000 + store / (3 * ZONES))
 }
 
@@ -144,7 +144,7 @@ fn cluster_at_rest(size: Size, replicas: usize) -> Cluster {
     let data = (size.regions * replicas) as u64 * (160 << 20);
     let capacity = (data / size.stores as u64 * 10 / 4).max(100 << 30);
     for store in 0..size.stores {
-        let (zone, rack) = place(store);
+        let (zone, rack) = location(store);
         cluster.add_store(zone, rack, capacity);
     }
     let (mut used, mut leads) = (vec![0; size.stores], vec![0; size.stores]);
@@ -161,7 +161,7 @@ fn cluster_at_rest(size: Size, replicas: usize) -> Cluster {
         for zone in (ZONES..replicas).map(|voter| (region + voter) % ZONES) {
             let free = (zone..size.stores).step_by(ZONES).filter(|store| *store != voters[zone]);
             let best =
-                free.min_by_key(|store| (place(*store) == place(voters[zone]), used[*store]));
+                free.min_by_key(|store| (location(*store) == location(voters[zone]), used[*store]));
             voters.extend(best);
         }
         voters.sort_by_key(|store| leads[*store]);
@@ -246,7 +246,7 @@ fn grow(cluster: &mut Cluster, size: Size, sizes: &[u64], outcome: &mut Outcome)
     let capacity = cluster.stores[0].status.capacity_bytes;
     let more = (size.stores / 10).max(1).next_multiple_of(sizes.len());
     for number in 0..more {
-        let (zone, rack) = place(size.stores + number);
+        let (zone, rack) = location(size.stores + number);
         cluster.add_store(zone, rack, capacity * sizes[number % sizes.len()]);
     }
     let least = least_bytes(cluster);
@@ -267,7 +267,7 @@ fn grow(cluster: &mut Cluster, size: Size, sizes: &[u64], outcome: &mut Outcome)
 }
 
 fn zone_of(store: &StoreOverview) -> usize {
-    place(usize::try_from(store.store.0 - 1).unwrap_or(0)).0
+    location(usize::try_from(store.store.0 - 1).unwrap_or(0)).0
 }
 
 /// The bytes that must move at least, for each zone by itself: each zone has a replica of all.
@@ -276,8 +276,8 @@ fn least_bytes(cluster: &Cluster) -> u64 {
         let stores: Vec<_> = cluster.view.stores().filter(|store| zone_of(store) == zone).collect();
         let bytes: u64 = stores.iter().map(|store| store.bytes).sum();
         let capacity = |store: &StoreOverview| {
-            let place = usize::try_from(store.store.0 - 1).unwrap_or(0);
-            cluster.stores[place].status.capacity_bytes
+            let index = usize::try_from(store.store.0 - 1).unwrap_or(0);
+            cluster.stores[index].status.capacity_bytes
         };
         let whole: u64 = stores.iter().map(capacity).sum();
         let share = |store: &StoreOverview| {
@@ -334,16 +334,16 @@ fn rack(cluster: &mut Cluster, away: Duration, outcome: &mut Outcome) {
     let bytes: u64 = cluster
         .view
         .stores()
-        .filter(|store| lost.iter().any(|place| id(*place) == store.store))
+        .filter(|store| lost.iter().any(|index| id(*index) == store.store))
         .map(|store| store.bytes)
         .sum();
-    for place in &lost {
-        cluster.stop(*place);
+    for index in &lost {
+        cluster.stop(*index);
     }
     if away < DAY {
         cluster.run(away);
-        for place in &lost {
-            cluster.start(*place);
+        for index in &lost {
+            cluster.start(*index);
         }
         cluster.rest(5 * MINUTE, DAY);
         let moved = cluster.done.bytes_moved >> 20;
@@ -357,9 +357,9 @@ fn rack(cluster: &mut Cluster, away: Duration, outcome: &mut Outcome) {
 /// One lost rack takes at most one voter from a region, so all repairs are equally urgent. Two
 /// racks take two voters from some regions, which need five voters to keep a quorum.
 fn two_racks(cluster: &mut Cluster, outcome: &mut Outcome) {
-    for place in [0, ZONES, 2 * ZONES] {
-        cluster.stop(place);
-        cluster.stop(place + 1);
+    for index in [0, ZONES, 2 * ZONES] {
+        cluster.stop(index);
+        cluster.stop(index + 1);
     }
     let begin = repair(cluster, outcome);
     for (voters, (count, last)) in &cluster.done.repairs {
@@ -389,11 +389,11 @@ fn drain(cluster: &mut Cluster, count: usize, outcome: &mut Outcome) {
     let begin = cluster.now;
     let drained: Vec<usize> = (0..count).collect();
     let bytes: u64 = cluster.view.stores().take(count).map(|store| store.bytes).sum();
-    for place in &drained {
-        cluster.set_state(*place, StoreState::Draining);
+    for index in &drained {
+        cluster.set_state(*index, StoreState::Draining);
     }
     let left = |cluster: &Cluster| -> (usize, usize) {
-        let remaining = drained.iter().map(|place| cluster.view.remaining(id(*place)));
+        let remaining = drained.iter().map(|index| cluster.view.remaining(id(*index)));
         remaining.fold((0, 0), |sum, there| (sum.0 + there.0, sum.1 + there.1))
     };
     let mut without_leaders = None;

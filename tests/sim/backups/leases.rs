@@ -81,7 +81,7 @@ impl SavedLease {
 }
 
 /// Plays a story for each seed, with a saved lease of one key or of many.
-fn play(name: &str, story: impl AsyncFn(&Client, &Client, &SavedLease) + Sync) {
+fn play(name: &str, scenario: impl AsyncFn(&Client, &Client, &SavedLease) + Sync) {
     let _: u64 = seeds::play(name, 4, 200, |seed| {
         with_cluster(seed, (&[2; 3], limits()), async |cluster, client| {
             let count = match seed % 8 {
@@ -91,7 +91,7 @@ fn play(name: &str, story: impl AsyncFn(&Client, &Client, &SavedLease) + Sync) {
             };
             let saved = SavedLease::new(client, TTL, count).await;
             sleep(Duration::from_millis(random_u64() % 1000)).await;
-            story(client, &connect(cluster).await, &saved).await;
+            scenario(client, &connect(cluster).await, &saved).await;
             saved.assert_is_back(client).await;
         });
         1

@@ -110,7 +110,7 @@ async fn transfer(client: &Client) -> Result<(), Error> {
     let keys = [key(from), key((from + 1 + random_u64() % (ACCOUNTS - 1)) % ACCOUNTS)];
     let work = async |transaction: &Transaction| {
         let values = transaction.batch_get(&keys).await?;
-        let [from, to] = [0, 1].map(|place| values[place].as_deref().map_or(0, number));
+        let [from, to] = [0, 1].map(|index| values[index].as_deref().map_or(0, number));
         let amount = from.min(1 + random_u64() % (2 * BALANCE));
         for (key, balance) in keys.iter().zip([from - amount, to + amount]) {
             match balance {
@@ -124,7 +124,7 @@ async fn transfer(client: &Client) -> Result<(), Error> {
 }
 
 /// Makes a full and an incremental backup. Each meets transfers, a power cut, splits and merges.
-async fn back_up_in_trouble(cluster: &Cluster<'_>, memory: &MemoryDestination) -> Vec<Summary> {
+async fn back_up_under_faults(cluster: &Cluster<'_>, memory: &MemoryDestination) -> Vec<Summary> {
     let (ends, destination) = (Cell::new(false), Destination::new(memory.clone()));
     let (client, user) = (connect(cluster).await, connect(cluster).await);
     let work = async |is_raw| {
@@ -149,10 +149,10 @@ async fn back_up_in_trouble(cluster: &Cluster<'_>, memory: &MemoryDestination) -
                 CreateOptions::default().incremental(incremental).bytes_per_second(10_000);
             let kill = async {
                 sleep(Duration::from_millis(random_u64() % 1500)).await;
-                let place = usize::try_from(random_u64()).unwrap() % cluster.stores.len();
-                cluster.cut_power(place);
+                let index = usize::try_from(random_u64()).unwrap() % cluster.stores.len();
+                cluster.cut_power(index);
                 sleep(SECOND).await;
-                cluster.restart(place, 2).await;
+                cluster.restart(index, 2).await;
             };
             let create = pinion_backup::create(&client, &destination, options, &drop);
             made.push(futures_util::join!(create, kill).0.unwrap());
@@ -167,7 +167,7 @@ async fn back_up_in_trouble(cluster: &Cluster<'_>, memory: &MemoryDestination) -
 }
 
 /// Restores a backup. If the cluster can bear it, a store loses its power during the writes.
-async fn restore_in_trouble(all: &Cluster<'_>, client: &Client, files: &Files, backup: &Summary) {
+async fn restore_under_faults(all: &Cluster<'_>, client: &Client, files: &Files, backup: &Summary) {
     let options = RestoreOptions::default().backup(backup.id).bytes_per_second(10_000);
     let (source, is_writing) = (MemoryDestination::of(files), Cell::new(false));
     let observe = |event| match event {
@@ -196,7 +196,7 @@ fn a_bank_is_backed_up_in_trouble_and_restored_on_other_stores() {
             with_cluster(seed, (&[2; 3], limits()), async |all, client| {
                 open_bank(client).await;
                 let (memory, mut backups) = (MemoryDestination::default(), Vec::new());
-                for summary in back_up_in_trouble(all, &memory).await {
+                for summary in back_up_under_faults(all, &memory).await {
                     let accounts = transactional(client, At::Timestamp(summary.timestamp)).await;
                     backups.push((summary, accounts));
                 }
@@ -209,7 +209,7 @@ fn a_bank_is_backed_up_in_trouble_and_restored_on_other_stores() {
         targets.rotate_left(usize::from(seed % 2 == 0));
         for ((summary, accounts), cores) in backups.into_iter().zip(targets) {
             with_cluster(seed, (cores, limits()), async |all, client| {
-                restore_in_trouble(all, client, &files, &summary).await;
+                restore_under_faults(all, client, &files, &summary).await;
                 let restored = transactional(client, At::Now).await;
                 let sum: u64 = restored.iter().map(|(_, value)| number(value)).sum();
                 assert_eq!((sum, restored), (ACCOUNTS * BALANCE, accounts));

@@ -1,7 +1,7 @@
 //! Restores to a point in time.
 
 use super::{
-    ACCOUNTS, BALANCE, Pairs, SECOND, back_up_in_trouble, key, number, open_bank, transactional,
+    ACCOUNTS, BALANCE, Pairs, SECOND, back_up_under_faults, key, number, open_bank, transactional,
     transfer, with_cluster,
 };
 use crate::support::destination::{Files, MemoryDestination};
@@ -44,8 +44,8 @@ fn a_bank_in_trouble_is_restored_to_just_before_a_mass_deletion() {
             let destination = Destination::new(memory.clone());
             let follow =
                 pinion_backup::follow(client, &destination, options(), &drop, stopped.map(drop));
-            let story = async {
-                let backups = back_up_in_trouble(all, &memory).await;
+            let scenario = async {
+                let backups = back_up_under_faults(all, &memory).await;
                 for _ in 0..20 {
                     transfer(client).await.unwrap();
                 }
@@ -56,7 +56,7 @@ fn a_bank_in_trouble_is_restored_to_just_before_a_mass_deletion() {
                 // The first backup and the changes during both lead to the first of these.
                 [Timestamp(backups[1].timestamp.0 - 1), before]
             };
-            let (kept, times) = join!(follow, story);
+            let (kept, times) = join!(follow, scenario);
             assert!(kept.unwrap() > times[1]);
             let mut states = Vec::new();
             for time in times {

@@ -286,17 +286,17 @@ fn each_restore_after_a_random_sequence_is_the_one_asked_for_or_names_the_cause(
             let memory = MemoryDestination::default();
             let destination = Destination::new(memory.clone());
             let (past, questions) = (RefCell::default(), RefCell::default());
-            let story = BackupSequence { cluster, client, memory, destination, past, questions };
-            story.note(Timestamp::ZERO).await;
-            story.write().await;
+            let scenario = BackupSequence { cluster, client, memory, destination, past, questions };
+            scenario.note(Timestamp::ZERO).await;
+            scenario.write().await;
             for _ in 0..ROUNDS {
                 match below(5) {
-                    0 => Box::pin(story.go_back()).await,
-                    _ => Box::pin(story.round()).await,
+                    0 => Box::pin(scenario.go_back()).await,
+                    _ => Box::pin(scenario.round()).await,
                 }
-                story.ask();
+                scenario.ask();
             }
-            story.questions.take()
+            scenario.questions.take()
         });
         super::with_cluster(seed, (&[1], limits()), async |_, client| {
             let mut restored = 0;

@@ -18,7 +18,7 @@ fn nothing_is_added_to_the_changes_or_the_backups_of_a_lost_history() {
             let (every, full) = (FollowOptions::default().every(SECOND), CreateOptions::default());
             put(client, b"a", b"shared").await;
             create(client, &backups, full, &drop).await.unwrap();
-            let story = async {
+            let scenario = async {
                 sleep(3 * SECOND).await;
                 let copies = restart_all(cluster, SECOND, &[]).await;
                 sleep(10 * SECOND).await;
@@ -27,7 +27,7 @@ fn nothing_is_added_to_the_changes_or_the_backups_of_a_lost_history() {
                 sleep(20 * SECOND).await;
             };
             let running = follow(client, &changes, every, &drop, sleep(pause + 70 * SECOND));
-            let (running, ()) = join!(running, story);
+            let (running, ()) = join!(running, scenario);
             let refusals = [
                 running.err(),
                 follow(client, &changes, every, &drop, sleep(SECOND)).await.err(),

@@ -105,8 +105,8 @@ pub(super) async fn offer(operation: &MakeCall, phases: &[(f64, Duration)]) -> V
 }
 
 /// The line of a thin client, which has so many places for calls in flight.
-struct CallQueue<const PLACES: usize> {
-    places: Semaphore<PLACES>,
+struct CallQueue<const PERMITS: usize> {
+    permits: Semaphore<PERMITS>,
     newest_deadline: Cell<Instant>,
     /// How long the last call that has ended had its place.
     took: Cell<Duration>,
@@ -115,14 +115,15 @@ struct CallQueue<const PLACES: usize> {
     ends: Cell<u32>,
 }
 
-impl<const PLACES: usize> CallQueue<PLACES> {
+impl<const PERMITS: usize> CallQueue<PERMITS> {
     /// Lowers the bound after a refusal, as a simpler form of go/concurrency_limit.go.
-    fn leave(&self, place: SemaphorePermit, outcome: Outcome) {
+    fn leave(&self, permit: SemaphorePermit, outcome: Outcome) {
         let mut withheld = self.withheld.borrow_mut();
         if outcome == Outcome::Shed {
-            let free = std::iter::from_fn(|| self.places.try_acquire());
-            let room = (PLACES - 16 - withheld.len()).min(1 + (PLACES - self.places.taken()) / 8);
-            withheld.extend(std::iter::once(place).chain(free).take(room));
+            let free = std::iter::from_fn(|| self.permits.try_acquire());
+            let returned =
+                (PERMITS - 16 - withheld.len()).min(1 + (PERMITS - self.permits.taken()) / 8);
+            withheld.extend(std::iter::once(permit).chain(free).take(returned));
         } else if self.ends.replace(self.ends.get() + 1).is_multiple_of(8) {
             withheld.pop();
         }
@@ -130,9 +131,9 @@ impl<const PLACES: usize> CallQueue<PLACES> {
 }
 
 /// Bounds the calls in flight as the thin clients do. A store cannot see the queue in a socket.
-pub(super) fn bounded<const PLACES: usize>(operation: MakeCall) -> MakeCall {
-    let line = Rc::new(CallQueue::<PLACES> {
-        places: Semaphore::default(),
+pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
+    let queue = Rc::new(CallQueue::<PERMITS> {
+        permits: Semaphore::default(),
         newest_deadline: Cell::default(),
         took: Cell::default(),
         withheld: RefCell::default(),
@@ -140,20 +141,20 @@ pub(super) fn bounded<const PLACES: usize>(operation: MakeCall) -> MakeCall {
     });
     Rc::new(move |timeout| {
         let operation = operation.clone();
-        let line = line.clone();
+        let queue = queue.clone();
         let deadline = now() + timeout;
         Box::pin(async move {
-            line.newest_deadline.set(deadline);
-            let place = line.places.acquire().await;
+            queue.newest_deadline.set(deadline);
+            let permit = queue.permits.acquire().await;
             let sent = now();
             let left = deadline.since(sent);
-            let newest_left = line.newest_deadline.get().since(sent);
-            if left < timeout / 10 || gives_way(left, line.took.get(), newest_left) {
+            let newest_left = queue.newest_deadline.get().since(sent);
+            if left < timeout / 10 || gives_way(left, queue.took.get(), newest_left) {
                 return Outcome::Failed;
             }
             let outcome = operation(left).await;
-            line.took.set(sent.elapsed());
-            line.leave(place, outcome);
+            queue.took.set(sent.elapsed());
+            queue.leave(permit, outcome);
             outcome
         })
     })

@@ -60,9 +60,9 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     }
 }
 
-async fn lead_from(client: &Client, place: usize) {
+async fn lead_from(client: &Client, index: usize) {
     for info in client.regions().await.unwrap() {
-        let leads = async || client.transfer_leader(info.region.id, Store::id(place)).await.is_ok();
+        let leads = async || client.transfer_leader(info.region.id, Store::id(index)).await.is_ok();
         until("a transfer", leads).await;
     }
 }
@@ -160,7 +160,7 @@ fn a_leader_that_has_not_heard_the_time_expires_nothing_early() {
             // The regions' stamps are behind by this time.
             sleep(60 * SECOND).await;
             jump(&cluster.stores[WRONG].host, is_forward);
-            join_all([1, WRONG].map(|place| cluster.restart(place, 2))).await;
+            join_all([1, WRONG].map(|index| cluster.restart(index, 2))).await;
             before.lateness(client).await;
             let during = ExpiringKey::put(client, b"during", HOUR).await;
             assert!(leads(&cluster.stores[WRONG]));

@@ -106,7 +106,7 @@ fn a_rule_may_ask_for_one_voter_and_the_scheduler_sees_its_loss() {
         }
         let regions = client.regions().await.unwrap();
         let single = regions.iter().find(|info| info.region.peers.len() == 1).unwrap();
-        let lost = (0..3).find(|place| single.region.peer_on(Store::id(*place)).is_some()).unwrap();
+        let lost = (0..3).find(|index| single.region.peer_on(Store::id(*index)).is_some()).unwrap();
         let other = (lost + 1) % 3;
         client.transfer_leader(regions[0].region.id, Store::id(other)).await.unwrap();
         sleep(NOTICED).await;

@@ -84,7 +84,7 @@ impl<'a> FailureBed<'a> {
         let admin = simulation.block_on(async {
             if is_secure {
                 for mode in [Mode::Both, Mode::Tls] {
-                    (0..cores.len()).for_each(|place| set_mode(place, mode));
+                    (0..cores.len()).for_each(|index| set_mode(index, mode));
                 }
                 sleep(3 * SECOND).await;
             }
@@ -101,17 +101,17 @@ impl<'a> FailureBed<'a> {
 
     /// Gives each region, in the order of their keys, the leader that `choose` names of its voters.
     async fn lead(&self, mut choose: impl FnMut(usize, &[pinion_types::Peer]) -> usize) {
-        for (place, info) in self.admin.regions().await.unwrap().into_iter().enumerate() {
-            let to = info.region.peers[choose(place, &info.region.peers)].store;
+        for (index, info) in self.admin.regions().await.unwrap().into_iter().enumerate() {
+            let to = info.region.peers[choose(index, &info.region.peers)].store;
             // The scheduler may be moving that replica.
             drop(self.admin.transfer_leader(info.region.id, to).await);
         }
     }
 
     /// Lets a fault begin at the first of these stores, or between it and the next ones.
-    fn begin(&self, fault: PartialFailure, places: [usize; 3]) {
+    fn begin(&self, fault: PartialFailure, indexes: [usize; 3]) {
         let (cluster, simulation) = (&self.cluster, self.cluster.simulation);
-        let [one, other, third] = places.map(|place| &cluster.stores[place]);
+        let [one, other, third] = indexes.map(|index| &cluster.stores[index]);
         one.is_sick.set(matches!(fault, PartialFailure::DiskFull | PartialFailure::DiskFails));
         match fault {
             PartialFailure::Cut => simulation.partition(&one.host, &other.host),
@@ -123,13 +123,13 @@ impl<'a> FailureBed<'a> {
             }
             PartialFailure::CutAndDiskHangs => {
                 simulation.partition(&third.host, &other.host);
-                self.begin(PartialFailure::DiskHangs, places);
+                self.begin(PartialFailure::DiskHangs, indexes);
             }
             PartialFailure::Isolated => {
                 let others = cluster.stores.iter().filter(|it| it.host.ip() != one.host.ip());
                 others.for_each(|other| simulation.partition(&one.host, &other.host));
             }
-            PartialFailure::Down => cluster.cut_power(places[0]),
+            PartialFailure::Down => cluster.cut_power(indexes[0]),
             PartialFailure::Paused => one.host.pause(),
             PartialFailure::CorePaused => {
                 one.host.pause_core(pinion_types::CoreId(one.cores.get() - 1))
@@ -149,7 +149,7 @@ impl<'a> FailureBed<'a> {
             }
             PartialFailure::WrongCertificate => {
                 let wrong = crate::support::security::subject(Kind::Store(Store::id(77)), "");
-                crate::support::security::gates()[places[0]]
+                crate::support::security::gates()[indexes[0]]
                     .credentials()
                     .simulate(Some(wrong), Mode::Tls);
                 for store in &cluster.stores {
@@ -162,7 +162,7 @@ impl<'a> FailureBed<'a> {
     /// The judgement as `pinion cluster status` reaches it.
     async fn verdict(&self) -> Verdict {
         let answers =
-            async |place| self.admin.store(Store::id(place)).await.ok().map(|it| it.store);
+            async |index| self.admin.store(Store::id(index)).await.ok().map(|it| it.store);
         let present = join_all((0..self.cluster.stores.len()).map(answers)).await;
         let present: Vec<_> = present.into_iter().flatten().collect();
         self.admin.judge_health(&present, &self.admin.regions().await.unwrap()).await
@@ -171,7 +171,7 @@ impl<'a> FailureBed<'a> {
     /// The same as the metrics of the stores that run have it.
     fn gauge_of_spare_stores(&self, silent: Option<usize>) -> f64 {
         let stores = self.cluster.stores.iter().enumerate();
-        let running = stores.filter(|(place, it)| Some(*place) != silent && !it.has_failed());
+        let running = stores.filter(|(index, it)| Some(*index) != silent && !it.has_failed());
         let spare = running.map(|(_, store)| gauge(&health(store), "stores_that_may_be_lost"));
         spare.fold(f64::INFINITY, f64::min)
     }
@@ -201,15 +201,15 @@ fn play(seed: u64, fault: PartialFailure) -> Result<Coverage, String> {
         let stores = [3, 3, 4, 5][random.index(4)];
         let cores: Vec<u16> = (0..stores).map(|_| [1, 1, 2][random.index(3)]).collect();
         let is_secure = random.below(2) == 0 || fault == PartialFailure::WrongCertificate;
-        let stage = FailureBed::new(simulation, &cores, is_secure);
+        let bed = FailureBed::new(simulation, &cores, is_secure);
         let mut order: Vec<usize> = (0..stores).collect();
-        let places = [(); 3].map(|()| order.remove(random.index(order.len())));
+        let indexes = [(); 3].map(|()| order.remove(random.index(order.len())));
         simulation.block_on(async {
-            stage.lead(|_, voters| random.index(voters.len())).await;
-            let calls = Calls { stage: &stage };
+            bed.lead(|_, voters| random.index(voters.len())).await;
+            let calls = Calls { bed: &bed };
             calls.all(now() + WITHIN).await.expect("all calls work before the fault");
             sleep(Duration::from_millis(random.below(3000))).await;
-            stage.begin(fault, places);
+            bed.begin(fault, indexes);
             let (deadline, is_idle) = (now() + WITHIN, random.below(2) == 0);
             if BEARABLE.contains(&fault) {
                 // The regions of an idle cluster are quiet, and nothing tries its disks.
@@ -217,25 +217,25 @@ fn play(seed: u64, fault: PartialFailure) -> Result<Coverage, String> {
                 calls
                     .all(deadline)
                     .await
-                    .map_err(|error| format!("{fault:?} {places:?}: {error}"))?;
+                    .map_err(|error| format!("{fault:?} {indexes:?}: {error}"))?;
             } else if !is_idle {
-                drop(calls::write_everywhere(&stage.admin, deadline).await);
+                drop(calls::write_everywhere(&bed.admin, deadline).await);
             }
             sleep(deadline.since(now())).await;
             let mut reached = Coverage::default();
             if BEARABLE.contains(&fault) {
                 // A call that has worked once may have come before the fault was felt.
                 calls.all(now() + 5 * SECOND).await?;
-                let faults = stage.verdict().await.faults;
-                let is_named = |place| faults.iter().any(|fault| fault.store == Store::id(place));
-                assert!(is_named(places[0]), "{fault:?} {places:?} is not in {faults:?}");
+                let faults = bed.verdict().await.faults;
+                let is_named = |index| faults.iter().any(|fault| fault.store == Store::id(index));
+                assert!(is_named(indexes[0]), "{fault:?} {indexes:?} is not in {faults:?}");
             }
             let is_silent = matches!(
                 fault,
                 PartialFailure::Down | PartialFailure::Paused | PartialFailure::CorePaused
             );
-            let lost = (places[0] + 1 + random.index(stores - 1)) % stores;
-            let is_lost = stage.lose_if_allowed(lost, is_silent.then_some(places[0])).await;
+            let lost = (indexes[0] + 1 + random.index(stores - 1)) % stores;
+            let is_lost = bed.lose_if_allowed(lost, is_silent.then_some(indexes[0])).await;
             reached.add(format!("{fault:?}"), 1);
             reached.add("stores that might be lost, and were", is_lost.into());
             reached.add("clusters that could lose no store", (!is_lost).into());

@@ -224,9 +224,9 @@ impl Observations {
             }
             assert_eq!(client.commit_outcome(start_ts, &keys[1]).await, Ok(told));
         }
-        for (place, (key, _)) in snapshot.scan(seats()).await.unwrap().iter().enumerate() {
+        for (index, (key, _)) in snapshot.scan(seats()).await.unwrap().iter().enumerate() {
             assert!(
-                key.starts_with(format!("seat/{place:04}").as_bytes()),
+                key.starts_with(format!("seat/{index:04}").as_bytes()),
                 "a seat is booked twice"
             );
         }
@@ -280,7 +280,7 @@ fn play(seed: u64) -> Coverage {
             }
             told.judge().await;
         });
-        (0..cores.len()).for_each(|place| cluster.end_life(place));
+        (0..cores.len()).for_each(|index| cluster.end_incarnation(index));
         told.count("seeds");
         told.reached.take()
     })

@@ -28,15 +28,15 @@ fn lose_keeper_and_records(seed: u64) {
         let id = client.grant_lease(HOUR).await.unwrap();
         let records = Key::new(&lease_record::Record::Epoch.key());
         let (system, records) = (&[Zone::System.prefix()][..], records.stored());
-        let lead = async |stored: &[u8], place: usize| {
+        let lead = async |stored: &[u8], index: usize| {
             let mut regions = client.regions().await.unwrap().into_iter();
             let region = regions.find(|info| info.region.contains(stored)).unwrap().region;
-            client.transfer_leader(region.id, Store::id(place)).await.unwrap();
+            client.transfer_leader(region.id, Store::id(index)).await.unwrap();
         };
         lead(records, 0).await;
         // As a keeper, each store learns that the first one leads the records.
-        for place in [1, 2, 0] {
-            lead(system, place).await;
+        for index in [1, 2, 0] {
+            lead(system, index).await;
             assert!(client.keep_alive(&[id]).await.unwrap()[0].is_ok());
         }
         assert_eq!([system, records].map(|it| leader_of(cluster, it)), [Some(0); 2]);

@@ -170,10 +170,10 @@ fn held_leases_outlast_their_keepers_and_others_do_not() {
     with_two_regions(async |cluster, client| {
         let held = join_all((0..100).map(|_| client.hold_lease(5 * SECOND))).await;
         let forgotten = client.grant_lease(5 * SECOND).await.unwrap();
-        for place in 0..3 {
-            cluster.cut_power(place);
+        for index in 0..3 {
+            cluster.cut_power(index);
             sleep(12 * SECOND).await;
-            cluster.restart(place, 2).await;
+            cluster.restart(index, 2).await;
             sleep(2 * SECOND).await;
         }
         assert!(held.iter().all(|lease| !lease.as_ref().unwrap().is_lost()));
@@ -198,20 +198,20 @@ fn a_lease_that_is_kept_alive_outlasts_a_hung_disk_and_a_lost_majority() {
                 sleep(SECOND).await;
             }
         };
-        let trouble = async {
+        let faults = async {
             for store in &cluster.stores {
                 store.host.set_io_latency(15 * SECOND..16 * SECOND);
                 sleep(15 * SECOND).await;
                 store.host.set_io_latency(SECOND / 10_000..SECOND / 1000);
                 sleep(30 * SECOND).await;
             }
-            (1..3).for_each(|place| cluster.cut_power(place));
+            (1..3).for_each(|index| cluster.cut_power(index));
             sleep(20 * SECOND).await;
-            join_all((1..3).map(|place| cluster.restart(place, 2))).await;
+            join_all((1..3).map(|index| cluster.restart(index, 2))).await;
             sleep(20 * SECOND).await;
             ends.set(true);
         };
-        join!(prolong, trouble);
+        join!(prolong, faults);
         assert_eq!(put_leased(client, &["a"], id).await, Ok(()));
     });
 }

@@ -78,16 +78,16 @@ fn the_order_outlasts_keepers_that_move_stop_and_die() {
             let (holder, served) = (lock(client).await, crowd(cluster, 4, 12).await);
             let (system, regions) = ([Zone::System.prefix()], client.regions().await.unwrap());
             let leader = regions.iter().find(|it| it.region.contains(&system)).unwrap().leader;
-            let place = (0..3).find(|it| Store::id(*it) == leader.unwrap().store).unwrap();
+            let index = (0..3).find(|it| Store::id(*it) == leader.unwrap().store).unwrap();
             match round {
                 0 => move_leader(client, &system).await,
-                1 => cluster.stop(place).await,
-                _ => cluster.cut_power(place),
+                1 => cluster.stop(index).await,
+                _ => cluster.cut_power(index),
             }
             drop(holder);
             served().await;
             if round == 1 {
-                cluster.restart(place, 2).await;
+                cluster.restart(index, 2).await;
                 sleep(5 * SECOND).await;
             }
         }
@@ -167,13 +167,13 @@ fn a_waiter_whose_lease_ends_behind_others_lines_up_again_at_once() {
 fn only_a_given_wait_covers_the_first_grant() {
     with_two_regions(async |cluster, client| {
         let (client, options) = (client.with_timeout(SECOND), LockOptions::default());
-        (0..3).for_each(|place| cluster.cut_power(place));
+        (0..3).for_each(|index| cluster.cut_power(index));
         let start = async {
             for options in [options.clone(), options.clone().wait(3 * SECOND)] {
                 let failed = client.lock(KEY, options).await;
                 assert!(matches!(failed, Err(Error::TimedOut { .. })), "{failed:?}");
             }
-            join_all((0..2).map(|place| cluster.restart(place, 2))).await;
+            join_all((0..2).map(|index| cluster.restart(index, 2))).await;
             sleep(10 * SECOND).await;
             cluster.restart(2, 2).await;
         };

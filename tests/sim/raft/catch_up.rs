@@ -1,6 +1,6 @@
 //! Members that are behind get the entries that the leader's log has only on disk.
 
-use crate::support::scenario::{FAMILY, LOOK_EVERY, Scenario, tell_with};
+use crate::support::scenario::{FAMILY, LOOK_EVERY, Scenario, run_with_limits};
 use crate::support::store::limits;
 use futures_util::future::join_all;
 use pinion_shard::ShardLimits;
@@ -25,8 +25,8 @@ const READS_MAX: u64 = 4;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(20);
 
 impl Scenario<'_> {
-    fn reads_on(&self, place: usize) -> u64 {
-        self.cluster.stores[place].host.io_counts().reads
+    fn reads_on(&self, index: usize) -> u64 {
+        self.cluster.stores[index].host.io_counts().reads
     }
 
     async fn write_until(&self, caller: usize, is_over: &Cell<bool>) {
@@ -36,9 +36,9 @@ impl Scenario<'_> {
         }
     }
 
-    async fn wait_until_applied(&self, place: usize, index: LogIndex) {
+    async fn wait_until_applied(&self, position: usize, index: LogIndex) {
         let begun = pinion_runtime::now();
-        while self.applied_on(place) < index {
+        while self.applied_on(position) < index {
             assert!(begun.elapsed() < CAUGHT_UP_WITHIN, "the member stays behind");
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
@@ -53,38 +53,39 @@ fn what_members_lack_is_read_once_and_in_large_pieces() {
         log_bytes_max: LOG_BYTES,
         ..limits()
     };
-    tell_with(SEEDS, limits, async |story| {
+    run_with_limits(SEEDS, limits, async |scenario| {
         let (leader, lone) = (0, [3, 4]);
-        story.lead_from(leader).await;
+        scenario.lead_from(leader).await;
         // Each is behind at a place of its own.
-        for (number, place) in lone.into_iter().enumerate() {
-            story.cluster.cut_power(place);
+        for (number, index) in lone.into_iter().enumerate() {
+            scenario.cluster.cut_power(index);
             for key in number * BEHIND..(number + 1) * BEHIND {
-                story.put(format!("k{key}").as_bytes(), &[7; BEHIND_BYTES]).await;
+                scenario.put(format!("k{key}").as_bytes(), &[7; BEHIND_BYTES]).await;
             }
         }
-        let lacks = story.applied_on(leader);
-        let (reads, snapshots) = (story.reads_on(leader), story.cluster.snapshots_installed());
-        story.cluster.stores[leader].host.set_io_latency(READ_TAKES);
-        for place in lone {
-            story.cluster.restart(place, 1).await;
+        let lacks = scenario.applied_on(leader);
+        let (reads, snapshots) =
+            (scenario.reads_on(leader), scenario.cluster.snapshots_installed());
+        scenario.cluster.stores[leader].host.set_io_latency(READ_TAKES);
+        for index in lone {
+            scenario.cluster.restart(index, 1).await;
         }
         let begun = pinion_runtime::now();
-        while story.reads_on(leader) == reads {
+        while scenario.reads_on(leader) == reads {
             assert!(begun.elapsed() < CAUGHT_UP_WITHIN, "nothing is read");
             pinion_runtime::sleep(Duration::from_millis(1)).await;
         }
         let is_over = Cell::new(false);
         let catching_up = async {
-            for place in lone {
-                story.wait_until_applied(place, lacks).await;
+            for index in lone {
+                scenario.wait_until_applied(index, lacks).await;
             }
             is_over.set(true);
         };
-        let writing = join_all((0..CALLERS).map(|caller| story.write_until(caller, &is_over)));
+        let writing = join_all((0..CALLERS).map(|caller| scenario.write_until(caller, &is_over)));
         futures_util::join!(catching_up, writing);
-        assert_eq!(story.cluster.snapshots_installed(), snapshots, "one was sent a snapshot");
-        let reads = story.reads_on(leader) - reads;
+        assert_eq!(scenario.cluster.snapshots_installed(), snapshots, "one was sent a snapshot");
+        let reads = scenario.reads_on(leader) - reads;
         assert!(reads <= READS_MAX, "{reads} reads for {BEHIND} entries and twice as many");
     });
 }

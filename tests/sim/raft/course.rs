@@ -52,9 +52,9 @@ fn play(name: &str, row: &Row) -> Coverage {
             (true, true) => LOSSY_AND_PARTED,
         },
         of_machines: &[],
-        wishes: AdminMix { splits: row.splits, transfers: row.changes, changes: row.changes },
+        mix: AdminMix { splits: row.splits, transfers: row.changes, changes: row.changes },
         snapshots_min: u64::from(row.snapshots),
-        each_wish: true,
+        needs_each_request: true,
         joins: false,
         reshapes: false,
     };

@@ -59,7 +59,7 @@ fn wait_for_election(seed: u64, is_forwarded: bool, puts: u32) -> (Duration, u64
             now()
         };
         put(0).await;
-        cluster.end_life(LEADER);
+        cluster.end_incarnation(LEADER);
         cluster.stores[LEADER].host.kill();
         sleep(5 * MS).await;
         let observe = async {
@@ -101,8 +101,8 @@ fn wait_for_lost_region(gets: u32) -> (u64, Duration) {
     with_leader(1, async |cluster, client, region| {
         let client = client.with_timeout(60_000 * MS);
         client.get(FAMILY, b"k").await.unwrap();
-        for place in [LEADER, 2] {
-            cluster.cut_power(place);
+        for index in [LEADER, 2] {
+            cluster.cut_power(index);
         }
         let get = async |number: u32| {
             client.get(FAMILY, &number.to_be_bytes()).await.unwrap();

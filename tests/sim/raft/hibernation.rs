@@ -2,7 +2,7 @@
 
 use crate::support::client::{Client, begin, connect, with_client_of};
 use crate::support::cluster::{Cluster, Store};
-use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, tell_of};
+use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, run_with_replicas};
 use crate::support::store::limits;
 use futures_util::future::join_all;
 use pinion_capnp::PeerChangeKind;
@@ -12,12 +12,12 @@ use pinion_shard::{Shard, ShardLimits, testing};
 use pinion_types::key::Zone;
 use std::time::Duration;
 
-fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
-    tell_of(1..4, 0, async |told| {
+fn run_scenario(scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
+    run_with_replicas(1..4, 0, async |told| {
         told.lead_from(1).await;
         told.put(b"k1", b"v1").await;
         told.until_quiet(STORES).await;
-        story(told).await;
+        scenario(told).await;
     });
 }
 
@@ -94,7 +94,7 @@ fn idle_regions_send_nothing_and_take_writes_after_a_store_dies() {
         // The system region has ten heartbeats a second for each follower, and their responses.
         let (messages, _) = sent_during(cluster, sleep(Duration::from_secs(10))).await;
         assert!(messages <= 420, "{messages} messages");
-        cluster.end_life(0);
+        cluster.end_incarnation(0);
         cluster.stores[0].host.kill();
         let begun = now();
         // The client must see its connection end, or its writes would have unknown outcomes.
@@ -161,31 +161,31 @@ fn a_new_client_looks_up_the_regions_of_a_batch_in_few_round_trips() {
 
 #[test]
 fn a_quiet_region_elects_a_leader_when_its_store_dies() {
-    tell(async |story| {
-        story.cluster.cut_power(1);
-        story.successor_of(1).await;
-        story.put(b"k1", b"v2").await;
-        story.until_quiet(STORES - 1).await;
+    run_scenario(async |scenario| {
+        scenario.cluster.cut_power(1);
+        scenario.successor_of(1).await;
+        scenario.put(b"k1", b"v2").await;
+        scenario.until_quiet(STORES - 1).await;
     });
 }
 
 #[test]
 fn a_quiet_region_elects_a_leader_when_its_leader_stops_on_a_live_store() {
-    tell(async |story| {
-        testing::doubt(&story.cluster.stores[1].shards()[0], story.region);
-        story.successor_of(1).await;
+    run_scenario(async |scenario| {
+        testing::doubt(&scenario.cluster.stores[1].shards()[0], scenario.region);
+        scenario.successor_of(1).await;
     });
 }
 
 #[test]
 fn a_quiet_leader_reads_nothing_by_a_lease_that_has_run_out() {
-    tell(async |story| {
+    run_scenario(async |scenario| {
         sleep(WITHIN).await;
-        let (asked, host) = (story.cluster.client(1).await, &story.cluster.stores[1].host);
+        let (asked, host) = (scenario.cluster.client(1).await, &scenario.cluster.stores[1].host);
         host.pause();
-        story.part(|place| place == 1);
-        let new = story.successor_of(1).await;
-        story.cluster.client(new).await.put(FAMILY, b"k1", b"v2", None).await.unwrap();
+        scenario.part(|index| index == 1);
+        let new = scenario.successor_of(1).await;
+        scenario.cluster.client(new).await.put(FAMILY, b"k1", b"v2", None).await.unwrap();
         // The old leader still takes the other stores for live.
         host.resume();
         let read = asked.get(FAMILY, b"k1").await;
@@ -195,41 +195,41 @@ fn a_quiet_leader_reads_nothing_by_a_lease_that_has_run_out() {
 
 #[test]
 fn reads_wake_a_quiet_region_without_an_election() {
-    tell(async |story| {
-        let applied = story.applied_on(1);
-        for place in [1, 3] {
+    run_scenario(async |scenario| {
+        let applied = scenario.applied_on(1);
+        for index in [1, 3] {
             sleep(WITHIN).await;
-            assert_eq!(story.quiet_peers(), STORES);
-            assert_eq!(story.get_on(place, b"k1").await.as_deref(), Some(&b"v1"[..]));
-            story.until_quiet(0).await;
+            assert_eq!(scenario.quiet_peers(), STORES);
+            assert_eq!(scenario.get_on(index, b"k1").await.as_deref(), Some(&b"v1"[..]));
+            scenario.until_quiet(0).await;
         }
-        assert_eq!((story.leader().await, story.applied_on(1)), (1, applied));
+        assert_eq!((scenario.leader().await, scenario.applied_on(1)), (1, applied));
     });
 }
 
 #[test]
 fn a_quiet_leader_without_a_quorum_steps_down() {
-    tell(async |story| {
-        story.part(|place| place == 1);
-        let leads = || story.leader_among(story.region, |place| place == 1).is_some();
-        story.wait_for("the end of its leadership", || (!leads()).then_some(())).await;
+    run_scenario(async |scenario| {
+        scenario.part(|index| index == 1);
+        let leads = || scenario.leader_among(scenario.region, |index| index == 1).is_some();
+        scenario.wait_for("the end of its leadership", || (!leads()).then_some(())).await;
     });
 }
 
 #[test]
 fn a_quiet_region_wakes_for_a_learner_that_comes_back_behind() {
-    tell(async |story| {
-        story.change(4, PeerChangeKind::AddLearner).await;
-        story.until_quiet(STORES).await;
-        story.cluster.stores[4].host.pause();
-        story.part(|place| place == 4);
-        story.put(b"k1", b"v2").await;
+    run_scenario(async |scenario| {
+        scenario.change(4, PeerChangeKind::AddLearner).await;
+        scenario.until_quiet(STORES).await;
+        scenario.cluster.stores[4].host.pause();
+        scenario.part(|index| index == 4);
+        scenario.put(b"k1", b"v2").await;
         sleep(WITHIN).await;
-        assert_eq!(story.quiet_peers(), STORES);
-        story.cluster.simulation.heal_all();
-        story.cluster.stores[4].host.resume();
-        let has_all = || (story.applied_on(4) == story.applied_on(1)).then_some(());
-        story.wait_for("the learner's entries", has_all).await;
+        assert_eq!(scenario.quiet_peers(), STORES);
+        scenario.cluster.simulation.heal_all();
+        scenario.cluster.stores[4].host.resume();
+        let has_all = || (scenario.applied_on(4) == scenario.applied_on(1)).then_some(());
+        scenario.wait_for("the learner's entries", has_all).await;
     });
 }
 

@@ -1,7 +1,7 @@
 //! Links that work in one direction only, or at one end only.
 
 use crate::support::cluster::{Cluster, Store};
-use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, region_of, tell_of};
+use crate::support::scenario::{FAMILY, STORES, Scenario, WITHIN, region_of, run_with_replicas};
 use crate::support::store::limits;
 use pinion_capnp::client::ClientError;
 use pinion_capnp::{PeerChange, PeerChangeKind, Refusal, admin};
@@ -10,8 +10,8 @@ use pinion_shard::{ShardLimits, testing};
 
 const SEEDS: std::ops::Range<u64> = 1..4;
 
-fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
-    tell_of(SEEDS, 0, story);
+fn run_scenario(scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
+    run_with_replicas(SEEDS, 0, scenario);
 }
 
 impl Scenario<'_> {
@@ -27,8 +27,8 @@ impl Scenario<'_> {
     }
 
     /// Whether a store's peer takes itself for the leader.
-    fn leads(&self, place: usize) -> bool {
-        let shards = self.cluster.stores[place].shards();
+    fn leads(&self, index: usize) -> bool {
+        let shards = self.cluster.stores[index].shards();
         let mut peers = shards.iter().flat_map(testing::peers);
         peers.any(|peer| peer.region.id == self.region && peer.is_leader)
     }
@@ -36,24 +36,26 @@ impl Scenario<'_> {
 
 #[test]
 fn a_leader_that_hears_nobody_leads_no_more() {
-    tell(async |story| {
-        story.put(b"k1", b"v1").await;
-        let old = story.leader().await;
-        let hosts = || story.cluster.stores.iter().map(|store| &store.host).enumerate();
+    run_scenario(async |scenario| {
+        scenario.put(b"k1", b"v1").await;
+        let old = scenario.leader().await;
+        let hosts = || scenario.cluster.stores.iter().map(|store| &store.host).enumerate();
         // What it says is heard; what is said to it is not.
-        for (_, host) in hosts().filter(|(place, _)| *place != old) {
-            story.cluster.simulation.block(host, &story.cluster.stores[old].host);
+        for (_, host) in hosts().filter(|(index, _)| *index != old) {
+            scenario.cluster.simulation.block(host, &scenario.cluster.stores[old].host);
         }
-        story
-            .wait_for("it knows that it leads no more", || (!story.leads(old)).then_some(()))
+        scenario
+            .wait_for("it knows that it leads no more", || (!scenario.leads(old)).then_some(()))
             .await;
-        let new = story
-            .wait_for("another leader", || story.leader_among(story.region, |place| place != old))
+        let new = scenario
+            .wait_for("another leader", || {
+                scenario.leader_among(scenario.region, |index| index != old)
+            })
             .await;
-        story.cluster.client(new).await.put(FAMILY, b"k1", b"v2", None).await.unwrap();
-        story.cluster.simulation.heal_all();
-        story.transfer(Store::id(old)).await;
-        assert_eq!(story.get(b"k1").await.as_deref(), Some(&b"v2"[..]));
+        scenario.cluster.client(new).await.put(FAMILY, b"k1", b"v2", None).await.unwrap();
+        scenario.cluster.simulation.heal_all();
+        scenario.transfer(Store::id(old)).await;
+        assert_eq!(scenario.get(b"k1").await.as_deref(), Some(&b"v2"[..]));
     });
 }
 
@@ -66,20 +68,20 @@ fn members_that_have_just_joined_elect_a_leader_without_the_system_region() {
             cluster.wait_for_voters(1);
             simulation.block_on(async {
                 let region = region_of(&cluster, b"k1").expect("a region has the key");
-                let story = Scenario { cluster: &cluster, region };
+                let scenario = Scenario { cluster: &cluster, region };
                 let voter =
-                    |place| PeerChange { store: Store::id(place), kind: PeerChangeKind::AddVoter };
+                    |index| PeerChange { store: Store::id(index), kind: PeerChangeKind::AddVoter };
                 let changes = (0..STORES).map(voter).collect();
                 let call = admin::ChangePeers { region, changes };
-                story.ask("five voters", async |client| client.ask(&call).await).await;
-                story.put(b"k1", b"v1").await;
-                let through = story.applied_on(0);
-                let have_it = || (0..STORES).all(|place| story.applied_on(place) >= through);
-                story.wait_for("all have it", || have_it().then_some(())).await;
+                scenario.ask("five voters", async |client| client.ask(&call).await).await;
+                scenario.put(b"k1", b"v1").await;
+                let through = scenario.applied_on(0);
+                let have_it = || (0..STORES).all(|index| scenario.applied_on(index) >= through);
+                scenario.wait_for("all have it", || have_it().then_some(())).await;
                 // No store has read the list of stores again since the last one joined.
-                story.part(|place| place < 2);
-                let others = || story.leader_among(region, |place| place >= 2);
-                let new = story.wait_for("another leader", others).await;
+                scenario.part(|index| index < 2);
+                let others = || scenario.leader_among(region, |index| index >= 2);
+                let new = scenario.wait_for("another leader", others).await;
                 cluster.client(new).await.put(FAMILY, b"k1", b"v2", None).await.unwrap();
             });
         });
@@ -88,50 +90,50 @@ fn members_that_have_just_joined_elect_a_leader_without_the_system_region() {
 
 #[test]
 fn links_that_one_end_has_forgotten_are_replaced() {
-    tell(async |story| {
-        story.put(b"k1", b"v1").await;
-        let leader = story.leader().await;
+    run_scenario(async |scenario| {
+        scenario.put(b"k1", b"v1").await;
+        let leader = scenario.leader().await;
         let follower = (leader + 1) % STORES;
-        let host = |place: usize| &story.cluster.stores[place].host;
+        let host = |index: usize| &scenario.cluster.stores[index].host;
         for (gone, other) in [(follower, leader), (leader, follower)] {
-            story.cluster.simulation.half_open_connections(host(gone), host(other));
-            story.demand_followed((leader, follower), b"v2").await;
+            scenario.cluster.simulation.half_open_connections(host(gone), host(other));
+            scenario.demand_followed((leader, follower), b"v2").await;
         }
         pinion_runtime::sleep(WITHIN / 2).await;
-        assert!(story.leads(leader), "and stays it");
+        assert!(scenario.leads(leader), "and stays it");
     });
 }
 
 #[test]
 fn links_on_which_nothing_arrives_any_more_are_replaced() {
-    tell(async |story| {
-        story.put(b"k1", b"v1").await;
-        let leader = story.leader().await;
+    run_scenario(async |scenario| {
+        scenario.put(b"k1", b"v1").await;
+        let leader = scenario.leader().await;
         let follower = (leader + 1) % STORES;
-        let host = |place: usize| &story.cluster.stores[place].host;
+        let host = |index: usize| &scenario.cluster.stores[index].host;
         // Neither end is told: nothing but the silence says so.
-        story.cluster.simulation.silence_connections(host(follower), host(leader));
-        story.demand_followed((leader, follower), b"v2").await;
+        scenario.cluster.simulation.silence_connections(host(follower), host(leader));
+        scenario.demand_followed((leader, follower), b"v2").await;
         pinion_runtime::sleep(WITHIN / 2).await;
-        story.demand_followed((leader, follower), b"v3").await;
+        scenario.demand_followed((leader, follower), b"v3").await;
     });
 }
 
 #[test]
 fn a_write_that_the_others_have_committed_is_not_said_to_be_undone() {
-    tell(async |story| {
-        story.put(b"k1", b"v1").await;
-        let (old, cluster) = (story.leader().await, story.cluster);
-        let host = |place: usize| &cluster.stores[place].host;
+    run_scenario(async |scenario| {
+        scenario.put(b"k1", b"v1").await;
+        let (old, cluster) = (scenario.leader().await, scenario.cluster);
+        let host = |index: usize| &cluster.stores[index].host;
         // Its entry gets to the others, and what they say of it does not come back.
         (0..STORES)
-            .filter(|place| *place != old)
-            .for_each(|place| cluster.simulation.block(host(place), host(old)));
+            .filter(|index| *index != old)
+            .for_each(|index| cluster.simulation.block(host(index), host(old)));
         let asked = cluster.client(old).await.with_timeout(4 * WITHIN);
         let meanwhile = async {
-            let new = story
+            let new = scenario
                 .wait_for("another leader", || {
-                    story.leader_among(story.region, |place| place != old)
+                    scenario.leader_among(scenario.region, |index| index != old)
                 })
                 .await;
             let client = cluster.client(new).await;
@@ -145,7 +147,7 @@ fn a_write_that_the_others_have_committed_is_not_said_to_be_undone() {
         };
         let (answer, ()) =
             futures_util::join!(asked.put(FAMILY, b"once", b"done", None), meanwhile);
-        assert_eq!(story.get(b"once").await.as_deref(), Some(&b"done"[..]));
+        assert_eq!(scenario.get(b"once").await.as_deref(), Some(&b"done"[..]));
         assert!(
             matches!(answer, Ok(()) | Err(ClientError::Refused(Refusal::Undetermined))),
             "it was done: {answer:?}"

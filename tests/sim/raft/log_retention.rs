@@ -27,7 +27,7 @@ struct RetentionBed<'a> {
     snapshots_before: u64,
 }
 
-fn play(cores: u16, retention: Retention, story: impl AsyncFn(RetentionBed<'_>) + Send + Sync) {
+fn play(cores: u16, retention: Retention, scenario: impl AsyncFn(RetentionBed<'_>) + Send + Sync) {
     seeds::log_if_asked();
     run(Config::new(seeds::from_environment("PINION_SIM_FROM").unwrap_or(1)), |simulation| {
         RETENTION.set(Some(retention));
@@ -38,7 +38,7 @@ fn play(cores: u16, retention: Retention, story: impl AsyncFn(RetentionBed<'_>) 
             connect(&cluster).await.split(&borders).await.unwrap();
             sleep(SOON).await;
             let snapshots_before = cluster.snapshots_installed();
-            story(RetentionBed { cluster: &cluster, snapshots_before }).await;
+            scenario(RetentionBed { cluster: &cluster, snapshots_before }).await;
         });
     });
 }
@@ -76,8 +76,8 @@ impl RetentionBed<'_> {
         self.write(PUTS, keys).await;
     }
 
-    async fn start(&self, place: usize) {
-        self.cluster.restart(place, self.cluster.stores[place].cores.get()).await;
+    async fn start(&self, index: usize) {
+        self.cluster.restart(index, self.cluster.stores[index].cores.get()).await;
     }
 
     async fn until_nothing_is_retained(&self, within: Duration) {
@@ -99,47 +99,47 @@ impl RetentionBed<'_> {
 #[test]
 fn a_store_needs_no_snapshot_though_regions_split_and_the_others_restart() {
     for cores in [1, 2] {
-        play(cores, AMPLE_RETENTION, async |scene| {
-            scene.miss_writes(u64::MAX).await;
-            for (place, border) in [(0, b"k3-5"), (1, b"k3-a")] {
-                connect(scene.cluster).await.split(&[border.to_vec()]).await.unwrap();
-                scene.write(PUTS / 4, u64::MAX).await;
-                scene.cluster.cut_power(place);
-                scene.start(place).await;
+        play(cores, AMPLE_RETENTION, async |bed| {
+            bed.miss_writes(u64::MAX).await;
+            for (index, border) in [(0, b"k3-5"), (1, b"k3-a")] {
+                connect(bed.cluster).await.split(&[border.to_vec()]).await.unwrap();
+                bed.write(PUTS / 4, u64::MAX).await;
+                bed.cluster.cut_power(index);
+                bed.start(index).await;
                 sleep(SOON).await;
             }
-            assert!(scene.most(Log::retained_bytes) > 1 << 19);
-            assert!(scene.most(Log::replay_bytes) < 3 << 19);
-            let shards = scene.cluster.stores[0].shards();
+            assert!(bed.most(Log::retained_bytes) > 1 << 19);
+            assert!(bed.most(Log::replay_bytes) < 3 << 19);
+            let shards = bed.cluster.stores[0].shards();
             assert!(shards.iter().any(|shard| testing::hibernation_count(shard) > 0));
-            scene.start(AWAY).await;
-            assert_eq!(scene.converge().await, 0, "with {cores} cores");
+            bed.start(AWAY).await;
+            assert_eq!(bed.converge().await, 0, "with {cores} cores");
         });
     }
 }
 
 #[test]
 fn stores_that_restart_together_begin_an_archive_for_one_that_stays_away() {
-    play(1, AMPLE_RETENTION, async |scene| {
-        assert_eq!(scene.most(|log| log.has_had_archive().into()), 0);
-        (0..3).for_each(|place| scene.cluster.cut_power(place));
-        scene.start(0).await;
-        scene.start(1).await;
+    play(1, AMPLE_RETENTION, async |bed| {
+        assert_eq!(bed.most(|log| log.has_had_archive().into()), 0);
+        (0..3).for_each(|index| bed.cluster.cut_power(index));
+        bed.start(0).await;
+        bed.start(1).await;
         sleep(SOON).await;
-        scene.write(PUTS, u64::MAX).await;
-        assert!(scene.most(Log::retained_bytes) > 1 << 19);
-        scene.start(AWAY).await;
-        assert_eq!(scene.converge().await, 0);
+        bed.write(PUTS, u64::MAX).await;
+        assert!(bed.most(Log::retained_bytes) > 1 << 19);
+        bed.start(AWAY).await;
+        assert_eq!(bed.converge().await, 0);
     });
 }
 
 #[test]
 fn a_slow_store_catches_up_under_writes_within_its_bounds() {
-    play(1, AMPLE_RETENTION, async |scene| {
-        scene.miss_writes(u64::MAX).await;
-        scene.write(2 * PUTS, u64::MAX).await;
-        scene.start(AWAY).await;
-        let (store, ends) = (&scene.cluster.stores[AWAY], Cell::new(false));
+    play(1, AMPLE_RETENTION, async |bed| {
+        bed.miss_writes(u64::MAX).await;
+        bed.write(2 * PUTS, u64::MAX).await;
+        bed.start(AWAY).await;
+        let (store, ends) = (&bed.cluster.stores[AWAY], Cell::new(false));
         store.host.set_io_latency(Duration::from_millis(5)..Duration::from_millis(15));
         let watch = async {
             while !ends.get() {
@@ -150,8 +150,8 @@ fn a_slow_store_catches_up_under_writes_within_its_bounds() {
             }
         };
         let catch_up = async {
-            scene.write(PUTS, u64::MAX).await;
-            assert_eq!(scene.converge().await, 0);
+            bed.write(PUTS, u64::MAX).await;
+            assert_eq!(bed.converge().await, 0);
             ends.set(true);
         };
         futures_util::join!(watch, catch_up);
@@ -167,39 +167,39 @@ fn past_a_limit_or_the_size_of_the_data_a_store_gets_snapshots() {
         (Retention { is_within_replay: true, ..AMPLE_RETENTION }, u64::MAX),
         (AMPLE_RETENTION, 1),
     ] {
-        play(1, retention, async |scene| {
-            scene.miss_writes(keys).await;
+        play(1, retention, async |bed| {
+            bed.miss_writes(keys).await;
             if keys == 1 {
                 // The size of a region includes its superseded values for a while.
-                scene.write(PUTS, keys).await;
+                bed.write(PUTS, keys).await;
             }
             sleep(SOON).await;
-            scene.start(AWAY).await;
-            assert!(scene.converge().await >= REGIONS, "{retention:?}");
+            bed.start(AWAY).await;
+            assert!(bed.converge().await >= REGIONS, "{retention:?}");
         });
     }
 }
 
 #[test]
 fn nothing_is_kept_for_a_store_that_is_down() {
-    play(1, AMPLE_RETENTION, async |scene| {
-        scene.miss_writes(u64::MAX).await;
+    play(1, AMPLE_RETENTION, async |bed| {
+        bed.miss_writes(u64::MAX).await;
         sleep(Duration::from_mins(4)).await;
-        let region = connect(scene.cluster).await.region(b"k1").await.unwrap();
+        let region = connect(bed.cluster).await.region(b"k1").await.unwrap();
         assert_eq!(region.peers_pending.len(), 1, "a member so far behind must not be made leader");
-        assert!(scene.most(Log::retained_bytes) > 1 << 20);
-        scene.until_nothing_is_retained(Duration::from_mins(2)).await;
+        assert!(bed.most(Log::retained_bytes) > 1 << 20);
+        bed.until_nothing_is_retained(Duration::from_mins(2)).await;
     });
 }
 
 #[test]
 fn what_is_kept_goes_before_the_disk_refuses_writes() {
-    play(1, AMPLE_RETENTION, async |scene| {
-        scene.miss_writes(u64::MAX).await;
-        for store in &scene.cluster.stores[..AWAY] {
+    play(1, AMPLE_RETENTION, async |bed| {
+        bed.miss_writes(u64::MAX).await;
+        for store in &bed.cluster.stores[..AWAY] {
             store.host.set_disk_size(Some(store.host.disk_used() + (4 << 20)));
         }
-        scene.write(PUTS, u64::MAX).await;
-        assert!(scene.most(Log::retained_bytes) < 1 << 20);
+        bed.write(PUTS, u64::MAX).await;
+        assert!(bed.most(Log::retained_bytes) < 1 << 20);
     });
 }

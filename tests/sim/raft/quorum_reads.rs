@@ -41,9 +41,9 @@ fn with_cluster<T: Send>(
 }
 
 /// Gives the leadership of each region to the store at `place`.
-async fn lead_from(client: &Client, mut place: impl FnMut() -> usize) {
+async fn lead_from(client: &Client, mut index: impl FnMut() -> usize) {
     for info in client.regions().await.unwrap() {
-        client.transfer_leader(info.region.id, Store::id(place())).await.unwrap();
+        client.transfer_leader(info.region.id, Store::id(index())).await.unwrap();
     }
 }
 

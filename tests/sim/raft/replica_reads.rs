@@ -52,7 +52,7 @@ fn a_follower_reads_what_was_acknowledged_before_and_says_when_it_cannot() {
     seeds::log_if_asked();
     for seed in 1..=5 {
         run(Config::new(seed), |simulation| {
-            let (hosts, _lives) = start(simulation);
+            let (hosts, _incarnations) = start(simulation);
             simulation.block_on(async {
                 let first = client(&hosts[0]).await;
                 let led_by = usize::try_from(leader(&first).await.0).unwrap() - 1;

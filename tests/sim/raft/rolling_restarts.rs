@@ -25,7 +25,7 @@ const NETWORK_MAX_US: u64 = 10_000;
 const DOWN_MAX_US: u64 = 5_000_000;
 /// How long a caller thinks at most between two calls, in microseconds.
 const THINKS_MAX_US: u64 = 200_000;
-const WELL_WITHIN: Duration = Duration::from_secs(10);
+const HEALTHY_WITHIN: Duration = Duration::from_secs(10);
 /// How long a put may take if it waits for no backoff.
 const PUT_WITHIN: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -49,30 +49,30 @@ async fn call(client: &pinion_client::Cluster, caller: u64, mut random: Random, 
 async fn restart_each(cluster: &Cluster<'_>, client: &pinion_client::Cluster, mut random: Random) {
     let borders: Vec<_> = (1..REGIONS).map(|number| format!("k{number}").into_bytes()).collect();
     client.split(&borders).await.unwrap();
-    for (place, store) in cluster.stores.iter().enumerate() {
+    for (index, store) in cluster.stores.iter().enumerate() {
         let region = client.region(b"k0").await.unwrap().region.id;
         // It may be refused while the store catches up.
-        let _ = client.transfer_leader(region, Store::id(place)).await;
-        log::debug!("-- store {} stops", Store::id(place));
-        cluster.stop(place).await;
+        let _ = client.transfer_leader(region, Store::id(index)).await;
+        log::debug!("-- store {} stops", Store::id(index));
+        cluster.stop(index).await;
         sleep(below(&mut random, DOWN_MAX_US)).await;
         if random.below(2) == 0 {
             store.port.update(|port| port + 100);
         }
-        log::debug!("-- store {} starts", Store::id(place));
-        cluster.restart(place, store.cores.get()).await;
+        log::debug!("-- store {} starts", Store::id(index));
+        cluster.restart(index, store.cores.get()).await;
         let begun = now();
-        while !is_well(client, place).await {
-            assert!(begun.elapsed() < WELL_WITHIN, "the cluster does not get well");
+        while !is_healthy(client, index).await {
+            assert!(begun.elapsed() < HEALTHY_WITHIN, "the cluster does not get well");
             sleep(LOOK_EVERY).await;
         }
     }
 }
 
 /// Whether the store at a place answers, and every region has a leader.
-async fn is_well(client: &pinion_client::Cluster, place: usize) -> bool {
+async fn is_healthy(client: &pinion_client::Cluster, index: usize) -> bool {
     client.regions().await.unwrap().iter().all(|info| info.is_leader)
-        && client.store(Store::id(place)).await.is_ok()
+        && client.store(Store::id(index)).await.is_ok()
 }
 
 /// Makes the disks and the network slow, each to a degree of its own.

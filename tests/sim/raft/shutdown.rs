@@ -1,6 +1,6 @@
 //! Stores that an operator stops.
 
-use crate::support::scenario::{FAMILY, Scenario, WITHIN, tell_of};
+use crate::support::scenario::{FAMILY, Scenario, WITHIN, run_with_replicas};
 use crate::support::store::PORT;
 use futures_util::future::join_all;
 use pinion_capnp::{Client, ClientError, Refusal, admin};
@@ -32,20 +32,20 @@ impl Scenario<'_> {
 
 #[test]
 fn who_stops_hands_over_what_it_leads_before_it_ends() {
-    tell_of(SEEDS, 0, async |story| {
+    run_with_replicas(SEEDS, 0, async |scenario| {
         let leaving = 0;
-        story
+        scenario
             .ask("a split", async |client| {
                 client.ask(&admin::Split::raw(vec![b"k5".to_vec()])).await
             })
             .await;
-        let halves = [story.half_with(b"k1").await, story.half_with(b"k9").await];
+        let halves = [scenario.half_with(b"k1").await, scenario.half_with(b"k9").await];
         for half in &halves {
             half.lead_from(leaving).await;
         }
         let is_over = Cell::new(false);
         let stopping = async {
-            story.cluster.stop(leaving).await;
+            scenario.cluster.stop(leaving).await;
             is_over.set(true);
         };
         let [first, second] = &halves;
@@ -57,7 +57,7 @@ fn who_stops_hands_over_what_it_leads_before_it_ends() {
         for (half, leaderless) in [(first, of_first), (second, of_second)] {
             assert!(leaderless < LEADERLESS_MAX, "nobody led for {leaderless:?}");
             assert!(
-                half.leader_among(half.region, |place| place != leaving).is_some(),
+                half.leader_among(half.region, |index| index != leaving).is_some(),
                 "nobody leads"
             );
         }
@@ -66,16 +66,16 @@ fn who_stops_hands_over_what_it_leads_before_it_ends() {
 
 #[test]
 fn a_split_that_a_stopping_store_cannot_complete_is_left_to_its_next_start() {
-    tell_of(1..21, 0, async |story| {
+    run_with_replicas(1..21, 0, async |scenario| {
         // Store 1 alone has the system region, without which nothing can be split.
         let leaving = 2;
-        story.lead_from(1).await;
+        scenario.lead_from(1).await;
         // Its cores stop one after the other, and a split needs all of them.
-        story.cluster.stop(leaving).await;
-        story.cluster.restart(leaving, 2).await;
+        scenario.cluster.stop(leaving).await;
+        scenario.cluster.restart(leaving, 2).await;
         let is_over = Cell::new(false);
         let stopping = async {
-            story.cluster.stop(leaving).await;
+            scenario.cluster.stop(leaving).await;
             is_over.set(true);
         };
         let splitting = async {
@@ -83,37 +83,37 @@ fn a_split_that_a_stopping_store_cannot_complete_is_left_to_its_next_start() {
             while !is_over.get() {
                 let border = format!("k5{:04}", 9999 - count).into_bytes();
                 let split = admin::Split::raw(vec![border.clone()]);
-                story.ask("a split", async |client| client.ask(&split).await).await;
+                scenario.ask("a split", async |client| client.ask(&split).await).await;
                 // The region applies this put after the split.
-                story.put(b"k1", &border).await;
+                scenario.put(b"k1", &border).await;
                 count += 1;
             }
             count
         };
         let ((), splits) = futures_util::join!(stopping, splitting);
         assert!(splits > 0, "nothing was split while the store stopped");
-        story.cluster.restart(leaving, 2).await;
+        scenario.cluster.restart(leaving, 2).await;
         let last = format!("k5{:04}", 10_000 - splits);
-        story.demand_on(leaving, &[(b"k1", last.as_bytes())]).await;
+        scenario.demand_on(leaving, &[(b"k1", last.as_bytes())]).await;
     });
 }
 
 #[test]
 fn a_stopping_store_applies_nothing_behind_a_split_that_waits_for_room() {
-    tell_of(1..3, 0, async |story| {
-        let (leaving, cluster) = (2, story.cluster);
+    run_with_replicas(1..3, 0, async |scenario| {
+        let (leaving, cluster) = (2, scenario.cluster);
         let store = &cluster.stores[leaving];
-        story.lead_from(1).await;
-        story.put(b"k9", b"before").await;
-        story.demand_on(leaving, &[(b"k9", b"before")]).await;
+        scenario.lead_from(1).await;
+        scenario.put(b"k9", b"before").await;
+        scenario.demand_on(leaving, &[(b"k9", b"before")]).await;
         store.host.set_disk_size(Some(0));
         let split = admin::Split::raw(vec![b"k5".to_vec()]);
-        story.ask("a split", async |client| client.ask(&split).await).await;
-        story.meet(leaving, |peer| peer.is_applying).await;
-        story.put(b"k1", b"after").await;
+        scenario.ask("a split", async |client| client.ask(&split).await).await;
+        scenario.meet(leaving, |peer| peer.is_applying).await;
+        scenario.put(b"k1", b"after").await;
         let applied = || {
             let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));
-            peers.find(|peer| peer.region.id == story.region).map(|peer| peer.applied)
+            peers.find(|peer| peer.region.id == scenario.region).map(|peer| peer.applied)
         };
         let before = applied().unwrap();
         let watching = async {
@@ -126,23 +126,23 @@ fn a_stopping_store_applies_nothing_behind_a_split_that_waits_for_room() {
 
         store.host.set_disk_size(None);
         cluster.restart(leaving, 1).await;
-        story.demand_on(leaving, &[(b"k1", b"after")]).await;
-        story.half_with(b"k9").await.demand_on(leaving, &[(b"k9", b"before")]).await;
+        scenario.demand_on(leaving, &[(b"k1", b"after")]).await;
+        scenario.half_with(b"k9").await.demand_on(leaving, &[(b"k9", b"before")]).await;
     });
 }
 
 /// A store of two cores leads the region, and has a write that waits for a quorum when it stops.
 /// The other stores can be reached again after `apart`, over new connections.
 fn stop_with_a_write_in_progress(apart: Duration) {
-    tell_of(SEEDS, 0, async |story| {
-        let (leaving, cluster) = (1, story.cluster);
+    run_with_replicas(SEEDS, 0, async |scenario| {
+        let (leaving, cluster) = (1, scenario.cluster);
         cluster.stop(leaving).await;
         cluster.restart(leaving, 2).await;
-        story.lead_from(leaving).await;
-        story.put(b"k1", b"early").await;
+        scenario.lead_from(leaving).await;
+        scenario.put(b"k1", b"early").await;
         let client = cluster.client(leaving).await.with_timeout(2 * WITHIN);
-        story.part(|place| place == leaving);
-        let others = cluster.stores.iter().enumerate().filter(|(place, _)| *place != leaving);
+        scenario.part(|index| index == leaving);
+        let others = cluster.stores.iter().enumerate().filter(|(index, _)| *index != leaving);
         let disturbing = async {
             pinion_runtime::sleep(10 * LOOK_EVERY).await;
             let healing = async {
@@ -178,9 +178,9 @@ fn a_stopping_store_completes_its_writes_over_new_links() {
 
 #[test]
 fn no_write_to_a_stopping_store_has_an_unknown_outcome() {
-    tell_of(SEEDS, 0, async |story| {
-        story.lead_from(1).await;
-        let connection = story.cluster.client(0).await;
+    run_with_replicas(SEEDS, 0, async |scenario| {
+        scenario.lead_from(1).await;
+        let connection = scenario.cluster.client(0).await;
         let writing = async {
             // A put is on its way at every moment.
             while !connection.is_closed() {
@@ -188,6 +188,6 @@ fn no_write_to_a_stopping_store_has_an_unknown_outcome() {
                 assert!(matches!(put, Err(ClientError::Refused(_))), "{put:?}");
             }
         };
-        futures_util::join!(story.cluster.stop(0), writing);
+        futures_util::join!(scenario.cluster.stop(0), writing);
     });
 }

@@ -2,7 +2,7 @@
 
 use crate::support::cluster::{Cluster, Store};
 use crate::support::latency::{SLOW_DISK, USUAL_DISK};
-use crate::support::scenario::{FAMILY, LOOK_EVERY, Scenario, tell_of, tell_prepared};
+use crate::support::scenario::{FAMILY, LOOK_EVERY, Scenario, run_prepared, run_with_replicas};
 use crate::support::store::{AMPLE_RETENTION, RETENTION, limits};
 use futures_util::future::{join_all, select};
 use pinion_capnp::{Atomicity, Operation, OperationKind, Operations, RawCall, RawRequest, admin};
@@ -49,9 +49,9 @@ impl Scenario<'_> {
         join_all((0..CALLERS).map(write)).await;
     }
 
-    async fn watch(&self, place: usize, held: &PeakMemory, ends: &Cell<bool>) {
+    async fn watch(&self, index: usize, held: &PeakMemory, ends: &Cell<bool>) {
         while !ends.get() {
-            for shard in self.cluster.stores[place].shards() {
+            for shard in self.cluster.stores[index].shards() {
                 let engine = shard.engine();
                 held.memtable_bytes.set(held.memtable_bytes.get().max(engine.memtable_bytes()));
                 held.entry_bytes.set(held.entry_bytes.get().max(engine.log().cached_bytes()));
@@ -163,31 +163,31 @@ fn batches_whose_callers_have_gone_hold_few_large_answers_while_they_write() {
 fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
     // Otherwise the follower could get only snapshots, and never fill its memtables.
     let keep_entries = || RETENTION.set(Some(AMPLE_RETENTION));
-    tell_prepared(SEEDS, ShardLimits { replicas: 0, ..limits() }, keep_entries, async |story| {
+    run_prepared(SEEDS, ShardLimits { replicas: 0, ..limits() }, keep_entries, async |scenario| {
         let (slow, spare) = (2, 4);
-        story.lead_from(0).await;
+        scenario.lead_from(0).await;
         // Four voters are left, of which three are fast.
-        story.remove(spare).await;
-        let store = &story.cluster.stores[slow];
+        scenario.remove(spare).await;
+        let store = &scenario.cluster.stores[slow];
         let shard = store.shards().remove(0);
         let options = shard.engine().options();
         let (memtables, entries, log) =
             (options.memtables_bytes_max, options.log.cache_bytes, options.replay_bytes_max);
         // Both halves are written, and wait.
-        story
+        scenario
             .ask("a split", async |client| {
                 client.ask(&admin::Split::raw(vec![b"k5".to_vec()])).await
             })
             .await;
-        story.half_with(b"k9").await.lead_from(0).await;
+        scenario.half_with(b"k9").await.lead_from(0).await;
         store.host.set_io_latency(SLOW_DISK);
         let (held, ends) = (PeakMemory::default(), Cell::new(false));
         let work = async {
-            story.write_much().await;
+            scenario.write_much().await;
             assert!(shard.failure().is_none());
             ends.set(true);
         };
-        futures_util::join!(work, story.watch(slow, &held, &ends));
+        futures_util::join!(work, scenario.watch(slow, &held, &ends));
         println!(
             "{} times held back; memtables {} KiB, entries {} KiB, log {} KiB",
             held.times_held_back.get(),
@@ -201,11 +201,11 @@ fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
         assert!(held.log_bytes.get() <= log + (2 * entries + BYTES_ON_THEIR_WAY) as u64);
         store.host.set_io_latency(USUAL_DISK);
         let begun = pinion_runtime::now();
-        let half = story.half_with(b"k9").await;
-        let differs = |story: &Scenario<'_>| {
-            (0..spare).any(|place| story.applied_on(place) != story.applied_on(0))
+        let half = scenario.half_with(b"k9").await;
+        let differs = |scenario: &Scenario<'_>| {
+            (0..spare).any(|index| scenario.applied_on(index) != scenario.applied_on(0))
         };
-        while differs(&story) || differs(&half) {
+        while differs(&scenario) || differs(&half) {
             assert!(begun.elapsed() < CAUGHT_UP_WITHIN, "the follower stays behind");
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
@@ -214,12 +214,12 @@ fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
 
 #[test]
 fn followers_that_compact_slowly_pile_up_no_debt_without_bound() {
-    tell_of(1..2, 0, async |story| {
-        story.lead_from(0).await;
+    run_with_replicas(1..2, 0, async |scenario| {
+        scenario.lead_from(0).await;
         for spare in [3, 4] {
-            story.remove(spare).await;
+            scenario.remove(spare).await;
         }
-        let followers = &story.cluster.stores[1..3];
+        let followers = &scenario.cluster.stores[1..3];
         for store in followers {
             store.host.set_io_latency(SLOW_DISK);
         }
@@ -228,12 +228,12 @@ fn followers_that_compact_slowly_pile_up_no_debt_without_bound() {
             let begun = pinion_runtime::now();
             while begun.elapsed() < CAUGHT_UP_WITHIN {
                 let shards = followers.iter().flat_map(Store::shards);
-                let trees = shards.filter_map(|shard| shard.engine().tree(story.region));
+                let trees = shards.filter_map(|shard| shard.engine().tree(scenario.region));
                 highest = trees.map(|tree| tree.write_pressure()).fold(highest, f64::max);
                 pinion_runtime::sleep(LOOK_EVERY).await;
             }
         };
-        select(pin!(story.write_much()), pin!(watch)).await;
+        select(pin!(scenario.write_much()), pin!(watch)).await;
         // Applying stops at 2. What the memtables hold then is still flushed.
         assert!((2.0..2.2).contains(&highest), "{highest}");
     });

@@ -15,7 +15,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(40);
 const VALUE_BYTES: usize = 32 << 10;
 
 /// Tells of two stores. The first has all regions, and the network holds megabytes.
-fn tell(cores: u16, story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
+fn run_scenario(cores: u16, scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     let limits = ShardLimits {
         replicas: 0,
         snapshot_bytes_per_second: 25 << 20,
@@ -28,34 +28,39 @@ fn tell(cores: u16, story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
         cluster.wait_for_voters(1);
         simulation.block_on(async {
             sleep(Duration::from_secs(2)).await;
-            story(Scenario { cluster: &cluster, region: region_of(&cluster, b"k").unwrap() }).await;
+            scenario(Scenario { cluster: &cluster, region: region_of(&cluster, b"k").unwrap() })
+                .await;
         });
     });
 }
 
-async fn write(story: &Scenario<'_>, prefix: &str, bytes: usize) {
+async fn write(scenario: &Scenario<'_>, prefix: &str, bytes: usize) {
     for number in 0..bytes / VALUE_BYTES {
-        story.put(format!("{prefix}{number:04}").as_bytes(), &noise(VALUE_BYTES)).await;
+        scenario.put(format!("{prefix}{number:04}").as_bytes(), &noise(VALUE_BYTES)).await;
     }
 }
 
-fn move_apart(story: &Scenario<'_>) {
-    let [a, b] = [0, 1].map(|place| &story.cluster.stores[place].host);
+fn move_apart(scenario: &Scenario<'_>) {
+    let [a, b] = [0, 1].map(|index| &scenario.cluster.stores[index].host);
     for (from, to) in [(a, b), (b, a)] {
-        story.cluster.simulation.set_network_delay(from, to, ROUND_TRIP / 2..ROUND_TRIP * 21 / 40);
+        scenario.cluster.simulation.set_network_delay(
+            from,
+            to,
+            ROUND_TRIP / 2..ROUND_TRIP * 21 / 40,
+        );
     }
 }
 
 /// Gives the second store these regions. Returns the time, and the most bytes in flight on a core.
-async fn copy(stories: &[&Scenario<'_>], limits: &TransferLimits) -> (Duration, usize) {
-    let cluster = stories[0].cluster;
+async fn copy(scenarios: &[&Scenario<'_>], limits: &TransferLimits) -> (Duration, usize) {
+    let cluster = scenarios[0].cluster;
     let senders = cluster.stores[0].shards();
     for shard in &senders {
         shard.set_transfer_limits(limits.clone());
     }
-    let (begun, wanted) = (now(), cluster.snapshots_installed() + stories.len() as u64);
-    for story in stories {
-        story.change(1, PeerChangeKind::AddLearner).await;
+    let (begun, wanted) = (now(), cluster.snapshots_installed() + scenarios.len() as u64);
+    for scenario in scenarios {
+        scenario.change(1, PeerChangeKind::AddLearner).await;
     }
     let in_flight =
         || senders.iter().map(|it| testing::network_memory(it).snapshots).max().unwrap();
@@ -71,11 +76,11 @@ async fn copy(stories: &[&Scenario<'_>], limits: &TransferLimits) -> (Duration, 
 
 #[test]
 fn a_distant_store_gets_as_many_chunks_at_a_time_as_the_memory_allows() {
-    tell(2, async |story| {
-        write(&story, "k", 4 << 20).await;
-        move_apart(&story);
+    run_scenario(2, async |scenario| {
+        write(&scenario, "k", 4 << 20).await;
+        move_apart(&scenario);
         let limits = TransferLimits { snapshots_bytes_max: 600 << 10, ..TransferLimits::default() };
-        let (took, most) = copy(&[&story], &limits).await;
+        let (took, most) = copy(&[&scenario], &limits).await;
         assert!((400 << 10..=600 << 10).contains(&most), "{most} bytes");
         // There are more than 40 tables.
         assert!(took < 30 * ROUND_TRIP, "{took:?}");
@@ -84,13 +89,13 @@ fn a_distant_store_gets_as_many_chunks_at_a_time_as_the_memory_allows() {
 
 #[test]
 fn the_snapshots_of_all_cores_share_a_rate_that_one_alone_may_use_up() {
-    tell(4, async |story| {
+    run_scenario(4, async |scenario| {
         let split = admin::Split::raw(vec!["b".into(), "c".into(), "d".into()]);
-        story.ask("a split", async |client| client.ask(&split).await).await;
+        scenario.ask("a split", async |client| client.ask(&split).await).await;
         sleep(Duration::from_secs(2)).await;
         let mut parts = Vec::new();
         for prefix in ["a", "b", "c", "d"] {
-            let part = story.half_with(prefix.as_bytes()).await;
+            let part = scenario.half_with(prefix.as_bytes()).await;
             write(&part, prefix, 1 << 20).await;
             parts.push(part);
         }
@@ -100,7 +105,7 @@ fn the_snapshots_of_all_cores_share_a_rate_that_one_alone_may_use_up() {
         assert!((900..1300).contains(&alone.as_millis()), "{alone:?}");
         let sends =
             |it: &testing::PeerState| parts[1..].iter().any(|part| part.region == it.region.id);
-        let cores = story.cluster.stores[0].shards();
+        let cores = scenario.cluster.stores[0].shards();
         assert!(cores.iter().filter(|core| testing::peers(core).iter().any(sends)).count() > 1);
         let (three, _) = copy(&[&parts[1], &parts[2], &parts[3]], &limits).await;
         assert!((2900..4000).contains(&three.as_millis()), "{three:?}");
@@ -114,12 +119,12 @@ fn a_reload_changes_the_rate_of_a_snapshot_that_is_under_way() {
         LiveLimits { snapshot_bytes_per_second: SLOW, ..live_limits() },
         LiveLimits { store_snapshot_bytes_per_second: SLOW, ..live_limits() },
     ] {
-        tell(1, async |story| {
-            write(&story, "k", 1 << 20).await;
-            let (cluster, sender) = (story.cluster, &story.cluster.stores[0].shards()[0]);
+        run_scenario(1, async |scenario| {
+            write(&scenario, "k", 1 << 20).await;
+            let (cluster, sender) = (scenario.cluster, &scenario.cluster.stores[0].shards()[0]);
             let installed = cluster.snapshots_installed();
             sender.set_live_limits(slow.clone());
-            story.change(1, PeerChangeKind::AddLearner).await;
+            scenario.change(1, PeerChangeKind::AddLearner).await;
             sleep(Duration::from_secs(1)).await;
             assert_eq!(cluster.snapshots_installed(), installed);
             sender.set_live_limits(live_limits());

@@ -1,7 +1,7 @@
 //! Peers that were removed, and peers that have not heard of it.
 
 use crate::support::convergence::CHECKER;
-use crate::support::scenario::{LOOK_EVERY, Scenario, WITHIN, tell_of};
+use crate::support::scenario::{LOOK_EVERY, Scenario, WITHIN, run_with_replicas};
 use pinion_capnp::PeerChangeKind;
 use pinion_capnp::admin;
 use pinion_shard::testing::{self, PeerState};
@@ -15,68 +15,68 @@ const CUT_STEP: Duration = Duration::from_micros(100);
 
 impl Scenario<'_> {
     /// A store's peer of the region.
-    fn peer_on(&self, place: usize) -> Option<PeerState> {
-        let shards = self.cluster.stores[place].shards();
+    fn peer_on(&self, index: usize) -> Option<PeerState> {
+        let shards = self.cluster.stores[index].shards();
         shards.iter().flat_map(testing::peers).find(|peer| peer.region.id == self.region)
     }
 }
 
 /// One store, cut off, does not hear that another's peer is removed, and asks it for its vote.
-fn tell(meanwhile: impl AsyncFn(&Scenario<'_>, usize) + Send + Sync) {
-    tell_of(SEEDS, 0, async |story| {
+fn run_scenario(meanwhile: impl AsyncFn(&Scenario<'_>, usize) + Send + Sync) {
+    run_with_replicas(SEEDS, 0, async |scenario| {
         let (removed, behind) = (4, 3);
-        story.lead_from(0).await;
-        story.put(b"k1", b"v1").await;
-        story.part(|place| place == behind);
-        story.remove(removed).await;
-        story.demand_nothing_on(removed).await;
-        meanwhile(&story, removed).await;
-        story.cluster.simulation.heal_all();
-        story.part(|place| place == behind || place == removed);
+        scenario.lead_from(0).await;
+        scenario.put(b"k1", b"v1").await;
+        scenario.part(|index| index == behind);
+        scenario.remove(removed).await;
+        scenario.demand_nothing_on(removed).await;
+        meanwhile(&scenario, removed).await;
+        scenario.cluster.simulation.heal_all();
+        scenario.part(|index| index == behind || index == removed);
         let begun = pinion_runtime::now();
         while begun.elapsed() < WITHIN {
-            if let Some(peer) = story.peer_on(removed) {
+            if let Some(peer) = scenario.peer_on(removed) {
                 panic!("the removed peer is there again: {}", peer.text);
             }
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
-        story.cluster.simulation.heal_all();
-        story.demand_voters(&[0, 1, 2, 3]).await;
-        story.put(b"k2", b"v2").await;
-        story.demand_on(behind, &[(b"k1", b"v1"), (b"k2", b"v2")]).await;
-        story.demand_nothing_on(removed).await;
+        scenario.cluster.simulation.heal_all();
+        scenario.demand_voters(&[0, 1, 2, 3]).await;
+        scenario.put(b"k2", b"v2").await;
+        scenario.demand_on(behind, &[(b"k1", b"v1"), (b"k2", b"v2")]).await;
+        scenario.demand_nothing_on(removed).await;
     });
 }
 
 #[test]
 fn a_removed_peer_is_not_made_again() {
-    tell(async |_, _| {});
+    run_scenario(async |_, _| {});
 }
 
 #[test]
 fn a_removed_peer_is_not_made_again_after_a_power_cut() {
-    tell(async |story, removed| {
-        let shards = story.cluster.stores[removed].shards();
+    run_scenario(async |scenario, removed| {
+        let shards = scenario.cluster.stores[removed].shards();
         let is_durable = || shards[0].engine().statistics().regions_removed > 0;
-        story.wait_for("the disk has the removal", || is_durable().then_some(())).await;
+        scenario.wait_for("the disk has the removal", || is_durable().then_some(())).await;
         drop(shards);
-        story.cluster.cut_power(removed);
-        story.cluster.restart(removed, 1).await;
+        scenario.cluster.cut_power(removed);
+        scenario.cluster.restart(removed, 1).await;
     });
 }
 
 #[test]
 fn a_removed_peer_that_a_power_cut_left_behind_goes_when_it_is_told() {
-    tell_of(SEEDS, 0, async |story| {
-        let (cluster, removed) = (story.cluster, 4);
+    run_with_replicas(SEEDS, 0, async |scenario| {
+        let (cluster, removed) = (scenario.cluster, 4);
         let store = &cluster.stores[removed];
-        story.lead_from(0).await;
-        story
+        scenario.lead_from(0).await;
+        scenario
             .ask("a split", async |client| {
                 client.ask(&admin::Split::raw(vec![b"m".to_vec()])).await
             })
             .await;
-        let other = story.half_with(b"m").await;
+        let other = scenario.half_with(b"m").await;
         for tried in 0..CUTS {
             // Whoever writes must not wait for the store whose power is cut.
             other.lead_from(0).await;
@@ -89,14 +89,14 @@ fn a_removed_peer_that_a_power_cut_left_behind_goes_when_it_is_told() {
             };
             let cut = async {
                 // It can't be deleted while a snapshot of it is being made.
-                let (engine, region) = (store.shards()[0].engine().clone(), story.region);
+                let (engine, region) = (store.shards()[0].engine().clone(), scenario.region);
                 drop(store.host.spawn_core(CHECKER, async move {
                     while let Ok(snapshot) = engine.make_snapshot(region).await {
                         drop(snapshot.release().await);
                     }
                 }));
-                story.remove(removed).await;
-                while story.peer_on(removed).is_some() {
+                scenario.remove(removed).await;
+                while scenario.peer_on(removed).is_some() {
                     pinion_runtime::sleep(CUT_STEP).await;
                 }
                 pinion_runtime::sleep(CUT_STEP * tried).await;
@@ -105,15 +105,15 @@ fn a_removed_peer_that_a_power_cut_left_behind_goes_when_it_is_told() {
             };
             futures_util::join!(traffic, cut);
             // Nobody tells it.
-            story.part(|place| place == removed);
+            scenario.part(|index| index == removed);
             cluster.restart(removed, 1).await;
             // Its vote may still be needed, unless it had been told to go before.
-            if story.peer_on(removed).is_none() {
-                story.demand_nothing_on(removed).await;
+            if scenario.peer_on(removed).is_none() {
+                scenario.demand_nothing_on(removed).await;
             }
             cluster.simulation.heal_all();
-            story.demand_nothing_on(removed).await;
-            story.change(removed, PeerChangeKind::AddVoter).await;
+            scenario.demand_nothing_on(removed).await;
+            scenario.change(removed, PeerChangeKind::AddVoter).await;
         }
     });
 }

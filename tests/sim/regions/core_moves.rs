@@ -50,10 +50,10 @@ async fn write_next(to: &pinion_capnp::Client, of: &RegionInfo, caller: u8, numb
 #[test]
 fn callers_without_retries_notice_no_move_and_the_leader_stays() {
     with_client_of(limits(), async |cluster, client| {
-        for place in 1..3 {
-            let region = client.regions().await.unwrap()[place].region.id;
+        for index in 1..3 {
+            let region = client.regions().await.unwrap()[index].region.id;
             client.transfer_leader(region, StoreId(1)).await.unwrap();
-            let before = client.regions().await.unwrap().remove(place);
+            let before = client.regions().await.unwrap().remove(index);
             let (snapshots, ends) = (cluster.snapshots_installed(), Cell::new(false));
             let call = async |caller| {
                 let (connection, mut number) = (cluster.client(0).await, 0);
@@ -72,7 +72,7 @@ fn callers_without_retries_notice_no_move_and_the_leader_stays() {
                 ends.set(true);
             };
             futures_util::join!(join_all((0..4).map(call)), moves);
-            let after = client.regions().await.unwrap().remove(place);
+            let after = client.regions().await.unwrap().remove(index);
             assert_eq!((after.term, after.leader), (before.term, before.leader));
             assert_eq!(cluster.snapshots_installed(), snapshots);
         }
@@ -112,14 +112,14 @@ fn a_system_region_on_another_core_moves_to_core_0() {
         let cluster = Cluster::start(simulation, &[2, 2, 2]);
         cluster.wait_for_voters(3);
         simulation.block_on(async {
-            for (place, store) in cluster.stores.iter().enumerate() {
+            for (index, store) in cluster.stores.iter().enumerate() {
                 let shard = store.shards().into_iter().find(|it| it.core() == CoreId(0)).unwrap();
                 let moving =
                     async move { testing::move_region(&shard, RegionId::SYSTEM, CoreId(1)).await };
                 assert!(store.host.spawn_core(CoreId(0), moving).await.unwrap());
                 assert_eq!(cores_of_system_region(store), [CoreId(1)]);
-                cluster.cut_power(place);
-                cluster.restart(place, 2).await;
+                cluster.cut_power(index);
+                cluster.restart(index, 2).await;
                 let client = connect(&cluster).await;
                 // The region moves as a leader on the first store, and as a follower on the others.
                 client.transfer_leader(RegionId::SYSTEM, Store::id(0)).await.unwrap();
@@ -128,7 +128,7 @@ fn a_system_region_on_another_core_moves_to_core_0() {
                     assert!(begun.elapsed() < 60 * SECOND, "the region stays on its core");
                     sleep(SECOND / 10).await;
                 }
-                client.transfer_leader(RegionId::SYSTEM, Store::id(place)).await.unwrap();
+                client.transfer_leader(RegionId::SYSTEM, Store::id(index)).await.unwrap();
                 client.scheduler().await.unwrap();
             }
         });

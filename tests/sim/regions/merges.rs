@@ -157,11 +157,11 @@ fn emptied_regions_merge_by_themselves_but_not_over_a_split_by_hand() {
             let pinned = &full[10..=10];
             client.split(pinned).await.unwrap();
             assert!(client.split(pinned).await.unwrap_err().to_string().contains("already"));
-            for place in 0..cluster.stores.len() {
-                cluster.cut_power(place);
+            for index in 0..cluster.stores.len() {
+                cluster.cut_power(index);
             }
-            for (place, store) in cluster.stores.iter().enumerate() {
-                cluster.restart(place, store.cores.get()).await;
+            for (index, store) in cluster.stores.iter().enumerate() {
+                cluster.restart(index, store.cores.get()).await;
             }
             sleep(20 * SECOND).await;
             let client = connect(&cluster).await;

@@ -29,19 +29,19 @@ fn key(number: u32) -> Vec<u8> {
 
 /// Writes some keys by whichever store can.
 async fn write(cluster: &Cluster<'_>, numbers: std::ops::Range<u32>) {
-    let mut place = 0;
+    let mut index = 0;
     for number in numbers {
         let begun = pinion_runtime::now();
         loop {
-            let is_up = !cluster.stores[place].shards().is_empty();
+            let is_up = !cluster.stores[index].shards().is_empty();
             let put = async |client: pinion_capnp::Client| {
                 client.put(ColumnFamily::Default, &key(number), &VALUE, None).await
             };
-            if is_up && put(cluster.client(place).await).await.is_ok() {
+            if is_up && put(cluster.client(index).await).await.is_ok() {
                 break;
             }
             assert!(begun.elapsed() < Duration::from_secs(10), "nobody takes key {number}");
-            place = (place + 1) % cluster.stores.len();
+            index = (index + 1) % cluster.stores.len();
             pinion_runtime::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -50,9 +50,9 @@ async fn write(cluster: &Cluster<'_>, numbers: std::ops::Range<u32>) {
 /// The regions that some core leads and that have raw keys.
 async fn led(cluster: &Cluster<'_>) -> Vec<RegionInfo> {
     let mut regions = Vec::new();
-    for place in 0..cluster.stores.len() {
+    for index in 0..cluster.stores.len() {
         let page = cluster
-            .client(place)
+            .client(index)
             .await
             .ask(&admin::Regions { start: Vec::new(), limit: 0 })
             .await
@@ -114,8 +114,8 @@ fn grow(seed: u64) -> u64 {
             }
             assert_eq!(pairs, u64::from(KEYS), "every key is there once");
         });
-        for place in 0..cluster.stores.len() {
-            cluster.end_life(place);
+        for index in 0..cluster.stores.len() {
+            cluster.end_incarnation(index);
         }
         cluster.regions_split.get()
     })

@@ -4,7 +4,7 @@ use crate::support::client::connect;
 use crate::support::cluster::{Cluster, Store};
 use crate::support::latency::{SLOW_DISK, USUAL_DISK};
 use crate::support::prewrites::{lock, prewrite};
-use crate::support::scenario::{FAMILY, Scenario, WITHIN, region_of, tell_of};
+use crate::support::scenario::{FAMILY, Scenario, WITHIN, region_of, run_with_replicas};
 use crate::support::single_store;
 use crate::support::store::limits;
 use futures_util::future::join_all;
@@ -41,8 +41,8 @@ const HEARD_AFTER_MS_MAX: u64 = 600;
 /// How long a slow disk may take to apply a split, and then to make a second peer.
 const SLOW_SPLIT_WITHIN: Duration = Duration::from_secs(40);
 
-fn tell(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
-    tell_of(SEEDS, 0, story);
+fn run_scenario(scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
+    run_with_replicas(SEEDS, 0, scenario);
 }
 
 /// After this refusal a client looks the region up again, and retries.
@@ -87,20 +87,20 @@ fn the_regions_that_a_split_makes_have_leaders_at_once() {
 
 #[test]
 fn a_write_that_waited_for_room_while_its_region_was_split_is_not_lost() {
-    tell(async |story| {
+    run_scenario(async |scenario| {
         let leader = 1;
-        story.lead_from(leader).await;
-        story
+        scenario.lead_from(leader).await;
+        scenario
             .ask("a split", async |client| {
                 client.ask(&admin::Split::raw(vec![b"m".to_vec()])).await
             })
             .await;
-        let host = &story.cluster.stores[leader].host;
+        let host = &scenario.cluster.stores[leader].host;
         host.set_io_latency(SLOW_DISK);
-        let client = story.cluster.client(leader).await.with_timeout(4 * WITHIN);
+        let client = scenario.cluster.client(leader).await.with_timeout(4 * WITHIN);
         let is_split = Cell::new(false);
         let split = async {
-            story
+            scenario
                 .ask("a split", async |client| {
                     client.ask(&admin::Split::raw(vec![b"k5".to_vec()])).await
                 })
@@ -108,7 +108,7 @@ fn a_write_that_waited_for_room_while_its_region_was_split_is_not_lost() {
             is_split.set(true);
         };
         let meanwhile = async {
-            story.meet(leader, |peer| peer.is_applying).await;
+            scenario.meet(leader, |peer| peer.is_applying).await;
             let fill = async |filler| {
                 while !is_split.get() {
                     // It may be refused: there is no room.
@@ -134,7 +134,7 @@ fn a_write_that_waited_for_room_while_its_region_was_split_is_not_lost() {
         };
         let ((), written) = futures_util::join!(split, meanwhile);
         host.set_io_latency(USUAL_DISK);
-        let half = story.half_with(b"k9").await;
+        let half = scenario.half_with(b"k9").await;
         for key in written.into_iter().flatten() {
             assert!(half.get(key.as_bytes()).await.is_some(), "{key} was acknowledged");
         }
@@ -143,15 +143,15 @@ fn a_write_that_waited_for_room_while_its_region_was_split_is_not_lost() {
 
 #[test]
 fn a_batch_that_is_read_while_its_region_is_split_misses_nothing() {
-    tell_of(1..9, 0, async |story| {
+    run_with_replicas(1..9, 0, async |scenario| {
         let slow = 0;
-        story.lead_from(1).await;
+        scenario.lead_from(1).await;
         for number in 0..300 {
-            story.put(format!("k{number}").as_bytes(), &[b'v'; 1000]).await;
+            scenario.put(format!("k{number}").as_bytes(), &[b'v'; 1000]).await;
         }
-        let host = &story.cluster.stores[slow].host;
+        let host = &scenario.cluster.stores[slow].host;
         host.set_io_latency(SLOW_DISK);
-        let client = story.cluster.client(slow).await.with_timeout(4 * WITHIN);
+        let client = scenario.cluster.client(slow).await.with_timeout(4 * WITHIN);
         let is_over = Cell::new(false);
         let read = async |reader: usize| {
             let read_from = ReadFrom::Stale(4 * WITHIN);
@@ -167,7 +167,7 @@ fn a_batch_that_is_read_while_its_region_is_split_misses_nothing() {
                     );
                 }
                 let call = RawCall::Batch { operations, atomicity: Atomicity::Whole };
-                let context = Context { region: story.region, read_from, ..Context::default() };
+                let context = Context { region: scenario.region, read_from, ..Context::default() };
                 let request =
                     RawRequest { context: Some(Box::new(context)), ..RawRequest::new(call) };
                 match client.call(&request).await {
@@ -181,12 +181,12 @@ fn a_batch_that_is_read_while_its_region_is_split_misses_nothing() {
             }
         };
         let split = async {
-            story
+            scenario
                 .ask("a split", async |client| {
                     client.ask(&admin::Split::raw(vec![b"k2".to_vec()])).await
                 })
                 .await;
-            story.meet(slow, |peer| peer.region.epoch.version > 1 && !peer.is_applying).await;
+            scenario.meet(slow, |peer| peer.region.epoch.version > 1 && !peer.is_applying).await;
             is_over.set(true);
         };
         futures_util::join!(join_all((0..READERS).map(read)), split);
@@ -196,10 +196,10 @@ fn a_batch_that_is_read_while_its_region_is_split_misses_nothing() {
 
 #[test]
 fn writes_to_keys_that_a_split_gives_away_are_not_lost() {
-    tell(async |story| {
+    run_scenario(async |scenario| {
         let leader = 1;
-        story.lead_from(leader).await;
-        let client = story.cluster.client(leader).await.with_timeout(WITHIN);
+        scenario.lead_from(leader).await;
+        let client = scenario.cluster.client(leader).await.with_timeout(WITHIN);
         let is_over = Cell::new(false);
         // Each writes to a key of its own, and says what was acknowledged last.
         let write = async |writer| {
@@ -218,7 +218,7 @@ fn writes_to_keys_that_a_split_gives_away_are_not_lost() {
         };
         let splits = async {
             for number in 1..6 {
-                let half = story.half_with(b"k9").await;
+                let half = scenario.half_with(b"k9").await;
                 half.lead_from(leader).await;
                 half.ask("a split", async |client| {
                     client.ask(&admin::Split::raw(vec![format!("k{number}").into()])).await
@@ -228,7 +228,7 @@ fn writes_to_keys_that_a_split_gives_away_are_not_lost() {
             is_over.set(true);
         };
         let (written, ()) = futures_util::join!(join_all((0..WRITERS).map(write)), splits);
-        let half = story.half_with(b"k9").await;
+        let half = scenario.half_with(b"k9").await;
         for (key, acknowledged) in written {
             let found = half.get(key.as_bytes()).await.map_or(0, |value| {
                 u32::from_le_bytes(value.try_into().expect("a value is a number"))
@@ -243,32 +243,32 @@ fn writes_to_keys_that_a_split_gives_away_are_not_lost() {
 
 #[test]
 fn a_store_that_gets_a_region_while_it_is_split_gets_both_halves() {
-    tell_of(1..13, 0, async |story| {
-        let (leader, late, cluster) = (1, 4, story.cluster);
-        story.lead_from(leader).await;
-        story.remove(late).await;
-        story.demand_nothing_on(late).await;
+    run_with_replicas(1..13, 0, async |scenario| {
+        let (leader, late, cluster) = (1, 4, scenario.cluster);
+        scenario.lead_from(leader).await;
+        scenario.remove(late).await;
+        scenario.demand_nothing_on(late).await;
         for number in 0..300 {
-            story.put(format!("k{number}").as_bytes(), &[b'v'; 1000]).await;
+            scenario.put(format!("k{number}").as_bytes(), &[b'v'; 1000]).await;
         }
         let store = &cluster.stores[late];
         store.host.set_io_latency(SLOW_DISK);
         let split = async {
             // It waits for a snapshot, which is from before the split where that comes late.
-            story.meet(late, |peer| peer.is_uninitialized).await;
+            scenario.meet(late, |peer| peer.is_uninitialized).await;
             let after_ms = cluster.simulation.random_u64() % SPLIT_AFTER_MS_MAX;
             pinion_runtime::sleep(Duration::from_millis(after_ms)).await;
-            story
+            scenario
                 .ask("a split", async |client| {
                     client.ask(&admin::Split::raw(vec![b"k2".to_vec()])).await
                 })
                 .await;
         };
-        futures_util::join!(story.change(late, PeerChangeKind::AddVoter), split);
+        futures_util::join!(scenario.change(late, PeerChangeKind::AddVoter), split);
         store.host.set_io_latency(USUAL_DISK);
-        story.demand_on(late, &[(b"k1", &[b'v'; 1000])]).await;
-        let half = story.half_with(b"k299").await;
-        assert_ne!(half.region, story.region);
+        scenario.demand_on(late, &[(b"k1", &[b'v'; 1000])]).await;
+        let half = scenario.half_with(b"k299").await;
+        assert_ne!(half.region, scenario.region);
         half.demand_on(late, &[(b"k299", &[b'v'; 1000])]).await;
         assert_eq!(store.failure(), None);
     });
@@ -276,22 +276,22 @@ fn a_store_that_gets_a_region_while_it_is_split_gets_both_halves() {
 
 #[test]
 fn a_store_that_is_split_while_it_installs_gets_both_halves() {
-    tell_of(1..25, 0, async |story| {
-        let (leader, late, cluster) = (1, 4, story.cluster);
-        story.lead_from(leader).await;
-        story.remove(late).await;
-        story.demand_nothing_on(late).await;
+    run_with_replicas(1..25, 0, async |scenario| {
+        let (leader, late, cluster) = (1, 4, scenario.cluster);
+        scenario.lead_from(leader).await;
+        scenario.remove(late).await;
+        scenario.demand_nothing_on(late).await;
         for number in 0..300 {
-            story.put(format!("k{number}").as_bytes(), &[b'v'; 1000]).await;
+            scenario.put(format!("k{number}").as_bytes(), &[b'v'; 1000]).await;
         }
         let store = &cluster.stores[late];
         store.host.set_io_latency(SLOW_DISK);
         let split = async {
             // It has a snapshot from before the split, and hears of the new half when that is about
             // to count.
-            story.meet(late, |peer| peer.is_installing).await;
-            story.part(|place| place == late);
-            story
+            scenario.meet(late, |peer| peer.is_installing).await;
+            scenario.part(|index| index == late);
+            scenario
                 .ask("a split", async |client| {
                     client.ask(&admin::Split::raw(vec![b"k2".to_vec()])).await
                 })
@@ -300,11 +300,11 @@ fn a_store_that_is_split_while_it_installs_gets_both_halves() {
             pinion_runtime::sleep(Duration::from_millis(after_ms)).await;
             cluster.simulation.heal_all();
         };
-        futures_util::join!(story.change(late, PeerChangeKind::AddVoter), split);
+        futures_util::join!(scenario.change(late, PeerChangeKind::AddVoter), split);
         store.host.set_io_latency(USUAL_DISK);
-        let half = story.half_with(b"k299").await;
+        let half = scenario.half_with(b"k299").await;
         half.demand_on(late, &[(b"k299", &[b'v'; 1000])]).await;
-        story.demand_on(late, &[(b"k1", &[b'v'; 1000])]).await;
+        scenario.demand_on(late, &[(b"k1", &[b'v'; 1000])]).await;
         // Nor is anything else on its disk.
         cluster.cut_power(late);
         cluster.restart(late, 1).await;
@@ -370,13 +370,13 @@ fn a_slow_split_makes_each_new_peer_on_one_core() {
 
 #[test]
 fn a_store_without_the_system_region_refuses_a_second_split_at_a_border() {
-    tell_of(1..2, 0, async |story| {
-        let place = 4;
-        story.lead_from(place).await;
-        let store = story.cluster.client(place).await.with_timeout(WITHIN);
+    run_with_replicas(1..2, 0, async |scenario| {
+        let index = 4;
+        scenario.lead_from(index).await;
+        let store = scenario.cluster.client(index).await.with_timeout(WITHIN);
         let split = admin::Split::raw(vec![b"m".to_vec()]);
         store.ask(&split).await.unwrap();
-        let peers = testing::peers(&story.cluster.stores[place].shards()[0]);
+        let peers = testing::peers(&scenario.cluster.stores[index].shards()[0]);
         assert!(peers.iter().all(|peer| !peer.region.contains(&[Zone::System.prefix()])));
         let error = store.ask(&split).await.unwrap_err().to_string();
         assert!(error.contains("begins at this key already"), "{error}");

@@ -44,7 +44,7 @@ fn any_key() -> u32 {
 }
 
 /// Runs a story on stores whose tables have all keys once.
-fn play(seed: u64, stores: usize, zone: Zone, story: impl AsyncFnOnce(BadBlockBed<'_>) + Send) {
+fn play(seed: u64, stores: usize, zone: Zone, scenario: impl AsyncFnOnce(BadBlockBed<'_>) + Send) {
     seeds::log_if_asked();
     run(Config::new(seed), |simulation| {
         let mut cluster = Cluster::start(simulation, &vec![1; stores]);
@@ -56,13 +56,13 @@ fn play(seed: u64, stores: usize, zone: Zone, story: impl AsyncFnOnce(BadBlockBe
         cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
         simulation.block_on(async {
             let region = RegionId(if zone == Zone::Raw { 3 } else { 5 });
-            let scene = BadBlockBed { cluster: &cluster, zone, region, model: RefCell::default() };
-            let client = scene.connect().await;
+            let bed = BadBlockBed { cluster: &cluster, zone, region, model: RefCell::default() };
+            let client = bed.connect().await;
             for number in 0..KEYS {
-                scene.write(&client, number, Some(300)).await;
+                bed.write(&client, number, Some(300)).await;
             }
-            scene.flush(region).await;
-            story(scene).await;
+            bed.flush(region).await;
+            scenario(bed).await;
         });
     });
 }
@@ -124,16 +124,16 @@ impl BadBlockBed<'_> {
         sleep(SECOND / 2).await;
     }
 
-    fn tables(&self, place: usize, region: RegionId) -> Vec<(String, TableRef)> {
-        let tree = self.cluster.stores[place].shards()[0].engine().tree(region).unwrap();
+    fn tables(&self, index: usize, region: RegionId) -> Vec<(String, TableRef)> {
+        let tree = self.cluster.stores[index].shards()[0].engine().tree(region).unwrap();
         let path = |table: &TableRef| format!("/store/regions/{region}/{}", table.file_name());
         tree.state().tables.into_iter().map(|table| (path(&table), table)).collect()
     }
 
     /// Damages the value of a key on one store.
-    fn flip(&self, place: usize, number: u32) {
-        let (host, needle) = (&self.cluster.stores[place].host, &self.model.borrow()[&number]);
-        let found = self.tables(place, self.region).into_iter().find_map(|(path, _)| {
+    fn flip(&self, index: usize, number: u32) {
+        let (host, needle) = (&self.cluster.stores[index].host, &self.model.borrow()[&number]);
+        let found = self.tables(index, self.region).into_iter().find_map(|(path, _)| {
             let bytes = host.file_content(&path).unwrap();
             Some((bytes.windows(32).position(|it| *it == needle[100..132])?, path))
         });
@@ -144,11 +144,11 @@ impl BadBlockBed<'_> {
     /// Restarts the stores that are up, so that no cache hides damage. Files may change meanwhile.
     async fn restart(&self, mut changes: BTreeMap<usize, (String, Option<Vec<u8>>)>) {
         let stores = &self.cluster.stores;
-        let up: Vec<_> = (0..stores.len()).filter(|place| stores[*place].host.is_up()).collect();
-        for &place in &up {
-            self.cluster.cut_power(place);
-            stores[place].host.start();
-            let change = changes.remove(&place);
+        let up: Vec<_> = (0..stores.len()).filter(|index| stores[*index].host.is_up()).collect();
+        for &index in &up {
+            self.cluster.cut_power(index);
+            stores[index].host.start();
+            let change = changes.remove(&index);
             let change = async move {
                 match change {
                     Some((path, Some(bytes))) => fs::write_atomically(path, &bytes).await.unwrap(),
@@ -156,9 +156,9 @@ impl BadBlockBed<'_> {
                     None => {}
                 }
             };
-            stores[place].host.spawn_core(CoreId(150), change).await.unwrap();
+            stores[index].host.spawn_core(CoreId(150), change).await.unwrap();
         }
-        join_all(up.iter().map(|place| self.cluster.begin(*place, 1))).await;
+        join_all(up.iter().map(|index| self.cluster.begin(*index, 1))).await;
         sleep(3 * SECOND).await;
     }
 
@@ -218,44 +218,44 @@ fn harmed(mut bytes: Vec<u8>, way: usize, share: usize) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-async fn story(scene: BadBlockBed<'_>, cuts_power: bool) {
-    let (cluster, stores) = (scene.cluster, scene.cluster.stores.len());
-    scene.add_layer().await;
-    scene.add_layer().await;
-    let (mut kept, client) = (BTreeSet::from([any_key(), any_key()]), scene.connect().await);
+async fn scenario(bed: BadBlockBed<'_>, cuts_power: bool) {
+    let (cluster, stores) = (bed.cluster, bed.cluster.stores.len());
+    bed.add_layer().await;
+    bed.add_layer().await;
+    let (mut kept, client) = (BTreeSet::from([any_key(), any_key()]), bed.connect().await);
     for &number in &kept {
         // A small value needs no other record.
-        scene.write(&client, number, Some(10)).await;
+        bed.write(&client, number, Some(10)).await;
     }
     let (table, way, share, is_alike) = (below(100), below(7), below(1000), below(2) == 0);
-    let change = |place: usize| {
+    let change = |index: usize| {
         let (way, share) = if is_alike { (way, share) } else { (below(7), below(1000)) };
-        let mut tables = scene.tables(place, scene.region);
+        let mut tables = bed.tables(index, bed.region);
         let (path, _) = tables.swap_remove(table % tables.len());
-        let bytes = cluster.stores[place].host.file_content(&path).unwrap();
-        log::warn!("-- {path} of store {} is harmed in way {way} at {share}", place + 1);
-        (place, (path, harmed(bytes, way, share)))
+        let bytes = cluster.stores[index].host.file_content(&path).unwrap();
+        log::warn!("-- {path} of store {} is harmed in way {way} at {share}", index + 1);
+        (index, (path, harmed(bytes, way, share)))
     };
-    scene.restart((0..stores).map(change).collect()).await;
-    let client = scene.connect().await;
+    bed.restart((0..stores).map(change).collect()).await;
+    let client = bed.connect().await;
     if below(2) == 0 && client.remains().await.unwrap().is_whole() {
         for number in 0..KEYS {
-            kept.extend(scene.read(&client, number).await.is_ok().then_some(number));
+            kept.extend(bed.read(&client, number).await.is_ok().then_some(number));
         }
     }
     let mut outcome = Outcome::default();
     let meanwhile = async {
         if cuts_power {
-            let place = below(stores);
-            let host = &cluster.stores[place].host;
+            let index = below(stores);
+            let host = &cluster.stores[index].host;
             host.crash_at_io(host.io_count() + below(120) as u64);
             sleep(2 * SECOND).await;
             host.clear_disk_faults();
-            cluster.cut_power(place);
-            cluster.restart(place, 1).await;
-        } else if scene.zone == Zone::Raw {
+            cluster.cut_power(index);
+            cluster.restart(index, 1).await;
+        } else if bed.zone == Zone::Raw {
             for number in std::iter::repeat_with(any_key).take(40) {
-                scene.write(&client, number, [None, Some(10)][below(2)]).await;
+                bed.write(&client, number, [None, Some(10)][below(2)]).await;
                 kept.insert(number);
             }
         }
@@ -263,20 +263,20 @@ async fn story(scene: BadBlockBed<'_>, cuts_power: bool) {
     let first = join(outcome.recover(&client), meanwhile).await.0;
     if cuts_power {
         sleep(3 * SECOND).await;
-        drop(outcome.recover(&scene.connect().await).await);
+        drop(outcome.recover(&bed.connect().await).await);
     } else if let Err(error) = first {
         assert!(error.to_string().contains("nothing to recover"), "{error}");
     }
-    let lost = scene.demand_right(&outcome).await;
+    let lost = bed.demand_right(&outcome).await;
     assert!(lost.is_disjoint(&kept), "{lost:?} {kept:?}");
-    scene.restart(BTreeMap::new()).await;
-    assert_eq!(scene.demand_right(&outcome).await, lost, "after a restart");
-    let client = scene.connect().await;
+    bed.restart(BTreeMap::new()).await;
+    assert_eq!(bed.demand_right(&outcome).await, lost, "after a restart");
+    let client = bed.connect().await;
     for number in lost {
-        scene.write(&client, number, Some(10)).await;
+        bed.write(&client, number, Some(10)).await;
     }
-    merge(&client, split(&client, scene.zone, &key(KEYS / 2)).await).await.unwrap();
-    assert_eq!(scene.demand_right(&outcome).await, BTreeSet::new());
+    merge(&client, split(&client, bed.zone, &key(KEYS / 2)).await).await.unwrap();
+    assert_eq!(bed.demand_right(&outcome).await, BTreeSet::new());
 }
 
 #[test]
@@ -285,82 +285,82 @@ fn damaged_tables_cost_only_named_keys_and_no_older_value_returns() {
     seeds::play(name, 6, u64::MAX, |seed| {
         let zone = if seed % 2 == 0 { Zone::Raw } else { Zone::Transactional };
         let stores = [1, 3, 1, 2][usize::try_from(seed / 2 % 4).unwrap()];
-        play(seed, stores, zone, async |scene| story(scene, seed % 3 == 0).await);
+        play(seed, stores, zone, async |bed| scenario(bed, seed % 3 == 0).await);
         1_u64
     });
 }
 
 #[test]
 fn replicas_that_are_damaged_in_different_places_lose_nothing() {
-    play(1, 3, Zone::Transactional, async |scene| {
-        (0..3).zip([10, 40, 70]).for_each(|(place, number)| scene.flip(place, number));
-        scene.restart(BTreeMap::new()).await;
-        let outcome = scene.recover().await;
+    play(1, 3, Zone::Transactional, async |bed| {
+        (0..3).zip([10, 40, 70]).for_each(|(index, number)| bed.flip(index, number));
+        bed.restart(BTreeMap::new()).await;
+        let outcome = bed.recover().await;
         assert_eq!(outcome.lost, []);
-        scene.demand_right(&outcome).await;
+        bed.demand_right(&outcome).await;
     });
 }
 
 #[test]
 fn nothing_is_given_up_while_an_absent_learner_may_have_a_copy() {
-    play(1, 3, Zone::Raw, async |scene| {
-        let client = scene.connect().await;
-        client.transfer_leader(scene.region, Store::id(0)).await.unwrap();
+    play(1, 3, Zone::Raw, async |bed| {
+        let client = bed.connect().await;
+        client.transfer_leader(bed.region, Store::id(0)).await.unwrap();
         let learner = PeerChange { kind: PeerChangeKind::AddLearner, store: Store::id(2) };
-        client.change_peers(scene.region, &[learner]).await.unwrap();
-        scene.cluster.stop(2).await;
-        (0..2).for_each(|place| scene.flip(place, 40));
-        scene.restart(BTreeMap::new()).await;
-        let before = scene.tables(0, scene.region);
-        let refused = scene.recover().await.failed.remove(&scene.region).unwrap();
+        client.change_peers(bed.region, &[learner]).await.unwrap();
+        bed.cluster.stop(2).await;
+        (0..2).for_each(|index| bed.flip(index, 40));
+        bed.restart(BTreeMap::new()).await;
+        let before = bed.tables(0, bed.region);
+        let refused = bed.recover().await.failed.remove(&bed.region).unwrap();
         assert!(refused.why.contains("store 3 does not answer"), "{refused:?}");
-        assert_eq!(scene.tables(0, scene.region), before);
-        scene.cluster.restart(2, 1).await;
-        let outcome = scene.recover().await;
+        assert_eq!(bed.tables(0, bed.region), before);
+        bed.cluster.restart(2, 1).await;
+        let outcome = bed.recover().await;
         assert_eq!(outcome.lost, []);
-        scene.demand_right(&outcome).await;
+        bed.demand_right(&outcome).await;
     });
 }
 
 #[test]
 fn a_condition_that_has_stopped_all_replicas_costs_only_the_bad_block() {
-    play(1, 3, Zone::Raw, async |scene| {
-        (0..3).for_each(|place| scene.flip(place, 40));
-        scene.restart(BTreeMap::new()).await;
-        let client = scene.connect().await;
+    play(1, 3, Zone::Raw, async |bed| {
+        (0..3).for_each(|index| bed.flip(index, 40));
+        bed.restart(BTreeMap::new()).await;
+        let client = bed.connect().await;
         let swap = client.compare_and_swap(FAMILY, &key(40), Some(b"a"), b"b", None).await;
         assert!(swap.is_err(), "{swap:?}");
-        let lost = scene.demand_right(&scene.recover().await).await;
+        let lost = bed.demand_right(&bed.recover().await).await;
         assert!(lost.contains(&40) && lost.len() < 20, "{lost:?}");
     });
 }
 
 #[test]
 fn a_shared_table_is_replaced_in_both_regions_when_the_disk_has_room() {
-    play(1, 1, Zone::Raw, async |scene| {
-        scene.flip(0, 10);
-        scene.restart(BTreeMap::new()).await;
-        let (client, host) = (scene.connect().await, &scene.cluster.stores[0].host);
+    play(1, 1, Zone::Raw, async |bed| {
+        bed.flip(0, 10);
+        bed.restart(BTreeMap::new()).await;
+        let (client, host) = (bed.connect().await, &bed.cluster.stores[0].host);
         let found = Findings::check(&client, &Remains::default()).await.unwrap();
-        assert_eq!(tables::lost_keys(&found.damaged[&scene.region]).len(), 1);
+        assert_eq!(tables::lost_keys(&found.damaged[&bed.region]).len(), 1);
         split(&client, Zone::Raw, &key(KEYS / 2)).await;
         host.set_disk_size(Some(host.disk_used()));
-        let full = scene.recover().await;
-        assert!(full.failed[&scene.region].why.contains("full"), "{:?}", full.failed);
+        let full = bed.recover().await;
+        assert!(full.failed[&bed.region].why.contains("full"), "{:?}", full.failed);
         host.set_disk_size(None);
-        let outcome = scene.recover().await;
+        let outcome = bed.recover().await;
         assert_eq!((outcome.replaced.len(), outcome.lost.len()), (2, 1));
-        assert!(scene.demand_right(&outcome).await.contains(&10));
+        assert!(bed.demand_right(&outcome).await.contains(&10));
     });
 }
 
 #[test]
 fn watches_of_lost_keys_end_also_after_a_restart() {
     for zone in [Zone::Raw, Zone::Transactional] {
-        play(1, 1, zone, async |scene| {
-            scene.flip(0, 40);
-            scene.restart(BTreeMap::new()).await;
-            let client = scene.connect().await;
+        play(1, 1, zone, async |bed| {
+            bed.flip(0, 40);
+            bed.restart(BTreeMap::new()).await;
+            let client = bed.connect().await;
             let of = if zone == Zone::Raw { WatchRange::raw } else { WatchRange::txn };
             let mut watcher = client.watch(&of(b"", b""), WatchFrom::Now).await.unwrap();
             let position = watcher.poll(SECOND).await.unwrap().position;
@@ -373,10 +373,10 @@ fn watches_of_lost_keys_end_also_after_a_restart() {
                 }
                 Ok::<_, Error>(())
             };
-            let ended = join(live, scene.recover()).await.0;
+            let ended = join(live, bed.recover()).await.0;
             assert!(ended.as_ref().is_err_and(is_end), "{ended:?}");
-            scene.restart(BTreeMap::new()).await;
-            let client = scene.connect().await;
+            bed.restart(BTreeMap::new()).await;
+            let client = bed.connect().await;
             let read = async |from| client.watch(&of(b"", b""), from).await?.poll(SECOND).await;
             let resumed = read(WatchFrom::Position(position)).await;
             assert!(resumed.as_ref().is_err_and(is_end), "{resumed:?}");
@@ -387,31 +387,31 @@ fn watches_of_lost_keys_end_also_after_a_restart() {
 
 #[test]
 fn a_lost_large_value_takes_only_its_key_along() {
-    play(1, 1, Zone::Transactional, async |scene| {
-        let client = scene.connect().await;
+    play(1, 1, Zone::Transactional, async |bed| {
+        let client = bed.connect().await;
         for number in 20..24 {
-            scene.write(&client, number, Some(20_000)).await;
+            bed.write(&client, number, Some(20_000)).await;
         }
-        scene.flush(scene.region).await;
-        scene.flip(0, 22);
-        scene.restart(BTreeMap::new()).await;
-        assert_eq!(scene.demand_right(&scene.recover().await).await, BTreeSet::from([22]));
+        bed.flush(bed.region).await;
+        bed.flip(0, 22);
+        bed.restart(BTreeMap::new()).await;
+        assert_eq!(bed.demand_right(&bed.recover().await).await, BTreeSet::from([22]));
     });
 }
 
 #[test]
 fn the_system_region_goes_on_without_its_table_and_reuses_no_id() {
-    play(1, 1, Zone::Raw, async |scene| {
-        let before = split(&scene.connect().await, Zone::Raw, &key(30)).await;
-        scene.flush(SYSTEM).await;
-        for (path, _) in scene.tables(0, SYSTEM) {
-            scene.cluster.stores[0].host.flip_bit(path, 30, 0).unwrap();
+    play(1, 1, Zone::Raw, async |bed| {
+        let before = split(&bed.connect().await, Zone::Raw, &key(30)).await;
+        bed.flush(SYSTEM).await;
+        for (path, _) in bed.tables(0, SYSTEM) {
+            bed.cluster.stores[0].host.flip_bit(path, 30, 0).unwrap();
         }
-        scene.restart(BTreeMap::new()).await;
-        let outcome = scene.recover().await;
+        bed.restart(BTreeMap::new()).await;
+        let outcome = bed.recover().await;
         assert!(outcome.lost.iter().any(|(region, _)| *region == SYSTEM));
-        assert_eq!(scene.demand_right(&outcome).await, BTreeSet::new());
-        let client = scene.connect().await;
+        assert_eq!(bed.demand_right(&outcome).await, BTreeSet::new());
+        let client = bed.connect().await;
         assert!(split(&client, Zone::Raw, &key(60)).await[1] > before[1]);
         assert_eq!(client.stores().await.unwrap().len(), 1);
         client.atomic_write(Changes::default().put(b"key", b"value")).await.unwrap();
@@ -420,15 +420,15 @@ fn the_system_region_goes_on_without_its_table_and_reuses_no_id() {
 
 #[test]
 fn the_record_of_users_is_never_given_up() {
-    play(1, 1, Zone::Raw, async |scene| {
+    play(1, 1, Zone::Raw, async |bed| {
         let role = Change::SetRole("a-role-of-the-test".into(), Prefixes::default());
-        scene.connect().await.change_access(role).await.unwrap();
-        scene.flush(SYSTEM).await;
-        for (path, _) in scene.tables(0, SYSTEM) {
-            scene.cluster.stores[0].host.flip_bit(path, 30, 0).unwrap();
+        bed.connect().await.change_access(role).await.unwrap();
+        bed.flush(SYSTEM).await;
+        for (path, _) in bed.tables(0, SYSTEM) {
+            bed.cluster.stores[0].host.flip_bit(path, 30, 0).unwrap();
         }
-        scene.restart(BTreeMap::new()).await;
-        let outcome = scene.recover().await;
+        bed.restart(BTreeMap::new()).await;
+        let outcome = bed.recover().await;
         assert!(outcome.failed[&SYSTEM].why.contains("never given up"), "{:?}", outcome.failed);
         assert!(outcome.replaced.is_empty() && outcome.lost.is_empty());
     });
@@ -436,79 +436,79 @@ fn the_record_of_users_is_never_given_up() {
 
 #[test]
 fn nothing_is_given_up_while_a_replica_that_is_behind_has_a_copy() {
-    play(1, 3, Zone::Raw, async |scene| {
-        scene.cluster.stop(2).await;
-        let client = scene.connect().await;
+    play(1, 3, Zone::Raw, async |bed| {
+        bed.cluster.stop(2).await;
+        let client = bed.connect().await;
         // The log is compacted, and a damaged leader sends no snapshot.
         for number in (0..300).map(|it| it % 10) {
-            scene.write(&client, number, Some(10)).await;
+            bed.write(&client, number, Some(10)).await;
         }
-        scene.flush(scene.region).await;
+        bed.flush(bed.region).await;
         sleep(10 * SECOND).await;
-        (0..2).for_each(|place| scene.flip(place, 40));
-        scene.restart(BTreeMap::new()).await;
-        Findings::check(&scene.connect().await, &Remains::default()).await.unwrap();
-        scene.cluster.restart(2, 1).await;
-        let refused = scene.recover().await.failed.remove(&scene.region).unwrap();
+        (0..2).for_each(|index| bed.flip(index, 40));
+        bed.restart(BTreeMap::new()).await;
+        Findings::check(&bed.connect().await, &Remains::default()).await.unwrap();
+        bed.cluster.restart(2, 1).await;
+        let refused = bed.recover().await.failed.remove(&bed.region).unwrap();
         assert!(refused.why.contains("on store 3 is behind"), "{refused:?}");
         let removal = PeerChange { kind: PeerChangeKind::Remove, store: Store::id(2) };
-        scene.connect().await.change_peers(scene.region, &[removal]).await.unwrap();
-        let outcome = scene.recover().await;
+        bed.connect().await.change_peers(bed.region, &[removal]).await.unwrap();
+        let outcome = bed.recover().await;
         sleep(10 * SECOND).await;
-        assert!(scene.demand_right(&outcome).await.contains(&40));
+        assert!(bed.demand_right(&outcome).await.contains(&40));
     });
 }
 
 #[test]
 fn keys_that_a_range_deletion_of_an_open_table_hid_do_not_return() {
-    play(1, 1, Zone::Raw, async |scene| {
+    play(1, 1, Zone::Raw, async |bed| {
         // Known damage keeps a compaction from merging the two tables.
-        scene.flip(0, 5);
-        Findings::check(&scene.connect().await, &Remains::default()).await.unwrap();
-        scene.connect().await.delete_range(FAMILY, &key(40), &key(42)).await.unwrap();
-        scene.model.borrow_mut().retain(|number, _| !(40..42).contains(number));
+        bed.flip(0, 5);
+        Findings::check(&bed.connect().await, &Remains::default()).await.unwrap();
+        bed.connect().await.delete_range(FAMILY, &key(40), &key(42)).await.unwrap();
+        bed.model.borrow_mut().retain(|number, _| !(40..42).contains(number));
         // The table gets a filter.
-        scene.write(&scene.connect().await, 43, Some(10)).await;
-        scene.flush(scene.region).await;
-        let mut tables = scene.tables(0, scene.region).into_iter();
+        bed.write(&bed.connect().await, 43, Some(10)).await;
+        bed.flush(bed.region).await;
+        let mut tables = bed.tables(0, bed.region).into_iter();
         let (path, table) = tables.find(|(_, it)| it.meta.range_tombstones > 0).unwrap();
         for offset in [0, table.meta.file_len - 1] {
-            scene.cluster.stores[0].host.flip_bit(&path, offset, 0).unwrap();
+            bed.cluster.stores[0].host.flip_bit(&path, offset, 0).unwrap();
         }
-        assert!(scene.demand_right(&scene.recover().await).await.contains(&43));
+        assert!(bed.demand_right(&bed.recover().await).await.contains(&43));
     });
 }
 
 #[test]
 fn a_snapshot_with_a_bad_block_is_not_sent_for_ever() {
-    play(1, 3, Zone::Raw, async |scene| {
-        let client = scene.connect().await;
-        client.transfer_leader(scene.region, Store::id(0)).await.unwrap();
-        scene.flip(0, 40);
+    play(1, 3, Zone::Raw, async |bed| {
+        let client = bed.connect().await;
+        client.transfer_leader(bed.region, Store::id(0)).await.unwrap();
+        bed.flip(0, 40);
         let removal = PeerChange { kind: PeerChangeKind::Remove, store: Store::id(2) };
-        client.change_peers(scene.region, &[removal]).await.unwrap();
+        client.change_peers(bed.region, &[removal]).await.unwrap();
         let addition = PeerChange { kind: PeerChangeKind::AddLearner, ..removal };
-        client.change_peers(scene.region, &[addition]).await.unwrap();
+        client.change_peers(bed.region, &[addition]).await.unwrap();
         sleep(30 * SECOND).await;
-        scene.demand_right(&Outcome::default()).await;
+        bed.demand_right(&Outcome::default()).await;
     });
 }
 
 #[test]
 fn a_stopped_region_keeps_its_tables_of_locks_while_the_disk_is_full() {
-    play(1, 1, Zone::Transactional, async |scene| {
-        scene.add_layer().await;
-        let mut tables = scene.tables(0, scene.region).into_iter();
+    play(1, 1, Zone::Transactional, async |bed| {
+        bed.add_layer().await;
+        let mut tables = bed.tables(0, bed.region).into_iter();
         let (path, _) = tables.find(|(_, it)| it.family() == Some(ColumnFamily::Lock)).unwrap();
-        let host = &scene.cluster.stores[0].host;
+        let host = &bed.cluster.stores[0].host;
         let bytes = harmed(host.file_content(&path).unwrap(), 2, 0);
-        scene.restart(BTreeMap::from([(0, (path.clone(), bytes))])).await;
+        bed.restart(BTreeMap::from([(0, (path.clone(), bytes))])).await;
         host.set_disk_size(Some(host.disk_used()));
-        assert!(scene.recover().await.failed.contains_key(&scene.region));
+        assert!(bed.recover().await.failed.contains_key(&bed.region));
         assert!(host.file_content(&path).is_ok());
         host.set_disk_size(None);
-        let outcome = scene.recover().await;
+        let outcome = bed.recover().await;
         assert_eq!(outcome.lost, []);
-        scene.demand_right(&outcome).await;
+        bed.demand_right(&outcome).await;
     });
 }

@@ -41,7 +41,7 @@ struct DamageBed<'a> {
 }
 
 /// Runs a story on stores with tables, manifests and an archive.
-fn play(seed: u64, stores: usize, is_away: bool, story: impl AsyncFnOnce(DamageBed<'_>) + Send) {
+fn play(seed: u64, stores: usize, is_away: bool, scenario: impl AsyncFnOnce(DamageBed<'_>) + Send) {
     run(Config::new(seed), |simulation| {
         RETENTION.set(Some(AMPLE_RETENTION));
         let (regions, puts) = if stores == 1 { (REGIONS, 400) } else { (2, 100) };
@@ -51,21 +51,21 @@ fn play(seed: u64, stores: usize, is_away: bool, story: impl AsyncFnOnce(DamageB
         cluster.wait_for_voters(stores);
         cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
         simulation.block_on(async {
-            let mut scene = DamageBed { cluster: &cluster, model: BTreeMap::new() };
+            let mut bed = DamageBed { cluster: &cluster, model: BTreeMap::new() };
             let borders: Vec<_> = (1..regions).map(|it| format!("k{it:02}").into_bytes()).collect();
-            scene.connect().await.split(&borders).await.unwrap();
-            scene.write(TABLE_KEYS, 1, 6000).await;
+            bed.connect().await.split(&borders).await.unwrap();
+            bed.write(TABLE_KEYS, 1, 6000).await;
             sleep(SOON / 5).await;
             if stores > 1 {
                 cluster.stop(AWAY).await;
             }
-            scene.write(puts, regions, 100).await;
+            bed.write(puts, regions, 100).await;
             if stores > 1 && !is_away {
                 cluster.restart(AWAY, 1).await;
                 convergence::demand(&cluster, &mut Observer::default()).await;
             }
             sleep(SOON / 5).await;
-            story(scene).await;
+            scenario(bed).await;
         });
     });
 }
@@ -103,30 +103,30 @@ impl DamageBed<'_> {
         (absent, refused)
     }
 
-    async fn on<T: 'static>(&self, place: usize, work: impl Future<Output = T> + 'static) -> T {
+    async fn on<T: 'static>(&self, index: usize, work: impl Future<Output = T> + 'static) -> T {
         let core = CoreId(200 + u16::try_from(below(60_000)).unwrap());
-        self.cluster.stores[place].host.spawn_core(core, work).await.unwrap()
+        self.cluster.stores[index].host.spawn_core(core, work).await.unwrap()
     }
 
     /// Kills a store, and leaves its disk accessible.
-    fn kill(&self, place: usize) {
-        self.cluster.end_life(place);
-        self.cluster.stores[place].host.kill();
-        self.cluster.stores[place].host.start();
+    fn kill(&self, index: usize) {
+        self.cluster.end_incarnation(index);
+        self.cluster.stores[index].host.kill();
+        self.cluster.stores[index].host.start();
     }
 
     /// Starts a killed store, and demands that the examination has foretold the outcome. Returns
     /// what that has found, or the refusal.
-    async fn start(&self, place: usize) -> Result<Vec<String>, String> {
-        self.try_start(place).await.inspect_err(|_| self.cluster.cut_power(place))
+    async fn start(&self, index: usize) -> Result<Vec<String>, String> {
+        self.try_start(index).await.inspect_err(|_| self.cluster.cut_power(index))
     }
 
     /// The same, but the host of a refused store stays up.
-    async fn try_start(&self, place: usize) -> Result<Vec<String>, String> {
-        let found = self.on(place, findings()).await;
-        let store = &self.cluster.stores[place];
+    async fn try_start(&self, index: usize) -> Result<Vec<String>, String> {
+        let found = self.on(index, findings()).await;
+        let store = &self.cluster.stores[index];
         store.is_sick.set(true);
-        self.cluster.begin(place, store.cores.get()).await;
+        self.cluster.begin(index, store.cores.get()).await;
         store.is_sick.set(false);
         let refusal = store.failure();
         assert_eq!(found.is_err(), refusal.is_some(), "{found:?} {refusal:?}");
@@ -137,7 +137,7 @@ impl DamageBed<'_> {
         found
     }
 
-    async fn demand_well(&mut self) {
+    async fn demand_healthy(&mut self) {
         self.write(REGIONS, REGIONS, 10).await;
         convergence::demand(self.cluster, &mut Observer::default()).await;
     }
@@ -203,22 +203,22 @@ async fn harm(kind: &[&str]) -> PathBuf {
     path.parent().unwrap().to_owned()
 }
 
-async fn story(mut scene: DamageBed<'_>, kind: &'static [&str], shape: (usize, bool, usize)) {
-    let ((stores, is_away, harmed), cluster) = (shape, scene.cluster);
+async fn scenario(mut bed: DamageBed<'_>, kind: &'static [&str], shape: (usize, bool, usize)) {
+    let ((stores, is_away, harmed), cluster) = (shape, bed.cluster);
     let (mut found, mut refused) = (Vec::new(), Vec::new());
     let mut folders = Vec::new();
     let has_sound_copy = harmed + usize::from(is_away) < stores;
     if !has_sound_copy {
         allow_forks();
     }
-    (0..harmed).for_each(|place| scene.kill(place));
-    for place in 0..harmed {
+    (0..harmed).for_each(|index| bed.kill(index));
+    for index in 0..harmed {
         // The store that was away has no archive.
-        let kind = if (place, kind) == (AWAY, KINDS[0]) { KINDS[1] } else { kind };
-        folders.push(scene.on(place, harm(kind)).await);
-        match scene.start(place).await {
+        let kind = if (index, kind) == (AWAY, KINDS[0]) { KINDS[1] } else { kind };
+        folders.push(bed.on(index, harm(kind)).await);
+        match bed.start(index).await {
             Ok(findings) => found.extend(findings),
-            Err(_) if [".log", "MANIFEST"].contains(&kind[0]) => refused.push(Store::id(place)),
+            Err(_) if [".log", "MANIFEST"].contains(&kind[0]) => refused.push(Store::id(index)),
             Err(refusal) => panic!("{refusal}"),
         }
     }
@@ -232,12 +232,12 @@ async fn story(mut scene: DamageBed<'_>, kind: &'static [&str], shape: (usize, b
     if is_away {
         // A store with a gap may have forgotten promises, so it is no part of a majority.
         if has_sound_copy && !lacks_voters && kind[0] != "positions" {
-            assert_eq!(scene.read().await.0, 0);
+            assert_eq!(bed.read().await.0, 0);
         }
         cluster.restart(AWAY, 1).await;
         sleep(SOON).await;
     }
-    let client = scene.connect().await;
+    let client = bed.connect().await;
     if !client.remains().await.unwrap().is_whole() {
         assert!(harmed > 1 || stores == 1, "one damaged store has stopped a region");
         // A voter cannot apply an entry that must read a damaged table. If two cannot, the region
@@ -251,11 +251,11 @@ async fn story(mut scene: DamageBed<'_>, kind: &'static [&str], shape: (usize, b
         }
     }
     // Reads find the damage of tables, one leader after the other.
-    let mut read = scene.read().await;
+    let mut read = bed.read().await;
     for _ in 0..harmed {
         if read.1 > 0 {
             sleep(SOON).await;
-            read = scene.read().await;
+            read = bed.read().await;
         }
     }
     let named: BTreeSet<_> = found.iter().flat_map(|what| named_entries(what)).collect();
@@ -266,10 +266,10 @@ async fn story(mut scene: DamageBed<'_>, kind: &'static [&str], shape: (usize, b
         assert!(read.1 <= if kind[0] == ".sst" { TABLE_KEYS } else { 0 }, "{read:?}");
     }
     if refused.is_empty() && kind[0] != ".sst" {
-        scene.demand_well().await;
-        scene.kill(0);
-        scene.start(0).await.unwrap();
-        assert_eq!(scene.read().await, read, "after another start");
+        bed.demand_healthy().await;
+        bed.kill(0);
+        bed.start(0).await.unwrap();
+        assert_eq!(bed.read().await, read, "after another start");
     }
 }
 
@@ -279,21 +279,21 @@ fn damage_costs_no_more_than_what_was_damaged() {
     seeds::play(name, 30, u64::MAX, |seed| {
         let number = usize::try_from(seed).unwrap();
         let (kind, shape) = (KINDS[number % KINDS.len()], SHAPES[number % SHAPES.len()]);
-        play(seed, shape.0, shape.1, async |scene| story(scene, kind, shape).await);
+        play(seed, shape.0, shape.1, async |bed| scenario(bed, kind, shape).await);
         1_u64
     });
 }
 
 #[test]
 fn a_command_restarts_a_region_in_which_two_voters_have_lost_their_tables() {
-    play(1, 3, false, async |mut scene| {
-        for (place, store) in scene.cluster.stores.iter().enumerate() {
+    play(1, 3, false, async |mut bed| {
+        for (index, store) in bed.cluster.stores.iter().enumerate() {
             let engine = store.shards()[0].engine().clone();
-            scene.on(place, async move { engine.flush_region(RegionId(1)).await.unwrap() }).await;
+            bed.on(index, async move { engine.flush_region(RegionId(1)).await.unwrap() }).await;
         }
-        scene.connect().await.split(&[b"k00-01".to_vec()]).await.unwrap();
-        (0..2).for_each(|place| scene.kill(place));
-        for place in 0..2 {
+        bed.connect().await.split(&[b"k00-01".to_vec()]).await.unwrap();
+        (0..2).for_each(|index| bed.kill(index));
+        for index in 0..2 {
             let remove = async {
                 for path in files(&[".sst"]).await {
                     if path.starts_with("/store/regions/1") {
@@ -301,16 +301,16 @@ fn a_command_restarts_a_region_in_which_two_voters_have_lost_their_tables() {
                     }
                 }
             };
-            scene.on(place, remove).await;
-            scene.start(place).await.unwrap();
+            bed.on(index, remove).await;
+            bed.start(index).await.unwrap();
         }
         sleep(SOON).await;
-        let client = scene.connect().await;
+        let client = bed.connect().await;
         assert!(!client.remains().await.unwrap().is_whole());
         client.recover(&[]).await.unwrap();
-        assert_eq!(scene.read().await, (0, 0));
-        scene.connect().await.split(&[b"k01-01".to_vec()]).await.unwrap();
-        scene.demand_well().await;
+        assert_eq!(bed.read().await, (0, 0));
+        bed.connect().await.split(&[b"k01-01".to_vec()]).await.unwrap();
+        bed.demand_healthy().await;
     });
 }
 
@@ -322,42 +322,41 @@ async fn remove_all(kind: &[&str]) {
 
 #[test]
 fn archives_that_are_lost_while_their_stores_run_cost_only_snapshots() {
-    play(1, 3, true, async |mut scene| {
-        for place in 0..AWAY {
-            scene.on(place, remove_all(&[".arc"])).await;
+    play(1, 3, true, async |mut bed| {
+        for index in 0..AWAY {
+            bed.on(index, remove_all(&[".arc"])).await;
         }
-        let before = scene.cluster.snapshots_installed();
-        scene.cluster.restart(AWAY, 1).await;
-        scene.demand_well().await;
-        assert!(scene.cluster.snapshots_installed() > before);
-        assert_eq!(scene.read().await, (0, 0));
+        let before = bed.cluster.snapshots_installed();
+        bed.cluster.restart(AWAY, 1).await;
+        bed.demand_healthy().await;
+        assert!(bed.cluster.snapshots_installed() > before);
+        assert_eq!(bed.read().await, (0, 0));
     });
 }
 
 #[test]
 fn the_scrub_has_entries_flushed_before_a_start_misses_them() {
-    play(1, 1, false, async |scene| {
-        scene.on(0, remove_all(&[".arc"])).await;
-        let shard = scene.cluster.stores[0].shards().remove(0);
+    play(1, 1, false, async |bed| {
+        bed.on(0, remove_all(&[".arc"])).await;
+        let shard = bed.cluster.stores[0].shards().remove(0);
         let options = pinion_shard::ScrubOptions { bytes_per_second: 1 << 30, interval: SOON / 2 };
-        scene
-            .on(0, async move {
-                shard.start_scrub(options);
-                sleep(SOON).await;
-            })
-            .await;
-        scene.kill(0);
-        assert_eq!(scene.start(0).await, Ok(Vec::new()));
-        assert_eq!(scene.read().await, (0, 0));
+        bed.on(0, async move {
+            shard.start_scrub(options);
+            sleep(SOON).await;
+        })
+        .await;
+        bed.kill(0);
+        assert_eq!(bed.start(0).await, Ok(Vec::new()));
+        assert_eq!(bed.read().await, (0, 0));
     });
 }
 
 #[test]
 fn ids_that_lost_entries_gave_out_are_not_used_again() {
-    play(1, 1, false, async |mut scene| {
-        scene.connect().await.split(&[b"k05-02".to_vec()]).await.unwrap();
+    play(1, 1, false, async |mut bed| {
+        bed.connect().await.split(&[b"k05-02".to_vec()]).await.unwrap();
         allow_forks();
-        scene.kill(0);
+        bed.kill(0);
         let damage = async {
             let log = pinion_engine::log::examine(Path::new("/store/cores/0/log"), CoreId(0))
                 .await
@@ -371,32 +370,32 @@ fn ids_that_lost_entries_gave_out_are_not_used_again() {
                 fs::write_atomically(path, &bytes).await.unwrap();
             }
         };
-        scene.on(0, damage).await;
-        assert!(scene.start(0).await.unwrap().iter().any(|what| what.starts_with("region 1:")));
-        scene.connect().await.recover(&[]).await.unwrap();
-        scene.connect().await.split(&[b"k03-02".to_vec()]).await.unwrap();
-        scene.demand_well().await;
+        bed.on(0, damage).await;
+        assert!(bed.start(0).await.unwrap().iter().any(|what| what.starts_with("region 1:")));
+        bed.connect().await.recover(&[]).await.unwrap();
+        bed.connect().await.split(&[b"k03-02".to_vec()]).await.unwrap();
+        bed.demand_healthy().await;
     });
 }
 
 #[test]
 fn no_replica_is_given_up_if_the_others_have_damage_that_nobody_has_read() {
-    play(1, 3, false, async |scene| {
+    play(1, 3, false, async |bed| {
         let peers = || {
-            let shards = scene.cluster.stores.iter().flat_map(Store::shards);
+            let shards = bed.cluster.stores.iter().flat_map(Store::shards);
             let peers = shards.flat_map(|shard| testing::peers(&shard));
             peers.map(|peer| (peer.own, peer.is_doubted)).collect::<Vec<_>>()
         };
         let before = peers();
-        for (place, store) in scene.cluster.stores.iter().enumerate() {
+        for (index, store) in bed.cluster.stores.iter().enumerate() {
             let tables = store.shards()[0].engine().tree(RegionId(3)).unwrap().state().tables;
             let table = tables.iter().min_by_key(|table| &table.meta.smallest).unwrap();
             let path = format!("/store/regions/3/{}", table.file_name());
-            store.host.flip_bit(&path, 100 + 10_000 * place as u64, 0).unwrap();
-            scene.kill(place);
-            scene.start(place).await.unwrap();
+            store.host.flip_bit(&path, 100 + 10_000 * index as u64, 0).unwrap();
+            bed.kill(index);
+            bed.start(index).await.unwrap();
         }
-        assert!(scene.read().await.1 > 0);
+        assert!(bed.read().await.1 > 0);
         sleep(5 * SOON).await;
         assert_eq!(peers(), before);
     });
@@ -404,24 +403,24 @@ fn no_replica_is_given_up_if_the_others_have_damage_that_nobody_has_read() {
 
 #[test]
 fn a_region_without_its_table_of_locks_goes_on_by_a_command() {
-    play(1, 1, false, async |scene| {
-        let client = scene.connect().await;
+    play(1, 1, false, async |bed| {
+        let client = bed.connect().await;
         let txn = client.begin(TxnOptions::default()).await.unwrap();
         txn.put(b"key", b"value").unwrap();
         txn.check(b"checked").unwrap();
         txn.commit().await.unwrap();
-        let (engine, id) = (scene.cluster.stores[0].shards()[0].engine().clone(), RegionId(5));
+        let (engine, id) = (bed.cluster.stores[0].shards()[0].engine().clone(), RegionId(5));
         let remove = async move {
             engine.flush_region(id).await.unwrap();
             let tables = engine.tree(id).unwrap().state().tables;
             let locks = tables.iter().find(|it| it.family() == Some(ColumnFamily::Lock)).unwrap();
             fs::remove_file(format!("/store/regions/{id}/{}", locks.file_name())).await.unwrap();
         };
-        scene.on(0, remove).await;
+        bed.on(0, remove).await;
         for is_stopped in [true, false] {
-            scene.kill(0);
-            scene.start(0).await.unwrap();
-            let client = scene.connect().await;
+            bed.kill(0);
+            bed.start(0).await.unwrap();
+            let client = bed.connect().await;
             assert_eq!(client.recover(&[]).await.is_ok(), is_stopped);
             let txn = client.begin(TxnOptions::default()).await.unwrap();
             assert_eq!(txn.get(b"key").await.unwrap().unwrap(), "value");

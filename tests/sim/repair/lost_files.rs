@@ -118,7 +118,7 @@ struct LostFilesBed<'a> {
 }
 
 /// Runs a story on stores with tables, manifests, and entries that only the logs have.
-fn play(seed: u64, stores: usize, story: impl AsyncFnOnce(&LostFilesBed<'_>) + Send) {
+fn play(seed: u64, stores: usize, scenario: impl AsyncFnOnce(&LostFilesBed<'_>) + Send) {
     run(Config::new(seed), |simulation| {
         RETENTION.set(Some(AMPLE_RETENTION));
         SEGMENT_BYTES.set(128 << 10);
@@ -128,12 +128,12 @@ fn play(seed: u64, stores: usize, story: impl AsyncFnOnce(&LostFilesBed<'_>) + S
         cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
         simulation.block_on(async {
             let client = connect(&cluster).await;
-            let scene = LostFilesBed { cluster: &cluster, client, model: RefCell::default() };
-            scene.fill(60, 6000).await;
+            let bed = LostFilesBed { cluster: &cluster, client, model: RefCell::default() };
+            bed.fill(60, 6000).await;
             let borders: Vec<_> = (1..REGIONS).map(|it| format!("k{it}").into_bytes()).collect();
-            scene.client.split(&borders).await.unwrap();
+            bed.client.split(&borders).await.unwrap();
             sleep(2 * SECOND).await;
-            story(&scene).await;
+            scenario(&bed).await;
         });
     });
 }
@@ -162,13 +162,13 @@ impl LostFilesBed<'_> {
         }
     }
 
-    async fn on<T: 'static>(&self, place: usize, work: impl Future<Output = T> + 'static) -> T {
+    async fn on<T: 'static>(&self, index: usize, work: impl Future<Output = T> + 'static) -> T {
         let core = CoreId(200 + u16::try_from(below(60_000)).unwrap());
-        self.cluster.stores[place].host.spawn_core(core, work).await.unwrap()
+        self.cluster.stores[index].host.spawn_core(core, work).await.unwrap()
     }
 
-    fn copies(&self, place: usize) -> Copies {
-        let host = &self.cluster.stores[place].host;
+    fn copies(&self, index: usize) -> Copies {
+        let host = &self.cluster.stores[index].host;
         let copy = |(path, _): (String, _)| (path.clone().into(), host.file_content(path).unwrap());
         host.files().into_iter().map(copy).collect()
     }
@@ -176,25 +176,25 @@ impl LostFilesBed<'_> {
     /// Cuts the power of all stores that run, starts them, and demands every acknowledged write.
     async fn demand_durable(&self) {
         let stores = self.cluster.stores.iter().enumerate();
-        for (place, _) in stores.clone().filter(|(_, store)| store.host.is_up()) {
-            self.cluster.cut_power(place);
+        for (index, _) in stores.clone().filter(|(_, store)| store.host.is_up()) {
+            self.cluster.cut_power(index);
         }
-        join_all(stores.map(|(place, it)| self.cluster.restart(place, it.cores.get()))).await;
+        join_all(stores.map(|(index, it)| self.cluster.restart(index, it.cores.get()))).await;
         sleep(3 * SECOND).await;
         self.demand_all_keys().await;
         connect(self.cluster).await.put(FAMILY, b"k", b"after the start", None).await.unwrap();
     }
 
     /// Whether a store reports that it cannot restore its files.
-    fn is_faulty(&self, place: usize) -> bool {
-        let samples = health(&self.cluster.stores[place]).samples();
+    fn is_faulty(&self, index: usize) -> bool {
+        let samples = health(&self.cluster.stores[index]).samples();
         let fault = samples.iter().find(|it| it.label == Some(("cause", Cause::Files.name())));
         fault.unwrap().value == pinion_shard::Measured::Level(1.0)
     }
 
-    async fn demand_refusal(&self, place: usize, naming: &str) {
+    async fn demand_refusal(&self, index: usize, naming: &str) {
         sleep(NOTICED).await;
-        assert!(self.is_faulty(place));
+        assert!(self.is_faulty(index));
         let refusal = self.put(10).await.unwrap_err();
         assert!(refusal.contains(naming), "{refusal}");
         assert!(self.client.delete(FAMILY, b"k").await.is_err());
@@ -208,29 +208,29 @@ impl LostFilesBed<'_> {
 
     async fn demand_writes(&self) {
         sleep(NOTICED).await;
-        assert!((0..self.cluster.stores.len()).all(|place| !self.is_faulty(place)));
+        assert!((0..self.cluster.stores.len()).all(|index| !self.is_faulty(index)));
         self.fill(10, 100).await;
     }
 }
 
 /// Writes go on meanwhile. The stores then run on, or are stopped at once.
-async fn story(scene: &LostFilesBed<'_>, mistake: Mistake, harmed: usize, is_stopped: bool) {
-    let old: Vec<_> = (0..harmed).map(|place| scene.copies(place)).collect();
+async fn scenario(bed: &LostFilesBed<'_>, mistake: Mistake, harmed: usize, is_stopped: bool) {
+    let old: Vec<_> = (0..harmed).map(|index| bed.copies(index)).collect();
     // A copy is told from the original by the writes that the store has looked at since.
-    scene.fill(if mistake == Mistake::Overwrites(".log") { 5 } else { 60 }, 3000).await;
+    bed.fill(if mistake == Mistake::Overwrites(".log") { 5 } else { 60 }, 3000).await;
     sleep(2 * SECOND + SECOND * u32::try_from(below(100)).unwrap() / 100).await;
     let has_ended = Cell::new(false);
     let writes = async {
         while !has_ended.get() {
-            drop(scene.put(2000).await);
+            drop(bed.put(2000).await);
             sleep(SECOND / 20).await;
         }
     };
     let mistakes = async {
         let each = old.into_iter().enumerate();
-        join_all(each.map(|(place, old)| scene.on(place, mistake.make(old)))).await;
+        join_all(each.map(|(index, old)| bed.on(index, mistake.make(old)))).await;
         if is_stopped {
-            join_all((0..harmed).map(|place| scene.cluster.stop(place))).await;
+            join_all((0..harmed).map(|index| bed.cluster.stop(index))).await;
         } else {
             sleep(NOTICED / 2).await;
         }
@@ -240,17 +240,16 @@ async fn story(scene: &LostFilesBed<'_>, mistake: Mistake, harmed: usize, is_sto
     if !is_stopped {
         sleep(NOTICED / 2).await;
         // The store waits a minute for a log that was moved away.
-        if mistake == Mistake::Moves(RemovalKind::Folder)
-            && (0..harmed).any(|it| scene.is_faulty(it))
+        if mistake == Mistake::Moves(RemovalKind::Folder) && (0..harmed).any(|it| bed.is_faulty(it))
         {
             sleep(60 * SECOND).await;
         }
-        scene.demand_writes().await;
-        let trace = scene.client.maintenance(Store::id(0)).await.unwrap().files_lost;
+        bed.demand_writes().await;
+        let trace = bed.client.maintenance(Store::id(0)).await.unwrap().files_lost;
         let may_be_harmless = matches!(mistake, Mistake::Moves(_) | Mistake::Overwrites(_));
         assert!(may_be_harmless || trace[0].contains("/store/"), "{trace:?}");
     }
-    scene.demand_durable().await;
+    bed.demand_durable().await;
 }
 
 #[test]
@@ -258,18 +257,18 @@ fn a_running_store_restores_its_files() {
     seeds::play("a_running_store_restores_its_files", 13, u64::MAX, |seed| {
         let number = usize::try_from(seed).unwrap();
         let (mistake, (stores, harmed)) = (MISTAKES[number % 13], SHAPES[number % 3]);
-        play(seed, stores, async |scene| story(scene, mistake, harmed, number % 4 == 0).await);
+        play(seed, stores, async |bed| scenario(bed, mistake, harmed, number % 4 == 0).await);
         1_u64
     });
 }
 
 #[test]
 fn a_truncation_is_noticed_after_the_log_has_filled_the_segment() {
-    play(1, 1, async |scene| {
+    play(1, 1, async |bed| {
         let losses =
-            || scene.cluster.stores[0].shards().iter().map(testing::file_losses).sum::<u64>();
+            || bed.cluster.stores[0].shards().iter().map(testing::file_losses).sum::<u64>();
         let lengths = || {
-            let files = scene.cluster.stores[0].host.files().into_iter();
+            let files = bed.cluster.stores[0].host.files().into_iter();
             let segments =
                 files.filter(|(path, _)| Path::new(path).extension() == Some("log".as_ref()));
             segments.collect::<BTreeMap<_, _>>()
@@ -277,22 +276,22 @@ fn a_truncation_is_noticed_after_the_log_has_filled_the_segment() {
         // The log begins a segment after the last look.
         let before = lengths();
         while lengths().keys().eq(before.keys()) {
-            scene.fill(1, 10).await;
+            bed.fill(1, 10).await;
         }
-        scene.fill(2, 10).await;
+        bed.fill(2, 10).await;
         let now = lengths();
         let spare = now.keys().find(|path| !before.contains_key(*path)).unwrap();
         let present = now.keys().take_while(|path| *path < spare).last().unwrap().clone();
         let cut = OpenOptions::write().truncate().open(present.clone());
-        scene.on(0, async { drop(cut.await.unwrap()) }).await;
+        bed.on(0, async { drop(cut.await.unwrap()) }).await;
         while lengths().get(&present).is_some_and(|len| *len < now[&present]) {
             // These are too large to be written again, so the segment stays in use.
-            scene.fill(1, 3000).await;
+            bed.fill(1, 3000).await;
         }
         assert_eq!(losses(), 0, "the segment is full before the next look");
         sleep(NOTICED).await;
         assert_eq!(losses(), 1);
-        scene.demand_durable().await;
+        bed.demand_durable().await;
     });
 }
 
@@ -315,54 +314,54 @@ async fn mount() {
 #[test]
 fn a_missing_data_directory_stops_writes_and_is_not_made_again() {
     for (stores, has_mount_point) in [(1, false), (1, true), (3, true)] {
-        play(1, stores, async |scene| {
-            join_all((0..stores).map(|place| scene.on(place, unmount(has_mount_point)))).await;
+        play(1, stores, async |bed| {
+            join_all((0..stores).map(|index| bed.on(index, unmount(has_mount_point)))).await;
             // A split makes a folder, before the store has looked.
             let border = [b"k1-8".to_vec()];
             let waits = async {
-                scene.demand_refusal(0, "the data directory /store").await;
-                scene.demand_timestamp().await;
-                assert!(gauge(&health(&scene.cluster.stores[0]), "regions_without_leader") < 1.0);
-                let is_there = scene.on(0, async { fs::exists("/store").await.unwrap() }).await;
+                bed.demand_refusal(0, "the data directory /store").await;
+                bed.demand_timestamp().await;
+                assert!(gauge(&health(&bed.cluster.stores[0]), "regions_without_leader") < 1.0);
+                let is_there = bed.on(0, async { fs::exists("/store").await.unwrap() }).await;
                 assert_eq!(is_there, has_mount_point);
-                join_all((0..stores).map(|place| scene.on(place, mount()))).await;
+                join_all((0..stores).map(|index| bed.on(index, mount()))).await;
             };
             if stores == 1 && !has_mount_point {
-                let split = scene.client.split_in(pinion_client::Zone::Transactional, &border);
+                let split = bed.client.split_in(pinion_client::Zone::Transactional, &border);
                 drop(join(split, waits).await);
             } else {
                 waits.await;
             }
-            scene.demand_writes().await;
-            scene.demand_durable().await;
+            bed.demand_writes().await;
+            bed.demand_durable().await;
         });
     }
 }
 
 #[test]
 fn a_majority_goes_on_without_a_store_whose_directory_is_gone() {
-    play(1, 3, async |scene| {
-        scene.on(0, unmount(true)).await;
+    play(1, 3, async |bed| {
+        bed.on(0, unmount(true)).await;
         sleep(2 * NOTICED).await;
-        assert!(scene.is_faulty(0));
-        scene.fill(10, 100).await;
+        assert!(bed.is_faulty(0));
+        bed.fill(10, 100).await;
         // The store must not be the second one of a majority for writes.
-        scene.cluster.stop(1).await;
-        scene.demand_refusal(0, "the data directory /store").await;
-        scene.demand_timestamp().await;
-        scene.on(0, mount()).await;
-        scene.cluster.restart(1, 1).await;
-        scene.demand_writes().await;
-        scene.demand_durable().await;
+        bed.cluster.stop(1).await;
+        bed.demand_refusal(0, "the data directory /store").await;
+        bed.demand_timestamp().await;
+        bed.on(0, mount()).await;
+        bed.cluster.restart(1, 1).await;
+        bed.demand_writes().await;
+        bed.demand_durable().await;
     });
 }
 
 #[test]
 fn a_stop_fails_if_the_files_cannot_be_restored() {
-    play(1, 1, async |scene| {
-        scene.on(0, unmount(false)).await;
-        let shards = scene.cluster.stores[0].shards().into_iter();
-        let stops = shards.map(|shard| scene.on(0, async move { shard.stop().await }));
+    play(1, 1, async |bed| {
+        bed.on(0, unmount(false)).await;
+        let shards = bed.cluster.stores[0].shards().into_iter();
+        let stops = shards.map(|shard| bed.on(0, async move { shard.stop().await }));
         for stopped in join_all(stops).await {
             assert!(stopped.unwrap_err().to_string().contains("the data directory /store"));
         }
@@ -372,43 +371,43 @@ fn a_stop_fails_if_the_files_cannot_be_restored() {
 #[test]
 fn a_full_disk_stops_writes_until_the_files_fit() {
     for end in [".log", ".sst"] {
-        play(1, 1, async |scene| {
-            let host = &scene.cluster.stores[0].host;
+        play(1, 1, async |bed| {
+            let host = &bed.cluster.stores[0].host;
             host.set_disk_size(Some(0));
-            scene.on(0, Mistake::Deletes(end).make(Copies::new())).await;
-            scene.demand_refusal(0, end).await;
+            bed.on(0, Mistake::Deletes(end).make(Copies::new())).await;
+            bed.demand_refusal(0, end).await;
             host.set_disk_size(None);
-            scene.demand_writes().await;
-            scene.demand_durable().await;
+            bed.demand_writes().await;
+            bed.demand_durable().await;
         });
     }
 }
 
 #[test]
 fn truncated_tables_are_rebuilt_from_other_stores() {
-    play(1, 3, async |scene| {
-        let peers = || testing::peers(&scene.cluster.stores[0].shards()[0]);
+    play(1, 3, async |bed| {
+        let peers = || testing::peers(&bed.cluster.stores[0].shards()[0]);
         let before: Vec<_> = peers().iter().map(|peer| peer.own).collect();
-        scene.on(0, Mistake::Truncates(".sst").make(Copies::new())).await;
+        bed.on(0, Mistake::Truncates(".sst").make(Copies::new())).await;
         let is_rebuilt = async || {
-            let store = &scene.cluster.stores[0];
+            let store = &bed.cluster.stores[0];
             peers().iter().any(|peer| !before.contains(&peer.own))
                 && gauge(&health(store), "regions_with_damaged_files") < 1.0
         };
         until("the replicas are rebuilt", SECOND, is_rebuilt).await;
-        scene.demand_durable().await;
+        bed.demand_durable().await;
     });
 }
 
 #[test]
 fn a_table_that_regions_share_is_restored_once() {
-    play(1, 1, async |scene| {
-        let host = &scene.cluster.stores[0].host;
+    play(1, 1, async |bed| {
+        let host = &bed.cluster.stores[0].host;
         let before = host.disk_used();
-        scene.on(0, Mistake::Deletes(".sst").make(Copies::new())).await;
+        bed.on(0, Mistake::Deletes(".sst").make(Copies::new())).await;
         sleep(NOTICED).await;
-        assert!(!scene.on(0, files(".sst")).await.is_empty());
+        assert!(!bed.on(0, files(".sst")).await.is_empty());
         assert!(host.disk_used() <= before + before / 4, "{} {before}", host.disk_used());
-        scene.demand_durable().await;
+        bed.demand_durable().await;
     });
 }

@@ -28,12 +28,12 @@ fn regions_on(store: &Store) -> Vec<Region> {
 /// Three of five stores lose their power while keys are written. The others have the system region.
 /// The places of those that are left, and of the lost ones.
 async fn lose_most(cluster: &Cluster<'_>, client: &Client, seed: u64) -> ([usize; 2], [usize; 3]) {
-    let has_system = |place: &usize| {
-        regions_on(&cluster.stores[*place]).iter().any(|there| there.start.is_empty())
+    let has_system = |index: &usize| {
+        regions_on(&cluster.stores[*index]).iter().any(|there| there.start.is_empty())
     };
     let first = (0..5).find(has_system).unwrap();
     let second = (first + 1 + usize::try_from(seed % 4).unwrap()) % 5;
-    let lost: Vec<usize> = (0..5).filter(|place| ![first, second].contains(place)).collect();
+    let lost: Vec<usize> = (0..5).filter(|index| ![first, second].contains(index)).collect();
     let lost = <[usize; 3]>::try_from(lost).unwrap();
     let writes = join_all(KEYS.map(|key| {
         let client = client.with_timeout(Duration::from_secs(2));
@@ -41,8 +41,8 @@ async fn lose_most(cluster: &Cluster<'_>, client: &Client, seed: u64) -> ([usize
     }));
     let cuts = async {
         pinion_runtime::sleep(Duration::from_micros(200 * seed)).await;
-        for place in lost {
-            cluster.cut_power(place);
+        for index in lost {
+            cluster.cut_power(index);
         }
     };
     futures_util::join!(writes, cuts);
@@ -81,7 +81,7 @@ fn what_is_left_serves_again_and_the_lost_stores_do_not_disturb_it() {
                 pinion_runtime::sleep(Duration::from_mins(1)).await;
                 let (left, lost) = lose_most(&cluster, &client, seed).await;
 
-                let left = left.map(|place| &cluster.stores[place]);
+                let left = left.map(|index| &cluster.stores[index]);
                 let kept: Vec<Region> = left.iter().flat_map(|store| regions_on(store)).collect();
                 let client = connect(&left).await;
                 let remains = client.remains().await.unwrap();
@@ -96,8 +96,8 @@ fn what_is_left_serves_again_and_the_lost_stores_do_not_disturb_it() {
                     rest.put(FAMILY, &[key], b"newest", None).await.unwrap();
                 }
 
-                for place in lost {
-                    cluster.restart(place, 1).await;
+                for index in lost {
+                    cluster.restart(index, 1).await;
                 }
                 pinion_runtime::sleep(Duration::from_secs(30)).await;
                 demand(&rest, &[b"newest"], &kept).await;
@@ -123,16 +123,16 @@ fn a_doubted_follower_goes_on_with_the_entries_that_it_had_put_off() {
                 client.put(FAMILY, &[key], b"old", None).await.unwrap();
             }
             pinion_runtime::sleep(Duration::from_millis(5)).await;
-            let with_backlog = |place: usize| {
-                let peer = testing::peers(&cluster.stores[place].shards()[0])
+            let with_backlog = |index: usize| {
+                let peer = testing::peers(&cluster.stores[index].shards()[0])
                     .into_iter()
                     .find(|peer| peer.region.contains(&Zone::Raw.stored(b"b")))?;
-                (!peer.text.contains(" 0 to apply")).then_some((place, peer.region))
+                (!peer.text.contains(" 0 to apply")).then_some((index, peer.region))
             };
             let (left, region) = (0..3).find_map(with_backlog).expect("a follower has a backlog");
             let lost = [1, 2].map(|step| (left + step) % 3);
-            for place in lost {
-                cluster.cut_power(place);
+            for index in lost {
+                cluster.cut_power(index);
             }
             testing::doubt(&cluster.stores[left].shards()[0], region.id);
             pinion_runtime::sleep(Duration::from_secs(5)).await;

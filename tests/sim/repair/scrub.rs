@@ -51,20 +51,20 @@ fn flip_a_bit(store: &Store, region: RegionId) {
     store.host.flip_bit(&path, random_u64() % len, 3).unwrap();
 }
 
-async fn state(client: &Client, place: usize) -> ScrubState {
-    let ask = async || client.maintenance(Store::id(place)).await;
+async fn state(client: &Client, index: usize) -> ScrubState {
+    let ask = async || client.maintenance(Store::id(index)).await;
     until("the store answers", SECOND / 10, async || ask().await.is_ok()).await;
     ask().await.unwrap().scrub
 }
 
-async fn end_of_pass(client: &Client, place: usize) -> ScrubState {
-    until("the pass ends", SECOND, async || !state(client, place).await.is_running).await;
-    state(client, place).await
+async fn end_of_pass(client: &Client, index: usize) -> ScrubState {
+    until("the pass ends", SECOND, async || !state(client, index).await.is_running).await;
+    state(client, index).await
 }
 
-async fn pass(client: &Client, place: usize) -> ScrubState {
-    client.scrub(Store::id(place)).await.unwrap();
-    end_of_pass(client, place).await
+async fn pass(client: &Client, index: usize) -> ScrubState {
+    client.scrub(Store::id(index)).await.unwrap();
+    end_of_pass(client, index).await
 }
 
 #[test]

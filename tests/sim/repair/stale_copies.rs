@@ -46,11 +46,11 @@ impl<'a> Writer<'a> {
 
     /// Writes a key; whether it was acknowledged.
     async fn write(&self, number: u64) -> bool {
-        for place in 0..self.cluster.stores.len() {
-            if self.cluster.stores[place].shards().is_empty() {
+        for index in 0..self.cluster.stores.len() {
+            if self.cluster.stores[index].shards().is_empty() {
                 continue;
             }
-            let client = self.cluster.client(place).await;
+            let client = self.cluster.client(index).await;
             if client.put(FAMILY, &key(number), b"value", None).await.is_ok() {
                 return true;
             }
@@ -80,9 +80,9 @@ impl<'a> Writer<'a> {
     /// Splits the region of the keys.
     async fn split(&self) {
         let begun = pinion_runtime::now();
-        for place in (0..self.cluster.stores.len()).cycle() {
-            if !self.cluster.stores[place].shards().is_empty() {
-                let client = self.cluster.client(place).await;
+        for index in (0..self.cluster.stores.len()).cycle() {
+            if !self.cluster.stores[index].shards().is_empty() {
+                let client = self.cluster.client(index).await;
                 if client.ask(&Split::raw(vec![key(20)])).await.is_ok() {
                     return;
                 }
@@ -107,8 +107,8 @@ impl<'a> Writer<'a> {
             let begun = pinion_runtime::now();
             loop {
                 let mut read = None;
-                for place in 0..self.cluster.stores.len() {
-                    let client = self.cluster.client(place).await;
+                for index in 0..self.cluster.stores.len() {
+                    let client = self.cluster.client(index).await;
                     if let Ok(value) = client.get(FAMILY, &key(*number)).await {
                         read = Some(value);
                         break;
@@ -145,24 +145,24 @@ fn copies_made_one_after_the_other_make_one_cluster_again() {
                 let before_copies = writer.acknowledged.borrow().clone();
                 assert!(before_copies.len() > 10, "{} keys", before_copies.len());
                 let mut copies = Vec::new();
-                for place in 0..STORES {
-                    cluster.stop(place).await;
-                    copies.push(cluster.stores[place].host.copy_disk());
+                for index in 0..STORES {
+                    cluster.stop(index).await;
+                    copies.push(cluster.stores[index].host.copy_disk());
                     // The first copy does not have the region that this makes, the others do.
-                    if place == 0 && seed.is_multiple_of(2) {
+                    if index == 0 && seed.is_multiple_of(2) {
                         writer.split().await;
                     }
                     writer.write_for(Duration::from_secs(1)).await;
-                    cluster.restart(place, 1).await;
+                    cluster.restart(index, 1).await;
                     writer.write_for(Duration::from_secs(3)).await;
                 }
                 allow_forks();
-                for (place, copy) in copies.iter().enumerate() {
-                    cluster.cut_power(place);
-                    cluster.stores[place].host.restore_disk(copy);
+                for (index, copy) in copies.iter().enumerate() {
+                    cluster.cut_power(index);
+                    cluster.stores[index].host.restore_disk(copy);
                 }
-                for place in order {
-                    cluster.restart(place, 1).await;
+                for index in order {
+                    cluster.restart(index, 1).await;
                     pinion_runtime::sleep(Duration::from_secs(2)).await;
                 }
                 writer.wait_until_served().await;
@@ -183,17 +183,17 @@ fn a_store_from_an_old_copy_is_filled_again() {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start_with(simulation, &[1; STORES], limits());
             cluster.wait_for_voters(REPLICAS);
-            let place = usize::try_from(seed).unwrap() % STORES;
+            let index = usize::try_from(seed).unwrap() % STORES;
             simulation.block_on(async {
                 let writer = Writer::new(&cluster);
                 writer.write_for(Duration::from_millis(300)).await;
-                cluster.stop(place).await;
-                let copy = cluster.stores[place].host.copy_disk();
-                cluster.restart(place, 1).await;
+                cluster.stop(index).await;
+                let copy = cluster.stores[index].host.copy_disk();
+                cluster.restart(index, 1).await;
                 writer.write_for(Duration::from_secs(4)).await;
-                cluster.cut_power(place);
-                cluster.stores[place].host.restore_disk(&copy);
-                cluster.restart(place, 1).await;
+                cluster.cut_power(index);
+                cluster.stores[index].host.restore_disk(&copy);
+                cluster.restart(index, 1).await;
                 writer.write_for(Duration::from_secs(2)).await;
                 convergence::demand(&cluster, &mut Observer::default()).await;
                 let written = writer.acknowledged.borrow().clone();

@@ -23,8 +23,8 @@ fn start(simulation: &Simulation, cores: u16) -> Vec<Host> {
     for number in 1..=3 {
         let host = simulation.add_host(&format!("store-{number}"));
         let join = hosts.first().map(|first| join(first, &host, cores)).unwrap_or_default();
-        let life = Incarnation::begin_as(&host, cores, &join);
-        assert!(life.wait(simulation, &host), "nothing cuts the power");
+        let incarnation = Incarnation::begin_as(&host, cores, &join);
+        assert!(incarnation.wait(simulation, &host), "nothing cuts the power");
         hosts.push(host);
     }
     simulation.block_on(async {

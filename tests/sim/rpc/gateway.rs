@@ -76,9 +76,9 @@ fn with_reads(
             let client = connect(&cluster).await;
             client.split(&keys()).await.unwrap();
             sleep(Duration::from_secs(1)).await;
-            for (place, key) in keys().iter().enumerate() {
+            for (index, key) in keys().iter().enumerate() {
                 let region = client.region(key).await.unwrap().region.id;
-                client.transfer_leader(region, Store::id(place % 3)).await.unwrap();
+                client.transfer_leader(region, Store::id(index % 3)).await.unwrap();
             }
             test(&cluster, &client).await;
         });
@@ -99,8 +99,8 @@ async fn scanned(connection: &Connection, reverse: bool) -> Vec<Vec<u8>> {
 #[test]
 fn every_store_answers_every_raw_call() {
     with_gateways(1, limits(), async |cluster, _| {
-        for place in 0..3 {
-            let (connection, keys) = (cluster.client(place).await, keys());
+        for index in 0..3 {
+            let (connection, keys) = (cluster.client(index).await, keys());
             for key in &keys {
                 connection.put(FAMILY, key, b"1", None).await.unwrap();
                 let swapped = connection.compare_and_swap(FAMILY, key, Some(b"1"), b"2", None);
@@ -188,7 +188,7 @@ fn no_write_is_done_twice_when_its_leader_dies() {
             };
             let kill = async {
                 sleep(Duration::from_millis(20)).await;
-                cluster.end_life(0);
+                cluster.end_incarnation(0);
                 cluster.stores[0].host.kill();
                 sleep(WITHIN).await;
                 is_over.set(true);
@@ -209,7 +209,7 @@ fn forwarded_calls_keep_their_deadline_and_their_own_budget() {
         named.context = Some(Box::new(Context { region, ..Context::default() }));
         connection.put(FAMILY, b"a", b"old", None).await.unwrap();
         // The region has no leader for an election timeout, and the gateway knows it.
-        cluster.end_life(0);
+        cluster.end_incarnation(0);
         cluster.stores[0].host.kill();
         sleep(Duration::from_millis(10)).await;
         let put = || {
@@ -325,19 +325,19 @@ fn writes_are_done_once_while_two_gateways_pass_the_leadership_back_and_forth() 
                 .map(|it| testing::calls_forwarded(&it))
                 .sum()
         };
-        let write = async |place: u8| {
-            let (connection, mut calls) = (cluster.client(place.into()).await, 0_u64);
+        let write = async |index: u8| {
+            let (connection, mut calls) = (cluster.client(index.into()).await, 0_u64);
             while !is_over.get() {
                 calls += 1;
-                let key = format!("a{place}-{calls}").into_bytes();
+                let key = format!("a{index}-{calls}").into_bytes();
                 let swap = connection.compare_and_swap(FAMILY, &key, None, b"", None).await;
                 assert_eq!(swap, Ok((true, None)), "it was done once");
             }
             calls
         };
         let pass_back_and_forth = async {
-            for turn in 1..=20 {
-                client.transfer_leader(region, Store::id(turn % 2)).await.unwrap();
+            for round in 1..=20 {
+                client.transfer_leader(region, Store::id(round % 2)).await.unwrap();
             }
             is_over.set(true);
         };

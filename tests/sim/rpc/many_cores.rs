@@ -54,8 +54,8 @@ async fn gained<T>(store: &Store, work: impl Future<Output = T>) -> (T, Vec<usiz
     (result, after.iter().zip(before).map(|(after, before)| after - before).collect())
 }
 
-async fn plain(cluster: &Cluster<'_>, place: usize, count: usize) -> Vec<Connection> {
-    join_all((0..count).map(|_| cluster.client(place))).await
+async fn plain(cluster: &Cluster<'_>, index: usize, count: usize) -> Vec<Connection> {
+    join_all((0..count).map(|_| cluster.client(index))).await
 }
 
 #[test]
@@ -144,8 +144,8 @@ fn a_shared_call_reaches_all_cores_and_does_not_wait_for_a_stalled_one() {
 fn sockets_grow_with_the_cores_and_none_leads_to_the_own_store() {
     for cores in [[8, 8, 8], [8, 3, 1]] {
         with_cores(&cores, 32, async |cluster, _| {
-            for place in 0..3 {
-                for connection in plain(cluster, place, 8).await {
+            for index in 0..3 {
+                for connection in plain(cluster, index, 8).await {
                     let put = async |key| connection.put(FAMILY, &[key], b"", None).await.unwrap();
                     join_all((0..32).map(put)).await;
                 }

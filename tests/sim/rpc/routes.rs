@@ -112,9 +112,9 @@ impl SequenceRunner<'_> {
         self.caller.expect_lost_writes(false);
         for group in &phase.settled {
             self.caller.find_leaders().await;
-            let (before, places) = (self.forwarded(), self.places().await);
+            let (before, locations) = (self.forwarded(), self.locations().await);
             play_groups(&mut self.caller, std::slice::from_ref(group)).await;
-            if self.places().await != places {
+            if self.locations().await != locations {
                 println!("the scheduler has moved a leader, so calls may have taken any route");
                 continue;
             }
@@ -129,9 +129,9 @@ impl SequenceRunner<'_> {
     }
 
     /// The store and the core of each region's leader.
-    async fn places(&self) -> Vec<(RegionId, usize, u16)> {
+    async fn locations(&self) -> Vec<(RegionId, usize, u16)> {
         let leaders = caller::leaders(self.cluster).await;
-        leaders.iter().map(|leader| (leader.region.id, leader.place, leader.core)).collect()
+        leaders.iter().map(|leader| (leader.region.id, leader.store_index, leader.core)).collect()
     }
 
     fn forwarded(&self) -> u64 {

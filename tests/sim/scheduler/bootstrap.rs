@@ -17,9 +17,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// Seeds of a campaign at most.
 const SEEDS_MAX: u64 = 20;
 
-fn play(name: &str, few: u64, story: impl Fn(&Simulation, u64) + Sync) {
+fn play(name: &str, few: u64, scenario: impl Fn(&Simulation, u64) + Sync) {
     let played = seeds::play(name, few, SEEDS_MAX, |seed| {
-        run(Config::new(seed), |simulation| story(simulation, seed));
+        run(Config::new(seed), |simulation| scenario(simulation, seed));
         1
     });
     assert!(played > 0);
@@ -101,7 +101,7 @@ fn stores_that_have_all_moved_find_each_other_by_the_list() {
         let mut cluster = Cluster::start(simulation, &[1; 3]);
         cluster.wait_for_voters(3);
         simulation.block_on(cluster.put(b"key"));
-        (0..3).for_each(|place| cluster.cut_power(place));
+        (0..3).for_each(|index| cluster.cut_power(index));
         let mut list = Vec::new();
         for (number, store) in (0..).zip(&cluster.stores) {
             store.port.set(30_000 + 10 * number);
@@ -117,7 +117,7 @@ fn stores_that_have_all_moved_find_each_other_by_the_list() {
         }
         cluster.join_list = list;
         simulation.block_on(async {
-            join_all((0..3).map(|place| cluster.restart(place, 1))).await;
+            join_all((0..3).map(|index| cluster.restart(index, 1))).await;
             cluster.demand(b"key").await;
             cluster.put(b"more").await;
         });

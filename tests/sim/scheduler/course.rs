@@ -20,18 +20,18 @@ const REGIONS_EACH: u64 = 20;
 
 /// The regions that one of the stores leads: they follow each other, and those of other stores.
 fn led_by(store: StoreId) -> Vec<RegionReport> {
-    let bound = |place: u64| match place {
+    let bound = |index: u64| match index {
         0 => vec![Zone::Raw.prefix()],
-        place if place == STORES * REGIONS_EACH => Zone::Raw.end().to_vec(),
-        place => Zone::Raw.stored(format!("{place:05}").as_bytes()),
+        index if index == STORES * REGIONS_EACH => Zone::Raw.end().to_vec(),
+        index => Zone::Raw.stored(format!("{index:05}").as_bytes()),
     };
-    let report = |place: u64| {
+    let report = |index: u64| {
         let region = Region {
-            id: RegionId(1_000_000 + 2 * place),
-            start: bound(place),
-            end: bound(place + 1),
+            id: RegionId(1_000_000 + 2 * index),
+            start: bound(index),
+            end: bound(index + 1),
             epoch: Epoch { version: 2, ..Epoch::INITIAL },
-            peers: vec![Peer { id: PeerId(1_000_001 + 2 * place), store, ..Peer::default() }],
+            peers: vec![Peer { id: PeerId(1_000_001 + 2 * index), store, ..Peer::default() }],
         };
         RegionReport { region, leader: Some(store), term: Term(6), ..RegionReport::default() }
     };
@@ -140,8 +140,8 @@ fn test_raft_cluster_restart() {
         };
         let (stores, regions) =
             (client.stores().await.unwrap().len(), ids(client.regions().await.unwrap()));
-        (0..3).for_each(|place| cluster.cut_power(place));
-        futures_util::future::join_all((0..3).map(|place| cluster.restart(place, 1))).await;
+        (0..3).for_each(|index| cluster.cut_power(index));
+        futures_util::future::join_all((0..3).map(|index| cluster.restart(index, 1))).await;
         let client = connect_patiently(&cluster).await;
         let found = client.get(ColumnFamily::Default, b"key").await.unwrap();
         assert_eq!(found.as_deref(), Some(&b"value"[..]));

@@ -28,9 +28,9 @@ fn a_store_that_joins_gets_peers_and_the_data_survives_the_first_store() {
         cluster.cut_power(0);
         simulation.block_on(async {
             let begun = pinion_runtime::now();
-            let mut place = 1;
+            let mut index = 1;
             let client = loop {
-                let client = cluster.client(place).await;
+                let client = cluster.client(index).await;
                 match client.get(ColumnFamily::Default, b"key007").await {
                     Ok(value) => {
                         assert_eq!(value.as_deref(), Some(&b"value"[..]));
@@ -38,7 +38,7 @@ fn a_store_that_joins_gets_peers_and_the_data_survives_the_first_store() {
                     }
                     Err(error) => {
                         assert!(begun.elapsed() < Duration::from_secs(5), "nobody leads: {error}");
-                        place = 3 - place;
+                        index = 3 - index;
                         pinion_runtime::sleep(Duration::from_millis(50)).await;
                     }
                 }

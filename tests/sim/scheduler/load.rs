@@ -90,8 +90,8 @@ fn the_steps_of_a_scatter_do_not_wait_for_regular_heartbeats() {
 /// The share of the busiest of all cores in their processor time, in percent.
 async fn busiest_percent(cluster: &Cluster<'_>, client: &Client) -> u64 {
     let mut times = Vec::new();
-    for place in 0..cluster.stores.len() {
-        let load = client.store_load(Store::id(place)).await.unwrap();
+    for index in 0..cluster.stores.len() {
+        let load = client.store_load(Store::id(index)).await.unwrap();
         times.extend(load.cores.iter().map(|core| core.processor_us));
     }
     100 * times.iter().max().unwrap() / times.iter().sum::<u64>()

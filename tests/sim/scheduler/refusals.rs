@@ -14,24 +14,24 @@ use std::time::Duration;
 
 /// Pauses the scheduler's store, sends it a heartbeat, and resumes it when it has a successor.
 async fn wake_replaced_scheduler(cluster: &Cluster<'_>) {
-    let place = next_oracle(cluster, None).await;
-    let (connection, sender) = (cluster.client(place).await, (place + 1) % 3);
+    let index = next_oracle(cluster, None).await;
+    let (connection, sender) = (cluster.client(index).await, (index + 1) % 3);
     let hello = LinkHello {
         known_formats: pinion_capnp::KNOWN_FORMATS,
         cluster: connection.ask(&admin::Info).await.unwrap().cluster,
         from: Store::id(sender),
         from_core: CoreId(0),
-        to: Store::id(place),
+        to: Store::id(index),
         addresses: vec![cluster.stores[sender].address().to_string()],
     };
-    let link = LinkClient::connect(cluster.stores[place].address(), &hello).await.unwrap();
+    let link = LinkClient::connect(cluster.stores[index].address(), &hello).await.unwrap();
     let heartbeat = Heartbeat { store: hello.from, sequence: 1, ..Heartbeat::default() };
     let report = SendReport(heartbeat.into());
     link.ask(&report).await.unwrap();
-    cluster.stores[place].host.pause();
+    cluster.stores[index].host.pause();
     let replace = async {
-        next_oracle(cluster, Some(place)).await;
-        cluster.stores[place].host.resume();
+        next_oracle(cluster, Some(index)).await;
+        cluster.stores[index].host.resume();
     };
     let (late, ()) = futures_util::join!(link.ask(&report), replace);
     assert!(late.is_err(), "a scheduler that was replaced has answered a heartbeat");

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 /// The regions with the stores that lead them, as these see them.
 fn led(cluster: &Cluster<'_>) -> Vec<(StoreId, Region)> {
-    let places = (0..).zip(&cluster.stores);
-    let peers = places.flat_map(|(place, store)| {
+    let indexes = (0..).zip(&cluster.stores);
+    let peers = indexes.flat_map(|(index, store)| {
         let shards = store.shards().into_iter();
-        shards.flat_map(|shard| testing::peers(&shard)).map(move |peer| (Store::id(place), peer))
+        shards.flat_map(|shard| testing::peers(&shard)).map(move |peer| (Store::id(index), peer))
     });
     let led = peers.filter(|(_, peer)| peer.serves);
     led.map(|(store, peer)| (store, peer.region)).collect()
@@ -60,18 +60,18 @@ fn a_store_that_stays_away_is_replaced_and_may_return() {
         simulation.block_on(async {
             let client = cluster.client(0).await;
             client.put(ColumnFamily::Default, b"key", b"value", None).await.unwrap();
-            let on = |led: &[(StoreId, Region)], place| {
-                led.iter().any(|(_, region)| region.peer_on(Store::id(place)).is_some())
+            let on = |led: &[(StoreId, Region)], index| {
+                led.iter().any(|(_, region)| region.peer_on(Store::id(index)).is_some())
             };
-            let dead = (1..4).rev().find(|place| on(&led(&cluster), *place)).unwrap();
+            let dead = (1..4).rev().find(|index| on(&led(&cluster), *index)).unwrap();
             cluster.cut_power(dead);
             pinion_runtime::sleep(Duration::from_secs(290)).await;
             assert!(on(&led(&cluster), dead), "it might return");
             let replaced = is_whole_without(dead);
             demand(&cluster, Duration::from_mins(1), "nobody replaces the store", replaced).await;
             cluster.restart(dead, 1).await;
-            let away = |place: usize| {
-                cluster.stores[place].shards().iter().all(|shard| testing::peers(shard).is_empty())
+            let away = |index: usize| {
+                cluster.stores[index].shards().iter().all(|shard| testing::peers(shard).is_empty())
             };
             pinion_runtime::sleep(Duration::from_secs(20)).await;
             assert!(away(dead), "its old replicas are gone");
@@ -90,8 +90,8 @@ fn a_replica_that_is_removed_by_hand_is_replaced() {
             for (leader, region) in led(&cluster) {
                 let follower = region.peers.iter().find(|peer| peer.store != leader).unwrap();
                 let gone = PeerChange { store: follower.store, kind: PeerChangeKind::Remove };
-                let place = usize::try_from(leader.0 - 1).unwrap();
-                let client = cluster.client(place).await.with_timeout(Duration::from_secs(20));
+                let index = usize::try_from(leader.0 - 1).unwrap();
+                let client = cluster.client(index).await.with_timeout(Duration::from_secs(20));
                 let call = admin::ChangePeers { region: region.id, changes: vec![gone] };
                 client.ask(&call).await.unwrap();
             }
@@ -107,8 +107,8 @@ fn a_store_with_a_full_disk_hands_its_leaders_over() {
         let cluster = Cluster::start(simulation, &[1; 3]);
         cluster.wait_for_voters(3);
         simulation.block_on(async {
-            let leads = |place: usize| {
-                move |led: &[(StoreId, Region)]| led.iter().any(|(id, _)| *id == Store::id(place))
+            let leads = |index: usize| {
+                move |led: &[(StoreId, Region)]| led.iter().any(|(id, _)| *id == Store::id(index))
             };
             let minute = Duration::from_mins(1);
             demand(&cluster, minute, "store 3 leads nothing", leads(2)).await;
@@ -127,8 +127,8 @@ fn a_store_with_a_slow_disk_hands_its_leaders_over() {
         let cluster = Cluster::start(simulation, &[1; 3]);
         cluster.wait_for_voters(3);
         simulation.block_on(async {
-            let leads = |place: usize| {
-                move |led: &[(StoreId, Region)]| led.iter().any(|(id, _)| *id == Store::id(place))
+            let leads = |index: usize| {
+                move |led: &[(StoreId, Region)]| led.iter().any(|(id, _)| *id == Store::id(index))
             };
             let minute = Duration::from_mins(1);
             demand(&cluster, minute, "store 3 leads nothing", leads(2)).await;
@@ -171,8 +171,8 @@ fn regions_that_arrive_are_spread_over_the_cores() {
         cluster.wait_for_voters(3);
         simulation.block_on(async {
             pinion_runtime::sleep(Duration::from_secs(20)).await;
-            for place in [1, 2] {
-                let shards = cluster.stores[place].shards();
+            for index in [1, 2] {
+                let shards = cluster.stores[index].shards();
                 let counts: Vec<usize> =
                     shards.iter().map(|shard| testing::peers(shard).len()).collect();
                 assert!(counts.iter().all(|count| (3..=5).contains(count)), "{counts:?}");
@@ -193,7 +193,7 @@ fn leaders_are_spread_and_return_to_a_store_that_was_restarted() {
             cluster.until_done("a split", ask).await;
             let is_even = |led: &[(StoreId, Region)]| {
                 let mut leaders: BTreeMap<StoreId, usize> =
-                    (0..3).map(|place| (Store::id(place), 0)).collect();
+                    (0..3).map(|index| (Store::id(index), 0)).collect();
                 for (leader, _) in led {
                     *leaders.entry(*leader).or_default() += 1;
                 }
@@ -227,8 +227,8 @@ fn a_removed_voter_stays_until_the_others_know_of_it() {
                     .map(|(_, region)| region.id)
                     .unwrap();
                 let change = async |changes: &[(usize, PeerChangeKind)]| {
-                    let change = |(place, kind): &(usize, PeerChangeKind)| PeerChange {
-                        store: Store::id(*place),
+                    let change = |(index, kind): &(usize, PeerChangeKind)| PeerChange {
+                        store: Store::id(*index),
                         kind: *kind,
                     };
                     let changes = changes.iter().map(change).collect();

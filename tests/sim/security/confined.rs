@@ -51,17 +51,17 @@ fn a_bank_stays_whole_while_the_stores_that_run_its_transactions_fail() {
                     sleep(SECOND / 20).await;
                 }
             };
-            let trouble = async {
-                for place in 0..3 {
+            let faults = async {
+                for index in 0..3 {
                     sleep(2 * SECOND).await;
-                    cluster.end_life(place);
-                    cluster.stores[place].host.kill();
+                    cluster.end_incarnation(index);
+                    cluster.stores[index].host.kill();
                     sleep(2 * SECOND).await;
-                    cluster.restart(place, 2).await;
+                    cluster.restart(index, 2).await;
                 }
                 ends.set(true);
             };
-            join!(join_all((0..4).map(caller)), trouble);
+            join!(join_all((0..4).map(caller)), faults);
             let all = TxnScan { start: b"m/".into(), end: b"m0".into(), limit: 100 };
             let mut pairs = app.snapshot(At::Now).await.unwrap().scan(all).await.unwrap();
             let (count, done) = (number(&pairs.pop().unwrap().1), done.get());
@@ -175,9 +175,9 @@ fn a_user_that_has_connected_without_tls_goes_on_when_the_cluster_changes() {
             };
             let change = async {
                 for mode in [Mode::Both, Mode::Tls] {
-                    for place in 0..3 {
+                    for index in 0..3 {
                         sleep(SECOND).await;
-                        set_mode(place, mode);
+                        set_mode(index, mode);
                     }
                 }
                 sleep(11 * SECOND).await;

@@ -143,13 +143,13 @@ fn a_users_transactions_commit_once_while_their_stores_die() {
             }
         };
         let kill = async {
-            for place in 0..3 {
+            for index in 0..3 {
                 let before = paid.get();
                 while paid.get() < before + 200 {
                     sleep(SECOND / 100).await;
                 }
-                cluster.cut_power(place);
-                cluster.restart(place, 2).await;
+                cluster.cut_power(index);
+                cluster.restart(index, 2).await;
             }
             ends.set(true);
         };

@@ -50,9 +50,9 @@ fn a_quota_reaches_plain_stores_that_were_down_or_cut_off_or_join_later() {
             sleep(5 * SECOND).await;
             assert_eq!(sizes(), [Some(100); 6]);
 
-            (0..6).for_each(|place| cluster.cut_power(place));
-            for place in 0..5 {
-                cluster.restart(place, 1).await;
+            (0..6).for_each(|index| cluster.cut_power(index));
+            for index in 0..5 {
+                cluster.restart(index, 1).await;
             }
             sleep(5 * SECOND).await;
             assert_eq!(sizes()[..5], [Some(100); 5]);
@@ -74,9 +74,9 @@ fn the_first_quota_is_refused_while_a_store_has_not_said_that_it_knows_the_forma
         let cluster = Cluster::start(simulation, &[1, 1, 1]);
         cluster.wait_for_voters(REPLICAS);
         simulation.block_on(async {
-            (0..3).for_each(|place| cluster.cut_power(place));
-            for place in 0..2 {
-                cluster.restart(place, 1).await;
+            (0..3).for_each(|index| cluster.cut_power(index));
+            for index in 0..2 {
+                cluster.restart(index, 1).await;
             }
             sleep(3 * SECOND).await;
             let client = connect_first(&cluster).await;

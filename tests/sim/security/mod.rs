@@ -59,7 +59,7 @@ fn with_secure_stores<T: Send>(
 ) -> T {
     with_plain(seed, stores, async |cluster| {
         for mode in [Mode::Both, Mode::Tls] {
-            (0..stores).for_each(|place| set_mode(place, mode));
+            (0..stores).for_each(|index| set_mode(index, mode));
         }
         sleep(3 * SECOND).await;
         let admin = connect(cluster, of(Kind::Admin, "admin")).await.unwrap();
@@ -114,11 +114,11 @@ fn a_cluster_changes_to_tls_under_load_without_an_error() {
                 );
             };
             let change = async {
-                for (mode, place) in
+                for (mode, index) in
                     [Mode::Both, Mode::Tls].into_iter().flat_map(|it| [(it, 0), (it, 1), (it, 2)])
                 {
                     sleep(SECOND).await;
-                    set_mode(place, mode);
+                    set_mode(index, mode);
                 }
                 sleep(11 * SECOND).await;
                 ends.set(true);
@@ -188,7 +188,7 @@ fn a_store_that_is_cut_off_stops_serving_users() {
     with_secure(1, async |cluster, _| {
         let (address, app) = (cluster.stores[2].address(), of(Kind::Client, "app"));
         let open = Connection::connect_with(address, &app).await.unwrap();
-        (0..2).for_each(|place| cluster.cut_power(place));
+        (0..2).for_each(|index| cluster.cut_power(index));
         sleep(CONFIRMED_MAX / 2).await;
         open.ask(&admin::Info).await.unwrap();
         sleep(CONFIRMED_MAX).await;

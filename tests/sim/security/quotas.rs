@@ -150,8 +150,8 @@ async fn check_transactions(client: &Client) {
 }
 
 /// Checks the calls that a store forwards or hosts.
-async fn check_gateway(cluster: &Cluster<'_>, place: usize) {
-    let connection = cluster.client(place).await;
+async fn check_gateway(cluster: &Cluster<'_>, index: usize) {
+    let connection = cluster.client(index).await;
     let keys = ["a", "shop/1", "z", "shop/2"];
     let put = async |key: &str| connection.put(FAMILY, key.as_bytes(), b"", None).await;
     for (key, outcome) in keys.into_iter().zip(join_all(keys.map(put)).await) {
@@ -167,7 +167,7 @@ async fn check_gateway(cluster: &Cluster<'_>, place: usize) {
     load.put(&puts(&["shop/1"])).await.unwrap();
     assert_refused_by_store(load.done().await);
 
-    let thin = ThinClient::connect(cluster.stores[place].address(), 5 * SECOND).await.unwrap();
+    let thin = ThinClient::connect(cluster.stores[index].address(), 5 * SECOND).await.unwrap();
     assert_refused(thin.atomic_write(Changes::default().put(b"a0", b"").put(b"shop/1", b"")).await);
     assert_refused(
         thin.atomic_write(Changes::default().compute(b"shop/1", Operation::add(1))).await,
@@ -188,8 +188,8 @@ fn every_write_that_adds_data_is_refused_by_name_and_all_else_goes_on() {
         exceed(client).await;
         check_raw(client).await;
         check_transactions(client).await;
-        for place in 0..3 {
-            check_gateway(cluster, place).await;
+        for index in 0..3 {
+            check_gateway(cluster, index).await;
         }
         sleep(SECOND / 2).await;
         assert_eq!(client.locks(client.timestamp().await.unwrap(), 10).await, Ok(Vec::new()));
@@ -197,7 +197,7 @@ fn every_write_that_adds_data_is_refused_by_name_and_all_else_goes_on() {
         assert_eq!((refusals(cluster, "disk_full"), refusals(cluster, "invalid")), (0, 0));
 
         for mode in [Mode::Both, Mode::Tls] {
-            (0..3).for_each(|place| set_mode(place, mode));
+            (0..3).for_each(|index| set_mode(index, mode));
         }
         sleep(3 * SECOND).await;
         let admin = connect(cluster, of(Kind::Admin, "admin")).await.unwrap();
@@ -310,28 +310,28 @@ fn a_steady_writer_is_refused_at_the_quota_or_two_seconds_later() {
 }
 
 /// The last measurements, if the store at this place runs the coordinator.
-fn measured(cluster: &Cluster<'_>, place: usize) -> Vec<QuotaUse> {
-    cluster.stores[place].shards().iter().flat_map(|shard| shard.report().quotas).collect()
+fn measured(cluster: &Cluster<'_>, index: usize) -> Vec<QuotaUse> {
+    cluster.stores[index].shards().iter().flat_map(|shard| shard.report().quotas).collect()
 }
 
-fn is_exceeded(place: usize) -> bool {
-    gates()[place].exceeded_quotas().has_any()
+fn is_exceeded(index: usize) -> bool {
+    gates()[index].exceeded_quotas().has_any()
 }
 
 #[test]
 fn a_verdict_outlasts_the_coordinator_and_a_restart_of_all_stores() {
     with_stores(&[1, 1, 1], async |cluster, client| {
         exceed(client).await;
-        let is_coordinator = |place: &usize| !measured(cluster, *place).is_empty();
+        let is_coordinator = |index: &usize| !measured(cluster, *index).is_empty();
         let coordinator = (0..3).find(is_coordinator).unwrap();
         cluster.cut_power(coordinator);
         for _ in 0..50 {
-            assert!((0..3).filter(|place| *place != coordinator).all(is_exceeded));
+            assert!((0..3).filter(|index| *index != coordinator).all(is_exceeded));
             sleep(SECOND / 10).await;
         }
-        assert!((0..3).any(|place| is_coordinator(&place)));
-        (0..3).filter(|place| *place != coordinator).for_each(|place| cluster.cut_power(place));
-        join_all((0..3).map(|place| cluster.restart(place, 1))).await;
+        assert!((0..3).any(|index| is_coordinator(&index)));
+        (0..3).filter(|index| *index != coordinator).for_each(|index| cluster.cut_power(index));
+        join_all((0..3).map(|index| cluster.restart(index, 1))).await;
         client.timestamp().await.unwrap();
         sleep(SECOND).await;
         assert!((0..3).all(is_exceeded));

@@ -36,7 +36,7 @@ fn with_stores(cores: &[u16], test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Se
         cluster.wait_for_voters(cores.len());
         simulation.block_on(async {
             for mode in [Mode::Both, Mode::Tls] {
-                (0..cores.len()).for_each(|place| set_mode(place, mode));
+                (0..cores.len()).for_each(|index| set_mode(index, mode));
             }
             sleep(3 * SECOND).await;
             let admin = connect(&cluster, of(Kind::Admin, "admin")).await.unwrap();

@@ -86,7 +86,7 @@ async fn disturb(admin: &Cluster, mut random: Random, ends: &Cell<bool>) {
             3 => {
                 let regions = admin.regions().await.unwrap();
                 let left = random.index(regions.len() - 1);
-                let regions = [left, left + 1].map(|place| regions[place].region.id);
+                let regions = [left, left + 1].map(|index| regions[index].region.id);
                 let merge = admin.merge(MergeRegions { regions, dry_run: false });
                 pinion_runtime::time::timeout(SECOND, Box::pin(merge)).await;
             }

@@ -4,7 +4,7 @@
 use crate::support::client::{begin, read, with_client_of};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::data::noise;
-use crate::support::scenario::{FAMILY, Scenario, tell_with};
+use crate::support::scenario::{FAMILY, Scenario, run_with_limits};
 use crate::support::store::{SEGMENT_BYTES, limits};
 use pinion_capnp::PeerChangeKind;
 use pinion_client::{Cluster as Client, Options};
@@ -32,9 +32,9 @@ fn table_bytes(store: &Store) -> u64 {
     files.iter().filter(|(path, _)| path.contains(".sst")).map(|(_, bytes)| bytes).sum()
 }
 
-fn peer_on(story: &Scenario<'_>, place: usize) -> Option<PeerState> {
-    let shards = story.cluster.stores[place].shards();
-    shards.iter().flat_map(testing::peers).find(|peer| peer.region.id == story.region)
+fn peer_on(scenario: &Scenario<'_>, index: usize) -> Option<PeerState> {
+    let shards = scenario.cluster.stores[index].shards();
+    shards.iter().flat_map(testing::peers).find(|peer| peer.region.id == scenario.region)
 }
 
 #[test]
@@ -59,19 +59,19 @@ fn deleted_transactional_keys_free_their_room_on_all_stores() {
     });
 }
 
-async fn write_all(story: &Scenario<'_>, keys: u64) {
+async fn write_all(scenario: &Scenario<'_>, keys: u64) {
     for number in 0..keys {
-        story.put(&number.to_be_bytes(), &noise(VALUE_BYTES)).await;
+        scenario.put(&number.to_be_bytes(), &noise(VALUE_BYTES)).await;
     }
 }
 
 #[test]
 fn values_that_shrank_free_their_room_on_all_stores() {
-    tell(100 * DATA_BYTES, async |story| {
-        let stores = &story.cluster.stores[..3];
+    run_scenario(100 * DATA_BYTES, async |scenario| {
+        let stores = &scenario.cluster.stores[..3];
         assert!(stores.iter().all(|store| table_bytes(store) > DATA_BYTES / 2));
         for number in 0..KEYS {
-            story.put(&number.to_be_bytes(), b"small").await;
+            scenario.put(&number.to_be_bytes(), b"small").await;
         }
         wait_until("room", || stores.iter().all(|store| table_bytes(store) < DATA_BYTES / 20))
             .await;
@@ -79,93 +79,93 @@ fn values_that_shrank_free_their_room_on_all_stores() {
 }
 
 /// Tells of three voters with data. The one at place 2 has so many bytes of room.
-fn tell(room: u64, story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
-    tell_with(1..2, ShardLimits { replicas: 0, ..limits() }, async |told| {
+fn run_scenario(free_bytes: u64, scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
+    run_with_limits(1..2, ShardLimits { replicas: 0, ..limits() }, async |told| {
         told.lead_from(0).await;
         told.remove(3).await;
         told.remove(4).await;
         write_all(&told, KEYS).await;
         sleep(Duration::from_secs(1)).await;
         let host = &told.cluster.stores[2].host;
-        host.set_disk_size(Some(host.disk_used() + room));
-        story(told).await;
+        host.set_disk_size(Some(host.disk_used() + free_bytes));
+        scenario(told).await;
     });
 }
 
 /// That voter is cut off, and needs a snapshot of which two thirds fit.
-fn tell_of_outdated_follower(story: impl AsyncFn(Scenario<'_>) + Send + Sync) {
-    tell(DATA_BYTES * 2 / 3, async |told| {
-        told.part(|place| place == 2);
+fn run_with_outdated_follower(scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
+    run_scenario(DATA_BYTES * 2 / 3, async |told| {
+        told.part(|index| index == 2);
         // Until its links have ended, entries would only be late.
         sleep(Duration::from_secs(4)).await;
         write_all(&told, KEYS).await;
-        story(told).await;
+        scenario(told).await;
     });
 }
 
-async fn demand_caught_up(story: &Scenario<'_>) {
-    let applied = peer_on(story, 0).unwrap().applied;
+async fn demand_caught_up(scenario: &Scenario<'_>) {
+    let applied = peer_on(scenario, 0).unwrap().applied;
     let has_all = |peer: PeerState| peer.applied >= applied && !peer.is_doubted;
-    wait_until("a follower with all data", || peer_on(story, 2).is_some_and(has_all)).await;
+    wait_until("a follower with all data", || peer_on(scenario, 2).is_some_and(has_all)).await;
 }
 
 #[test]
 fn a_follower_without_room_for_two_copies_is_filled_again() {
-    tell_of_outdated_follower(async |story| {
-        let (old, value) = (peer_on(&story, 2).unwrap().own, story.get(&[0; 8]).await);
-        story.cluster.simulation.heal_all();
-        demand_caught_up(&story).await;
-        assert_ne!(peer_on(&story, 2).unwrap().own, old);
-        story.lead_from(2).await;
-        assert_eq!(story.get(&[0; 8]).await, value);
+    run_with_outdated_follower(async |scenario| {
+        let (old, value) = (peer_on(&scenario, 2).unwrap().own, scenario.get(&[0; 8]).await);
+        scenario.cluster.simulation.heal_all();
+        demand_caught_up(&scenario).await;
+        assert_ne!(peer_on(&scenario, 2).unwrap().own, old);
+        scenario.lead_from(2).await;
+        assert_eq!(scenario.get(&[0; 8]).await, value);
     });
 }
 
 #[test]
 fn a_follower_without_any_room_is_filled_again_when_keys_are_deleted() {
-    tell(0, async |story| {
-        write_all(&story, 4 * KEYS).await;
+    run_scenario(0, async |scenario| {
+        write_all(&scenario, 4 * KEYS).await;
         sleep(Duration::from_secs(2)).await;
         let from = 10_u64.to_be_bytes();
-        story.ask("a deletion", async |it| it.delete_range(FAMILY, &from, b"z").await).await;
-        demand_caught_up(&story).await;
+        scenario.ask("a deletion", async |it| it.delete_range(FAMILY, &from, b"z").await).await;
+        demand_caught_up(&scenario).await;
         let is_small = |store| table_bytes(store) < DATA_BYTES / 4;
-        wait_until("room", || story.cluster.stores.iter().all(is_small)).await;
+        wait_until("room", || scenario.cluster.stores.iter().all(is_small)).await;
     });
 }
 
 #[test]
 fn an_outdated_follower_that_the_quorum_needs_keeps_its_copy() {
-    tell_of_outdated_follower(async |story| {
-        let old = peer_on(&story, 2).unwrap();
-        story.cluster.cut_power(1);
-        story.cluster.simulation.heal_all();
+    run_with_outdated_follower(async |scenario| {
+        let old = peer_on(&scenario, 2).unwrap();
+        scenario.cluster.cut_power(1);
+        scenario.cluster.simulation.heal_all();
         sleep(WITHIN / 3).await;
-        let kept = peer_on(&story, 2).unwrap();
+        let kept = peer_on(&scenario, 2).unwrap();
         assert_eq!((kept.own, kept.applied, kept.is_doubted), (old.own, old.applied, false));
-        story.cluster.stores[2].host.set_disk_size(None);
-        demand_caught_up(&story).await;
-        story.put(b"k1", b"two voters serve").await;
+        scenario.cluster.stores[2].host.set_disk_size(None);
+        demand_caught_up(&scenario).await;
+        scenario.put(b"k1", b"two voters serve").await;
     });
 }
 
 #[test]
 fn a_snapshot_that_loses_its_room_does_not_keep_the_disk_full() {
-    tell(DATA_BYTES, async |story| {
-        story.demand_nothing_on(3).await;
-        let host = &story.cluster.stores[3].host;
+    run_scenario(DATA_BYTES, async |scenario| {
+        scenario.demand_nothing_on(3).await;
+        let host = &scenario.cluster.stores[3].host;
         let received = || -> u64 {
             let files = host.files();
             files.iter().filter(|(path, _)| path.contains("/incoming/")).map(|file| file.1).sum()
         };
         host.set_io_latency(Duration::from_millis(10)..Duration::from_millis(11));
-        story.change(3, PeerChangeKind::AddLearner).await;
+        scenario.change(3, PeerChangeKind::AddLearner).await;
         wait_until("a part of the snapshot", || received() > DATA_BYTES / 8).await;
         host.set_disk_size(Some(host.disk_used()));
         wait_until("its removal", || received() == 0).await;
-        assert_eq!(peer_on(&story, 3).unwrap().applied.0, 0);
+        assert_eq!(peer_on(&scenario, 3).unwrap().applied.0, 0);
         host.set_disk_size(None);
-        wait_until("the data", || peer_on(&story, 3).unwrap().applied.0 > KEYS).await;
+        wait_until("the data", || peer_on(&scenario, 3).unwrap().applied.0 > KEYS).await;
     });
 }
 

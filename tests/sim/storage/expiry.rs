@@ -16,17 +16,17 @@ const KEYS: u32 = 300;
 const FLUSHER: CoreId = CoreId(7);
 
 /// Writes the region's memtable of each store to tables.
-async fn flush(hosts: &[Host], lives: &[Incarnation]) {
-    for (host, life) in hosts.iter().zip(lives) {
-        let engine = life.shards()[0].engine().clone();
+async fn flush(hosts: &[Host], incarnations: &[Incarnation]) {
+    for (host, incarnation) in hosts.iter().zip(incarnations) {
+        let engine = incarnation.shards()[0].engine().clone();
         let flushed =
             host.spawn_core(FLUSHER, async move { engine.flush_region(RAW_REGION).await });
         assert!(flushed.await.unwrap().is_ok());
     }
 }
 
-fn keys_in_tables(life: &Incarnation) -> u64 {
-    let engine = life.shards()[0].engine().clone();
+fn keys_in_tables(incarnation: &Incarnation) -> u64 {
+    let engine = incarnation.shards()[0].engine().clone();
     let tree = engine.tree(RAW_REGION).expect("each store has the region");
     tree.state().tables.iter().map(|table| table.meta.entries).sum()
 }
@@ -35,7 +35,7 @@ fn keys_in_tables(life: &Incarnation) -> u64 {
 fn expired_values_leave_every_disk_without_a_write() {
     seeds::log_if_asked();
     run(Config::new(1), |simulation| {
-        let (hosts, lives) = start(simulation);
+        let (hosts, incarnations) = start(simulation);
         simulation.block_on(async {
             let writer = client_of(&hosts).await;
             for number in 0..KEYS {
@@ -44,11 +44,13 @@ fn expired_values_leave_every_disk_without_a_write() {
             }
             writer.put(FAMILY, b"stays", b"value", None).await.unwrap();
             sleep(Duration::from_secs(2)).await;
-            flush(&hosts, &lives).await;
-            assert!(lives.iter().all(|life| keys_in_tables(life) > KEYS.into()));
+            flush(&hosts, &incarnations).await;
+            assert!(
+                incarnations.iter().all(|incarnation| keys_in_tables(incarnation) > KEYS.into())
+            );
             sleep(Duration::from_mins(2)).await;
-            for life in &lives {
-                assert_eq!(keys_in_tables(life), 1);
+            for incarnation in &incarnations {
+                assert_eq!(keys_in_tables(incarnation), 1);
             }
             assert!(writer.get(FAMILY, b"stays").await.unwrap().is_some());
         });
@@ -59,7 +61,7 @@ fn expired_values_leave_every_disk_without_a_write() {
 fn a_clock_that_was_ahead_once_keeps_no_key_alive() {
     seeds::log_if_asked();
     run(Config::new(2), |simulation| {
-        let (hosts, _lives) = start(simulation);
+        let (hosts, _incarnations) = start(simulation);
         simulation.block_on(async {
             let writer = client_of(&hosts).await;
             let day = Duration::from_hours(24);
@@ -96,8 +98,8 @@ async fn write_mixed(writer: &Cluster, value: &[u8], ttl: Duration, lasting: u32
 fn expired_values_leave_while_batches_are_read_from_disk() {
     run(Config::new(1), |simulation| {
         let host = simulation.add_host("store");
-        let life = Incarnation::begin(&host, 1);
-        assert!(life.wait(simulation, &host));
+        let incarnation = Incarnation::begin(&host, 1);
+        assert!(incarnation.wait(simulation, &host));
         simulation.block_on(async {
             let (client, value) = (connect(&host).await, [7; 5000]);
             write_mixed(&client, &value, Duration::from_secs(5), 5).await;
@@ -105,13 +107,13 @@ fn expired_values_leave_while_batches_are_read_from_disk() {
             let keys: Vec<_> = (0..KEYS).step_by(5).map(|it| it.to_be_bytes().to_vec()).collect();
             let deadline = now() + Duration::from_secs(40);
             let read = async |_| {
-                while keys_in_tables(&life) > u64::from(KEYS / 2) {
-                    assert!(now() < deadline, "{} keys stay", keys_in_tables(&life));
+                while keys_in_tables(&incarnation) > u64::from(KEYS / 2) {
+                    assert!(now() < deadline, "{} keys stay", keys_in_tables(&incarnation));
                     let found = client.batch_get(FAMILY, &keys).await.unwrap();
                     assert!(found.iter().all(|it| it == OperationResult::Value(&value)));
                 }
             };
-            assert!(keys_in_tables(&life) > u64::from(KEYS / 2));
+            assert!(keys_in_tables(&incarnation) > u64::from(KEYS / 2));
             join_all((0..4).map(read)).await;
         });
     });
@@ -121,26 +123,28 @@ fn expired_values_leave_while_batches_are_read_from_disk() {
 #[test]
 fn values_that_expire_during_a_downtime_leave_the_last_level_of_every_store() {
     run(Config::new(1), |simulation| {
-        let (hosts, lives) = start(simulation);
+        let (hosts, incarnations) = start(simulation);
         simulation.block_on(async {
             write_mixed(&client_of(&hosts).await, &[7; 2000], Duration::from_secs(10), 10).await;
             sleep(Duration::from_secs(2)).await;
-            flush(&hosts, &lives).await;
+            flush(&hosts, &incarnations).await;
         });
-        assert!(lives.iter().all(|life| keys_in_tables(life) == u64::from(KEYS)));
-        drop(lives);
+        assert!(
+            incarnations.iter().all(|incarnation| keys_in_tables(incarnation) == u64::from(KEYS))
+        );
+        drop(incarnations);
         hosts.iter().for_each(Host::crash);
         simulation.run_for(Duration::from_secs(30));
         let restart = |host: &Host| {
             host.start();
-            let life = Incarnation::begin(host, 1);
+            let incarnation = Incarnation::begin(host, 1);
             // The last store returns when the others have removed their keys.
             simulation.run_for(Duration::from_secs(20));
-            life
+            incarnation
         };
-        let lives: Vec<_> = hosts.iter().map(restart).collect();
-        for life in &lives {
-            assert_eq!(keys_in_tables(life), u64::from(KEYS / 10));
+        let incarnations: Vec<_> = hosts.iter().map(restart).collect();
+        for incarnation in &incarnations {
+            assert_eq!(keys_in_tables(incarnation), u64::from(KEYS / 10));
         }
     });
 }

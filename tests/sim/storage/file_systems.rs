@@ -3,7 +3,7 @@
 use crate::support::client::with_client_of;
 use crate::support::data::{fill, key};
 use crate::support::regions::{merge, split, until};
-use crate::support::scenario::{FAMILY, tell_with};
+use crate::support::scenario::{FAMILY, run_with_limits};
 use crate::support::single_store::alone;
 use crate::support::store::limits;
 use futures_util::future::join;
@@ -32,28 +32,28 @@ fn regions_split_and_merge_without_hard_links() {
 
 #[test]
 fn a_snapshot_is_sent_and_installed_without_hard_links() {
-    tell_with(1..2, ShardLimits { replicas: 0, ..limits() }, async |story| {
-        let cluster = story.cluster;
+    run_with_limits(1..2, ShardLimits { replicas: 0, ..limits() }, async |scenario| {
+        let cluster = scenario.cluster;
         cluster.stores.iter().for_each(|store| store.host.refuse_links(Some(EOPNOTSUPP)));
-        story.lead_from(0).await;
-        story.remove(4).await;
-        story.put(b"key", b"copied").await;
+        scenario.lead_from(0).await;
+        scenario.remove(4).await;
+        scenario.put(b"key", b"copied").await;
         let installed = cluster.snapshots_installed();
-        story.change(4, PeerChangeKind::AddVoter).await;
+        scenario.change(4, PeerChangeKind::AddVoter).await;
         until("a snapshot", SECOND, async || cluster.snapshots_installed() > installed).await;
-        story.lead_from(4).await;
-        assert_eq!(story.get(b"key").await.unwrap(), b"copied");
+        scenario.lead_from(4).await;
+        assert_eq!(scenario.get(b"key").await.unwrap(), b"copied");
     });
 }
 
 #[test]
 fn a_core_that_copies_keeps_two_snapshots_and_sends_all() {
-    tell_with(1..2, ShardLimits { replicas: 0, ..limits() }, async |story| {
-        let (cluster, leader) = (story.cluster, &story.cluster.stores[0]);
+    run_with_limits(1..2, ShardLimits { replicas: 0, ..limits() }, async |scenario| {
+        let (cluster, leader) = (scenario.cluster, &scenario.cluster.stores[0]);
         leader.host.refuse_links(Some(EOPNOTSUPP));
         leader.shards()[0].engine().expect_copies();
-        story.lead_from(0).await;
-        story.remove(4).await;
+        scenario.lead_from(0).await;
+        scenario.remove(4).await;
         let keys: Vec<_> = (0..5).map(key).collect();
         let client = cluster.client(0).await;
         for key in &keys {
@@ -63,7 +63,7 @@ fn a_core_that_copies_keeps_two_snapshots_and_sends_all() {
         sleep(2 * SECOND).await;
         let installed = cluster.snapshots_installed();
         for key in &keys {
-            let region = story.half_with(key).await;
+            let region = scenario.half_with(key).await;
             region.lead_from(0).await;
             region.change(4, PeerChangeKind::AddLearner).await;
         }

@@ -76,11 +76,11 @@ fn each_store_keeps_the_formats_alone_and_on_other_cores() {
     with_cluster(4, async |cluster| {
         sleep(Duration::from_secs(1)).await;
         assert!(cluster.stores.iter().all(|store| written(store) == FormatSet::ALL));
-        (0..4).for_each(|place| cluster.cut_power(place));
-        for (place, cores) in [1, 3, 1, 2].into_iter().enumerate() {
-            cluster.restart(place, cores).await;
-            assert_eq!(written(&cluster.stores[place]), FormatSet::ALL);
-            cluster.cut_power(place);
+        (0..4).for_each(|index| cluster.cut_power(index));
+        for (index, cores) in [1, 3, 1, 2].into_iter().enumerate() {
+            cluster.restart(index, cores).await;
+            assert_eq!(written(&cluster.stores[index]), FormatSet::ALL);
+            cluster.cut_power(index);
         }
     });
 }

@@ -34,13 +34,13 @@ pub(crate) struct AdminCounts {
 
 impl AdminCounts {
     /// Whether each of the wishes was granted once.
-    pub(crate) fn has_each(&self, wishes: AdminMix) -> bool {
-        let has = |is_wished: bool, counts: &[&Cell<u64>]| {
-            !is_wished || counts.iter().all(|count| count.get() > 0)
+    pub(crate) fn has_each(&self, mix: AdminMix) -> bool {
+        let has = |is_enabled: bool, counts: &[&Cell<u64>]| {
+            !is_enabled || counts.iter().all(|count| count.get() > 0)
         };
-        has(wishes.splits, &[&self.splits])
-            && has(wishes.transfers, &[&self.transfers])
-            && has(wishes.changes, &[&self.added, &self.removed, &self.moved])
+        has(mix.splits, &[&self.splits])
+            && has(mix.transfers, &[&self.transfers])
+            && has(mix.changes, &[&self.added, &self.removed, &self.moved])
     }
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Administrator {
     routes: Routes,
     random: Random,
     done: Rc<AdminCounts>,
-    wishes: AdminMix,
+    mix: AdminMix,
 }
 
 impl Administrator {
@@ -73,9 +73,9 @@ impl Administrator {
         routes: Routes,
         random: Random,
         done: Rc<AdminCounts>,
-        wishes: AdminMix,
+        mix: AdminMix,
     ) -> Self {
-        Self { session, routes, random, done, wishes }
+        Self { session, routes, random, done, mix }
     }
 
     /// Has wishes until the session stops.
@@ -88,24 +88,26 @@ impl Administrator {
                 continue;
             }
             let region = regions[self.random.index(regions.len())].clone();
-            let Some(wish) = self.wish(&region, regions.len()).filter(|wish| self.may(wish)) else {
+            let Some(request) =
+                self.draw_request(&region, regions.len()).filter(|request| self.may(request))
+            else {
                 continue;
             };
-            if self.ask(&region, &wish).await {
-                self.count(&wish);
+            if self.ask(&region, &request).await {
+                self.count(&request);
             }
         }
     }
 
-    fn may(&self, wish: &AdminRequest) -> bool {
-        match wish {
-            AdminRequest::Split(_) => self.wishes.splits,
-            AdminRequest::Transfer(_) => self.wishes.transfers,
-            AdminRequest::Change(_) => self.wishes.changes,
+    fn may(&self, request: &AdminRequest) -> bool {
+        match request {
+            AdminRequest::Split(_) => self.mix.splits,
+            AdminRequest::Transfer(_) => self.mix.transfers,
+            AdminRequest::Change(_) => self.mix.changes,
         }
     }
 
-    fn wish(&mut self, region: &Region, regions: usize) -> Option<AdminRequest> {
+    fn draw_request(&mut self, region: &Region, regions: usize) -> Option<AdminRequest> {
         let mut on = |wanted: fn(PeerRole) -> bool| {
             let there: Vec<_> = region
                 .peers
@@ -174,12 +176,12 @@ impl Administrator {
     }
 
     /// Brings a wish to the region's leader. Whether it was granted.
-    async fn ask(&mut self, region: &Region, wish: &AdminRequest) -> bool {
+    async fn ask(&mut self, region: &Region, request: &AdminRequest) -> bool {
         for _ in 0..TRIES_MAX {
             let store = self.routes.leader(region);
             let Some((_, client)) = self.routes.connect_to(store).await else { return false };
             let client = client.with_timeout(Duration::from_secs(5));
-            let answer = match wish {
+            let answer = match request {
                 AdminRequest::Split(key) => client
                     .ask(&admin::Split::raw((std::slice::from_ref(key)).to_vec()))
                     .await
@@ -208,9 +210,9 @@ impl Administrator {
         false
     }
 
-    fn count(&self, wish: &AdminRequest) {
+    fn count(&self, request: &AdminRequest) {
         let done = &self.done;
-        let counter = match wish {
+        let counter = match request {
             AdminRequest::Split(_) => &done.splits,
             AdminRequest::Transfer(_) => &done.transfers,
             AdminRequest::Change(changes) if changes.len() > 2 => &done.replaced,

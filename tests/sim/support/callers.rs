@@ -70,12 +70,12 @@ impl Session {
     }
 
     fn count(&self, answer: &Answer) {
-        let place = match answer {
+        let index = match answer {
             Answer::Done(_) => 0,
             Answer::Refused(_) => 1,
             Answer::Unknown(_) => 2,
         };
-        self.counts[place].set(self.counts[place].get() + 1);
+        self.counts[index].set(self.counts[index].get() + 1);
     }
 }
 
@@ -167,9 +167,9 @@ impl Caller {
 
     async fn once(&mut self) {
         let group = self.random.index(GROUPS);
-        let place =
+        let index =
             if self.random.below(2) == 0 { 0 } else { 1 + self.random.index(GROUP_KEYS - 1) };
-        let number = group * GROUP_KEYS + place;
+        let number = group * GROUP_KEYS + index;
         match self.random.below(100) {
             0..36 => {
                 let read_from = self.any_source();
@@ -178,9 +178,9 @@ impl Caller {
             36..60 => self.put(number).await,
             60..66 => self.delete(number).await,
             66..78 => self.compare_and_swap(number).await,
-            78..86 => self.batch_put(group, place).await,
-            86..93 => self.batch_get(group, place).await,
-            _ => self.scan(group, place).await,
+            78..86 => self.batch_put(group, index).await,
+            86..93 => self.batch_get(group, index).await,
+            _ => self.scan(group, index).await,
         }
     }
 
@@ -238,14 +238,14 @@ impl Caller {
     }
 
     /// Some neighbours of a group, as they are numbered.
-    fn neighbours(&mut self, group: usize, place: usize) -> std::ops::Range<usize> {
+    fn neighbours(&mut self, group: usize, index: usize) -> std::ops::Range<usize> {
         let count = 2 + self.random.index(BATCH_KEYS_MAX - 1);
-        let first = group * GROUP_KEYS + place.min(GROUP_KEYS - count);
+        let first = group * GROUP_KEYS + index.min(GROUP_KEYS - count);
         first..first + count
     }
 
-    async fn batch_put(&mut self, group: usize, place: usize) {
-        let numbers = self.neighbours(group, place);
+    async fn batch_put(&mut self, group: usize, index: usize) {
+        let numbers = self.neighbours(group, index);
         let writes: Vec<_> = numbers.map(|number| (key(number), self.session.fresh())).collect();
         let mut operations = Operations::default();
         for (key, value) in &writes {
@@ -256,8 +256,8 @@ impl Caller {
         self.write(&first, Operation::BatchPut { writes }, call).await;
     }
 
-    async fn batch_get(&mut self, group: usize, place: usize) {
-        let keys: Vec<_> = self.neighbours(group, place).map(key).collect();
+    async fn batch_get(&mut self, group: usize, index: usize) {
+        let keys: Vec<_> = self.neighbours(group, index).map(key).collect();
         let mut operations = Operations::default();
         for key in &keys {
             operations.get(FAMILY, key);
@@ -283,8 +283,8 @@ impl Caller {
     }
 
     /// Scans part of a group, as far as one region has it.
-    async fn scan(&mut self, group: usize, place: usize) {
-        let first = group * GROUP_KEYS + place;
+    async fn scan(&mut self, group: usize, index: usize) {
+        let first = group * GROUP_KEYS + index;
         let last = (group + 1) * GROUP_KEYS;
         let limit = 1 + self.random.index(GROUP_KEYS);
         let (begun, read_from) = (tick(), self.any_source());

@@ -35,9 +35,9 @@ const ALL: CampaignConfig = CampaignConfig {
     of_stores: &Fault::OF_STORES,
     of_links: &Fault::OF_LINKS,
     of_machines: &Fault::OF_MACHINES,
-    wishes: AdminMix { splits: true, transfers: true, changes: true },
+    mix: AdminMix { splits: true, transfers: true, changes: true },
     snapshots_min: 0,
-    each_wish: false,
+    needs_each_request: false,
     joins: true,
     reshapes: true,
 };
@@ -65,11 +65,11 @@ pub(crate) struct CampaignConfig {
     pub(crate) of_stores: &'static [Fault],
     pub(crate) of_links: &'static [Fault],
     pub(crate) of_machines: &'static [Fault],
-    pub(crate) wishes: AdminMix,
+    pub(crate) mix: AdminMix,
     /// Snapshots that a seed waits for, beside those that the first peers were made by.
     pub(crate) snapshots_min: u64,
     /// Whether a seed goes on until each of the wishes was granted once.
-    pub(crate) each_wish: bool,
+    pub(crate) needs_each_request: bool,
     /// Whether a store may join while all this goes on.
     pub(crate) joins: bool,
     /// Whether regions merge, change cores, and are split by load.
@@ -112,7 +112,7 @@ impl CampaignRun<'_> {
             routes,
             random,
             self.done.clone(),
-            self.setting.wishes,
+            self.setting.mix,
         );
         callers.push(self.clients.spawn_core(core(self.setting.callers), administrator.run()));
         if self.setting.reshapes {
@@ -143,7 +143,7 @@ impl CampaignRun<'_> {
                 || self.session.operations() < self.setting.operations_min
                 || self.counts.kinds() < self.setting.kinds_min
                 || self.cluster.snapshots_installed() < snapshots_min
-                || (self.setting.each_wish && !self.done.has_each(self.setting.wishes))
+                || (self.setting.needs_each_request && !self.done.has_each(self.setting.mix))
             {
                 pinion_runtime::sleep(LOOK_EVERY).await;
             }
@@ -195,10 +195,10 @@ fn end_without_false_alarms(cluster: &Cluster) {
     let went_back =
         cluster.stores.iter().flat_map(Store::shards).any(|shard| testing::went_back(&shard));
     assert!(!went_back, "a store takes it that it lost part of its logs, and did not");
-    for place in 0..cluster.stores.len() {
-        let set_aside = testing::files_set_aside(&cluster.stores[place].shards());
+    for index in 0..cluster.stores.len() {
+        let set_aside = testing::files_set_aside(&cluster.stores[index].shards());
         assert_eq!(set_aside, 0, "a crash has left files that a start cannot explain");
-        cluster.end_life(place);
+        cluster.end_incarnation(index);
     }
     assert_eq!(cluster.file_losses.get(), 0, "a store took its own changes for a loss of files");
 }
@@ -255,7 +255,7 @@ fn play_in(simulation: &Simulation, setting: &CampaignConfig, seed: u64) -> Cove
         reached.add("stores that joined meanwhile", u64::from(joins));
     }
     reached.add(SIMULATED, simulation.elapsed().saturating_sub(before).as_secs());
-    reached.add("restarts", cluster.stores.iter().map(|store| store.lives() - 1).sum());
+    reached.add("restarts", cluster.stores.iter().map(|store| store.incarnations() - 1).sum());
     reached.add_retained(&cluster);
     reached.add_faults(&play.counts);
     reached.add_clients(&play.session);

@@ -71,9 +71,9 @@ pub(crate) struct Cluster<'a> {
 pub(crate) struct Store {
     pub(crate) host: Host,
     pub(crate) cores: Cell<u16>,
-    life: RefCell<Option<Incarnation>>,
+    incarnation: RefCell<Option<Incarnation>>,
     /// How often it has started.
-    lives: Cell<u64>,
+    incarnations: Cell<u64>,
     /// Whether its disk fails: a core of it may stop, or not start.
     pub(crate) is_sick: Cell<bool>,
     /// Where its core 0 listens.
@@ -82,14 +82,16 @@ pub(crate) struct Store {
 
 impl Store {
     /// The id that the cluster gives to the store that joins at this place.
-    pub(crate) fn id(place: usize) -> StoreId {
-        StoreId(place as u64 + 1)
+    pub(crate) fn id(index: usize) -> StoreId {
+        StoreId(index as u64 + 1)
     }
 
     /// The cores that serve; none while the store is down or starting.
     pub(crate) fn shards(&self) -> Vec<Shard> {
-        match &*self.life.borrow() {
-            Some(life) if self.host.is_up() && life.is_begun() => life.shards(),
+        match &*self.incarnation.borrow() {
+            Some(incarnation) if self.host.is_up() && incarnation.is_begun() => {
+                incarnation.shards()
+            }
             _ => Vec::new(),
         }
     }
@@ -108,24 +110,24 @@ impl Store {
     }
 
     /// How often it has started.
-    pub(crate) fn lives(&self) -> u64 {
-        self.lives.get()
+    pub(crate) fn incarnations(&self) -> u64 {
+        self.incarnations.get()
     }
 
     /// Why a core of it stopped, or did not start, if one did though no disk failed.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.trouble().filter(|_| !self.is_sick.get())
+        self.failure_report().filter(|_| !self.is_sick.get())
     }
 
     /// Whether a core of it stopped, or did not start.
     pub(crate) fn has_failed(&self) -> bool {
-        self.trouble().is_some()
+        self.failure_report().is_some()
     }
 
-    fn trouble(&self) -> Option<String> {
-        let life = self.life.borrow();
-        let life = life.as_ref()?;
-        life.refused().or_else(|| life.failures().pop())
+    fn failure_report(&self) -> Option<String> {
+        let incarnation = self.incarnation.borrow();
+        let incarnation = incarnation.as_ref()?;
+        incarnation.refused().or_else(|| incarnation.failures().pop())
     }
 }
 
@@ -168,13 +170,13 @@ impl<'a> Cluster<'a> {
         let host = self.simulation.add_host(&format!("store-{number}"));
         let first = self.stores.first();
         let join = first.map(|first| join(&first.host, &host, cores)).unwrap_or_default();
-        let life = Incarnation::begin_with(&host, cores, &join, self.limits);
-        assert!(life.wait(self.simulation, &host), "nothing cuts the power");
+        let incarnation = Incarnation::begin_with(&host, cores, &join, self.limits);
+        assert!(incarnation.wait(self.simulation, &host), "nothing cuts the power");
         self.stores.push(Store {
             host,
             cores: Cell::new(cores),
-            life: RefCell::new(Some(life)),
-            lives: Cell::new(1),
+            incarnation: RefCell::new(Some(incarnation)),
+            incarnations: Cell::new(1),
             is_sick: Cell::new(false),
             port: Cell::new(PORT),
         });
@@ -183,12 +185,12 @@ impl<'a> Cluster<'a> {
     /// A host for one more store, which is to [join](Self::join) later. It is the last.
     pub(crate) fn expect_store(&mut self) {
         let host = self.simulation.add_host(&format!("store-{}", self.stores.len() + 1));
-        let (cores, lives) = (Cell::new(1), Cell::new(0));
+        let (cores, incarnations) = (Cell::new(1), Cell::new(0));
         self.stores.push(Store {
             host,
             cores,
-            life: RefCell::default(),
-            lives,
+            incarnation: RefCell::default(),
+            incarnations,
             is_sick: Cell::new(false),
             port: Cell::new(PORT),
         });
@@ -196,50 +198,50 @@ impl<'a> Cluster<'a> {
 
     /// How many stores have joined; the one that has not is the last.
     pub(crate) fn present(&self) -> usize {
-        self.stores.iter().filter(|store| store.lives() > 0).count()
+        self.stores.iter().filter(|store| store.incarnations() > 0).count()
     }
 
     /// Lets the store join that is expected, by whichever store answers, however often that takes.
-    pub(crate) async fn join(&self, place: usize, cores: u16) {
-        let store = &self.stores[place];
+    pub(crate) async fn join(&self, index: usize, cores: u16) {
+        let store = &self.stores[index];
         store.cores.set(cores);
-        for member in (0..place).cycle().take(JOIN_TRIES_MAX) {
+        for member in (0..index).cycle().take(JOIN_TRIES_MAX) {
             let join = join(&self.stores[member].host, &store.host, cores);
-            let life = Incarnation::begin_with(&store.host, cores, &join, self.limits);
-            while !life.is_begun() && life.refused().is_none() {
+            let incarnation = Incarnation::begin_with(&store.host, cores, &join, self.limits);
+            while !incarnation.is_begun() && incarnation.refused().is_none() {
                 pinion_runtime::sleep(LOOK_EVERY).await;
             }
-            let Some(refused) = life.refused() else {
-                *store.life.borrow_mut() = Some(life);
-                return store.lives.set(1);
+            let Some(refused) = incarnation.refused() else {
+                *store.incarnation.borrow_mut() = Some(incarnation);
+                return store.incarnations.set(1);
             };
-            log::debug!("-- store {} does not join yet: {refused}", Store::id(place));
+            log::debug!("-- store {} does not join yet: {refused}", Store::id(index));
             store.host.kill();
             store.host.start();
             pinion_runtime::sleep(JOIN_RESTS).await;
         }
-        panic!("store {} does not join", Store::id(place));
+        panic!("store {} does not join", Store::id(index));
     }
 
     /// Notes what a store's life has done, which has ended or is about to. A life in which a core
     /// failed, though no disk did, is a defect.
-    pub(crate) fn end_life(&self, place: usize) {
-        let store = &self.stores[place];
+    pub(crate) fn end_incarnation(&self, index: usize) {
+        let store = &self.stores[index];
         assert_eq!(
             store.failure(),
             None,
             "a core of store {} failed though its disk did not",
-            Store::id(place)
+            Store::id(index)
         );
-        if let Some(life) = store.life.take() {
-            self.done.borrow_mut().extend(life.statistics());
-            let split = life.shards().iter().map(testing::regions_split).sum::<u64>();
+        if let Some(incarnation) = store.incarnation.take() {
+            self.done.borrow_mut().extend(incarnation.statistics());
+            let split = incarnation.shards().iter().map(testing::regions_split).sum::<u64>();
             self.regions_split.update(|before| before + split);
-            let quiet = life.shards().iter().map(testing::hibernation_count).sum::<u64>();
+            let quiet = incarnation.shards().iter().map(testing::hibernation_count).sum::<u64>();
             self.gone_quiet.update(|before| before + quiet);
-            let losses = life.shards().iter().map(testing::file_losses).sum::<u64>();
+            let losses = incarnation.shards().iter().map(testing::file_losses).sum::<u64>();
             self.file_losses.update(|before| before + losses);
-            let forwarded = life.shards().iter().map(testing::calls_forwarded).sum::<u64>();
+            let forwarded = incarnation.shards().iter().map(testing::calls_forwarded).sum::<u64>();
             self.forwarded.update(|before| before + forwarded);
             for (sum, (_, count)) in self
                 .reshaped
@@ -248,21 +250,21 @@ impl<'a> Cluster<'a> {
                 .chain(self.retained.iter().zip(RETAINED))
                 .chain(self.value_records.iter().zip(VALUE_RECORDS))
             {
-                sum.update(|before| before + life.shards().iter().map(count).sum::<u64>());
+                sum.update(|before| before + incarnation.shards().iter().map(count).sum::<u64>());
             }
         }
     }
 
     /// Cuts the power of a store.
-    pub(crate) fn cut_power(&self, place: usize) {
-        self.end_life(place);
-        self.stores[place].host.crash();
+    pub(crate) fn cut_power(&self, index: usize) {
+        self.end_incarnation(index);
+        self.stores[index].host.crash();
     }
 
     /// Stops a store as its operator does: every core hands over what it leads and answers what is
     /// under way, and then the process ends.
-    pub(crate) async fn stop(&self, place: usize) {
-        let store = &self.stores[place];
+    pub(crate) async fn stop(&self, index: usize) {
+        let store = &self.stores[index];
         let stopping: Vec<_> = store
             .shards()
             .into_iter()
@@ -278,23 +280,23 @@ impl<'a> Cluster<'a> {
         assert!(
             begun.elapsed() < STOP_MAX,
             "store {} took {:?} to stop",
-            Store::id(place),
+            Store::id(index),
             begun.elapsed()
         );
-        self.end_life(place);
+        self.end_incarnation(index);
         store.host.kill();
     }
 
     /// Starts a store that is down, on so many cores; waits until it serves, or goes down again.
-    pub(crate) async fn restart(&self, place: usize, cores: u16) {
-        let store = &self.stores[place];
+    pub(crate) async fn restart(&self, index: usize, cores: u16) {
+        let store = &self.stores[index];
         store.host.start();
-        self.begin(place, cores).await;
+        self.begin(index, cores).await;
     }
 
     /// Removes all that a store has on its disk. It is down before and after.
-    pub(crate) async fn lose_disk(&self, place: usize) {
-        let host = &self.stores[place].host;
+    pub(crate) async fn lose_disk(&self, index: usize) {
+        let host = &self.stores[index].host;
         host.start();
         let removed = host.spawn_core(CoreId(0), async {
             fs::remove_dir_all("/store").await.unwrap();
@@ -305,24 +307,30 @@ impl<'a> Cluster<'a> {
     }
 
     /// Starts the cores of a store whose host is up.
-    pub(crate) async fn begin(&self, place: usize, cores: u16) {
-        let store = &self.stores[place];
+    pub(crate) async fn begin(&self, index: usize, cores: u16) {
+        let store = &self.stores[index];
         store.cores.set(cores);
-        store.lives.set(store.lives.get() + 1);
+        store.incarnations.set(store.incarnations.get() + 1);
         let addresses = addresses_from(&store.host, store.port.get(), cores);
         let join = Join { stores: self.join_list.clone(), addresses };
-        let life = Incarnation::begin_at(&store.host, store.port.get(), cores, &join, self.limits);
-        *store.life.borrow_mut() = Some(life.clone());
+        let incarnation =
+            Incarnation::begin_at(&store.host, store.port.get(), cores, &join, self.limits);
+        *store.incarnation.borrow_mut() = Some(incarnation.clone());
         let begun = pinion_runtime::now();
-        while store.host.is_up() && !life.is_begun() {
-            if store.is_sick.get() && life.refused().is_some() {
+        while store.host.is_up() && !incarnation.is_begun() {
+            if store.is_sick.get() && incarnation.refused().is_some() {
                 return;
             }
-            assert_eq!(life.refused(), None, "a core of store {} does not start", Store::id(place));
+            assert_eq!(
+                incarnation.refused(),
+                None,
+                "a core of store {} does not start",
+                Store::id(index)
+            );
             assert!(
                 begun.elapsed() < START_MAX,
                 "store {} does not start in time",
-                Store::id(place)
+                Store::id(index)
             );
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
@@ -336,8 +344,8 @@ impl<'a> Cluster<'a> {
     }
 
     /// A client of one store.
-    pub(crate) async fn client(&self, place: usize) -> Client {
-        Client::connect(self.stores[place].address())
+    pub(crate) async fn client(&self, index: usize) -> Client {
+        Client::connect(self.stores[index].address())
             .await
             .unwrap()
             .with_timeout(Duration::from_secs(2))
@@ -374,9 +382,9 @@ impl<'a> Cluster<'a> {
     ) -> T {
         const WITHIN: Duration = Duration::from_secs(30);
         let begun = pinion_runtime::now();
-        for place in (0..self.stores.len()).cycle() {
-            if self.stores[place].host.is_up()
-                && let Some(done) = call(&self.client(place).await).await
+        for index in (0..self.stores.len()).cycle() {
+            if self.stores[index].host.is_up()
+                && let Some(done) = call(&self.client(index).await).await
             {
                 return done;
             }
@@ -394,15 +402,15 @@ pub(crate) async fn restart_all(
     pause: Duration,
     copies: &[DiskCopy],
 ) -> Vec<DiskCopy> {
-    (0..cluster.stores.len()).for_each(|place| cluster.cut_power(place));
+    (0..cluster.stores.len()).for_each(|index| cluster.cut_power(index));
     let made = cluster.stores.iter().map(|store| store.host.copy_disk()).collect();
     if !copies.is_empty() {
         super::observer::allow_forks();
     }
     cluster.stores.iter().zip(copies).for_each(|(store, copy)| store.host.restore_disk(copy));
     sleep(pause).await;
-    for (place, store) in cluster.stores.iter().enumerate() {
-        cluster.restart(place, store.cores.get()).await;
+    for (index, store) in cluster.stores.iter().enumerate() {
+        cluster.restart(index, store.cores.get()).await;
     }
     made
 }

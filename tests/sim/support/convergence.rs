@@ -42,11 +42,11 @@ pub(crate) async fn demand(cluster: &Cluster<'_>, seen: &mut Observer) {
 
 fn held(cluster: &Cluster<'_>) -> PeersByRegion {
     let mut held = PeersByRegion::new();
-    for (place, store) in cluster.stores.iter().enumerate() {
+    for (index, store) in cluster.stores.iter().enumerate() {
         for shard in store.shards() {
             for peer in testing::peers(&shard) {
                 held.entry(peer.region.id).or_default().push((
-                    Store::id(place),
+                    Store::id(index),
                     shard.clone(),
                     peer,
                 ));
@@ -74,15 +74,15 @@ fn describe(cluster: &Cluster<'_>) -> String {
 }
 
 fn check(cluster: &Cluster<'_>, seen: &Observer) -> Result<PeersByRegion, String> {
-    for (place, store) in cluster.stores.iter().enumerate() {
+    for (index, store) in cluster.stores.iter().enumerate() {
         let shards = store.shards();
         if shards.is_empty() {
-            return Err(format!("store {} is not up", Store::id(place)));
+            return Err(format!("store {} is not up", Store::id(index)));
         }
         for shard in shards {
             let calls = testing::calls(&shard);
             if calls > 0 {
-                return Err(format!("{calls} calls are under way on store {}", Store::id(place)));
+                return Err(format!("{calls} calls are under way on store {}", Store::id(index)));
             }
         }
     }
@@ -115,8 +115,8 @@ fn check(cluster: &Cluster<'_>, seen: &Observer) -> Result<PeersByRegion, String
     ranges.sort();
     let mut next = Vec::new();
     let count = ranges.len();
-    for (place, (start, end)) in ranges.into_iter().enumerate() {
-        if start != next || (end.is_empty() && place + 1 < count) {
+    for (index, (start, end)) in ranges.into_iter().enumerate() {
+        if start != next || (end.is_empty() && index + 1 < count) {
             return Err(format!("there is a gap or an overlap at {next:?}"));
         }
         next = end;
@@ -132,9 +132,9 @@ async fn compare(cluster: &Cluster<'_>, held: &PeersByRegion) -> Result<bool, St
     for (id, peers) in held {
         let mut contents = Vec::new();
         for (store, shard, _) in peers {
-            let place = usize::try_from(store.0 - 1).expect("a cluster has few stores");
+            let index = usize::try_from(store.0 - 1).expect("a cluster has few stores");
             let (shard, region) = (shard.clone(), *id);
-            let reading = cluster.stores[place]
+            let reading = cluster.stores[index]
                 .host
                 .spawn_core(CHECKER, async move { testing::content(&shard, region).await });
             match reading.await.expect("all stores are up") {

@@ -11,10 +11,10 @@ use pinion_types::RegionId;
 
 /// The region of the key `a`, and the place of its leader.
 pub(crate) fn leader(cluster: &Cluster<'_>) -> (RegionId, usize) {
-    let led = |(place, store): (usize, &Store)| {
+    let led = |(index, store): (usize, &Store)| {
         let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));
         let peer = peers.find(|peer| peer.serves && peer.region.contains(Key::new(b"a").stored()));
-        Some((peer?.region.id, place))
+        Some((peer?.region.id, index))
     };
     cluster.stores.iter().enumerate().find_map(led).unwrap()
 }

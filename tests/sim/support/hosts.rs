@@ -33,14 +33,14 @@ pub(crate) async fn wait_for(cluster: &Cluster, holds: impl Fn(&[RegionInfo]) ->
 /// Three stores, each with a voter of every region.
 pub(crate) fn start(simulation: &Simulation) -> (Vec<Host>, Vec<Incarnation>) {
     let mut hosts: Vec<Host> = Vec::new();
-    let mut lives = Vec::new();
+    let mut incarnations = Vec::new();
     for number in 1..=STORES {
         let host = simulation.add_host(&format!("store-{number}"));
         let join = hosts.first().map(|first| join(first, &host, 1)).unwrap_or_default();
-        let life = Incarnation::begin_as(&host, 1, &join);
-        assert!(life.wait(simulation, &host), "nothing cuts the power");
+        let incarnation = Incarnation::begin_as(&host, 1, &join);
+        assert!(incarnation.wait(simulation, &host), "nothing cuts the power");
         hosts.push(host);
-        lives.push(life);
+        incarnations.push(incarnation);
     }
-    (hosts, lives)
+    (hosts, incarnations)
 }

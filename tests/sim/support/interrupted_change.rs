@@ -64,7 +64,7 @@ async fn cut_power_at(
         }
     };
     select(pin!(async { futures_util::join!(write(0), write(1), changing) }), pin!(cut)).await;
-    cluster.end_life(0);
+    cluster.end_incarnation(0);
     host.clear_disk_faults();
     cluster.restart(0, u16::try_from(1 + at % 3).unwrap()).await;
     assert_eq!(pinion_shard::testing::files_set_aside(&cluster.stores[0].shards()), 0);

@@ -201,7 +201,7 @@ impl Nemesis<'_> {
     pub(crate) async fn of_stores(mut self) {
         while self.rests().await {
             let fault = self.next();
-            self.trouble_store(fault).await;
+            self.inject_store_fault(fault).await;
         }
     }
 
@@ -209,7 +209,7 @@ impl Nemesis<'_> {
     pub(crate) async fn of_links(mut self) {
         while self.rests().await {
             let fault = self.next();
-            self.trouble_links(fault).await;
+            self.inject_link_fault(fault).await;
         }
     }
 
@@ -219,21 +219,21 @@ impl Nemesis<'_> {
         while self.rests().await {
             match self.next() {
                 WallClockJump => self.jump_wall_clock(&mut wrong_clocks).await,
-                fault => self.trouble_machine(fault).await,
+                fault => self.inject_machine_fault(fault).await,
             }
         }
-        for (place, seconds) in wrong_clocks {
-            move_wall_clock(&self.cluster.stores[place].host, -seconds);
+        for (index, seconds) in wrong_clocks {
+            move_wall_clock(&self.cluster.stores[index].host, -seconds);
         }
     }
 
     /// Lets the store that is to come join, in the midst of everything, if there is one.
     pub(crate) async fn joins(mut self) {
-        let place = self.cluster.present();
-        if place < self.cluster.stores.len() {
+        let index = self.cluster.present();
+        if index < self.cluster.stores.len() {
             pinion_runtime::sleep(Duration::from_micros(self.random.below(JOINS_WITHIN_US))).await;
             let cores = self.any_cores();
-            self.cluster.join(place, cores).await;
+            self.cluster.join(index, cores).await;
         }
     }
 
@@ -262,58 +262,58 @@ impl Nemesis<'_> {
         u16::try_from(1 + self.random.below(CORES_MAX)).expect("a store has few cores")
     }
 
-    async fn trouble_store(&mut self, fault: Fault) {
-        let (place, cluster) = (self.any_store(), self.cluster);
-        let store = &cluster.stores[place];
+    async fn inject_store_fault(&mut self, fault: Fault) {
+        let (index, cluster) = (self.any_store(), self.cluster);
+        let store = &cluster.stores[index];
         match fault {
             PowerCutAtIo => {
                 store
                     .host
                     .crash_at_io(store.host.io_count() + 1 + self.random.below(CUT_WITHIN_IOS));
-                self.wait_for_cut(place).await;
+                self.wait_for_cut(index).await;
             }
             PowerCutInRecovery => {
-                cluster.cut_power(place);
+                cluster.cut_power(index);
                 self.lasts().await;
                 store
                     .host
                     .crash_at_io(store.host.io_count() + 1 + self.random.below(CUT_WITHIN_IOS));
-                cluster.restart(place, store.cores.get()).await;
-                self.wait_for_cut(place).await;
+                cluster.restart(index, store.cores.get()).await;
+                self.wait_for_cut(index).await;
             }
             PowerCutOfAll => {
                 let present = cluster.present();
-                (0..present).for_each(|place| cluster.cut_power(place));
+                (0..present).for_each(|index| cluster.cut_power(index));
                 self.lasts().await;
                 let restarts = cluster.stores[..present].iter().enumerate();
                 let restarts =
-                    restarts.map(|(place, store)| cluster.restart(place, store.cores.get()));
+                    restarts.map(|(index, store)| cluster.restart(index, store.cores.get()));
                 futures_util::future::join_all(restarts).await;
                 return;
             }
             Kill => {
-                cluster.end_life(place);
+                cluster.end_incarnation(index);
                 store.host.kill();
             }
-            Stop => cluster.stop(place).await,
+            Stop => cluster.stop(index).await,
             Pause => {
                 store.host.pause();
                 pinion_runtime::sleep(between(&mut self.random, &PAUSE_US)).await;
                 store.host.resume();
                 return;
             }
-            MachinePause => return self.pause_machine(place).await,
-            DiskFails => return self.fail_disk(place).await,
-            DiskFull => return self.fill_disk(place).await,
-            BitFlip => return self.flip_bit(place).await,
-            _ => cluster.cut_power(place),
+            MachinePause => return self.pause_machine(index).await,
+            DiskFails => return self.fail_disk(index).await,
+            DiskFull => return self.fill_disk(index).await,
+            BitFlip => return self.flip_bit(index).await,
+            _ => cluster.cut_power(index),
         }
         self.lasts().await;
         let mut cores = store.cores.get();
         while fault == OtherCores && cores == store.cores.get() {
             cores = self.any_cores();
         }
-        cluster.restart(place, cores).await;
+        cluster.restart(index, cores).await;
     }
 
     /// Pauses a machine with both its clocks, if possible one that leads. The fault is met if a
@@ -342,29 +342,29 @@ impl Nemesis<'_> {
     /// Sets a wall clock wrong. Every other one stays so beyond this fault, so that stores start
     /// with wrong clocks, and most clocks may be wrong. The fault is met if the store notices it.
     async fn jump_wall_clock(&mut self, wrong_clocks: &mut BTreeMap<usize, i64>) {
-        let place = self.any_store();
-        let store = &self.cluster.stores[place];
+        let index = self.any_store();
+        let store = &self.cluster.stores[index];
         let seconds = self.random.below(2 * JUMP_SECONDS_MAX).cast_signed();
         let seconds = seconds - JUMP_SECONDS_MAX.cast_signed();
-        move_wall_clock(&store.host, seconds - wrong_clocks.insert(place, seconds).unwrap_or(0));
+        move_wall_clock(&store.host, seconds - wrong_clocks.insert(index, seconds).unwrap_or(0));
         self.lasts().await;
         if store.has_wrong_clock() {
             self.counts.meet(WallClockJump);
         }
         if self.random.below(2) == 0 {
-            wrong_clocks.remove(&place);
+            wrong_clocks.remove(&index);
             move_wall_clock(&store.host, -seconds);
         }
     }
 
     /// Waits for a power cut that was planned, and makes it when it does not come.
-    async fn wait_for_cut(&mut self, place: usize) {
-        let host = &self.cluster.stores[place].host;
+    async fn wait_for_cut(&mut self, index: usize) {
+        let host = &self.cluster.stores[index].host;
         let begun = pinion_runtime::now();
         while host.is_up() && begun.elapsed() < CUT_WAIT {
             pinion_runtime::sleep(Duration::from_micros(100)).await;
         }
-        self.cluster.end_life(place);
+        self.cluster.end_incarnation(index);
         if host.is_up() {
             host.crash();
         }
@@ -378,8 +378,8 @@ impl Nemesis<'_> {
         while second == first {
             second = self.random.index(self.cluster.stores.len() + 1);
         }
-        let host = |place: usize| {
-            self.cluster.stores.get(place).map_or(self.clients, |store| &store.host).clone()
+        let host = |index: usize| {
+            self.cluster.stores.get(index).map_or(self.clients, |store| &store.host).clone()
         };
         match self.random.below(2) {
             0 => (host(first), host(second)),
@@ -387,7 +387,7 @@ impl Nemesis<'_> {
         }
     }
 
-    async fn trouble_links(&mut self, fault: Fault) {
+    async fn inject_link_fault(&mut self, fault: Fault) {
         let simulation = self.cluster.simulation;
         let (from, to) = self.any_link();
         match fault {
@@ -413,21 +413,21 @@ impl Nemesis<'_> {
         let sides: Vec<bool> =
             self.cluster.stores.iter().map(|_| self.random.below(2) == 0).collect();
         let clients = self.random.below(3);
-        for (place, store) in self.cluster.stores.iter().enumerate() {
+        for (index, store) in self.cluster.stores.iter().enumerate() {
             for (other, there) in self.cluster.stores.iter().enumerate() {
-                if sides[place] != sides[other] {
+                if sides[index] != sides[other] {
                     self.cluster.simulation.block(&store.host, &there.host);
                 }
             }
-            if clients == u64::from(sides[place]) {
+            if clients == u64::from(sides[index]) {
                 self.cluster.simulation.partition(&store.host, self.clients);
             }
         }
     }
 
-    async fn trouble_machine(&mut self, fault: Fault) {
-        let place = self.any_store();
-        let host = &self.cluster.stores[place].host;
+    async fn inject_machine_fault(&mut self, fault: Fault) {
+        let index = self.any_store();
+        let host = &self.cluster.stores[index].host;
         match fault {
             SlowDisk => {
                 let latency = Duration::from_millis(1 + self.random.below(60));

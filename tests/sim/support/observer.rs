@@ -53,31 +53,32 @@ impl Observer {
 
     /// Looks at every store that is up, and at the peers of each core where one has changed.
     pub(crate) fn look(&mut self, cluster: &Cluster<'_>) {
-        for (place, store) in cluster.stores.iter().enumerate() {
-            assert_eq!(store.failure(), None, "a core of store {} stopped", Store::id(place));
+        for (index, store) in cluster.stores.iter().enumerate() {
+            assert_eq!(store.failure(), None, "a core of store {} stopped", Store::id(index));
             for shard in store.shards() {
                 let marks = testing::fingerprints(&shard);
-                let seen = self.marks.entry((place, store.lives(), shard.core())).or_default();
+                let seen =
+                    self.marks.entry((index, store.incarnations(), shard.core())).or_default();
                 if *seen == marks {
                     continue;
                 }
                 *seen = marks;
                 for peer in testing::peers(&shard) {
                     if !peer.is_uninitialized {
-                        self.take((place, store.lives()), &peer);
+                        self.take((index, store.incarnations()), &peer);
                     }
                 }
             }
         }
     }
 
-    fn take(&mut self, (place, life): (usize, u64), peer: &PeerState) {
+    fn take(&mut self, (index, incarnation): (usize, u64), peer: &PeerState) {
         let (region, epoch) = (peer.region.id, peer.region.epoch);
         if peer.is_leader {
             let leader = *self.leaders.entry((region, peer.term)).or_insert(peer.own);
             assert_eq!(leader, peer.own, "region {region} has two leaders in term {}", peer.term);
         }
-        let there = self.epochs.entry((place, life, region, peer.own)).or_insert(epoch);
+        let there = self.epochs.entry((index, incarnation, region, peer.own)).or_insert(epoch);
         assert!(
             !epoch.is_stale(*there),
             "peer {} of region {region} goes back from {there:?} to {epoch:?}",

@@ -53,17 +53,17 @@ struct PowerRun<'a> {
 impl PowerRun<'_> {
     /// One life: starts, is checked, written to, and loses its power.
     fn round(&mut self, number: u64) {
-        let life = self.start();
-        self.session(&life, number);
+        let incarnation = self.start();
+        self.session(&incarnation, number);
         if self.host.is_up() {
             self.host.crash();
         }
         self.reached.cuts += 1;
-        self.end(&life);
+        self.end(&incarnation);
     }
 
-    fn end(&mut self, life: &Incarnation) {
-        for statistics in life.statistics() {
+    fn end(&mut self, incarnation: &Incarnation) {
+        for statistics in incarnation.statistics() {
             self.reached.add_engine(&statistics);
         }
     }
@@ -80,8 +80,8 @@ impl PowerRun<'_> {
         let mut within = RECOVERY_IOS;
         while wanted > 0 {
             self.host.crash_at_io(self.host.io_count() + 1 + self.random.below(within));
-            let life = Incarnation::begin(&self.host, self.cores);
-            if life.wait(self.simulation, &self.host) {
+            let incarnation = Incarnation::begin(&self.host, self.cores);
+            if incarnation.wait(self.simulation, &self.host) {
                 // It was up before that: the next cut comes earlier.
                 self.host.crash();
                 within = (within / 2).max(1);
@@ -90,7 +90,7 @@ impl PowerRun<'_> {
                 wanted -= 1;
             }
             self.reached.cuts += 1;
-            self.end(&life);
+            self.end(&incarnation);
             self.host.clear_disk_faults();
             self.host.start();
             self.reached.restarts += 1;
@@ -98,13 +98,13 @@ impl PowerRun<'_> {
         let cores = if self.random.below(2) == 0 { 3 - self.cores } else { self.cores };
         self.reached.core_changes += u64::from(cores != self.cores && self.reached.restarts > 0);
         self.cores = cores;
-        let life = Incarnation::begin(&self.host, self.cores);
-        assert!(life.wait(self.simulation, &self.host), "nothing cuts the power");
-        life
+        let incarnation = Incarnation::begin(&self.host, self.cores);
+        assert!(incarnation.wait(self.simulation, &self.host), "nothing cuts the power");
+        incarnation
     }
 
     /// Checks everything, and writes until the power goes.
-    fn session(&mut self, life: &Incarnation, number: u64) {
+    fn session(&mut self, incarnation: &Incarnation, number: u64) {
         let addresses = addresses(&self.host, self.cores);
         let open = self.model.open() as u64;
         let session =
@@ -152,7 +152,7 @@ impl PowerRun<'_> {
         self.reached.cuts_at_io += u64::from(cut_at_io);
         self.reached.acknowledged += session.acknowledged() - before;
         self.reached.reads += session.reads();
-        let failures = life.failures();
+        let failures = incarnation.failures();
         assert!(failures.is_empty(), "a core failed though its disk did not: {failures:?}");
         self.model = session.model.replace(Model::new(Vec::new()));
         self.reached.broken_calls += self.model.open() as u64;
@@ -165,8 +165,8 @@ impl PowerRun<'_> {
             if !self.host.is_up() {
                 self.host.start();
             }
-            let life = Incarnation::begin(&self.host, self.cores);
-            assert!(life.wait(self.simulation, &self.host));
+            let incarnation = Incarnation::begin(&self.host, self.cores);
+            assert!(incarnation.wait(self.simulation, &self.host));
             let session = Session::new(std::mem::replace(&mut self.model, Model::new(Vec::new())));
             let address = addresses(&self.host, self.cores).remove(0);
             self.simulation.block_on(async {
@@ -176,7 +176,7 @@ impl PowerRun<'_> {
             self.model = session.model.into_inner();
             let checked = self.host.spawn_core(CoreId(CHECKER), demand_no_leftovers());
             self.simulation.block_on(checked).unwrap();
-            self.end(&life);
+            self.end(&incarnation);
             self.host.crash();
         }
     }

@@ -37,18 +37,18 @@ pub(crate) async fn move_leader(client: &Client, stored: &[u8]) {
 
 /// The place of the store that issues timestamps, unless it is this one.
 fn oracle_but(cluster: &Cluster<'_>, not: Option<usize>) -> Option<usize> {
-    let leads = |place: &usize| {
-        let shards = cluster.stores[*place].shards();
+    let leads = |index: &usize| {
+        let shards = cluster.stores[*index].shards();
         let mut peers = shards.iter().flat_map(testing::peers);
         peers.any(|peer| peer.serves && peer.region.contains(&[Zone::System.prefix()]))
     };
-    (0..STORES).filter(|place| Some(*place) != not).find(leads)
+    (0..STORES).filter(|index| Some(*index) != not).find(leads)
 }
 
 pub(crate) async fn next_oracle(cluster: &Cluster<'_>, not: Option<usize>) -> usize {
     loop {
-        if let Some(place) = oracle_but(cluster, not) {
-            return place;
+        if let Some(index) = oracle_but(cluster, not) {
+            return index;
         }
         sleep(Duration::from_millis(10)).await;
     }

@@ -92,8 +92,9 @@ fn take_of_any_kind(files: &mut Vec<PathBuf>) -> PathBuf {
     kinds.sort();
     kinds.dedup();
     let chosen = &kinds[below(kinds.len())];
-    let places: Vec<_> = (0..files.len()).filter(|place| kind(&files[*place]) == *chosen).collect();
-    files.remove(places[below(places.len())])
+    let indexes: Vec<_> =
+        (0..files.len()).filter(|index| kind(&files[*index]) == *chosen).collect();
+    files.remove(indexes[below(indexes.len())])
 }
 
 fn away(number: usize) -> PathBuf {

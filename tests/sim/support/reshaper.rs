@@ -56,8 +56,8 @@ async fn once(
     if regions.len() < 3 && (regions.len() < 2 || random.below(2) == 0) {
         return client.split_in(zone, &[key]).await.map(drop);
     }
-    let place = random.index(regions.len() - 1);
-    let moved = &regions[place + random.index(2)];
+    let index = random.index(regions.len() - 1);
+    let moved = &regions[index + random.index(2)];
     let any = moved.region.peers[random.index(moved.region.peers.len())];
     let store = moved.leader.filter(|_| random.below(2) == 0).unwrap_or(any).store;
     let core = CoreId(u16::try_from(random.below(CORES_MAX)).unwrap());
@@ -75,8 +75,8 @@ async fn once(
             }
         }
     };
-    let right = &regions[place + 1].region;
-    let merge = MergeRegions { regions: [regions[place].region.id, right.id], dry_run: false };
+    let right = &regions[index + 1].region;
+    let merge = MergeRegions { regions: [regions[index].region.id, right.id], dry_run: false };
     futures_util::join!(client.merge(merge), disturb).0?;
     if again {
         // A replica that lags must not take the new border for the old one.

@@ -27,29 +27,29 @@ pub(crate) struct Scenario<'a> {
 
 /// Tells a story once for each seed, of stores that give their regions so many voters; 0 leaves
 /// them as they are.
-pub(crate) fn tell_of(
+pub(crate) fn run_with_replicas(
     seeds: std::ops::Range<u64>,
     replicas: usize,
-    story: impl AsyncFn(Scenario<'_>) + Send + Sync,
+    scenario: impl AsyncFn(Scenario<'_>) + Send + Sync,
 ) {
-    tell_with(seeds, ShardLimits { replicas, ..limits() }, story);
+    run_with_limits(seeds, ShardLimits { replicas, ..limits() }, scenario);
 }
 
 /// The same of stores that accept something else.
-pub(crate) fn tell_with(
+pub(crate) fn run_with_limits(
     seeds: std::ops::Range<u64>,
     limits: ShardLimits,
-    story: impl AsyncFn(Scenario<'_>) + Send + Sync,
+    scenario: impl AsyncFn(Scenario<'_>) + Send + Sync,
 ) {
-    tell_prepared(seeds, limits, || (), story);
+    run_prepared(seeds, limits, || (), scenario);
 }
 
 /// The same, with a function that runs on each seed's thread before the stores start.
-pub(crate) fn tell_prepared(
+pub(crate) fn run_prepared(
     seeds: std::ops::Range<u64>,
     limits: ShardLimits,
     prepare: fn(),
-    story: impl AsyncFn(Scenario<'_>) + Send + Sync,
+    scenario: impl AsyncFn(Scenario<'_>) + Send + Sync,
 ) {
     seeds::log_if_asked();
     for seed in seeds::fixed(seeds) {
@@ -61,15 +61,15 @@ pub(crate) fn tell_prepared(
             cluster.wait_for_voters(limits.replicas.max(1));
             simulation.block_on(async {
                 let region = region_of(&cluster, b"k1").expect("a region has the key");
-                let told = Scenario { cluster: &cluster, region };
-                for place in 0..STORES {
-                    told.change(place, PeerChangeKind::AddVoter).await;
+                let prepared = Scenario { cluster: &cluster, region };
+                for index in 0..STORES {
+                    prepared.change(index, PeerChangeKind::AddVoter).await;
                 }
                 // Stories about links need them from the start.
                 let shards = || cluster.stores.iter().flat_map(Store::shards);
                 let know_all = || shards().all(|it| testing::stores_reached(&it) == STORES - 1);
-                told.wait_for("links between all stores", || know_all().then_some(())).await;
-                story(told).await;
+                prepared.wait_for("links between all stores", || know_all().then_some(())).await;
+                scenario(prepared).await;
             });
         });
     }
@@ -94,7 +94,7 @@ impl Scenario<'_> {
             let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));
             peers.any(|peer| peer.region.id == region && peer.serves)
         };
-        (0..STORES).filter(|place| counts(*place)).find(|place| leads(&self.cluster.stores[*place]))
+        (0..STORES).filter(|index| counts(*index)).find(|index| leads(&self.cluster.stores[*index]))
     }
 
     pub(crate) async fn wait_for<T>(&self, what: &str, mut is_so: impl FnMut() -> Option<T>) -> T {
@@ -129,8 +129,8 @@ impl Scenario<'_> {
         }
     }
 
-    pub(crate) async fn change(&self, place: usize, kind: PeerChangeKind) {
-        let changes = [PeerChange { store: Store::id(place), kind }];
+    pub(crate) async fn change(&self, index: usize, kind: PeerChangeKind) {
+        let changes = [PeerChange { store: Store::id(index), kind }];
         self.ask("a change of peers", async |client| {
             client.ask(&admin::ChangePeers { region: self.region, changes: changes.to_vec() }).await
         })
@@ -153,10 +153,10 @@ impl Scenario<'_> {
 
     /// A region as its leader knows it.
     pub(crate) async fn region_at(&self, id: RegionId) -> Region {
-        let place = self.wait_for("its leader", || self.leader_among(id, |_| true)).await;
+        let index = self.wait_for("its leader", || self.leader_among(id, |_| true)).await;
         let page = self
             .cluster
-            .client(place)
+            .client(index)
             .await
             .ask(&admin::Regions { start: Vec::new(), limit: 0 })
             .await
@@ -175,10 +175,10 @@ impl Scenario<'_> {
         epoch: Option<Epoch>,
         call: RawCall,
     ) -> Result<RawReply, ClientError> {
-        let place = self.wait_for("its leader", || self.leader_among(id, |_| true)).await;
+        let index = self.wait_for("its leader", || self.leader_among(id, |_| true)).await;
         let context = Some(Box::new(Context { region: id, epoch, ..Context::default() }));
         self.cluster
-            .client(place)
+            .client(index)
             .await
             .call(&RawRequest { context, ..RawRequest::new(call) })
             .await
@@ -196,9 +196,9 @@ impl Scenario<'_> {
 
     /// Parts some stores from the others.
     pub(crate) fn part(&self, side: impl Fn(usize) -> bool) {
-        for (place, store) in self.cluster.stores.iter().enumerate() {
+        for (index, store) in self.cluster.stores.iter().enumerate() {
             for (other, there) in self.cluster.stores.iter().enumerate() {
-                if side(place) != side(other) {
+                if side(index) != side(other) {
                     self.cluster.simulation.block(&store.host, &there.host);
                 }
             }

@@ -24,8 +24,8 @@ pub(crate) fn of(kind: Kind, name: &str) -> Credentials {
     credentials(Some(subject(kind, name)))
 }
 
-pub(crate) fn set_mode(place: usize, mode: Mode) {
-    gates()[place].credentials().simulate(Some(subject(Kind::Store(Store::id(place)), "")), mode);
+pub(crate) fn set_mode(index: usize, mode: Mode) {
+    gates()[index].credentials().simulate(Some(subject(Kind::Store(Store::id(index)), "")), mode);
 }
 
 pub(crate) async fn connect(

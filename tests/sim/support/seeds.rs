@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// How often a long campaign says how far it is.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const PRINT_EVERY: Duration = Duration::from_secs(10);
 /// The first numbers of a campaign, which are played however long that takes.
 const ALWAYS: u64 = 12;
 /// Failures after which a campaign is given up.
@@ -39,8 +39,8 @@ impl log::Log for PrintLogger {
         if !self.enabled(record.metadata()) {
             return;
         }
-        let place = pinion_runtime::sim::whereabouts().unwrap_or_default();
-        eprintln!("{place} {} {}", record.level(), record.args());
+        let index = pinion_runtime::sim::whereabouts().unwrap_or_default();
+        eprintln!("{index} {} {}", record.level(), record.args());
     }
 
     fn flush(&self) {}
@@ -180,7 +180,7 @@ struct Progress<'a> {
     time_max: Option<Duration>,
     began: Instant,
     /// Milliseconds from the beginning to the last word.
-    told: AtomicU64,
+    printed: AtomicU64,
 }
 
 impl<'a> Progress<'a> {
@@ -200,7 +200,7 @@ impl<'a> Progress<'a> {
                 CampaignName::Steps(_) => None,
             },
             began: Instant::now(),
-            told: AtomicU64::new(0),
+            printed: AtomicU64::new(0),
         }
     }
 
@@ -235,16 +235,19 @@ impl<'a> Progress<'a> {
         self.done.fetch_add(1, Ordering::SeqCst);
         self.playing[thread].store(self.next.load(Ordering::SeqCst), Ordering::SeqCst);
         let now = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let told = self.told.load(Ordering::SeqCst);
-        let is_due = u128::from(now - told.min(now)) >= TELL_EVERY.as_millis();
+        let printed = self.printed.load(Ordering::SeqCst);
+        let is_due = u128::from(now - printed.min(now)) >= PRINT_EVERY.as_millis();
         if is_due
-            && self.told.compare_exchange(told, now, Ordering::SeqCst, Ordering::SeqCst).is_ok()
+            && self
+                .printed
+                .compare_exchange(printed, now, Ordering::SeqCst, Ordering::SeqCst)
+                .is_ok()
         {
-            self.tell();
+            self.print();
         }
     }
 
-    fn tell(&self) {
+    fn print(&self) {
         // Of the numbers below this one none is left.
         let open = self.playing.iter().map(|number| number.load(Ordering::SeqCst)).min();
         let open = open.unwrap_or(self.numbers.start).clamp(self.numbers.start, self.numbers.end);
@@ -274,7 +277,7 @@ impl<'a> Progress<'a> {
         let failures = self.failures.load(Ordering::SeqCst);
         match failures < FAILURES_MAX {
             true => eprintln!("{}", self.line()),
-            false => self.tell(),
+            false => self.print(),
         }
         if failures == 0 && self.next.load(Ordering::SeqCst) < self.numbers.end {
             // A test that passes shows nothing of what it prints.

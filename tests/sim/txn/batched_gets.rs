@@ -42,8 +42,8 @@ fn each_get_of_a_shared_call_reads_its_own_snapshot() {
         }
         let expected = [None, Some(0), Some(1), Some(2)].map(|it| it.map(|n| Bytes::from(vec![n])));
         let order = [3, 0, 2, 1];
-        let gets = order.map(async |place| snapshots[place].get(b"key").await.unwrap());
-        assert_eq!(join_all(gets).await, order.map(|place| expected[place].clone()));
+        let gets = order.map(async |index| snapshots[index].get(b"key").await.unwrap());
+        assert_eq!(join_all(gets).await, order.map(|index| expected[index].clone()));
         let before = there.calls();
         let (old, new) = join!(snapshots[0].get(b"first"), snapshots[3].get(b"key"));
         assert_eq!([old.unwrap().unwrap(), new.unwrap().unwrap()], [&b""[..], &[2]]);

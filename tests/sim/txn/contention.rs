@@ -46,13 +46,13 @@ fn waiters_get_a_key_in_their_order_with_its_newest_value() {
         // A store balances its cores after ten seconds, and a move would end the locks too.
         sleep(Duration::from_secs(10)).await;
         let order = RefCell::new(Vec::new());
-        let queue = async |place: u32| {
+        let queue = async |index: u32| {
             let transaction = begin(client).await;
-            sleep(SHORT * place).await;
+            sleep(SHORT * index).await;
             let value = transaction.lock(&[b"a"]).await.unwrap().remove(0);
-            order.borrow_mut().push((place, parse(value.as_deref())));
+            order.borrow_mut().push((index, parse(value.as_deref())));
             // The first one keeps the key for longer than a lock lasts without a sign of life.
-            sleep(if place == 0 { Duration::from_secs(5) } else { SHORT }).await;
+            sleep(if index == 0 { Duration::from_secs(5) } else { SHORT }).await;
             increment(&transaction, b"a").await.unwrap();
             transaction.commit().await.unwrap();
         };
@@ -127,8 +127,8 @@ fn the_youngest_of_a_cycle_over_regions_gives_way() {
             transactions.push(transaction);
         }
         let youngest = transactions[2].start_ts();
-        let close = async |(place, transaction): (usize, Transaction)| {
-            let next = keys[(place + 1) % 3];
+        let close = async |(index, transaction): (usize, Transaction)| {
+            let next = keys[(index + 1) % 3];
             transaction.lock(&[next]).await?;
             increment(&transaction, next).await?;
             transaction.commit().await
@@ -151,13 +151,13 @@ fn a_cycle_is_found_by_a_detector_that_has_moved_during_the_waits() {
             transaction.lock(&[key]).await.unwrap();
             transactions.push(transaction);
         }
-        let close = async |(place, transaction): (usize, Transaction)| {
+        let close = async |(index, transaction): (usize, Transaction)| {
             // The first two have reported their waits to the detector that goes.
-            if place == 2 {
+            if index == 2 {
                 sleep(4 * SHORT).await;
                 move_leader(client, &[Zone::System.prefix()]).await;
             }
-            transaction.lock(&[keys[(place + 1) % 3]]).await
+            transaction.lock(&[keys[(index + 1) % 3]]).await
         };
         let ends = join_all(transactions.into_iter().enumerate().map(close)).await;
         let [Ok(_), Ok(_), Err(Error::Deadlock(deadlock))] = &ends[..] else { panic!("{ends:?}") };

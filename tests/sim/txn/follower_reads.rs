@@ -152,17 +152,17 @@ fn followers_show_whole_transactions_over_splits_and_power_cuts() {
                 sleep(SHORT).await;
             }
         };
-        let trouble = async {
-            for place in 0..3 {
+        let faults = async {
+            for index in 0..3 {
                 sleep(Duration::from_secs(2)).await;
-                client.split_in(Zone::Transactional, &keys[place + 1..][..1]).await.unwrap();
-                cluster.cut_power(place);
+                client.split_in(Zone::Transactional, &keys[index + 1..][..1]).await.unwrap();
+                cluster.cut_power(index);
                 sleep(Duration::from_secs(3)).await;
-                cluster.restart(place, 2).await;
+                cluster.restart(index, 2).await;
             }
             is_over.set(true);
         };
-        futures_util::join!(writer, reader, trouble);
+        futures_util::join!(writer, reader, faults);
         assert!(committed.get() > 20, "the test shows nothing");
     });
 }

@@ -102,13 +102,13 @@ fn a_new_leader_does_not_show_what_may_be_removed() {
             peers.any(|peer| peer.is_leader && peer.region.contains(Key::new(b"k").stored()))
         };
         for _ in &cluster.stores {
-            let place = cluster.stores.iter().position(leads).unwrap();
-            let store = &cluster.stores[place];
-            cluster.cut_power(place);
+            let index = cluster.stores.iter().position(leads).unwrap();
+            let store = &cluster.stores[index];
+            cluster.cut_power(index);
             // Whoever leads now is asked before its next look at the safe points.
             let refused = then.get(b"k").await;
             assert!(matches!(refused, Err(Error::Txn(TxnRefusal::TooOld(_)))), "{refused:?}");
-            cluster.restart(place, store.cores.get()).await;
+            cluster.restart(index, store.cores.get()).await;
         }
     });
 }

@@ -97,8 +97,8 @@ async fn after_refusals(
     let pairs = connections.iter().enumerate().map(async |(number, connection)| {
         let key = format!("key-{number}");
         let ask = async |sizes: &[usize], condition| {
-            let filler = |(place, size): (usize, &usize)| {
-                let key = Key::new(format!("other-{number}-{size}-{place}").as_bytes());
+            let filler = |(index, size): (usize, &usize)| {
+                let key = Key::new(format!("other-{number}-{size}-{index}").as_bytes());
                 Mutation::new(key, Change::Put(vec![0; *size].into()))
             };
             let mut mutations = vec![put(key.as_bytes(), condition)];

@@ -215,7 +215,7 @@ fn play_with(mix: Mix, seed: u64, has_limits: bool) -> IsolationCoverage {
         };
         let mut reshaped = signals.counts.take();
         sharing::count_held_back(&cluster, &mut reshaped);
-        (0..STORES).for_each(|place| cluster.end_life(place));
+        (0..STORES).for_each(|index| cluster.end_incarnation(index));
         reshaped.add_reshapings(&cluster);
         reshaped.add_value_records(&cluster);
         reshaped.add(VALUES_READ, signals.large_reads.get());

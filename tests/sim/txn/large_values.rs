@@ -24,16 +24,16 @@ fn large_values_are_replaced_and_scanned_while_any_store_is_down() {
     with_client_of(limits(), async |cluster, client| {
         write(client, b"a", &vec![9; LARGE]).await.unwrap();
         let before = client.snapshot(At::Now).await.unwrap();
-        for place in 0..3 {
-            cluster.cut_power(place);
-            let value = vec![u8::try_from(place).unwrap(); LARGE];
+        for index in 0..3 {
+            cluster.cut_power(index);
+            let value = vec![u8::try_from(index).unwrap(); LARGE];
             let transaction = begin(client).await;
             for key in [b"a", b"b"] {
                 transaction.put(key, &value).unwrap();
             }
             transaction.commit().await.unwrap();
-            assert!(read(client, b"b").await == Some(value), "without store {place}");
-            cluster.restart(place, 2).await;
+            assert!(read(client, b"b").await == Some(value), "without store {index}");
+            cluster.restart(index, 2).await;
             // The store has caught up when it commits with the one that stays next.
             sleep(Duration::from_secs(5)).await;
         }
@@ -50,10 +50,10 @@ fn large_values_are_replaced_and_scanned_while_any_store_is_down() {
 
 #[test]
 fn the_first_large_value_is_written_while_a_store_is_down() {
-    for place in 0..3 {
+    for index in 0..3 {
         with_client_of(limits(), async |cluster, client| {
             sleep(Duration::from_secs(2)).await;
-            cluster.cut_power(place);
+            cluster.cut_power(index);
             write(client, b"a", &vec![9; LARGE]).await.unwrap();
         });
     }

@@ -78,27 +78,27 @@ impl IssuedTimestamps {
 
 /// Lets the store fail that issues timestamps, until another one does.
 async fn replace_oracle(cluster: &Cluster<'_>) {
-    let place = next_oracle(cluster, None).await;
-    let host = &cluster.stores[place].host;
+    let index = next_oracle(cluster, None).await;
+    let host = &cluster.stores[index].host;
     let kind = random_u64() % 3;
     let fault = ["loses its power", "is cut off", "is paused"][usize::try_from(kind).unwrap()];
-    log::debug!("-- store {}, which issues timestamps, {fault}", Store::id(place));
+    log::debug!("-- store {}, which issues timestamps, {fault}", Store::id(index));
     match kind {
         0 => {
-            cluster.cut_power(place);
-            next_oracle(cluster, Some(place)).await;
-            cluster.restart(place, 2).await;
+            cluster.cut_power(index);
+            next_oracle(cluster, Some(index)).await;
+            cluster.restart(index, 2).await;
         }
         1 => {
-            for other in (0..STORES).filter(|other| *other != place) {
+            for other in (0..STORES).filter(|other| *other != index) {
                 cluster.simulation.partition(host, &cluster.stores[other].host);
             }
-            next_oracle(cluster, Some(place)).await;
+            next_oracle(cluster, Some(index)).await;
             cluster.simulation.heal_all();
         }
         _ => {
             host.pause();
-            next_oracle(cluster, Some(place)).await;
+            next_oracle(cluster, Some(index)).await;
             host.resume();
         }
     }
@@ -156,17 +156,17 @@ fn wake_replaced_oracle(seed: u64) {
         let cluster = Cluster::start(simulation, &[1; STORES]);
         cluster.wait_for_voters(REPLICAS);
         simulation.block_on(async {
-            let place = next_oracle(&cluster, None).await;
-            let connection = cluster.client(place).await;
+            let index = next_oracle(&cluster, None).await;
+            let connection = cluster.client(index).await;
             let ask = async |connection: &pinion_capnp::Client| {
                 connection.ask_txn(&GetTimestamps { count: 1 }).await
             };
             ask(&connection).await.unwrap();
-            cluster.stores[place].host.pause();
+            cluster.stores[index].host.pause();
             let replace = async {
-                let successor = cluster.client(next_oracle(&cluster, Some(place)).await).await;
+                let successor = cluster.client(next_oracle(&cluster, Some(index)).await).await;
                 let issued = ask(&successor).await.unwrap();
-                cluster.stores[place].host.resume();
+                cluster.stores[index].host.resume();
                 issued.first
             };
             let (late, issued) = futures_util::join!(ask(&connection), replace);

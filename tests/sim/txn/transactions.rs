@@ -77,19 +77,19 @@ fn the_sum_of_a_bank_stays_while_stores_fail() {
                         rest().await;
                     }
                 };
-                let trouble = async || {
+                let faults = async || {
                     for _ in 0..3 {
                         sleep(Duration::from_millis(500)).await;
-                        let place = usize::try_from(random_u64()).unwrap() % STORES;
-                        cluster.cut_power(place);
+                        let index = usize::try_from(random_u64()).unwrap() % STORES;
+                        cluster.cut_power(index);
                         sleep(Duration::from_millis(random_u64() % 2000)).await;
-                        cluster.restart(place, 2).await;
+                        cluster.restart(index, 2).await;
                     }
                     sleep(Duration::from_secs(2)).await;
                     ends.set(true);
                 };
                 let movers = join_all((0..3).map(|_| move_money()));
-                futures_util::join!(movers, count(), trouble());
+                futures_util::join!(movers, count(), faults());
                 assert_eq!(bank.sum().await.unwrap(), Bank::SUM);
                 TxnCoverage { transfers: transfers.get(), snapshots: snapshots.get() }
             })
@@ -169,7 +169,7 @@ fn a_scan_of_what_a_region_does_not_have_is_refused() {
         let border = pinion_txn::Key::new(b"m");
         let mut made = made.into_iter().map(|info| info.region);
         let left = made.find(|region| region.end == border.stored()).unwrap();
-        for place in (0..STORES).cycle().take(100) {
+        for index in (0..STORES).cycle().take(100) {
             let context = Context { region: left.id, ..Context::default() };
             let header = Header { context: Some(Box::new(context)), ..Header::default() };
             let command = ScanKeys {
@@ -181,7 +181,7 @@ fn a_scan_of_what_a_region_does_not_have_is_refused() {
                 is_reverse: false,
                 keys_only: false,
             };
-            let answer = cluster.client(place).await.ask_txn(&InRegion { header, command }).await;
+            let answer = cluster.client(index).await.ask_txn(&InRegion { header, command }).await;
             match answer {
                 Ok(page) => panic!("{page:?}"),
                 Err(ClientError::Refused(Refusal::KeyNotInRegion { key, .. })) => {
@@ -251,17 +251,17 @@ fn timestamps_grow_over_restarts_of_the_store_that_issues_them() {
             simulation.block_on(async {
                 let client = connect(&cluster).await;
                 let mut last = Timestamp::ZERO;
-                for place in (0..STORES).cycle().take(2 * STORES) {
+                for index in (0..STORES).cycle().take(2 * STORES) {
                     for _ in 0..20 {
                         let next = client.timestamp().await.unwrap();
                         assert!(next > last, "{next} after {last}");
                         last = next;
                     }
-                    cluster.cut_power(place);
+                    cluster.cut_power(index);
                     let next = client.timestamp().await.unwrap();
                     assert!(next > last, "{next} after {last}");
                     last = next;
-                    cluster.restart(place, 1).await;
+                    cluster.restart(index, 1).await;
                 }
             });
         });

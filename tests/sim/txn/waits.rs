@@ -55,7 +55,7 @@ async fn prewrite(cluster: &Cluster<'_>, start_ts: Timestamp, primary: &[u8], ke
         path: CommitPath::TwoPhase,
     };
     let call = InRegion { header: Header::default(), command };
-    let tries = (0..3).map(async |place| cluster.client(place).await.ask_txn(&call).await);
+    let tries = (0..3).map(async |index| cluster.client(index).await.ask_txn(&call).await);
     assert!(join_all(tries).await.iter().any(|answer| matches!(answer, Ok(Ok(_)))));
 }
 

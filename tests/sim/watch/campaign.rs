@@ -93,35 +93,35 @@ fn any_key(random: &mut Random) -> Vec<u8> {
 }
 
 /// Commits in one phase, async and in two phases. Any of it may fail.
-async fn write_txns(story: &WatchSession, mut random: Random) {
-    let client = story.connect().await;
-    while !story.ends.get() {
+async fn write_txns(scenario: &WatchSession, mut random: Random) {
+    let client = scenario.connect().await;
+    while !scenario.ends.get() {
         sleep(Duration::from_micros(random.below(THINKS_MAX_US))).await;
         let ([a, b, c], way) = ([(); 3].map(|()| any_key(&mut random)), random.below(4));
         let work = async |transaction: &Transaction| {
             transaction.set_serializable(way == 1);
             transaction.get(&c).await?;
-            transaction.put(&a, &story.fresh_txn_value())?;
+            transaction.put(&a, &scenario.fresh_txn_value())?;
             if way == 2 {
                 transaction.delete(&b)
             } else {
-                transaction.put(&b, &story.fresh_txn_value())
+                transaction.put(&b, &scenario.fresh_txn_value())
             }
         };
         match way {
             0 => drop(
-                client.atomic_write(Changes::default().put(&a, &story.fresh_txn_value())).await,
+                client.atomic_write(Changes::default().put(&a, &scenario.fresh_txn_value())).await,
             ),
             _ => drop(client.transact(TxnOptions::default(), work).await),
         }
     }
 }
 
-async fn write_raw(story: &WatchSession, mut random: Random) {
-    let client = story.connect().await;
-    while !story.ends.get() {
+async fn write_raw(scenario: &WatchSession, mut random: Random) {
+    let client = scenario.connect().await;
+    while !scenario.ends.get() {
         sleep(Duration::from_micros(random.below(THINKS_MAX_US))).await;
-        let (key, value) = (any_key(&mut random), story.fresh_value());
+        let (key, value) = (any_key(&mut random), scenario.fresh_value());
         let is_written = match random.below(10) {
             0 => client.delete(FAMILY, &key).await.ok().and(None),
             1 => client.delete_range(FAMILY, &key, &any_key(&mut random)).await.ok().and(None),
@@ -131,14 +131,16 @@ async fn write_raw(story: &WatchSession, mut random: Random) {
             _ => client.put(FAMILY, &key, &value, None).await.ok().map(|()| true),
         };
         if let Some(is_written) = is_written {
-            if is_written { &story.written } else { &story.refused }.borrow_mut().insert(value);
+            if is_written { &scenario.written } else { &scenario.refused }
+                .borrow_mut()
+                .insert(value);
         }
     }
 }
 
 /// A watch that asks the leaders, or any store, and now and then pauses.
 struct WatchReader<'a> {
-    story: &'a WatchSession,
+    scenario: &'a WatchSession,
     client: Client,
     range: WatchRange,
     from: WatchFrom,
@@ -147,14 +149,14 @@ struct WatchReader<'a> {
 
 impl<'a> WatchReader<'a> {
     async fn begin(
-        story: &'a WatchSession,
+        scenario: &'a WatchSession,
         range: WatchRange,
         random: Random,
     ) -> (Self, Timestamp) {
-        let client = story.connect().await;
+        let client = scenario.connect().await;
         let watcher = persist(async || client.watch(&range, WatchFrom::Now).await).await;
         let from = WatchFrom::Position(watcher.position());
-        (Self { story, client, range, from, random }, watcher.mark())
+        (Self { scenario, client, range, from, random }, watcher.mark())
     }
 
     /// `None` if the changes are lost.
@@ -191,11 +193,11 @@ impl<'a> WatchReader<'a> {
     }
 
     async fn through_store(&mut self) -> Result<WatchBatch, Option<Stop>> {
-        let store = self.story.stores[self.random.index(STORES)];
+        let store = self.scenario.stores[self.random.index(STORES)];
         let next = Next::new(self.range.clone(), self.from.clone());
         let ask = async { pinion_capnp::Client::connect(store).await?.ask_watch(&next).await };
         let answer = timeout(Duration::from_secs(3), ask).await.and_then(Result::ok).ok_or(None)?;
-        self.story.count("batches through a store", 1);
+        self.scenario.count("batches through a store", 1);
         answer.map_err(Some)
     }
 }
@@ -218,8 +220,9 @@ async fn snapshot(client: &Client, at: Timestamp) -> Copy {
 }
 
 /// Builds a copy until it has the last key. Then compares it with a snapshot at each mark.
-async fn copy_txns(story: &WatchSession, random: Random) {
-    let (mut reader, mut mark) = WatchReader::begin(story, WatchRange::txn(b"", b""), random).await;
+async fn copy_txns(scenario: &WatchSession, random: Random) {
+    let (mut reader, mut mark) =
+        WatchReader::begin(scenario, WatchRange::txn(b"", b""), random).await;
     let (mut copy, mut commits) = (snapshot(&reader.client, mark).await, Commits::default());
     let mut at_marks = Vec::new();
     while !copy.contains_key(LAST) {
@@ -230,15 +233,15 @@ async fn copy_txns(story: &WatchSession, random: Random) {
             let EventKind::Put(value) = &event.kind else { continue };
             let number = u64::from_le_bytes(*value.first_chunk().unwrap());
             assert!(*value == txn_value(number), "value {number} has other bytes");
-            story.count(VALUES_READ, usize::from(value.len() >= LARGE_BYTES_MIN));
+            scenario.count(VALUES_READ, usize::from(value.len() >= LARGE_BYTES_MIN));
         }
         for commit in commits.push(batch) {
-            story.count("transactions", 1);
+            scenario.count("transactions", 1);
             commit.events.into_iter().for_each(|event| apply(&mut copy, event));
         }
         at_marks.extend(is_new.then(|| (mark, copy.clone())));
     }
-    story.count("marks", at_marks.len());
+    scenario.count("marks", at_marks.len());
     for (mark, copy) in at_marks {
         assert_eq!(copy, snapshot(&reader.client, mark).await, "the copy differs at mark {mark}");
     }
@@ -257,24 +260,24 @@ async fn scan_raw(client: &Client) -> Copy {
 }
 
 /// Builds a copy until it equals the final state, and begins anew whenever it is told to.
-async fn copy_raw(story: &WatchSession, mut random: Random) {
+async fn copy_raw(scenario: &WatchSession, mut random: Random) {
     'watch: loop {
         let (mut reader, _) =
-            WatchReader::begin(story, WatchRange::raw(b"", b""), random.fork()).await;
-        let (before, mut seen) = (story.values.get(), BTreeSet::new());
+            WatchReader::begin(scenario, WatchRange::raw(b"", b""), random.fork()).await;
+        let (before, mut seen) = (scenario.values.get(), BTreeSet::new());
         let mut copy = scan_raw(&reader.client).await;
         let is_later =
             |value: &&Bytes| str::from_utf8(value).unwrap().parse::<u64>().unwrap() > before;
         let has_all = |seen: &BTreeSet<Bytes>| {
-            story.written.borrow().iter().filter(is_later).all(|it| seen.contains(it))
+            scenario.written.borrow().iter().filter(is_later).all(|it| seen.contains(it))
         };
         while !(copy.contains_key(LAST) && has_all(&seen) && copy == scan_raw(&reader.client).await)
         {
             let Some(batch) = reader.next().await else {
-                story.count("raw watches told to scan again", 1);
+                scenario.count("raw watches told to scan again", 1);
                 continue 'watch;
             };
-            story.count("raw events", batch.events.len());
+            scenario.count("raw events", batch.events.len());
             for event in batch.events {
                 if let EventKind::Put(value) = &event.kind {
                     assert!(
@@ -285,23 +288,28 @@ async fn copy_raw(story: &WatchSession, mut random: Random) {
                 apply(&mut copy, event);
             }
         }
-        return assert!(seen.is_disjoint(&story.refused.borrow()), "a refused swap was delivered");
+        return assert!(
+            seen.is_disjoint(&scenario.refused.borrow()),
+            "a refused swap was delivered"
+        );
     }
 }
 
 /// Runs on the clients' host.
-async fn write_and_copy(story: Rc<WatchSession>, mut random: Random) {
-    let (story, mut fork) = (&*story, || random.fork());
-    let reshapers = [Zone::Raw, Zone::Transactional]
-        .map(|zone| reshape(story.stores.clone(), zone, fork(), any_key, || story.ends.get()));
-    let (txns, raw) = ([fork(), fork()].map(|it| write_txns(story, it)), write_raw(story, fork()));
+async fn write_and_copy(scenario: Rc<WatchSession>, mut random: Random) {
+    let (scenario, mut fork) = (&*scenario, || random.fork());
+    let reshapers = [Zone::Raw, Zone::Transactional].map(|zone| {
+        reshape(scenario.stores.clone(), zone, fork(), any_key, || scenario.ends.get())
+    });
+    let (txns, raw) =
+        ([fork(), fork()].map(|it| write_txns(scenario, it)), write_raw(scenario, fork()));
     let writes = async {
         join!(join_all(reshapers), join_all(txns), raw);
-        let client = story.connect().await;
+        let client = scenario.connect().await;
         persist(async || client.put(FAMILY, LAST, b"", None).await).await;
         persist(async || client.atomic_write(Changes::default().put(LAST, b"")).await).await;
     };
-    let all = async { join!(writes, copy_txns(story, fork()), copy_raw(story, fork())) };
+    let all = async { join!(writes, copy_txns(scenario, fork()), copy_raw(scenario, fork())) };
     timeout(LASTS + CATCHES_UP_WITHIN, Box::pin(all)).await.expect("a copy is not complete");
 }
 
@@ -312,19 +320,19 @@ async fn let_loose(
     mut random: Random,
 ) -> Coverage {
     let stores = cluster.stores.iter().map(Store::address).collect();
-    let story = Rc::new(WatchSession { stores, ..WatchSession::default() });
+    let scenario = Rc::new(WatchSession { stores, ..WatchSession::default() });
     if is_held {
-        hold(&story.connect().await, 3_600_000).await;
+        hold(&scenario.connect().await, 3_600_000).await;
     }
-    let task = clients.spawn_core(CoreId(0), write_and_copy(story.clone(), random.fork()));
+    let task = clients.spawn_core(CoreId(0), write_and_copy(scenario.clone(), random.fork()));
     let enough = async {
         sleep(LASTS).await;
-        story.ends.set(true);
+        scenario.ends.set(true);
     };
-    join!(inject_all_faults(cluster, clients, &story.ends, random), enough);
+    join!(inject_all_faults(cluster, clients, &scenario.ends, random), enough);
     task.await.expect("the clients' host is up");
     if is_held {
-        let client = story.connect().await;
+        let client = scenario.connect().await;
         let present = async || {
             let all = TxnScan { start: Vec::new(), end: Vec::new(), limit: usize::MAX };
             client.snapshot(At::Now).await?.scan(all).await
@@ -334,7 +342,7 @@ async fn let_loose(
         sleep(2 * SHORT_RETENTION).await;
         assert!(persist(&present).await == before, "collection has changed the present values");
     }
-    story.reached.take()
+    scenario.reached.take()
 }
 
 /// Keeps the versions from now on for so long.
@@ -357,7 +365,7 @@ fn play(seed: u64) -> Coverage {
         cluster.wait_for_voters(REPLICAS);
         let clients = simulation.add_host("clients");
         let mut reached = simulation.block_on(let_loose(&cluster, &clients, is_held, random));
-        (0..STORES).for_each(|place| cluster.end_life(place));
+        (0..STORES).for_each(|index| cluster.end_incarnation(index));
         reached.add_reshapings(&cluster);
         reached.add_value_records(&cluster);
         reached.add("seeds", 1);

@@ -110,8 +110,8 @@ fn watches_end_when_the_cluster_goes_on_without_a_majority() {
         let watchers = [watch_now(client, raw).await, watch_now(client, txn.clone()).await];
         let mark = watchers[1].mark();
         sleep(Duration::from_secs(2)).await;
-        for place in [1, 2] {
-            cluster.cut_power(place);
+        for index in [1, 2] {
+            cluster.cut_power(index);
         }
         let left = [cluster.stores[0].address()];
         let rest = Client::connect(&left, Options::default()).await.unwrap();

@@ -205,8 +205,8 @@ async fn lock(cluster: &Cluster<'_>, start_ts: Timestamp, key: &[u8]) {
         path: CommitPath::Async { secondaries: vec!["z".into()] },
     };
     let call = InRegion { header: Header::default(), command };
-    for place in 0..3 {
-        if cluster.client(place).await.ask_txn(&call).await.is_ok_and(|answer| answer.is_ok()) {
+    for index in 0..3 {
+        if cluster.client(index).await.ask_txn(&call).await.is_ok_and(|answer| answer.is_ok()) {
             return;
         }
     }

@@ -33,8 +33,8 @@ impl Model {
             Phase::Committing | Phase::Over => {}
         }
         let calls = &s.txns[id].calls;
-        for (place, call) in calls.iter().enumerate().filter(|(_, call)| !call.is_decided) {
-            if place == 0 || calls[place - 1] != *call {
+        for (index, call) in calls.iter().enumerate().filter(|(_, call)| !call.is_decided) {
+            if index == 0 || calls[index - 1] != *call {
                 self.prewrite(s, id, *call, out);
             }
         }
@@ -55,7 +55,7 @@ impl Model {
         match program.kind {
             // It is for one region. A store would make a transaction of it.
             Kind::AtomicWrite if s.regions.len() == 2 && program.keys() == 3 => {
-                n.tell(id, ClientResult::Aborted);
+                n.report(id, ClientResult::Aborted);
             }
             Kind::AtomicWrite => {
                 if program.demands.contains(&Some(KeyCondition::Unchanged)) {
@@ -128,7 +128,7 @@ impl Model {
                 if txn.truth != Some(commit_ts) {
                     s.wrong = Some("a client believes in a commit that is none");
                 }
-                s.tell(id, ClientResult::Committed(commit_ts));
+                s.report(id, ClientResult::Committed(commit_ts));
             }
             _ => {}
         }
@@ -163,7 +163,7 @@ impl Model {
         let at = s.txns[id].read_ts;
         let region = s.region_of(key);
         if n.admit(region, at).is_err() {
-            n.tell(id, ClientResult::Aborted);
+            n.report(id, ClientResult::Aborted);
             return out.push(n, "reads too late", id, key);
         }
         if !s.must_wait(key, at) {
@@ -228,7 +228,7 @@ impl Model {
         let refused = txn.refused & !txn.known;
         if refused != 0 && txn.calls.is_empty() {
             let mut n = s.clone();
-            n.tell(id, ClientResult::Aborted);
+            n.report(id, ClientResult::Aborted);
             out.push(n, "says aborted", id, 0);
         }
         if self.config.quits && refused != 0 && !txn.calls.is_empty() {
@@ -272,13 +272,13 @@ impl Model {
                 return out.push(n, "refreshes", id, key);
             }
             Some(Ok(false)) => {
-                n.tell(id, ClientResult::Aborted);
+                n.report(id, ClientResult::Aborted);
                 return out.push(n, "finds a change", id, key);
             }
             // Of two that are in each other's way the younger begins anew.
             Some(Err(lock)) if lock.start_ts < txn.start_ts => {
                 let mut n = n.clone();
-                n.tell(id, ClientResult::Aborted);
+                n.report(id, ClientResult::Aborted);
                 out.push(n, "gives way", id, key);
             }
             Some(Err(_)) | None => {}
@@ -313,7 +313,7 @@ impl Model {
             Err(error) => panic!("{error:?}"),
         };
         let mut n = s.clone();
-        n.tell(id, told);
+        n.report(id, told);
         out.push(n, "learns its outcome", id, 0);
     }
 
@@ -335,7 +335,7 @@ impl Model {
                     if self.config.loses {
                         out.push(n.clone(), "commits, without an answer", id, primary);
                     }
-                    n.tell(id, ClientResult::Committed(commit_ts));
+                    n.report(id, ClientResult::Committed(commit_ts));
                 }
                 Err(Undecided::Refused(TxnRefusal::CommitTsTooLow(ts))) => {
                     n.txns[id].min_commit_ts = ts;
@@ -345,13 +345,13 @@ impl Model {
                     return out.push(n, "has to validate again", id, primary);
                 }
                 Err(Undecided::Refused(TxnRefusal::RolledBack)) => {
-                    n.tell(id, ClientResult::Aborted);
+                    n.report(id, ClientResult::Aborted);
                 }
                 Err(Undecided::Refused(TxnRefusal::Committed(commit_ts))) => {
-                    n.tell(id, ClientResult::Committed(commit_ts));
+                    n.report(id, ClientResult::Committed(commit_ts));
                 }
                 Err(Undecided::Refused(TxnRefusal::TooOld(_))) => {
-                    n.tell(id, ClientResult::Undetermined);
+                    n.report(id, ClientResult::Undetermined);
                 }
                 Err(_) => n.wrong = Some("a lock has gone without a trace"),
             }
@@ -365,8 +365,8 @@ impl Model {
         if !s.regions[region].clock.is_started() {
             return;
         }
-        let turn = s.regions[region].queues.turn(id);
-        if let Some((key, false)) = turn {
+        let ticket = s.regions[region].queues.ticket(id);
+        if let Some((key, false)) = ticket {
             return Self::lose_patience(s, id, call, key, out);
         }
         let command = self.command(s, id, call);
@@ -413,10 +413,10 @@ impl Model {
             Err(Undecided::Refused(refusal)) => Some(refusal),
         };
         if let Some(TxnRefusal::ConditionFailed(key)) = &refusal {
-            n.wrong = n.wrong.or(self.judge_failed_condition(s, id, key));
+            n.wrong = n.wrong.or(self.check_failed_condition(s, id, key));
         }
         if let Some(TxnRefusal::Conflict { key, .. }) = &refusal {
-            n.wrong = n.wrong.or(self.judge_conflict(s, id, key));
+            n.wrong = n.wrong.or(self.check_conflict(s, id, key));
         }
         Self::refuse(n, id, call, refusal, out);
     }
@@ -434,7 +434,7 @@ impl Model {
         let region = s.region_of(bits(call.keys).next().unwrap());
         if let Some(writer) = command.writer() {
             if let Some(lock) = s.regions[region].queues.obstacle(id, writer.start_ts, call.keys) {
-                return Self::queue(n, (id, call), self.place_of(&lock.key), writer.may_wait, out);
+                return Self::queue(n, (id, call), self.index_of(&lock.key), writer.may_wait, out);
             }
             n.regions[region].queues.change(Event::Release(writer.start_ts, call.keys));
         }
@@ -464,15 +464,15 @@ impl Model {
         if n.txns[id].phase == Phase::Committing {
             match refusal {
                 Some(TxnRefusal::ConditionFailed(_)) if n.txns[id].kind == Kind::AtomicWrite => {
-                    n.tell(id, ClientResult::Aborted);
+                    n.report(id, ClientResult::Aborted);
                 }
                 Some(TxnRefusal::Committed(commit_ts)) => {
-                    n.tell(id, ClientResult::Committed(commit_ts));
+                    n.report(id, ClientResult::Committed(commit_ts));
                 }
-                Some(TxnRefusal::RolledBack) => n.tell(id, ClientResult::Aborted),
+                Some(TxnRefusal::RolledBack) => n.report(id, ClientResult::Aborted),
                 Some(TxnRefusal::TooOld(_)) if call.is_repeated => {
                     // An earlier copy may have done it, and be forgotten.
-                    n.tell(id, ClientResult::Undetermined);
+                    n.report(id, ClientResult::Undetermined);
                 }
                 refusal => {
                     n.txns[id].refused |= call.keys;
@@ -502,7 +502,7 @@ impl Model {
             return;
         }
         match answer {
-            Prewritten::Committed(commit_ts) => s.tell(id, ClientResult::Committed(commit_ts)),
+            Prewritten::Committed(commit_ts) => s.report(id, ClientResult::Committed(commit_ts)),
             Prewritten::Locked(min_commit_ts) => {
                 let txn = &mut s.txns[id];
                 txn.known |= call.keys;

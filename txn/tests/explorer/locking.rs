@@ -160,10 +160,10 @@ impl Model {
         n.txns[id].locking.asked |= keys;
         match n.regions[region].queues.acquire(txn.start_ts, keys) {
             Acquired::Yes => n.txns[id].locking.taken = keys,
-            Acquired::Ended => n.tell(id, ClientResult::Aborted),
+            Acquired::Ended => n.report(id, ClientResult::Aborted),
             Acquired::Queued(_) if is_victim(&n, id) => {
                 let mut n = n.clone();
-                n.tell(id, ClientResult::Aborted);
+                n.report(id, ClientResult::Aborted);
                 out.push(n, "ends a deadlock", id, region);
             }
             Acquired::Queued(_) => {}
@@ -184,7 +184,7 @@ impl Model {
             Err(Undecided::Blocked(lock)) if lock.start_ts > s.txns[id].start_ts => return,
             Err(Undecided::Refused(TxnRefusal::Committed(_))) => return,
             Err(_) => {
-                n.tell(id, ClientResult::Aborted);
+                n.report(id, ClientResult::Aborted);
                 return out.push(n, "gets no lock", id, 0);
             }
         };

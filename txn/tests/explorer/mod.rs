@@ -17,7 +17,7 @@
 mod client;
 mod commands;
 mod config;
-mod judge;
+mod invariants;
 mod locking;
 mod others;
 mod queues;

@@ -78,7 +78,7 @@ impl Model {
             primary: self.keys[program.primary].clone(),
             reader: Some(asker.reader()),
         };
-        self.tell_time(&mut n, program.primary, asker);
+        self.report_time(&mut n, program.primary, asker);
         let Some(status) = run(&mut n, program.primary, &question, asker) else {
             return out.push_if_new(s, n, "others ask", id, program.primary);
         };
@@ -102,7 +102,7 @@ impl Model {
 
     /// Who asks takes a timestamp first, and its call carries that. It matters to a reader whose
     /// own timestamp may not be issued yet.
-    fn tell_time(&self, s: &mut State, key: usize, asker: Resolver) {
+    fn report_time(&self, s: &mut State, key: usize, asker: Resolver) {
         let Resolver::Reader(read_ts) = asker else { return };
         if self.config.has_computed_reads() {
             let issued = if read_ts > s.issued { self.issue(s) } else { read_ts };
@@ -118,7 +118,7 @@ impl Model {
             keys: self.masked(1 << key),
             reader: Some(asker.reader()),
         };
-        self.tell_time(&mut n, key, asker);
+        self.report_time(&mut n, key, asker);
         let Some(status) = run(&mut n, key, &question, asker) else {
             return out.push_if_new(s, n, "others ask", id, key);
         };
@@ -208,14 +208,14 @@ impl Model {
             let rollback = BatchRollback { start_ts, keys: self.masked(1 << key) };
             match there.data.run(&rollback, &mut there.clock) {
                 Ok(()) => {
-                    n.tell(id, ClientResult::Aborted);
+                    n.report(id, ClientResult::Aborted);
                     n.txns[id].learn(Fate::NotUntil(Timestamp::MAX));
                 }
                 Err(Undecided::Refused(TxnRefusal::Committed(commit_ts))) => {
-                    n.tell(id, ClientResult::Committed(commit_ts));
+                    n.report(id, ClientResult::Committed(commit_ts));
                 }
                 Err(Undecided::Blocked(_)) => continue,
-                Err(_) => n.tell(id, ClientResult::Undetermined),
+                Err(_) => n.report(id, ClientResult::Undetermined),
             }
             out.push(n, "gives up", id, key);
         }

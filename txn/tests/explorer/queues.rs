@@ -53,7 +53,7 @@ struct View {
     /// Of those, the ones that have heard that they own it.
     told: [Vec<Timestamp>; KEYS],
     /// By writer: its key, and whether its turn has come.
-    turns: BTreeMap<usize, (usize, bool)>,
+    tickets: BTreeMap<usize, (usize, bool)>,
     ended: BTreeSet<Timestamp>,
 }
 
@@ -61,7 +61,7 @@ struct View {
 #[derive(Default)]
 struct ReplayedQueues {
     queues: LockQueues,
-    turns: BTreeMap<usize, (usize, WriterTicket)>,
+    tickets: BTreeMap<usize, (usize, WriterTicket)>,
     ended: BTreeSet<Timestamp>,
     /// The answer to the last request for a key.
     acquired: Option<Acquired>,
@@ -73,12 +73,13 @@ impl Queues {
         let history = [self.history(), &[event]].concat();
         let mut played = ReplayedQueues::new(&history);
         let (acquired, ended) = (played.acquired, std::mem::take(&mut played.ended));
-        let has_come = |turn: &WriterTicket| turn.has_come(NOW_MS, Waker::noop());
-        let turns = played.turns.iter().map(|(id, (key, turn))| (*id, (*key, has_come(turn))));
-        let turns = turns.collect();
+        let has_come = |ticket: &WriterTicket| ticket.has_come(NOW_MS, Waker::noop());
+        let tickets =
+            played.tickets.iter().map(|(id, (key, ticket))| (*id, (*key, has_come(ticket))));
+        let tickets = tickets.collect();
         let told =
             ReplayedQueues::new(&[&history[..], &[Event::ExpirePlaces]].concat()).into_lines();
-        let view = View { lines: played.into_lines(), told, turns, ended };
+        let view = View { lines: played.into_lines(), told, tickets, ended };
         self.0 = (view != View::default()).then(|| Rc::new(QueueHistory { history, view }));
         acquired
     }
@@ -92,7 +93,7 @@ impl Queues {
     pub(crate) fn change(&mut self, event: Event) {
         let is_void = match event {
             Event::Release(start_ts, _) | Event::Expire(start_ts) => !self.has(start_ts),
-            Event::Leave { writer } => self.turn(writer).is_none(),
+            Event::Leave { writer } => self.ticket(writer).is_none(),
             Event::ExpirePlaces => self.is_idle(),
             Event::Acquire(..) | Event::End(_) | Event::Enter { .. } => false,
         };
@@ -109,21 +110,21 @@ impl Queues {
         keys: u8,
     ) -> Option<LockInfo> {
         let played = ReplayedQueues::new(&self.0.as_ref()?.history);
-        let turn = played.turns.get(&writer).map(|(_, turn)| turn);
+        let ticket = played.tickets.get(&writer).map(|(_, ticket)| ticket);
         let keys: Vec<Key> = bits(keys).map(key).collect();
-        played.queues.obstacle(start_ts, keys.iter(), turn, NOW_MS)
+        played.queues.obstacle(start_ts, keys.iter(), ticket, NOW_MS)
     }
 
     /// The key at which a writer is in line, and whether its turn has come.
-    pub(crate) fn turn(&self, writer: usize) -> Option<(usize, bool)> {
-        self.0.as_ref()?.view.turns.get(&writer).copied()
+    pub(crate) fn ticket(&self, writer: usize) -> Option<(usize, bool)> {
+        self.0.as_ref()?.view.tickets.get(&writer).copied()
     }
 
     /// The owner of a key, and those who wait for it. `None` while writers have their turn.
     pub(crate) fn line(&self, key: usize) -> Option<(Timestamp, &[Timestamp])> {
         let view = &self.0.as_ref()?.view;
         let (owner, waiting) = view.lines[key].split_first()?;
-        view.turns.values().all(|turn| *turn != (key, true)).then_some((*owner, waiting))
+        view.tickets.values().all(|ticket| *ticket != (key, true)).then_some((*owner, waiting))
     }
 
     /// Whether a transaction owns a key or waits for one.
@@ -133,7 +134,7 @@ impl Queues {
 
     /// Whether nobody owns a key or waits for one.
     pub(crate) fn is_idle(&self) -> bool {
-        let is_idle = |view: &View| view.turns.is_empty() && view.lines.iter().all(Vec::is_empty);
+        let is_idle = |view: &View| view.tickets.is_empty() && view.lines.iter().all(Vec::is_empty);
         self.0.as_ref().is_none_or(|there| is_idle(&there.view))
     }
 
@@ -154,9 +155,9 @@ impl ReplayedQueues {
     fn play(&mut self, event: Event) {
         let queues = &self.queues;
         match event {
-            Event::Acquire(start_ts, place) => {
+            Event::Acquire(start_ts, index) => {
                 self.acquired =
-                    Some(queues.acquire(start_ts, false, &key(place), NOW_MS, Waker::noop()));
+                    Some(queues.acquire(start_ts, false, &key(index), NOW_MS, Waker::noop()));
             }
             Event::Release(start_ts, keys) => {
                 queues.release(start_ts, bits(keys).map(key).collect::<Vec<_>>().iter());
@@ -170,18 +171,18 @@ impl ReplayedQueues {
                 queues.sweep(NOW_MS);
             }
             Event::ExpirePlaces => queues.sweep(NOW_MS + POSITION_MS),
-            Event::Enter { writer, key: place } => {
-                self.turns.insert(writer, (place, queues.enter(key(place))));
+            Event::Enter { writer, key: index } => {
+                self.tickets.insert(writer, (index, queues.enter(key(index))));
             }
-            Event::Leave { writer } => drop(self.turns.remove(&writer)),
+            Event::Leave { writer } => drop(self.tickets.remove(&writer)),
         }
     }
 
     /// Passes each key on until nobody wants it, and says who has got it.
     fn into_lines(self) -> [Vec<Timestamp>; KEYS] {
-        drop(self.turns);
-        std::array::from_fn(|place| {
-            let (keys, mut line) = ([key(place)], Vec::new());
+        drop(self.tickets);
+        std::array::from_fn(|index| {
+            let (keys, mut line) = ([key(index)], Vec::new());
             while let Some(lock) = self.queues.obstacle(Timestamp::MAX, keys.iter(), None, NOW_MS) {
                 assert!(!line.contains(&lock.start_ts), "a key that was given up is passed on");
                 line.push(lock.start_ts);
@@ -206,6 +207,6 @@ impl Hash for QueueHistory {
     }
 }
 
-fn key(place: usize) -> Key {
-    Key::new(KEY_NAMES[place])
+fn key(index: usize) -> Key {
+    Key::new(KEY_NAMES[index])
 }

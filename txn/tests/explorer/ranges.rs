@@ -20,7 +20,7 @@ impl Model {
         let (keys, at) = (self.unread(s, id, region), s.txns[id].read_ts);
         let mut n = s.clone();
         if n.admit(region, at).is_err() {
-            n.tell(id, ClientResult::Aborted);
+            n.report(id, ClientResult::Aborted);
             return out.push(n, "scans too late", id, region);
         }
         if bits(keys).any(|key| s.must_wait(key, at)) {
@@ -30,15 +30,15 @@ impl Model {
         let range = ScanRange { start: &start, end: &end, is_reverse };
         let (mut values, mut latest) = ([0; KEYS], Timestamp::ZERO);
         let take = |key: &Key, value: &[u8], commit_ts| {
-            values[self.place_of(&key.caller_key())] = number(value);
+            values[self.index_of(&key.caller_key())] = number(value);
             latest = latest.max(commit_ts);
             ControlFlow::Continue(())
         };
         let ended = now(scan::scan(&s.regions[region].data, range, at, &s.known(), take)).unwrap();
         let is_seen = |key: &usize| match &ended {
             ScanEnd::Complete => true,
-            ScanEnd::Blocked(lock) if is_reverse => *key > self.place_of(&lock.key),
-            ScanEnd::Blocked(lock) => *key < self.place_of(&lock.key),
+            ScanEnd::Blocked(lock) if is_reverse => *key > self.index_of(&lock.key),
+            ScanEnd::Blocked(lock) => *key < self.index_of(&lock.key),
             ScanEnd::Full | ScanEnd::Paused(_) => panic!("two keys are too few for {ended:?}"),
         };
         for key in bits(keys).filter(is_seen) {
@@ -64,7 +64,7 @@ impl Model {
     }
 
     /// The number of a caller's key.
-    pub(crate) fn place_of(&self, key: &[u8]) -> usize {
+    pub(crate) fn index_of(&self, key: &[u8]) -> usize {
         self.keys.iter().position(|there| there.caller_key() == key).unwrap()
     }
 }

@@ -48,7 +48,7 @@ impl Model {
                     bits(keys).for_each(|key| n.txns[id].seen[key].as_mut().unwrap().at = to);
                     self.advance(&mut n, id);
                 }
-                Some(Ok(false)) => n.tell(id, ClientResult::Aborted),
+                Some(Ok(false)) => n.report(id, ClientResult::Aborted),
                 Some(Err(_)) | None => {}
             }
             out.push_if_new(s, n, "refreshes for a lock", id, keys.into());
@@ -73,9 +73,9 @@ impl Model {
             let (mut n, mut step) = (s.clone(), "validates");
             match self.is_unchanged(&mut n, id, keys, (txn.read_ts, to)) {
                 Some(Ok(true)) => bits(keys).for_each(|key| n.txns[id].validated[key] = to),
-                Some(Ok(false)) => n.tell(id, ClientResult::Aborted),
+                Some(Ok(false)) => n.report(id, ClientResult::Aborted),
                 Some(Err(lock)) if lock.start_ts < txn.start_ts => {
-                    n.tell(id, ClientResult::Aborted);
+                    n.report(id, ClientResult::Aborted);
                     step = "gives way";
                 }
                 Some(Err(_)) | None => {}

@@ -81,7 +81,7 @@ pub(crate) fn explore(model: &Model, time: Duration) -> Report {
             let next_number = match known.add(&next, number, label) {
                 Err(number) => number,
                 Ok(number) => {
-                    if let Some(wrong) = model.judge(&next) {
+                    if let Some(wrong) = model.check(&next) {
                         return report(&known, Some(wrong), number);
                     }
                     queue.push_back((next, number));

@@ -280,7 +280,7 @@ impl State {
     }
 
     /// A client gets its answer.
-    pub(crate) fn tell(&mut self, id: usize, told: ClientResult) {
+    pub(crate) fn report(&mut self, id: usize, told: ClientResult) {
         if self.txns[id].told.is_some_and(|before| before != told) {
             self.wrong = Some("a client was told two things");
         }
@@ -343,8 +343,8 @@ impl Txn {
     }
 
     pub(crate) fn change_call(&mut self, from: Call, to: Option<Call>) {
-        if let Some(place) = self.calls.iter().position(|there| *there == from) {
-            self.calls.remove(place);
+        if let Some(index) = self.calls.iter().position(|there| *there == from) {
+            self.calls.remove(index);
             self.calls.extend(to);
             self.calls.sort();
         }

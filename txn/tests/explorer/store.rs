@@ -151,7 +151,7 @@ impl Model {
                 }
                 s.txns[id].change_call(call, None);
                 if s.txns[id].kind == Kind::AtomicWrite {
-                    s.tell(id, ClientResult::Aborted);
+                    s.report(id, ClientResult::Aborted);
                 } else if s.txns[id].phase == Phase::Committing {
                     self.send(s, id, call.keys, call.is_refreshed, call.is_repeated);
                 }

@@ -117,11 +117,11 @@ fn declare(name: &str, body: &Body, declarations: &mut Vec<String>) {
 fn codec(model: &Model, item: &Struct) -> [String; 3] {
     let Struct { name, data_words, pointers, body } = item;
     let encode = vec![format!("x.fill(b, b.Struct(pointer, {data_words}, {pointers}))")];
-    let place = fields::Scope { model, item, path: "x".to_owned(), type_name: name.clone() };
-    let decode = [vec![format!("*x = {name}{{}}")], place.read(body)].concat();
+    let scope = fields::Scope { model, item, path: "x".to_owned(), type_name: name.clone() };
+    let decode = [vec![format!("*x = {name}{{}}")], scope.read(body)].concat();
     [
         ("Encode(b *wire.Builder, pointer int)", encode),
-        ("fill(b *wire.Builder, at int)", place.write(body)),
+        ("fill(b *wire.Builder, at int)", scope.write(body)),
         ("Decode(s wire.Struct)", decode),
     ]
     .map(|(head, lines)| block(&format!("func (x *{name}) {head} {{"), lines, "}").join("\n"))

@@ -228,10 +228,10 @@ fn writer(owner: &Struct, name: &str, body: &Body) -> String {
         lines.push("  switch (v.which) {\n".into());
         for (field, number) in body.members() {
             lines.push(format!("    case \"{}\":\n", field.name));
-            lines.push(format!("      w.uint16({}, {number});\n", place(offset)));
+            lines.push(format!("      w.uint16({}, {number});\n", address(offset)));
             lines.push(statement("      ", field) + "      break;\n");
         }
-        lines.push(format!("    default:\n      w.uint16({}, 0xffff);\n  }}\n", place(offset)));
+        lines.push(format!("    default:\n      w.uint16({}, 0xffff);\n  }}\n", address(offset)));
     }
     if lines.is_empty() {
         return format!("function write{name}(): void {{\n  // It has no fields.\n}}\n");
@@ -249,11 +249,11 @@ fn write_field(owner: &Struct, parent: &str, field: &Field) -> Option<String> {
     Some(match &field.kind {
         Kind::Void => return None,
         Kind::Bool { offset_bits } => {
-            format!("w.bool({}, {}, {value})", place(offset_bits / 8), offset_bits % 8)
+            format!("w.bool({}, {}, {value})", address(offset_bits / 8), offset_bits % 8)
         }
-        Kind::Enum { offset_bytes, .. } => format!("w.uint16({}, {value})", place(*offset_bytes)),
+        Kind::Enum { offset_bytes, .. } => format!("w.uint16({}, {value})", address(*offset_bytes)),
         Kind::Number { number, offset_bytes, default_bits } => {
-            let call = format!("w.{}({}", accessor(*number), place(*offset_bytes));
+            let call = format!("w.{}({}", accessor(*number), address(*offset_bytes));
             if *default_bits == 0 {
                 format!("{call}, {value})")
             } else {
@@ -265,7 +265,7 @@ fn write_field(owner: &Struct, parent: &str, field: &Field) -> Option<String> {
             format!("if ({value}) write{}(w, at, {value})", group_name(parent, field))
         }
         Kind::Pointer { index, target } => {
-            let pointer = place(8 * (u32::from(owner.data_words) + index));
+            let pointer = address(8 * (u32::from(owner.data_words) + index));
             let call = format!("w.{}({pointer}", pointer_accessor(target));
             match target {
                 Target::Struct(name) | Target::StructList(name) => {
@@ -277,7 +277,7 @@ fn write_field(owner: &Struct, parent: &str, field: &Field) -> Option<String> {
     })
 }
 
-fn place(offset_bytes: u32) -> String {
+fn address(offset_bytes: u32) -> String {
     if offset_bytes == 0 { "at".into() } else { format!("at + {offset_bytes}") }
 }
 

@@ -46,7 +46,7 @@ impl PackageTree {
     fn add_program(&self, program: &Path) -> Result<()> {
         // The names of functions stay, for backtraces and profilers.
         let mut strip = shell::command("strip", ["--strip-debug", "-o"]);
-        shell::run(strip.arg(self.place(PROGRAM)?).arg(program))?;
+        shell::run(strip.arg(self.prepare_path(PROGRAM)?).arg(program))?;
         // The builder's PINION_ variables must not become the package's settings.
         let print = |arguments: &[&str]| {
             shell::output(Command::new(program).args(arguments).env_clear().current_dir(&self.0))
@@ -93,14 +93,14 @@ impl PackageTree {
     }
 
     /// The full path of a new file, whose folder this makes.
-    fn place(&self, path: &str) -> Result<PathBuf> {
+    fn prepare_path(&self, path: &str) -> Result<PathBuf> {
         let path = self.0.join(path);
         fs::create_dir_all(path.parent().unwrap_or(&self.0))?;
         Ok(path)
     }
 
     fn write(&self, path: &str, text: &str) -> Result<()> {
-        fs::write(self.place(path)?, text).with_context(|| format!("cannot write {path}"))
+        fs::write(self.prepare_path(path)?, text).with_context(|| format!("cannot write {path}"))
     }
 
     /// Runs a program in the tree, and returns what it prints.

@@ -92,13 +92,13 @@ impl TestSuite<'_> {
         let mut results = Results::default();
         self.step("crates", &FIRST).run(&mut results)?;
         self.build()?;
-        let lanes: [StepQueue<'_>; 4] = [
+        let queues: [StepQueue<'_>; 4] = [
             &|results| self.run_crates(results),
             &|results| self.run_commands(results),
             &|results| self.run_clients(results),
             &|results| self.run_simulator(results),
         ];
-        side_by_side(&lanes, &mut results)?;
+        side_by_side(&queues, &mut results)?;
         if self.is_short {
             results.count_long(self.skipped.of_libtest.len());
         }
@@ -167,16 +167,16 @@ impl TestSuite<'_> {
     }
 }
 
-fn side_by_side(lanes: &[StepQueue<'_>], results: &mut Results) -> Result<()> {
-    let run = |lane: StepQueue<'_>| {
+fn side_by_side(queues: &[StepQueue<'_>], results: &mut Results) -> Result<()> {
+    let run = |queue: StepQueue<'_>| {
         let mut results = Results::default();
-        if let Err(error) = lane(&mut results) {
+        if let Err(error) = queue(&mut results) {
             results.fail(&format!("{error:#}"), "cargo xtask test");
         }
         results
     };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(move || run(lane))).collect();
+        let threads: Vec<_> = queues.iter().map(|queue| scope.spawn(move || run(queue))).collect();
         for thread in threads {
             results.add(thread.join().map_err(|_| anyhow!("a lane of tests has panicked"))?);
         }

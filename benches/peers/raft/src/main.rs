@@ -81,16 +81,20 @@ fn main() -> Result<()> {
         "batch", "library", "proposals/s", "ratio", "allocations/proposal", "bytes/proposal"
     );
     for batch in &arguments.batches {
-        let mut turns = [Vec::new(), Vec::new(), Vec::new()];
+        let mut measurements = [Vec::new(), Vec::new(), Vec::new()];
         for _ in 0..arguments.rounds {
-            for (library, turns) in
-                turns.iter_mut().enumerate().filter(|(library, _)| arguments.wants(*library))
+            for (library, measurements) in
+                measurements.iter_mut().enumerate().filter(|(library, _)| arguments.wants(*library))
             {
-                turns.push(LIBRARIES[library].1(*batch, arguments.at_once, arguments.seconds));
+                measurements.push(LIBRARIES[library].1(
+                    *batch,
+                    arguments.at_once,
+                    arguments.seconds,
+                ));
             }
         }
-        for ((name, _), theirs) in LIBRARIES.iter().zip(&turns) {
-            print(*batch, name, &turns[0], theirs);
+        for ((name, _), theirs) in LIBRARIES.iter().zip(&measurements) {
+            print(*batch, name, &measurements[0], theirs);
         }
     }
     Ok(())
@@ -101,9 +105,9 @@ type Measurement = fn(u64, bool, f64) -> Figures;
 
 /// The libraries, ours first, with what measures a turn.
 const LIBRARIES: [(&str, Measurement); 3] = [
-    (ours::Group::NAME, turn::<ours::Group>),
-    (theirs::Group::<false>::NAME, turn::<theirs::Group<false>>),
-    (theirs::Group::<true>::NAME, turn::<theirs::Group<true>>),
+    (ours::Group::NAME, measure::<ours::Group>),
+    (theirs::Group::<false>::NAME, measure::<theirs::Group<false>>),
+    (theirs::Group::<true>::NAME, measure::<theirs::Group<true>>),
 ];
 
 impl Arguments {
@@ -128,7 +132,7 @@ fn print(batch: u64, name: &str, ours: &[Figures], theirs: &[Figures]) {
 }
 
 /// A library's turn: a group of its own, warmed up, then measured.
-fn turn<G: Group>(batch: u64, at_once: bool, seconds: f64) -> Figures {
+fn measure<G: Group>(batch: u64, at_once: bool, seconds: f64) -> Figures {
     let mut group = G::start();
     let mut since_compaction = 0;
     let mut run = |group: &mut G, seconds: f64| {

@@ -70,18 +70,18 @@ impl Group {
         let mut busy = true;
         while busy {
             busy = false;
-            for place in 0..self.nodes.len() {
-                while self.nodes[place].raw.has_ready() {
+            for index in 0..self.nodes.len() {
+                while self.nodes[index].raw.has_ready() {
                     busy = true;
-                    self.turn(place);
+                    self.handle_ready(index);
                 }
             }
         }
     }
 
     /// Does what a node asks for.
-    fn turn(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    fn handle_ready(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         let mut ready = node.raw.ready();
         if let Some(state) = ready.hard_state {
             node.storage.set_hard_state(state);
@@ -90,7 +90,7 @@ impl Group {
         node.apply(&ready.committed_entries);
         self.deliver(&mut ready.messages);
         self.deliver(&mut ready.messages_after_persist);
-        self.nodes[place].raw.advance(ready);
+        self.nodes[index].raw.advance(ready);
     }
 
     fn deliver(&mut self, messages: &mut Vec<Message>) {

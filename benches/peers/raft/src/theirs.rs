@@ -93,18 +93,18 @@ impl<const BATCH_APPEND: bool> Group<BATCH_APPEND> {
         let mut busy = true;
         while busy {
             busy = false;
-            for place in 0..self.nodes.len() {
-                while self.nodes[place].raw.has_ready() {
+            for index in 0..self.nodes.len() {
+                while self.nodes[index].raw.has_ready() {
                     busy = true;
-                    self.turn(place);
+                    self.handle_ready(index);
                 }
             }
         }
     }
 
     /// Does what a node asks for.
-    fn turn(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    fn handle_ready(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         let mut ready = node.raw.ready();
         {
             let mut storage = node.raw.store().wl();
@@ -116,7 +116,7 @@ impl<const BATCH_APPEND: bool> Group<BATCH_APPEND> {
         node.apply(&ready.take_committed_entries());
         self.deliver(ready.take_messages());
         self.deliver(ready.take_persisted_messages());
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[index];
         let mut light = node.raw.advance(ready);
         if let Some(commit) = light.commit_index() {
             node.raw.store().wl().mut_hard_state().set_commit(commit);

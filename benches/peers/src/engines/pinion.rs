@@ -190,9 +190,9 @@ impl Pinion {
             Record::Entry { stream: REGION, index, term: TERM, kind: 0, payload: &payload };
         // The log makes no buffered write wait, so a fast writer would fill the memory.
         self.buffered.set(self.buffered.get() + payload.len());
-        let has_room = self.buffered.get() < self.core.options().log.buffer_bytes_max;
+        let has_space = self.buffered.get() < self.core.options().log.buffer_bytes_max;
         let logged = match durability {
-            Durability::Logged if has_room => LogDurability::Buffered,
+            Durability::Logged if has_space => LogDurability::Buffered,
             Durability::Logged | Durability::Synced => {
                 self.buffered.set(0);
                 LogDurability::Sync

@@ -15,11 +15,11 @@ const COMPRESSIONS: [(&str, &str); 2] = [
     ("LZ4", "tree.last_level_compression = 'lz4'"),
     ("zstd", "tree.last_level_compression = 'zstd'"),
 ];
-const ROOM: &str = "bytes of tables for a byte";
+const SPACE: &str = "bytes of tables for a byte";
 const LOAD_TIME: &str = "load: processor us a key";
 /// The bounds of figures with zstd, over those with LZ4.
 const BOUNDS: [(&str, Bound); 3] = [
-    (ROOM, Bound::new(0.8, 0.72).exact()),
+    (SPACE, Bound::new(0.8, 0.72).exact()),
     (LOAD_TIME, Bound::new(1.3, 1.1)),
     ("get: processor us", Bound::new(1.4, 1.3)),
 ];
@@ -40,7 +40,7 @@ pub(super) fn compare_compression(run: &Run) -> Result<()> {
             documents.write(&bed, is_shuffled)?;
             let used = bed.until_idle(|| bed.pinion(&format!("import raw {INPUT}")))?;
             bed.note(LOAD_TIME, used.processor_us / f64::from(bed.shape.keys));
-            bed.note(ROOM, bed.table_bytes()? / bed.shape.bytes());
+            bed.note(SPACE, bed.table_bytes()? / bed.shape.bytes());
             gets(&bed, "get", None)?;
             bed.judge_memory()?;
             columns.push(bed.column);

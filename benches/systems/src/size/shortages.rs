@@ -104,28 +104,28 @@ fn play(run: &Run, row: &Row, column: &Column, arguments: &ShortagesArguments) -
     let (stores, settings, folder) = (row.stores, row.settings, run.folder()?);
     let shape = Shape { stores, settings, memory_mib: arguments.memory, ..Shape::of(RECORDS) };
     let disks = rows::disks_of(row.name, folder.path())?;
-    let mut stage = ShortageBed { bed: TestBed::start_in(run, row.name, shape, folder)?, disks };
-    stage.bed.column = column.clone();
-    stage.wait_until_well()?;
-    shell::output(&mut stage.bench("load")?)?;
+    let mut shortage = ShortageBed { bed: TestBed::start_in(run, row.name, shape, folder)?, disks };
+    shortage.bed.column = column.clone();
+    shortage.wait_until_healthy()?;
+    shell::output(&mut shortage.bench("load")?)?;
     let workload = if row.refuses_puts { "get" } else { "a" };
     let mut callers =
-        stage.bench(&format!("{workload} {CALLERS} --duration {}s", arguments.seconds))?;
+        shortage.bench(&format!("{workload} {CALLERS} --duration {}s", arguments.seconds))?;
     let quiet = shell::output(&mut callers)?;
-    let trouble = (row.begin)(&mut stage)?;
+    let fault = (row.begin)(&mut shortage)?;
     let during = shell::output(&mut callers)?;
-    stage.check_writes(row.refuses_puts)?;
-    let resident = stage.bed.resident_mib()? / f64::from(arguments.memory);
-    drop(trouble);
+    shortage.check_writes(row.refuses_puts)?;
+    let resident = shortage.bed.resident_mib()? / f64::from(arguments.memory);
+    drop(fault);
     let ended = Instant::now();
-    stage.wait_until_well()?;
-    stage.bed.note("recovery, s", ended.elapsed().as_secs_f64());
-    stage.bed.judge("resident at most / memory", resident, RESIDENT_TIMES);
+    shortage.wait_until_healthy()?;
+    shortage.bed.note("recovery, s", ended.elapsed().as_secs_f64());
+    shortage.bed.judge("resident at most / memory", resident, RESIDENT_TIMES);
     for kind in row.kinds() {
         let p99 = |printed: &str| figure(printed, &format!("/latency_us/{kind}/p99"));
         let (quiet, during) = (p99(&quiet)?, p99(&during)?);
         eprintln!("  {kind}: p99 {quiet:.0} us, and {during:.0} us meanwhile");
-        stage.bed.note(&p99_name(kind), during / quiet);
+        shortage.bed.note(&p99_name(kind), during / quiet);
     }
     Ok(())
 }
@@ -147,7 +147,7 @@ impl ShortageBed<'_> {
     }
 
     /// Waits until a put is answered, and the cluster misses nothing.
-    fn wait_until_well(&self) -> Result<()> {
+    fn wait_until_healthy(&self) -> Result<()> {
         let lines = ["raw put well again --timeout 2s", "cluster status --timeout 2s"];
         stores::wait("the cluster is well", || {
             lines.iter().all(|line| self.bed.pinion(line).is_ok())

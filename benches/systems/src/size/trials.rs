@@ -15,7 +15,7 @@ use std::thread::sleep;
 const FLUSH_KB: Bound = Bound::floor(400.0).of_rate().exact();
 const WRITTEN_FOR_A_BYTE: Bound = Bound::new(8.0, 5.0).exact();
 /// The tables at the end of unpaced overwrites, over those after paced ones.
-const ROOM_AT_FULL_SPEED: Bound = Bound::aim(1.3);
+const SPACE_AT_FULL_SPEED: Bound = Bound::aim(1.3);
 const ORDERED_OVER_SHUFFLED: Bound = Bound::new(1.2, 1.0).exact();
 /// A core has so many in a store of 2 TB and 32 cores.
 const MANY_REGIONS: u16 = 330;
@@ -60,7 +60,7 @@ pub(super) fn overwrites(run: &Run) -> Result<()> {
     overwrite(&bed, bed.shape.keys, WRITTEN_FOR_A_BYTE)?;
     let paced = bed.table_bytes()?;
     judge_calls(&bed, "full speed", &bed.bench(&format!("load {FULL_SPEED}"))?, Bound::NONE)?;
-    bed.judge("full speed: room / paced", bed.table_bytes()? / paced, ROOM_AT_FULL_SPEED);
+    bed.judge("full speed: room / paced", bed.table_bytes()? / paced, SPACE_AT_FULL_SPEED);
     bed.judge_memory()
 }
 
@@ -72,9 +72,9 @@ pub(super) fn compression(run: &Run) -> Result<()> {
         arrange(&mut keys);
         import_compressible(&bed, &keys)?;
         bed.wait_until_idle()?;
-        let room = bed.table_bytes()?;
-        bed.note("tables, MB", room / 1e6);
-        bed.judge_memory().map(|()| (bed.column, room))
+        let space = bed.table_bytes()?;
+        bed.note("tables, MB", space / 1e6);
+        bed.judge_memory().map(|()| (bed.column, space))
     };
     let (_, shuffled) = import("shuffled", |keys| fastrand::Rng::with_seed(1).shuffle(keys))?;
     let (column, ordered) = import("in order", |_| ())?;

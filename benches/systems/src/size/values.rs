@@ -14,8 +14,8 @@ const SETTINGS: &str = "tree.memtable_size = '512K'\ntxn.retention_seconds = 10"
 const LOGGED: Bound = Bound::new(1.25, 1.1).exact();
 const WRITTEN_OVER_RAW: Bound = Bound::new(1.3, 1.1).exact();
 const READ_FOR_KEYS: Bound = Bound::new(0.05, 0.02).exact();
-const ROOM_AIM: f64 = 1.15;
-const ROOM: Bound = Bound::new(1.3, ROOM_AIM).exact();
+const SPACE_AIM: f64 = 1.15;
+const SPACE: Bound = Bound::new(1.3, SPACE_AIM).exact();
 /// How long an idle store gets to free room, with the retention.
 const FREED_WITHIN: Duration = Duration::from_secs(90);
 
@@ -25,12 +25,12 @@ pub(super) fn measure(run: &Run) -> Result<()> {
     drop(raw);
     let (mut txn, written) = overwritten(run, Interface::Txn)?;
     txn.judge("overwrites: bytes written / raw", written / raw_written, WRITTEN_OVER_RAW);
-    judge_room(&txn, "overwritten")?;
+    judge_space(&txn, "overwritten")?;
     scan_keys(&mut txn)?;
     for digit in ["1", "3", "5", "7", "9", "b", "d", "f"] {
         txn.pinion(&format!("txn delete-range --prefix user{digit}"))?;
     }
-    judge_room(&txn, "half deleted")?;
+    judge_space(&txn, "half deleted")?;
     txn.judge_memory()
 }
 
@@ -71,17 +71,17 @@ fn scan_keys(bed: &mut TestBed) -> Result<()> {
     Ok(())
 }
 
-fn judge_room(bed: &TestBed, phase: &str) -> Result<()> {
+fn judge_space(bed: &TestBed, phase: &str) -> Result<()> {
     let live = Shape { keys: count_keys(bed)?, ..bed.shape }.bytes();
     let begun = Instant::now();
     let used = bed.until_idle(|| {
-        while bed.table_bytes()? > live * ROOM_AIM && begun.elapsed() < FREED_WITHIN {
+        while bed.table_bytes()? > live * SPACE_AIM && begun.elapsed() < FREED_WITHIN {
             std::thread::sleep(Duration::from_secs(1));
         }
         Ok(())
     })?;
     let written = used.written_bytes / bed.shape.bytes();
     bed.note(&format!("{phase}: bytes written for a byte, to free room"), written);
-    bed.judge(&format!("{phase}: room / live values"), bed.table_bytes()? / live, ROOM);
+    bed.judge(&format!("{phase}: room / live values"), bed.table_bytes()? / live, SPACE);
     Ok(())
 }

@@ -24,14 +24,14 @@ type Event = fn(&mut EventBed) -> Result<()>;
 /// The events in their order. The restart is that of the store which SIGTERM has stopped.
 const EVENTS: [(&str, Event); 9] = [
     ("none", |_| Ok(())),
-    ("leader transfer", |stage| stage.transfer_leader()),
-    ("move between cores", |stage| stage.move_between_cores()),
-    ("backup", |stage| stage.back_up()),
-    ("split", |stage| stage.cluster("split user8")),
-    ("SIGTERM", |stage| stage.leader()?.stop_within(PATIENCE)),
-    ("restart", |stage| stage.restart()),
-    ("join", |stage| stage.join()),
-    ("kill -9", |stage| stage.leader()?.kill()),
+    ("leader transfer", |bed| bed.transfer_leader()),
+    ("move between cores", |bed| bed.move_between_cores()),
+    ("backup", |bed| bed.back_up()),
+    ("split", |bed| bed.cluster("split user8")),
+    ("SIGTERM", |bed| bed.leader()?.stop_within(PATIENCE)),
+    ("restart", |bed| bed.restart()),
+    ("join", |bed| bed.join()),
+    ("kill -9", |bed| bed.leader()?.kill()),
 ];
 
 pub(super) fn measure(bench: &Bench) -> Result<()> {
@@ -39,16 +39,16 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
     let mut errors: [u64; EVENTS.len()] = Default::default();
     for _ in 0..bench.rounds {
         let folder = bench.folder()?;
-        let mut stage = EventBed::start(&bench.pinion, folder.path())?;
+        let mut bed = EventBed::start(&bench.pinion, folder.path())?;
         for (index, (name, event)) in EVENTS.into_iter().enumerate() {
-            let client = Client::new(&bench.pinion, &stage.addresses(), bench.keys);
+            let client = Client::new(&bench.pinion, &bed.addresses(), bench.keys);
             if index == 0 {
                 // The keys stay in the memtables, which makes a split and a move expensive.
                 client.fill(Interface::Raw)?;
             }
             let caller = Background::start(&client, CALLER, folder.path())?;
             sleep(bench.warmup);
-            event(&mut stage).context(name)?;
+            event(&mut bed).context(name)?;
             sleep(bench.duration);
             let summary: Value = caller.finish()?;
             let kinds = summary["latency_us"].as_object().context("no latencies")?.values();
@@ -107,24 +107,24 @@ impl<'a> EventBed<'a> {
         regions.into_iter().find(|it| it["start"] == "72").context("no region has raw keys")
     }
 
-    fn place(&self) -> Result<RegionLocation> {
+    fn location(&self) -> Result<RegionLocation> {
         let region: Value = self.region()?;
         let number = |name: &str| region[name].as_u64().context("the region has no leader");
         Ok(RegionLocation { region: number("id")?, leader: number("leader_store")? })
     }
 
     fn leader(&mut self) -> Result<&mut Server> {
-        let index: usize = (self.place()?.leader - 1).try_into()?;
+        let index: usize = (self.location()?.leader - 1).try_into()?;
         self.stores.servers.get_mut(index).context("an unknown store leads")
     }
 
     fn transfer_leader(&self) -> Result<()> {
-        let RegionLocation { region, leader } = self.place()?;
+        let RegionLocation { region, leader } = self.location()?;
         self.cluster(&format!("transfer-leader {region} {}", leader % STORES + 1))
     }
 
     fn move_between_cores(&self) -> Result<()> {
-        let RegionLocation { region, leader } = self.place()?;
+        let RegionLocation { region, leader } = self.location()?;
         let core: u64 = self.region()?["core"].as_u64().context("the region has no core")?;
         self.cluster(&format!("move-core {region} {leader} {}", 1 - core))
     }
@@ -147,7 +147,7 @@ impl<'a> EventBed<'a> {
     /// A fourth store joins, and takes over a follower's replica.
     fn join(&mut self) -> Result<()> {
         self.stores.add_store()?;
-        let RegionLocation { region, leader } = self.place()?;
+        let RegionLocation { region, leader } = self.location()?;
         self.cluster(&format!("move-peer {region} {} {}", leader % STORES + 1, STORES + 1))?;
         self.stores.wait_until_whole()
     }

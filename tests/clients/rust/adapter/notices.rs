@@ -16,9 +16,9 @@ impl Log for Counter {
 
     fn log(&self, record: &Record<'_>) {
         let text = record.args().to_string();
-        let place = BEGINNINGS.iter().position(|beginning| text.starts_with(beginning));
-        if let Some(place) = place.filter(|_| self.enabled(record.metadata())) {
-            COUNTS[place].fetch_add(1, Ordering::Relaxed);
+        let index = BEGINNINGS.iter().position(|beginning| text.starts_with(beginning));
+        if let Some(index) = index.filter(|_| self.enabled(record.metadata())) {
+            COUNTS[index].fetch_add(1, Ordering::Relaxed);
         }
     }
 

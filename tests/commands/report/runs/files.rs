@@ -15,10 +15,10 @@ impl ReportBed {
 #[ignore = "needs workloads"]
 fn the_files_of_ycsb_run_as_they_are() {
     let folder = std::env::var("PINION_YCSB_WORKLOADS").expect("PINION_YCSB_WORKLOADS is set");
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     for name in ["a", "b", "c", "d", "e", "f", "_template"] {
         let is_template = name == "_template";
-        let mut bench = stage.command("bench raw --threads 3 --records 50 --workload-file");
+        let mut bench = bed.command("bench raw --threads 3 --records 50 --workload-file");
         bench.arg(format!("{folder}/workload{name}"));
         let done = bench.args(is_template.then_some("--operations=1000")).output().unwrap();
         assert_refused(&done, 0, &["50 records of 1000 B"]);
@@ -26,37 +26,33 @@ fn the_files_of_ycsb_run_as_they_are() {
         assert!(printed["operations"] == 1000 && printed["not_found"] == 0, "{printed}");
         assert_eq!(text(&done.stderr).matches("measurementtype").count(), usize::from(is_template));
     }
-    assert_eq!(stage.pairs("raw").len(), 0);
+    assert_eq!(bed.pairs("raw").len(), 0);
 }
 
 #[test]
 fn deletes_and_times_to_live_leave_other_keys_alone() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     let mix = "records = 20\nmix = { read = 30, update = 30, delete = 20, scan = 10, insert = 10 }";
-    stage.write("raw.toml", &format!("name = '../<b>'\nttl = '1h'\n{mix}"));
-    stage.write("txn.toml", mix);
-    stage.write("trace", "0.0 delete mine\n0.0 put mine 5 1\n0.0 put other 5\n");
+    bed.write("raw.toml", &format!("name = '../<b>'\nttl = '1h'\n{mix}"));
+    bed.write("txn.toml", mix);
+    bed.write("trace", "0.0 delete mine\n0.0 put mine 5 1\n0.0 put other 5\n");
     for interface in ["raw", "txn"] {
-        stage.json(&format!("bench {interface} --workload load --records 20"));
-        assert_refused(
-            &stage.command(&format!("{interface} put mine 1")).output().unwrap(),
-            0,
-            &[],
-        );
-        let before = stage.pairs(interface);
+        bed.json(&format!("bench {interface} --workload load --records 20"));
+        assert_refused(&bed.command(&format!("{interface} put mine 1")).output().unwrap(), 0, &[]);
+        let before = bed.pairs(interface);
         let words = format!("bench {interface} --operations 200 --workload-file {interface}.toml");
-        assert!(stage.json(&words)["latency_us"]["delete"]["calls"].as_u64() > Some(0));
-        assert_eq!(stage.json(&format!("bench {interface} --trace trace"))["operations"], 3);
-        assert_eq!(stage.pairs(interface), before);
+        assert!(bed.json(&words)["latency_us"]["delete"]["calls"].as_u64() > Some(0));
+        assert_eq!(bed.json(&format!("bench {interface} --trace trace"))["operations"], 3);
+        assert_eq!(bed.pairs(interface), before);
     }
 }
 
 #[test]
 fn a_user_of_one_prefix_runs_each_kind_of_workload_within_it() {
-    let stage = ReportBed::new();
-    let folder = stage.directory.path();
+    let bed = ReportBed::new();
+    let folder = bed.directory.path();
     let pinion = |line: &str| {
-        let done = stage.command(line).output().unwrap();
+        let done = bed.command(line).output().unwrap();
         assert!(done.status.success(), "{line}: {}", text(&done.stderr));
     };
     pinion("init --secure --data-dir secure --certs admin");
@@ -65,14 +61,13 @@ fn a_user_of_one_prefix_runs_each_kind_of_workload_within_it() {
     pinion(&format!("user add app --write app/ {admin}"));
     pinion("cert client app --out app --certs admin");
     let app = format!("--connect {} --certs app", secure.address);
-    let scan = |kind: &str| stage.command(&format!("{kind} scan --prefix app/ {app}")).output();
+    let scan = |kind: &str| bed.command(&format!("{kind} scan --prefix app/ {app}")).output();
     super::wait(|| scan("raw").unwrap().status.success());
-    stage
-        .write("w.toml", "key_size = 30\nmix = { read = 40, delete = 20, scan = 20, insert = 20 }");
+    bed.write("w.toml", "key_size = 30\nmix = { read = 40, delete = 20, scan = 20, insert = 20 }");
     for (kind, own) in [("raw", "--workload f"), ("txn", "--workload add")] {
         let bench = |more: &str| {
             let words = format!("bench {kind} {app} --key-prefix app/ --connections 2 {more}");
-            let printed = stage.json(&words);
+            let printed = bed.json(&words);
             // It is null if the store has refused the key by which runs see each other.
             assert!(printed["errors"] == 0 && printed["neighbours"] == 0, "{words}: {printed}");
             text(&scan(kind).unwrap().stdout).lines().count()
@@ -81,30 +76,30 @@ fn a_user_of_one_prefix_runs_each_kind_of_workload_within_it() {
         for workload in ["--workload d", "--workload e", "--workload-file w.toml", own] {
             assert_eq!(bench(&format!("{workload} --records 20 --operations 50")), 5, "{workload}");
         }
-        stage.write("trace", "0.0 put mine 5\n0.0 scan a 5\n");
+        bed.write("trace", "0.0 put mine 5\n0.0 scan a 5\n");
         assert_eq!(bench("--trace trace"), 6);
     }
 }
 
 #[test]
 fn the_keys_of_a_workload_expire() {
-    let stage = ReportBed::new();
-    stage.write("w.toml", "records = 5\nttl = '50ms'\nmix.update = 1");
-    assert_eq!(stage.json("bench raw --workload-file w.toml --operations 3 --keep")["errors"], 0);
-    super::wait(|| stage.pairs("raw").is_empty());
+    let bed = ReportBed::new();
+    bed.write("w.toml", "records = 5\nttl = '50ms'\nmix.update = 1");
+    assert_eq!(bed.json("bench raw --workload-file w.toml --operations 3 --keep")["errors"], 0);
+    super::wait(|| bed.pairs("raw").is_empty());
 }
 
 #[test]
 fn a_trace_keeps_the_order_of_each_key_and_finds_what_it_found() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     let round = |number: u32| {
         let key = number % 3;
         ["set", "get", "delete", "get"].map(|it| format!("7,k{key},20,9,1,{it},0\n")).concat()
     };
     let rounds: String = (0..30).map(round).collect();
-    stage.write("trace", &format!("{rounds}9,hit,3,9,1,get,0\n9,miss,4,0,1,get,0\n"));
+    bed.write("trace", &format!("{rounds}9,hit,3,9,1,get,0\n9,miss,4,0,1,get,0\n"));
     for (speed, seconds_min) in [("10", 0.25), ("max --threads 2", 0.0)] {
-        let printed = stage.json(&format!("bench raw --trace trace --speed {speed}"));
+        let printed = bed.json(&format!("bench raw --trace trace --speed {speed}"));
         assert!(printed["reads"] == 62 && printed["not_found"] == 31, "{printed}");
         assert!(printed["seconds"].as_f64() >= Some(seconds_min));
     }
@@ -112,36 +107,36 @@ fn a_trace_keeps_the_order_of_each_key_and_finds_what_it_found() {
 
 #[test]
 fn a_pipe_is_replayed_until_its_wrong_line() {
-    let stage = ReportBed::new();
-    let mut bench = stage.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
+    let bed = ReportBed::new();
+    let mut bench = bed.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
     bench.stdin.take().unwrap().write_all(b"5.1 put a 5000\n5.2 get a\n0.1 get a\n").unwrap();
     let done = bench.wait_with_output().unwrap();
     assert_refused(&done, 2, &["line 3 of standard input", "not sorted"]);
     assert_eq!(first_line(&done)["operations"], 2);
-    assert_eq!(stage.pairs("raw").len(), 0);
+    assert_eq!(bed.pairs("raw").len(), 0);
 }
 
 #[test]
 fn sizes_over_the_limits_of_the_store_are_refused_before_the_run() {
-    let stage = ReportBed::new();
-    stage.write("trace", "0 put a 1\n1 put b 9000000\n");
-    stage.write("w.toml", "mix.read = 1\nkey_size = 5000\n");
+    let bed = ReportBed::new();
+    bed.write("trace", "0 put a 1\n1 put b 9000000\n");
+    bed.write("w.toml", "mix.read = 1\nkey_size = 5000\n");
     for (words, size) in [("--trace trace", "9000000"), ("--workload-file w.toml", "5000")] {
-        let done = stage.command(&format!("bench raw --keep {words}")).output().unwrap();
+        let done = bed.command(&format!("bench raw --keep {words}")).output().unwrap();
         assert_refused(&done, 2, &["line 2 of", size]);
     }
-    assert_eq!(stage.pairs("raw").len(), 0);
+    assert_eq!(bed.pairs("raw").len(), 0);
 }
 
 #[test]
 fn a_request_from_a_pipe_does_not_wait_for_the_next_one() {
-    let stage = ReportBed::new();
-    let bench = stage.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
+    let bed = ReportBed::new();
+    let bench = bed.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
     // The encoding is detected from the first 4 KiB, before the run begins.
     writeln!(bench.stdin.as_ref().unwrap(), "{}", "#".repeat(4096)).unwrap();
     for count in 1..=3 {
         write!(bench.stdin.as_ref().unwrap(), "0.{count} put key{count} 5\r\n").unwrap();
-        super::wait(|| stage.pairs("raw").len() == count);
+        super::wait(|| bed.pairs("raw").len() == count);
     }
     assert_eq!(first_line(&bench.wait_with_output().unwrap())["operations"], 3);
 }

@@ -6,16 +6,16 @@ use std::process::Output;
 
 const REPLAY: &str = "--speed max --connections 1 --trace";
 
-fn bench(stage: &ReportBed, options: &str, text: &str) -> Output {
-    std::fs::write(stage.directory.path().join("file"), text).unwrap();
-    stage.command(&format!("bench raw --reports none {options} file")).output().unwrap()
+fn bench(bed: &ReportBed, options: &str, text: &str) -> Output {
+    std::fs::write(bed.directory.path().join("file"), text).unwrap();
+    bed.command(&format!("bench raw --reports none {options} file")).output().unwrap()
 }
 
 #[test]
 fn a_trace_means_the_same_in_each_form() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     let checksum = |text| {
-        let done = bench(&stage, REPLAY, text);
+        let done = bench(&bed, REPLAY, text);
         assert_refused(&done, 0, &["2 requests in 1.50s"]);
         first_line(&done)["options"]["trace_checksum"].as_str().unwrap().to_owned()
     };
@@ -41,7 +41,7 @@ fn a_trace_means_the_same_in_each_form() {
 
 #[test]
 fn an_ambiguous_trace_is_refused_with_its_line_and_cause() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     for (text, cause) in [
         ("2030-01-01T00:00:00Z get a\n2030-01-01T00:00:01 get a", "without a zone"),
         ("0 get a\n2030-01-01T00:00:01Z get a", "the first one is a number"),
@@ -57,7 +57,7 @@ fn an_ambiguous_trace_is_refused_with_its_line_and_cause() {
         ("key,op,size\na,get,5", "no column `time`"),
         ("time,op,key,size,bytes\n0,get,a,5,6", "2 columns that mean `size`"),
     ] {
-        assert_refused(&bench(&stage, REPLAY, text), 2, &["line 2 of", cause]);
+        assert_refused(&bench(&bed, REPLAY, text), 2, &["line 2 of", cause]);
     }
 }
 
@@ -76,10 +76,10 @@ fn a_replay_misses_the_keys_that_the_trace_missed() {
 
 #[test]
 fn the_proportions_of_ycsb_are_weights_and_only_misspelled_properties_are_refused() {
-    let stage = ReportBed::new();
+    let bed = ReportBed::new();
     let options = "--records 10 --operations 2000 --seed 1 --workload-file";
     let bindings = "redis.host=h\nurl=u\nreadPreference=primary\nkudu_table_num_replicas=3";
-    let done = bench(&stage, options, &format!("readproportion=0.15\n{bindings}"));
+    let done = bench(&bed, options, &format!("readproportion=0.15\n{bindings}"));
     assert_refused(
         &done,
         0,
@@ -88,7 +88,7 @@ fn the_proportions_of_ycsb_are_weights_and_only_misspelled_properties_are_refuse
     let reads = first_line(&done)["reads"].as_u64().unwrap();
     assert!((1400..1600).contains(&reads), "{reads}");
     for name in ["recordCount", "record_count", "records", "taget", "writeproportion", "readprop"] {
-        let done = bench(&stage, options, &format!("readproportion=300\n{name}=1"));
+        let done = bench(&bed, options, &format!("readproportion=300\n{name}=1"));
         assert_refused(&done, 2, &["line 2 of", name]);
     }
 }

@@ -31,18 +31,18 @@ fn has_order(history: &History, cut: u64) -> bool {
 }
 
 fn can_continue(calls: &[(&Record, Option<(u64, &Outcome)>)], placed: u32, state: &State) -> bool {
-    let left = || (0..calls.len()).filter(|place| placed & 1 << place == 0);
-    if left().all(|place| calls[place].1.is_none()) {
+    let left = || (0..calls.len()).filter(|index| placed & 1 << index == 0);
+    if left().all(|index| calls[index].1.is_none()) {
         return true;
     }
-    let first_return = left().filter_map(|place| calls[place].1).map(|(tick, _)| tick).min();
-    left().filter(|&place| first_return.is_none_or(|tick| calls[place].0.invoked <= tick)).any(
-        |place| {
+    let first_return = left().filter_map(|index| calls[index].1).map(|(tick, _)| tick).min();
+    left().filter(|&index| first_return.is_none_or(|tick| calls[index].0.invoked <= tick)).any(
+        |index| {
             let mut after = state.clone();
-            let (record, answer) = calls[place];
+            let (record, answer) = calls[index];
             let outcome = apply(&mut after, &record.operation);
             answer.is_none_or(|(_, answer)| *answer == outcome)
-                && can_continue(calls, placed | 1 << place, &after)
+                && can_continue(calls, placed | 1 << index, &after)
         },
     )
 }

@@ -21,10 +21,10 @@ fn steps<T: Copy>(
     bounds: Bounds,
     set: impl Fn(&mut Point, T) -> String,
 ) -> Vec<AxisStep> {
-    let step = |(place, value): (usize, &T)| {
+    let step = |(index, value): (usize, &T)| {
         let mut point = usual;
         let label = set(&mut point, *value);
-        AxisStep { label, point, neighbour: place.saturating_sub(1), bounds }
+        AxisStep { label, point, neighbour: index.saturating_sub(1), bounds }
     };
     values.iter().enumerate().map(step).collect()
 }

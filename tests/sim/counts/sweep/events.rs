@@ -119,10 +119,10 @@ impl EventBed<'_> {
     }
 
     /// The region with this place among those of the records.
-    async fn region(&self, place: usize) -> RegionInfo {
+    async fn region(&self, index: usize) -> RegionInfo {
         let first = self.zone.stored_start(&key_at(1));
         let regions = self.operator.regions().await.unwrap();
-        regions.into_iter().skip_while(|info| !info.region.contains(&first)).nth(place).unwrap()
+        regions.into_iter().skip_while(|info| !info.region.contains(&first)).nth(index).unwrap()
     }
 
     async fn transfer(&self, region: &RegionInfo, to: usize) {
@@ -172,14 +172,14 @@ impl EventBed<'_> {
         self.until_scheduled(NEWCOMER, votes).await;
     }
 
-    fn peers(&self, place: usize) -> Vec<testing::PeerState> {
-        self.cluster.stores[place].shards().iter().flat_map(testing::peers).collect()
+    fn peers(&self, index: usize) -> Vec<testing::PeerState> {
+        self.cluster.stores[index].shards().iter().flat_map(testing::peers).collect()
     }
 
     /// Waits until the scheduler has brought two peers of a store into a state.
-    async fn until_scheduled(&self, place: usize, is_there: fn(&testing::PeerState) -> bool) {
+    async fn until_scheduled(&self, index: usize, is_there: fn(&testing::PeerState) -> bool) {
         let begun = now();
-        while self.peers(place).iter().filter(|peer| is_there(peer)).count() < 2 {
+        while self.peers(index).iter().filter(|peer| is_there(peer)).count() < 2 {
             assert!(begun.elapsed() < SCHEDULED_WITHIN, "the scheduler leaves the store alone");
             sleep(LOOK_EVERY).await;
         }

@@ -114,8 +114,8 @@ impl Point {
                         let operator =
                             pinion_client::Cluster::connect(&addresses, Options::default());
                         let operator = operator.await.unwrap();
-                        let stage = EventBed { operator, cluster, clients: &clients, zone };
-                        self.during(&tally, &stage, event).await;
+                        let event_bed = EventBed { operator, cluster, clients: &clients, zone };
+                        self.during(&tally, &event_bed, event).await;
                     }
                 }
                 tally.figures()
@@ -158,8 +158,8 @@ impl Point {
         Figures { successes_per_second: count as f64 / seconds, ..tally.figures() }
     }
 
-    async fn during(&self, tally: &Tally<'_>, stage: &EventBed<'_>, event: Event) {
-        stage.prepare(event).await;
+    async fn during(&self, tally: &Tally<'_>, event_bed: &EventBed<'_>, event: Event) {
+        event_bed.prepare(event).await;
         self.closed_loop(tally, 100).await;
         tally.reset();
         let is_over = Cell::new(false);
@@ -170,7 +170,7 @@ impl Point {
             }
         };
         let operator = async {
-            stage.play(event).await;
+            event_bed.play(event).await;
             is_over.set(true);
         };
         join(join_all((0..self.callers).map(caller)), operator).await;

@@ -56,32 +56,32 @@ pub(super) async fn write_everywhere(client: &Client, deadline: Instant) -> Resu
 }
 
 pub(super) struct Calls<'a> {
-    pub(super) stage: &'a FailureBed<'a>,
+    pub(super) bed: &'a FailureBed<'a>,
 }
 
 impl Calls<'_> {
     /// Makes each call until it has worked.
     pub(super) async fn all(&self, deadline: Instant) -> Result<(), String> {
-        let through = async |place: usize| {
-            let named = |what: &str| format!("{what} through store {}", Store::id(place));
+        let through = async |index: usize| {
+            let named = |what: &str| format!("{what} through store {}", Store::id(index));
             futures_util::try_join!(
-                until_done(named("raw calls"), deadline, async || self.raw(place).await),
-                until_done(named("a commit"), deadline, async || self.commit(place).await),
-                until_done(named("a deadlock"), deadline, async || self.deadlock(place).await),
-                until_done(named("a new token"), deadline, async || self.log_in(place).await),
+                until_done(named("raw calls"), deadline, async || self.raw(index).await),
+                until_done(named("a commit"), deadline, async || self.commit(index).await),
+                until_done(named("a deadlock"), deadline, async || self.deadlock(index).await),
+                until_done(named("a new token"), deadline, async || self.log_in(index).await),
             )
         };
-        try_join_all((0..self.stage.cluster.stores.len()).map(through)).await?;
+        try_join_all((0..self.bed.cluster.stores.len()).map(through)).await?;
         until_done("the scheduler".to_owned(), deadline, async || self.is_heard().await).await
     }
 
-    async fn connect(&self, place: usize) -> Result<Connection, pinion_capnp::ClientError> {
-        let address = self.stage.cluster.stores[place].address();
-        Connection::connect_with(address, &self.stage.credentials).await
+    async fn connect(&self, index: usize) -> Result<Connection, pinion_capnp::ClientError> {
+        let address = self.bed.cluster.stores[index].address();
+        Connection::connect_with(address, &self.bed.credentials).await
     }
 
-    async fn raw(&self, place: usize) -> CallResult {
-        let (connection, value) = (self.connect(place).await?, random_u64().to_le_bytes());
+    async fn raw(&self, index: usize) -> CallResult {
+        let (connection, value) = (self.connect(index).await?, random_u64().to_le_bytes());
         for key in KEYS.map(|key| format!("{key}{}", random_u64())) {
             connection.put(FAMILY, key.as_bytes(), &value, None).await?;
             assert_eq!(connection.get(FAMILY, key.as_bytes()).await?.unwrap(), value[..]);
@@ -89,8 +89,8 @@ impl Calls<'_> {
         Ok(())
     }
 
-    async fn commit(&self, place: usize) -> CallResult {
-        let transaction = self.connect(place).await?.host().await?.begin(Begin::default())?;
+    async fn commit(&self, index: usize) -> CallResult {
+        let transaction = self.connect(index).await?.host().await?.begin(Begin::default())?;
         let puts = new_keys().map(|key| Mutation::new(key, Change::Put("value".into())));
         for step in [Step::Get(new_keys().into()), Step::Write(puts.into()), Step::Commit] {
             transaction.call(&step).await??;
@@ -99,12 +99,12 @@ impl Calls<'_> {
     }
 
     /// Two transactions, on this store and the next, lock two keys in opposite orders.
-    async fn deadlock(&self, place: usize) -> CallResult {
-        let (keys, stores) = (new_keys(), self.stage.cluster.stores.len());
+    async fn deadlock(&self, index: usize) -> CallResult {
+        let (keys, stores) = (new_keys(), self.bed.cluster.stores.len());
         let lock = |side: usize| Step::Lock(vec![keys[side % 2].clone()]);
         let mut transactions = Vec::new();
         for side in 0..2 {
-            let host = self.connect((place + side) % stores).await?.host().await?;
+            let host = self.connect((index + side) % stores).await?.host().await?;
             transactions.push(host.begin(Begin::default())?);
             transactions[side].call(&lock(side)).await??;
         }
@@ -116,13 +116,13 @@ impl Calls<'_> {
         }
     }
 
-    async fn log_in(&self, place: usize) -> CallResult {
+    async fn log_in(&self, index: usize) -> CallResult {
         let token = Secret::new(&random_u64().to_string());
         let user = Some("app".into());
         let change = AccessChange::AddToken { hash: token.hash(), user, valid_for: None };
-        self.stage.admin.change_access(change).await?;
-        if self.stage.is_secure {
-            let address = self.stage.cluster.stores[place].address();
+        self.bed.admin.change_access(change).await?;
+        if self.bed.is_secure {
+            let address = self.bed.cluster.stores[index].address();
             let user =
                 Connection::connect_with(address, &credentials(None).with_token(token)).await?;
             user.put(FAMILY, b"a", b"value", None).await?;
@@ -132,7 +132,7 @@ impl Calls<'_> {
 
     /// The scheduler hears from every store, and every store knows all stores.
     async fn is_heard(&self) -> CallResult {
-        let (state, listed) = join(self.stage.admin.scheduler(), async {
+        let (state, listed) = join(self.bed.admin.scheduler(), async {
             self.connect(0).await?.ask(&admin::Stores).await
         })
         .await;

@@ -29,9 +29,9 @@ async fn prepare(client: &Client) -> [RegionId; 2] {
 }
 
 /// Asks for one attempt of the merge, and waits until the log of a region's leader has grown.
-async fn merge_until_proposed(cluster: &Cluster<'_>, regions: [RegionId; 2], place: usize) {
-    let shards = cluster.stores[place].shards();
-    let is_busy = async || !peer(&cluster.stores[place], regions[place]).unwrap().is_drained;
+async fn merge_until_proposed(cluster: &Cluster<'_>, regions: [RegionId; 2], index: usize) {
+    let shards = cluster.stores[index].shards();
+    let is_busy = async || !peer(&cluster.stores[index], regions[index]).unwrap().is_drained;
     assert!(!shards.is_empty() && !is_busy().await);
     let connection = cluster.client(0).await;
     pinion_runtime::spawn(async move {
@@ -40,10 +40,10 @@ async fn merge_until_proposed(cluster: &Cluster<'_>, regions: [RegionId; 2], pla
     until("the merge goes on", MOMENT, is_busy).await;
 }
 
-fn isolate(cluster: &Cluster<'_>, place: usize) {
-    for other in (0..cluster.stores.len()).filter(|other| *other != place) {
-        cluster.simulation.block(&cluster.stores[place].host, &cluster.stores[other].host);
-        cluster.simulation.block(&cluster.stores[other].host, &cluster.stores[place].host);
+fn isolate(cluster: &Cluster<'_>, index: usize) {
+    for other in (0..cluster.stores.len()).filter(|other| *other != index) {
+        cluster.simulation.block(&cluster.stores[index].host, &cluster.stores[other].host);
+        cluster.simulation.block(&cluster.stores[other].host, &cluster.stores[index].host);
     }
 }
 
@@ -131,9 +131,9 @@ fn a_majority_that_is_lost_during_a_merge_loses_no_key() {
             let both = prepare(client).await;
             merge_until_proposed(cluster, both, 0).await;
             sleep(MOMENT * delay).await;
-            let lost: Vec<_> = (0..3).filter(|place| *place != stays).collect();
-            for place in &lost {
-                cluster.cut_power(*place);
+            let lost: Vec<_> = (0..3).filter(|index| *index != stays).collect();
+            for index in &lost {
+                cluster.cut_power(*index);
             }
             sleep(5 * SECOND).await;
             let (lost, left) = (lost.into_iter().map(Store::id), [cluster.stores[stays].address()]);
@@ -150,23 +150,23 @@ fn a_backup_whose_copies_span_merges_is_restored() {
         let [left, middle] = prepare(client).await;
         let [_, right] = split(client, Zone::Raw, b"w").await;
         let mut copies = Vec::new();
-        for (place, store) in cluster.stores.iter().enumerate() {
-            if place == 2 {
+        for (index, store) in cluster.stores.iter().enumerate() {
+            if index == 2 {
                 merge(client, [left, middle]).await.unwrap();
                 merge(client, [left, right]).await.unwrap();
             }
             client.put(FAMILY, b"a", b"", None).await.unwrap();
             sleep(3 * SECOND).await;
-            cluster.stop(place).await;
+            cluster.stop(index).await;
             copies.push(store.host.copy_disk());
-            cluster.restart(place, 2).await;
+            cluster.restart(index, 2).await;
             sleep(5 * SECOND).await;
         }
-        (0..3).for_each(|place| cluster.cut_power(place));
+        (0..3).for_each(|index| cluster.cut_power(index));
         crate::support::observer::allow_forks();
-        for (place, copy) in copies.iter().enumerate() {
-            cluster.stores[place].host.restore_disk(copy);
-            cluster.restart(place, 2).await;
+        for (index, copy) in copies.iter().enumerate() {
+            cluster.stores[index].host.restore_disk(copy);
+            cluster.restart(index, 2).await;
         }
         sleep(5 * SECOND).await;
         convergence::demand(cluster, &mut Observer::default()).await;

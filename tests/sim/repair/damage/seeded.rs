@@ -110,11 +110,11 @@ impl DamageBed<'_> {
     ) -> &'static str {
         let stores = self.cluster.stores.len();
         let mut has_refused = false;
-        for place in 0..stores {
-            if place < harmed {
-                self.on(place, harm(kind)).await;
+        for index in 0..stores {
+            if index < harmed {
+                self.on(index, harm(kind)).await;
             }
-            has_refused |= self.start(place).await.is_err();
+            has_refused |= self.start(index).await.is_err();
         }
         if has_refused && harmed == stores {
             return "refused starts";
@@ -184,9 +184,9 @@ async fn harm_file(path: &Path, mut bytes: Vec<u8>) {
     fs::write_atomically(path, &bytes).await.unwrap();
 }
 
-async fn story(mut scene: DamageBed<'_>, harmed: usize) -> Coverage {
-    let (cluster, mut reached) = (scene.cluster, Coverage::default());
-    let last = scene.overwrite().await;
+async fn scenario(mut bed: DamageBed<'_>, harmed: usize) -> Coverage {
+    let (cluster, mut reached) = (bed.cluster, Coverage::default());
+    let last = bed.overwrite().await;
     // An idle log writes an empty group, so that its last write has no entry.
     let torn = (below(2) == 0).then_some(&last);
     if torn.is_none() {
@@ -194,8 +194,8 @@ async fn story(mut scene: DamageBed<'_>, harmed: usize) -> Coverage {
     }
     allow_forks();
     let kill_all = || {
-        for (place, store) in cluster.stores.iter().enumerate().filter(|(_, it)| it.host.is_up()) {
-            cluster.end_life(place);
+        for (index, store) in cluster.stores.iter().enumerate().filter(|(_, it)| it.host.is_up()) {
+            cluster.end_incarnation(index);
             store.host.kill();
         }
     };
@@ -206,7 +206,7 @@ async fn story(mut scene: DamageBed<'_>, harmed: usize) -> Coverage {
             store.host.restore_disk(disk);
             store.host.start();
         }
-        reached.add(scene.round(kind, harmed, torn).await, 1);
+        reached.add(bed.round(kind, harmed, torn).await, 1);
         kill_all();
     }
     reached
@@ -217,7 +217,7 @@ fn damage_never_becomes_data() {
     let reached = seeds::play("damage_never_becomes_data", 8, u64::MAX, |seed| {
         let (stores, harmed) = SHAPES[usize::try_from(seed).unwrap() % SHAPES.len()];
         let mut reached = Coverage::default();
-        play(seed, stores, false, async |scene| reached = story(scene, harmed).await);
+        play(seed, stores, false, async |bed| reached = scenario(bed, harmed).await);
         reached
     });
     println!("{reached}");

@@ -104,9 +104,9 @@ impl DamageBed<'_> {
         let client = self.connect().await;
         let mut regions = client.regions().await.unwrap();
         regions.retain(|info| info.region.start.starts_with(b"r"));
-        let place = below(regions.len());
-        let (region, core) = (regions[place].region.id, CoreId(u16::from(below(2) == 0)));
-        match (below(3), regions.get(place + 1)) {
+        let index = below(regions.len());
+        let (region, core) = (regions[index].region.id, CoreId(u16::from(below(2) == 0)));
+        match (below(3), regions.get(index + 1)) {
             (0, Some(next)) => {
                 let call = MergeRegions { regions: [region, next.region.id], dry_run: false };
                 client.merge(call).await.unwrap();
@@ -134,8 +134,8 @@ impl DamageBed<'_> {
         }
         let is_meant = |path: &Path| ends.iter().any(|end| path.extension() == Some(end.as_ref()));
         let files = files.iter().filter(|(path, _)| is_meant(path));
-        let places = files.flat_map(|(_, bytes)| bytes.windows(MARK_BYTES));
-        let found = places.filter(|it| is_start[start(it)]).filter_map(|it| marks.get(it));
+        let windows = files.flat_map(|(_, bytes)| bytes.windows(MARK_BYTES));
+        let found = windows.filter(|it| is_start[start(it)]).filter_map(|it| marks.get(it));
         found.map(|key| (*key).clone()).collect()
     }
 
@@ -156,50 +156,50 @@ impl DamageBed<'_> {
     }
 }
 
-async fn story(mut scene: DamageBed<'_>, mistake: FileMistake) -> &'static str {
-    scene.live().await;
-    scene.kill(0);
-    scene.on(0, copy_store()).await;
-    scene.start(0).await.unwrap();
+async fn scenario(mut bed: DamageBed<'_>, mistake: FileMistake) -> &'static str {
+    bed.live().await;
+    bed.kill(0);
+    bed.on(0, copy_store()).await;
+    bed.start(0).await.unwrap();
     for _ in 0..=below(2) {
-        scene.live().await;
+        bed.live().await;
     }
     if below(2) == 0 {
-        scene.kill(0);
+        bed.kill(0);
     } else {
-        scene.cluster.stop(0).await;
-        scene.cluster.stores[0].host.start();
+        bed.cluster.stop(0).await;
+        bed.cluster.stores[0].host.start();
     }
-    if scene.cluster.stores.len() == 1 {
+    if bed.cluster.stores.len() == 1 {
         super::allow_forks();
     }
-    let removal = scene.on(0, mistake.make()).await;
-    let before = scene.on(0, read_store()).await;
+    let removal = bed.on(0, mistake.make()).await;
+    let before = bed.on(0, read_store()).await;
     let foresee = async { pinion_shard::foresee_start(STORE.as_ref()).await };
-    let is_unexplained = scene.on(0, foresee).await.is_ok_and(|it| !it.unexplained.is_empty());
-    if scene.try_start(0).await.is_err() {
+    let is_unexplained = bed.on(0, foresee).await.is_ok_and(|it| !it.unexplained.is_empty());
+    if bed.try_start(0).await.is_err() {
         // The other cores have time to do harm.
         sleep(SOON / 10).await;
-        scene.kill(0);
-        assert!(scene.on(0, read_store()).await == before, "a refused start has changed files");
-        scene.on(0, mistake.undo(removal)).await;
-        scene.start(0).await.unwrap();
-        assert_eq!(testing::files_set_aside(&scene.cluster.stores[0].shards()), 0);
-        assert_eq!(scene.read().await, (0, 0));
+        bed.kill(0);
+        assert!(bed.on(0, read_store()).await == before, "a refused start has changed files");
+        bed.on(0, mistake.undo(removal)).await;
+        bed.start(0).await.unwrap();
+        assert_eq!(testing::files_set_aside(&bed.cluster.stores[0].shards()), 0);
+        assert_eq!(bed.read().await, (0, 0));
         return "refused starts";
     }
-    let set_aside = testing::files_set_aside(&scene.cluster.stores[0].shards());
+    let set_aside = testing::files_set_aside(&bed.cluster.stores[0].shards());
     assert_eq!(set_aside > 0, is_unexplained);
-    scene.demand_kept(&before).await;
-    if scene.cluster.stores.len() > 1 {
+    bed.demand_kept(&before).await;
+    if bed.cluster.stores.len() > 1 {
         sleep(SOON).await;
-        assert_eq!(scene.read().await.0, 0);
-        let state = scene.connect().await.maintenance(Store::id(0)).await.unwrap();
+        assert_eq!(bed.read().await.0, 0);
+        let state = bed.connect().await.maintenance(Store::id(0)).await.unwrap();
         assert_eq!(state.set_aside_files, set_aside);
     }
-    scene.kill(0);
-    scene.start(0).await.unwrap();
-    let again = testing::files_set_aside(&scene.cluster.stores[0].shards());
+    bed.kill(0);
+    bed.start(0).await.unwrap();
+    let again = testing::files_set_aside(&bed.cluster.stores[0].shards());
     assert_eq!(again, set_aside, "another start has set more aside");
     if is_unexplained { "starts that set files aside" } else { "plain starts" }
 }
@@ -215,10 +215,10 @@ fn a_start_deletes_nothing_that_it_cannot_explain() {
             let mut cluster = Cluster::start_with(simulation, &[2, 1, 1][..stores], limits());
             cluster.wait_for_voters(stores);
             cluster.join_list = cluster.stores.iter().map(|it| it.address().to_string()).collect();
-            let scene = DamageBed { cluster: &cluster, model: BTreeMap::new() };
+            let bed = DamageBed { cluster: &cluster, model: BTreeMap::new() };
             let outcome = simulation.block_on(async {
-                scene.connect().await.split(&[b"k01".to_vec(), b"k02".to_vec()]).await.unwrap();
-                story(scene, MISTAKES[number % MISTAKES.len()]).await
+                bed.connect().await.split(&[b"k01".to_vec(), b"k02".to_vec()]).await.unwrap();
+                scenario(bed, MISTAKES[number % MISTAKES.len()]).await
             });
             let mut reached = Coverage::default();
             reached.add(outcome, 1);
@@ -232,22 +232,22 @@ fn a_start_deletes_nothing_that_it_cannot_explain() {
 fn the_tables_of_an_ended_merge_are_set_aside_if_the_merged_region_lacks_them() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start_with(simulation, &[1], limits());
-        let mut scene = DamageBed { cluster: &cluster, model: BTreeMap::new() };
+        let mut bed = DamageBed { cluster: &cluster, model: BTreeMap::new() };
         simulation.block_on(async {
-            let client = scene.connect().await;
+            let client = bed.connect().await;
             client.split(&[b"k01".to_vec()]).await.unwrap();
-            scene.write(20, 2, 3000).await;
+            bed.write(20, 2, 3000).await;
             let mut regions = client.regions().await.unwrap();
             regions.retain(|info| info.region.start.starts_with(b"r"));
             let regions = [regions[0].region.id, regions[1].region.id];
             client.merge(MergeRegions { regions, dry_run: false }).await.unwrap();
-            scene.kill(0);
+            bed.kill(0);
             let removal = Removal(vec![format!("{STORE}/regions/{}", regions[0]).into()]);
-            scene.on(0, async move { removal.take_away().await }).await;
-            let before = scene.on(0, read_store()).await;
-            assert_eq!(scene.keys_in(&before, &["sst"]).len(), 10, "the staged tables are there");
-            scene.start(0).await.unwrap();
-            scene.demand_kept(&before).await;
+            bed.on(0, async move { removal.take_away().await }).await;
+            let before = bed.on(0, read_store()).await;
+            assert_eq!(bed.keys_in(&before, &["sst"]).len(), 10, "the staged tables are there");
+            bed.start(0).await.unwrap();
+            bed.demand_kept(&before).await;
             assert!(testing::files_set_aside(&cluster.stores[0].shards()) > 0);
         });
     });

@@ -113,29 +113,29 @@ impl BatchSession {
 }
 
 /// Makes one kind of trouble, and ends it. The administrator's calls may be refused.
-async fn trouble(cluster: &Cluster<'_>, administrator: &Client) {
-    let (simulation, place) = (cluster.simulation, usize::try_from(random_u64()).unwrap() % STORES);
-    let (store, key) = (&cluster.stores[place], key(random_u64()));
+async fn inject_fault(cluster: &Cluster<'_>, administrator: &Client) {
+    let (simulation, index) = (cluster.simulation, usize::try_from(random_u64()).unwrap() % STORES);
+    let (store, key) = (&cluster.stores[index], key(random_u64()));
     let time = Duration::from_millis(random_u64() % 3000);
     match random_u64() % 7 {
         0 | 1 => drop(administrator.split(&[key]).await),
         2 | 3 => {
             if let Ok(info) = administrator.region(&key).await {
-                drop(administrator.transfer_leader(info.region.id, Store::id(place)).await);
+                drop(administrator.transfer_leader(info.region.id, Store::id(index)).await);
             }
         }
         4 => simulation.cut_connections(simulation.driver(), &store.host),
         5 => {
             for other in 1..STORES {
-                simulation.partition(&store.host, &cluster.stores[(place + other) % STORES].host);
+                simulation.partition(&store.host, &cluster.stores[(index + other) % STORES].host);
             }
             sleep(time).await;
             simulation.heal_all();
         }
         _ => {
-            cluster.cut_power(place);
+            cluster.cut_power(index);
             sleep(time).await;
-            cluster.restart(place, store.cores.get()).await;
+            cluster.restart(index, store.cores.get()).await;
         }
     }
 }
@@ -154,7 +154,7 @@ fn shared_calls_are_linearizable_in_trouble() {
                 let callers = join_all(clients.iter().map(|client| session.call(client)));
                 futures_util::join!(callers, async {
                     for _ in 0..10 {
-                        trouble(&cluster, &administrator).await;
+                        inject_fault(&cluster, &administrator).await;
                         sleep(Duration::from_millis(300)).await;
                     }
                     session.ends.set(true);
@@ -169,7 +169,7 @@ fn shared_calls_are_linearizable_in_trouble() {
 }
 
 /// Makes one kind of trouble for the cores of a single store, and ends it.
-async fn trouble_of_cores(cluster: &Cluster<'_>, administrator: &Client) {
+async fn inject_core_fault(cluster: &Cluster<'_>, administrator: &Client) {
     let (store, key) = (&cluster.stores[0], key(random_u64()));
     let core = CoreId(u16::try_from(random_u64() % u64::from(store.cores.get())).unwrap());
     let time = Duration::from_millis(random_u64() % 200);
@@ -217,7 +217,7 @@ fn lists_across_cores_are_linearizable_in_trouble() {
                     futures_util::join!(calls, async {
                         sleep(Duration::from_micros(random_u64() % 4000)).await;
                         if burst > 1 {
-                            trouble_of_cores(&cluster, &administrator).await;
+                            inject_core_fault(&cluster, &administrator).await;
                         }
                     });
                     // After a failure the next burst would wait for its connections, and so split.

@@ -19,8 +19,8 @@ use std::time::Duration;
 const MS: Duration = Duration::from_millis(1);
 
 /// A connection without deadlines, whose store knows the leaders of all [`keys`].
-async fn warm(cluster: &Cluster<'_>, place: usize) -> Connection {
-    let connection = Connection::connect(cluster.stores[place].address()).await.unwrap();
+async fn warm(cluster: &Cluster<'_>, index: usize) -> Connection {
+    let connection = Connection::connect(cluster.stores[index].address()).await.unwrap();
     for key in keys() {
         connection.put(FAMILY, &key, &key, None).await.unwrap();
     }
@@ -52,7 +52,7 @@ fn on_each_route(test: impl AsyncFn(&Cluster<'_>, &Client, Connection) + Sync) {
 /// The first store leads all regions. That of `b` also needs the second store, and that of `a` the
 /// third, which is paused. The test runs through the first store, and through the second.
 fn with_stuck_region(quorum_reads: bool, test: impl AsyncFn(&Cluster<'_>, Connection) + Sync) {
-    for place in [0, 1] {
+    for index in [0, 1] {
         run(Config::new(1), |simulation| {
             WITH_GATEWAYS.set(true);
             QUORUM_READS.set(quorum_reads);
@@ -67,7 +67,7 @@ fn with_stuck_region(quorum_reads: bool, test: impl AsyncFn(&Cluster<'_>, Connec
                     client.change_peers(region, &[change]).await.unwrap();
                 }
                 sleep(2000 * MS).await;
-                let connection = warm(&cluster, place).await;
+                let connection = warm(&cluster, index).await;
                 cluster.stores[2].host.pause();
                 test(&cluster, connection).await;
             });

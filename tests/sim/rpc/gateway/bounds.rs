@@ -117,19 +117,19 @@ impl BoundsBed<'_> {
         for zone in [Zone::Raw, Zone::Transactional] {
             client.split_in(zone, &REGIONS.map(|(letter, _)| vec![letter])).await.unwrap();
         }
-        let change = |place, kind| [PeerChange { store: Store::id(place), kind }];
+        let change = |index, kind| [PeerChange { store: Store::id(index), kind }];
         let mut moving = Vec::new();
         for info in client.regions().await.unwrap() {
             let of_region = REGIONS.iter().find(|it| info.region.start.get(1) == Some(&it.0));
-            if let Some(&(_, place)) = of_region.filter(|(_, place)| *place != LEADER) {
-                let added = change(place, PeerChangeKind::AddVoter);
+            if let Some(&(_, index)) = of_region.filter(|(_, index)| *index != LEADER) {
+                let added = change(index, PeerChangeKind::AddVoter);
                 client.change_peers(info.region.id, &added).await.unwrap();
-                moving.push((info.region.id, place));
+                moving.push((info.region.id, index));
             }
         }
         sleep(2 * SECOND).await;
-        for (region, place) in moving {
-            client.transfer_leader(region, Store::id(place)).await.unwrap();
+        for (region, index) in moving {
+            client.transfer_leader(region, Store::id(index)).await.unwrap();
             client.change_peers(region, &change(LEADER, PeerChangeKind::Remove)).await.unwrap();
         }
         sleep(2 * SECOND).await;
@@ -176,11 +176,11 @@ impl BoundsBed<'_> {
         connections
     }
 
-    fn host(&self, place: usize) -> &Host {
-        &self.cluster.stores[place].host
+    fn host(&self, index: usize) -> &Host {
+        &self.cluster.stores[index].host
     }
 
-    fn core(&self, place: usize) -> Shard {
-        self.cluster.stores[place].shards().remove(0)
+    fn core(&self, index: usize) -> Shard {
+        self.cluster.stores[index].shards().remove(0)
     }
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn named(cluster: &Cluster<'_>, place: usize, name: &str) -> Connection {
-    let connection = Connection::connect(cluster.stores[place].address()).await.unwrap();
+async fn named(cluster: &Cluster<'_>, store_index: usize, name: &str) -> Connection {
+    let connection = Connection::connect(cluster.stores[store_index].address()).await.unwrap();
     connection.describe(name, false).unwrap();
     connection.get(FAMILY, b"a").await.unwrap();
     connection
@@ -27,13 +27,13 @@ async fn named(cluster: &Cluster<'_>, place: usize, name: &str) -> Connection {
 
 async fn ask(
     client: &Client,
-    place: usize,
+    store_index: usize,
     closes: bool,
     choose: impl FnOnce(&mut ListClients),
 ) -> Vec<ClientInfo> {
     let mut request = ListClients::default();
     choose(&mut request);
-    client.store_clients(Store::id(place), &request, closes).await.unwrap().clients
+    client.store_clients(Store::id(store_index), &request, closes).await.unwrap().clients
 }
 
 #[test]
@@ -160,7 +160,7 @@ async fn while_paused<T>(store: &Store, calls: impl Future<Output = T>) -> T {
 /// Checks that a call gets a line with its caller, the region of a stored key, and a stage.
 async fn assert_logged<T>(
     client: &Client,
-    (kind, stored_key, stage): (&str, &[u8], &str),
+    (kind, stored_key, bed): (&str, &[u8], &str),
     call: impl Future<Output = T>,
 ) {
     let regions = client.regions().await.unwrap();
@@ -171,11 +171,11 @@ async fn assert_logged<T>(
     let start = format!("slow call: {kind} in region {region} took ");
     let is_it = |line: &String| {
         line.starts_with(&start)
-            && line.contains(&format!(" {stage} "))
+            && line.contains(&format!(" {bed} "))
             && line.contains("; from 10.")
             && line.ends_with(", name \"slow\"")
     };
-    assert!(lines.iter().any(is_it), "no {start}with {stage}: {lines:#?}");
+    assert!(lines.iter().any(is_it), "no {start}with {bed}: {lines:#?}");
 }
 
 #[test]
@@ -193,8 +193,8 @@ fn a_slow_call_is_logged_with_its_caller_on_every_route() {
             sleep(3 * SECOND).await;
             client.transfer_leader(region, Store::id(0)).await.unwrap();
         }
-        for (key, stage) in [(b"a", "log_write"), (b"d", "forward"), (b"b", "forward")] {
-            let expected = ("raw_write", &raw(key)[..], stage);
+        for (key, bed) in [(b"a", "log_write"), (b"d", "forward"), (b"b", "forward")] {
+            let expected = ("raw_write", &raw(key)[..], bed);
             let put = || store.put(FAMILY, key, b"", None);
             assert_logged(client, expected, put()).await;
             let pair = while_paused(&cluster.stores[0], join_all([put(), put()]));

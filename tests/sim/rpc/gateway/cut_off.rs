@@ -19,9 +19,9 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn isolate(cluster: &Cluster<'_>, place: usize) {
-    for other in (0..3).filter(|other| *other != place) {
-        cluster.simulation.partition(&cluster.stores[place].host, &cluster.stores[other].host);
+fn isolate(cluster: &Cluster<'_>, index: usize) {
+    for other in (0..3).filter(|other| *other != index) {
+        cluster.simulation.partition(&cluster.stores[index].host, &cluster.stores[other].host);
     }
 }
 
@@ -34,14 +34,14 @@ async fn promptly<T: std::fmt::Debug>(call: impl Future<Output = T>) -> T {
 
 #[test]
 fn every_raw_call_is_refused_at_once_until_the_stores_are_back() {
-    for (place, has_forwarded) in [(0, true), (1, true), (2, false)] {
+    for (index, has_forwarded) in [(0, true), (1, true), (2, false)] {
         with_gateways(1, limits(), async |cluster, client| {
-            let connection = cluster.client(place).await;
+            let connection = cluster.client(index).await;
             if has_forwarded {
                 connection.batch(puts(&keys(), b"1")).await.unwrap();
             }
             let watch = Next::new(WatchRange::raw(b"a", b"z"), WatchFrom::Now);
-            isolate(cluster, place);
+            isolate(cluster, index);
             sleep(7 * SECOND).await;
             for key in keys() {
                 let refusals = [
@@ -111,10 +111,10 @@ fn every_call_of_a_transaction_or_a_lease_is_refused_at_once() {
 
 #[test]
 fn each_store_refuses_a_timestamp_at_once() {
-    for place in 0..3 {
+    for index in 0..3 {
         with_gateways(1, limits(), async |cluster, _| {
-            let host = cluster.client(place).await.host().await.unwrap();
-            isolate(cluster, place);
+            let host = cluster.client(index).await.host().await.unwrap();
+            isolate(cluster, index);
             sleep(7 * SECOND).await;
             for _ in 0..3 {
                 let refused = promptly(host.call(Single::Reserve)).await.unwrap();

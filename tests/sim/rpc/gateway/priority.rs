@@ -87,9 +87,9 @@ fn put(key: &[u8]) -> Vec<Mutation> {
 
 impl PriorityBed<'_> {
     /// A connection to a store's first core.
-    async fn connect(&self, place: usize, is_low: bool) -> Connection {
+    async fn connect(&self, index: usize, is_low: bool) -> Connection {
         let credentials = Credentials::default().routing().with_low_priority(is_low);
-        Connection::connect_with(self.cluster.stores[place].address(), &credentials).await.unwrap()
+        Connection::connect_with(self.cluster.stores[index].address(), &credentials).await.unwrap()
     }
 
     /// Does `work` while an ordinary caller reads ten times a second.
@@ -178,14 +178,14 @@ fn calls_yield_at_their_leader_only_while_it_has_an_ordinary_caller() {
     let all = [Get, Put, Scan, HostedWrite, TxnKvWrite, HostedGet, KeepAlive, Cursor];
     with_bed(async |bed| {
         // No gateway forwards a cursor.
-        for (place, kinds) in [(LEADER, &all[..]), (GATEWAY, &all[..7])] {
-            let usual = bed.count(&bed.connect(place, false).await, kinds).await;
-            let low = bed.connect(place, true).await;
+        for (position, kinds) in [(LEADER, &all[..]), (GATEWAY, &all[..7])] {
+            let usual = bed.count(&bed.connect(position, false).await, kinds).await;
+            let low = bed.connect(position, true).await;
             let idle = bed.monitored(bed.count(&low, kinds)).await;
             let held = bed.contended(bed.count(&low, kinds)).await;
             for (index, kind) in kinds.iter().enumerate() {
                 let (usual, idle, held) = (usual[index], idle[index], held[index]);
-                let seen = format!("{kind:?} at store {place}: {usual:?}, {idle:?}, {held:?}");
+                let seen = format!("{kind:?} at store {position}: {usual:?}, {idle:?}, {held:?}");
                 assert!(100 * idle.0 >= 80 * usual.0, "{seen}");
                 let (percents, hold_max) = match kind {
                     KeepAlive => (80..=120, Duration::ZERO),
@@ -219,8 +219,8 @@ fn a_flood_over_many_connections_is_served_in_time() {
 #[test]
 fn writes_of_a_key_keep_their_order_while_the_priority_changes() {
     with_bed(async |bed| {
-        for place in [LEADER, GATEWAY] {
-            let (flood, changing) = join!(bed.connect(place, true), bed.connect(place, true));
+        for index in [LEADER, GATEWAY] {
+            let (flood, changing) = join!(bed.connect(index, true), bed.connect(index, true));
             let rounds = async {
                 for round in 0..4_u8 {
                     let write = async |(number, is_low): (u8, bool)| {

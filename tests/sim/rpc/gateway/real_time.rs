@@ -63,8 +63,8 @@ impl Writers {
             }
             WriteMethod::OnePhase => self.transact(&[b"b"]).await,
             WriteMethod::Async => self.transact(&[b"b", b"c"]).await,
-            WriteMethod::TxnKv(place) => {
-                self.txn_kv(place, Header::default(), vec![put("b", "1")]).await
+            WriteMethod::TxnKv(index) => {
+                self.txn_kv(index, Header::default(), vec![put("b", "1")]).await
             }
             WriteMethod::TxnKvOverRegions => {
                 self.txn_kv(LEADER, Header::default(), vec![put("b", "1"), put("c", "1")]).await
@@ -82,10 +82,10 @@ impl Writers {
         transaction.commit().await.unwrap()
     }
 
-    async fn txn_kv(&self, place: usize, header: Header, mutations: Vec<Mutation>) -> Timestamp {
+    async fn txn_kv(&self, index: usize, header: Header, mutations: Vec<Mutation>) -> Timestamp {
         let header = Header { lock_wait: Duration::from_secs(1), ..header };
         let command = AtomicWrite { observed_ts: header.observed_ts, mutations };
-        self.connections[place].ask_txn(&InRegion { header, command }).await.unwrap().unwrap()
+        self.connections[index].ask_txn(&InRegion { header, command }).await.unwrap().unwrap()
     }
 }
 
@@ -99,7 +99,7 @@ fn with_writers(test: impl AsyncFnOnce(&Cluster<'_>, &Client, Writers) + Send) {
     with_host(1, async |cluster, client, host| {
         let system = client.regions().await.unwrap()[0].region.id;
         client.transfer_leader(system, Store::id(ORACLE)).await.unwrap();
-        let connections = join_all((0..3).map(|place| cluster.client(place))).await;
+        let connections = join_all((0..3).map(|index| cluster.client(index))).await;
         let writers = Writers { client: connect(cluster).await, connections, host };
         client.atomic_write(Changes::default().put(b"a", b"")).await.unwrap();
         for way in WAYS {
@@ -141,12 +141,12 @@ fn a_write_is_not_in_an_earlier_snapshot_and_follows_an_earlier_write() {
 fn the_timestamps_of_a_header_do_not_change_the_order() {
     with_writers(async |_, client, writers| {
         let old = client.timestamp().await.unwrap();
-        for place in [LEADER, 2] {
+        for index in [LEADER, 2] {
             for is_made_up in [false, true] {
                 let before = client.timestamp().await.unwrap();
                 let issued_ts = if is_made_up { before.plus_ms(900) } else { old };
                 let header = Header { observed_ts: old, issued_ts, ..Header::default() };
-                let commit_ts = writers.txn_kv(place, header, vec![put("b", "1")]).await;
+                let commit_ts = writers.txn_kv(index, header, vec![put("b", "1")]).await;
                 let after = client.timestamp().await.unwrap();
                 assert!(before < commit_ts && commit_ts <= after, "{before} {commit_ts} {after}");
             }
@@ -239,7 +239,7 @@ fn concurrent_writes_share_their_requests() {
 #[test]
 fn a_write_does_not_use_a_request_that_was_sent_before_it_began() {
     with_writers(async |cluster, client, writers| {
-        let [oracle, leader] = [ORACLE, LEADER].map(|place| &cluster.stores[place].host);
+        let [oracle, leader] = [ORACLE, LEADER].map(|index| &cluster.stores[index].host);
         let delay = Duration::from_millis(80);
         cluster.simulation.set_network_delay(oracle, leader, delay..delay * 101 / 100);
         let header = Header::default;
@@ -259,7 +259,7 @@ fn a_write_does_not_use_a_request_that_was_sent_before_it_began() {
 #[test]
 fn a_write_that_gets_no_timestamp_in_time_is_refused_and_never_done() {
     with_writers(async |cluster, client, writers| {
-        let [oracle, leader] = [ORACLE, LEADER].map(|place| &cluster.stores[place].host);
+        let [oracle, leader] = [ORACLE, LEADER].map(|index| &cluster.stores[index].host);
         cluster.simulation.block(oracle, leader);
         let header = Header { timeout: Some(Duration::from_millis(200)), ..Header::default() };
         let mutations = vec![put("b late", "")];

@@ -52,7 +52,7 @@ struct TxnCase {
 fn sequence(seed: u64) -> (Vec<Vec<TxnCase>>, BTreeMap<String, Option<String>>) {
     let mut random = Random::new(seed);
     let mut model = BTreeMap::<String, Option<String>>::new();
-    let mut turn = |round: usize, caller: usize| {
+    let mut case = |round: usize, caller: usize| {
         let keys = [0, 1].map(|it| format!("{}{caller}{it}", ["a", "b", "c"][random.index(3)]));
         let found = keys.clone().map(|key| model.entry(key).or_default().clone());
         let lost = (random.below(4) == 0).then(|| keys[random.index(2)].clone());
@@ -71,7 +71,7 @@ fn sequence(seed: u64) -> (Vec<Vec<TxnCase>>, BTreeMap<String, Option<String>>) 
         model.extend(lost.clone().map(|key| (key, Some("rival".to_owned()))));
         TxnCase { keys, found, changes, lost }
     };
-    let rounds = (0..ROUNDS).map(|round| (0..CALLERS).map(|it| turn(round, it)).collect());
+    let rounds = (0..ROUNDS).map(|round| (0..CALLERS).map(|it| case(round, it)).collect());
     (rounds.collect(), model)
 }
 
@@ -105,13 +105,13 @@ async fn commit_reserved(
 }
 
 /// Plays a turn once, and returns the answer to its commit.
-async fn play_turn(
+async fn play_case(
     route: TxnRoute,
     host: &RemoteHost,
     rival: &Client,
-    turn: &TxnCase,
+    case: &TxnCase,
 ) -> ServerTxnResult {
-    let keys: Vec<_> = turn.keys.iter().map(|key| Key::new(key.as_bytes())).collect();
+    let keys: Vec<_> = case.keys.iter().map(|key| Key::new(key.as_bytes())).collect();
     let (begun, read) = match route {
         TxnRoute::Reserved => {
             let (reservation, read) = first_get(host, keys.clone()).await;
@@ -127,14 +127,14 @@ async fn play_turn(
     };
     let Reply::Found(found, _) = read else { panic!("{read:?}") };
     let found = found.iter().map(|it| it.value.as_deref());
-    assert!(found.eq(turn.found.iter().map(|it| it.as_ref().map(String::as_bytes))), "{turn:?}");
-    if let Some(key) = &turn.lost {
+    assert!(found.eq(case.found.iter().map(|it| it.as_ref().map(String::as_bytes))), "{case:?}");
+    if let Some(key) = &case.lost {
         let changes = Changes::default().put(key.as_bytes(), b"rival");
         while rival.atomic_write(changes.clone()).await.is_err() {}
     }
-    let mut changes = turn.changes.clone();
+    let mut changes = case.changes.clone();
     if route == TxnRoute::Task {
-        changes.push(put(&format!("{}/large", turn.keys[0]), &"v".repeat(9 << 10)));
+        changes.push(put(&format!("{}/large", case.keys[0]), &"v".repeat(9 << 10)));
     }
     match begun {
         OpenTxn::Reserved(it) => commit_reserved(host, it, (keys, changes), Timestamp::ZERO).await,
@@ -161,7 +161,7 @@ async fn change(cluster: &Cluster<'_>, client: &Client, round: usize) {
         }
         15 => {
             sleep(Duration::from_millis(2)).await;
-            cluster.end_life(2);
+            cluster.end_incarnation(2);
             cluster.stores[2].host.kill();
         }
         _ => {}
@@ -178,8 +178,8 @@ fn play_seeds(route: TxnRoute, seeds: std::ops::Range<u64>) {
         println!("seed {seed}: {route:?}");
         with_host(seed, async |cluster, client, host| {
             let (rounds, model) = sequence(seed);
-            let play_to_end = async |turn: &TxnCase| loop {
-                match (play_turn(route, &host, client, turn).await, &turn.lost) {
+            let play_to_end = async |case: &TxnCase| loop {
+                match (play_case(route, &host, client, case).await, &case.lost) {
                     (Ok(Reply::Committed(_)), None) => return,
                     (Err(Refused(TxnRefusal::Conflict { key, .. })), Some(lost)) => {
                         return assert_eq!(key, lost.as_bytes());
@@ -187,11 +187,11 @@ fn play_seeds(route: TxnRoute, seeds: std::ops::Range<u64>) {
                     // A commit that has lost its leader may give up.
                     (Err(failure), Some(_)) if is_retryable(&failure) => return,
                     (Err(failure), None) if is_retryable(&failure) => {}
-                    (answer, _) => panic!("{answer:?} after {turn:?}"),
+                    (answer, _) => panic!("{answer:?} after {case:?}"),
                 }
             };
-            for (round, turns) in rounds.iter().enumerate() {
-                join!(change(cluster, client, round), join_all(turns.iter().map(play_to_end)));
+            for (round, cases) in rounds.iter().enumerate() {
+                join!(change(cluster, client, round), join_all(cases.iter().map(play_to_end)));
             }
             sleep(Duration::from_secs(5)).await;
             assert_eq!(client.locks(Timestamp::MAX, 10).await, Ok(Vec::new()));
@@ -259,9 +259,9 @@ fn with_lease_reads_small_transactions_and_snapshot_reads_get_no_tasks() {
             let keys = ["a", "c"].map(|letter| format!("{letter}{caller}"));
             let changes =
                 keys.iter().map(|it| Mutation::new(Key::new(it.as_bytes()), Change::Delete));
-            let turn =
+            let case =
                 TxnCase { changes: changes.collect(), keys, found: [None, None], lost: None };
-            play_turn(route, &host, client, &turn).await.unwrap();
+            play_case(route, &host, client, &case).await.unwrap();
         };
         let read = async |caller| {
             let keys = vec![Key::new(format!("a{caller}").as_bytes())];
@@ -287,9 +287,9 @@ fn a_reservation_serves_once_and_only_at_its_store() {
         };
         let rolled_back = Err(TxnRefusal::RolledBack.into());
         let (reservation, read) = first_get(&host, Vec::new()).await;
-        for place in 0..4 {
+        for index in 0..4 {
             let mut changed = reservation;
-            changed.0[place] ^= 1;
+            changed.0[index] ^= 1;
             assert_eq!(commit(&host, changed).await, rolled_back);
         }
         let other_store = cluster.client(0).await.host().await.unwrap();

@@ -38,9 +38,9 @@ pub(super) fn with_host_and_reads(
         client.split_in(Zone::Transactional, &keys()).await.unwrap();
         sleep(Duration::from_secs(1)).await;
         let regions = client.regions().await.unwrap();
-        for (place, key) in keys().iter().enumerate() {
+        for (index, key) in keys().iter().enumerate() {
             let info = regions.iter().find(|it| it.region.contains(Key::new(key).stored()));
-            client.transfer_leader(info.unwrap().region.id, Store::id(place % 3)).await.unwrap();
+            client.transfer_leader(info.unwrap().region.id, Store::id(index % 3)).await.unwrap();
         }
         Box::pin(test(cluster, client, cluster.client(1).await.host().await.unwrap())).await;
     });
@@ -146,9 +146,9 @@ fn open_transactions_are_bounded_in_number_bytes_and_time() {
     with_host(1, async |_, _, host| {
         // A begin that the core refuses as busy would end its transaction.
         let mut held = Vec::new();
-        for place in 0..TRANSACTIONS_MAX {
+        for index in 0..TRANSACTIONS_MAX {
             held.push(begin(&host));
-            held[place].call(&Step::Get(Vec::new())).await.unwrap().unwrap();
+            held[index].call(&Step::Get(Vec::new())).await.unwrap().unwrap();
         }
         assert!(matches!(begin(&host).call(&get("a")).await, Err(ClientError::Overloaded(_))));
         drop(held);
@@ -278,8 +278,8 @@ fn pages_with_own_writes_agree_with_a_map() {
 #[test]
 fn every_store_answers_calls_of_txn_kv_and_removes_dead_locks() {
     with_host(1, async |cluster, client, _| {
-        for place in 0..3 {
-            let (store, value) = (cluster.client(place).await, place.to_string());
+        for index in 0..3 {
+            let (store, value) = (cluster.client(index).await, index.to_string());
             let mutations = vec![put("a", &value), put("c", &value)];
             let keys: Vec<_> = mutations.iter().map(|it| it.key.clone()).collect();
             let (start_ts, observed_ts) = (client.timestamp().await.unwrap(), Timestamp::ZERO);

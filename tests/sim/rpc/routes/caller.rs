@@ -68,7 +68,7 @@ impl Route {
 #[derive(Clone)]
 pub(super) struct Leader {
     pub(super) region: Region,
-    pub(super) place: usize,
+    pub(super) store_index: usize,
     pub(super) core: u16,
 }
 
@@ -85,11 +85,15 @@ pub(super) async fn leaders(cluster: &Cluster<'_>) -> Vec<Leader> {
     let keys: Vec<_> = all_keys().iter().map(|(_, key)| Zone::Raw.stored(key)).collect();
     loop {
         let mut leaders = Vec::new();
-        for (place, shards) in cluster.stores.iter().map(Store::shards).enumerate() {
+        for (store_index, shards) in cluster.stores.iter().map(Store::shards).enumerate() {
             for shard in shards {
                 let core = shard.core().0;
                 let serving = testing::peers(&shard).into_iter().filter(|peer| peer.serves);
-                leaders.extend(serving.map(|peer| Leader { region: peer.region, place, core }));
+                leaders.extend(serving.map(|peer| Leader {
+                    region: peer.region,
+                    store_index,
+                    core,
+                }));
             }
         }
         if keys.iter().all(|key| leaders.iter().filter(|it| it.region.contains(key)).count() == 1) {
@@ -201,12 +205,13 @@ impl<'a> RouteCaller<'a> {
     }
 
     fn entry_for(&self, call: &Call) -> Core {
-        let Leader { place, core, .. } = *Leader::of(&self.leaders, &call.key);
+        let Leader { store_index, core, .. } = *Leader::of(&self.leaders, &call.key);
         match self.route.entry {
-            EntryCore::Leader => (place, core),
-            EntryCore::OtherCore => (place, 1 - core),
+            EntryCore::Leader => (store_index, core),
+            EntryCore::OtherCore => (store_index, 1 - core),
             EntryCore::OtherStore => {
-                let others = (1..self.route.stores).map(|step| (place + step) % self.route.stores);
+                let others =
+                    (1..self.route.stores).map(|step| (store_index + step) % self.route.stores);
                 let mut running = others.filter(|it| !self.cluster.stores[*it].shards().is_empty());
                 (running.next().unwrap(), 0)
             }
@@ -214,14 +219,15 @@ impl<'a> RouteCaller<'a> {
     }
 
     /// Leaves no connection if the store is down.
-    async fn connect(&mut self, (place, core): Core) {
+    async fn connect(&mut self, (store_index, core): Core) {
         // A connection stops sending `Raw.each` for a while after a store has skipped many parts.
         let is_reusable = !matches!(self.route.form, CallForm::Each | CallForm::EachBatch);
-        self.connections.retain(|at, it| *at != (place, core) || (is_reusable && !it.is_closed()));
-        if !self.connections.contains_key(&(place, core)) {
-            let address = self.cluster.stores[place].host.address(PORT + core);
+        self.connections
+            .retain(|at, it| *at != (store_index, core) || (is_reusable && !it.is_closed()));
+        if !self.connections.contains_key(&(store_index, core)) {
+            let address = self.cluster.stores[store_index].host.address(PORT + core);
             let connected = Connection::connect(address).await;
-            self.connections.extend(connected.map(|connection| ((place, core), connection)));
+            self.connections.extend(connected.map(|connection| ((store_index, core), connection)));
         }
     }
 

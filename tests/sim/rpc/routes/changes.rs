@@ -50,26 +50,30 @@ pub(super) async fn make(cluster: &Cluster<'_>, client: &Client, change: &Change
         Change::Nothing => {}
         Change::Split(key) => drop(client.split(std::slice::from_ref(key)).await.unwrap()),
         Change::MoveToOtherCore(key) => {
-            let Leader { region, place, core } = leader_of(key).await;
+            let Leader { region, store_index, core } = leader_of(key).await;
             let call = MoveToCore { region: region.id, core: CoreId(1 - core), dry_run: false };
-            client.move_to_core(Store::id(place), call).await.unwrap();
+            client.move_to_core(Store::id(store_index), call).await.unwrap();
         }
         Change::TransferLeader(key) => {
-            let Leader { region, place, .. } = leader_of(key).await;
-            let next = Store::id((place + 1) % cluster.stores.len());
+            let Leader { region, store_index, .. } = leader_of(key).await;
+            let next = Store::id((store_index + 1) % cluster.stores.len());
             client.transfer_leader(region.id, next).await.unwrap();
         }
         Change::RestartLeader(key) => {
-            let Leader { region, place, .. } = leader_of(key).await;
+            let Leader { region, store_index, .. } = leader_of(key).await;
             sleep(Duration::from_millis(1)).await;
-            cluster.end_life(place);
-            cluster.stores[place].host.kill();
+            cluster.end_incarnation(store_index);
+            cluster.stores[store_index].host.kill();
             if cluster.stores.len() > 1 {
-                assert_ne!(leader_of(key).await.place, place, "another store was elected");
+                assert_ne!(
+                    leader_of(key).await.store_index,
+                    store_index,
+                    "another store was elected"
+                );
             }
-            cluster.restart(place, 2).await;
+            cluster.restart(store_index, 2).await;
             sleep(Duration::from_secs(2)).await;
-            client.transfer_leader(region.id, Store::id(place)).await.unwrap();
+            client.transfer_leader(region.id, Store::id(store_index)).await.unwrap();
         }
         Change::OutliveShortTtl => sleep(2 * SHORT_TTL).await,
         Change::FillDisks => {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Room on a disk that is about to be full.
-const ROOM_BYTES_MAX: u64 = 96 << 10;
+const FREE_BYTES_MAX: u64 = 96 << 10;
 /// How long a disk stays full, at most, and a bit wrong.
 const LASTS_MAX: Duration = Duration::from_secs(6);
 /// Syncs within which one fails.
@@ -20,11 +20,11 @@ const TABLES: &str = "/store/regions/";
 impl Nemesis<'_> {
     /// An operation of a store's disk fails, or all from it on, while the store serves or while it
     /// starts.
-    pub(super) async fn fail_disk(&mut self, place: usize) {
-        let (cluster, store) = (self.cluster, &self.cluster.stores[place]);
+    pub(super) async fn fail_disk(&mut self, index: usize) {
+        let (cluster, store) = (self.cluster, &self.cluster.stores[index]);
         let in_start = self.random.below(3) == 0;
         if in_start {
-            cluster.cut_power(place);
+            cluster.cut_power(index);
             self.lasts().await;
         }
         store.is_sick.set(true);
@@ -43,22 +43,22 @@ impl Nemesis<'_> {
             }
         };
         if in_start {
-            cluster.restart(place, store.cores.get()).await;
+            cluster.restart(index, store.cores.get()).await;
         }
         if self.wait_for(&*met).await {
             self.counts.meet(Fault::DiskFails);
         }
         self.lasts().await;
-        self.mend(place).await;
+        self.restore_disk(index).await;
     }
 
     /// A store's disk has little room, and then none. When it has room again the store goes on,
     /// unless a core of it has stopped.
-    pub(super) async fn fill_disk(&mut self, place: usize) {
-        let store = &self.cluster.stores[place];
+    pub(super) async fn fill_disk(&mut self, index: usize) {
+        let store = &self.cluster.stores[index];
         store.is_sick.set(true);
-        let room = self.random.below(ROOM_BYTES_MAX);
-        store.host.set_disk_size(Some(store.host.disk_used() + room));
+        let free_bytes = self.random.below(FREE_BYTES_MAX);
+        store.host.set_disk_size(Some(store.host.disk_used() + free_bytes));
         let is_full = || {
             store.has_failed()
                 || store.shards().iter().any(|shard| !shard.engine().accepts_writes())
@@ -70,14 +70,14 @@ impl Nemesis<'_> {
         store.host.set_disk_size(None);
         pinion_runtime::sleep(SETTLES_WITHIN).await;
         match store.has_failed() {
-            true => self.mend(place).await,
+            true => self.restore_disk(index).await,
             false => store.is_sick.set(false),
         }
     }
 
     /// A bit of one of a store's tables is wrong for a while. Whoever reads it must find out.
-    pub(super) async fn flip_bit(&mut self, place: usize) {
-        let store = &self.cluster.stores[place];
+    pub(super) async fn flip_bit(&mut self, index: usize) {
+        let store = &self.cluster.stores[index];
         let tables =
             store.host.files().into_iter().filter(|(path, bytes)| is_table(path) && *bytes > 0);
         let tables: Vec<_> = tables.collect();
@@ -96,9 +96,9 @@ impl Nemesis<'_> {
         while !store.has_failed() && begun.elapsed() < Duration::from_micros(lasts) {
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
-        self.cluster.cut_power(place);
+        self.cluster.cut_power(index);
         put_right(&store.host, &wrong, offset, bit);
-        self.mend(place).await;
+        self.restore_disk(index).await;
     }
 
     /// Waits until something is so, and says whether it is.
@@ -111,13 +111,13 @@ impl Nemesis<'_> {
     }
 
     /// The disk is whole again, the power was gone, and the store starts.
-    async fn mend(&mut self, place: usize) {
-        let store = &self.cluster.stores[place];
-        self.cluster.cut_power(place);
+    async fn restore_disk(&mut self, index: usize) {
+        let store = &self.cluster.stores[index];
+        self.cluster.cut_power(index);
         store.host.clear_disk_faults();
         store.is_sick.set(false);
         self.lasts().await;
-        self.cluster.restart(place, store.cores.get()).await;
+        self.cluster.restart(index, store.cores.get()).await;
     }
 }
 

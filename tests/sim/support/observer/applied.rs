@@ -28,17 +28,18 @@ impl History {
         if self.hashes.is_empty() {
             self.first = index;
         }
-        let place = index.checked_sub(self.first).and_then(|place| usize::try_from(place).ok());
-        let Some(place) = place.filter(|place| *place <= self.hashes.len()) else {
+        let position =
+            index.checked_sub(self.first).and_then(|position| usize::try_from(position).ok());
+        let Some(position) = position.filter(|position| *position <= self.hashes.len()) else {
             return Err(format!("no replica has applied the entry before {index}"));
         };
-        let before = place.checked_sub(1).map_or(0, |before| self.hashes[before]);
+        let before = position.checked_sub(1).map_or(0, |before| self.hashes[before]);
         let mut hasher = crc32fast::Hasher::new_with_initial(before);
         for part in parts {
             hasher.update(part);
         }
         let hash = hasher.finalize();
-        match self.hashes.get(place) {
+        match self.hashes.get(position) {
             None => self.hashes.push(hash),
             Some(there) if *there == hash => return Ok(true),
             Some(_) => return Err(format!("its replicas differ at entry {index}")),

@@ -14,17 +14,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Scenario<'_> {
-    pub(crate) async fn add(&self, place: usize) {
-        self.change(place, PeerChangeKind::AddVoter).await;
+    pub(crate) async fn add(&self, index: usize) {
+        self.change(index, PeerChangeKind::AddVoter).await;
     }
 
-    pub(crate) async fn remove(&self, place: usize) {
-        self.change(place, PeerChangeKind::Remove).await;
+    pub(crate) async fn remove(&self, index: usize) {
+        self.change(index, PeerChangeKind::Remove).await;
     }
 
-    pub(crate) async fn lead_from(&self, place: usize) {
-        self.transfer(Store::id(place)).await;
-        self.wait_for("the new leader", || self.leader_among(self.region, |there| there == place))
+    pub(crate) async fn lead_from(&self, index: usize) {
+        self.transfer(Store::id(index)).await;
+        self.wait_for("the new leader", || self.leader_among(self.region, |there| there == index))
             .await;
     }
 
@@ -40,21 +40,21 @@ impl Scenario<'_> {
     }
 
     /// Demands that the region's voters are on these stores, and nobody else is a member.
-    pub(crate) async fn demand_voters(&self, places: &[usize]) {
+    pub(crate) async fn demand_voters(&self, indexes: &[usize]) {
         let region = self.region().await;
         let stores: BTreeSet<StoreId> = region.peers.iter().map(|peer| peer.store).collect();
-        assert_eq!(stores, places.iter().map(|place| Store::id(*place)).collect());
+        assert_eq!(stores, indexes.iter().map(|index| Store::id(*index)).collect());
         assert!(region.peers.iter().all(|peer| peer.role == PeerRole::Voter), "{:?}", region.peers);
     }
 
     /// The member on a store.
-    pub(crate) async fn member(&self, place: usize) -> Peer {
-        self.region().await.peer_on(Store::id(place)).expect("it is a member")
+    pub(crate) async fn member(&self, index: usize) -> Peer {
+        self.region().await.peer_on(Store::id(index)).expect("it is a member")
     }
 
     /// What a store's own peer says of a key, once it can say what is newest.
-    pub(crate) async fn get_on(&self, place: usize, key: &[u8]) -> Option<Vec<u8>> {
-        let client = self.cluster.client(place).await;
+    pub(crate) async fn get_on(&self, index: usize, key: &[u8]) -> Option<Vec<u8>> {
+        let client = self.cluster.client(index).await;
         let context =
             Context { region: self.region, read_from: ReadFrom::Replica, ..Context::default() };
         let call = RawCall::Get { family: FAMILY, key: key.to_vec() };
@@ -66,7 +66,7 @@ impl Scenario<'_> {
                 Ok(other) => panic!("a read was answered with {other:?}"),
                 Err(error) => assert!(
                     begun.elapsed() < WITHIN,
-                    "store {place} answers: {error}\n{}",
+                    "store {index} answers: {error}\n{}",
                     self.states()
                 ),
             }
@@ -81,20 +81,20 @@ impl Scenario<'_> {
         peers.filter(|peer| peer.region.id == self.region).map(|peer| peer.text + "\n").collect()
     }
 
-    pub(crate) async fn demand_on(&self, place: usize, pairs: &[(&[u8], &[u8])]) {
+    pub(crate) async fn demand_on(&self, index: usize, pairs: &[(&[u8], &[u8])]) {
         for (key, value) in pairs {
             assert_eq!(
-                self.get_on(place, key).await.as_deref(),
+                self.get_on(index, key).await.as_deref(),
                 Some(*value),
                 "on store {}",
-                Store::id(place)
+                Store::id(index)
             );
         }
     }
 
     /// Waits until a store has nothing of the region: no peer, no file.
-    pub(crate) async fn demand_nothing_on(&self, place: usize) {
-        let store = &self.cluster.stores[place];
+    pub(crate) async fn demand_nothing_on(&self, index: usize) {
+        let store = &self.cluster.stores[index];
         let directory = format!("/store/regions/{}", self.region);
         let is_of_region = |path: &str| {
             path.strip_prefix(&directory)
@@ -110,10 +110,10 @@ impl Scenario<'_> {
     }
 
     /// Waits until a store's peer is in a state that passes soon.
-    pub(crate) async fn meet(&self, place: usize, is_so: impl Fn(&PeerState) -> bool) {
+    pub(crate) async fn meet(&self, index: usize, is_so: impl Fn(&PeerState) -> bool) {
         let begun = pinion_runtime::now();
         loop {
-            let shards = self.cluster.stores[place].shards();
+            let shards = self.cluster.stores[index].shards();
             let mut peers = shards.iter().flat_map(testing::peers);
             if peers.any(|peer| peer.region.id == self.region && is_so(&peer)) {
                 return;
@@ -124,14 +124,14 @@ impl Scenario<'_> {
     }
 
     /// Snapshots that a store's regions have begun with, or gone on from.
-    pub(crate) fn installed(&self, place: usize) -> u64 {
-        let shards = self.cluster.stores[place].shards();
+    pub(crate) fn installed(&self, index: usize) -> u64 {
+        let shards = self.cluster.stores[index].shards();
         shards.iter().map(|shard| shard.engine().statistics().snapshots_installed).sum()
     }
 
     /// The applied index of the region's peer on a store.
-    pub(crate) fn applied_on(&self, place: usize) -> LogIndex {
-        let shards = self.cluster.stores[place].shards();
+    pub(crate) fn applied_on(&self, index: usize) -> LogIndex {
+        let shards = self.cluster.stores[index].shards();
         let mut peers = shards.iter().flat_map(testing::peers);
         peers.find(|peer| peer.region.id == self.region).expect("it is a member").applied
     }

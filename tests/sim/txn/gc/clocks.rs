@@ -21,10 +21,10 @@ fn retention(seconds: u32) -> ShardLimits {
 
 /// Cuts the power of all stores, and starts them with clocks that are so much further ahead.
 async fn restart(cluster: &Cluster<'_>, ahead: Duration) {
-    let places = 0..cluster.stores.len();
-    places.clone().for_each(|place| cluster.cut_power(place));
+    let indexes = 0..cluster.stores.len();
+    indexes.clone().for_each(|index| cluster.cut_power(index));
     set_clocks(cluster, |host| host.put_wall_clock_forward(ahead));
-    join_all(places.map(|place| cluster.restart(place, cluster.stores[place].cores.get()))).await;
+    join_all(indexes.map(|index| cluster.restart(index, cluster.stores[index].cores.get()))).await;
 }
 
 fn set_clocks(cluster: &Cluster<'_>, set: impl Fn(&Host)) {

@@ -34,8 +34,8 @@ fn noise() -> Vec<u8> {
 
 /// The core that leads the region of the key `a`, and that region.
 fn leading(cluster: &Cluster<'_>) -> (Shard, RegionId) {
-    let (region, place) = leader(cluster);
-    let mut shards = cluster.stores[place].shards().into_iter();
+    let (region, index) = leader(cluster);
+    let mut shards = cluster.stores[index].shards().into_iter();
     (shards.find(|shard| shard.engine().tree(region).is_some()).unwrap(), region)
 }
 
@@ -50,7 +50,7 @@ async fn flush(cluster: &Cluster<'_>) {
 }
 
 /// Waits until the tables of each store take little more room than so many values.
-async fn wait_for_room(cluster: &Cluster<'_>, values: usize) {
+async fn wait_for_space(cluster: &Cluster<'_>, values: usize) {
     let deadline = now() + Duration::from_mins(1);
     for store in &cluster.stores {
         let tables = || store.host.files().into_iter().filter(|(path, _)| path.contains(".sst"));
@@ -137,9 +137,9 @@ fn held_values_stay_and_then_go_on_all_stores_after_a_split_and_restarts() {
             write(client, &[key], (key % 3 > 0).then_some(&new)).await;
         }
         client.split_in(Zone::Transactional, &[vec![6]]).await.unwrap();
-        for place in 0..3 {
-            cluster.cut_power(place);
-            cluster.restart(place, 2).await;
+        for index in 0..3 {
+            cluster.cut_power(index);
+            cluster.restart(index, 2).await;
         }
         sleep(WITHIN).await;
         let then = client.snapshot(At::Timestamp(held)).await.unwrap();
@@ -149,7 +149,7 @@ fn held_values_stay_and_then_go_on_all_stores_after_a_split_and_restarts() {
         // The regions go quiet.
         sleep(WITHIN).await;
         hold(client, 0).await;
-        wait_for_room(cluster, 8).await;
+        wait_for_space(cluster, 8).await;
         assert!(matches!(then.get(&[1]).await, Err(Error::Txn(TxnRefusal::TooOld(_)))));
         assert!(read(client, &[1]).await == Some(new));
     });
@@ -181,7 +181,7 @@ fn a_few_values_free_their_room_beside_many_small_keys() {
         for key in [3, 9, 15] {
             write(client, &[key], None).await;
         }
-        wait_for_room(there.cluster, 17).await;
+        wait_for_space(there.cluster, 17).await;
     });
 }
 

@@ -216,7 +216,7 @@ fn play(seed: u64) -> Coverage {
             }
             reached.add(PASSED, passed(&cluster).await);
         });
-        (0..STORES).for_each(|place| cluster.end_life(place));
+        (0..STORES).for_each(|index| cluster.end_incarnation(index));
         reached.add_reshapings(&cluster);
         reached.add("seeds", 1);
         reached

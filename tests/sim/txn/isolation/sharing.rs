@@ -63,8 +63,8 @@ pub(super) fn count_held_back(cluster: &Cluster<'_>, reached: &mut Coverage) {
 /// Gives the stores certificates, and the cluster a user. Plain clients are still served.
 pub(super) async fn add_user(cluster: &Cluster<'_>) {
     GATES.with_borrow(|gates| {
-        for (place, (_, gate)) in gates.iter().flatten().enumerate() {
-            let own = subject(Kind::Store(Store::id(place)), "");
+        for (index, (_, gate)) in gates.iter().flatten().enumerate() {
+            let own = subject(Kind::Store(Store::id(index)), "");
             gate.credentials().simulate(Some(own), Mode::Both);
         }
     });
@@ -115,9 +115,9 @@ fn next_change(random: &mut Random, table: &Table) -> Change {
     }
     match random.below(4) {
         0 => {
-            let place = random.index(PREFIXES.len());
-            let quota = Quota::new(PREFIXES[place], 1 + random.below(40_000));
-            Change::SetQuota(format!("quota-{place}"), quota)
+            let index = random.index(PREFIXES.len());
+            let quota = Quota::new(PREFIXES[index], 1 + random.below(40_000));
+            Change::SetQuota(format!("quota-{index}"), quota)
         }
         1 if !table.limits.is_empty() => Change::RemoveLimit(USER.into()),
         _ => {

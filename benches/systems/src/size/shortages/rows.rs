@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[
         stores: 3,
         refuses_puts: false,
         settings: "",
-        begin: |stage| Ok(Box::new(stage.disks[0].fill()?)),
+        begin: |shortage| Ok(Box::new(shortage.disks[0].fill()?)),
     },
     Row {
         name: "full-disks",
@@ -30,8 +30,8 @@ pub(super) const ROWS: &[Row] = &[
         stores: 3,
         refuses_puts: true,
         settings: "",
-        begin: |stage| {
-            Ok(Box::new(stage.disks.iter().map(Disk::fill).collect::<Result<Vec<_>>>()?))
+        begin: |shortage| {
+            Ok(Box::new(shortage.disks.iter().map(Disk::fill).collect::<Result<Vec<_>>>()?))
         },
     },
     Row {
@@ -40,7 +40,7 @@ pub(super) const ROWS: &[Row] = &[
         stores: 3,
         refuses_puts: false,
         settings: "",
-        begin: |stage| Ok(Box::new(stage.disks[0].slow_down()?)),
+        begin: |shortage| Ok(Box::new(shortage.disks[0].slow_down()?)),
     },
     Row {
         name: "descriptors",
@@ -64,8 +64,8 @@ pub(super) const ROWS: &[Row] = &[
         stores: 1,
         refuses_puts: false,
         settings: "",
-        begin: |stage| {
-            let address = &stage.bed.cluster.addresses[0];
+        begin: |shortage| {
+            let address = &shortage.bed.cluster.addresses[0];
             abuse::half_open(address, HALF_OPEN)?;
             Ok(Box::new(abuse::idle(address, IDLE)?))
         },
@@ -76,9 +76,9 @@ pub(super) const ROWS: &[Row] = &[
         stores: 1,
         refuses_puts: false,
         settings: "",
-        begin: |stage| {
+        begin: |shortage| {
             let many = "get --no-load --connections 50 --depth 100 --batch 1000";
-            Ok(Box::new(abuse::stop_reading(&stage.bench(many)?)?))
+            Ok(Box::new(abuse::stop_reading(&shortage.bench(many)?)?))
         },
     },
     Row {
@@ -96,7 +96,7 @@ pub(super) const ROWS: &[Row] = &[
         refuses_puts: false,
         // So small that the records are in tables.
         settings: "[tree]\nmemtable_size = \"64K\"\n",
-        begin: |stage| damaged(stage, ".sst", 1),
+        begin: |shortage| damaged(shortage, ".sst", 1),
     },
     Row {
         name: "log-bits",
@@ -104,7 +104,7 @@ pub(super) const ROWS: &[Row] = &[
         stores: 3,
         refuses_puts: false,
         settings: "",
-        begin: |stage| damaged(stage, ".log", 10),
+        begin: |shortage| damaged(shortage, ".log", 10),
     },
 ];
 
@@ -121,8 +121,8 @@ pub(super) fn disks_of(row: &str, home: &Path) -> Result<Vec<Disk>> {
     })
 }
 
-fn no_descriptors(stage: &mut ShortageBed) -> Result<Box<dyn Any>> {
-    let (server, address) = (&stage.bed.cluster.servers[0], &stage.bed.cluster.addresses[0]);
+fn no_descriptors(shortage: &mut ShortageBed) -> Result<Box<dyn Any>> {
+    let (server, address) = (&shortage.bed.cluster.servers[0], &shortage.bed.cluster.addresses[0]);
     let open = std::fs::read_dir(format!("/proc/{}/fd", server.id()))?.count();
     let limit = format!("--nofile={}", open + SPARE_FILES);
     let process = server.id().to_string();
@@ -130,28 +130,28 @@ fn no_descriptors(stage: &mut ShortageBed) -> Result<Box<dyn Any>> {
     Ok(Box::new(abuse::idle(address, 4 * SPARE_FILES)?))
 }
 
-fn memory_limit(stage: &mut ShortageBed) -> Result<Box<dyn Any>> {
+fn memory_limit(shortage: &mut ShortageBed) -> Result<Box<dyn Any>> {
     const VALUE_BYTES: u16 = 1000;
-    let (cluster, budget) = (&stage.bed.cluster, u64::from(stage.bed.shape.memory_mib) << 20);
+    let (cluster, budget) = (&shortage.bed.cluster, u64::from(shortage.bed.shape.memory_mib) << 20);
     let limit = abuse::MemoryLimit::set(cluster.servers[0].id(), budget / 10 * 12)?;
-    let client = cluster.client(&stage.bed.run.pinion, 3 * budget / u64::from(VALUE_BYTES));
+    let client = cluster.client(&shortage.bed.run.pinion, 3 * budget / u64::from(VALUE_BYTES));
     let client = Client { value_bytes: VALUE_BYTES.into(), ..client };
     let load = client.command("raw --workload load --connections 10")?;
     Ok(Box::new((abuse::keep_running(&load)?, limit)))
 }
 
-fn overload(stage: &mut ShortageBed) -> Result<Box<dyn Any>> {
+fn overload(shortage: &mut ShortageBed) -> Result<Box<dyn Any>> {
     let many = "a --no-load --connections 50 --depth 16";
-    let rate = OVERLOAD * abuse::rate(&stage.bench(&format!("{many} --duration 3s"))?)?;
-    let open = stage.bench(&format!("{many} --duration 1h --rate {rate:.0}"))?;
+    let rate = OVERLOAD * abuse::rate(&shortage.bench(&format!("{many} --duration 3s"))?)?;
+    let open = shortage.bench(&format!("{many} --duration 1h --rate {rate:.0}"))?;
     Ok(Box::new(abuse::keep_running(&open)?))
 }
 
 /// The last store stops, its files are damaged, and it starts again.
-fn damaged(stage: &mut ShortageBed, end: &str, one_in: usize) -> Result<Box<dyn Any>> {
-    let last = stage.bed.cluster.servers.len() - 1;
-    stage.bed.cluster.servers[last].kill()?;
-    files::flip_bits(&stage.bed.directory(last), end, one_in)?;
-    stage.bed.start_again(last)?;
+fn damaged(shortage: &mut ShortageBed, end: &str, one_in: usize) -> Result<Box<dyn Any>> {
+    let last = shortage.bed.cluster.servers.len() - 1;
+    shortage.bed.cluster.servers[last].kill()?;
+    files::flip_bits(&shortage.bed.directory(last), end, one_in)?;
+    shortage.bed.start_again(last)?;
     Ok(Box::new(()))
 }

@@ -130,8 +130,8 @@ async fn begin(bed: &BoundsBed<'_>, fault: LeaderFault) {
         LeaderFault::Paused => faulty.pause(),
         LeaderFault::CutOff => {
             // Otherwise the gateway would reach it through another store.
-            for place in (0..bed.cluster.stores.len()).filter(|place| *place != FAULTY) {
-                bed.cluster.simulation.partition(faulty, bed.host(place));
+            for index in (0..bed.cluster.stores.len()).filter(|index| *index != FAULTY) {
+                bed.cluster.simulation.partition(faulty, bed.host(index));
             }
         }
         LeaderFault::PausedInStream => {

@@ -23,7 +23,7 @@ impl Random {
     }
 
     /// A place in a list of this length.
-    pub(crate) fn place(&mut self, length: usize) -> usize {
+    pub(crate) fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap()
     }
 
@@ -33,6 +33,6 @@ impl Random {
     }
 
     pub(crate) fn one_of<T: Copy>(&mut self, list: &[T]) -> T {
-        list[self.place(list.len())]
+        list[self.index(list.len())]
     }
 }

@@ -75,11 +75,11 @@ pub(crate) fn start(
         for round in rounds {
             match round {
                 CheckJob::Calls(round) => {
-                    judge(&round, &shared, &directory);
+                    check_round(&round, &shared, &directory);
                     ledger.note(&round.history, round.found);
                 }
                 CheckJob::Transactions(number, transcript) => {
-                    judge_isolation(number, &transcript, &shared, &directory);
+                    check_isolation(number, &transcript, &shared, &directory);
                 }
             }
         }
@@ -88,7 +88,7 @@ pub(crate) fn start(
     (sender, thread)
 }
 
-fn judge(round: &RawRound, shared: &Shared, directory: &Path) {
+fn check_round(round: &RawRound, shared: &Shared, directory: &Path) {
     let (begun, works) = (Instant::now(), &shared.works);
     match check(&round.history, &LIMITS) {
         Ok(Verdict::Linearizable { configurations }) => {
@@ -125,7 +125,7 @@ fn judge(round: &RawRound, shared: &Shared, directory: &Path) {
     works.check_ms_max.fetch_max(took, Relaxed);
 }
 
-fn judge_isolation(number: u64, transcript: &Transcript, shared: &Shared, directory: &Path) {
+fn check_isolation(number: u64, transcript: &Transcript, shared: &Shared, directory: &Path) {
     let works = &shared.works;
     match transcript.judge() {
         Ok(judged) => {

@@ -91,8 +91,8 @@ impl Checker {
         if index == self.base {
             return Some(self.base_term);
         }
-        let place = usize::try_from(index.0.checked_sub(self.base.0 + 1)?).unwrap();
-        self.committed.get(place).copied()
+        let offset = usize::try_from(index.0.checked_sub(self.base.0 + 1)?).unwrap();
+        self.committed.get(offset).copied()
     }
 
     /// The configuration in force at an index.

@@ -110,8 +110,8 @@ impl Nemesis {
     pub(crate) fn run(&mut self, mut goes_on: impl FnMut(&Self) -> bool) -> Result<()> {
         while goes_on(self) {
             let kind = self.deal();
-            let mending = self.trouble(kind).with_context(|| format!("{kind:?}"))?;
-            self.recover(mending).with_context(|| format!("after {kind:?}"))?;
+            let healed_at = self.inject(kind).with_context(|| format!("{kind:?}"))?;
+            self.recover(healed_at).with_context(|| format!("after {kind:?}"))?;
             self.cluster.check_logs()?;
             let rests = self.any_ms(&(100..self.lasts_ms.start.max(101)));
             self.cluster.wait(rests)?;
@@ -154,9 +154,9 @@ impl Nemesis {
     fn deal(&mut self) -> Fault {
         if self.deck.is_empty() {
             self.deck = DECK.to_vec();
-            for place in (1..self.deck.len()).rev() {
-                let other = self.random.index(place + 1);
-                self.deck.swap(place, other);
+            for index in (1..self.deck.len()).rev() {
+                let other = self.random.index(index + 1);
+                self.deck.swap(index, other);
             }
         }
         let kind = self.deck.pop().expect("an empty deck was refilled");
@@ -187,24 +187,24 @@ impl Nemesis {
         };
         let leads =
             regions.get(self.random.index(regions.len().max(1))).and_then(|info| info.leader);
-        let place = leads.and_then(|leader| usize::try_from(leader.store.0).ok()?.checked_sub(1));
-        place.filter(|place| *place < self.cluster.stores.len()).unwrap_or(any)
+        let index = leads.and_then(|leader| usize::try_from(leader.store.0).ok()?.checked_sub(1));
+        index.filter(|index| *index < self.cluster.stores.len()).unwrap_or(any)
     }
 
     /// Makes it, waits, and mends it. When the mending began.
-    fn trouble(&mut self, kind: Fault) -> Result<Instant> {
-        let (place, lasts) = (self.victim(), self.lasts());
+    fn inject(&mut self, kind: Fault) -> Result<Instant> {
+        let (index, lasts) = (self.victim(), self.lasts());
         match kind {
             Kill => {
-                self.cluster.stores[place].kill()?;
+                self.cluster.stores[index].kill()?;
                 self.come_back_late(lasts)?;
             }
             KillAtStart => {
-                self.cluster.stores[place].kill()?;
-                self.cluster.stores[place].start(None)?;
+                self.cluster.stores[index].kill()?;
+                self.cluster.stores[index].start(None)?;
                 let starting = self.any_ms(&(0..STARTING_MS));
                 self.cluster.wait(starting)?;
-                self.cluster.stores[place].kill()?;
+                self.cluster.stores[index].kill()?;
             }
             KillAll => {
                 for store in &mut self.cluster.stores {
@@ -214,17 +214,17 @@ impl Nemesis {
             }
             Pause => {
                 let lasts = if self.coin() { lasts } else { self.any_ms(&SHORT_PAUSE_MS) };
-                self.cluster.stores[place].pause()?;
+                self.cluster.stores[index].pause()?;
                 self.cluster.wait(lasts)?;
-                let mending = Instant::now();
-                self.cluster.stores[place].resume()?;
-                return Ok(mending);
+                let healed_at = Instant::now();
+                self.cluster.stores[index].resume()?;
+                return Ok(healed_at);
             }
             TwoWay | Sides | OneWay | Link | Answers | Loss => {
                 if kind == Loss {
                     self.cluster.network.lose(LOSS_PERCENT)?;
                 } else if kind != Sides {
-                    let cuts = self.cuts(kind, u8::try_from(place)? + 1);
+                    let cuts = self.cuts(kind, u8::try_from(index)? + 1);
                     self.cluster.network.cut(&cuts)?;
                 }
                 self.stay_cut(kind, lasts / 2)?;
@@ -235,18 +235,18 @@ impl Nemesis {
                     self.cluster.restart()?;
                 }
                 self.stay_cut(kind, lasts / 2)?;
-                let mending = Instant::now();
+                let healed_at = Instant::now();
                 if kind == Loss {
                     self.packets_lost += self.cluster.network.stop_losing()?;
                 } else {
                     self.cluster.network.heal()?;
                 }
-                return Ok(mending);
+                return Ok(healed_at);
             }
         }
-        let mending = Instant::now();
+        let healed_at = Instant::now();
         self.cluster.restart()?;
-        Ok(mending)
+        Ok(healed_at)
     }
 
     /// Half of those that were killed come back at once.
@@ -343,8 +343,8 @@ mod tests {
 
     #[test]
     fn every_kind_is_in_the_deck() {
-        for (place, (kind, _)) in Fault::ALL.into_iter().enumerate() {
-            assert_eq!(kind as usize, place);
+        for (index, (kind, _)) in Fault::ALL.into_iter().enumerate() {
+            assert_eq!(kind as usize, index);
             assert!(DECK.contains(&kind), "{kind:?}");
         }
     }

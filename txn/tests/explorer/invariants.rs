@@ -16,17 +16,17 @@ pub(crate) const NOT_SERIAL: &str = "a serializable transaction's read does not 
 
 impl Model {
     /// What is wrong with a state.
-    pub(crate) fn judge(&self, s: &State) -> Option<&'static str> {
+    pub(crate) fn check(&self, s: &State) -> Option<&'static str> {
         s.wrong
-            .or_else(|| (0..s.txns.len()).find_map(|id| judge_told(&s.txns[id])))
-            .or_else(|| (0..s.txns.len()).find_map(|id| self.judge_reads(s, id)))
-            .or_else(|| (0..s.txns.len()).find_map(|id| self.judge_commit(s, id)))
-            .or_else(|| (0..s.txns.len()).find_map(|id| self.judge_serial(s, id)))
-            .or_else(|| (0..KEYS).find_map(|key| self.judge_owner(s, key)))
+            .or_else(|| (0..s.txns.len()).find_map(|id| check_results(&s.txns[id])))
+            .or_else(|| (0..s.txns.len()).find_map(|id| self.check_reads(s, id)))
+            .or_else(|| (0..s.txns.len()).find_map(|id| self.check_commit(s, id)))
+            .or_else(|| (0..s.txns.len()).find_map(|id| self.check_serial(s, id)))
+            .or_else(|| (0..KEYS).find_map(|key| self.check_owner(s, key)))
     }
 
     /// A read is what its timestamp shows, now and after all that follows.
-    fn judge_reads(&self, s: &State, id: usize) -> Option<&'static str> {
+    fn check_reads(&self, s: &State, id: usize) -> Option<&'static str> {
         for (key, seen) in s.txns[id].seen.iter().enumerate() {
             if let Some(seen) = seen
                 && seen.value != self.shown(s, key, seen.at, id)
@@ -53,7 +53,7 @@ impl Model {
 
     /// The order of the commits is a serial one: a serializable transaction has read what all
     /// others that commit up to its own timestamp leave.
-    fn judge_serial(&self, s: &State, id: usize) -> Option<&'static str> {
+    fn check_serial(&self, s: &State, id: usize) -> Option<&'static str> {
         let (program, txn) = (self.program(id), &s.txns[id]);
         let commit_ts = txn.truth.filter(|_| program.is_serializable)?;
         let holds = |key: usize| txn.seen[key].unwrap().value == self.shown(s, key, commit_ts, id);
@@ -61,8 +61,8 @@ impl Model {
     }
 
     /// A pessimistic lock prevents conflicts unless it is lost, and a computed change has none.
-    pub(crate) fn judge_conflict(&self, s: &State, id: usize, key: &[u8]) -> Option<&'static str> {
-        let (program, key) = (self.program(id), self.place_of(key));
+    pub(crate) fn check_conflict(&self, s: &State, id: usize, key: &[u8]) -> Option<&'static str> {
+        let (program, key) = (self.program(id), self.index_of(key));
         let is_kept =
             !self.config.lapses && s.changes == 0 && s.regions.len() == self.config.regions;
         if is_kept && s.txns[id].phase == Phase::Committing && program.locks >> key & 1 == 1 {
@@ -85,7 +85,7 @@ impl Model {
 
     /// A client of an earlier release takes a pessimistic lock for a primary key's, and asks there.
     /// However late that is, it changes nothing, and learns of an end that the key shows.
-    fn judge_owner(&self, s: &State, key: usize) -> Option<&'static str> {
+    fn check_owner(&self, s: &State, key: usize) -> Option<&'static str> {
         let region = &s.regions[s.region_of(key)];
         let (start_ts, _) = region.queues.line(key)?;
         let id = s.txns.iter().position(|txn| txn.start_ts == start_ts).unwrap();
@@ -123,13 +123,13 @@ impl Model {
     }
 
     /// A call is refused for a condition only if that is false now.
-    pub(crate) fn judge_failed_condition(
+    pub(crate) fn check_failed_condition(
         &self,
         s: &State,
         id: usize,
         key: &[u8],
     ) -> Option<&'static str> {
-        let key = self.place_of(key);
+        let key = self.index_of(key);
         // Behind the GC safe point, nobody knows whether a key without a version was changed.
         let is_unknown = self.program(id).demands[key] == Some(KeyCondition::Unchanged)
             && s.txns[id].first_read_ts < s.gc_safe_point;
@@ -137,7 +137,7 @@ impl Model {
         is_wrong.then_some("refused for a condition that holds")
     }
 
-    fn judge_commit(&self, s: &State, id: usize) -> Option<&'static str> {
+    fn check_commit(&self, s: &State, id: usize) -> Option<&'static str> {
         let (program, txn) = (self.program(id), &s.txns[id]);
         let commit_ts = txn.truth?;
         let is_txn = txn.kind != Kind::AtomicWrite;
@@ -156,7 +156,7 @@ impl Model {
             if !self.holds(s, id, key, commit_ts) {
                 return Some("a condition is false at the timestamp of its commit");
             }
-            if let Some(wrong) = self.judge_record(s, id, key, commit_ts) {
+            if let Some(wrong) = self.check_record(s, id, key, commit_ts) {
                 return Some(wrong);
             }
             if program.adds >> key & 1 == 1 && !self.is_sum_right(s, id, key, commit_ts) {
@@ -182,7 +182,7 @@ impl Model {
     }
 
     /// A committed change is locked, or a version at the commit's timestamp.
-    fn judge_record(
+    fn check_record(
         &self,
         s: &State,
         id: usize,
@@ -230,7 +230,7 @@ impl Model {
 }
 
 /// What clients and others were told is true for good.
-fn judge_told(txn: &Txn) -> Option<&'static str> {
+fn check_results(txn: &Txn) -> Option<&'static str> {
     match (txn.told, txn.truth) {
         (Some(ClientResult::Aborted), Some(_)) => return Some("told aborted, and is committed"),
         (Some(ClientResult::Committed(told)), truth) if truth != Some(told) => {
