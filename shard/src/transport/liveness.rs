@@ -72,13 +72,13 @@ impl Transport {
         }
         let heartbeat = |to| {
             let epoch = roster.store(to).map_or(*incarnation, |state| state.own_epoch);
-            (to, Liveness { store: self.store, life: *incarnation, epoch })
+            (to, Liveness { store: self.store, incarnation: *incarnation, epoch })
         };
         self.stores.others().into_iter().map(heartbeat).collect()
     }
 
     /// Receives another store's heartbeat, on any core.
-    pub(crate) fn receive_heartbeat(&self, Liveness { store, life: incarnation, epoch }: Liveness) {
+    pub(crate) fn receive_heartbeat(&self, Liveness { store, incarnation, epoch }: Liveness) {
         if self.stores.is_listed(store) {
             self.on_first_core(move |it| {
                 it.detector.stores.borrow_mut().insert(store, it.detector.ticks.get());

@@ -217,7 +217,7 @@ fn a_store_speaks_only_for_itself_and_not_after_its_removal() {
         };
         assert_denied(LinkClient::connect_with(address, &hello(2), &third).await, "for store 2");
         let link = LinkClient::connect_with(address, &hello(3), &third).await.unwrap();
-        let liveness = Some(Liveness { store: StoreId(2), life: 1, epoch: 1 });
+        let liveness = Some(Liveness { store: StoreId(2), incarnation: 1, epoch: 1 });
         let frame = Frame { liveness, ..Frame::default() };
         assert_denied(link.ask(&frame).await, "for store 2");
         let elsewhere =

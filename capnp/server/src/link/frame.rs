@@ -55,7 +55,7 @@ pub struct Liveness {
     /// The store.
     pub store: StoreId,
     /// A number that differs after each start.
-    pub life: u64,
+    pub incarnation: u64,
     /// Changes when the receiver must wake the quiet regions that the store leads.
     pub epoch: u64,
 }
@@ -65,9 +65,9 @@ impl Call for Frame {
     type Answer = Taken;
 
     fn write(&self, mut params: schema::frame::Builder<'_>) {
-        if let Some(Liveness { store, life, epoch }) = self.liveness {
+        if let Some(Liveness { store, incarnation, epoch }) = self.liveness {
             params.set_live_store_id(store.0);
-            params.set_life(life);
+            params.set_life(incarnation);
             params.set_liveness_epoch(epoch);
         }
         let (mut rows, mut route) =
@@ -88,7 +88,7 @@ impl Call for Frame {
     fn read(params: schema::frame::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
         let store = StoreId(params.get_live_store_id());
         let liveness =
-            Liveness { store, life: params.get_life(), epoch: params.get_liveness_epoch() };
+            Liveness { store, incarnation: params.get_life(), epoch: params.get_liveness_epoch() };
         let messages = read_rows(params.get_rows()?, params.get_payloads()?)?;
         Ok(Self { messages, liveness: (store != StoreId(0)).then_some(liveness) })
     }

@@ -66,7 +66,7 @@ fn a_frame_arrives_whole_or_is_refused() {
     for seed in 0..1000 {
         let mut random = Rng::with_seed(seed);
         let messages = (0..random.usize(1..8)).map(|_| any_message(&mut random)).collect();
-        let liveness = Liveness { store: StoreId(2), life: seed, epoch: !seed };
+        let liveness = Liveness { store: StoreId(2), incarnation: seed, epoch: !seed };
         let frame = Frame { messages, liveness: random.bool().then_some(liveness) };
         let (mut rows, payloads, read) = send(&frame);
         let entries = read.iter().flat_map(|it| &it.messages).flat_map(|it| &it.message.entries);
