@@ -58,7 +58,11 @@ struct Settings {
 
 thread_local! {
     static SETTINGS: Cell<Settings> = const {
-        Cell::new(Settings { traffic_class: TrafficClass::Shared, answer_bytes_max: 0, is_low_priority: false })
+        Cell::new(Settings {
+            traffic_class: TrafficClass::Shared,
+            answer_bytes_max: 0,
+            is_low_priority: false,
+        })
     };
     static BUDGET: RefCell<Option<Rc<dyn ScopeBudget>>> = const { RefCell::new(None) };
 }
