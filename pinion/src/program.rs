@@ -3,7 +3,7 @@
 use crate::cli::{self, Cli, Mode};
 use crate::{commands, thread_limit};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
-use pinion_console::deadline::{self, Deadline, Ending, LAST_OUTPUT_MAX};
+use pinion_console::deadline::{self, Deadline, LAST_OUTPUT_MAX, Termination};
 use pinion_console::{connection, exit, failure, signals};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -31,9 +31,9 @@ pub fn run_program() -> ExitCode {
         run(mode).map_err(|error| if is_store { thread_limit::explain(error) } else { error })
     });
     let _deadline = ended.as_ref().err().map(|error| {
-        let ending = Ending::Status(failure::status(error));
-        deadline::decide(ending);
-        Deadline::after(output_max, ending)
+        let termination = Termination::Status(failure::status(error));
+        deadline::decide(termination);
+        Deadline::after(output_max, termination)
     });
     log::logger().flush();
     failure::flush_warnings(LAST_OUTPUT_MAX);
@@ -55,7 +55,7 @@ fn runs_unattended(mode: &Mode) -> bool {
 fn limit_panic_reports() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        let _deadline = Deadline::after(PANIC_REPORT_MAX, Ending::Status(PANICKED));
+        let _deadline = Deadline::after(PANIC_REPORT_MAX, Termination::Status(PANICKED));
         thread_limit::end_if_reached(panic);
         report(panic);
     }));
@@ -70,7 +70,7 @@ fn parse() -> Cli {
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
         // The help has no deadline: a pager takes its time.
         if error.use_stderr() {
-            Deadline::after(LAST_OUTPUT_MAX, Ending::Status(exit::USAGE)).keep();
+            Deadline::after(LAST_OUTPUT_MAX, Termination::Status(exit::USAGE)).keep();
         }
         error.exit()
     })

@@ -3,7 +3,7 @@
 //! Threads start in many places: in this program, in glommio, and in the kernel for io_uring. So
 //! the cause is recognised where their failures end the process.
 
-use pinion_console::deadline::{self, Ending};
+use pinion_console::deadline::{self, Termination};
 use pinion_console::{exit, failure};
 use rustix::process::{Resource, getrlimit};
 use std::io;
@@ -29,10 +29,10 @@ pub(crate) fn end_if_reached(panic: &PanicHookInfo<'_>) {
     let refusal = format!("{:?}", io::Error::from_raw_os_error(libc::EAGAIN));
     let is_refusal = |text: &str| text.contains("thread") && text.ends_with(&refusal);
     if panic.payload_as_str().is_some_and(is_refusal) {
-        let ending = Ending::Status(exit::ERROR);
-        deadline::decide(ending);
+        let termination = Termination::Status(exit::ERROR);
+        deadline::decide(termination);
         failure::warn(format_args!("a thread has failed to start: {}", advice()));
-        deadline::end_now(ending);
+        deadline::end_now(termination);
     }
 }
 

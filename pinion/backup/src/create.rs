@@ -290,7 +290,7 @@ impl<'a> Backup<'a> {
             return Ok(None);
         }
         if owner == Owner::Interrupted {
-            match destination.check_room(&id.to_string(), writer::DATA_BYTES_MAX).await {
+            match destination.check_space(&id.to_string(), writer::DATA_BYTES_MAX).await {
                 // Another command has finished this backup, and has removed the file.
                 Err(error) if error.is_not_found() => {}
                 checked => checked?,

@@ -141,7 +141,7 @@ impl Destination {
 
     /// Fails unless a folder takes a file of this size. A command checks that before it renews an
     /// old GC barrier: restarted on a full destination, it would keep old versions for ever.
-    pub(crate) async fn check_room(&self, folder: &str, bytes: usize) -> Result<(), Error> {
+    pub(crate) async fn check_space(&self, folder: &str, bytes: usize) -> Result<(), Error> {
         let path = format!("{folder}/{:016x}{TEMPORARY_SUFFIX}", pinion_runtime::random_u64());
         self.put(&path, vec![0; bytes]).await?;
         self.delete_path(&path).await

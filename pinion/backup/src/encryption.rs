@@ -139,8 +139,8 @@ impl Keys {
         if self.is_empty() {
             return Err(OpenError::MissingKey);
         }
-        let mut places = file.windows(LAST_LINE.len()).zip(0..HEADER_BYTES_MAX);
-        let last_line = places.position(|(bytes, _)| bytes == LAST_LINE);
+        let mut windows = file.windows(LAST_LINE.len()).zip(0..HEADER_BYTES_MAX);
+        let last_line = windows.position(|(bytes, _)| bytes == LAST_LINE);
         let end = last_line.ok_or(OpenError::Damaged)? + LAST_LINE.len() + REST_BYTES;
         file.split_at_checked(end).map(Some).ok_or(OpenError::Damaged)
     }

@@ -237,7 +237,7 @@ impl<'a> Follower<'a> {
         }
         let end = history.last().map(|last| last.through);
         crate::lineage::check_newest(cluster, destination).await?;
-        destination.check_room(FOLDER, FILE_BYTES).await?;
+        destination.check_space(FOLDER, FILE_BYTES).await?;
         let mut times = times.into_iter().map(|(_, time)| time).filter(|time| Some(*time) >= end);
         let hold = options.hold.max(3 * options.every).max(3 * AFTER_FAILURE);
         let (zero, plain) = (Timestamp::ZERO, Vec::new());

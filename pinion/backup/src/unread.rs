@@ -73,5 +73,5 @@ pub(crate) async fn check(
 }
 
 fn is_archive(file: &str) -> bool {
-    file.split('.').skip(1).any(|ending| matches!(ending, "tar" | "tgz" | "zip"))
+    file.split('.').skip(1).any(|extension| matches!(extension, "tar" | "tgz" | "zip"))
 }

@@ -23,7 +23,7 @@ use indicatif::ProgressBar;
 use leased::LeasedKeys;
 use pinion_client::{Cluster, Scan, Snapshot, TxnPage, TxnRange};
 use pinion_console::connection::{ConnectArguments, block_on};
-use pinion_console::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
+use pinion_console::deadline::{Deadline, LAST_OUTPUT_MAX, Termination};
 use pinion_console::exit;
 use pinion_console::failure::{Failure, warn};
 use pinion_console::printer::{Output, json_line, line};
@@ -134,7 +134,7 @@ impl ExportPlan {
             Ok(copied) => copied.with_context(|| remains)?,
             Err(signal) => {
                 drop(destination);
-                let _deadline = Deadline::after(LAST_OUTPUT_MAX, Ending::Signal(signal));
+                let _deadline = Deadline::after(LAST_OUTPUT_MAX, Termination::Signal(signal));
                 warn(format_args!("interrupted; {remains}"));
                 die_of(signal);
             }

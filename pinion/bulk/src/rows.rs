@@ -181,16 +181,16 @@ impl Rows {
         let Some(cells) = self.next_row(is_comment)? else { return Ok(None) };
         self.look_for_quotes(&cells);
         if let Some((line, doubt)) = self.spacing.doubt(self.line, &cells, &self.quoted) {
-            bail!("{}: {doubt}", self.lines.place(line));
+            bail!("{}: {doubt}", self.lines.location(line));
         }
         let parsed = parse(self, &cells).and_then(|parsed| self.check_mark().map(|()| parsed));
         if let Some((line, doubt)) = self.preamble.doubt() {
-            bail!("{}: {doubt}", self.lines.place(line));
+            bail!("{}: {doubt}", self.lines.location(line));
         }
         // A quoted cell of several lines shows as a malformed row, and is the real cause.
         parsed
             .map(Some)
-            .with_context(|| self.lines.place(self.line))
+            .with_context(|| self.lines.location(self.line))
             .or_else(|error| self.refuse_doubt().and(Err(error)))
     }
 
@@ -255,12 +255,12 @@ impl Rows {
             let cells: Cells;
             if self.format.quotes {
                 (cells, self.quoted) = quotes::split(line, self.separator, &mut self.lines)
-                    .with_context(|| self.lines.place(self.line))?;
+                    .with_context(|| self.lines.location(self.line))?;
             } else {
                 cells = quotes::split_bare(&line, self.separator).map(<[u8]>::to_vec).collect();
             }
             if self.is_blank(&cells)? {
-                self.check_mark().with_context(|| self.lines.place(self.line))?;
+                self.check_mark().with_context(|| self.lines.location(self.line))?;
                 continue;
             }
             self.count += 1;
@@ -391,7 +391,7 @@ impl Rows {
             is_dump || self.format.no_escapes || self.quoted.get(self.key_column) == Some(&true),
             "{}: the row has only spaces; remove them if it is empty, or pass --no-escapes if \
              they are a key",
-            self.lines.place(self.line)
+            self.lines.location(self.line)
         );
         Ok(false)
     }
@@ -415,7 +415,7 @@ impl Rows {
         let may_be_dump = self.is_plain() && matches!(self.kind, RowKind::Batch | RowKind::Import);
         let doubt = self.doubts.first(may_be_dump, self.has_header);
         match doubt.or_else(|| self.line_ends.doubt()) {
-            Some((line, doubt)) => bail!("{}: {doubt}", self.lines.place(line)),
+            Some((line, doubt)) => bail!("{}: {doubt}", self.lines.location(line)),
             None => Ok(()),
         }
     }

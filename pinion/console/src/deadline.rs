@@ -17,13 +17,13 @@ use std::time::Duration;
 pub const LAST_OUTPUT_MAX: Duration = Duration::from_secs(3);
 
 /// The first ending that was decided. It replaces that of any deadline.
-static DECIDED: OnceLock<Ending> = OnceLock::new();
+static DECIDED: OnceLock<Termination> = OnceLock::new();
 /// The number of [`Unfinished`] values.
 static UNFINISHED: AtomicUsize = AtomicUsize::new(0);
 
 /// How a process ends.
 #[derive(Clone, Copy)]
-pub enum Ending {
+pub enum Termination {
     /// It exits with this status.
     Status(u8),
     /// It ends by this signal.
@@ -32,16 +32,16 @@ pub enum Ending {
 
 /// Records how the process will end, even if a deadline for another reason comes first. Returns
 /// whether this is the first such decision.
-pub fn decide(ending: Ending) -> bool {
-    DECIDED.set(ending).is_ok()
+pub fn decide(termination: Termination) -> bool {
+    DECIDED.set(termination).is_ok()
 }
 
-/// Ends the process as it was decided, or else with `ending`.
-pub fn end_now(ending: Ending) -> ! {
-    let status = match *DECIDED.get().unwrap_or(&ending) {
-        Ending::Signal(signal) => die_of(signal),
-        Ending::Status(0) if UNFINISHED.load(Ordering::Relaxed) > 0 => exit::ERROR,
-        Ending::Status(status) => status,
+/// Ends the process as it was decided, or else with `termination`.
+pub fn end_now(termination: Termination) -> ! {
+    let status = match *DECIDED.get().unwrap_or(&termination) {
+        Termination::Signal(signal) => die_of(signal),
+        Termination::Status(0) if UNFINISHED.load(Ordering::Relaxed) > 0 => exit::ERROR,
+        Termination::Status(status) => status,
     };
     signal_hook::low_level::exit(status.into())
 }
@@ -77,19 +77,19 @@ pub struct Deadline {
 
 impl Deadline {
     /// Sets a deadline.
-    pub fn after(time: Duration, ending: Ending) -> Self {
-        Self::with_message(time, ending, None)
+    pub fn after(time: Duration, termination: Termination) -> Self {
+        Self::with_message(time, termination, None)
     }
 
     /// Sets a deadline that tries to print a message when it expires.
-    pub fn with_message(time: Duration, ending: Ending, message: Option<String>) -> Self {
+    pub fn with_message(time: Duration, termination: Termination, message: Option<String>) -> Self {
         let (cancel, cancelled) = mpsc::channel();
         let wait = move || {
             if cancelled.recv_timeout(time) == Err(RecvTimeoutError::Timeout) {
                 if let Some(message) = message {
                     warn_promptly(message);
                 }
-                end_now(ending);
+                end_now(termination);
             }
         };
         // If no thread can start, the process must still get the chance to end by itself.

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// How often a [`Witness`] must look. It may take a pause for shorter by this much.
+/// How often a [`PauseDetector`] must look. It may take a pause for shorter by this much.
 pub const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// A thread that wakes up later than this was paused.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -19,19 +19,19 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const TICK_US: u64 = 10_000;
 
 /// Notices that the process does not run. Its thread uses no disk, so a slow disk is no pause.
-pub struct Witness {
+pub struct PauseDetector {
     /// Tells the counters of one start from those of the next.
-    life: u64,
+    incarnation: u64,
     meter: UsageMeter,
     paused: Duration,
     resumed: Instant,
 }
 
-impl Witness {
+impl PauseDetector {
     /// Begins to watch the calling thread.
     pub fn begin() -> Self {
         let meter = UsageMeter::begin();
-        Self { life: random_u64(), meter, paused: Duration::ZERO, resumed: now() }
+        Self { incarnation: random_u64(), meter, paused: Duration::ZERO, resumed: now() }
     }
 
     /// Counts a pause if the last look is too long ago. Waiting for a processor is no pause.
@@ -58,7 +58,7 @@ impl Witness {
         format!(
             "host life={} process={} clock_us={} process_us={} paused_us={} resumed_us={} \
              stolen_us={} throttled_us={}",
-            self.life,
+            self.incarnation,
             *PROCESS,
             now().since(Instant::default()).as_micros(),
             processor.unwrap_or_default().as_micros(),

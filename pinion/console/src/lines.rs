@@ -30,7 +30,10 @@ pub fn read_text(path: &Path) -> anyhow::Result<String> {
     let mut text = String::new();
     while let Some(line) = lines.read()? {
         let line = str::from_utf8(&line).ok().with_context(|| {
-            format!("{}: the text is not UTF-8; save the file as UTF-8", lines.place(lines.number))
+            format!(
+                "{}: the text is not UTF-8; save the file as UTF-8",
+                lines.location(lines.number)
+            )
         })?;
         text.extend([line, "\n"]);
     }
@@ -94,7 +97,7 @@ impl Lines {
 
     /// Returns the next line of a quoted cell as it is. Appends the line end before it to `cell`.
     pub fn read_within(&mut self, cell: &mut Vec<u8>) -> anyhow::Result<Option<Vec<u8>>> {
-        let line = self.read_to_line_end().with_context(|| self.place(self.number + 1))?;
+        let line = self.read_to_line_end().with_context(|| self.location(self.number + 1))?;
         cell.extend_from_slice(self.previous_end);
         if self.ended && line.is_empty() {
             return Ok(None);
@@ -105,7 +108,7 @@ impl Lines {
 
     /// Like [`Self::read`], but drops only the byte order mark that begins the file.
     pub fn read_with_marks(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        let mut line = self.read_to_line_end().with_context(|| self.place(self.number + 1))?;
+        let mut line = self.read_to_line_end().with_context(|| self.location(self.number + 1))?;
         if self.number == 0 && line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
             self.is_plain = false;
@@ -130,7 +133,7 @@ impl Lines {
     }
 
     /// Names a line for a message: `line 7 of pairs.tsv`.
-    pub fn place(&self, number: u64) -> String {
+    pub fn location(&self, number: u64) -> String {
         format!("line {number} of {}", self.name)
     }
 

@@ -98,19 +98,19 @@ impl Tables {
         let mut hasher = DefaultHasher::new();
         hasher.write(&tail);
         let inode = [file.dev(), file.ino(), file.len(), hasher.finish()];
-        if let Some(place) = self.by_inode.get(&inode).filter(|_| file.nlink() > 1) {
-            return Ok(*place);
+        if let Some(index) = self.by_inode.get(&inode).filter(|_| file.nlink() > 1) {
+            return Ok(*index);
         }
-        let (table, mut place) =
+        let (table, mut index) =
             (Remains::survey(path, file.len(), source::read_at)?, self.all.len());
         if table.gaps.is_empty() && table.lost_values.is_empty() && table.tombstones.is_some() {
-            place = *self.sound.entry(identity(&table.meta)).or_insert(place);
+            index = *self.sound.entry(identity(&table.meta)).or_insert(index);
         }
-        if place == self.all.len() {
+        if index == self.all.len() {
             self.all.push(Rc::new(table));
         }
-        self.by_inode.insert(inode, place);
-        Ok(place)
+        self.by_inode.insert(inode, index);
+        Ok(index)
     }
 
     /// A table with these properties and without damage, in any folder.
@@ -119,8 +119,8 @@ impl Tables {
     }
 
     /// The table at a place, or else a sound copy of it.
-    pub(crate) fn best(&self, place: usize) -> usize {
-        self.sound(&self.all[place].meta).unwrap_or(place)
+    pub(crate) fn best(&self, index: usize) -> usize {
+        self.sound(&self.all[index].meta).unwrap_or(index)
     }
 }
 
@@ -178,7 +178,7 @@ mod tests {
         std::fs::write(&second, [2; 100]).unwrap();
         let metadata = first.metadata().unwrap();
         let mut tables = Tables::default();
-        let places = [first, link, second].map(|path| tables.add(path, &metadata).unwrap());
-        assert_eq!(places, [0, 0, 1]);
+        let indexes = [first, link, second].map(|path| tables.add(path, &metadata).unwrap());
+        assert_eq!(indexes, [0, 0, 1]);
     }
 }

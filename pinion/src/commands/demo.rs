@@ -10,7 +10,7 @@ use crate::cli::server::DemoArguments;
 use anyhow::{Context as _, ensure};
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
-use pinion_console::deadline::{Deadline, Ending};
+use pinion_console::deadline::{Deadline, Termination};
 use pinion_console::failure::Failure;
 use pinion_console::outlet::Outlet;
 use pinion_console::signals::Signals;
@@ -94,7 +94,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
         }
     }
     let _ = cancel.send(why);
-    Deadline::after(STOP_MAX, Ending::Status(0)).keep();
+    Deadline::after(STOP_MAX, Termination::Status(0)).keep();
     TemporaryStore::end_all(stores).context("a store of the demo")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -6,7 +6,7 @@ use crate::cli::cluster::ClusterOutput;
 use crate::cli::server::ReloadArguments;
 use anyhow::Result;
 use log::Level;
-use pinion_console::deadline::{Deadline, Ending};
+use pinion_console::deadline::{Deadline, Termination};
 use pinion_console::failure::Failure;
 use pinion_console::{exit, printer, text};
 use pinion_store::config::Config;
@@ -20,7 +20,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Runs the command.
 pub(super) fn run(arguments: &ReloadArguments) -> Result<()> {
     let late = format!("no answer within {ANSWER_MAX:?}; the store may still reload");
-    let deadline = Deadline::with_message(ANSWER_MAX, Ending::Status(exit::ERROR), Some(late));
+    let deadline = Deadline::with_message(ANSWER_MAX, Termination::Status(exit::ERROR), Some(late));
     let outcome = socket::ask(&store_of(arguments)?, arguments.dry_run)?;
     drop(deadline);
     match arguments.output {

@@ -8,7 +8,7 @@ use crate::cli::server::ServerArguments;
 use crate::cli::settings::refusal_status;
 use crate::thread_limit;
 use notify::notify;
-use pinion_console::deadline::{self, Ending};
+use pinion_console::deadline::{self, Termination};
 use pinion_console::exit;
 use pinion_console::failure::Failure;
 use pinion_console::outlet::Outlet;
@@ -70,7 +70,7 @@ fn end_with_a_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         thread_limit::end_if_reached(panic);
-        deadline::decide(Ending::Signal(libc::SIGABRT));
+        deadline::decide(Termination::Signal(libc::SIGABRT));
         report(panic);
         die_of(libc::SIGABRT);
     }));

@@ -190,7 +190,7 @@ impl Health {
     }
 
     /// Whether the cluster is healthy.
-    pub fn is_well(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.is_watched()
             && self.down.is_empty()
             && self.verdict.faults.is_empty()

@@ -33,16 +33,16 @@ impl<'a> Base<'a> {
     ) -> Result<Option<Chunk>, Error> {
         let is_not_later =
             |it: &&IndexEntry| (it.keyspace, &*it.first_key) <= (keyspace, first_key);
-        let Some(place) = self.indexes.partition_point(is_not_later).checked_sub(1) else {
+        let Some(position) = self.indexes.partition_point(is_not_later).checked_sub(1) else {
             return Ok(None);
         };
         let chunks = match loaded.0.take() {
-            Some((there, chunks)) if there == place => chunks,
-            _ => self.reader.index(self.indexes[place]).await?,
+            Some((there, chunks)) if there == position => chunks,
+            _ => self.reader.index(self.indexes[position]).await?,
         };
         let found = chunks.binary_search_by(|chunk| chunk.first_key.as_slice().cmp(first_key));
         let found = found.ok().map(|at| &chunks[at]).filter(|chunk| chunk.hash == *hash).cloned();
-        loaded.0 = Some((place, chunks));
+        loaded.0 = Some((position, chunks));
         Ok(found)
     }
 }

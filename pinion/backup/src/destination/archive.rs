@@ -71,7 +71,7 @@ fn read(mut archive: File, name: &str) -> Result<Destination, Error> {
         return Err(wrong(FormatError::invalid("it is not the tar archive of a backup")));
     }
     let has_manifest = files.keys().any(|path| path.ends_with(MANIFEST));
-    if !has_manifest || files.values().any(|place| place.end > len) {
+    if !has_manifest || files.values().any(|extent| extent.end > len) {
         let why = "it has no whole manifest, so it is cut short or damaged";
         return Err(wrong(FormatError::invalid(why)));
     }
@@ -111,7 +111,7 @@ impl Contents {
             let target = entry.link_name_bytes().filter(|_| kind.is_hard_link());
             let linked = target.and_then(|target| self.files.get(&plain_path(&target)).cloned());
             match linked.or(kind.is_file().then_some(start..self.end)) {
-                Some(place) => drop(self.files.insert(path, place)),
+                Some(extent) => drop(self.files.insert(path, extent)),
                 None if kind.is_dir() => {}
                 None => self.others.push(path),
             }
@@ -157,7 +157,7 @@ fn plain_path(bytes: &[u8]) -> String {
 
 /// Divides a path after its last `/`.
 fn split_last(path: &str) -> (&str, &str) {
-    path.split_at(path.rfind('/').map_or(0, |place| place + 1))
+    path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
 }
 
 /// The destination's folder, if this is the path of a backup's file.
@@ -202,9 +202,9 @@ impl Blocking for ArchiveReader {
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
-        let place = self.files.get(path).ok_or(io::ErrorKind::NotFound)?;
+        let extent = self.files.get(path).ok_or(io::ErrorKind::NotFound)?;
         let range = range.unwrap_or(0..u64::MAX);
-        let within = |offset: u64| place.start.saturating_add(offset).min(place.end);
+        let within = |offset: u64| extent.start.saturating_add(offset).min(extent.end);
         read_range(&self.archive, within(range.start)..within(range.end))
     }
 
@@ -214,9 +214,9 @@ impl Blocking for ArchiveReader {
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<(String, u64)>> {
-        let file = |(path, place): (&String, &Range<u64>)| {
+        let file = |(path, extent): (&String, &Range<u64>)| {
             let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
-            (parent == folder).then(|| (name.to_owned(), place.end - place.start))
+            (parent == folder).then(|| (name.to_owned(), extent.end - extent.start))
         };
         Ok(self.files.iter().filter_map(file).collect())
     }

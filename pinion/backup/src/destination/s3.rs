@@ -1,7 +1,7 @@
 //! A prefix of an S3 bucket as a destination. `object_store` needs tokio, which runs on one thread
 //! of this destination and nowhere else.
 
-mod patience;
+mod timeouts;
 
 use super::{Destination, Pending, S3Options, Storage, failed};
 use crate::Error;
@@ -11,11 +11,11 @@ use futures_util::TryFutureExt as _;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode};
-use patience::{Link, RETRY_MAX, SILENCE_MAX, TokioClock, is_passing, quick_tries, repeat};
 use pinion_types::cold_sort::ColdSort as _;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use timeouts::{Link, RETRY_MAX, SILENCE_MAX, TokioClock, is_passing, quick_tries, repeat};
 
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";

@@ -23,7 +23,7 @@ const CHANGE_OVERHEAD_BYTES: usize = 160;
 const BLOCK_BYTES_MAX: usize = 64 << 10;
 
 /// The `commit_ts`, the `start_ts` and the key of a change.
-type Place = (Timestamp, Timestamp, Vec<u8>);
+type ChangeKey = (Timestamp, Timestamp, Vec<u8>);
 
 /// The changes that are in no file of the destination yet.
 pub(super) struct Backlog<'a> {
@@ -31,7 +31,7 @@ pub(super) struct Backlog<'a> {
     /// All changes up to this timestamp have come.
     mark: Timestamp,
     /// The values, or `None` for deletions. A change that comes again replaces itself.
-    held: BTreeMap<Place, Option<Vec<u8>>>,
+    held: BTreeMap<ChangeKey, Option<Vec<u8>>>,
     held_bytes: usize,
     /// It grows while no temporary file can be written.
     held_bytes_max: usize,
@@ -103,8 +103,8 @@ impl<'a> Backlog<'a> {
     }
 
     fn hold(&mut self, Change { commit_ts, start_ts, key, value }: Change<'_>) {
-        let place = (commit_ts, start_ts, key.to_vec());
-        if self.held.insert(place, value.map(<[u8]>::to_vec)).is_none() {
+        let change_key = (commit_ts, start_ts, key.to_vec());
+        if self.held.insert(change_key, value.map(<[u8]>::to_vec)).is_none() {
             self.held_bytes += bytes_of(key, value);
         }
     }

@@ -161,8 +161,8 @@ mod tests {
             let mut file = ChangeFile { cluster: 7, span, plain }.encode();
             assert_eq!(ChangeFile::decode(&file, span).unwrap().changes(), Ok(changes));
             assert!(ChangeFile::decode(&file, Span { through: Timestamp(21), ..span }).is_err());
-            let place = random.usize(..file.len());
-            *file.get_mut(place).unwrap() ^= random.u8(1..);
+            let offset = random.usize(..file.len());
+            *file.get_mut(offset).unwrap() ^= random.u8(1..);
             assert!(ChangeFile::decode(&file, span).is_err());
             // With a right checksum, any answer but a panic will do.
             let body = file.get(16..file.len() - 4).unwrap();

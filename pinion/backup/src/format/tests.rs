@@ -66,10 +66,10 @@ fn manifest() -> Manifest {
 
 /// Changes one byte, or cuts the end off.
 fn damage(random: &mut Rng, bytes: &[u8]) -> Vec<u8> {
-    let (mut damaged, place) = (bytes.to_vec(), random.usize(..bytes.len()));
+    let (mut damaged, offset) = (bytes.to_vec(), random.usize(..bytes.len()));
     match random.bool() {
-        true => damaged[place] ^= random.u8(1..),
-        false => damaged.truncate(place),
+        true => damaged[offset] ^= random.u8(1..),
+        false => damaged.truncate(offset),
     }
     damaged
 }

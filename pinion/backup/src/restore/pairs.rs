@@ -18,8 +18,8 @@ use pinion_runtime::cold::ColdBuffer as _;
 pub(super) async fn write(restore: &Restore<'_>, segments: &[Segment<'_>]) -> Result<(), Error> {
     let (parts, parallel) = (&restore.reader.manifest.parts, restore.options.parallel);
     let region_of = |Segment { index, .. }: &Segment<'_>| {
-        let place = (index.keyspace == Keyspace::Transactional, &index.first_key);
-        (index.keyspace, parts.partition_point(|it| (it.transactional, &it.range.start) <= place))
+        let start = (index.keyspace == Keyspace::Transactional, &index.first_key);
+        (index.keyspace, parts.partition_point(|it| (it.transactional, &it.range.start) <= start))
     };
     let regions: Vec<_> = segments.chunk_by(|a, b| region_of(a) == region_of(b)).collect();
     let (take_permit, return_permit) = flume::bounded(parallel);

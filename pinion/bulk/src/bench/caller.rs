@@ -105,7 +105,7 @@ impl Caller {
         let run =
             Rc::new(Run::new(start, prepared.connections.clone(), prepared.generator.clone()));
         let (options, (count, step)) = (&run.plan.options, run.plan.steps());
-        let starts = (0..count).map(|place| run.begin + step.unwrap_or_default() * place);
+        let starts = (0..count).map(|index| run.begin + step.unwrap_or_default() * index);
         let sampler = ClockSampler::start(starts.collect());
         let step = step.unwrap_or(Duration::MAX);
         let mut schedule = Schedule::new(&options.rate, options.batch, options.warmup, step, share);

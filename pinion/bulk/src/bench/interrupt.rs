@@ -3,7 +3,7 @@
 
 use super::say;
 use futures_util::future::{Either, select};
-use pinion_console::deadline::{Deadline, Ending};
+use pinion_console::deadline::{Deadline, Termination};
 use pinion_console::outlet::Outlet;
 use pinion_console::signals::die_of;
 use pinion_runtime::{now, sleep};
@@ -30,7 +30,7 @@ pub(super) fn listen() -> std::io::Result<()> {
         let Some(first) = signals.next() else { return };
         let received = now();
         let message = "the run could not stop; its records may stay in the cluster".to_owned();
-        Deadline::with_message(STOP_MAX, Ending::Signal(first), Some(message)).keep();
+        Deadline::with_message(STOP_MAX, Termination::Signal(first), Some(message)).keep();
         // Nobody may be reading standard error.
         let output = Outlet::start();
         output.write(|| say("\npinion: stopping; a second Ctrl-C ends at once"));

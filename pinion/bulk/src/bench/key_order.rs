@@ -22,14 +22,14 @@ struct Queue {
 }
 
 /// A call's position in its queue. Dropping it ends the call.
-pub(super) struct Turn {
+pub(super) struct Ticket {
     order: Rc<KeyOrder>,
     hash: u64,
     ready: Option<oneshot::Receiver<()>>,
 }
 
 impl KeyOrder {
-    pub(super) fn enter(self: &Rc<Self>, hash: u64, is_write: bool) -> Turn {
+    pub(super) fn enter(self: &Rc<Self>, hash: u64, is_write: bool) -> Ticket {
         let mut queues = self.0.borrow_mut();
         let queue = queues.entry(hash).or_default();
         let after = if is_write { queue.entered } else { queue.until_write };
@@ -42,11 +42,11 @@ impl KeyOrder {
             queue.waiting.push_back((after, sender));
             ready
         });
-        Turn { order: self.clone(), hash, ready }
+        Ticket { order: self.clone(), hash, ready }
     }
 }
 
-impl Turn {
+impl Ticket {
     /// Waits until the call may be sent. Returns whether another call was in its way.
     pub(super) async fn wait(&mut self) -> bool {
         let Some(ready) = &mut self.ready else { return false };
@@ -54,7 +54,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for Ticket {
     fn drop(&mut self) {
         let mut queues = self.order.0.borrow_mut();
         let Some(queue) = queues.get_mut(&self.hash) else { return };
@@ -76,11 +76,11 @@ mod tests {
     #[test]
     fn reads_of_a_key_go_together_and_writes_go_alone() {
         let order = Rc::<KeyOrder>::default();
-        let mut turns: Vec<_> = "rrwwrrrw".chars().map(|it| order.enter(1, it == 'w')).collect();
+        let mut tickets: Vec<_> = "rrwwrrrw".chars().map(|it| order.enter(1, it == 'w')).collect();
         assert_eq!(order.enter(2, true).wait().now_or_never(), Some(false));
         for together in [2, 1, 1, 3, 1] {
             let ready: Vec<_> =
-                turns.extract_if(.., |turn| turn.wait().now_or_never().is_some()).collect();
+                tickets.extract_if(.., |ticket| ticket.wait().now_or_never().is_some()).collect();
             assert_eq!(ready.len(), together);
         }
         assert!(order.0.borrow().is_empty());

@@ -138,7 +138,7 @@ impl Form {
         let number = salt ^ if *is_ordered { record } else { scattered };
         let mut key = Vec::with_capacity(size);
         key.extend_from_slice(prefix);
-        key.extend((0..*digits).rev().map(|place| DIGITS[length((number >> (6 * place)) & 63)]));
+        key.extend((0..*digits).rev().map(|digit| DIGITS[length((number >> (6 * digit)) & 63)]));
         key.resize(size, b'.');
         Key::Other(key)
     }

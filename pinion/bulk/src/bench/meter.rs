@@ -97,17 +97,17 @@ impl Meter {
         if times.done >= self.current_end {
             self.advance(times.done);
         }
-        let place = kind.map_or(Kind::ALL.len(), Kind::index);
+        let index = kind.map_or(Kind::ALL.len(), Kind::index);
         let current = match &mut self.previous {
             Some((previous, end)) if times.planned < *end => previous,
             _ => &mut self.current,
         };
         let nanos =
             |since| u64::try_from(times.done.since(since).as_nanos()).unwrap_or(u64::MAX).max(1);
-        let latency = current.latencies[place].get_or_insert_with(histogram);
+        let latency = current.latencies[index].get_or_insert_with(histogram);
         latency.saturating_record(nanos(times.planned));
         if self.is_open_loop {
-            let service = current.service_times[place].get_or_insert_with(histogram);
+            let service = current.service_times[index].get_or_insert_with(histogram);
             service.saturating_record(nanos(times.sent));
         }
     }

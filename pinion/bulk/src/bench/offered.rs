@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_ending_has_its_fate() {
+    fn each_result_has_its_fate() {
         let after = Duration::from_secs(1);
         let busy = Refusal::ServerBusy { retry_after: after };
         for (error, fate) in [

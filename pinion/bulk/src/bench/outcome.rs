@@ -76,10 +76,10 @@ impl Outcome {
     pub(super) fn new(plan: &Plan) -> Self {
         let ((count, length), mut rates) = (plan.steps(), plan.options.rate.iter());
         let length = length.unwrap_or(Duration::MAX);
-        let step = |place| Tally {
+        let step = |index| Tally {
             rate: rates.next().copied(),
-            start: length * place,
-            end: length * (place + 1),
+            start: length * index,
+            end: length * (index + 1),
             lateness: plan.is_open_loop().then(histogram),
             ..Tally::default()
         };

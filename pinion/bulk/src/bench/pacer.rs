@@ -11,7 +11,7 @@
 //! calls may be in flight, and `spread` which connection each takes.
 
 use super::call::Call;
-use super::key_order::{KeyOrder, Turn};
+use super::key_order::{KeyOrder, Ticket};
 use super::plan::{CHOSEN_BATCH_BYTES_MAX, Plan};
 use super::schedule::{CATCH_UP_MAX, LATE_MAX, Schedule};
 use super::shape::Kind;
@@ -20,7 +20,7 @@ use super::tick::Tick;
 use super::timer::Timer;
 use super::trace::Replay;
 use super::window::Window;
-use super::worker::{Ending, Run};
+use super::worker::{CallResult, Run};
 use super::{Interface, whole};
 use pinion_runtime::task::after_ready_tasks;
 use pinion_runtime::{Instant, now, sleep, spawn};
@@ -61,7 +61,7 @@ struct Flight {
     calls: usize,
     bytes: u64,
     bytes_max: u64,
-    last: Ending,
+    last: CallResult,
     fatal_in_a_row: usize,
     pacer: Option<Waker>,
     /// While the pacer waits for room: the time up to which that wait has been counted.
@@ -91,9 +91,9 @@ impl Pacer {
     pub(super) async fn follow(mut self, schedule: &Rc<RefCell<Schedule>>) {
         let run = self.run.clone();
         let pairs = whole(run.plan.shape.scan_length.mean());
-        while let Some(time) = self.room().await {
+        while let Some(time) = self.wait_for_capacity().await {
             let has_failed = run.plan.options.deadline.is_none()
-                && self.flight.borrow().last != Ending::Answered;
+                && self.flight.borrow().last != CallResult::Answered;
             let due = schedule.borrow_mut().take(time.since(run.start), has_failed);
             let Some(due) = due else { break };
             let planned = run.start + due;
@@ -115,7 +115,7 @@ impl Pacer {
         let is_paced = run.plan.is_open_loop();
         let deadline = run.end.map(|end| if is_paced { end + CATCH_UP_MAX } else { end });
         let mut entries = Vec::new();
-        while let Some(time) = self.room().await {
+        while let Some(time) = self.wait_for_capacity().await {
             if deadline.is_some_and(|deadline| time >= deadline) {
                 break;
             }
@@ -131,10 +131,10 @@ impl Pacer {
             let due = if is_paced { planned.max(time) } else { time };
             run.outcome.borrow_mut().steps[0].starved += read.since(due.max(run.begin));
             self.wait(planned, read).await;
-            let turn = order.enter(first.hash, !matches!(first.kind, Kind::Read | Kind::Scan));
+            let ticket = order.enter(first.hash, !matches!(first.kind, Kind::Read | Kind::Scan));
             let requests = entries.drain(..).map(|it| it.request(&mut run.generator.borrow_mut()));
             let Some(call) = run.call_of(requests, planned) else { break };
-            self.start_in_turn(call, planned, bytes, turn);
+            self.start_in_key_order(call, planned, bytes, ticket);
         }
         self.until(|flight| flight.calls == 0).await;
         let mut outcome = run.outcome.borrow_mut();
@@ -146,14 +146,14 @@ impl Pacer {
 
     /// Waits until another call may start. Returns the time, or `None` if the cluster cannot be
     /// reached.
-    async fn room(&self) -> Option<Instant> {
-        let has_room = |flight: &Flight| {
+    async fn wait_for_capacity(&self) -> Option<Instant> {
+        let has_capacity = |flight: &Flight| {
             flight.free_slots > 0
                 || flight.calls < flight.window.calls() && flight.bytes < flight.bytes_max
         };
-        if !has_room(&self.flight.borrow()) {
+        if !has_capacity(&self.flight.borrow()) {
             self.flight.borrow_mut().full_since = Some(now());
-            self.until(has_room).await;
+            self.until(has_capacity).await;
         }
         (self.flight.borrow().fatal_in_a_row < self.slots).then(now)
     }
@@ -209,15 +209,15 @@ impl Pacer {
         let flight = self.flight.clone();
         drop(spawn(async move {
             let mut time = now();
-            let mut ending = Ending::Answered;
+            let mut call_result = CallResult::Answered;
             while !run.is_stopped() {
                 let connection = flight.borrow_mut().route(planned, time);
-                (time, ending) = run.make(connection, call, planned, time).await;
+                (time, call_result) = run.make(connection, call, planned, time).await;
                 let mut flight = flight.borrow_mut();
                 flight.spread.give_back(connection);
                 let other_bytes = flight.bytes - permit.bytes;
                 // `Flight::end` must see each failure, and the first answer after one.
-                let is_healthy = ending == Ending::Answered && flight.last == ending;
+                let is_healthy = call_result == CallResult::Answered && flight.last == call_result;
                 let fits = flight.calls <= flight.window.calls() && other_bytes < flight.bytes_max;
                 if !is_healthy || !permit.has_slot && !fits {
                     break;
@@ -233,34 +233,35 @@ impl Pacer {
                 flight.bytes = other_bytes + permit.bytes;
                 flight.note_held(&run, planned, time);
             }
-            flight.borrow_mut().end(permit, ending);
+            flight.borrow_mut().end(permit, call_result);
         }));
     }
 
     /// Starts a task that makes a trace's call after the earlier calls of its key.
-    fn start_in_turn(&self, call: Call, planned: Instant, bytes: u64, mut turn: Turn) {
+    fn start_in_key_order(&self, call: Call, planned: Instant, bytes: u64, mut ticket: Ticket) {
         let permit = self.admit(bytes.min(BYTES_IN_FLIGHT_MAX));
         let (run, flight) = (self.run.clone(), self.flight.clone());
         drop(spawn(async move {
             let queued = now();
-            let has_waited = turn.wait().await;
+            let has_waited = ticket.wait().await;
             let sent = if has_waited { now() } else { queued };
             run.outcome.borrow_mut().steps[0].order_waits += sent.since(queued.max(run.begin));
             let last = flight.borrow().last;
             // The calls that wait for one key would outlast the run, or time out one by one.
-            let is_over = last == Ending::Fatal || run.end.is_some_and(|it| sent > it + LATE_MAX);
-            let ending = if run.is_stopped() {
+            let is_over =
+                last == CallResult::Fatal || run.end.is_some_and(|it| sent > it + LATE_MAX);
+            let call_result = if run.is_stopped() {
                 last
             } else if has_waited && is_over {
                 run.outcome.borrow_mut().steps[0].missed += u64::from(run.plan.is_open_loop());
                 last
             } else {
                 let connection = flight.borrow_mut().route(planned, sent);
-                let (_, ending) = run.make(connection, call, planned, sent).await;
+                let (_, call_result) = run.make(connection, call, planned, sent).await;
                 flight.borrow_mut().spread.give_back(connection);
-                ending
+                call_result
             };
-            flight.borrow_mut().end(permit, ending);
+            flight.borrow_mut().end(permit, call_result);
         }));
     }
 }
@@ -290,7 +291,7 @@ impl Flight {
             calls: 0,
             bytes: 0,
             bytes_max: if has_deadline { OFFERED_BYTES_MAX } else { BYTES_IN_FLIGHT_MAX },
-            last: Ending::Answered,
+            last: CallResult::Answered,
             fatal_in_a_row: 0,
             pacer: None,
             full_since: None,
@@ -315,12 +316,13 @@ impl Flight {
         run.outcome.borrow_mut().step_at(planned.since(run.begin)).held += held;
     }
 
-    fn end(&mut self, permit: Permit, ending: Ending) {
+    fn end(&mut self, permit: Permit, call_result: CallResult) {
         self.free_slots += usize::from(permit.has_slot);
         self.calls -= 1;
         self.bytes -= permit.bytes;
-        self.last = ending;
-        self.fatal_in_a_row = if ending == Ending::Fatal { self.fatal_in_a_row + 1 } else { 0 };
+        self.last = call_result;
+        self.fatal_in_a_row =
+            if call_result == CallResult::Fatal { self.fatal_in_a_row + 1 } else { 0 };
         if let Some(pacer) = self.pacer.take() {
             pacer.wake();
         }

@@ -297,7 +297,7 @@ impl Bench {
         let begin = start + plan.options.warmup;
         self.origin = origin.unwrap_or(begin);
         let offset = begin.since(self.origin);
-        let starts = (0..count).map(|place| offset + step.unwrap_or_default() * place).collect();
+        let starts = (0..count).map(|index| offset + step.unwrap_or_default() * index).collect();
         let mut recorder = Recorder::start(log, progress, plan.options.threads, starts)?;
         let has_failed = stops_at_error.then(Arc::default);
         let ended = self.threads.each(Caller::make_calls, |share| {
@@ -337,13 +337,13 @@ fn needs_existing_records(plan: &Plan) -> bool {
 /// Asks whether the store takes a file's largest key and value. It checks the sizes of a swap
 /// first, and this swap changes nothing, because it expects a random value.
 async fn check_sizes(cluster: &Cluster, plan: &Plan) -> anyhow::Result<()> {
-    let ((key_bytes, key_place), (value_bytes, value_place)) =
+    let ((key_bytes, key_location), (value_bytes, value_location)) =
         (&plan.largest.key, &plan.largest.value);
     let is_allowed =
         plan.interface == Interface::Txn && length(*value_bytes) <= SMALL_TXN_VALUE_BYTES_MAX;
     let value_bytes = if is_allowed { 0 } else { *value_bytes };
-    for (key_bytes, value_bytes, place) in
-        [(*key_bytes, 0, key_place), (0, value_bytes, value_place)]
+    for (key_bytes, value_bytes, location) in
+        [(*key_bytes, 0, key_location), (0, value_bytes, value_location)]
     {
         if key_bytes + value_bytes == 0 {
             continue;
@@ -359,7 +359,7 @@ async fn check_sizes(cluster: &Cluster, plan: &Plan) -> anyhow::Result<()> {
         };
         // The run reports any other error itself.
         if let Err(error @ Error::Refused(Refusal::TooLarge { .. })) = cluster.call(swap).await {
-            bail!(Failure::new(exit::USAGE, format!("{place}: {error}")));
+            bail!(Failure::new(exit::USAGE, format!("{location}: {error}")));
         }
     }
     Ok(())

@@ -68,7 +68,7 @@ impl Largest {
         &mut self,
         key_bytes: u64,
         value_bytes: u64,
-        place: impl Fn() -> String,
+        location: impl Fn() -> String,
     ) -> anyhow::Result<()> {
         for (what, bytes, limit, largest) in [
             ("key", key_bytes, KEY_BYTES_MAX as u64, &mut self.key),
@@ -80,7 +80,7 @@ impl Largest {
                 Size(limit)
             );
             if bytes > largest.0 {
-                *largest = (bytes, place());
+                *largest = (bytes, location());
             }
         }
         Ok(())

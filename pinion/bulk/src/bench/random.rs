@@ -107,22 +107,22 @@ impl Zipf {
     pub(super) fn next(&self, random: &mut Random) -> u64 {
         loop {
             let area = self.from + random.fraction() * (self.to - self.from);
-            let place = self.place(area);
-            let rank = place.round().clamp(1.0, self.items);
-            if place >= rank || area >= self.area(rank + 0.5) - rank.powf(-self.exponent) {
+            let position = self.position(area);
+            let rank = position.round().clamp(1.0, self.items);
+            if position >= rank || area >= self.area(rank + 0.5) - rank.powf(-self.exponent) {
                 return whole(rank) - 1;
             }
         }
     }
 
-    /// The integral of `x^-exponent` from 1 to `place`.
-    fn area(&self, place: f64) -> f64 {
+    /// The integral of `x^-exponent` from 1 to `position`.
+    fn area(&self, position: f64) -> f64 {
         let power = 1.0 - self.exponent;
-        if power == 0.0 { place.ln() } else { (power * place.ln()).exp_m1() / power }
+        if power == 0.0 { position.ln() } else { (power * position.ln()).exp_m1() / power }
     }
 
     /// The inverse of [`Self::area`].
-    fn place(&self, area: f64) -> f64 {
+    fn position(&self, area: f64) -> f64 {
         let power = 1.0 - self.exponent;
         if power == 0.0 { area.exp() } else { ((power * area).max(-1.0).ln_1p() / power).exp() }
     }

@@ -79,13 +79,13 @@ impl Deref for Key {
 /// A value, which shares its bytes with the others.
 pub(super) struct Value {
     pool: Rc<[u8]>,
-    place: Range<usize>,
+    range: Range<usize>,
     pub(super) ttl: Option<Duration>,
 }
 
 impl Value {
     pub(super) fn bytes(&self) -> &[u8] {
-        &self.pool[self.place.clone()]
+        &self.pool[self.range.clone()]
     }
 }
 
@@ -115,7 +115,7 @@ impl Values {
         }
         let start = length(random.below(POOL_BYTES as u64));
         let ttl = (!ttl.is_zero()).then_some(ttl);
-        Value { pool: self.pool.clone(), place: start..start + size, ttl }
+        Value { pool: self.pool.clone(), range: start..start + size, ttl }
     }
 }
 

@@ -241,9 +241,9 @@ impl Trace {
                 // Nobody knows how many more requests a second has that is too large to hold.
                 let span = if time == Some(stamp) { rest / 2 } else { rest };
                 let count = held.len() as u64;
-                for (place, mut entry) in (0..).zip(held.drain(..)) {
-                    entry.time = from + span.mul_f64(real(place) / real(count));
-                    if entry.time >= self.end || !take(entry, !self.is_file && place + 1 == count) {
+                for (index, mut entry) in (0..).zip(held.drain(..)) {
+                    entry.time = from + span.mul_f64(real(index) / real(count));
+                    if entry.time >= self.end || !take(entry, !self.is_file && index + 1 == count) {
                         return Ok(reader.largest);
                     }
                 }

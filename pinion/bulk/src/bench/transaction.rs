@@ -58,8 +58,8 @@ pub(super) fn scan(start: &[u8], limit: usize, mode: &Mode) -> TxnScan {
 /// The value with another balance. The sum of all balances stays, though they may wrap around.
 pub(super) fn with_balance(value: &[u8], change: impl FnOnce(u64) -> u64) -> Vec<u8> {
     let mut value = value.to_vec();
-    if let Some(place) = value.first_chunk_mut::<BALANCE_BYTES>() {
-        *place = change(u64::from_le_bytes(*place)).to_le_bytes();
+    if let Some(balance) = value.first_chunk_mut::<BALANCE_BYTES>() {
+        *balance = change(u64::from_le_bytes(*balance)).to_le_bytes();
     }
     value
 }

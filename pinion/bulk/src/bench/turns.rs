@@ -59,15 +59,16 @@ pub(super) fn run(plan: &Plan, folder: Option<&Folder>) -> anyhow::Result<ExitCo
     rates.resize(rates.len().max(1), None);
     let descriptions = sides.iter().map(|side| side.description.clone()).collect();
     let rounds = Rounds::new(descriptions, &rates, options.margin);
-    let mut turns = Turns { arguments, sides, rates, rounds, random: Random(arguments.seed) };
-    let look = turns.play();
-    turns.rounds.is_interrupted = interrupt::has_arrived();
-    let look = if turns.rounds.is_interrupted { Look::Last } else { look? };
-    ensure!(!turns.rounds.is_empty(), "interrupted before anything was measured");
-    report(&turns.rounds, look, arguments.output, folder)?;
-    turns.sides.iter_mut().try_for_each(Side::end)?;
-    Ok(match turns.rounds.answer(look) {
-        None if !turns.rounds.has_errors() => ExitCode::SUCCESS,
+    let mut alternation =
+        Alternation { arguments, sides, rates, rounds, random: Random(arguments.seed) };
+    let look = alternation.play();
+    alternation.rounds.is_interrupted = interrupt::has_arrived();
+    let look = if alternation.rounds.is_interrupted { Look::Last } else { look? };
+    ensure!(!alternation.rounds.is_empty(), "interrupted before anything was measured");
+    report(&alternation.rounds, look, arguments.output, folder)?;
+    alternation.sides.iter_mut().try_for_each(Side::end)?;
+    Ok(match alternation.rounds.answer(look) {
+        None if !alternation.rounds.has_errors() => ExitCode::SUCCESS,
         Some(Answer::NotSlower) => ExitCode::SUCCESS,
         Some(Answer::Slower) => ExitCode::from(SLOWER),
         Some(Answer::TooNoisy) => ExitCode::from(exit::AGAIN),
@@ -100,7 +101,7 @@ fn length_of(arguments: &BenchOptions, rounds: u32) -> Duration {
     arguments.duration / rounds / sides / rates
 }
 
-struct Turns<'a> {
+struct Alternation<'a> {
     arguments: &'a BenchOptions,
     sides: Vec<Side>,
     rates: Vec<Option<u64>>,
@@ -108,7 +109,7 @@ struct Turns<'a> {
     random: Random,
 }
 
-impl Turns<'_> {
+impl Alternation<'_> {
     /// Plays until the rounds or the time are used up, or the verdict is certain.
     fn play(&mut self) -> anyhow::Result<Look> {
         let (duration, count) = (self.arguments.duration, self.arguments.rounds.count);
@@ -154,8 +155,8 @@ impl Turns<'_> {
     ) -> anyhow::Result<()> {
         let warmup = (length / WARMUP_ONE_IN).min(TRIAL_MAX);
         let order = Order { rate: self.rates[step], warmup, length };
-        for place in 0..self.sides.len() {
-            let side = if is_reversed { self.sides.len() - 1 - place } else { place };
+        for index in 0..self.sides.len() {
+            let side = if is_reversed { self.sides.len() - 1 - index } else { index };
             for _ in 0..rounds {
                 self.rounds.add(side, step, &self.sides[side].play(order)?)?;
             }

@@ -49,7 +49,7 @@ pub(super) struct Run {
 
 /// How a call ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum CallResult {
     Answered,
     Failed,
     /// Another call on this connection would fail too, as when the cluster cannot be reached.
@@ -147,7 +147,7 @@ impl Run {
         mut call: Call,
         planned: Instant,
         sent: Instant,
-    ) -> (Instant, Ending) {
+    ) -> (Instant, CallResult) {
         let (in_flight, tries) = (self.calls_in_flight.get() + 1, Cell::new(0));
         self.calls_in_flight.set(in_flight);
         let answer = self.connections[connection].make(call.work, &self.mode, sent, &tries).await;
@@ -179,7 +179,10 @@ impl Run {
         }
         (
             done,
-            answer.map_or_else(|error| self.note_error(error, planned, done), |_| Ending::Answered),
+            answer.map_or_else(
+                |error| self.note_error(error, planned, done),
+                |_| CallResult::Answered,
+            ),
         )
     }
 
@@ -190,16 +193,16 @@ impl Run {
         }
     }
 
-    fn note_error(&self, error: Error, planned: Instant, done: Instant) -> Ending {
+    fn note_error(&self, error: Error, planned: Instant, done: Instant) -> CallResult {
         let is_offered: bool = self.plan.options.deadline.is_some();
-        let ending = match error {
+        let call_result = match error {
             Error::Refused(_)
             | Error::Undetermined(_)
             | Error::Txn(_)
             | Error::TxnUndetermined { .. }
-            | Error::TimedOut { .. } => Ending::Failed,
-            _ if is_offered && Fate::of(Some(&error), false) != Fate::Failed => Ending::Failed,
-            _ => Ending::Fatal,
+            | Error::TimedOut { .. } => CallResult::Failed,
+            _ if is_offered && Fate::of(Some(&error), false) != Fate::Failed => CallResult::Failed,
+            _ => CallResult::Fatal,
         };
         let mut outcome = self.outcome.borrow_mut();
         *outcome.errors.entry(error_kind(&error)).or_default() += 1;
@@ -212,7 +215,7 @@ impl Run {
         if let Some(has_failed) = &self.has_failed {
             has_failed.store(true, Ordering::Relaxed);
         }
-        ending
+        call_result
     }
 }
 
@@ -222,8 +225,8 @@ pub(super) async fn work(run: Rc<Run>, connection: usize) {
     let mut time = now();
     // The first call is made however late it is, so that a short round is never empty.
     while let Some(call) = run.draw(time) {
-        let (done, ending) = run.make(connection, call, time, time).await;
-        if ending == Ending::Fatal || run.end.is_some_and(|end| done >= end) {
+        let (done, call_result) = run.make(connection, call, time, time).await;
+        if call_result == CallResult::Fatal || run.end.is_some_and(|end| done >= end) {
             return;
         }
         time = done;

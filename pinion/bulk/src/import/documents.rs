@@ -77,10 +77,10 @@ impl RecordSource for Documents {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
         let Some((line, document)) = self.objects.read()? else { return Ok(None) };
         self.count += 1;
-        let place = || format!("{}: document {}", self.objects.place(line), self.count);
+        let location = || format!("{}: document {}", self.objects.location(line), self.count);
         let key = self.key(&document);
         let key = key.map_err(|error| malformation(&document, line).map_or(error, Error::msg));
-        let key = key.with_context(place)?;
+        let key = key.with_context(location)?;
         Ok(Some((line, Record::new(key, document))))
     }
 

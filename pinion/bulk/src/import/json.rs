@@ -119,7 +119,7 @@ impl RecordSource for JsonLines {
         while let Some(line) = self.read_line()? {
             let number = self.lines.number;
             if number > self.options.skip_lines && !line.trim_ascii().is_empty() {
-                let record = self.parse(&line).with_context(|| self.lines.place(number))?;
+                let record = self.parse(&line).with_context(|| self.lines.location(number))?;
                 return Ok(Some((number, record)));
             }
         }

@@ -58,7 +58,7 @@ impl Objects {
                 ensure!(
                     is_outside,
                     "{}: the file is cut: the array has no `]`",
-                    self.place(last_line)
+                    self.location(last_line)
                 );
                 return Ok(None);
             };
@@ -77,7 +77,7 @@ impl Objects {
         }
     }
 
-    pub(super) fn place(&self, line: u64) -> String {
+    pub(super) fn location(&self, line: u64) -> String {
         format!("line {line} of {}", self.name)
     }
 
@@ -113,7 +113,7 @@ impl Objects {
             is_shown
         })?;
         if text.contains(&0) {
-            return Ok(format!("{}: {ZERO_BYTE}", self.place(self.line)));
+            return Ok(format!("{}: {ZERO_BYTE}", self.location(self.line)));
         }
         let expected = match self.state {
             State::OutsideArray => "a JSON object or an array of objects",
@@ -123,8 +123,8 @@ impl Objects {
         };
         let is_outside = self.state == State::OutsideArray;
         let advice = if is_outside { "; for a table, pass --format csv or tsv" } else { "" };
-        let place = self.place(self.line);
-        Ok(format!("{place}: expected {expected}, but found {}{advice}", excerpt(&text)))
+        let location = self.location(self.line);
+        Ok(format!("{location}: expected {expected}, but found {}{advice}", excerpt(&text)))
     }
 
     /// Gives each byte and its line to `takes`. Returns the first byte that it does not take.

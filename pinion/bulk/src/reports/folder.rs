@@ -56,11 +56,11 @@ impl Folder {
         std::fs::create_dir_all(reports)
             .with_context(|| format!("cannot make the folder {}", shown(reports)))?;
         let last = names.len() - 1;
-        for (place, name) in names.into_iter().enumerate() {
+        for (index, name) in names.into_iter().enumerate() {
             let path = reports.join(&name);
             match std::fs::create_dir(&path) {
                 Ok(()) => return Ok(Self { path, name }),
-                Err(error) if error.kind() == ErrorKind::AlreadyExists && place < last => {}
+                Err(error) if error.kind() == ErrorKind::AlreadyExists && index < last => {}
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                     let what = format!("{} is taken; choose another --name", shown(&path));
                     return Err(error).context(what);
@@ -147,10 +147,10 @@ impl Folder {
     pub(super) fn write_hgrms(&self, latencies: &Latencies) -> anyhow::Result<()> {
         let plain = |c: char| if c.is_alphanumeric() || matches!(c, '-' | '.') { c } else { '_' };
         let mut taken = SmallSet::new();
-        for (place, (tag, histogram)) in latencies.iter().enumerate() {
+        for (index, (tag, histogram)) in latencies.iter().enumerate() {
             let mut name: String = tag.chars().take(FILE_NAME_CHARS_MAX).map(plain).collect();
             if !taken.insert(name.clone()) {
-                name = format!("{name}+{place}");
+                name = format!("{name}+{index}");
             }
             let mut text = Vec::new();
             percentiles::write_hgrm(&mut text, histogram)?;

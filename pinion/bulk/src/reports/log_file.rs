@@ -74,7 +74,7 @@ impl LogFile {
                 started = started.or_else(|| start_time(comment));
             } else if !line.is_empty() && !line.starts_with("StartTimestamp") {
                 let entry = LogEntry::parse(line, lines.number, tool.default_tag());
-                entries.push(entry.with_context(|| lines.place(lines.number))?);
+                entries.push(entry.with_context(|| lines.location(lines.number))?);
             }
         }
         let tags: BTreeSet<_> = entries.iter().map(|entry| entry.tag.clone()).cold_collect();

@@ -27,7 +27,7 @@ impl Merger {
     pub(super) fn add(&mut self, thread: usize, part: Interval) {
         self.reached[thread] = Some(part.start);
         match self.waiting.entry(part.start) {
-            Entry::Vacant(place) => _ = place.insert(part),
+            Entry::Vacant(vacant) => _ = vacant.insert(part),
             Entry::Occupied(whole) => merge(whole.into_mut(), part),
         }
     }

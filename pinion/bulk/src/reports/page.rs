@@ -31,8 +31,8 @@ pub(super) fn page(title: &str, data: &Value) -> String {
     // A string of the data could otherwise end the element that the data stand in.
     let data = data.to_string().replace('<', "\\u003c");
     let mut page = FRAME.to_owned();
-    for (place, part) in PARTS {
-        page = page.replace(place, part);
+    for (placeholder, part) in PARTS {
+        page = page.replace(placeholder, part);
     }
     // Last, so that nothing in a run's name is taken for a place of the frame.
     page.replace("{{title}}", &title).replace("{{data}}", &data)
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_title_is_not_taken_for_a_place_of_the_frame() {
+    fn a_title_is_not_taken_for_a_placeholder() {
         assert_eq!(page("{{data}}", &json!("the data")).matches("\"the data\"").count(), 1);
     }
 

@@ -94,14 +94,14 @@ impl SavedRun {
             missed: Some(counts.missed),
             ..run.whole
         };
-        for (place, (step, figures)) in steps.iter().zip(&mut run.steps).enumerate() {
+        for (index, (step, figures)) in steps.iter().zip(&mut run.steps).enumerate() {
             // The last rate lasts until the last answer, or until the interruption.
             let end =
-                if place + 1 == steps.len() { counts.seconds } else { step.end.as_secs_f64() };
+                if index + 1 == steps.len() { counts.seconds } else { step.end.as_secs_f64() };
             let calls = all(&figures.latencies);
             figures.rate = Some(step.rate);
             // Earlier versions, rounds and sums leave these two to the log.
-            let told = &run.summary["steps"][place];
+            let told = &run.summary["steps"][index];
             figures.seconds = told["seconds"].as_f64().or(Some(end - step.start.as_secs_f64()));
             figures.operations =
                 told["operations"].as_u64().unwrap_or(calls.len().saturating_mul(counts.batch));

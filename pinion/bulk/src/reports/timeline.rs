@@ -140,8 +140,8 @@ fn series(columns: &[ChartColumn], tag: &str) -> Value {
     let points = || columns.iter().map(|column| column.points.get(tag));
     let rates = points().map(|point| point.map_or(0.0, |point| point.calls_per_second));
     let mut series = json!({ "calls_per_second": rates.collect::<Vec<_>>() });
-    for (place, (name, _)) in SHOWN.iter().enumerate() {
-        series[*name] = points().map(|point| point.map(|point| point.latencies[place])).collect();
+    for (index, (name, _)) in SHOWN.iter().enumerate() {
+        series[*name] = points().map(|point| point.map(|point| point.latencies[index])).collect();
     }
     series
 }

@@ -31,8 +31,8 @@ impl Verdict {
     /// Checks each rate of each run. The first run is the baseline.
     pub(crate) fn new(runs: &[SavedRun], conditions: &[Condition]) -> Self {
         let mut verdict = Self::default();
-        for (place, run) in runs.iter().enumerate() {
-            let applies = |condition: &&Condition| place > 0 || !condition.needs_baseline();
+        for (index, run) in runs.iter().enumerate() {
+            let applies = |condition: &&Condition| index > 0 || !condition.needs_baseline();
             let conditions: Vec<_> = conditions.iter().filter(applies).collect();
             for condition in &conditions {
                 verdict.check(condition, run, &runs[0]);

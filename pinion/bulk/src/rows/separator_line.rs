@@ -43,7 +43,7 @@ impl Rows {
             is_pair || self.format.skip_lines > 0,
             "{}: the line may name the separator for Excel; pass --skip-lines 1 if it does, or \
              --no-header --escapes if it is a pair",
-            self.lines.place(1)
+            self.lines.location(1)
         );
         Ok(())
     }

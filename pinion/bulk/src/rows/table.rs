@@ -68,16 +68,16 @@ impl Table {
         let separator = options.separator.or(rows.named_separator);
         let options = &FileArguments { separator, ..options.clone() };
         if let Some(line) = rows.first_line()? {
-            let place = rows.lines.place(rows.line);
+            let location = rows.lines.location(rows.line);
             let is_marked = is_marked_line(&line, rows.separator);
             if !(options.no_header || is_marked)
                 && let Some(columns) =
-                    rows.read_header(&line, options.separator).context(place.clone())?
+                    rows.read_header(&line, options.separator).context(location.clone())?
             {
                 return Ok(Box::new(Self { rows, columns, is_before_title: true }));
             }
             if is_csv && !is_marked {
-                check_first_csv_row(&line, rows.line, options).context(place)?;
+                check_first_csv_row(&line, rows.line, options).context(location)?;
             }
             rows.unread.push_front((rows.line, line));
         }

@@ -24,7 +24,7 @@ impl Warnings {
     /// Prints the warnings that are new.
     pub(crate) fn print(&mut self, lines: &Lines) {
         for (warning, line) in &self.noted[self.printed..] {
-            warn(format_args!("warning: {}: {warning}", lines.place(*line)));
+            warn(format_args!("warning: {}: {warning}", lines.location(*line)));
         }
         self.printed = self.noted.len();
     }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// These say where a store is, so it means nothing that they differ.
-const OF_PLACE: [&str; 9] =
+const PER_STORE: [&str; 9] =
     ["advertise", "certs", "cpus", "data_dir", "insecure", "join", "labels", "listen", "status"];
 
 /// A store's id, and its answer or why there is none.
@@ -134,7 +134,7 @@ fn pending(store: &Value) -> impl Iterator<Item = &Value> {
 fn differs(stores: &[(u64, &Value)], name: &str) -> bool {
     let differ =
         |pair: &[(u64, &Value)]| pair[0].1["settings"][name] != pair[1].1["settings"][name];
-    !OF_PLACE.contains(&name) && stores.windows(2).any(differ)
+    !PER_STORE.contains(&name) && stores.windows(2).any(differ)
 }
 
 /// A row for each value of a setting, with the stores that have it. `asked` stores were asked.
@@ -150,7 +150,7 @@ fn table(stores: &[(u64, &Value)], asked: usize, all: bool) -> Table {
         }
         let (differs, default) = (differs(stores, name), defaults.get(name).map(shown));
         let matters = |(value, next): &(String, Option<String>)| {
-            next.is_some() || (!OF_PLACE.contains(&name) && Some(value) != default.as_ref())
+            next.is_some() || (!PER_STORE.contains(&name) && Some(value) != default.as_ref())
         };
         if !(all || differs || alike.keys().any(matters)) {
             continue;

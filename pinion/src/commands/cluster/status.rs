@@ -22,19 +22,19 @@ impl ClusterContext {
     ) -> anyhow::Result<ExitCode> {
         self.cluster.check_is_monitor()?;
         let stores_min = stores.map_or(0, NonZeroUsize::get);
-        let is_well = |health: &Health| health.is_well() && health.stores >= stores_min;
+        let is_healthy = |health: &Health| health.is_healthy() && health.stores >= stores_min;
         let begun = pinion_runtime::now();
         let mut health = Health::of(&self.cluster, self.timeout).await?;
-        while wait && !is_well(&health) && begun.elapsed() < self.timeout {
+        while wait && !is_healthy(&health) && begun.elapsed() < self.timeout {
             pinion_runtime::sleep(LOOK_EVERY).await;
             health =
                 Health::of(&self.cluster, self.timeout.saturating_sub(begun.elapsed())).await?;
         }
         match self.output {
-            ClusterOutput::Json => say(&json(&health, is_well(&health)))?,
+            ClusterOutput::Json => say(&json(&health, is_healthy(&health)))?,
             ClusterOutput::Table => say(&lines(&health, stores_min).join("\n"))?,
         }
-        let code = if is_well(&health) { 0 } else { exit::NOT_FOUND };
+        let code = if is_healthy(&health) { 0 } else { exit::NOT_FOUND };
         Ok(ExitCode::from(code))
     }
 }
@@ -47,14 +47,14 @@ fn lines(health: &Health, stores_min: usize) -> Vec<String> {
     lines
 }
 
-fn json(health: &Health, is_well: bool) -> Value {
+fn json(health: &Health, is_healthy: bool) -> Value {
     let Health { regions, down, leaderless, waiting, damaged, few, .. } = health;
     let faults = health.verdict.faults.iter().map(
         |fault| json!({ "store": fault.store.0, "cause": fault.cause.name(), "what": fault.what }),
     );
     json!({
         "cluster": format!("{:016x}", health.cluster),
-        "well": is_well,
+        "well": is_healthy,
         "stores": health.stores,
         "stores_down": down,
         "stores_that_may_be_lost": health.verdict.stores_that_may_be_lost,

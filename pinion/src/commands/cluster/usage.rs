@@ -125,9 +125,9 @@ impl ClusterContext {
                 1 if matches!(key[0], b's' | b'y') => "the end".to_owned(),
                 _ => bound_for(Output::Plain, key, ""),
             });
-            let place = format!("{}the keys from {start} to {end}", ids.collect::<String>());
+            let described = format!("{}the keys from {start} to {end}", ids.collect::<String>());
             // `warn` would escape the keys a second time.
-            let _ = writeln!(stderr(), "pinion: warning: no replica has answered for {place}");
+            let _ = writeln!(stderr(), "pinion: warning: no replica has answered for {described}");
         }
         for store in &report.silent_stores {
             warn(&format!("store {store} does not answer"));

@@ -39,7 +39,7 @@ const ACCOUNTS: Stream = Stream {
 pub(super) async fn run(addresses: &[SocketAddr], credentials: Credentials) -> Result<(), Error> {
     let cluster = Cluster::connect_with(addresses, Options::default(), credentials).await?;
     // Regions that are split before they have all replicas need a snapshot each.
-    let is_ready = |it: Summary| it.is_well && it.stores.len() >= addresses.len();
+    let is_ready = |it: Summary| it.is_healthy && it.stores.len() >= addresses.len();
     let ready = async {
         while !Summary::of(&cluster, RETRY_AFTER, Keys::Hidden).await.is_ok_and(is_ready) {
             sleep(LOOK_EVERY).await;
@@ -94,8 +94,8 @@ impl Stream {
         let swing = f64::midpoint(1.0, (TAU * elapsed.as_secs_f64() / self.period_seconds).sin());
         let bell = (uniform() + uniform() + uniform()) / 3.0;
         let hot = swing * (1.0 - HOT_KEYS) + bell * HOT_KEYS;
-        let place = if uniform() < HOT_CALLS { hot } else { uniform() };
-        (place * f64::from(KEYS)) as u32
+        let fraction = if uniform() < HOT_CALLS { hot } else { uniform() };
+        (fraction * f64::from(KEYS)) as u32
     }
 
     fn key(&self, number: u32) -> Vec<u8> {

@@ -29,7 +29,7 @@ struct KeySearch {
 impl KeySearch {
     fn print(
         &mut self,
-        place: &str,
+        location: &str,
         position: u64,
         what: &str,
         stored_value: Option<&[u8]>,
@@ -45,10 +45,10 @@ impl KeySearch {
                 let expiry =
                     expiry.map_or_else(String::new, |expiry| format!("\texpires={expiry}"));
                 let text = text.unwrap_or_default();
-                line(format!("{place}\t{position}\t{what}\t{text}{expiry}").as_bytes())
+                line(format!("{location}\t{position}\t{what}\t{text}{expiry}").as_bytes())
             }
             Output::Json => json_line(&json!({
-                "place": place,
+                "place": location,
                 "position": position,
                 "what": what,
                 "value": text,
@@ -100,17 +100,17 @@ fn in_log(
         }
         let (_, body) = command::decode(&entry.payload)?;
         let Body::Commands(commands) = body else { continue };
-        let place =
+        let location =
             if *index <= region.hard_state.2 { "log" } else { "log, perhaps not committed" };
         for command in commands {
-            in_command(place, *index, &command, wanted)?;
+            in_command(location, *index, &command, wanted)?;
         }
     }
     Ok(())
 }
 
 fn in_command(
-    place: &str,
+    location: &str,
     index: LogIndex,
     command: &Command,
     wanted: &mut KeySearch,
@@ -119,7 +119,7 @@ fn in_command(
     match command {
         Command::CompareAndSwap(swap) => {
             if (swap.family, &swap.key[..]) == (wanted.family, &wanted.stored[..]) {
-                wanted.print(place, position, "compare and swap", swap.new.as_deref())?;
+                wanted.print(location, position, "compare and swap", swap.new.as_deref())?;
             }
         }
         Command::Write(batch) => {
@@ -128,19 +128,19 @@ fn in_command(
                     Operation::Put { family, key, value }
                         if (family, key) == (wanted.family, &wanted.stored[..]) =>
                     {
-                        wanted.print(place, position, "put", Some(value))?;
+                        wanted.print(location, position, "put", Some(value))?;
                     }
                     Operation::Delete { family, key }
                         if (family, key) == (wanted.family, &wanted.stored[..]) =>
                     {
-                        wanted.print(place, position, "delete", None)?;
+                        wanted.print(location, position, "delete", None)?;
                     }
                     Operation::DeleteRange { family, start, end }
                         if family == wanted.family
                             && start <= &wanted.stored[..]
                             && (end.is_empty() || &wanted.stored[..] < end) =>
                     {
-                        wanted.print(place, position, "delete range", None)?;
+                        wanted.print(location, position, "delete range", None)?;
                     }
                     _ => {}
                 }
@@ -155,7 +155,7 @@ async fn in_tables(region: &ExaminedRegion, wanted: &mut KeySearch) -> anyhow::R
     let tree_key = [&[wanted.family.as_byte()], &wanted.stored[..]].concat();
     for (number, reference) in (0..).zip(&region.state.tables) {
         let path = region.directory.join(reference.file_name());
-        let place = format!("level {}, {}", reference.level, path.display());
+        let location = format!("level {}, {}", reference.level, path.display());
         let table = Table::open(&path, TableId(number), &cache).await?;
         let mut entries = table.iter(ReadOptions::default());
         entries.seek(&tree_key, SEQUENCE_MAX).await?;
@@ -164,7 +164,7 @@ async fn in_tables(region: &ExaminedRegion, wanted: &mut KeySearch) -> anyhow::R
             let (sequence, is_put) = (entry.sequence, entry.kind == EntryKind::Put);
             let value = is_put.then(|| entry.value.to_vec());
             wanted.print(
-                &place,
+                &location,
                 sequence,
                 if is_put { "put" } else { "delete" },
                 value.as_deref(),
@@ -173,7 +173,7 @@ async fn in_tables(region: &ExaminedRegion, wanted: &mut KeySearch) -> anyhow::R
         }
         for tombstone in table.range_tombstones() {
             if tombstone.start <= tree_key && tree_key < tombstone.end {
-                wanted.print(&place, tombstone.sequence, "delete range", None)?;
+                wanted.print(&location, tombstone.sequence, "delete range", None)?;
             }
         }
     }

@@ -85,7 +85,7 @@ impl Channel {
     }
 
     /// Whether several messages can be sent without a wait.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn is_writable(&self) -> bool {
         wait(&mut [PollFd::new(&self.0, PollFlags::OUT)], Some(Duration::ZERO))
     }
 

@@ -8,7 +8,7 @@ use super::copies::{Reached, Recipient};
 use super::descendants::{self, Process};
 use super::helper::Helper;
 use super::inherited;
-use super::signals::{self, ENDING, Pending, STOPPING};
+use super::signals::{self, Pending, STOPPING, TERMINATING};
 use libc::{SIGCONT, SIGHUP, SIGKILL, SIGTERM};
 use pinion_console::failure::warn_promptly;
 use pinion_console::signals::is_ignored;
@@ -138,11 +138,11 @@ impl<'a> Guard<'a> {
     /// Signals that end, stop or continue a job are for all of the work. Any other is for the
     /// command alone: it would kill children that do not expect it.
     fn forward(&mut self, signal: i32, reached: Reached) {
-        let is_ending = ENDING.contains(&signal);
-        self.is_signalled |= is_ending && !(signal == SIGHUP && is_ignored(SIGHUP));
+        let is_terminating = TERMINATING.contains(&signal);
+        self.is_signalled |= is_terminating && !(signal == SIGHUP && is_ignored(SIGHUP));
         let command = self.command.and_then(Process::child);
         let has_left_group = command.as_ref().is_some_and(|it| it.group != self.group);
-        let mut targets = match is_ending || STOPPING.contains(&signal) || signal == SIGCONT {
+        let mut targets = match is_terminating || STOPPING.contains(&signal) || signal == SIGCONT {
             true => descendants::list(self.command, &[]),
             false => command.into_iter().collect(),
         };

@@ -77,7 +77,7 @@ impl Helper {
 
     /// Tells the holder of this process's signals. It never waits: the holder may be stopped.
     pub(super) fn report_signals(&self, recipient: Recipient) {
-        let next = || if self.channel.has_room() { Pending::take() } else { None };
+        let next = || if self.channel.is_writable() { Pending::take() } else { None };
         for arrival in std::iter::from_fn(next).take(WAITING_MAX) {
             if arrival.sender != parent_id() {
                 self.channel.send(&Report::Signal(arrival.signal, recipient));
@@ -88,7 +88,7 @@ impl Helper {
     /// Waits for a signal that can be reported, for a child, or for `events` of the channel.
     pub(super) fn wait(&self, pending: &Pending, events: PollFlags, limit: Option<Duration>) {
         let socket = &self.channel.0;
-        if !self.channel.has_room() {
+        if !self.channel.is_writable() {
             let limit = limit.unwrap_or(LOOK_EVERY).min(LOOK_EVERY);
             channel::wait(&mut [PollFd::new(socket, events | PollFlags::OUT)], Some(limit));
         } else if events.is_empty() {

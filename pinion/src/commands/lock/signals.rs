@@ -10,7 +10,7 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 use std::time::Duration;
 
 /// The signals that ask a job to end.
-pub(super) const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
+pub(super) const TERMINATING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 /// The signals that ask a job to stop until SIGCONT.
 pub(super) const STOPPING: [i32; 3] = [SIGTSTP, SIGTTIN, SIGTTOU];
 /// The kernel queues signals from this number on. It merges the others while they are pending.

@@ -3,7 +3,7 @@
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
-use pinion_console::deadline::{Deadline, Ending, end_now};
+use pinion_console::deadline::{Deadline, Termination, end_now};
 use pinion_console::signals::{die_of, has_default_action, is_first_process};
 use pinion_runtime::mailbox::oneshot;
 use rustix::process::Signal;
@@ -39,9 +39,9 @@ pub(in crate::commands) fn stop_requested(
         let _ = tell.send(signal);
         std::thread::sleep(limit.saturating_sub(arrived.elapsed()));
         log::warn!("ending at once: the stop is not complete {limit:?} after {signal}");
-        Deadline::after(LAST_LINE_WAIT, Ending::Status(0)).keep();
+        Deadline::after(LAST_LINE_WAIT, Termination::Status(0)).keep();
         log::logger().flush();
-        end_now(Ending::Status(0));
+        end_now(Termination::Status(0));
     }));
     told.map(|signal| signal.unwrap_or("lost signal thread"))
 }

@@ -29,11 +29,11 @@ impl Script {
         let (mut statements, mut begun) = (Vec::new(), None);
         let mut has_warned = false;
         while let Some(line) = lines.read()? {
-            let place = || lines.place(lines.number);
-            let Some(statement) = parser.parse(&line).with_context(place)? else { continue };
-            statement.check_place(begun.is_some()).with_context(place)?;
+            let location = || lines.location(lines.number);
+            let Some(statement) = parser.parse(&line).with_context(location)? else { continue };
+            statement.check_context(begun.is_some()).with_context(location)?;
             if str::from_utf8(&line).is_err() && !std::mem::replace(&mut has_warned, true) {
-                warn(format_args!("warning: {} is not UTF-8; its bytes are kept", place()));
+                warn(format_args!("warning: {} is not UTF-8; its bytes are kept", location()));
             }
             match statement {
                 Statement::Begin(_) => begun = Some(lines.number),
@@ -44,7 +44,7 @@ impl Script {
             statements.push((lines.number, statement));
         }
         if let Some(number) = begun {
-            bail!("{}: this transaction has no `commit` and no `rollback`", lines.place(number));
+            bail!("{}: this transaction has no `commit` and no `rollback`", lines.location(number));
         }
         Ok(Self { lines, statements })
     }
@@ -52,7 +52,7 @@ impl Script {
     /// Runs the statements up to the first that fails.
     pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         for (number, statement) in self.statements {
-            session.run(statement).await.with_context(|| self.lines.place(number))?;
+            session.run(statement).await.with_context(|| self.lines.location(number))?;
         }
         Ok(())
     }

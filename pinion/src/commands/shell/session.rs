@@ -70,7 +70,7 @@ impl Session {
 
     /// Runs a statement and prints its answer. A key that is not there is no error.
     pub(super) async fn run(&mut self, statement: Statement) -> anyhow::Result<()> {
-        statement.check_place(self.is_in_transaction())?;
+        statement.check_context(self.is_in_transaction())?;
         let uses_transaction = statement.uses_transaction();
         let Err(error) = self.dispatch(statement).await else { return Ok(()) };
         if let State::Open(open) = &self.state

@@ -60,7 +60,7 @@ impl Statement {
     }
 
     /// Refuses a statement that makes no sense in a transaction, or outside of one.
-    pub(super) fn check_place(&self, is_in_transaction: bool) -> anyhow::Result<()> {
+    pub(super) fn check_context(&self, is_in_transaction: bool) -> anyhow::Result<()> {
         match (self, is_in_transaction) {
             (Self::Begin(_), true) => {
                 bail!("a transaction is open already; commit or rollback first")

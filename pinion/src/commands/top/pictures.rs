@@ -40,8 +40,8 @@ pub(super) fn cores(view: &View, width: usize) -> Vec<Line<'static>> {
                 format!("{:>5}", tables::percent(core.busy)).bold(),
                 format!("{:>5} led ", loads.len()).dim(),
             ]);
-            let room = width.saturating_sub(line.width()).max(1);
-            let tiles = loads.chunks(loads.len().div_ceil(room).max(1));
+            let width_left = width.saturating_sub(line.width()).max(1);
+            let tiles = loads.chunks(loads.len().div_ceil(width_left).max(1));
             line.extend(tiles.map(|loads| tile(hottest(loads))));
             lines.push(line);
         }

@@ -4,7 +4,7 @@
 use super::screen::Screen;
 use anyhow::{Context as _, Result};
 use pinion_console::connection::{ConnectArguments, block_on};
-use pinion_console::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
+use pinion_console::deadline::{Deadline, LAST_OUTPUT_MAX, Termination};
 use pinion_store::view::model::View;
 use pinion_store::view::{History, Keys, Observer};
 use ratatui::Terminal;
@@ -49,7 +49,7 @@ pub(super) fn run(connection: ConnectArguments) -> Result<()> {
                 drop(sender.try_send(ScreenEvent::Resize));
             } else {
                 // The terminal may take no output.
-                Deadline::after(LAST_OUTPUT_MAX, Ending::Status(0)).keep();
+                Deadline::after(LAST_OUTPUT_MAX, Termination::Status(0)).keep();
                 return drop(sender.send(ScreenEvent::Quit));
             }
         }

@@ -24,12 +24,12 @@ pub(super) struct Saved {
     #[serde(skip_serializing_if = "Option::is_none")]
     after: Option<u64>,
     #[serde(flatten)]
-    place: Place,
+    resume_point: ResumePoint,
 }
 
 #[derive(Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Place {
+enum ResumePoint {
     Mark(u64),
     /// In base64.
     Position(String),
@@ -65,7 +65,7 @@ impl PositionFile {
         let saved: Saved = serde_json::from_str(&pinion_console::lines::read_text(&self.path)?)
             .with_context(|| format!("{name} is not a position file of `pinion watch`"))?;
         ensure!(saved.keys == self.keys, "{name} has the position of a watch of other keys");
-        if let (Some(after), Place::Mark(mark)) = (self.after, &saved.place) {
+        if let (Some(after), ResumePoint::Mark(mark)) = (self.after, &saved.resume_point) {
             let is_same_watch = saved.after.map_or(after <= *mark, |first| first == after);
             ensure!(
                 is_same_watch || after == *mark,
@@ -79,12 +79,12 @@ impl PositionFile {
 
     /// Replaces the file as a whole, if the watch has got further.
     pub(super) fn save(&mut self, cluster: u64, watcher: &Watcher) -> anyhow::Result<()> {
-        let place = match self.is_txn {
-            true => Place::Mark(watcher.mark().0),
-            false => Place::Position(STANDARD.encode(watcher.position())),
+        let resume_point = match self.is_txn {
+            true => ResumePoint::Mark(watcher.mark().0),
+            false => ResumePoint::Position(STANDARD.encode(watcher.position())),
         };
         let after = self.is_txn.then(|| self.after.unwrap_or(0));
-        let saved = Saved { cluster, keys: self.keys.clone(), after, place };
+        let saved = Saved { cluster, keys: self.keys.clone(), after, resume_point };
         if self.last.as_ref() != Some(&saved) {
             self.write(&saved).with_context(|| format!("cannot write {}", self.path.display()))?;
             self.last = Some(saved);
@@ -106,13 +106,13 @@ impl Saved {
     /// Where the watch goes on in a cluster.
     pub(super) fn resume_in(self, cluster: u64) -> Result<WatchFrom, Failure> {
         let wrong = |why: &str| Failure::new(exit::USAGE, format!("the position file {why}"));
-        match self.place {
+        match self.resume_point {
             _ if self.cluster != cluster => Err(wrong(
                 "is of another cluster: connect to that one, or else remove the file, begin a new \
                  watch, and scan the range again",
             )),
-            Place::Mark(mark) => Ok(WatchFrom::After(Timestamp(mark))),
-            Place::Position(text) => {
+            ResumePoint::Mark(mark) => Ok(WatchFrom::After(Timestamp(mark))),
+            ResumePoint::Position(text) => {
                 STANDARD.decode(text).map(WatchFrom::Position).map_err(|_| wrong("is damaged"))
             }
         }

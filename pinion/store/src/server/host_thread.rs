@@ -5,7 +5,7 @@
 use crate::config::{Config, Cpus};
 use flume::RecvTimeoutError;
 use pinion_console::host;
-use pinion_console::host::{LOOK_EVERY, Witness};
+use pinion_console::host::{LOOK_EVERY, PauseDetector};
 use pinion_runtime::mailbox::oneshot;
 use pinion_shard::{HostLines, Shard};
 use serde_json::{Value, json};
@@ -70,16 +70,18 @@ impl Questions {
 }
 
 fn answer(questions: &flume::Receiver<Message>, mut setup: Value) {
-    let (mut witness, mut looks_left) = (Witness::begin(), 0);
+    let (mut pause_detector, mut looks_left) = (PauseDetector::begin(), 0);
     loop {
         let received = match looks_left {
-            0 => questions.recv().inspect(|_| witness.skip()).map_err(RecvTimeoutError::from),
+            0 => {
+                questions.recv().inspect(|_| pause_detector.skip()).map_err(RecvTimeoutError::from)
+            }
             _ => questions.recv_timeout(LOOK_EVERY),
         };
-        witness.look();
+        pause_detector.look();
         match received {
             Ok(Message::Question(question)) => {
-                let _ = question.send(vec![witness.line(), format!("setup {setup}")]);
+                let _ = question.send(vec![pause_detector.line(), format!("setup {setup}")]);
                 looks_left = LOOKS_MAX;
             }
             Ok(Message::Settings(config)) => add_settings(&mut setup, &config),

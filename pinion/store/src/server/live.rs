@@ -99,7 +99,7 @@ impl LiveSettings {
         problems.extend(wanted.port_problem());
         let mut config = self.in_effect.with_live_of(&wanted.clone().unless(&problems)?);
         let mut warnings = Vec::new();
-        if !plan::has_room_for_sizes(&self.started, &config) {
+        if !plan::fits_memory(&self.started, &config) {
             let (limits, kept) = (&mut config.limits, &self.in_effect.limits);
             limits.key_max = kept.key_max;
             limits.value_max = kept.value_max;
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn sizes_grow_only_within_what_the_start_has_planned() {
         let fits = |started: &Config, file| {
-            plan::has_room_for_sizes(started, &started.with_live_of(&config(file)))
+            plan::fits_memory(started, &started.with_live_of(&config(file)))
         };
         let (large, small) = (config(""), Config { memory: "256M".parse().unwrap(), ..config("") });
         assert!(fits(&large, "limits.value_max = '16M'"));

@@ -112,7 +112,7 @@ fn try_folder(folder: &Path) -> io::Result<()> {
     }
     let probe = folder.join(format!("{PROBE_PREFIX}access"));
     match File::create(&probe) {
-        Err(error) if super::probe::is_no_room(&error) => Ok(()),
+        Err(error) if super::probe::is_out_of_space(&error) => Ok(()),
         created => created.and_then(|_| fs::remove_file(probe)),
     }
 }

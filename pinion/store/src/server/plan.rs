@@ -194,7 +194,7 @@ pub(super) fn live(started: &Config, config: &Config) -> LiveLimits {
 }
 
 /// Whether a running store can take the keys, values and scans that `config` allows.
-pub(super) fn has_room_for_sizes(started: &Config, config: &Config) -> bool {
+pub(super) fn fits_memory(started: &Config, config: &Config) -> bool {
     let mut sizes = config.clone();
     sizes.limits.inflight_bytes_max = started.limits.inflight_bytes_max;
     sizes.problems_anywhere().is_empty()

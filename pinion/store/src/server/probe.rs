@@ -35,7 +35,7 @@ pub(super) async fn try_directory(data_dir: &Path) -> Result<Abilities> {
         probe.clear().await;
         let tried = probe.run().await;
         probe.clear().await;
-        if let Some((operation, error)) = tried.err().filter(|(_, error)| !is_no_room(error)) {
+        if let Some((operation, error)) = tried.err().filter(|(_, error)| !is_out_of_space(error)) {
             let (shown, advice) = (folder.display(), permissions::advice(data_dir, &error));
             bail!("a store must be able to {operation} in {shown}, and cannot: {error}{advice}");
         }
@@ -53,7 +53,7 @@ pub(super) async fn try_directory(data_dir: &Path) -> Result<Abilities> {
     Ok(abilities)
 }
 
-pub(super) fn is_no_room(error: &io::Error) -> bool {
+pub(super) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 

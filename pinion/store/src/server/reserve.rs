@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserve_that_takes_no_room_is_filled_and_a_full_disk_gets_half_of_it() {
+    fn a_sparse_reserve_is_filled_and_a_full_disk_gets_half_of_it() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("RESERVE");
         let file = File::create(&path).unwrap();

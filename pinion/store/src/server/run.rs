@@ -12,7 +12,7 @@ use super::{data_dir, labels, plan, reserve};
 use crate::config::{Config, Reads};
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select, try_join};
-use pinion_console::deadline::{self, Deadline, Ending, Unfinished};
+use pinion_console::deadline::{self, Deadline, Termination, Unfinished};
 use pinion_console::exit;
 use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
@@ -329,10 +329,10 @@ async fn until_told(
 /// fails may never answer.
 fn limit_failure<T>(process: Process, result: &Result<T>) {
     let Err(error) = result else { return };
-    let ending = Ending::Status(exit::ERROR);
-    if process == Process::Own && deadline::decide(ending) {
+    let termination = Termination::Status(exit::ERROR);
+    if process == Process::Own && deadline::decide(termination) {
         let message = format!("{error:#}; it could not stop in an orderly way within {END_MAX:?}");
-        Deadline::with_message(END_MAX, ending, Some(message)).keep();
+        Deadline::with_message(END_MAX, termination, Some(message)).keep();
     }
 }
 

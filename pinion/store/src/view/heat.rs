@@ -52,10 +52,11 @@ impl Column {
 
     /// `edges` has the index in `bounds` at which each row begins, and then the number of bounds.
     fn cells(&self, bounds: &[&[u8]], edges: &[usize]) -> Vec<Option<f64>> {
-        let place = |key: &[u8]| bounds.partition_point(|bound| *bound < key);
+        let index_of = |key: &[u8]| bounds.partition_point(|bound| *bound < key);
         let mut cells = vec![(0.0, true); edges.len() - 1];
         for Range { start, end, rate } in &self.0 {
-            let (from, to) = (place(start), if end.is_empty() { bounds.len() } else { place(end) });
+            let (from, to) =
+                (index_of(start), if end.is_empty() { bounds.len() } else { index_of(end) });
             let first = edges.partition_point(|edge| *edge <= from) - 1;
             for row in (first..cells.len()).take_while(|row| edges[*row].max(from) < to) {
                 let shared = edges[row + 1].min(to) - edges[row].max(from);

@@ -26,7 +26,7 @@ pub(super) fn view(summary: &Summary, round: &Round, keys: Keys) -> View {
         .flat_map(|state| state.operators.iter().chain(state.ended.iter().take(ENDED_MAX)));
     let mut notices = absences(summary, round);
     notices.extend(summary.faults.iter().cloned());
-    let is_well = summary.is_well && notices.is_empty();
+    let is_well = summary.is_healthy && notices.is_empty();
     for store in &round.without_clients {
         notices.push(format!("Store {store} does not list its clients: they are missing here."));
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The health of a cluster, as a view needs it.
 pub struct Summary {
     /// Whether the cluster is healthy.
-    pub is_well: bool,
+    pub is_healthy: bool,
     pub(crate) lines: Vec<String>,
     /// Those of the lines that name a fault of a store.
     pub(crate) faults: Vec<String>,
@@ -32,7 +32,7 @@ impl Summary {
         }
         let stores = stores.into_iter().filter(|seen| !seen.has_left());
         Ok(Self {
-            is_well: health.is_well(),
+            is_healthy: health.is_healthy(),
             lines: health.lines(),
             faults: health.fault_lines(),
             stores: stores.map(|seen| (seen.record, seen.info)).collect(),

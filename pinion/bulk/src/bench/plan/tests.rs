@@ -78,10 +78,10 @@ fn assert_achieves(plan: &Plan, expected: &[(&str, f64)]) {
     }
     achieved.ranks = generator.ranks;
     let achieved = achieved.json(plan.options.records);
-    for (place, expected) in expected {
-        let found = achieved.pointer(place).and_then(Value::as_f64).unwrap();
-        let margin = if *place == "/zipf_exponent" { 0.02 } else { expected * 0.05 };
-        assert!((found - expected).abs() <= margin, "{place}: {achieved}");
+    for (pointer, expected) in expected {
+        let found = achieved.pointer(pointer).and_then(Value::as_f64).unwrap();
+        let margin = if *pointer == "/zipf_exponent" { 0.02 } else { expected * 0.05 };
+        assert!((found - expected).abs() <= margin, "{pointer}: {achieved}");
     }
 }
 
@@ -101,7 +101,7 @@ fn a_toml_file_gives_its_mix_sizes_and_skew() {
 
 #[test]
 fn the_examples_have_the_shapes_of_twitters_caches() {
-    let places =
+    let pointers =
         ["/key_size_bytes", "/value_size_bytes", "/mix/update", "/zipf_exponent", "/ttl_seconds"];
     for (cluster, figures) in [
         (12, [44.0, 1030.0, 0.8, 0.3, 300.0]),
@@ -113,7 +113,7 @@ fn the_examples_have_the_shapes_of_twitters_caches() {
         let words = format!("raw --workload-file ../../examples/workloads/twitter-{cluster}.toml");
         assert_achieves(
             &plan(&words).unwrap(),
-            &places.into_iter().zip(figures).collect::<Vec<_>>(),
+            &pointers.into_iter().zip(figures).collect::<Vec<_>>(),
         );
     }
 }
@@ -203,7 +203,7 @@ fn any_text_gives_usable_sizes_or_is_refused_with_a_line() {
 }
 
 #[test]
-fn the_inserts_of_a_flag_need_room_in_the_keys_of_a_file() {
+fn the_inserts_of_a_flag_must_fit_the_keys_of_a_file() {
     let text = "mix.read = 1\nkey_size = 7\nrecords = 4000";
     assert!(described("raw --workload d", text).err().unwrap().contains("at least 11 bytes"));
     assert!(described("raw --workload load", text).is_ok());

@@ -29,47 +29,48 @@ struct Mix {
 }
 
 pub(super) fn parse(text: &str, name: &str, interface: Interface) -> anyhow::Result<Described> {
-    let place = |offset: usize| {
+    let location = |offset: usize| {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         format!("line {line} of {name}")
     };
     let malformed = |error: toml::de::Error| {
-        let place = place(error.span().unwrap_or_default().start);
-        anyhow!("{place}: {}", printable(error.message().as_bytes()))
+        let location = location(error.span().unwrap_or_default().start);
+        anyhow!("{location}: {}", printable(error.message().as_bytes()))
     };
     let properties: TomlProperties = toml::from_str(text).map_err(malformed)?;
-    let (mut file, mut mix_place) = (Described::default(), None);
+    let (mut file, mut mix_location) = (Described::default(), None);
     // They come in the order of their names, so `distribution` precedes its parameters.
     for (key, value) in &properties {
-        let (place, key) = (place(key.span().start), key.get_ref());
+        let (location, key) = (location(key.span().start), key.get_ref());
         if key == "mix" {
-            mix_place = Some(place);
+            mix_location = Some(location);
             continue;
         }
-        set(&mut file, key, value, &place)
-            .with_context(|| format!("{place}: {}", excerpt(key.as_bytes())))?;
+        set(&mut file, key, value, &location)
+            .with_context(|| format!("{location}: {}", excerpt(key.as_bytes())))?;
         ensure!(
             interface == Interface::Raw || file.shape.ttl_ms.max() == 0,
-            "{place}: only raw keys have a time to live; use `pinion bench raw`"
+            "{location}: only raw keys have a time to live; use `pinion bench raw`"
         );
     }
-    let mix_place = mix_place.with_context(|| format!("{name} has no [mix] of operations"))?;
+    let mix_location =
+        mix_location.with_context(|| format!("{name} has no [mix] of operations"))?;
     let mut shares = Vec::new();
     for (key, value) in toml::from_str::<Mix>(text).map_err(malformed)?.mix {
-        let (place, key) = (place(key.span().start), key.get_ref().as_bytes());
+        let (location, key) = (location(key.span().start), key.get_ref().as_bytes());
         let kind = Kind::named(key).with_context(|| {
             let (key, kinds) = (excerpt(key), Kind::IN_FILES);
             format!(
-                "{place}: {key} is unknown in the mix, which has {kinds}; properties go above it"
+                "{location}: {key} is unknown in the mix, which has {kinds}; properties go above it"
             )
         })?;
-        shares.push((kind, number(&value, 100.0).context(place)?));
+        shares.push((kind, number(&value, 100.0).context(location)?));
     }
-    file.shape.set_mix(shares).context(mix_place)?;
+    file.shape.set_mix(shares).context(mix_location)?;
     Ok(file)
 }
 
-fn set(file: &mut Described, key: &str, value: &Value, place: &str) -> anyhow::Result<()> {
+fn set(file: &mut Described, key: &str, value: &Value, location: &str) -> anyhow::Result<()> {
     let shape = &mut file.shape;
     match (key, &mut shape.choice) {
         ("name", _) => {
@@ -79,11 +80,11 @@ fn set(file: &mut Described, key: &str, value: &Value, place: &str) -> anyhow::R
         ("key_size", _) => {
             shape.key_size = amounts(value, bytes)?;
             ensure!(shape.key_size.max() > 0, "a key is not empty");
-            file.largest.note(shape.key_size.max(), 0, || place.to_owned())?;
+            file.largest.note(shape.key_size.max(), 0, || location.to_owned())?;
         }
         ("value_size", _) => {
             shape.value_size = amounts(value, bytes)?;
-            file.largest.note(0, shape.value_size.max(), || place.to_owned())?;
+            file.largest.note(0, shape.value_size.max(), || location.to_owned())?;
         }
         ("compressibility", _) => shape.compressibility = number(value, 1.0)?,
         ("ttl", _) => shape.ttl_ms = amounts(value, milliseconds)?,

@@ -68,8 +68,8 @@ pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
     let fields = properties.count("fieldcount")?.unwrap_or(10);
     shape.value_size =
         properties.lengths(curve, "minfieldlength", "fieldlength", 100)?.times(fields);
-    let place = || properties.place();
-    file.largest.note(0, shape.value_size.max(), place).with_context(place)?;
+    let location = || properties.location();
+    file.largest.note(0, shape.value_size.max(), location).with_context(location)?;
 
     let (mut shares, mut named) = (Vec::new(), Vec::new());
     for (key, kind, default) in PROPORTIONS {
@@ -82,7 +82,7 @@ pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
     // Without any property of the core, the file is probably no workload.
     let ignored = properties.ignored(properties.left.len() < count)?;
     let total: f64 = shares.iter().map(|(_, part)| part).sum();
-    ensure!(total > 0.0, "{}: all proportions are 0", properties.place());
+    ensure!(total > 0.0, "{}: all proportions are 0", properties.location());
     if shape.set_mix(shares.clone()).is_err() {
         shape.set_mix(shares.into_iter().map(|(kind, part)| (kind, part / total)).collect())?;
         say(format!("pinion: the proportions are weights, as in YCSB: {}", named.join(", ")));
@@ -94,7 +94,7 @@ pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
 }
 
 impl YcsbProperties<'_> {
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         format!("line {} of {}", self.line, self.name)
     }
 
@@ -107,7 +107,7 @@ impl YcsbProperties<'_> {
         let Some((line, value)) = self.left.remove(key) else { return Ok(None) };
         self.line = line;
         parse(&value).map(Some).with_context(|| {
-            format!("{}: {key} is {}, not {expected}", self.place(), excerpt(value.as_bytes()))
+            format!("{}: {key} is {}, not {expected}", self.location(), excerpt(value.as_bytes()))
         })
     }
 
@@ -152,7 +152,7 @@ impl YcsbProperties<'_> {
         usual: u64,
     ) -> anyhow::Result<Amounts> {
         let (min, max) = (self.count(from)?.unwrap_or(1), self.count(to)?.unwrap_or(usual));
-        ensure!((1..=max).contains(&min), "{}: {from} is not from 1 to {to}", self.place());
+        ensure!((1..=max).contains(&min), "{}: {from} is not from 1 to {to}", self.location());
         Ok(match curve {
             "uniform" => Amounts::uniform(min, max),
             "zipfian" => Amounts::curve(min, max, |length| (length - real(min) + 1.0).powf(-0.99)),

@@ -5,7 +5,7 @@ use super::track::{TimeRange, Track};
 use super::{Observed, seconds};
 use pinion_client::{ClientError, Cluster, Error, StoreId};
 use pinion_console::connection::ConnectArguments;
-use pinion_console::host::{LOOK_EVERY, Witness};
+use pinion_console::host::{LOOK_EVERY, PauseDetector};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::executor::Io;
 use pinion_runtime::mailbox::oneshot;
@@ -30,7 +30,7 @@ const READING_WAIT_MAX: Duration = Duration::from_secs(1);
 struct StoreSampler {
     cluster: Cluster,
     observed: RefCell<Observed>,
-    witness: RefCell<Witness>,
+    pause_detector: RefCell<PauseDetector>,
 }
 
 /// Samples, and answers requests for all readings until their sender is dropped.
@@ -52,8 +52,9 @@ pub(super) fn run(to: ConnectArguments, requests: flume::Receiver<oneshot::Sende
 
 impl StoreSampler {
     async fn start(connection: &ConnectArguments) -> anyhow::Result<Rc<Self>> {
-        let (cluster, witness) = (connection.open().await?, RefCell::new(Witness::begin()));
-        let sampler = Rc::new(Self { cluster, observed: RefCell::default(), witness });
+        let (cluster, pause_detector) =
+            (connection.open().await?, RefCell::new(PauseDetector::begin()));
+        let sampler = Rc::new(Self { cluster, observed: RefCell::default(), pause_detector });
         spawn(sampler.clone().watch_client());
         if let Err(denied) = sampler.cluster.check_is_monitor() {
             sampler.observed.borrow_mut().failure =
@@ -129,7 +130,7 @@ impl StoreSampler {
             let due = now() + PERIOD_MIN;
             while now() < due {
                 sleep(LOOK_EVERY).await;
-                self.witness.borrow_mut().look();
+                self.pause_detector.borrow_mut().look();
             }
             self.read_client();
         }
@@ -139,8 +140,8 @@ impl StoreSampler {
     #[expect(clippy::disallowed_methods, reason = "the kernel makes these files in memory")]
     fn read_client(&self) {
         let from = seconds(now());
-        self.witness.borrow_mut().look();
-        let mut text = self.witness.borrow().line();
+        self.pause_detector.borrow_mut().look();
+        let mut text = self.pause_detector.borrow().line();
         for thread in std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
             let times =
                 std::fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();

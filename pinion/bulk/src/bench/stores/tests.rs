@@ -22,12 +22,12 @@ const CALM: [(&str, u64); 9] = [
 ];
 const LONG_SYNC: [(&str, u64); 2] = [("sync_us", 900_000), ("syncing_us", 900_000)];
 
-/// A store that has `trouble` from second 4 to 5. Its clock is days ahead of the client's.
-fn track(seconds: u32, always: Rises<'_>, trouble: Rises<'_>) -> Track {
+/// A store that has `fault` from second 4 to 5. Its clock is days ahead of the client's.
+fn track(seconds: u32, always: Rises<'_>, fault: Rises<'_>) -> Track {
     let mut counters = BTreeMap::from([("life", 1), ("clock_us", 1 << 40)]);
     let mut track = Track::default();
     for second in 0..=seconds {
-        let rises = CALM.iter().chain(always).chain(if second == 5 { trouble } else { &[] });
+        let rises = CALM.iter().chain(always).chain(if second == 5 { fault } else { &[] });
         for (name, rise) in rises.copied().collect::<BTreeMap<_, _>>() {
             *counters.entry(name).or_default() += rise;
         }
@@ -59,9 +59,9 @@ fn report(observed: &Observed) -> Value {
 }
 
 #[test]
-fn each_trouble_has_its_own_cause() {
+fn each_fault_has_its_own_cause() {
     let with_sync = |rise| vec![LONG_SYNC[0], LONG_SYNC[1], rise];
-    for (trouble, cause) in [
+    for (fault, cause) in [
         (vec![], "none"),
         // One stalled write among 500 quick ones, and one that has not ended.
         (LONG_SYNC.to_vec(), "disk"),
@@ -80,8 +80,8 @@ fn each_trouble_has_its_own_cause() {
         (vec![("replicate_us", 20_000_000)], "replication"),
         (vec![("life", 1)], "gone"),
     ] {
-        let side = report(&observed([track(10, &[], &trouble)]));
-        assert_eq!(side["slow_spans"][0]["cause"], cause, "{trouble:?}");
+        let side = report(&observed([track(10, &[], &fault)]));
+        assert_eq!(side["slow_spans"][0]["cause"], cause, "{fault:?}");
         assert_eq!(side.to_string().contains("was slow"), cause == "disk", "{side}");
     }
 }
@@ -97,7 +97,7 @@ fn a_busy_client_that_reaches_its_limit_is_blamed_before_the_store_that_it_crowd
 }
 
 #[test]
-fn trouble_that_lasts_for_the_whole_run_is_named() {
+fn a_fault_that_lasts_for_the_whole_run_is_named() {
     let starved = report(&observed([track(10, &[("runnable_us", 800_000)], &[])]));
     assert_eq!(starved["slow_spans"][0]["cause"], "processor");
     let slow = report(&observed([track(10, &[("sync", 5)], &[])]));
@@ -127,8 +127,8 @@ fn a_time_without_answers_is_slow_only_if_calls_have_waited() {
 
 #[test]
 fn a_follower_is_blamed_only_if_the_leader_has_waited_for_it() {
-    let blamed = |trouble: Rises<'_>| {
-        let stores = [track(10, &[], trouble), track(10, &[("calls", 0)], &LONG_SYNC)];
+    let blamed = |fault: Rises<'_>| {
+        let stores = [track(10, &[], fault), track(10, &[("calls", 0)], &LONG_SYNC)];
         report(&observed(stores))["slow_spans"][0]["store"].clone()
     };
     assert_eq!(blamed(&[("replicate_us", 20_000_000)]), 2);

@@ -74,8 +74,8 @@ impl TraceHeader {
                 let mut endings = names.split(' ').filter_map(|name| word.strip_prefix(name));
                 Some((*column, endings.find_map(unit)?))
             });
-            let ending = title.rsplit(|c: char| !c.is_alphanumeric()).find(|it| !it.is_empty());
-            let unknown = (TraceColumn::Unknown, ending.and_then(unit).unwrap_or(1.0));
+            let suffix = title.rsplit(|c: char| !c.is_alphanumeric()).find(|it| !it.is_empty());
+            let unknown = (TraceColumn::Unknown, suffix.and_then(unit).unwrap_or(1.0));
             let (column, unit) = known.unwrap_or(unknown);
             if column == TraceColumn::Unknown && !word.is_empty() {
                 header.unknown.push(excerpt(title.trim().as_bytes()));
@@ -124,6 +124,6 @@ impl TraceHeader {
     }
 }
 
-fn unit(ending: &str) -> Option<f64> {
-    UNITS.iter().find(|(_, all)| all.split(' ').any(|it| it == ending)).map(|it| it.0)
+fn unit(suffix: &str) -> Option<f64> {
+    UNITS.iter().find(|(_, all)| all.split(' ').any(|it| it == suffix)).map(|it| it.0)
 }

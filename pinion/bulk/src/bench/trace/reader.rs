@@ -59,15 +59,15 @@ impl TraceReader {
     pub(super) fn next(&mut self) -> anyhow::Result<Option<TraceEntry>> {
         while let Some(line) = self.lines.read()? {
             if !self.skips(&line) {
-                return self.parse(&line).map(Some).with_context(|| self.place());
+                return self.parse(&line).map(Some).with_context(|| self.location());
             }
         }
-        ensure!(self.times.is_some(), "{}: the trace ends without a request", self.place());
+        ensure!(self.times.is_some(), "{}: the trace ends without a request", self.location());
         Ok(None)
     }
 
-    fn place(&self) -> String {
-        self.lines.place(self.lines.number.max(1))
+    fn location(&self) -> String {
+        self.lines.location(self.lines.number.max(1))
     }
 
     /// Whether the line has no request. It takes note of a header, which joined files repeat.
@@ -103,7 +103,7 @@ impl TraceReader {
         if self.tells && layout.shifts(line) {
             let notice =
                 "spaces and repeated tabs count as one separator; use commas to avoid that";
-            say(format!("pinion: {}: {notice}", self.place()));
+            say(format!("pinion: {}: {notice}", self.location()));
             self.tells = false;
         }
         if has_fraction {
@@ -114,7 +114,7 @@ impl TraceReader {
         let time = self.since_first(time)?;
         let key_size = key_size.max((self.prefix.len() + key.len()) as u64);
         let value_size = if matches!(kind, Kind::Scan | Kind::Delete) { 0 } else { size };
-        self.largest.note(key_size, value_size, || self.lines.place(self.lines.number))?;
+        self.largest.note(key_size, value_size, || self.lines.location(self.lines.number))?;
         let mut hasher = DefaultHasher::new();
         hasher.write(&key);
         let mut full = Vec::with_capacity(length(key_size));
@@ -135,7 +135,7 @@ impl TraceReader {
         );
         if time < latest && std::mem::take(&mut self.tells_disorder) {
             let notice = "the time goes back; such a request gets the time of the one before it";
-            say(format!("pinion: {}: {notice}", self.place()));
+            say(format!("pinion: {}: {notice}", self.location()));
         }
         let latest = latest.max(time);
         self.times = Some((first, latest));

@@ -136,11 +136,11 @@ impl Rounds {
     /// Writes the report. Each side is also a run that `pinion report` reads.
     pub(crate) fn write(&self, folder: &Folder, look: Look) -> anyhow::Result<()> {
         let mut data = self.json(look);
-        for (place, side) in self.sides.iter().enumerate() {
-            let inner = (self.sides.len() > 1).then(|| folder.inner(SIDES[place])).transpose()?;
+        for (index, side) in self.sides.iter().enumerate() {
+            let inner = (self.sides.len() > 1).then(|| folder.inner(SIDES[index])).transpose()?;
             side.run.write(inner.as_ref().unwrap_or(folder), self.is_interrupted)?;
             for (step, series) in side.series.iter().enumerate() {
-                data["rounds"][step]["sides"][place]["each"] = json!(series.samples);
+                data["rounds"][step]["sides"][index]["each"] = json!(series.samples);
             }
         }
         folder.publish(data)

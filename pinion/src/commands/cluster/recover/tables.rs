@@ -250,7 +250,7 @@ impl Findings {
                 _ => Ok(()),
             };
             if mended.is_ok() {
-                let mut region = Mending { cluster, id, outcome, untold: Vec::new() };
+                let mut region = TableRepair { cluster, id, outcome, untold: Vec::new() };
                 mended = region.run().await;
             }
             outcome.failed.extend(mended.err().map(|error| (id, error)));
@@ -331,7 +331,7 @@ fn divide<'a>(target: &Replica, sources: &[&'a Replica]) -> Vec<(Keys, Option<&'
 }
 
 /// The replacement of one region's damaged tables.
-struct Mending<'a> {
+struct TableRepair<'a> {
     cluster: &'a Cluster,
     id: RegionId,
     outcome: &'a mut Outcome,
@@ -339,7 +339,7 @@ struct Mending<'a> {
     untold: Vec<Keys>,
 }
 
-impl Mending<'_> {
+impl TableRepair<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
         let mut progress = now();
         loop {

@@ -97,12 +97,12 @@ async fn ask_all(
     let mut rounds = 0;
     loop {
         let mut outlooks = Vec::new();
-        for (place, name) in stores.iter().enumerate() {
+        for (index, name) in stores.iter().enumerate() {
             let error = match ask(name, call, credentials).await {
                 Ok(enrolled) => return Ok(enrolled),
                 Err(error) => error,
             };
-            causes.borrow_mut()[place] = explain(name, &error);
+            causes.borrow_mut()[index] = explain(name, &error);
             outlooks.push(Outlook::of(&error));
         }
         let has = |outlook| outlooks.contains(&outlook);

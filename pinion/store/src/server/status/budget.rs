@@ -31,7 +31,7 @@ pub(super) const NO_ANSWER: &str = "the other stores have not answered yet";
 
 /// What one survey says of a store, with its weakness.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Fitness {
     Fit,
     Spared(String),
     Withheld(String),
@@ -58,30 +58,30 @@ impl Budget {
         (!passes).then(|| self.weakness.as_deref().unwrap_or(NO_ANSWER))
     }
 
-    pub(super) fn note(&mut self, standing: Standing, now: Instant) {
+    pub(super) fn note(&mut self, fitness: Fitness, now: Instant) {
         let since = self.spared_since.take().unwrap_or(now);
         self.judged = Some(now);
-        match standing {
-            Standing::Fit => (self.passes, self.weakness) = (true, None),
-            Standing::Spared(weakness) => {
+        match fitness {
+            Fitness::Fit => (self.passes, self.weakness) = (true, None),
+            Fitness::Spared(weakness) => {
                 self.passes |= now.since(since) >= SPARED_AFTER;
                 (self.weakness, self.spared_since) = (Some(weakness), Some(since));
             }
-            Standing::Withheld(weakness) => (self.passes, self.weakness) = (false, Some(weakness)),
-            Standing::Unknown(why) => (self.judged, self.weakness) = (None, Some(why)),
+            Fitness::Withheld(weakness) => (self.passes, self.weakness) = (false, Some(weakness)),
+            Fitness::Unknown(why) => (self.judged, self.weakness) = (None, Some(why)),
         }
     }
 }
 
 /// Judges `store` by a survey that it has made.
-pub(super) fn standing(store: StoreId, health: &Health, lacks_labels: bool) -> Standing {
+pub(super) fn fitness(store: StoreId, health: &Health, lacks_labels: bool) -> Fitness {
     let cluster = Cluster {
         judgement: &health.verdict.judgement,
         regions: health.lack_of_voters(),
         down: health.down.iter().copied().map(StoreId).collect(),
         has_scheduler: health.scheduler.is_some(),
     };
-    cluster.standing(store, lacks_labels)
+    cluster.fitness(store, lacks_labels)
 }
 
 /// Why a store should not pass. Those with the earlier variants are withheld first.
@@ -124,12 +124,12 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    fn standing(&self, own: StoreId, lacks_labels: bool) -> Standing {
+    fn fitness(&self, own: StoreId, lacks_labels: bool) -> Fitness {
         let present = self.judgement.reports.len();
         let has_majority = present > self.down.len();
         // The other side of a partition may have a quorum, and cannot tell it from a crash.
         if !self.judgement.reports.contains_key(&own) || !(has_majority || self.has_scheduler) {
-            return Standing::Unknown(Weakness::Divided.text().to_owned());
+            return Fitness::Unknown(Weakness::Divided.text().to_owned());
         }
         // Both sides of a partition may get here, so only one store of each passes.
         let is_divided = !(has_majority && self.has_scheduler);
@@ -138,18 +138,18 @@ impl Cluster<'_> {
             Some((weakness?, Reverse(store)))
         };
         let labels = lacks_labels.then_some((Weakness::Labels, Reverse(own)));
-        let Some(own_rank) = rank(own).or(labels) else { return Standing::Fit };
+        let Some(own_rank) = rank(own).or(labels) else { return Fitness::Fit };
         let ranks = self.judgement.reports.keys().filter_map(|store| rank(*store));
         let weaker = ranks.filter(|rank| *rank < own_rank).count();
         let blocks_evictions = !is_divided && self.down_voters() + weaker >= OUT_MAX;
         let text = own_rank.0.text().to_owned();
         let is_spared = blocks_evictions || weaker + 1 == present;
         if (is_spared || own_rank.0 >= Weakness::Leaderless) && self.lacks_a_list() {
-            return Standing::Unknown(NO_ANSWER.to_owned());
+            return Fitness::Unknown(NO_ANSWER.to_owned());
         }
         match is_spared {
-            true => Standing::Spared(text),
-            false => Standing::Withheld(text),
+            true => Fitness::Spared(text),
+            false => Fitness::Withheld(text),
         }
     }
 

@@ -147,10 +147,10 @@ mod tests {
 
     #[test]
     fn a_request_with_any_byte_changed_is_refused_or_read_as_it_was_sent() {
-        for place in 0..REQUEST.len() {
+        for index in 0..REQUEST.len() {
             for byte in 0..=u8::MAX {
                 let mut changed = REQUEST.to_vec();
-                changed[place] = byte;
+                changed[index] = byte;
                 if let Ok(Some(Request { target, .. })) = parse(&changed) {
                     let sent = String::from_utf8_lossy(&changed);
                     assert!(sent.starts_with("GET ") && sent.contains(&format!("{target} HTTP")));

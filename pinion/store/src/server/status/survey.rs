@@ -6,7 +6,7 @@
 //!
 //! Cost: one list of all regions for each survey, and nothing while nobody probes.
 
-use super::budget::{self, Budget, NO_ANSWER, Standing};
+use super::budget::{self, Budget, Fitness, NO_ANSWER};
 use super::catch_up;
 use super::cores::ANSWER_MAX;
 use super::source::Source;
@@ -33,12 +33,12 @@ pub(super) enum Question {
 struct Findings {
     /// Why the store has not caught up.
     lack: Option<String>,
-    standing: Standing,
+    fitness: Fitness,
 }
 
 impl Findings {
     fn failed(why: String) -> Self {
-        Self { lack: Some(why.clone()), standing: Standing::Unknown(why) }
+        Self { lack: Some(why.clone()), fitness: Fitness::Unknown(why) }
     }
 }
 
@@ -118,7 +118,7 @@ impl Surveyor {
         if self.lack.is_some() {
             self.lack = findings.lack;
         }
-        self.budget.note(findings.standing, now);
+        self.budget.note(findings.fitness, now);
         (self.running, self.ended) = (None, Some(now));
     }
 }
@@ -135,6 +135,6 @@ async fn survey(source: Source) -> Findings {
     let lacks_labels = source.lacks_labels.load(Ordering::Relaxed);
     Findings {
         lack: catch_up::check(store, &health, lacks_labels).err().map(|why| why.to_string()),
-        standing: budget::standing(store, &health, lacks_labels),
+        fitness: budget::fitness(store, &health, lacks_labels),
     }
 }

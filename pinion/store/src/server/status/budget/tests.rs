@@ -66,7 +66,7 @@ impl World {
                 down: judgement.absent.iter().copied().collect(),
                 has_scheduler: regions[0].is_leader,
             };
-            matches!(cluster.standing(StoreId(*store), false), Standing::Fit | Standing::Spared(_))
+            matches!(cluster.fitness(StoreId(*store), false), Fitness::Fit | Fitness::Spared(_))
         };
         (1..=self.stores).filter(|store| !self.down.contains(store)).filter(passes).collect()
     }
@@ -164,7 +164,7 @@ fn a_survey_without_the_list_of_a_leader_judges_no_store() {
     let regions = vec![(&regions[0], false)];
     let cluster = Cluster { judgement: &judgement, regions, down: vec![], has_scheduler: true };
     for store in [1, 2, 3].map(StoreId) {
-        assert!(matches!(cluster.standing(store, false), Standing::Unknown(_)));
+        assert!(matches!(cluster.fitness(store, false), Fitness::Unknown(_)));
     }
 }
 
@@ -175,15 +175,15 @@ fn at(seconds: u64) -> Instant {
 #[test]
 fn a_store_that_fails_passes_only_when_it_has_been_spared_for_a_while() {
     let mut budget = Budget::default();
-    let mut passes = |standing: fn(String) -> Standing, seconds| {
-        budget.note(standing(String::new()), at(seconds));
+    let mut passes = |fitness: fn(String) -> Fitness, seconds| {
+        budget.note(fitness(String::new()), at(seconds));
         budget.refusal(true, at(seconds)).is_none()
     };
-    assert!(!passes(Standing::Spared, 0) && !passes(Standing::Unknown, 2));
-    assert!(!passes(Standing::Spared, 5) && !passes(Standing::Spared, 15));
-    assert!(passes(Standing::Spared, 20));
-    assert!(passes(|_| Standing::Fit, 21) && passes(Standing::Spared, 22));
-    assert!(!passes(Standing::Withheld, 23));
+    assert!(!passes(Fitness::Spared, 0) && !passes(Fitness::Unknown, 2));
+    assert!(!passes(Fitness::Spared, 5) && !passes(Fitness::Spared, 15));
+    assert!(passes(Fitness::Spared, 20));
+    assert!(passes(|_| Fitness::Fit, 21) && passes(Fitness::Spared, 22));
+    assert!(!passes(Fitness::Withheld, 23));
 }
 
 #[test]
@@ -193,8 +193,8 @@ fn without_a_survey_a_store_stays_ready_while_it_hears_a_majority() {
     };
     let mut budget = Budget::default();
     assert_eq!(passes(&budget, 0), [false, false]);
-    budget.note(Standing::Fit, at(0));
+    budget.note(Fitness::Fit, at(0));
     assert_eq!([passes(&budget, 5), passes(&budget, 60)], [[true, true], [true, false]]);
-    budget.note(Standing::Unknown(String::new()), at(5));
+    budget.note(Fitness::Unknown(String::new()), at(5));
     assert_eq!(passes(&budget, 5), [true, false]);
 }
