@@ -10,7 +10,7 @@
 //! | 12 | 8 | peers with lower ids may be forgotten; 0: none |
 //! | 20 | 8 | number of the first incarnation of the list |
 //! | 28 | 4 | number of incarnations; for each: id 8, positions |
-//! | .. | 4 | number of other stores; for each: store id 8, number of its incarnation 8, id 8, positions |
+//! | .. | 4 | number of other stores; for each: store id 8, incarnation number 8, id 8, positions |
 //! | .. | 4 | number of doubted peers; for each: region 8, peer 8 |
 //! | last 4 | 4 | crc32 of everything before |
 //!
