@@ -388,7 +388,7 @@ impl Tree {
     /// bounds, or fewer of them.
     ///
     /// # Panics
-    /// When the memtable is not empty: what is not flushed has no place in a state.
+    /// When the memtable is not empty: a state describes only flushed data.
     ///
     /// # Errors
     /// When the state names a file that the tree does not have.

@@ -210,7 +210,7 @@ fn a_failed_import_says_what_is_written_and_can_be_continued() {
     bed.write("bad.tsv", &format!("{good}oops\n"));
     bed.write("long.tsv", &format!("{good}{}\tv\n", "k".repeat(5000)));
     for kind in ["raw", "txn"] {
-        // A batch has room for two pairs.
+        // A batch has space for two pairs.
         let import = |rest: &str| format!("import {kind} --batch-size 150 {rest}");
         let all = || bed.told(&format!("{kind} scan"));
         assert_refused(&bed.run(&import("bad.tsv")), 2, &["line 7", "nothing was written"]);

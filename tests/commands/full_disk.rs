@@ -1,5 +1,5 @@
-//! A full disk: writes are refused, reads go on, and writes too once there is room again. On a file
-//! system of its own, which takes root.
+//! A full disk: writes are refused, reads go on, and writes too once there is space again. On a
+//! file system of its own, which takes root.
 
 use super::cluster::wait_until;
 use super::process::{Server, assert_refused, scratch, text};
@@ -57,7 +57,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     assert!(super::usage::rows(&server, "").starts_with("large"));
     assert_eq!(text(&server.raw(&["get", "before"]).stdout).trim(), "kept");
     assert_eq!(server.raw(&["get", "large0000"]).stdout.len(), value.len() + 1);
-    // Callers make room by deleting.
+    // Callers make space by deleting.
     assert!(server.raw(&["delete", "large0001"]).status.success());
     assert_eq!(server.raw(&["get", "large0001"]).status.code(), Some(1));
 
@@ -132,7 +132,7 @@ fn stores_that_join_a_full_one_get_its_regions() {
     let mounted = SmallDisk::new(home.path(), 160);
     let full = Server::start(&mounted.0.join("store"), &["--config", &small_segments(home.path())]);
     assert!(put_large(&full, 0).status.success());
-    // Less than the store keeps for itself. It frees room if it was preparing a segment meanwhile.
+    // Less than the store keeps for itself. It frees space if it was preparing a segment meanwhile.
     assert!(until(|| {
         fill_up(&mounted, 4 << 20);
         !full.raw(&["put", "small", "value"]).status.success()
@@ -148,7 +148,7 @@ fn stores_that_join_a_full_one_get_its_regions() {
     assert!(until(|| put_large(&others[0], 400).status.success()), "writes go on");
 }
 
-/// Takes all free room but `left` bytes, as another program might.
+/// Takes all free space but `left` bytes, as another program might.
 fn fill_up(mounted: &SmallDisk, left: u64) -> std::fs::File {
     let path = mounted.0.join("ballast");
     let mut ballast = std::fs::File::options().create(true).append(true).open(path).unwrap();

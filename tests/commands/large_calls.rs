@@ -9,7 +9,7 @@ use pinion_client::{At, Changes, Cluster, Error, Options, Refusal, Timestamp, Tx
 fn an_entry_of_any_allowed_size_reaches_the_followers() {
     let home = scratch();
     let settings = home.path().join("pinion.toml");
-    // The log keeps the entry, so that no snapshot can take its place.
+    // The log keeps the entry, so that no snapshot can replace it.
     std::fs::write(&settings, "[limits]\nvalue_max = \"16M\"\n[raft]\nlog_size_max = \"128M\"\n")
         .unwrap();
     let settings = settings.to_str().unwrap();
@@ -54,7 +54,7 @@ fn a_short_call_does_not_read_all_values_that_it_names() {
         };
         let refused = delete(&keys).await.unwrap_err().to_string();
         assert!(refused.contains("present values"), "{refused}");
-        // These wait for each other's room.
+        // These wait for the memory that the others hold.
         futures_util::future::try_join_all(keys.chunks(1500).map(delete)).await.unwrap();
     })
     .unwrap();

@@ -84,7 +84,7 @@ fn idle_connections_of_one_core_give_their_places_to_another_core() {
         std::thread::sleep(Duration::from_millis(300));
         let mut other = connect(1);
         other.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-        // The store closes a connection that finds no place.
+        // The store closes a connection that finds no free slot.
         other.read(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
     }));
 }
@@ -97,7 +97,7 @@ fn idle_connections_take_no_descriptor_that_the_store_needs() {
     let idle: Vec<_> =
         (0..2 * FILES).map_while(|_| TcpStream::connect(&server.address).ok()).collect();
     assert!(idle.len() > FILES);
-    // Once a later connection is served, the store has accepted all of these. Each keeps its place
+    // Once a later connection is served, the store has accepted all of these. Each keeps its slot
     // for a second from then.
     assert!(until(|| server.raw(&["get", "before"]).status.success()));
     std::thread::sleep(Duration::from_secs(1));

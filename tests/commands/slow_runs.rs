@@ -1,4 +1,4 @@
-//! Reports name the trouble that real stores had during a benchmark.
+//! Reports name the faults that real stores had during a benchmark.
 
 use super::cluster::wait_until;
 use super::founding::is_whole;
@@ -17,7 +17,7 @@ const STALLING_DISK: &str = "mkdir outer inner
     truncate -s 1G outer/image; mkfs.ext4 -q outer/image; mount -o loop outer/image inner
     echo; read line; fsfreeze -f outer; sleep 1; fsfreeze -u outer; read line";
 
-/// The summary of a run that meets trouble after its first second. `fault` gets its process.
+/// The summary of a run that meets a fault after its first second. `fault` gets its process.
 fn run_with_fault(home: &Path, address: &str, duration: &str, fault: impl FnOnce(Pid)) -> Value {
     let line = "bench raw --workload put --records 50 --connections 8 --rate 40 --name run";
     let mut command = Command::new(PINION);

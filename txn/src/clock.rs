@@ -11,8 +11,8 @@ use crate::command::Undecided;
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// How far below the latest issued timestamp a commit may be, in milliseconds. Within this distance
-/// there is room for 262,144 commits of one key, each above the one before, until the oracle has
-/// to be asked again.
+/// there are timestamps for 262,144 commits of one key, each above the one before, until the oracle
+/// has to be asked again.
 const COMMIT_LAG_MS: u64 = 1;
 
 /// The timestamps that a region's leader has to respect. Each term and each split begins a new one.

@@ -59,7 +59,7 @@ pub trait Command {
     fn latest_ts(&self) -> Timestamp;
 
     /// Whether the command changes keys and gives none a value. A store whose disk is nearly full
-    /// still takes it for a while: that is how callers make room.
+    /// still takes it for a while: that is how callers make space.
     fn only_deletes(&self) -> bool {
         false
     }
@@ -205,8 +205,8 @@ impl<A> Decided<A> {
 /// Why a command was not decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Undecided {
-    /// The clock has no room for a commit: the driver asks the oracle for a timestamp, tells the
-    /// clock of it, and decides again.
+    /// The clock has no timestamp left for a commit: the driver asks the oracle for a timestamp,
+    /// tells the clock of it, and decides again.
     NeedsTimestamp,
     /// Another transaction's lock is in the way: the driver releases the latches and waits for that
     /// lock, or tells the caller of it.

@@ -24,7 +24,7 @@ pub const TTL_MIN: Duration = Duration::from_secs(1);
 pub const TTL_MAX: Duration = Duration::from_hours(30 * 24);
 /// Keys of one lease at most. One transaction deletes them all.
 pub const KEYS_MAX: usize = 1024;
-/// Bytes of such a key at most, so that a small core has room for that transaction's locks.
+/// Bytes of such a key at most, so that a small core has memory for that transaction's locks.
 pub const KEY_BYTES_MAX: usize = 512;
 /// Leases of a cluster at most. The keeper has them all in memory.
 pub const LEASES_MAX: usize = 100_000;

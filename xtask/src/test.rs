@@ -96,7 +96,7 @@ pub(crate) fn scheduler(arguments: &[String]) -> Result<()> {
 /// What is explored.
 #[derive(Clone, Copy, ValueEnum)]
 enum ExploreTarget {
-    /// The consensus core: random trouble, a run for each seed
+    /// The consensus core: random faults, a run for each seed
     Raft,
     /// The transaction protocol: every order of its steps, for a list of configurations
     Txn,
@@ -151,7 +151,7 @@ fn explore_txn(arguments: &ExploreArguments) -> Result<()> {
     shell::run(&mut cargo)
 }
 
-/// Random trouble for groups of the consensus core.
+/// Random faults for groups of the consensus core.
 fn explore_raft(arguments: &ExploreArguments) -> Result<()> {
     eprintln!(
         "to play one seed again: cargo xtask explore --seeds 1 --from SEED; with \

@@ -213,7 +213,7 @@ impl Cache {
         }
         #[expect(clippy::cast_ptr_alignment, reason = "all classes are aligned to two words")]
         let block = block.cast::<Freed>();
-        // SAFETY: the smallest class has room for the link.
+        // SAFETY: the smallest class is large enough for the link.
         unsafe { block.write(Freed { next: self.newest[class.0].replace(block) }) };
         self.bytes.update(|bytes| bytes + class.bytes());
         true

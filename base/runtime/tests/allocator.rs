@@ -27,7 +27,7 @@ thread_local! {
 struct Checking;
 
 impl Checking {
-    /// The layout with room for its mark behind the block.
+    /// The layout with space for its mark behind the block.
     fn guarded(layout: Layout) -> Layout {
         Layout::from_size_align(layout.size() + 16, layout.align()).expect("blocks are small")
     }
@@ -37,7 +37,7 @@ impl Checking {
 unsafe impl GlobalAlloc for Checking {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.set(HELD.get() + layout.size().cast_signed());
-        // SAFETY: the layout is not empty, and has room for the mark.
+        // SAFETY: the layout is not empty, and has space for the mark.
         unsafe {
             let block = System.alloc(Self::guarded(layout));
             block.add(layout.size()).cast::<[u8; 16]>().write(mark(layout));

@@ -16,7 +16,7 @@ use std::sync::mpsc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// More than the completions that the ring has room for.
+/// More than the completions that the ring has space for.
 const CONNECTIONS: usize = 1200;
 
 /// The two ends of `count` connections.

@@ -25,7 +25,7 @@ use crate::{Certificate, Digest, Kind, Subject, Table};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Removals that a table keeps at most. It has room for fewer users than this.
+/// Removals that a table keeps at most. It can hold fewer users than this.
 const REMOVALS_MAX: usize = 4096;
 
 const REMOVAL: Word = *b"removed\0";

@@ -56,7 +56,7 @@ impl Session {
         Ok(())
     }
 
-    /// Judges the session again if that is due. A turn of a connection begins with this.
+    /// Judges the session again if that is due. Each poll of a connection begins with this.
     pub fn review(&mut self, now: Instant) {
         let generation = self.gate.generation();
         if generation == self.seen.0 && now < self.review_at {

@@ -126,7 +126,7 @@ impl Table {
         }
         next.tokens.retain(|_, token| !token.is_expired(now));
         next.drop_old_verdicts(self);
-        // Removals have their own bound, so that they never take the room of users.
+        // Removals have their own bound, so that they never take the space of users.
         let counted = |table: &Self| table.byte_len() - table.removal_count() * ITEM_BYTES;
         if counted(&next) > BYTES_MAX.max(counted(self)) {
             return invalid(

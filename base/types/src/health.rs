@@ -20,7 +20,7 @@ pub enum Cause {
     Behind,
     /// The store's disk hangs, or fails its writes.
     Disk,
-    /// The store has no room for writes.
+    /// The store has no space for writes.
     DiskFull,
     /// A core of the store does not run.
     Core,

@@ -32,7 +32,7 @@ pub(crate) struct BackupArguments {
     /// MB of the smaller data for the memory; 0 leaves these rows out
     #[arg(long, default_value_t = 400)]
     small: u64,
-    /// MB of the larger data for the memory. The folder needs about three times as much room
+    /// MB of the larger data for the memory. The folder needs about three times as much space
     #[arg(long, default_value_t = 4000)]
     large: u64,
     /// Bytes of a value

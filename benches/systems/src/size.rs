@@ -89,7 +89,7 @@ enum Row {
     Flushes,
     /// Paced and unpaced overwrites of 970 MB in 48 regions, with 64 MiB
     Overwrites,
-    /// The room of 1 GB of compressible pairs, loaded in order and shuffled
+    /// The space of 1 GB of compressible pairs, loaded in order and shuffled
     Compression,
     /// Bytes written, kept and read for 256 MiB of values of 64 KiB, raw and transactional
     Values,

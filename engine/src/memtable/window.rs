@@ -72,7 +72,8 @@ impl KeyWindow {
         let mut search = WindowSearch::new(&cell.borrow(), (target, direction), end, at, keys_max);
         search.take_unsummarized(&cell.borrow());
         let numbers = cell.borrow().summary.numbers();
-        // A turn of a busy core may take longer than the whole search for a short scan.
+        // An iteration of a busy core's loop may take longer than the whole search for a short
+        // scan.
         let must_yield = if keys_max == KEYS_MIN { is_overdue } else { should_yield };
         for offset in scattered(numbers.len()) {
             if must_yield() {

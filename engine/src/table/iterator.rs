@@ -230,8 +230,8 @@ impl TableCursor {
 
     async fn run(&mut self, movement: Movement<'_>, route: Option<&Route<'_>>) -> Result<()> {
         while let Err(need) = self.step(movement) {
-            // Each turn brings what the movement asked for, so it asks for something else the next
-            // time.
+            // Each iteration brings what the movement asked for, so it asks for something else the
+            // next time.
             if let Err(error) = self.fetch(need, movement.is_backward(), route).await {
                 self.valid = false;
                 return Err(error);

@@ -229,7 +229,7 @@ impl<S: Storage> Raft<S> {
             self.announce_to(from);
         }
         if from != self.id && next <= self.log.last_index() {
-            // The window has room again.
+            // The window is no longer full.
             self.announce_rest_to(from);
         }
         if from == self.transferee && matched == self.log.last_index() {

@@ -12,7 +12,7 @@ fn elected() -> Network {
     network
 }
 
-/// A wish that leadership goes to `transferee`, which arrives at `to`.
+/// A request that leadership goes to `transferee`, which arrives at `to`.
 fn transfer(network: &mut Network, transferee: u64, to: u64) {
     network.send(message(MessageKind::TransferLeader, transferee, to, 0));
 }

@@ -3,7 +3,7 @@
 //! | property | when it is looked at |
 //! |---|---|
 //! | at most one leader a term; a member's durable vote never changes within a term | an election, a durable write |
-//! | a leader has the durable votes of a quorum, by the judge's own count | an election |
+//! | a leader has the durable votes of a quorum, by the checker's own count | an election |
 //! | a leader of the latest term holds all that was ever committed | an election |
 //! | nobody is elected for a later term while a lease is in force | an election |
 //! | a leader only appends; two logs that agree on an entry's index and term agree on it and on the one before | entries leave a node |

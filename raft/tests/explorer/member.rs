@@ -1,7 +1,7 @@
 //! One member: its node while it runs, its disk, and the writes and entries on their way between
 //! them.
 //!
-//! A piece of work is one step, so that anything may happen between a node's wish and its
+//! A piece of work is one step, so that anything may happen between a node's request and its
 //! fulfilment: with plain writes a `Ready` is taken in one step and done in another; with
 //! asynchronous ones each message to a storage thread is one.
 
@@ -431,7 +431,7 @@ impl Member {
         }
     }
 
-    /// Compacts the log up to a random place that the checkpoint allows.
+    /// Compacts the log up to a random index that the checkpoint allows.
     pub(crate) fn compact(&mut self, random: &mut Random) {
         let Some(node) = &self.node else { return };
         let applied = node.applied();

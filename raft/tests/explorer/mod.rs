@@ -1,6 +1,6 @@
 //! A random explorer: groups of three to seven members over a network that loses, doubles, reorders
 //! and holds back, with crashes, pauses, slow disks, changes of the configuration, transfers and
-//! compaction; after every step a judge looks.
+//! compaction; after every step a checker verifies the invariants.
 //!
 //! `cargo xtask explore` runs it for longer and plays a seed again. From the environment:
 //! - `PINION_RAFT_FROM`: the first seed, 1 by default;

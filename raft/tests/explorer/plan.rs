@@ -128,7 +128,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Draws a plan. Some kinds of trouble are left out of each, since all of them at once hide
+    /// Draws a plan. Some kinds of fault are left out of each, since all of them at once hide
     /// what some can do.
     pub(crate) fn draw(random: &mut Random) -> Self {
         let mut sum = 0;

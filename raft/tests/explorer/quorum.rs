@@ -1,5 +1,5 @@
-//! What a quorum is, said once more and as plainly as possible: the judge must not lean on the code
-//! that it judges.
+//! What a quorum is, said once more and as plainly as possible: the checker must not lean on the
+//! code that it judges.
 
 use pinion_raft::ConfState;
 use pinion_types::PeerId;

@@ -22,7 +22,7 @@ impl Random {
         self.number() % end
     }
 
-    /// A place in a list of this length.
+    /// An index in a list of this length.
     pub(crate) fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap()
     }

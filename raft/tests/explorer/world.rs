@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// Plays the run: trouble first, then none, in which the group must find together.
+    /// Plays the run: a phase with faults, then one without, in which the group must converge.
     pub(crate) fn play(
         &mut self,
         counts: &mut Counts,
@@ -197,7 +197,8 @@ impl World {
         self.look_at(position)
     }
 
-    /// Judges what a member has become; the judge can read what the member's disk has not fetched.
+    /// Judges what a member has become; the checker can read what the member's disk has not
+    /// fetched.
     fn look_at(&mut self, position: usize) -> Verdict {
         let disk = Rc::clone(&self.members[position].disk);
         let was_slow = std::mem::take(&mut disk.borrow_mut().is_slow);
@@ -491,8 +492,8 @@ impl World {
         true
     }
 
-    /// All are well and all links work: whether a command is applied by every member within a
-    /// bound.
+    /// All members are healthy and all links work: whether a command is applied by every member
+    /// within a bound.
     fn recover(&mut self) -> Result<bool, String> {
         /// Election timeouts within which the group must be at work.
         const PATIENCE: usize = 100;

@@ -327,7 +327,7 @@ impl Layout<'_> {
                 item.amounts()[own].abs_diff(gap / 2),
                 size < bytes / 2,
                 size.abs_diff(bytes),
-                // Leaders that stayed together would leave their followers no room to align.
+                // Leaders that stayed together would leave their followers no headroom to align.
                 is_leader != (gaps[Measure::Leaders as usize] > 1),
                 region,
             )

@@ -291,7 +291,7 @@ impl ClusterView {
 }
 
 impl Planner<'_> {
-    /// Moves the regions of groups, until none of them has a better place.
+    /// Moves the regions of groups, until none of them has a better placement.
     pub(super) fn scatter(&mut self) {
         let numbers: Vec<u64> = self.view.groups.by_number.keys().copied().collect();
         for number in numbers {

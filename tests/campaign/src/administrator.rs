@@ -20,12 +20,12 @@ pub(crate) struct Administrator {
     pub(crate) cluster: Cluster,
     pub(crate) routes: Rc<Routes>,
     pub(crate) random: Random,
-    /// How long it rests at most between two wishes.
+    /// How long it rests at most between two requests.
     pub(crate) rests_max: Duration,
 }
 
 impl Administrator {
-    /// Has wishes until there is to be calm.
+    /// Sends requests until the calm phase begins.
     pub(crate) async fn run(mut self) {
         let shared = self.session.shared.clone();
         let micros = u64::try_from(self.rests_max.as_micros()).unwrap_or(u64::MAX).max(1);
@@ -37,7 +37,7 @@ impl Administrator {
             }
             let region = regions[self.random.index(regions.len())].clone();
             let works = &shared.works;
-            // What is refused is refused: the cluster is in trouble. It is not done, or done later.
+            // Ignore refusals, which faults cause. The change does not happen, or happens later.
             match self.draw() {
                 0..4 => {
                     count(&works.transfers, self.transfer(&region).await.as_ref());
@@ -62,8 +62,8 @@ impl Administrator {
         }
     }
 
-    /// The number of the next wish. On a slow machine a play has time for few wishes, so a kind
-    /// that has never succeeded gets half of them.
+    /// The number of the next request. On a slow machine a play has time for few requests, so a
+    /// kind that has never succeeded gets half of them.
     fn draw(&mut self) -> u64 {
         let works = &self.session.shared.works;
         let changes = works.demotions.load(Relaxed) + works.removals.load(Relaxed);

@@ -30,7 +30,7 @@ pub struct Load {
     pub clients: u32,
     /// Operations a second, of all clients together.
     pub rate: u64,
-    /// How long the administrator rests at most between two wishes.
+    /// How long the administrator rests at most between two requests.
     pub rests_max: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! What must hold when all trouble is over: every region has its voters, all of them hold the same,
+//! What must hold when all faults are over: every region has its voters, all of them hold the same,
 //! and nothing is lost.
 
 use crate::checker::Ledger;

@@ -2,10 +2,10 @@
 //! checked.
 //!
 //! Clients read and write at a pace (`caller`), round after round (`session`); meanwhile stores are
-//! troubled and mended ([`nemesis`]), leaders and voters moved, regions split (`administrator`).
-//! Others run transactions (`transactions`). Of each round it is judged whether it could have
-//! happened in one order (`checker`). At the end all replicas must hold the same, and nothing that
-//! was acknowledged may be lost ([`convergence`]).
+//! faults injected and healed ([`nemesis`]), leaders and voters moved, regions split
+//! (`administrator`). Others run transactions (`transactions`). Of each round it is judged whether
+//! it could have happened in one order (`checker`). At the end all replicas must hold the same, and
+//! nothing that was acknowledged may be lost ([`convergence`]).
 //!
 //! [`play`](mod@play) puts it together, for the program `pinion-campaign`.
 

@@ -1,4 +1,4 @@
-//! Three real stores, troubled for as long as one likes: `cargo xtask campaign` builds and runs
+//! Three real stores under faults, for as long as one likes: `cargo xtask campaign` builds and runs
 //! this. What it is made of is in the library.
 
 use anyhow::{Context, Result, ensure};
@@ -32,8 +32,8 @@ memtable_size = \"1M\"
 [limits]
 value_max = \"64K\"
 ";
-/// From so many seconds on a campaign in which some trouble never came has failed, and one in which
-/// the administrator was never granted a wish.
+/// From so many seconds on a campaign in which some fault never came has failed, and one in which
+/// the administrator never had a request granted.
 const FAULTS_WITHIN: u64 = 60;
 const REQUESTS_WITHIN: u64 = 300;
 /// From an hour on a campaign in which there was less than this has failed: so many operations, and
@@ -43,11 +43,11 @@ const LONG_OPERATIONS: u64 = 1_000_000;
 const LONG_FAULTS: u64 = 60;
 /// How often a line tells how far it is.
 const PRINT_EVERY: Duration = Duration::from_secs(30);
-/// How long clients go on when all is mended.
+/// How long clients go on after the last fault is healed.
 const CALM: Duration = Duration::from_secs(2);
 #[derive(Parser)]
 struct Arguments {
-    /// How long trouble goes on
+    /// How long faults go on
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// Operations a second, of all clients together; 600 leaves most of two processors to others
@@ -56,11 +56,11 @@ struct Arguments {
     /// How many clients there are, each with one call at a time
     #[arg(long, default_value_t = 16)]
     clients: u32,
-    /// Seconds that a trouble lasts at most; a quarter of that at least. 3 brings all kinds within
+    /// Seconds that a fault lasts at most; a quarter of that at least. 3 brings all kinds within
     /// a minute, 8 outlasts every timeout
     #[arg(long, default_value_t = 8)]
     trouble_max: u64,
-    /// Chooses keys, values and troubles
+    /// Chooses keys, values and faults
     #[arg(long)]
     seed: Option<u64>,
     /// The program pinion

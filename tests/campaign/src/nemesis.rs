@@ -1,5 +1,5 @@
-//! What befalls the stores, one trouble after the other, dealt from a shuffled deck so that every
-//! kind comes. After each all is mended, and every group of keys must take a write in time.
+//! The nemesis injects one fault after the other, dealt from a shuffled deck so that every
+//! kind comes. After it has healed a fault, every group of keys must take a write in time.
 
 use crate::cluster::Cluster;
 use crate::keys::{GROUPS, probe};
@@ -10,7 +10,7 @@ use pinion_client::{Client, ColumnFamily};
 use pinion_workload::Random;
 use std::time::{Duration, Instant};
 
-/// How long after a trouble's end every group must take a write, at the latest.
+/// How long after a fault's end every group must take a write, at the latest.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(10);
 /// How long a second kill of a store that starts is waited with, at most.
 const STARTING_MS: u64 = 400;
@@ -24,7 +24,7 @@ const LOSS_PERCENT: u8 = 10;
 /// During one of so many faults of the network, a store is killed and starts again.
 const KILL_ONE_IN: u64 = 4;
 
-/// A kind of trouble.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// kill -9 of a store.
@@ -70,19 +70,19 @@ impl Fault {
 const DECK: [Fault; 12] =
     [Kill, KillAtStart, KillAll, Pause, Pause, TwoWay, Sides, OneWay, OneWay, Link, Answers, Loss];
 
-/// A source of trouble.
+/// Injects faults and heals them.
 pub struct Nemesis {
-    /// What is troubled.
+    /// The cluster that gets the faults.
     pub cluster: Cluster,
     /// Packets that [`Fault::Loss`] has dropped.
     pub packets_lost: u64,
     client: Client,
     random: Random,
     deck: Vec<Fault>,
-    /// How long a trouble lasts.
+    /// How long a fault lasts.
     lasts_ms: std::ops::Range<u64>,
     counts: [u64; Fault::ALL.len()],
-    /// Milliseconds from a trouble's end until every group took a write.
+    /// Milliseconds from a fault's end until every group took a write.
     recoveries_ms: Histogram<u64>,
 }
 
@@ -106,7 +106,7 @@ impl Nemesis {
         })
     }
 
-    /// Makes trouble as long as it is told to go on; then all is mended.
+    /// Injects faults as long as it is told to go on, and heals each.
     pub(crate) fn run(&mut self, mut goes_on: impl FnMut(&Self) -> bool) -> Result<()> {
         while goes_on(self) {
             let kind = self.deal();
@@ -124,7 +124,7 @@ impl Nemesis {
         Fault::ALL.iter().zip(self.counts).map(|((_, name), count)| (*name, count))
     }
 
-    /// How often there was trouble of each class.
+    /// The number of faults of each class.
     pub fn classes(&self) -> [(&'static str, u64); 3] {
         let sum = |kinds: &[Fault]| kinds.iter().map(|kind| self.counts[*kind as usize]).sum();
         [
@@ -177,7 +177,7 @@ impl Nemesis {
         self.random.below(2) == 0
     }
 
-    /// The place of a store: mostly of one that leads something.
+    /// The index of a store: mostly of one that leads something.
     fn victim(&mut self) -> usize {
         let any = self.random.index(self.cluster.stores.len());
         let regions = if self.random.below(3) == 0 {
@@ -191,7 +191,7 @@ impl Nemesis {
         index.filter(|index| *index < self.cluster.stores.len()).unwrap_or(any)
     }
 
-    /// Makes it, waits, and mends it. When the mending began.
+    /// Injects a fault, waits, and heals it. Returns when the healing began.
     fn inject(&mut self, kind: Fault) -> Result<Instant> {
         let (index, lasts) = (self.victim(), self.lasts());
         match kind {
@@ -299,7 +299,7 @@ impl Nemesis {
         }
     }
 
-    /// Waits until every group takes a write, in time since the mending began.
+    /// Waits until every group takes a write, in time since the healing began.
     fn recover(&mut self, begun: Instant) -> Result<()> {
         let client = &self.client;
         let written: Result<Vec<()>> = std::thread::scope(|scope| {

@@ -1,6 +1,6 @@
-//! A campaign from start to end: a cluster is made, clients are let loose on it and trouble
-//! too; then all is mended, the cluster must come to rest, and what the clients saw must have been
-//! possible.
+//! A campaign from start to end: a cluster is made, clients are let loose on it and faults
+//! too; then all faults are healed, the cluster must come to rest, and what the clients saw must
+//! have been possible.
 
 use crate::checker::{self, Ledger};
 use crate::clients::{self, Load};
@@ -25,9 +25,9 @@ pub struct CampaignConfig {
     pub plan: Plan,
     /// Clients and administrator.
     pub load: Load,
-    /// How long each trouble lasts at most, and a quarter of that at least.
+    /// How long each fault lasts at most, and a quarter of that at least.
     pub lasts_max: Duration,
-    /// How long clients go on when all is mended.
+    /// How long clients go on after the last fault is healed.
     pub calm: Duration,
 }
 

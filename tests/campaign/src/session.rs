@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// How long a round lasts: some thousand operations.
 const ROUND: Duration = Duration::from_secs(10);
-/// How long a key may be unreadable at a round's end. All trouble is over sooner.
+/// How long a key may be unreadable at a round's end. All faults are over sooner.
 const READ_BACK_MAX: Duration = Duration::from_mins(1);
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 /// Who reads back, in histories.
@@ -75,7 +75,7 @@ impl Session {
         Rc::new(Self { shared, round: RefCell::new(Round::new(1)), values: Cell::new(0) })
     }
 
-    /// A place in the round that is played.
+    /// Enters the current round.
     pub(crate) fn enter(&self) -> RoundGuard {
         let round = self.round.borrow().clone();
         round.open.set(round.open.get() + 1);

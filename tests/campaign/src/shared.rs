@@ -76,7 +76,7 @@ pub struct AdminCounts {
     pub transaction_rounds: AtomicU64,
     /// Those of them with write skew, which snapshot isolation allows.
     pub write_skews: AtomicU64,
-    /// Those of which the judge's limits left it undecided whether they are right.
+    /// Those of which the checker's limits left it undecided whether they are right.
     pub transactions_undecided: AtomicU64,
     /// How often the sum of all accounts was read.
     pub sums: AtomicU64,

@@ -44,7 +44,7 @@ impl Store {
         self.directory.join("data")
     }
 
-    /// What it has logged, over all its lives.
+    /// What it has logged, over all its incarnations.
     pub fn log(&self) -> PathBuf {
         self.directory.join("log")
     }

@@ -1,6 +1,6 @@
-//! Clients with transactions, atomic writes and snapshots, amid the same trouble. Each round has
-//! keys of its own; when it is over, its history goes to the judge, who checks isolation and the
-//! order of real time. Others move money in a bank, whose sum must stay.
+//! Clients with transactions, atomic writes and snapshots, under the same faults. Each round has
+//! keys of its own; when it is over, its history goes to the checker, which verifies isolation and
+//! the order of real time. Others move money in a bank, whose sum must stay.
 
 use crate::checker::CheckJob;
 use crate::shared::Shared;

@@ -31,7 +31,7 @@ async fn the_timeout_covers_each_wait_behind_other_calls_and_nothing_is_written_
     pause(&store);
     let mut first = Box::pin(client.timestamp());
     assert!(poll!(&mut first).is_pending());
-    // The larger number fills both the queue and the room of large calls.
+    // The larger number fills both the queue and the memory budget of large calls.
     for count in [3, 3000] {
         for put in put_sizes(&hasty, count).await {
             assert_eq!(put.unwrap_err().kind(), ErrorKind::TimedOut);

@@ -192,7 +192,7 @@ fn a_gap_that_held_a_flush_stops_its_region_and_keeps_its_tables() {
     }
 }
 
-/// Flips the bits of the byte at each place in the manifest of region 3. Returns its new content.
+/// Flips the bits of the byte at each offset in the manifest of region 3. Returns its new content.
 fn damage_manifest(directory: &Path, offsets: &[usize]) -> Vec<u8> {
     let path = directory.join("regions/3/MANIFEST");
     let mut bytes = std::fs::read(&path).unwrap();

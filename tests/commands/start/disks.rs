@@ -188,7 +188,7 @@ fn a_store_deletes_and_starts_on_a_full_btrfs() {
     File::create(&image).unwrap().set_len(256 << 20).unwrap();
     tool("mkfs.btrfs", &["-q", image.to_str().unwrap()]);
     let root = mount("btrfs", image.to_str().unwrap(), &home.path().join("root"));
-    // The segments of a copy need room for each overwrite, as those of earlier releases do.
+    // The segments of a copy need space for each overwrite, as those of earlier releases do.
     let (original, store) = (home.path().join("store"), root.0.join("store"));
     assert!(start(&original).stop().success());
     tool("cp", &["-r", "--sparse=never", original.to_str().unwrap(), store.to_str().unwrap()]);

@@ -14,9 +14,9 @@ const PROMISED: &str = "strong-snapshot-isolation";
 const STRONGER: &str = "serializable";
 /// What it promises if all transactions are serializable.
 const PROMISED_IF_SERIALIZABLE: &str = "strict-serializable";
-/// What the judge cannot judge. It would say that nothing is wrong.
+/// What the checker cannot judge. It would say that nothing is wrong.
 const UNFIT: [&str; 3] = ["duplicate-appends", "duplicate-writes", "unexpected-txn-micro-op-types"];
-/// How long the judge may look for one kind of cycle.
+/// How long the checker may look for one kind of cycle.
 const SEARCH_MAX: Duration = Duration::from_secs(20);
 /// Keys that are in use at a time.
 pub(crate) const KEYS: u64 = 6;
@@ -110,7 +110,7 @@ pub struct HistorySummary {
     /// Whether write skew occurred, which snapshot isolation allows. A load in which it never
     /// occurs says little.
     pub has_write_skew: bool,
-    /// Whether the judge was done in time.
+    /// Whether the checker was done in time.
     pub is_decided: bool,
 }
 
@@ -197,7 +197,7 @@ impl History {
         self.lines.borrow_mut().push(self.line(session, event, accesses));
     }
 
-    /// Notes that a snapshot is taken. For the judge it ends now, because later writes must not
+    /// Notes that a snapshot is taken. For the checker it ends now, because later writes must not
     /// show in it. It counts as failed until the returned function is told what it has read.
     pub(crate) fn note_snapshot(
         &self,

@@ -10,7 +10,7 @@ use pinion_types::map::HashMap;
 /// Keys and all calls that read or write them.
 #[derive(Debug, Default)]
 pub(crate) struct Component<'a> {
-    /// In the order of their first call. A key's place in here is its slot.
+    /// In the order of their first call. A key's index in here is its slot.
     pub(crate) keys: Vec<&'a Key>,
     pub(crate) slots: HashMap<&'a Key, usize>,
     /// By invocation.

@@ -78,7 +78,7 @@ struct Codes<'a> {
     slots: &'a HashMap<&'a Key, usize>,
     numbers: HashMap<(usize, ValueId), usize>,
     meanings: Vec<(usize, Option<ValueId>)>,
-    /// By code, without those of absence: the place of the draft that writes it.
+    /// By code, without those of absence: the index of the draft that writes it.
     writers: Vec<usize>,
 }
 

@@ -34,7 +34,7 @@ use pinion_types::map::HashSet;
 /// The list's head, which ends it as a return that never comes.
 const HEAD: usize = 0;
 
-/// What a cached configuration takes besides its words: its place in the table and the allocator's
+/// What a cached configuration takes besides its words: its slot in the table and the allocator's
 /// overhead.
 const CACHED_OVERHEAD_BYTES: usize = 40;
 

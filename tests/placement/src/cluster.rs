@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
     pub(crate) view: ClusterView,
     pub(crate) now: Duration,
     pub(crate) stores: Vec<Store>,
-    /// Region n is at place n - 1.
+    /// Region n is at index n - 1.
     pub(crate) regions: Vec<RegionReport>,
     pub(crate) done: Totals,
     pub(crate) stopwatch: Stopwatch,
@@ -504,7 +504,7 @@ impl Cluster {
     }
 }
 
-/// The id of the store at a place.
+/// The id of the store at an index.
 pub(crate) fn id(index: usize) -> StoreId {
     StoreId(index as u64 + 1)
 }

@@ -80,7 +80,7 @@ impl SavedLease {
     }
 }
 
-/// Plays a story for each seed, with a saved lease of one key or of many.
+/// Plays a scenario for each seed, with a saved lease of one key or of many.
 fn play(name: &str, scenario: impl AsyncFn(&Client, &Client, &SavedLease) + Sync) {
     let _: u64 = seeds::play(name, 4, 200, |seed| {
         with_cluster(seed, (&[2; 3], limits()), async |cluster, client| {

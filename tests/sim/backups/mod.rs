@@ -1,4 +1,4 @@
-//! Backups of clusters in trouble, restored on other clusters.
+//! Backups of clusters under faults, restored on other clusters.
 
 mod borders;
 mod bulk;

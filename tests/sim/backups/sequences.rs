@@ -166,7 +166,7 @@ impl BackupSequence<'_> {
         self.note(self.client.atomic_write(changes).await.unwrap()).await;
     }
 
-    /// A command may fail only for a cause that the story has given it.
+    /// A command may fail only for a cause that the scenario has given it.
     fn failed(&self, error: &Error) {
         assert!(self.past.borrow().explains(error, &self.files()), "{error}");
     }

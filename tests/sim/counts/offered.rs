@@ -20,7 +20,7 @@ pub(super) enum Outcome {
     Done,
     /// The caller knows that nothing was changed.
     Failed,
-    /// The same, because the store had no room for a transaction.
+    /// The same, because the store had no capacity for a transaction.
     Shed,
     Unknown,
 }
@@ -50,7 +50,7 @@ impl Outcome {
     }
 }
 
-/// Whether the store has found no room for a transaction within its time.
+/// Whether the store has found no capacity for a transaction within its time.
 pub(super) fn is_overload(refusal: &Refusal, time: Duration) -> bool {
     let Refusal::ServerBusy { retry_after } = refusal else { return false };
     retry_after.as_millis() >= time.as_millis()
@@ -104,13 +104,13 @@ pub(super) async fn offer(operation: &MakeCall, phases: &[(f64, Duration)]) -> V
     ended.take()
 }
 
-/// The line of a thin client, which has so many places for calls in flight.
+/// The call queue of a thin client, which has so many permits for calls in flight.
 struct CallQueue<const PERMITS: usize> {
     permits: Semaphore<PERMITS>,
     newest_deadline: Cell<Instant>,
-    /// How long the last call that has ended had its place.
+    /// How long the last call that has ended had its permit.
     took: Cell<Duration>,
-    /// The places that the store's refusals have taken, and the other calls that have ended.
+    /// The permits that the store's refusals have taken, and the other calls that have ended.
     withheld: RefCell<Vec<SemaphorePermit>>,
     ends: Cell<u32>,
 }

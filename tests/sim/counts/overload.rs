@@ -14,7 +14,7 @@ use std::time::Duration;
 /// A core then does about 10,000 puts or 1,000 transfers a second.
 const SLOWDOWN: u32 = 40;
 const READS_PER_SECOND: u64 = 3000;
-/// The places of a thin client.
+/// The permits of a thin client.
 const RAW_CALLS_MAX: usize = 512;
 const TRANSACTIONS_MAX: usize = 1000;
 /// The time before, of and after an overload. Its first second does not count for the successes.

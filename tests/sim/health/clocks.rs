@@ -18,7 +18,7 @@ const FAMILY: ColumnFamily = ColumnFamily::Default;
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
-/// The place of the store whose clock is wrong.
+/// The index of the store whose clock is wrong.
 const WRONG: usize = 2;
 
 /// Moves a wall clock by a day.

@@ -9,7 +9,7 @@ use pinion_runtime::{now, sleep};
 use pinion_shard::testing;
 use pinion_txn::Key;
 
-/// The place of a running store that serves a stored key.
+/// The index of a running store that serves a stored key.
 fn leader_of(cluster: &Cluster<'_>, stored: &[u8]) -> Option<usize> {
     cluster.stores.iter().position(|store| {
         let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));

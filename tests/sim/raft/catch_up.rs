@@ -20,7 +20,7 @@ const LOG_BYTES: u64 = 64 << 20;
 /// entries; and how long a read of those takes.
 const CALLERS: usize = 4;
 const READ_TAKES: std::ops::Range<Duration> = Duration::from_millis(5)..Duration::from_millis(6);
-/// A few are enough for what the story leaves on disk.
+/// A few are enough for what the scenario leaves on disk.
 const READS_MAX: u64 = 4;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(20);
 
@@ -56,7 +56,7 @@ fn what_members_lack_is_read_once_and_in_large_pieces() {
     run_with_limits(SEEDS, limits, async |scenario| {
         let (leader, lone) = (0, [3, 4]);
         scenario.lead_from(leader).await;
-        // Each is behind at a place of its own.
+        // Each is behind at a different index.
         for (number, index) in lone.into_iter().enumerate() {
             scenario.cluster.cut_power(index);
             for key in number * BEHIND..(number + 1) * BEHIND {

@@ -1,5 +1,5 @@
 //! Rows of the course (its projects 2B, 2C and 3B) in simulated time, over several seeds each:
-//! every row is the campaign with some of the trouble and some of the administrator's wishes. The
+//! every row is the campaign with some of the faults and some of the administrator's requests. The
 //! rows' names are the course's, so that its table can be ticked off by listing the tests.
 //!
 //! What a row's clients must find is more than the course demands: the whole history is judged, and

@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 const MS: Duration = Duration::from_millis(1);
-/// The place of the store that leads at first. The first store forwards calls.
+/// The index of the store that leads at first. The first store forwards calls.
 const LEADER: usize = 1;
 
 fn with_leader<T: Send>(

@@ -244,7 +244,7 @@ fn a_follower_without_room_goes_on_when_it_has_some() {
         let value = [b'v'; 4000];
         let takes_writes = || store.shards()[0].engine().accepts_writes();
         let mut number = 0;
-        // Its log is full some time after it has no room for another segment.
+        // Its log is full some time after it has no space for another segment.
         while takes_writes() || number < 1000 {
             scenario.put(format!("k{number}").as_bytes(), &value).await;
             number += 1;

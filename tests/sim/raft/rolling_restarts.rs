@@ -69,7 +69,7 @@ async fn restart_each(cluster: &Cluster<'_>, client: &pinion_client::Cluster, mu
     }
 }
 
-/// Whether the store at a place answers, and every region has a leader.
+/// Whether the store at an index answers, and every region has a leader.
 async fn is_healthy(client: &pinion_client::Cluster, index: usize) -> bool {
     client.regions().await.unwrap().iter().all(|info| info.is_leader)
         && client.store(Store::id(index)).await.is_ok()

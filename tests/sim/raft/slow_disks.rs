@@ -72,8 +72,8 @@ fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_room() {
                 let store = &cluster.stores[0];
                 store.host.set_io_latency(SLOW_DISK);
                 let client = cluster.client(0).await.with_timeout(CAUGHT_UP_WITHIN);
-                // All at once, so that none waits for room before it is proposed; and nothing else
-                // happens in the region.
+                // All at once, so that none waits for admission before it is proposed; and nothing
+                // else happens in the region.
                 let value = vec![7; LARGE_BYTES];
                 let put = async |number: usize| {
                     client.put(FAMILY, format!("k{number}").as_bytes(), &value, None).await
@@ -140,7 +140,7 @@ fn batches_whose_callers_have_gone_hold_few_large_answers_while_they_write() {
                 operations.put(FAMILY, &[number], b"", None);
                 let call = RawCall::Batch { operations, atomicity: Atomicity::PerRegion };
                 let request = RawRequest::new(call);
-                // Closing a connection drops its calls, and frees its room.
+                // Closing a connection drops its calls, and frees their memory.
                 let client = cluster.client(0).await;
                 select(pin!(client.call(&request)), pin!(pinion_runtime::sleep(write / 50))).await;
             }

@@ -14,7 +14,7 @@ use std::time::Duration;
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 const VALUE_BYTES: usize = 32 << 10;
 
-/// Tells of two stores. The first has all regions, and the network holds megabytes.
+/// Runs a scenario on two stores. The first has all regions, and the network holds megabytes.
 fn run_scenario(cores: u16, scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     let limits = ShardLimits {
         replicas: 0,

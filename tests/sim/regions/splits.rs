@@ -111,7 +111,7 @@ fn a_write_that_waited_for_room_while_its_region_was_split_is_not_lost() {
             scenario.meet(leader, |peer| peer.is_applying).await;
             let fill = async |filler| {
                 while !is_split.get() {
-                    // It may be refused: there is no room.
+                    // It may be refused: there is no space.
                     drop(
                         client
                             .put(FAMILY, format!("m{filler}").as_bytes(), &[b'v'; 4000], None)

@@ -43,7 +43,7 @@ fn any_key() -> u32 {
     u32::try_from(below(KEYS as usize)).unwrap()
 }
 
-/// Runs a story on stores whose tables have all keys once.
+/// Runs a scenario on stores whose tables have all keys once.
 fn play(seed: u64, stores: usize, zone: Zone, scenario: impl AsyncFnOnce(BadBlockBed<'_>) + Send) {
     seeds::log_if_asked();
     run(Config::new(seed), |simulation| {

@@ -40,7 +40,7 @@ struct DamageBed<'a> {
     model: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// Runs a story on stores with tables, manifests and an archive.
+/// Runs a scenario on stores with tables, manifests and an archive.
 fn play(seed: u64, stores: usize, is_away: bool, scenario: impl AsyncFnOnce(DamageBed<'_>) + Send) {
     run(Config::new(seed), |simulation| {
         RETENTION.set(Some(AMPLE_RETENTION));

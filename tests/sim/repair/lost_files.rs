@@ -117,7 +117,7 @@ struct LostFilesBed<'a> {
     model: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
-/// Runs a story on stores with tables, manifests, and entries that only the logs have.
+/// Runs a scenario on stores with tables, manifests, and entries that only the logs have.
 fn play(seed: u64, stores: usize, scenario: impl AsyncFnOnce(&LostFilesBed<'_>) + Send) {
     run(Config::new(seed), |simulation| {
         RETENTION.set(Some(AMPLE_RETENTION));

@@ -26,7 +26,7 @@ fn regions_on(store: &Store) -> Vec<Region> {
 }
 
 /// Three of five stores lose their power while keys are written. The others have the system region.
-/// The places of those that are left, and of the lost ones.
+/// The indexes of those that are left, and of the lost ones.
 async fn lose_most(cluster: &Cluster<'_>, client: &Client, seed: u64) -> ([usize; 2], [usize; 3]) {
     let has_system = |index: &usize| {
         regions_on(&cluster.stores[*index]).iter().any(|there| there.start.is_empty())

@@ -175,7 +175,7 @@ fn aligned_percent(cluster: &Cluster<'_>) -> usize {
 fn followers_of_busy_regions_move_to_the_core_number_of_their_leaders() {
     with_cores(&[8; 3], 64, async |cluster, client| {
         let begun = now();
-        // Leaders stay, so a core number with many of them has no room for all followers.
+        // Leaders stay, so a core number with many of them has no capacity for all followers.
         while aligned_percent(cluster) < 60 {
             assert!(begun.elapsed() < 120 * SECOND, "{} % are aligned", aligned_percent(cluster));
             let put = async |key| client.put(FAMILY, &[key], b"", None).await.unwrap();

@@ -309,7 +309,7 @@ fn a_steady_writer_is_refused_at_the_quota_or_two_seconds_later() {
     });
 }
 
-/// The last measurements, if the store at this place runs the coordinator.
+/// The last measurements, if the store at this index runs the coordinator.
 fn measured(cluster: &Cluster<'_>, index: usize) -> Vec<QuotaUse> {
     cluster.stores[index].shards().iter().flat_map(|shard| shard.report().quotas).collect()
 }

@@ -1,4 +1,4 @@
-//! Room on the disks: that of deleted keys and replaced values comes back, and a snapshot gets that
+//! Disk space: that of deleted keys and replaced values comes back, and a snapshot gets that
 //! of an old copy.
 
 use crate::support::client::{begin, read, with_client_of};
@@ -78,7 +78,7 @@ fn values_that_shrank_free_their_room_on_all_stores() {
     });
 }
 
-/// Tells of three voters with data. The one at place 2 has so many bytes of room.
+/// Runs a scenario on three voters with data. The one at index 2 has so many bytes of free space.
 fn run_scenario(free_bytes: u64, scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     run_with_limits(1..2, ShardLimits { replicas: 0, ..limits() }, async |told| {
         told.lead_from(0).await;

@@ -1,4 +1,4 @@
-//! Values that expire: when, whatever clocks do, and that their room comes back.
+//! Values that expire: when, whatever clocks do, and that their space comes back.
 
 use crate::support::hosts::{RAW_REGION, connect, has_three_voters, start, wait_for};
 use crate::support::seeds;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 /// Regions from which on nothing is split any more.
 const REGIONS_MAX: usize = 12;
-/// How long the administrator rests at most between two wishes.
+/// How long the administrator rests at most between two requests.
 const RESTS_MAX_US: u64 = 1_200_000;
-/// How often a wish is brought to whoever is said to lead.
+/// How often a request is brought to whoever is said to lead.
 const TRIES_MAX: usize = 4;
 /// Voters that a region keeps.
 const VOTERS_MIN: usize = 2;
@@ -33,7 +33,7 @@ pub(crate) struct AdminCounts {
 }
 
 impl AdminCounts {
-    /// Whether each of the wishes was granted once.
+    /// Whether each of the requests was granted once.
     pub(crate) fn has_each(&self, mix: AdminMix) -> bool {
         let has = |is_enabled: bool, counts: &[&Cell<u64>]| {
             !is_enabled || counts.iter().all(|count| count.get() > 0)
@@ -44,7 +44,7 @@ impl AdminCounts {
     }
 }
 
-/// What an administrator may wish for.
+/// The kinds of request that an administrator may send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AdminMix {
     pub(crate) splits: bool,
@@ -78,7 +78,7 @@ impl Administrator {
         Self { session, routes, random, done, mix }
     }
 
-    /// Has wishes until the session stops.
+    /// Sends requests until the session stops.
     pub(crate) async fn run(mut self) {
         while !self.session.stopped.get() {
             pinion_runtime::sleep(Duration::from_micros(self.random.below(RESTS_MAX_US))).await;
@@ -175,7 +175,7 @@ impl Administrator {
         }
     }
 
-    /// Brings a wish to the region's leader. Whether it was granted.
+    /// Brings a request to the region's leader. Whether it was granted.
     async fn ask(&mut self, region: &Region, request: &AdminRequest) -> bool {
         for _ in 0..TRIES_MAX {
             let store = self.routes.leader(region);

@@ -1,5 +1,5 @@
-//! One seed: a cluster is made, clients and an administrator are let loose on it, and trouble too;
-//! then all trouble ends, the cluster must come to rest, and what the clients saw must have been
+//! One seed: a cluster is made, clients and an administrator are let loose on it, and faults too;
+//! then all faults end, the cluster must come to rest, and what the clients saw must have been
 //! possible.
 
 use super::administrator::{AdminCounts, AdminMix, Administrator};
@@ -68,7 +68,7 @@ pub(crate) struct CampaignConfig {
     pub(crate) mix: AdminMix,
     /// Snapshots that a seed waits for, beside those that the first peers were made by.
     pub(crate) snapshots_min: u64,
-    /// Whether a seed goes on until each of the wishes was granted once.
+    /// Whether a seed goes on until each of the requests was granted once.
     pub(crate) needs_each_request: bool,
     /// Whether a store may join while all this goes on.
     pub(crate) joins: bool,
@@ -189,7 +189,7 @@ fn core(number: u32) -> CoreId {
     CoreId(u16::try_from(number).expect("there are few clients"))
 }
 
-/// Ends the lives of all stores. None may believe that it has lost data.
+/// Ends the incarnations of all stores. None may believe that it has lost data.
 fn end_without_false_alarms(cluster: &Cluster) {
     // No store came back from a copy.
     let went_back =

@@ -46,15 +46,15 @@ pub(crate) const VALUE_RECORDS: [(&str, Counter); 2] = [
 pub(crate) struct Cluster<'a> {
     pub(crate) simulation: &'a Simulation,
     pub(crate) stores: Vec<Store>,
-    /// What the storage of lives that have ended has done.
+    /// What the storage of incarnations that have ended has done.
     pub(crate) done: RefCell<Vec<Statistics>>,
     /// What the stores accept.
     limits: ShardLimits,
     /// What the stores that start again are told to join, each as `HOST:PORT`.
     pub(crate) join_list: Vec<String>,
-    /// Regions that lives that have ended split because they were too large.
+    /// Regions that incarnations that have ended split because they were too large.
     pub(crate) regions_split: Cell<u64>,
-    /// How often peers went quiet in those lives.
+    /// How often peers hibernated in those incarnations.
     pub(crate) gone_quiet: Cell<u64>,
     /// How often they found files gone.
     pub(crate) file_losses: Cell<u64>,
@@ -81,7 +81,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// The id that the cluster gives to the store that joins at this place.
+    /// The id that the cluster gives to the store that joins at this index.
     pub(crate) fn id(index: usize) -> StoreId {
         StoreId(index as u64 + 1)
     }
@@ -223,8 +223,8 @@ impl<'a> Cluster<'a> {
         panic!("store {} does not join", Store::id(index));
     }
 
-    /// Notes what a store's life has done, which has ended or is about to. A life in which a core
-    /// failed, though no disk did, is a defect.
+    /// Notes what a store's incarnation has done, which has ended or is about to. An incarnation in
+    /// which a core failed, though no disk did, is a defect.
     pub(crate) fn end_incarnation(&self, index: usize) {
         let store = &self.stores[index];
         assert_eq!(
@@ -336,7 +336,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// How many snapshots peers went on from, in this life of their stores and before.
+    /// How many snapshots peers went on from, in this incarnation of their stores and before.
     pub(crate) fn snapshots_installed(&self) -> u64 {
         let there = self.stores.iter().flat_map(Store::shards);
         let there: u64 = there.map(|shard| shard.engine().statistics().snapshots_installed).sum();

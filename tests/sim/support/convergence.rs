@@ -1,4 +1,4 @@
-//! What must hold soon after all trouble has ended: every key has a region, every region one
+//! What must hold soon after all faults have ended: every key has a region, every region one
 //! leader, every member of it is there and has applied the same, nobody else has anything of it,
 //! and replicas hold the same.
 

@@ -9,7 +9,7 @@ use pinion_shard::testing;
 use pinion_txn::Key;
 use pinion_types::RegionId;
 
-/// The region of the key `a`, and the place of its leader.
+/// The region of the key `a`, and the index of its leader.
 pub(crate) fn leader(cluster: &Cluster<'_>) -> (RegionId, usize) {
     let led = |(index, store): (usize, &Store)| {
         let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));

@@ -129,7 +129,7 @@ const USUAL_DISK: std::ops::Range<Duration> = Duration::from_micros(20)..Duratio
 const USUAL_NETWORK: std::ops::Range<Duration> =
     Duration::from_micros(50)..Duration::from_micros(500);
 
-/// How often each fault has come, by its place in [`Fault::ALL`], and how often a store has met it.
+/// How often each fault has come, by its index in [`Fault::ALL`], and how often a store has met it.
 #[derive(Default)]
 pub(crate) struct FaultCounts {
     pub(crate) came: [Cell<u64>; Fault::ALL.len()],
@@ -154,7 +154,7 @@ impl FaultCounts {
     }
 }
 
-/// A source of trouble.
+/// Injects faults and heals them.
 pub(crate) struct Nemesis<'a> {
     pub(crate) cluster: &'a Cluster<'a>,
     pub(crate) clients: &'a Host,

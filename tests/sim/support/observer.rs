@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub(crate) struct Observer {
     leaders: BTreeMap<(RegionId, Term), PeerId>,
-    /// By store, life, region and peer: what it last knew of its region.
+    /// By store, incarnation, region and peer: what it last knew of its region.
     epochs: BTreeMap<(usize, u64, RegionId, PeerId), Epoch>,
     /// The newest that any peer knew of each region, and its members then.
     newest: BTreeMap<RegionId, (Epoch, BTreeSet<PeerId>)>,
@@ -28,7 +28,7 @@ pub(crate) struct Observer {
     members: BTreeMap<RegionId, BTreeSet<PeerId>>,
     joint: BTreeSet<(RegionId, u64)>,
     ranges: Ranges,
-    /// The peers of each core when they were last looked at, by store, life and core.
+    /// The peers of each core when they were last looked at, by store, incarnation and core.
     marks: BTreeMap<(usize, u64, CoreId), Vec<PeerFingerprint>>,
 }
 

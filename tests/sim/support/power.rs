@@ -21,7 +21,7 @@ const CONNECTIONS: usize = 3;
 const DEPTH: usize = 4;
 const READERS: usize = 2;
 const WRITERS: usize = CONNECTIONS * DEPTH;
-/// Lives of a store but the last, and acknowledged writes before each ends.
+/// Incarnations of a store but the last, and acknowledged writes before each ends.
 const ROUNDS: u64 = 4;
 const WRITES: u64 = 300;
 /// Cuts during one recovery.
@@ -51,7 +51,7 @@ struct PowerRun<'a> {
 }
 
 impl PowerRun<'_> {
-    /// One life: starts, is checked, written to, and loses its power.
+    /// One incarnation: starts, is checked, written to, and loses its power.
     fn round(&mut self, number: u64) {
         let incarnation = self.start();
         self.session(&incarnation, number);
@@ -158,7 +158,7 @@ impl PowerRun<'_> {
         self.reached.broken_calls += self.model.open() as u64;
     }
 
-    /// The last life: nothing fails; a clean restart must keep everything, too.
+    /// The last incarnation: nothing fails; a clean restart must keep everything, too.
     fn last_look(&mut self) {
         for _ in 0..2 {
             self.cores = 3 - self.cores;

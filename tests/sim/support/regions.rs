@@ -35,7 +35,7 @@ pub(crate) async fn move_leader(client: &Client, stored: &[u8]) {
     client.transfer_leader(info.region.id, next.store).await.unwrap();
 }
 
-/// The place of the store that issues timestamps, unless it is this one.
+/// The index of the store that issues timestamps, unless it is this one.
 fn oracle_but(cluster: &Cluster<'_>, not: Option<usize>) -> Option<usize> {
     let leads = |index: &usize| {
         let shards = cluster.stores[*index].shards();

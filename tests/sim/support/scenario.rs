@@ -25,7 +25,7 @@ pub(crate) struct Scenario<'a> {
     pub(crate) region: RegionId,
 }
 
-/// Tells a story once for each seed, of stores that give their regions so many voters; 0 leaves
+/// Runs a scenario once for each seed, on stores that give their regions so many voters; 0 leaves
 /// them as they are.
 pub(crate) fn run_with_replicas(
     seeds: std::ops::Range<u64>,
@@ -35,7 +35,7 @@ pub(crate) fn run_with_replicas(
     run_with_limits(seeds, ShardLimits { replicas, ..limits() }, scenario);
 }
 
-/// The same of stores that accept something else.
+/// The same, on stores with other limits.
 pub(crate) fn run_with_limits(
     seeds: std::ops::Range<u64>,
     limits: ShardLimits,
@@ -54,7 +54,7 @@ pub(crate) fn run_prepared(
     seeds::log_if_asked();
     for seed in seeds::fixed(seeds) {
         run(Config::new(seed), |simulation| {
-            // Every story must hold with lease reads too.
+            // Every scenario must hold with lease reads too.
             QUORUM_READS.set(QUORUM_READS.get() && seed % 2 == 0);
             prepare();
             let cluster = Cluster::start_with(simulation, &[1; STORES], limits);
@@ -65,7 +65,7 @@ pub(crate) fn run_prepared(
                 for index in 0..STORES {
                     prepared.change(index, PeerChangeKind::AddVoter).await;
                 }
-                // Stories about links need them from the start.
+                // Scenarios about links need them from the start.
                 let shards = || cluster.stores.iter().flat_map(Store::shards);
                 let know_all = || shards().all(|it| testing::stores_reached(&it) == STORES - 1);
                 prepared.wait_for("links between all stores", || know_all().then_some(())).await;
@@ -84,7 +84,7 @@ pub(crate) fn region_of(cluster: &Cluster<'_>, key: &[u8]) -> Option<RegionId> {
 }
 
 impl Scenario<'_> {
-    /// The place of the store that leads a region, of those for which `counts`.
+    /// The index of the store that leads a region, of those for which `counts`.
     pub(crate) fn leader_among(
         &self,
         region: RegionId,
@@ -144,7 +144,7 @@ impl Scenario<'_> {
         .await;
     }
 
-    /// The same story of the region that has a key by now.
+    /// The same scenario of the region that has a key by now.
     pub(crate) async fn half_with(&self, key: &[u8]) -> Self {
         let region =
             self.wait_for("a leader of the key's region", || region_of(self.cluster, key)).await;

@@ -138,7 +138,7 @@ thread_local! {
         const { RefCell::new(None) };
 }
 
-/// A new gate for the store at an address, with the credentials of its last life.
+/// A new gate for the store at an address, with the credentials of its last incarnation.
 fn new_gate(address: SocketAddr) -> Option<Gate> {
     GATES.with_borrow_mut(|gates| {
         let gates = gates.as_mut()?;
@@ -172,7 +172,7 @@ pub(crate) fn live_limits() -> pinion_shard::LiveLimits {
     }
 }
 
-/// One life of a store: from a start to a stop or a failure.
+/// One incarnation of a store: from a start to a stop or a failure.
 #[derive(Clone)]
 pub(crate) struct Incarnation {
     cores: u16,
@@ -275,7 +275,7 @@ impl Incarnation {
         self.started.borrow().iter().flatten().filter_map(Shard::failure).collect()
     }
 
-    /// What the cores' storage has done in this life.
+    /// What the cores' storage has done in this incarnation.
     pub(crate) fn statistics(&self) -> Vec<Statistics> {
         let started = self.started.borrow();
         started.iter().flatten().map(|shard| shard.engine().statistics()).collect()

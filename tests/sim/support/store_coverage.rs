@@ -21,7 +21,7 @@ pub(crate) struct StoreCoverage {
 }
 
 impl StoreCoverage {
-    /// Adds what a core's storage did in one life.
+    /// Adds what a core's storage did in one incarnation.
     pub(crate) fn add_engine(&mut self, other: &Statistics) {
         let engine = &mut self.engine;
         engine.flushes += other.flushes;

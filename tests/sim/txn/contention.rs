@@ -1,4 +1,5 @@
-//! Transactions that meet: pessimistic locks, tries that wait in line, and the room for locks.
+//! Transactions that meet: pessimistic locks, tries that wait in a queue, and the memory budget of
+//! locks.
 
 use crate::support::client::{
     begin, connect, number, parse, put, read, with_client_of, with_two_regions,
@@ -51,7 +52,7 @@ fn waiters_get_a_key_in_their_order_with_its_newest_value() {
             sleep(SHORT * index).await;
             let value = transaction.lock(&[b"a"]).await.unwrap().remove(0);
             order.borrow_mut().push((index, parse(value.as_deref())));
-            // The first one keeps the key for longer than a lock lasts without a sign of life.
+            // The first one keeps the key for longer than a lock lasts without a heartbeat.
             sleep(if index == 0 { Duration::from_secs(5) } else { SHORT }).await;
             increment(&transaction, b"a").await.unwrap();
             transaction.commit().await.unwrap();

@@ -273,7 +273,7 @@ fn keys_are_deleted_from_the_reserve_of_a_full_disk() {
             .atomic_write(Changes::default().delete(b"large").delete(b"large too"))
             .await
             .unwrap();
-        // A small value is deleted without any free room.
+        // A small value is deleted without any free space.
         host.set_disk_size(Some(host.disk_used()));
         sleep(Duration::from_secs(1)).await;
         there.client.atomic_write(Changes::default().delete(b"key")).await.unwrap();
@@ -333,7 +333,7 @@ fn a_one_phase_commit_that_goes_on_with_locks_keeps_them_alive() {
         let other = connect(there.cluster).await;
         other.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
         let reader = async {
-            // Without signs of life, the lock of `a` has expired by then.
+            // Without heartbeats, the lock of `a` has expired by then.
             sleep(Duration::from_secs(6)).await;
             assert_eq!(read(&other, b"a").await, None);
             let rollback = BatchRollback { start_ts, keys: vec![Key::new(b"z")] };

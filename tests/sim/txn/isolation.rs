@@ -30,7 +30,7 @@ const STORES: usize = 3;
 const CALLERS: u16 = 5;
 /// So many of them let stores run their transactions.
 const THIN_CALLERS: u16 = 2;
-/// Transactions of a seed at least, and how long its trouble lasts at least.
+/// Transactions of a seed at least, and how long its faults last at least.
 const TRANSACTIONS_MIN: u64 = 200;
 const LASTS_MIN: Duration = Duration::from_secs(10);
 /// How long a caller thinks at most between two transactions.
@@ -70,11 +70,11 @@ impl AddAssign for IsolationCoverage {
 struct Signals {
     /// They run no more transactions.
     ends: Cell<bool>,
-    /// All trouble is over: they read everything once more.
+    /// All faults are over: they read everything once more.
     is_calm: Cell<bool>,
-    /// Their transactions that stores committed during the trouble.
+    /// Their transactions that stores committed during the faults.
     hosted: Cell<u64>,
-    /// The large values that they read during the trouble.
+    /// The large values that they read during the faults.
     large_reads: Cell<u64>,
     /// What has happened with limits and quotas.
     counts: RefCell<Coverage>,
@@ -132,7 +132,7 @@ async fn split(stores: Vec<SocketAddr>, history: Rc<History>, signals: Rc<Signal
     }
 }
 
-/// Runs callers on a host of their own, amid all kinds of trouble, until they have done enough.
+/// Runs callers on a host of their own, under all kinds of fault, until they have done enough.
 /// Returns what they have counted.
 async fn let_loose(
     cluster: &Cluster<'_>,

@@ -36,7 +36,7 @@ impl AddAssign for TxnCoverage {
 }
 
 /// What a customer of the bank does between two transactions. Without it a seed takes four times
-/// as long, and meets no more trouble.
+/// as long, and meets no more faults.
 async fn rest() {
     sleep(Duration::from_micros(random_u64() % 40_000)).await;
 }

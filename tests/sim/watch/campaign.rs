@@ -33,7 +33,7 @@ const KEYS: u64 = 12;
 const LASTS: Duration = Duration::from_secs(10);
 const THINKS_MAX_US: u64 = 100_000;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How long readers may take to catch up when all trouble is over.
+/// How long readers may take to catch up when all faults are over.
 const CATCHES_UP_WITHIN: Duration = Duration::from_mins(2);
 /// Every fourth seed has this retention, so that only a barrier keeps its old versions.
 const SHORT_RETENTION: Duration = Duration::from_secs(2);

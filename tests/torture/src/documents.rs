@@ -36,7 +36,7 @@ pub(crate) async fn prepare(cluster: &Cluster, groups: usize) -> Result<Model> {
     Ok(Model::new(keys))
 }
 
-/// Commits transactions until the session stops, or one has an error that a retry does not mend.
+/// Commits transactions until the session stops, or one has an error that a retry does not fix.
 pub(crate) async fn write(
     session: &Session,
     cluster: &Cluster,

@@ -28,7 +28,7 @@ impl Layout {
         match self {
             Self::Default => String::new(),
             Self::Small => format!("{SMALL_SIZES}log.replay_max = '3M'\n"),
-            // A lowered `log.replay_max` would leave no room for the store that is away.
+            // A lowered `log.replay_max` would leave no space for the store that is away.
             Self::Three => SMALL_SIZES.to_owned(),
         }
     }

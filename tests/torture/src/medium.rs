@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const BUSY_WAIT: Duration = Duration::from_secs(30);
 const BUSY_LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// A place for a data directory that can fail and come back with what it kept.
+/// The storage of a data directory that can fail and come back with what it kept.
 pub(crate) trait Medium {
     /// Where the server keeps its data.
     fn data_dir(&self) -> PathBuf;
@@ -25,7 +25,7 @@ pub(crate) trait Medium {
     fn recover(&mut self) -> Result<()>;
 }
 
-/// A folder that never fails: the server's end alone is the trouble.
+/// A folder that never fails: the server's end alone is the fault.
 pub(crate) struct Folder(PathBuf);
 
 impl Folder {

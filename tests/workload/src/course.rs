@@ -1,4 +1,4 @@
-//! Rows of the course (its projects 2B, 2C and 3B) that are clients and trouble at random: what
+//! Rows of the course (its projects 2B, 2C and 3B) that are clients and faults at random: what
 //! each is about. The simulator plays them over many seeds.
 
 /// What a row is about.

@@ -6,7 +6,7 @@
 //! - [`session`]: writers, readers, and the look at everything after a restart;
 //! - [`store`] and [`connection`]: who answers, and what may be concluded from an answer;
 //! - [`value`]: values that say which write made them;
-//! - [`course`]: what the rows of the course are about that are clients and trouble at random.
+//! - [`course`]: what the rows of the course are about that are clients and faults at random.
 
 pub mod connection;
 pub mod course;

@@ -18,7 +18,7 @@ use std::fmt;
 /// were written goes unchecked.
 const HISTORY_MAX: usize = 256;
 
-/// A key, by its place in the order of all keys.
+/// A key, by its index in the order of all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyIndex(pub usize);
 
@@ -119,7 +119,7 @@ impl Model {
         &self.keys[key.0]
     }
 
-    /// The place of a key that the store returned, if it is one of ours.
+    /// The index of a key that the store returned, if it is one of ours.
     pub fn find(&self, key: &[u8]) -> Option<KeyIndex> {
         self.keys.binary_search_by(|known| known.as_slice().cmp(key)).ok().map(KeyIndex)
     }

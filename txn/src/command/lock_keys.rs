@@ -113,7 +113,7 @@ impl Command for LockKeys {
         let mut bytes = 0;
         let fitting = newest().take_while(|version| {
             bytes += version.and_then(Version::value_len).unwrap_or(0);
-            // A cleanup in flight may have made room for a value that was not read.
+            // A cleanup in flight may have freed the budget for a value that was not read.
             version.and_then(Version::unread).is_none()
                 && !self.keys_only
                 && bytes <= VALUES_BYTES_MAX

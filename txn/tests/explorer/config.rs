@@ -11,7 +11,7 @@
 //! - conditions on keys that it changes or checks: `absent0`, `exists0`, `equals0` (the value that
 //!   transaction 0 writes), `unchanged0` (since it began);
 //! - `a0` adds to key 0. The store computes the sum unless the transaction reads the key; `fits0`
-//!   gives that sum a bound which leaves no room for a second addition;
+//!   gives that sum a bound which does not allow a second addition;
 //! - `l01` locks keys 0 and 1 pessimistically and reads them; with `each` one at a time, in any
 //!   order; with `again` as a later try does, which checks no key for its lock. With `r0` too, it
 //!   may read key 0 before it has the lock;
@@ -20,7 +20,7 @@
 //! - `after0`: it begins when transaction 0 is over, by the same client;
 //! - `told0`: the same by another client.
 
-/// The keys of an exploration, as bits and as places in arrays.
+/// The keys of an exploration, as bits and as indexes in arrays.
 pub(crate) const KEYS: usize = 2;
 pub(crate) const KEY_NAMES: [&[u8]; KEYS] = [b"a", b"b"];
 
@@ -200,7 +200,7 @@ pub(crate) struct Config {
     pub(crate) collects: u8,
     /// How often the oracle may move to another store. Its answers to leaders may then come late.
     pub(crate) moves_max: u8,
-    /// Pessimistic locks, and places in their queues, may expire at any time.
+    /// Pessimistic locks, and positions in their queues, may expire at any time.
     pub(crate) lapses: bool,
     /// A request for pessimistic locks may arrive once more, at any later time.
     pub(crate) repeats: bool,
@@ -244,7 +244,7 @@ impl Config {
     }
 }
 
-/// The places of the bits of a mask.
+/// The positions of the bits of a mask.
 pub(crate) fn bits(mask: u8) -> impl Iterator<Item = usize> {
     (0..KEYS).filter(move |key| mask >> key & 1 == 1)
 }

@@ -233,7 +233,7 @@ impl Model {
         4 << txn
     }
 
-    /// The bound of a transaction's sum: it has room for a put below the addition.
+    /// The bound of a transaction's sum: it allows a put below the addition.
     pub(crate) fn bound_of(txn: usize) -> u8 {
         Self::amount_of(txn) + 3
     }

@@ -1,8 +1,8 @@
 //! `cargo xtask test`: runs the tests that the machine allows, and lists the others.
 //!
-//! The tests that need the shortest build come first. The others run in four lanes side by side:
+//! The tests that need the shortest build come first. The others run in four queues side by side:
 //! tests with real processes mostly wait for timers and the disk, and the simulator only computes.
-//! So it has the lowest priority, and takes the processor time that the other lanes leave.
+//! So it has the lowest priority, and takes the processor time that the other queues leave.
 
 use super::cargo::{CargoStep, cargo_test};
 use super::long::LongTests;
@@ -115,7 +115,7 @@ impl TestSuite<'_> {
         LongTests::load()?.check(&shell::output(&mut list)?)
     }
 
-    /// All of Cargo's targets that have no lane of their own.
+    /// All of Cargo's targets that have no queue of their own.
     fn run_crates(&self, results: &mut Results) -> Result<()> {
         let targets = other_targets(&self.select(&[]))?;
         let targets: Vec<_> = targets.iter().map(String::as_str).collect();

@@ -1,5 +1,6 @@
-//! btrfs writes a changed block to a new place, so an overwrite fails on a full disk. The attribute
-//! `NOCOW` (`chattr +C`) turns that off for a file, and with it the file system's checksums.
+//! btrfs writes a changed block to a new location, so an overwrite fails on a full disk. The
+//! attribute `NOCOW` (`chattr +C`) turns that off for a file, and with it the file system's
+//! checksums.
 
 use rustix::fs::{FsWord, IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};

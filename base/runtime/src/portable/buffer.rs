@@ -12,7 +12,7 @@ struct AlignedBlock([u8; ALIGNMENT]);
 const _: () =
     assert!(align_of::<AlignedBlock>() == ALIGNMENT && size_of::<AlignedBlock>() == ALIGNMENT);
 
-/// Zeroed blocks with room for `len` bytes.
+/// Zeroed blocks that hold `len` bytes.
 pub(crate) fn buffer(len: usize) -> Buffer {
     Buffer(vec![AlignedBlock([0; ALIGNMENT]); len.div_ceil(ALIGNMENT)].into())
 }

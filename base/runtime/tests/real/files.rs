@@ -81,7 +81,7 @@ fn a_large_write_goes_in_pieces_while_small_ones_are_favoured(io: Io) {
     .unwrap();
 }
 
-/// They are more than the queues of glommio's helper thread have room for.
+/// They are more than the queues of glommio's helper thread have space for.
 fn a_crowd_of_callers_is_served_behind_those_that_have_gone(io: Io) {
     io.block_on(async {
         for _ in 0..10_000 {

@@ -225,7 +225,7 @@ impl<'a> TestBed<'a> {
         Ok(())
     }
 
-    /// The room of the first store's tables.
+    /// The space of the first store's tables.
     pub(super) fn table_bytes(&self) -> Result<f64> {
         disk_bytes(&self.directory(0).join("regions"))
     }

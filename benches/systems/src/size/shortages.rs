@@ -2,7 +2,7 @@
 //!
 //! While something is short, a few other callers go on with small gets and puts. Their p99 is
 //! compared with that of the same callers before, and the store's memory with its budget. Whoever
-//! causes the trouble runs at the lowest priority, so that it does not take the processor from the
+//! causes the fault runs at the lowest priority, so that it does not take the processor from the
 //! store.
 
 mod abuse;

@@ -16,7 +16,7 @@ const WRITTEN_OVER_RAW: Bound = Bound::new(1.3, 1.1).exact();
 const READ_FOR_KEYS: Bound = Bound::new(0.05, 0.02).exact();
 const SPACE_AIM: f64 = 1.15;
 const SPACE: Bound = Bound::new(1.3, SPACE_AIM).exact();
-/// How long an idle store gets to free room, with the retention.
+/// How long an idle store gets to free space, with the retention.
 const FREED_WITHIN: Duration = Duration::from_secs(90);
 
 pub(super) fn measure(run: &Run) -> Result<()> {

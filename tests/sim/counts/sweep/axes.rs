@@ -9,7 +9,7 @@ use super::workload::{LARGE_BYTES, Operation, TransferExtra};
 pub(super) struct AxisStep {
     pub(super) label: String,
     pub(super) point: Point,
-    /// The place of the earlier step with which this one is compared.
+    /// The index of the earlier step with which this one is compared.
     pub(super) neighbour: usize,
     pub(super) bounds: Bounds,
 }

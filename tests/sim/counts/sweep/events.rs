@@ -13,7 +13,7 @@ use pinion_shard::{Shard, testing};
 use pinion_types::{CoreId, PeerRole};
 use std::time::Duration;
 
-/// The places of the store that events befall, and of the one that joins.
+/// The indexes of the store that events befall, and of the one that joins.
 const SUBJECT: usize = 1;
 const NEWCOMER: usize = 3;
 /// A store needs about 100 ms to flush so many bytes.
@@ -118,7 +118,7 @@ impl EventBed<'_> {
         sleep(MARGIN).await;
     }
 
-    /// The region with this place among those of the records.
+    /// The region with this index among those of the records.
     async fn region(&self, index: usize) -> RegionInfo {
         let first = self.zone.stored_start(&key_at(1));
         let regions = self.operator.regions().await.unwrap();

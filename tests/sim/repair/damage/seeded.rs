@@ -154,7 +154,7 @@ fn noise(len: usize) -> Vec<u8> {
     std::iter::repeat_with(random_u64).flat_map(u64::to_le_bytes).take(len).collect()
 }
 
-/// Damages a file of a kind, if there is one, at a place that is in use.
+/// Damages a file of a kind, if there is one, at an offset that is in use.
 async fn harm(kind: &[&str]) {
     let mut contents = BTreeMap::new();
     for path in files(kind).await {

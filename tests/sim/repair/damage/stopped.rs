@@ -1,5 +1,5 @@
 //! An operator removes files of a stopped store, or replaces them by older copies. No table is
-//! deleted that may be the only copy, and putting the files back mends each refused start.
+//! deleted that may be the only copy, and putting the files back repairs each refused start.
 
 use super::{DamageBed, FAMILY, SOON};
 use crate::support::cluster::{Cluster, Store};

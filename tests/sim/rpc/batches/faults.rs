@@ -112,7 +112,7 @@ impl BatchSession {
     }
 }
 
-/// Makes one kind of trouble, and ends it. The administrator's calls may be refused.
+/// Injects one kind of fault, and ends it. The administrator's calls may be refused.
 async fn inject_fault(cluster: &Cluster<'_>, administrator: &Client) {
     let (simulation, index) = (cluster.simulation, usize::try_from(random_u64()).unwrap() % STORES);
     let (store, key) = (&cluster.stores[index], key(random_u64()));
@@ -168,7 +168,7 @@ fn shared_calls_are_linearizable_in_trouble() {
     assert!(done > 100, "only {done} operations were done");
 }
 
-/// Makes one kind of trouble for the cores of a single store, and ends it.
+/// Injects one kind of fault for the cores of a single store, and ends it.
 async fn inject_core_fault(cluster: &Cluster<'_>, administrator: &Client) {
     let (store, key) = (&cluster.stores[0], key(random_u64()));
     let core = CoreId(u16::try_from(random_u64() % u64::from(store.cores.get())).unwrap());

@@ -43,7 +43,7 @@ const POOL_BYTES: usize = 8 << 20;
 /// The bytes that a socket holds in each direction.
 const SOCKET_BYTES: usize = 32 << 10;
 
-/// The places of the stores. The first one leads the system region, and the gateway leads nothing.
+/// The indexes of the stores. The first one leads the system region, and the gateway leads nothing.
 const LEADER: usize = 0;
 const GATEWAY: usize = 1;
 const FAULTY: usize = 2;

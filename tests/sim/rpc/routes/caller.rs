@@ -105,7 +105,7 @@ pub(super) async fn leaders(cluster: &Cluster<'_>) -> Vec<Leader> {
 }
 
 type RouteResult = Result<Answer, ClientError>;
-/// The place of a store, and one of its cores.
+/// The index of a store, and one of its cores.
 type Core = (usize, u16);
 
 pub(super) struct RouteCaller<'a> {

@@ -77,7 +77,7 @@ pub(super) async fn make(cluster: &Cluster<'_>, client: &Client, change: &Change
         }
         Change::OutliveShortTtl => sleep(2 * SHORT_TTL).await,
         Change::FillDisks => {
-            // Compactions would free room, and the logs prepare their next segments.
+            // Compactions would free space, and the logs prepare their next segments.
             sleep(Duration::from_secs(2)).await;
             wait_for_disks(cluster, true).await;
         }
@@ -92,7 +92,7 @@ async fn wait_for_disks(cluster: &Cluster<'_>, are_full: bool) {
     let begun = now();
     let shards = || cluster.stores.iter().flat_map(Store::shards);
     while shards().any(|shard| shard.engine().check_writes().is_err() != are_full) {
-        // A deleted file gives room back, so a disk is filled again until its cores refuse writes.
+        // A deleted file gives space back, so a disk is filled again until its cores refuse writes.
         for store in cluster.stores.iter().filter(|_| are_full) {
             // This is less than the reserve, from which deletes are taken.
             let free_bytes = store.shards()[0].engine().options().log.segment_bytes / 4;

@@ -5,7 +5,7 @@ use pinion_runtime::sim::{DiskError, Failing, Host};
 use std::path::Path;
 use std::time::Duration;
 
-/// Room on a disk that is about to be full.
+/// Free space on a disk that is about to be full.
 const FREE_BYTES_MAX: u64 = 96 << 10;
 /// How long a disk stays full, at most, and a bit wrong.
 const LASTS_MAX: Duration = Duration::from_secs(6);
@@ -52,7 +52,7 @@ impl Nemesis<'_> {
         self.restore_disk(index).await;
     }
 
-    /// A store's disk has little room, and then none. When it has room again the store goes on,
+    /// A store's disk has little space, and then none. When it has space again the store goes on,
     /// unless a core of it has stopped.
     pub(super) async fn fill_disk(&mut self, index: usize) {
         let store = &self.cluster.stores[index];

@@ -49,7 +49,7 @@ async fn flush(cluster: &Cluster<'_>) {
     }
 }
 
-/// Waits until the tables of each store take little more room than so many values.
+/// Waits until the tables of each store take little more space than so many values.
 async fn wait_for_space(cluster: &Cluster<'_>, values: usize) {
     let deadline = now() + Duration::from_mins(1);
     for store in &cluster.stores {

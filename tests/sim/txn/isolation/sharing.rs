@@ -47,7 +47,7 @@ pub(super) fn demand_all(reached: &Coverage) {
     }
 }
 
-/// Counts the calls that the stores have slowed or refused in their present lives.
+/// Counts the calls that the stores have slowed or refused in their present incarnations.
 pub(super) fn count_held_back(cluster: &Cluster<'_>, reached: &mut Coverage) {
     for shard in cluster.stores.iter().flat_map(Store::shards) {
         for sample in shard.report().samples {
@@ -93,7 +93,7 @@ pub(super) async fn administer(stores: Vec<SocketAddr>, mut random: Random, sign
     while !signals.ends.get() {
         sleep(Duration::from_micros(random.below(RESTS_MAX_US))).await;
         let change = next_change(&mut random, &before);
-        // The trouble may be in the way, and there may be nothing to remove.
+        // A fault may be in the way, and there may be nothing to remove.
         let Ok(table) = admin.change_access(change.clone()).await else { continue };
         let mut counts = signals.counts.borrow_mut();
         counts.add(LIMITS_SET, matches!(change, Change::SetLimit(..)).into());

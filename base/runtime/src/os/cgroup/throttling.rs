@@ -50,7 +50,7 @@ fn read(file: &Path) -> Throttling {
 mod tests {
     use super::*;
 
-    /// The periods and milliseconds. Version 2 is mounted at its usual place.
+    /// The periods and milliseconds. Version 2 is mounted at its usual path.
     fn throttling(own: &str, files: &[(&str, &str)]) -> (u64, u128) {
         let home = std::env::temp_dir().join(format!("pinion-cgroup-{:x}", crate::random_u64()));
         for (name, text) in files {

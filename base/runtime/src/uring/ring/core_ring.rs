@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-/// Submissions that the kernel's ring has room for.
+/// Submissions that the kernel's ring can hold.
 const SUBMISSIONS: u32 = 128;
-/// Completions that it has room for. The kernel keeps what does not fit. Too large: fewer cores fit
+/// Completions that it can hold. The kernel keeps what does not fit. Too large: fewer cores fit
 /// into the limit on locked memory.
 const COMPLETIONS: u32 = 1024;
 /// `user_data` of an alarm.
@@ -121,7 +121,7 @@ impl CoreRing {
         });
         match taken.as_ref().map_err(io::Error::raw_os_error) {
             Err(Some(libc::ETIME | libc::EINTR | libc::EAGAIN | libc::EBUSY)) => {
-                // An older kernel takes no submission while its completions find no room.
+                // An older kernel takes no submission while its completion queue is full.
                 self.hand_out_completions();
                 Ok(())
             }
@@ -188,7 +188,7 @@ impl CoreRing {
                 return Ok(());
             }
             // A socket is not read again before its task has run, and a write is repeated only
-            // after the kernel has reported room. So this loop ends.
+            // after the kernel has reported that the socket is writable. So this loop ends.
             self.submit()?;
         }
     }

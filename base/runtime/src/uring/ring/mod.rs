@@ -62,7 +62,7 @@ pub(super) fn take_events(next: Next) -> io::Result<()> {
     taken.expect("the core has a ring")
 }
 
-/// Submits the queued operations of sockets now. A write to a socket with room has ended then.
+/// Submits the queued operations of sockets now. A write to a writable socket has ended then.
 fn flush_sockets() {
     // After an error the operations stay queued, and the next look submits them.
     let _ = with_ring(CoreRing::take_completions);

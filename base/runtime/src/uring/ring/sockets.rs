@@ -53,14 +53,14 @@ pub(super) struct Socket {
     pub(super) received: RefCell<Option<io::Result<Vec<u8>>>>,
     /// Why a write on the ring failed. No later write may follow the bytes that were lost.
     pub(super) write_error: Cell<Option<i32>>,
-    /// The stream is gone, so a write that finds no room is given up.
+    /// The stream is gone, so a write to a full socket is given up.
     is_dropped: Cell<bool>,
     pub(super) reader: SocketWaiter,
     pub(super) writer: SocketWaiter,
     /// The slots of its operations on the ring.
     pub(super) poll: Cell<Option<u32>>,
     pub(super) read: Cell<Option<u32>>,
-    /// A write, or a poll for room to write.
+    /// A write, or a poll until the socket is writable.
     pub(super) write: Cell<Option<u32>>,
 }
 
@@ -126,7 +126,7 @@ impl SocketWaiter {
 enum SocketOperation {
     /// The multishot poll for arrivals.
     Poll,
-    /// A poll for room, and the rest of a write on the ring that found none.
+    /// A poll until the socket is writable, and the rest of a write that found it full.
     Writable(Vec<u8>),
     Read(Vec<u8>),
     Write(Vec<u8>),
@@ -160,7 +160,7 @@ impl Sockets {
         self.due = None;
     }
 
-    /// Waits until the socket has room. Then writes `rest`, and wakes the writer.
+    /// Waits until the socket is writable. Then writes `rest`, and wakes the writer.
     pub(super) fn poll_writable(&mut self, socket: &Rc<Socket>, rest: Vec<u8>) {
         let poll = opcode::PollAdd::new(socket.descriptor(), libc::POLLOUT as u32);
         self.begin(socket, SocketOperation::Writable(rest), poll.build());
@@ -190,8 +190,8 @@ impl Sockets {
         true
     }
 
-    /// The kernel must not wait for room by itself: it would block a thread for a socket that the
-    /// peer has shut down.
+    /// The kernel must not wait for buffer space by itself: it would block a thread for a socket
+    /// that the peer has shut down.
     fn write(&mut self, socket: &Rc<Socket>, bytes: Vec<u8>) {
         let send = opcode::Send::new(socket.descriptor(), bytes.as_ptr(), length(bytes.len()));
         let send = send.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
@@ -272,7 +272,7 @@ impl Sockets {
             socket.write_error.set(Some(-events));
         } else if events & WRITE_ENDS == 0 {
             // io_uring ends each poll at once if the peer has shut its side down. There is no way
-            // to wait for room then, and trying again would take the whole core.
+            // to wait for buffer space then, and trying again would take the whole core.
             socket.write_error.set(Some(libc::EPIPE));
         } else if !rest.is_empty() && !socket.is_dropped.get() {
             self.write(socket, rest);
@@ -324,7 +324,7 @@ impl Sockets {
     fn end_read(&mut self, socket: &Socket, mut buffer: Vec<u8>, result: i32) -> bool {
         match usize::try_from(result) {
             Ok(count @ 1..) => {
-                // SAFETY: the kernel has written `count` bytes, and had room for `SMALL_BYTES`.
+                // SAFETY: the kernel has written `count` bytes, and the buffer holds `SMALL_BYTES`.
                 unsafe { buffer.set_len(count) };
                 if count == SMALL_BYTES {
                     socket.is_empty.set(false);
@@ -352,7 +352,7 @@ impl Sockets {
         self.queued.push_back(entry.user_data(TAG | u64::from(slot)));
     }
 
-    /// An empty buffer with room for [`SMALL_BYTES`].
+    /// An empty buffer with a capacity of [`SMALL_BYTES`].
     fn buffer(&mut self) -> Vec<u8> {
         self.buffers.pop().unwrap_or_else(|| Vec::with_capacity(SMALL_BYTES))
     }

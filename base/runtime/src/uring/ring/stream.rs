@@ -53,7 +53,7 @@ impl Stream {
         Poll::Pending
     }
 
-    /// Copies what the ring has read, as far as `buffer` has room. Returns how many bytes that is.
+    /// Copies what the ring has read, as much as `buffer` holds. Returns how many bytes that is.
     fn take(&self, mut bytes: Vec<u8>, buffer: &mut [u8]) -> usize {
         let count = bytes.len().min(buffer.len());
         buffer[..count].copy_from_slice(&bytes[..count]);

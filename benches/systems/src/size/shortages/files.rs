@@ -19,7 +19,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// A disk that only has little room.
+    /// A disk that only has little space.
     pub(super) fn small(home: &Path, store: usize) -> Result<Self> {
         Self::made(home, store, false)
     }
@@ -78,7 +78,7 @@ impl Disk {
         Ok(FileChange::Written(self.rate()))
     }
 
-    /// Takes all the room that is left until what is returned is dropped.
+    /// Takes all the space that is left until what is returned is dropped.
     pub(super) fn fill(&self) -> Result<FileChange> {
         let ballast = self.mounted().join("ballast");
         let free = shell::output(

@@ -208,7 +208,7 @@ async fn observe_clients_that_never_read(bed: &BoundsBed<'_>, other: &Connection
         }
         assert!(connections() >= open, "a connection was closed within {at:?}");
     }
-    // A connection whose calls wait for room has nothing to write, so its time has not begun.
+    // A connection whose calls wait for memory has nothing to write, so its time has not begun.
     while connections() >= open {
         assert!(begun.elapsed() < write_timeout * 3 / 2, "no connection was closed");
         sleep(SECOND).await;

@@ -19,7 +19,7 @@ const STUCK_CALLS: usize = 200;
 const STUCK_TIMEOUT: Duration = Duration::from_mins(1);
 /// A call that nothing holds up takes a few milliseconds.
 const HEALTHY_TIME_MAX: Duration = Duration::from_millis(200);
-/// Answers that a leader has begun to send keep their room for about a second.
+/// Answers that a leader has begun to send keep their memory for about a second.
 const AFTER_BROKEN_STREAM_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
