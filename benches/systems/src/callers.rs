@@ -77,7 +77,7 @@ pub(crate) fn run(arguments: &CallersArguments) -> Result<()> {
     let names = || ROWS.iter().map(|row| row.name).chain([import::ROW]);
     for wanted in &arguments.rows {
         let known: Vec<&str> = names().collect();
-        let is_known: bool = known.iter().any(|name| name.starts_with(wanted));
+        let is_known = known.iter().any(|name| name.starts_with(wanted));
         ensure!(is_known, "there is no row {wanted}, but {}", known.join(", "));
     }
     let is_chosen = |name: &str| {
@@ -121,7 +121,7 @@ impl Release {
         folder: &Path,
     ) -> Result<Side<'a>> {
         let (server, address) = start_store(&self.pinion, (cpu, &[]), folder, regions)?;
-        let accounts: PathBuf = folder.with_extension("csv");
+        let accounts = folder.with_extension("csv");
         import::write_accounts(&accounts, 0..ACCOUNTS, "1000")?;
         shell::output(import::command(&self.pinion, &address).arg(accounts))?;
         Ok(Side { program: &self.programs[row.language], library: row.library, server, address })
@@ -152,19 +152,19 @@ fn measure(
     (results, verdicts): (&mut Results, &mut Verdicts),
 ) -> Result<()> {
     let data: tempfile::TempDir = data_folder(arguments.directory.as_deref())?;
-    let cpu: usize = arguments.server_cpu;
+    let cpu = arguments.server_cpu;
     let ours: Side<'_> = now.side(row, cpu, regions, &data.path().join("now"))?;
-    let folder: PathBuf = data.path().join("base");
+    let folder = data.path().join("base");
     let base: (&str, Side<'_>) = match row.base {
         Base::Before => ("before", before.side(row, cpu, regions, &folder)?),
         Base::Valkey(library) => {
             let (server, port) = Product::Valkey.install()?.start(cpu, &folder)?;
-            let address: String = format!("127.0.0.1:{port}");
+            let address = format!("127.0.0.1:{port}");
             (library, Side { program: ours.program, library, server, address })
         }
     };
     let names: [&str; 2] = ["now", base.0];
-    let label: String = format!("{}, {}", row.name, crate::cluster::label(regions));
+    let label = format!("{}, {}", row.name, crate::cluster::label(regions));
     results
         .compare(&label, &[("now", ours), base], |side, _| side.run(row, arguments.client_cpu))?;
     for &ratio in row.ratios {
@@ -185,10 +185,10 @@ impl Side<'_> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let mut printed = BufReader::new(child.stdout.take().context("it has no output")?);
         printed.read_line(&mut String::new())?;
-        let before: Duration = processor_time(self.server.id())?;
-        let mut figures: String = String::new();
+        let before = processor_time(self.server.id())?;
+        let mut figures = String::new();
         printed.read_to_string(&mut figures)?;
-        let spent: Duration = processor_time(self.server.id())?.saturating_sub(before);
+        let spent = processor_time(self.server.id())?.saturating_sub(before);
         ensure!(child.wait()?.success(), "{command:?} failed");
         let usage = Usage {
             server_us: spent.as_secs_f64() * 1e6 / f64::from(row.count),

@@ -188,9 +188,9 @@ impl Bench<'_> {
 
     fn save(&self, name: &str, plot: &plot::Plot) -> Result<()> {
         let default = || workspace::target().join("reports/tail");
-        let folder: PathBuf = self.arguments.plots.clone().unwrap_or_else(default);
+        let folder = self.arguments.plots.clone().unwrap_or_else(default);
         std::fs::create_dir_all(&folder)?;
-        let path: PathBuf = folder.join(name);
+        let path = folder.join(name);
         std::fs::write(&path, plot.svg()?).with_context(|| path.display().to_string())?;
         println!("\nplot: {}", path.display());
         Ok(())
@@ -201,7 +201,7 @@ impl Bench<'_> {
 fn count_packets(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
     let folder = bench.folder()?;
     let (server, client) = bench.store(&folder.path().join("data"), Operation::Get)?;
-    let rate: f64 = bench.capacity(&client, Operation::Get)? / 2.0;
+    let rate = bench.capacity(&client, Operation::Get)? / 2.0;
     let line = format!("raw --workload get --connections {CONNECTIONS} --rate {rate:.0}");
     let load = Background::start(&client, &line, folder.path())?;
     let read_after = |pause: Duration| {
@@ -211,7 +211,7 @@ fn count_packets(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
     let (first, begun) = read_after(bench.warmup)?;
     let (last, ended) = read_after(bench.duration)?;
     let reached = load.finish()?["operations_per_second"].as_f64().context("no rate")?;
-    let gets: f64 = reached * (ended - begun).as_secs_f64();
+    let gets = reached * (ended - begun).as_secs_f64();
     let name = format!("packets for a get, at {reached:.0} of {rate:.0} a second");
     let bound = if bench.arguments.short { Bound::NONE } else { Bound::new(0.35, 0.15).exact() };
     verdicts.add(name, last.packets_since(&first).with_clients / gets, bound);

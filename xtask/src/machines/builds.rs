@@ -66,7 +66,7 @@ fn cross(triple: &str, environment: &[(&str, &str)]) -> Result<PathBuf> {
 /// Checks the Rust code of the client. Apple's headers are not free, so the C code of its
 /// dependencies goes to a compiler that does nothing.
 pub(super) fn check_client_for_macos() -> Result<()> {
-    let triple: &str = "aarch64-apple-darwin";
+    let triple = "aarch64-apple-darwin";
     let mut cargo: Command = rust_std::cargo(triple)?;
     cargo.args(["check", "--locked", "--package", "pinion-client", "--target", triple]);
     cargo.arg("--target-dir").arg(folder("macos")?);

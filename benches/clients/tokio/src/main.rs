@@ -71,10 +71,10 @@ async fn main() -> Result<()> {
     run(&side, operation, in_flight, count / 5).await?;
     println!("warm");
     let allocations: Region<'_, System> = Region::new(ALLOCATOR);
-    let began: Instant = Instant::now();
-    let before: Duration = processor_time()?;
+    let began = Instant::now();
+    let before = processor_time()?;
     run(&side, operation, in_flight, count).await?;
-    let count: f64 = count as f64;
+    let count = count as f64;
     println!(
         r#"{{"cpu_us_per_key": {}, "per_second": {}, "allocations": {}}}"#,
         (processor_time()? - before).as_secs_f64() * 1e6 / count,
@@ -98,7 +98,7 @@ async fn run(side: &Side, operation: Operation, in_flight: usize, count: usize) 
         tasks.spawn(async move {
             let mut random: fastrand::Rng = fastrand::Rng::new();
             loop {
-                let number: usize = taken.fetch_add(1, Ordering::Relaxed);
+                let number = taken.fetch_add(1, Ordering::Relaxed);
                 if number >= count {
                     return Ok(());
                 }

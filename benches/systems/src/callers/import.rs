@@ -44,10 +44,10 @@ pub(super) fn run(
         if is_shuffled {
             fastrand::Rng::with_seed(1).shuffle(&mut numbers);
         }
-        let file: PathBuf = data.path().join("accounts.csv");
+        let file = data.path().join("accounts.csv");
         write_accounts(&file, numbers, &"v".repeat(100))?;
-        let status: String = metrics::free_address()?;
-        let folder: PathBuf = data.path().join("store");
+        let status = metrics::free_address()?;
+        let folder = data.path().join("store");
         let flags: [&str; 2] = ["--status", &status];
         let (_server, address) =
             start_store(pinion, (arguments.server_cpu, &flags), &folder, REGIONS)?;
@@ -58,7 +58,7 @@ pub(super) fn run(
         )?;
         Ok(logged()? - before)
     };
-    let name: String = format!("{ROW}, {REGIONS} regions: logged bytes, shuffled / sorted");
+    let name = format!("{ROW}, {REGIONS} regions: logged bytes, shuffled / sorted");
     verdicts.add(name, logged_bytes(true)? / logged_bytes(false)?, Bound::new(1.15, 1.0));
     Ok(())
 }

@@ -116,8 +116,8 @@ impl Language {
             let python = setup::python(&format!("{folder}/{requirements}"))?;
             variables.push(("PYTHON", std::path::absolute(python)?));
         }
-        let ours: PathBuf = workspace::root().join(&folder);
-        let folder: PathBuf = tree.root().join(folder);
+        let ours = workspace::root().join(&folder);
+        let folder = tree.root().join(folder);
         if folder != ours {
             shell::run(
                 shell::command("cp", ["--recursive", "--no-target-directory"])

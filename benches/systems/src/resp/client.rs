@@ -162,8 +162,8 @@ impl<'a> LoadGenerator<'a> {
     /// Sends the puts that are due and have a connection. Returns whether more puts may follow.
     fn send_due(&mut self) -> Result<bool> {
         while let Some(&index) = self.free.front() {
-            let has_more: bool = self.gather(index)?;
-            let is_waiting: bool = self.unsent.is_empty();
+            let has_more = self.gather(index)?;
+            let is_waiting = self.unsent.is_empty();
             self.connections[index].stream.write_all(&self.unsent)?;
             self.unsent.clear();
             if is_waiting || !has_more {

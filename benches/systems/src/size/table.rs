@@ -79,7 +79,7 @@ pub(super) fn loaded<'a>(
     stores: u8,
     keys: u32,
 ) -> Result<TestBed<'a>> {
-    let regions: usize = if interface == Interface::Txn { TXN_REGIONS } else { 1 };
+    let regions = if interface == Interface::Txn { TXN_REGIONS } else { 1 };
     let shape = Shape { interface, stores, regions, ..Shape::of(keys) };
     let bed = TestBed::start(run, &title(interface, stores), shape)?;
     write(&bed, "load", &format!("load {FULL_SPEED}"), [SLOWEST_SECONDS, Bound::NONE])?;

@@ -125,7 +125,7 @@ impl<'a> EventBed<'a> {
 
     fn move_between_cores(&self) -> Result<()> {
         let RegionLocation { region, leader } = self.location()?;
-        let core: u64 = self.region()?["core"].as_u64().context("the region has no core")?;
+        let core = self.region()?["core"].as_u64().context("the region has no core")?;
         self.cluster(&format!("move-core {region} {leader} {}", 1 - core))
     }
 

@@ -34,7 +34,7 @@ struct Side {
 pub(super) fn measure(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
     let folder = bench.folder()?;
     let roomy = Side::start(bench, folder.path(), ROOMY)?;
-    let rate: f64 = bench.capacity(&roomy.client, Operation::Put)? / 2.0;
+    let rate = bench.capacity(&roomy.client, Operation::Put)? / 2.0;
     roomy.server.signal(Signal::STOP)?;
     let crowded = Side::start(bench, folder.path(), CROWDED)?;
     crowded.server.signal(Signal::STOP)?;

@@ -30,7 +30,7 @@ type Side = (String, (Server, Callers));
 pub(super) fn measure(bench: &Bench) -> Result<()> {
     let folder = bench.folder()?;
     let (server, client) = bench.store(&folder.path().join("pinion"), Operation::Put)?;
-    let capacity: f64 = bench.capacity(&client, Operation::Put)?;
+    let capacity = bench.capacity(&client, Operation::Put)?;
     let mut sides: Vec<Side> = vec![(OURS.to_owned(), (server, Callers::Ours(client)))];
     sides.push(bare(bench, folder.path())?);
     if !bench.arguments.short {

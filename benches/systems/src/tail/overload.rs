@@ -35,7 +35,7 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
         let (server, client) = bench.store(&folder.path().join("data"), operation)?;
         let loops = (0..bench.arguments.busy_loops).map(|_| bench.arguments.server_cpu);
         let _loops: Vec<Server> = loops.map(busy::start_on).collect::<Result<_>>()?;
-        let capacity: f64 = bench.capacity(&client, operation)?;
+        let capacity = bench.capacity(&client, operation)?;
         let mut points: Vec<(f64, f64)> = Vec::new();
         for multiple in bench.sample(MULTIPLES) {
             let mut rounds: Vec<Point> = Vec::new();
@@ -45,12 +45,12 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
             }
             rounds.sort_by(|a, b| a.successes.total_cmp(&b.successes));
             let Point { offered, successes, counts } = &rounds[rounds.len() / 2];
-            let x: f64 = offered / capacity;
-            let y: f64 = successes / capacity;
+            let x = offered / capacity;
+            let y = successes / capacity;
             let all: f64 = counts.iter().sum();
             let shares: Vec<String> =
                 counts[1..].iter().map(|count| format!("{:.1} %", count / all * 100.0)).collect();
-            let shares: String = shares.join(" | ");
+            let shares = shares.join(" | ");
             rows.push(format!(
                 "| {name} | {capacity:.0} | {multiple} | {x:.2} | {y:.2} | {shares} |"
             ));
@@ -77,7 +77,7 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
 }
 
 fn offer(bench: &Bench, client: &Client, operation: Operation, rate: f64) -> Result<Point> {
-    let deadline: Duration = if bench.arguments.short { bench.duration } else { DEADLINE };
+    let deadline = if bench.arguments.short { bench.duration } else { DEADLINE };
     // The queues are full only when the first calls have run out of time.
     let client = Client { warmup: client.warmup + deadline, ..client.clone() };
     let flags = format!("--rate {:.0} --deadline {}ms", rate.ceil(), deadline.as_millis());
