@@ -209,7 +209,7 @@ impl Cluster {
     /// and changed, in order of their keys.
     pub async fn split_in(&self, zone: Zone, keys: &[Vec<u8>]) -> Result<Vec<RegionInfo>, Error> {
         let mut retry = Retry::new(self.options.call_timeout);
-        let mut rest: Vec<Vec<u8>> = keys.to_vec();
+        let mut rest = keys.to_vec();
         rest.cold_sort();
         rest.dedup();
         let mut made: BTreeMap<RegionId, RegionInfo> = BTreeMap::new();

@@ -143,9 +143,9 @@ impl Election {
     pub(crate) async fn wait(&self, pause: Duration, deadline: Instant) {
         let search = self.join_search();
         let lost = search.is_lost().then(|| self.cluster.known.elections.count_lost_call());
-        let hold_max: Duration = if lost.is_some() { LOST_HOLD_MAX } else { HOLD_MAX };
+        let hold_max = if lost.is_some() { LOST_HOLD_MAX } else { HOLD_MAX };
         let hold = hold_max.min(deadline.since(now()).saturating_sub(PAUSE_MAX));
-        let is_elected: bool = timeout(pause, search.until(Search::has_elected)).await.is_some();
+        let is_elected = timeout(pause, search.until(Search::has_elected)).await.is_some();
         if !is_elected && self.may_hold && hold > pause {
             timeout(hold.saturating_sub(pause), search.until(Search::releases_calls)).await;
         }
@@ -191,7 +191,7 @@ impl Search {
 
     /// If no member answers, the calls' own tries look the region up anew, until it counts as lost.
     fn releases_calls(&self) -> bool {
-        let have_all_failed: bool = self.failed.get() == self.entry.region.peers.len();
+        let have_all_failed = self.failed.get() == self.entry.region.peers.len();
         self.outcome.get().is_some() || have_all_failed && !self.is_lost()
     }
 
@@ -220,11 +220,10 @@ impl Prober {
     async fn run(&self) {
         let region = &self.search.entry.region;
         let members = region.peers.iter().map(|member| Box::pin(self.watch(member.store)));
-        let outcome: SearchOutcome =
-            match select(select_all(members), pin!(self.until_moved())).await {
-                Either::Left(((outcome, ..), _)) => outcome,
-                Either::Right(_) => SearchOutcome::Released,
-            };
+        let outcome = match select(select_all(members), pin!(self.until_moved())).await {
+            Either::Left(((outcome, ..), _)) => outcome,
+            Either::Right(_) => SearchOutcome::Released,
+        };
         self.cluster.known.elections.searches.borrow_mut().remove(&region.id);
         self.search.outcome.set(Some(outcome));
         self.search.changed.notify();

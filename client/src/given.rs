@@ -18,7 +18,7 @@ impl Cluster {
 
     #[compiled_once(?Send)]
     pub(crate) async fn learn_stores_from_given(&self) {
-        let names: Vec<String> = self.known.given_names.borrow().clone();
+        let names = self.known.given_names.borrow().clone();
         let look_up = |name| self.known.timer.until(now() + ASK_MAX, net::resolve(name));
         let found = join_all(names.iter().map(String::as_str).map(look_up)).await;
         let mut addresses: SmallSet<SocketAddr> = self.known.given.iter().copied().collect();

@@ -38,7 +38,6 @@ pub use versions::Versioned;
 pub use watch::SendWatcher;
 
 use crate::{Cluster, Error, Options, notices};
-use deadline::Deadline;
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use pinion_capnp::ClientError;
@@ -91,7 +90,7 @@ impl Client {
     async fn start(builder: ClientBuilder) -> Result<Self, Error> {
         let (queue, jobs) = queue::new(builder.options.call_timeout);
         let steps: Arc<Steps> = Arc::default();
-        let taker: StepReceiver = StepReceiver(steps.clone());
+        let taker = StepReceiver(steps.clone());
         let (ready, connected) = oneshot::channel();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()
@@ -158,8 +157,8 @@ impl Client {
         W: FnOnce(Cluster) -> F + Send + 'static,
     {
         let (answer, answered) = oneshot::channel();
-        let is_large: bool = copies.has_bytes();
-        let deadline: Option<Deadline> = copies.deadline.or_else(|| self.deadline());
+        let is_large = copies.has_bytes();
+        let deadline = copies.deadline.or_else(|| self.deadline());
         let job: Job = Box::new(move |cluster| {
             async move {
                 let result = match cluster {

@@ -20,7 +20,7 @@ pub(crate) struct Failovers(RefCell<SmallMap<StoreId, Instant>>);
 #[cold]
 pub(crate) fn failover(cluster: &Cluster, store: StoreId, why: &dyn Display) {
     let mut reported = cluster.known.failovers.0.borrow_mut();
-    let is_known: bool = reported.get(&store).is_some_and(|at| at.elapsed() < REPEAT_AFTER);
+    let is_known = reported.get(&store).is_some_and(|at| at.elapsed() < REPEAT_AFTER);
     if cluster.known.dialer.home.is_none() && !is_known {
         reported.insert(store, now());
         drop(reported);

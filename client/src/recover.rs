@@ -289,7 +289,7 @@ impl Cluster {
     }
 
     async fn recover_step(&self, to: StoreId, step: RecoverStep) -> Result<(), Error> {
-        let connection: Connection = self.store_connection(to).await.map_err(Error::Failed)?;
+        let connection = self.store_connection(to).await.map_err(Error::Failed)?;
         let connection = connection.with_timeout(RECOVER_MAX);
         let step = Recover { cluster: self.id(), to, step };
         connection.ask::<admin::Recover>(&step).await.map_err(Error::Failed)

@@ -206,7 +206,7 @@ impl crate::Client {
         options: TxnOptions,
         work: impl AsyncFn(&Transaction) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let options: TxnOptions = self.within_timeout(options);
+        let options = self.within_timeout(options);
         self.run(move |cluster| async move { cluster.transact(options, work).await }).await
     }
 

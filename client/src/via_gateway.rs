@@ -18,7 +18,7 @@ use pinion_runtime::{Instant, compiled_once, now, random_u64};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseAction;
-use pinion_types::{StoreId, TxnRefusal};
+use pinion_types::TxnRefusal;
 use std::time::Duration;
 
 /// Keys of one read at most: a store takes no more.
@@ -47,7 +47,7 @@ impl Cluster {
             if let Failure::Again(why, Pause::Growing) | Failure::Final(Error::Undetermined(why)) =
                 &failure
             {
-                let store: StoreId = self.known.stores.borrow().round_robin(cursor).0;
+                let store = self.known.stores.borrow().round_robin(cursor).0;
                 notices::failover(self, store, why);
                 self.known.gateway_cursor.set(Some(cursor.wrapping_add(1)));
                 self.learn_stores().await;

@@ -65,16 +65,16 @@ impl Cluster {
         core: (StoreId, CoreId),
         beginning: Beginning,
     ) -> impl Iterator<Item = Admitted> {
-        let window: Rc<Window> = self.window(core, beginning);
+        let window = self.window(core, beginning);
         std::iter::from_fn(move || {
-            let started: Started = window.try_start()?;
+            let started = window.try_start()?;
             Some(Admitted(Some((window.clone(), started, beginning))))
         })
     }
 
     /// Admits a call for a key, if its leader is known and has room.
     pub(crate) fn admit_key_at_once(&self, key: &Key, beginning: Beginning) -> Option<Admitted> {
-        let entry: Rc<Entry> = self.known.cache.borrow().find(key.stored())?;
+        let entry = self.known.cache.borrow().find(key.stored())?;
         self.admit_at_once(self.leading_core(&entry)?, beginning).next()
     }
 

@@ -41,6 +41,6 @@ impl Client {
 
 /// Starts a job on the client's own thread.
 pub(super) fn start(job: Job, deadline: Option<Deadline>) {
-    let current: Current = CLUSTER.with_borrow(Clone::clone).expect("this is the client's thread");
+    let current = CLUSTER.with_borrow(Clone::clone).expect("this is the client's thread");
     drop(spawn(job(Deadline::limit(deadline, &current.get()))));
 }

@@ -48,7 +48,7 @@ impl MemoryBudget {
         ticket: &mut Option<Ticket>,
         waker: &Waker,
     ) -> Poll<bool> {
-        let is_first: bool = match *ticket {
+        let is_first = match *ticket {
             None => self.waiters.is_empty(),
             Some(own) if own < self.refused_below => return Poll::Ready(false),
             Some(own) if self.waiters.contains_key(&own) => false,
@@ -62,7 +62,7 @@ impl MemoryBudget {
             *ticket = None;
             return Poll::Ready(true);
         }
-        let own: Ticket = *ticket.get_or_insert_with(|| {
+        let own = *ticket.get_or_insert_with(|| {
             self.next += 1;
             self.next - 1
         });

@@ -116,7 +116,7 @@ pub(super) fn new(call_timeout: Duration) -> (Sender, Receiver) {
         ticker: None,
         is_closed: false,
     });
-    let queue: Arc<Queue> = Arc::new(Queue { state, call_timeout });
+    let queue = Arc::new(Queue { state, call_timeout });
     (Sender(queue.clone()), Receiver(queue))
 }
 
@@ -128,7 +128,7 @@ impl Sender {
 
     pub(super) async fn send(&self, job: Job, deadline: Option<Deadline>) -> Result<(), Error> {
         let mut acquire = Acquire::new(&self.0, Bound::Queued, JOB_BYTES, deadline);
-        let mut job: Option<Item> = Some(Item::Job(job, JOB_BYTES, deadline));
+        let mut job = Some(Item::Job(job, JOB_BYTES, deadline));
         poll_fn(|context| {
             let mut state = ready!(acquire.poll(context))?;
             state.items.extend(job.take());
@@ -157,11 +157,11 @@ impl Sender {
         operation: Operation<'_>,
         deadline: Option<Deadline>,
     ) -> Result<Answer, Error> {
-        let bytes: usize = operation.size_bytes() + OPERATION_BYTES;
+        let bytes = operation.size_bytes() + OPERATION_BYTES;
         let mut acquire = Acquire::new(&self.0, Bound::Queued, bytes, deadline);
         poll_fn(|context| {
             let mut state = ready!(acquire.poll(context))?;
-            let answer: Answer = state.enlist(operation, deadline);
+            let answer = state.enlist(operation, deadline);
             announce(state, deadline);
             Poll::Ready(Ok(answer))
         })
@@ -200,7 +200,7 @@ impl Receiver {
     /// `None` once the queue is closed and empty.
     pub(super) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Item>> {
         self.0.change(|state, woken| {
-            let bytes: usize = match state.items.front() {
+            let bytes = match state.items.front() {
                 Some(item) => item.queued_bytes(),
                 None if state.is_closed => 0,
                 None => {
@@ -217,7 +217,7 @@ impl Receiver {
     /// `end` gets the items whose deadlines have passed.
     pub(super) async fn look_after_waiters(&self, end: impl Fn(Item)) -> Infallible {
         // The calls that time out first make room, so that some for other stores can succeed.
-        let wait_max: Duration = self.0.call_timeout.saturating_add(self.0.call_timeout / 4);
+        let wait_max = self.0.call_timeout.saturating_add(self.0.call_timeout / 4);
         loop {
             poll_fn(|context| {
                 let mut state = self.0.lock();
@@ -243,7 +243,7 @@ impl Receiver {
 
 impl Drop for Receiver {
     fn drop(&mut self) {
-        let items: VecDeque<Item> = self.0.change(|state, woken| {
+        let items = self.0.change(|state, woken| {
             state.is_closed = true;
             for budget in &mut state.budgets {
                 budget.refuse_all(woken);
@@ -287,7 +287,7 @@ impl Queue {
     /// Wakes callers only after the change: a waker may run any code.
     fn change<T>(&self, change: impl FnOnce(&mut QueueState, &mut Vec<Waker>) -> T) -> T {
         let mut woken: Vec<Waker> = Vec::new();
-        let result: T = change(&mut self.lock(), &mut woken);
+        let result = change(&mut self.lock(), &mut woken);
         woken.into_iter().for_each(Waker::wake);
         result
     }
@@ -302,7 +302,7 @@ impl QueueState {
             return list.push(operation);
         }
         let mut list = List::new(deadline);
-        let answer: Answer = list.push(operation);
+        let answer = list.push(operation);
         self.items.push_back(Item::List(list));
         answer
     }
@@ -331,7 +331,7 @@ impl<'a> Acquire<'a> {
         if state.is_closed {
             return Poll::Ready(Err(Error::Ended));
         }
-        let budget: &mut MemoryBudget = &mut state.budgets[self.bound as usize];
+        let budget = &mut state.budgets[self.bound as usize];
         match budget.poll_enter(self.bytes, &mut self.ticket, context.waker()) {
             Poll::Ready(true) => Poll::Ready(Ok(state)),
             Poll::Ready(false) => Poll::Ready(Err(Error::timed_out(self.queue.call_timeout))),
@@ -342,7 +342,7 @@ impl<'a> Acquire<'a> {
                     }
                     budget.wake_at(deadline.at, ticket);
                 }
-                let ticker: Option<Waker> = state.ticker.take();
+                let ticker = state.ticker.take();
                 drop(state);
                 ticker.into_iter().for_each(Waker::wake);
                 Poll::Pending
@@ -354,7 +354,7 @@ impl<'a> Acquire<'a> {
 impl Drop for Acquire<'_> {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            let waker: Option<Waker> = self.queue.lock().budgets[self.bound as usize].leave(ticket);
+            let waker = self.queue.lock().budgets[self.bound as usize].leave(ticket);
             drop(waker);
         }
     }
@@ -362,8 +362,8 @@ impl Drop for Acquire<'_> {
 
 /// Tells the thread of a change, which may have added an item with this deadline.
 fn announce(mut state: MutexGuard<'_, QueueState>, deadline: Option<Deadline>) {
-    let taker: Option<Waker> = state.taker.take();
-    let ticker: Option<Waker> = deadline.and_then(|_| state.ticker.take());
+    let taker = state.taker.take();
+    let ticker = deadline.and_then(|_| state.ticker.take());
     state.has_deadlines |= deadline.is_some();
     drop(state);
     taker.into_iter().chain(ticker).for_each(Waker::wake);

@@ -42,7 +42,7 @@ pub(super) fn run(
     steps: StepReceiver,
     ready: oneshot::Sender<Result<u64, Error>>,
 ) {
-    let calls_max: usize = builder.options.calls_max.max(1);
+    let calls_max = builder.options.calls_max.max(1);
     let ready = Rc::new(Cell::new(Some(ready)));
     let told = ready.clone();
     let ended = executor::block_on(async move {
@@ -52,7 +52,7 @@ pub(super) fn run(
             Ok(cluster) => {
                 let _ = ready.send(Ok(cluster.id()));
                 let current = Current::new(cluster, builder);
-                let _own: OwnThread = OwnThread::enter(queue.id(), &current);
+                let _own = OwnThread::enter(queue.id(), &current);
                 spawn(steps.run(current.clone()));
                 let serving = pin!(serve(&current, &queue, calls_max));
                 select(serving, pin!(queue.look_after_waiters(end_late))).await;
@@ -82,7 +82,7 @@ async fn serve(current: &Current, queue: &Receiver, count_max: usize) {
         }
         match item {
             Some(Item::Job(job, _, deadline)) => {
-                let permit: Permits = running.add(1);
+                let permit = running.add(1);
                 let call = job(Deadline::limit(deadline, &current.get()));
                 spawn(async move {
                     call.await;
@@ -98,7 +98,7 @@ async fn serve(current: &Current, queue: &Receiver, count_max: usize) {
 async fn start_list(mut list: List, running: &Rc<Running>) {
     let cluster = running.current.get();
     while list.left() > 0 {
-        let free: usize = match list.deadline {
+        let free = match list.deadline {
             None => running.free_permits().await,
             Some(Deadline { at, .. }) => {
                 let free = cluster.known.timer.until(at, running.free_permits()).await;
@@ -114,7 +114,7 @@ async fn start_list(mut list: List, running: &Rc<Running>) {
 
 /// Fails the calls of an item whose deadline has passed in the queue.
 fn end_late(item: Item) {
-    let error: Error = item.deadline().expect("only such an item is late").error();
+    let error = item.deadline().expect("only such an item is late").error();
     match item {
         Item::Job(job, ..) => drop(spawn(job(Err(error)))),
         Item::List(list) => list.fail(&error),
@@ -125,9 +125,9 @@ impl Running {
     /// Waits until a place is free, and returns how many are.
     async fn free_permits(&self) -> usize {
         self.until(|| {
-            let waiting: usize = self.current.get().known.elections.calls_for_lost_regions();
-            let more: usize = waiting.min(self.count_max.saturating_mul(WAITING_TIMES_MAX));
-            let free: usize = self.count_max.saturating_add(more).saturating_sub(self.count.get());
+            let waiting = self.current.get().known.elections.calls_for_lost_regions();
+            let more = waiting.min(self.count_max.saturating_mul(WAITING_TIMES_MAX));
+            let free = self.count_max.saturating_add(more).saturating_sub(self.count.get());
             (free > 0).then_some(free)
         })
         .await

@@ -29,7 +29,7 @@ impl SendTransaction {
         keys: &[impl AsRef<[u8]>],
     ) -> impl Future<Output = Result<Vec<Versioned>, Error>> {
         self.open_steps.track(async move {
-            let stored: Vec<Key> = stored(keys);
+            let stored = stored(keys);
             Ok(named(keys, self.read(async move |it| it.versions(stored).await).await?))
         })
     }
@@ -100,8 +100,7 @@ impl SendTransaction {
         key: &[u8],
         change: Change,
     ) -> Result<(), Error> {
-        let mutation: Mutation =
-            Mutation { key: Key::new(key), change, condition: Some(condition) };
+        let mutation = Mutation { key: Key::new(key), change, condition: Some(condition) };
         self.read(async move |transaction| transaction.mutate(mutation)).await
     }
 }
@@ -110,7 +109,7 @@ impl SendTransaction {
 impl SendSnapshot {
     /// Like [`Self::batch_get`], with the version of each key.
     pub async fn get_versioned(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Versioned>, Error> {
-        let stored: Vec<Key> = stored(keys);
+        let stored = stored(keys);
         Ok(named(keys, self.clone().read(async move |it| it.versions(&stored).await).await?))
     }
 
@@ -190,8 +189,8 @@ where
         let asked = rest.map(|range| (read(range.clone()), range));
         async move {
             let Some((page, range)) = asked else { return Ok::<_, Error>(None) };
-            let page: TxnPage = page.await?;
-            let rest: Option<TxnRange> = range.after(&page);
+            let page = page.await?;
+            let rest = range.after(&page);
             let versioned = |TxnPair { key, value, commit_ts }| {
                 Ok(Versioned { key, value: Some(value), version: commit_ts })
             };

@@ -99,7 +99,7 @@ impl SendWatcher {
     /// ```
     pub async fn next(&mut self) -> Result<WatchBatch, Error> {
         loop {
-            let batch: WatchBatch = self.poll().await?;
+            let batch = self.poll().await?;
             self.position.clone_from(&batch.position);
             if std::mem::replace(&mut self.mark, batch.mark) < batch.mark
                 || !batch.events.is_empty()
@@ -111,8 +111,8 @@ impl SendWatcher {
 
     /// Waits for a batch, which may be empty. Quiet watches take no places from other calls.
     async fn poll(&self) -> Result<WatchBatch, Error> {
-        let range: WatchRange = self.range.clone();
-        let from: WatchFrom = WatchFrom::Position(self.position.clone());
+        let range = self.range.clone();
+        let from = WatchFrom::Position(self.position.clone());
         let (mut caller, answered) = oneshot::channel();
         let begun_in = self.cluster;
         let poll = async move |cluster: Cluster| {

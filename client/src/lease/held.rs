@@ -214,7 +214,7 @@ async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant,
 /// Wakes the thread regularly until the result is dropped. The system's timers may stand still
 /// during a suspension, so a long sleep would end long after the lease.
 fn stay_awake(cluster: &Cluster) -> Rc<()> {
-    let renewals: &Renewals = &cluster.known.renewals;
+    let renewals = &cluster.known.renewals;
     let running = renewals.awake.borrow().upgrade();
     running.unwrap_or_else(|| {
         let awake = Rc::new(());
@@ -248,7 +248,7 @@ fn renew(cluster: &Cluster, id: LeaseId, end: Instant) -> oneshot::Receiver<Opti
             sleep(GATHER_FOR).await;
             let (ids, senders): (Vec<_>, Vec<_>) =
                 cluster.known.renewals.due.take().into_iter().unzip();
-            let left: Duration = cluster.known.renewals.first_end.get().since(now());
+            let left = cluster.known.renewals.first_end.get().since(now());
             let (sent, states) = keep_alive::send(&cluster, &ids, left).await.unwrap_or_default();
             for (sender, state) in senders.into_iter().zip(states) {
                 // The lease may have been dropped.

@@ -72,11 +72,11 @@ pub(super) async fn send(
     });
     let ordinary: LocalBoxFuture<'_, Result<Renewed, Error>> = boxed(|| async move {
         timeout((left / OVERDUE_PARTS).min(OVERDUE_MAX), failure).await;
-        let sent: Instant = now();
+        let sent = now();
         // The shared connections may be full of the client's own writes.
-        let cluster: &Cluster = &cluster.with_own_connections();
+        let cluster = &cluster.with_own_connections();
         let ask = async |cluster: &Cluster| cluster.keep_alive(ids).await;
-        let states: Vec<LeaseState> = failover::at_keeper(cluster, ask).await?;
+        let states = failover::at_keeper(cluster, ask).await?;
         note_connection(cluster);
         Ok((sent, states))
     });
@@ -84,10 +84,10 @@ pub(super) async fn send(
 }
 
 async fn over_last_connection(cluster: &Cluster, ids: &[LeaseId]) -> Result<Renewed, Error> {
-    let last: Option<Connection> = cluster.known.renewals.last.0.borrow().clone();
-    let connection: Connection = last.ok_or(Error::Ended)?;
-    let connection: Connection = connection.with_timeout(cluster.options.call_timeout);
-    let sent: Instant = now();
+    let last = cluster.known.renewals.last.0.borrow().clone();
+    let connection = last.ok_or(Error::Ended)?;
+    let connection = connection.with_timeout(cluster.options.call_timeout);
+    let sent = now();
     let mut states: Vec<LeaseState> = Vec::with_capacity(ids.len());
     for ids in ids.chunks(AT_ONCE_MAX) {
         let call = LeaseCall { action: LeaseAction::KeepAlive(ids.to_vec()), user: String::new() };

@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::holding::NextRegion;
 use crate::raw::mismatch;
 use crate::retry::Failure;
-use crate::windows::{Admitted, Beginning};
+use crate::windows::Beginning;
 use crate::{ClientError, ColumnFamily, Error, Page, Refusal, Scan};
 use pinion_capnp::txn::RegionLocator;
 use pinion_capnp::{RawCall, RawReply, RawRequest};
@@ -109,9 +109,9 @@ impl Cluster {
             ..scan.clone()
         };
         let mut request = RawRequest::new(RawCall::of_scan(part, with_ttls));
-        let admitted: Admitted =
+        let admitted =
             self.admit_raw(&entry, Beginning::Scan, retry).await.map_err(Failure::Final)?;
-        let reply: RawReply = self.try_raw(&entry, &mut request, retry).await?;
+        let reply = self.try_raw(&entry, &mut request, retry).await?;
         admitted.answer(retry.time());
         match reply {
             RawReply::Page(page) => Ok((entry.region.clone(), page)),

@@ -542,7 +542,7 @@ pub(super) fn async_path<'a>(
 ) -> Option<CommitPath> {
     let others = keys.filter(|key| *key != primary);
     let secondaries: Vec<Bytes> = others.map(|key| key.caller_key().into()).collect();
-    let fits: bool = secondaries.iter().map(Bytes::len).sum::<usize>() <= ASYNC_KEY_BYTES_MAX;
+    let fits = secondaries.iter().map(Bytes::len).sum::<usize>() <= ASYNC_KEY_BYTES_MAX;
     fits.then_some(CommitPath::Async { secondaries })
 }
 

@@ -7,7 +7,7 @@ use super::lists::{Commit, Read, Unfinished};
 use super::{Transaction, TxnOptions};
 use crate::windows::{Admitted, Beginning};
 use crate::{Cluster, Error};
-use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;
 use pinion_runtime::{Instant, now};
 use pinion_txn::lease::record::is_near;
@@ -67,7 +67,7 @@ impl Draft {
             return None;
         }
         let own = |key: Key| {
-            let found: Option<Found> = self.own_version(&key);
+            let found = self.own_version(&key);
             (key, found)
         };
         let slots: Vec<(Key, Option<Found>)> = keys.map(own).collect();
@@ -78,7 +78,7 @@ impl Draft {
         for (key, _) in slots.iter().filter(|(_, found)| found.is_none()) {
             self.note_read(key);
         }
-        let mut read: Read = Read::of(slots, self.start_ts, &self.options);
+        let mut read = Read::of(slots, self.start_ts, &self.options);
         read.deadline = self.deadline;
         read.beginning = (!self.has_begun).then_some(Beginning::Transaction);
         Some(read)
@@ -170,7 +170,7 @@ impl Cluster {
 
     /// The transaction that has done the steps of a draft.
     pub fn transaction_of(&self, draft: Draft) -> Box<Transaction> {
-        let mut transaction: Transaction = self.transaction_at(draft.start_ts, draft.options);
+        let mut transaction = self.transaction_at(draft.start_ts, draft.options);
         transaction.begun = draft.begun;
         transaction.snapshot.deadline = draft.deadline;
         transaction.snapshot.has_begun.set(draft.has_begun);
@@ -187,16 +187,16 @@ impl Cluster {
         mut draft: Draft,
         end: impl FnOnce(Result<Timestamp, Box<Transaction>>) + 'static,
     ) {
-        let sent: Instant = now();
-        let deadline: Instant = draft.deadline.unwrap_or(sent + draft.options.timeout);
+        let sent = now();
+        let deadline = draft.deadline.unwrap_or(sent + draft.options.timeout);
         if sent < deadline && draft.writes.is_empty() {
             return end(Ok(draft.start_ts));
         }
         let Some(admitted) = self.admit_draft(&draft).filter(|_| sent < deadline) else {
             return end(Err(self.transaction_of(draft)));
         };
-        let is_strict: bool = draft.options.strict;
-        let mut commit: Commit = Commit {
+        let is_strict = draft.options.strict;
+        let mut commit = Commit {
             start_ts: draft.start_ts,
             read_ts: (!draft.seen.is_empty()).then_some(draft.start_ts),
             observed_ts: self.known.clocks.observed(),
@@ -205,7 +205,7 @@ impl Cluster {
             lock_wait: draft.options.lock_wait,
             mutations: draft.take_writes(),
         };
-        let cluster: Self = self.clone();
+        let cluster = self.clone();
         let end = move |outcome: Result<Timestamp, Box<Unfinished>>| {
             if outcome.is_ok() {
                 admitted.answer(deadline.since(sent));
@@ -217,8 +217,8 @@ impl Cluster {
         if !is_strict {
             return self.list_commit(commit, end);
         }
-        let lane: TrafficClass = Scope::traffic_class();
-        let cluster: Self = self.clone();
+        let lane = Scope::traffic_class();
+        let cluster = self.clone();
         self.list_timestamp(deadline, move |issued: Option<Result<Timestamp, Error>>| {
             let Some(Ok(issued)) = issued else { return end(Err(Unfinished::unsent(commit))) };
             commit.observed_ts = issued;
@@ -240,7 +240,7 @@ impl Cluster {
 
     fn resume(&self, mut draft: Draft, unfinished: Box<Unfinished>) -> Box<Transaction> {
         draft.writes.clone_from(&unfinished.commit.mutations);
-        let transaction: Box<Transaction> = self.transaction_of(draft);
+        let transaction = self.transaction_of(draft);
         if !unfinished.answers.is_empty() {
             transaction.unfinished.replace(Some(unfinished));
         }

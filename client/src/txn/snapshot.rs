@@ -86,7 +86,7 @@ impl Cluster {
         let options = TxnOptions { timeout, lock_wait, ..TxnOptions::default() };
         let mut snapshot = Snapshot::new(self.clone(), read.at, &options);
         snapshot.deadline = read.deadline;
-        let mut retry: Retry = snapshot.retry();
+        let mut retry = snapshot.retry();
         retry.deadline = read.ends_at.unwrap_or(retry.deadline);
         if failures.0.is_empty() && pinion_runtime::now() >= retry.deadline {
             return Err(Error::timed_out(timeout));
@@ -244,7 +244,7 @@ impl Snapshot {
     pub(super) async fn find_few(&self, slots: Vec<(Key, Option<Found>)>) -> Result<Read, Error> {
         let retry = self.retry();
         let options = TxnOptions { timeout: self.timeout, ..TxnOptions::default() };
-        let read: Read = Read::of(slots, self.read_ts(), &options);
+        let read = Read::of(slots, self.read_ts(), &options);
         let Some((first, _)) = read.slots.first() else { return Ok(read) };
         let mut admitted = self.admit(first.stored(), self.beginning, &retry).await?;
         let mut listed = (read, Failures::default());
@@ -271,7 +271,7 @@ impl Snapshot {
         retry: Retry,
         admitted: Admitted,
     ) -> Result<Read, Error> {
-        let admitted: Cell<Admitted> = Cell::new(admitted);
+        let admitted = Cell::new(admitted);
         let find = async |(index, (key, slot)): (usize, &mut (Key, Option<Found>))| {
             let found: Result<Found, Error> = match slot.take() {
                 Some(found) => {

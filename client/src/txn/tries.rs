@@ -66,9 +66,9 @@ impl Transaction {
     /// Gives the transaction up, and returns what [`Self::follow`] needs for the next try.
     pub fn into_footprint(self) -> Footprint {
         let (mut footprint, seen) = (self.footprint.take(), self.seen.take());
-        let is_first: bool = footprint.first_ts.is_none();
+        let is_first = footprint.first_ts.is_none();
         footprint.first_ts.get_or_insert(self.start_ts);
-        let mut used: Vec<Key> = take(&mut footprint.of_commit);
+        let mut used = take(&mut footprint.of_commit);
         used.extend(self.writes.take().into_keys());
         used.append(&mut footprint.awaited);
         used.extend(self.locking.promised.take().into_keys());

@@ -122,9 +122,9 @@ pub(super) fn start(
     caller: Option<oneshot::Sender<NextTry>>,
     first: Option<FirstTry>,
 ) {
-    let cluster: Cluster = cluster.clone();
+    let cluster = cluster.clone();
     spawn(async move {
-        let caller: Rc<WaitingCaller> = Rc::new(WaitingCaller(RefCell::new(caller)));
+        let caller = Rc::new(WaitingCaller(RefCell::new(caller)));
         let done = catch_panic(run(&cluster, options, terms.repeats, &caller, first)).await;
         if let Some(caller) = caller.0.take() {
             drop(caller.send(NextTry::Done(done.map_err(|error| cluster.explain(error)))));
@@ -141,9 +141,9 @@ async fn run(
     first: Option<FirstTry>,
 ) -> Result<Timestamp, Error> {
     let (first, requests) = first.map(|it| (it.transaction, it.requests)).unzip();
-    let of_first: Cell<Option<Option<Requests>>> = Cell::new(requests);
+    let of_first = Cell::new(requests);
     let work = async |transaction: &Transaction| {
-        let requests: Requests = match of_first.take() {
+        let requests = match of_first.take() {
             None => hand_out(transaction, caller)?,
             Some(Some(requests)) => requests,
             Some(None) if transaction.is_committing() => return Ok(()),
@@ -152,11 +152,11 @@ async fn run(
         serve(transaction, requests, caller).await
     };
     if repeats {
-        let wait_policy: WaitPolicy = WaitPolicy::of(caller.clone());
+        let wait_policy = WaitPolicy::of(caller.clone());
         return Ok(cluster.go_on_until_committed(first, options, wait_policy, work).await?.1);
     }
     let timeout = options.timeout;
-    let transaction: Transaction = match first {
+    let transaction = match first {
         Some(first) => *first,
         None => {
             let begun = cluster.known.timer.until(now() + timeout, cluster.begin(options)).await;
@@ -170,7 +170,7 @@ async fn run(
 /// Hands a try to the caller.
 fn hand_out(transaction: &Transaction, caller: &WaitingCaller) -> Result<Requests, Error> {
     let (owner, requests) = Owner::new(Buffer::default());
-    let next: NextTry = NextTry::Try(Try::of_owner(transaction.start_ts(), owner));
+    let next = NextTry::Try(Try::of_owner(transaction.start_ts(), owner));
     caller.0.take().ok_or(Error::Ended)?.send(next).map_err(|_| Error::Ended)?;
     Ok(requests)
 }

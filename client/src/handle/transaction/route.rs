@@ -33,7 +33,7 @@ impl Try {
     }
 
     pub(super) fn of_draft(terms: Terms, draft: Draft) -> Self {
-        let start_ts: Timestamp = draft.start_ts();
+        let start_ts = draft.start_ts();
         Self { start_ts, draft: Mutex::new(Some((terms, draft))), owner: OnceLock::new() }
     }
 
@@ -59,12 +59,12 @@ impl Try {
         keys: &[impl AsRef<[u8]>],
     ) -> Option<Result<Read, Error>> {
         let answered = self.with_draft(|terms, draft| {
-            let read: Read = draft.read(keys.iter().map(|key| Key::new(key.as_ref())))?;
+            let read = draft.read(keys.iter().map(|key| Key::new(key.as_ref())))?;
             let (caller, answered) = oneshot::channel();
             drop(terms.client.steps.send(Step::Read(terms.cluster, read, caller)));
             Some(answered)
         })??;
-        let read: Result<Read, Error> = answered.await.unwrap_or(Err(Error::Ended));
+        let read = answered.await.unwrap_or(Err(Error::Ended));
         if read.is_ok() {
             self.with_draft(|_, draft| draft.note_answer());
         }
@@ -103,7 +103,7 @@ impl Try {
             }
             None => self.owner().end(result, caller),
         };
-        let next: NextTry = match sent {
+        let next = match sent {
             Ok(()) => next.await.unwrap_or_else(|_| owner::lost_commit()),
             Err(error) => NextTry::Done(Err(error)),
         };
@@ -116,8 +116,8 @@ impl Try {
     /// `None` unless it is a draft that takes the change.
     fn write_draft(&self, key: &[u8], bytes: usize, change: impl FnOnce() -> Change) -> Option<()> {
         self.with_draft(|_, draft| {
-            let is_small: bool = !key.is_empty() && draft.has_capacity(1, key.len() + bytes);
-            let mutation: Mutation = is_small.then(|| Mutation::new(Key::new(key), change()))?;
+            let is_small = !key.is_empty() && draft.has_capacity(1, key.len() + bytes);
+            let mutation = is_small.then(|| Mutation::new(Key::new(key), change()))?;
             draft.takes(std::slice::from_ref(&mutation)).then(|| draft.write(mutation))
         })?
     }

@@ -9,10 +9,10 @@ use super::owner::{self, FirstTry, NextTry, Requests, Terms};
 use super::route::Try;
 use crate::handle::catch_panic;
 use crate::handle::following::Current;
-use crate::{Cluster, Draft, Error, Read, Timestamp, TxnOptions};
+use crate::{Cluster, Draft, Error, Read, TxnOptions};
 use futures_channel::oneshot;
 use futures_util::TryFutureExt as _;
-use pinion_runtime::{Instant, now, spawn, yield_now};
+use pinion_runtime::{now, spawn, yield_now};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
@@ -48,7 +48,7 @@ impl Steps {
             return Err(Error::Ended);
         }
         state.steps.push(step);
-        let taker: Option<Waker> = state.taker.take();
+        let taker = state.taker.take();
         drop(state);
         taker.into_iter().for_each(Waker::wake);
         Ok(())
@@ -84,7 +84,7 @@ impl StepReceiver {
 impl Drop for StepReceiver {
     fn drop(&mut self) {
         let closed = StepQueue { is_closed: true, ..StepQueue::default() };
-        let left: StepQueue = std::mem::replace(&mut *self.0.lock(), closed);
+        let left = std::mem::replace(&mut *self.0.lock(), closed);
         drop(left);
     }
 }
@@ -105,8 +105,8 @@ impl Step {
             Self::Begin(terms, options, caller) => begin(cluster, terms, options, caller),
             Self::Read(_, read, caller) => start_read(cluster, read, caller),
             Self::Commit(terms, draft, caller) => {
-                let options: TxnOptions = draft.options().clone();
-                let own: Cluster = cluster.clone();
+                let options = draft.options().clone();
+                let own = cluster.clone();
                 cluster.commit_draft(draft, move |end| match end {
                     Ok(commit_ts) => drop(caller.send(NextTry::Done(Ok(commit_ts)))),
                     Err(transaction) => {
@@ -116,7 +116,7 @@ impl Step {
                 });
             }
             Self::HandOver(terms, draft, requests) => {
-                let options: TxnOptions = draft.options().clone();
+                let options = draft.options().clone();
                 let transaction = cluster.transaction_of(draft);
                 let first = FirstTry { transaction, requests: Some(requests) };
                 owner::start(cluster, terms, options, None, Some(first));
@@ -127,15 +127,14 @@ impl Step {
 
 fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::Sender<NextTry>) {
     let terms = Terms { cluster: cluster.id(), ..terms };
-    let begun: Instant = now();
-    let deadline: Instant = begun + options.timeout;
-    let own: Cluster = cluster.clone();
+    let begun = now();
+    let deadline = begun + options.timeout;
+    let own = cluster.clone();
     cluster.list_timestamp(deadline, move |issued| {
-        let issued: Result<Timestamp, Error> =
-            issued.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
+        let issued = issued.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
         drop(caller.send(match issued {
             Ok(start_ts) => {
-                let deadline: Option<Instant> = terms.repeats.then_some(deadline);
+                let deadline = terms.repeats.then_some(deadline);
                 NextTry::Try(Try::of_draft(terms, own.draft((start_ts, begun), options, deadline)))
             }
             Err(error) => NextTry::Done(Err(own.explain(error))),
@@ -144,7 +143,7 @@ fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::
 }
 
 fn start_read(cluster: &Cluster, read: Read, caller: oneshot::Sender<Result<Read, Error>>) {
-    let own: Cluster = cluster.clone();
+    let own = cluster.clone();
     cluster.list_read(read, move |read, failures| {
         if read.is_complete() && !read.is_late() {
             return drop(caller.send(Ok(read)));

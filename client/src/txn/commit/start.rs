@@ -8,8 +8,8 @@ use crate::txn::{ReadSet, Transaction};
 use crate::windows::{Admitted, Beginning};
 use futures_channel::oneshot;
 use pinion_runtime::compiled_once;
+use pinion_txn::Key;
 use pinion_txn::command::{CommitPath, Prewritten};
-use pinion_txn::{Key, Mutation};
 use pinion_types::Timestamp;
 use std::cell::Cell;
 
@@ -104,7 +104,7 @@ impl Transaction {
         let may_have_locks = Cell::new(false);
         let mut commit = Committer::new(self, &whole, &may_have_locks);
         commit.reads_to_validate = reads_to_validate;
-        let mutations: Vec<Mutation> = std::mem::take(&mut whole.mutations);
+        let mutations = std::mem::take(&mut whole.mutations);
         // Most commits end with their first call. They need none of the large future of `go_on`.
         let commit_ts = match commit.only_region(&mutations) {
             None => commit.go_on(mutations, Vec::new()).await?,
@@ -129,7 +129,7 @@ impl Transaction {
         commit.path = path;
         let answers = answers.into_iter().map(|(range, it)| (whole.mutations[range].to_vec(), it));
         let answers: Vec<Answered> = answers.collect();
-        let commit_ts: Timestamp = commit.go_on(whole.mutations, answers).await?;
+        let commit_ts = commit.go_on(whole.mutations, answers).await?;
         commit.cluster.known.clocks.observe(commit_ts);
         Ok(commit_ts)
     }

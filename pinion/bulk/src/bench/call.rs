@@ -154,8 +154,8 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn new(cluster: &Cluster, options: &BenchOptions) -> anyhow::Result<Self> {
-        let client: Cluster = cluster.with_own_connections().with_timeout(options.call_timeout());
-        let thin: Option<ThinClient> = thin::connect(options).await?;
+        let client = cluster.with_own_connections().with_timeout(options.call_timeout());
+        let thin = thin::connect(options).await?;
         Ok(Self { client, thin, snapshot: RefCell::default() })
     }
 

@@ -89,7 +89,7 @@ impl Offered {
 
     /// The operations a second that were sent, and those that succeeded.
     pub(super) fn rates(&self, length: Duration) -> [f64; 2] {
-        let seconds: f64 = length.as_secs_f64().max(f64::EPSILON);
+        let seconds = length.as_secs_f64().max(f64::EPSILON);
         [self.0.iter().sum(), self.count(Fate::Succeeded)].map(|count| real(count) / seconds)
     }
 

@@ -175,7 +175,7 @@ impl Pacer {
         self.flight.borrow_mut().note_held(&self.run, planned, time);
         self.flight.borrow_mut().full_since = None;
         if time < planned {
-            let tick: Duration = self.flight.borrow().tick.length();
+            let tick = self.flight.borrow().tick.length();
             self.timer.wait(planned, tick, || self.flight.borrow().calls > 0).await;
             self.flight.borrow_mut().spread.end_group();
             self.burst_start = now();
@@ -191,7 +191,7 @@ impl Pacer {
         let mut flight = self.flight.borrow_mut();
         flight.calls += 1;
         flight.bytes += bytes;
-        let has_slot: bool = flight.free_slots > 0;
+        let has_slot = flight.free_slots > 0;
         flight.free_slots -= usize::from(has_slot);
         Permit { has_slot, bytes }
     }
@@ -223,7 +223,7 @@ impl Pacer {
                     break;
                 }
                 // The calls of the present tick wait for its end, to share a packet.
-                let overdue: Duration = time.since(run.start).saturating_sub(flight.tick.length());
+                let overdue = time.since(run.start).saturating_sub(flight.tick.length());
                 let due = schedule.borrow_mut().take_overdue(overdue);
                 let Some(due) = due else { break };
                 planned = run.start + due;
@@ -274,14 +274,14 @@ fn bytes_of(call: &Call, run: &Run, scan_pairs: u64) -> u64 {
 
 impl Flight {
     fn new(plan: &Plan, connections: usize) -> Self {
-        let has_deadline: bool = plan.options.deadline.is_some();
-        let window: Window = match plan.interface {
+        let has_deadline = plan.options.deadline.is_some();
+        let window = match plan.interface {
             _ if has_deadline => Window::fixed(OFFERED_CALLS_MAX),
             _ if !plan.grows() => Window::new(0),
             Interface::Raw => Window::new(CALLS_IN_FLIGHT_MAX),
             Interface::Txn => Window::new(TRANSACTIONS_IN_FLIGHT_MAX),
         };
-        let depth: usize = plan.options.depth;
+        let depth = plan.options.depth;
         let spread = Spread::new(connections, if plan.grows() { usize::MAX } else { depth });
         Self {
             window,

@@ -56,12 +56,12 @@ impl Spread {
         if !is_busy && planned >= self.group_end {
             self.end_group();
         }
-        let connection: usize = self.current.unwrap_or_else(|| {
+        let connection = self.current.unwrap_or_else(|| {
             self.group_calls = 0;
             self.group_end = planned + GROUP_SPAN_MAX;
             self.ready.pop().expect("the pacer bounds the calls in flight").0.1
         });
-        let counts: &mut ConnectionCounts = &mut self.connections[connection];
+        let counts = &mut self.connections[connection];
         counts.calls += 1;
         counts.in_flight += 1;
         self.current = (counts.in_flight < self.depth).then_some(connection);
@@ -74,7 +74,7 @@ impl Spread {
 
     /// Notes that a call of the connection has ended.
     pub(super) fn give_back(&mut self, connection: usize) {
-        let counts: &mut ConnectionCounts = &mut self.connections[connection];
+        let counts = &mut self.connections[connection];
         if counts.in_flight == self.depth {
             self.ready.push(Reverse((counts.calls, connection)));
         }

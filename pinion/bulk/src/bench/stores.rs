@@ -124,7 +124,7 @@ impl Observed {
 
     /// The largest share of the time between two times that was stolen from a store or the client.
     pub(super) fn stolen(&self, from: Duration, to: Duration) -> f64 {
-        let window: TimeRange = self.window(from.as_secs_f64(), to.as_secs_f64());
+        let window = self.window(from.as_secs_f64(), to.as_secs_f64());
         self.tracks().map(|(_, track)| track.stolen_share(window)).fold(0.0, f64::max)
     }
 

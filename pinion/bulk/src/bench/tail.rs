@@ -22,7 +22,7 @@ pub(super) fn warnings(steps: &[Tally]) -> Vec<String> {
     let steps = steps.iter().filter(|step| step.is_kept.is_none() || step.is_confirmation);
     let warn = |explain: fn(&Tally) -> Option<String>| {
         let mut found = steps.clone().filter_map(explain);
-        let first: String = found.next()?;
+        let first = found.next()?;
         Some(match found.count() {
             0 => first,
             others => format!("{first} The same holds for {others} more of the rates."),
@@ -34,7 +34,7 @@ pub(super) fn warnings(steps: &[Tally]) -> Vec<String> {
 /// The p99 of the answered calls in nanoseconds, if the step is an open loop and has enough calls.
 fn p99(step: &Tally) -> Option<u64> {
     let calls = all(&step.latencies);
-    let has_p99: bool = step.lateness.is_some() && has_enough(calls.len(), "p99");
+    let has_p99 = step.lateness.is_some() && has_enough(calls.len(), "p99");
     has_p99.then(|| calls.value_at_quantile(0.99))
 }
 
@@ -43,9 +43,9 @@ fn at_rate(step: &Tally) -> String {
 }
 
 fn lateness(step: &Tally) -> Option<String> {
-    let latency: u64 = p99(step)?;
+    let latency = p99(step)?;
     // A client with time to spare holds calls back only because the stores do not answer.
-    let is_held: bool = step.held + step.order_waits > step.planned_length() / HELD_PARTS;
+    let is_held = step.held + step.order_waits > step.planned_length() / HELD_PARTS;
     if is_held && step.client.busy < SATURATED {
         return None;
     }
@@ -55,7 +55,7 @@ fn lateness(step: &Tally) -> Option<String> {
             services.add(times).expect("both have the same bounds");
         }
     }
-    let service: u64 = services.value_at_quantile(0.99);
+    let service = services.value_at_quantile(0.99);
     (latency >= LATENESS_FACTOR * service).then(|| {
         format!(
             "The client's own lateness decides the p99{}: it is {}, but {} from the sending.",
@@ -68,7 +68,7 @@ fn lateness(step: &Tally) -> Option<String> {
 
 fn stolen(step: &Tally) -> Option<String> {
     let latency = Duration::from_nanos(p99(step)?);
-    let time: Duration = step.planned_length().mul_f64(step.stolen);
+    let time = step.planned_length().mul_f64(step.stolen);
     // No call waits for the host longer than all thefts together last.
     (step.stolen >= STOLEN_SHARE_MIN && time >= STOLEN_MIN.max(latency / 2)).then(|| {
         format!(

@@ -53,7 +53,7 @@ pub(super) async fn run(
             Err(Error::Refused(
                 Refusal::ServerBusy { retry_after } | Refusal::RateLimited { retry_after },
             )) if now() + retry_after < deadline => {
-                let left: Duration = deadline.since(now() + retry_after);
+                let left = deadline.since(now() + retry_after);
                 sleep(retry_after).await;
                 transaction = begin(left)?;
             }

@@ -59,19 +59,19 @@ impl Tick {
         if self.period_calls >= PERIOD_CALLS_MIN && time >= self.period_start + PERIOD_MIN {
             self.period_start = time;
             let Usage { busy, elapsed, .. } = self.meter.read(0);
-            let interval: Duration = elapsed.div_f64(real(std::mem::take(&mut self.period_calls)));
+            let interval = elapsed.div_f64(real(std::mem::take(&mut self.period_calls)));
             self.adapt(busy.div_duration_f64(elapsed), interval);
         }
     }
 
     /// `interval` is the mean time from one call to the next.
     fn adapt(&mut self, busy: f64, interval: Duration) {
-        let length: Duration = match busy {
+        let length = match busy {
             BUSY.. => self.length.mul_f64(STEP),
             RELAXED.. => self.length,
             _ => self.length.div_f64(STEP),
         };
-        let useful: Duration = interval.mul_f64(real(self.group_max - 1));
+        let useful = interval.mul_f64(real(self.group_max - 1));
         self.length = length.min(useful).clamp(TICK_MIN, TICK_MAX);
     }
 }

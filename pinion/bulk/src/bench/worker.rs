@@ -194,7 +194,7 @@ impl Run {
     }
 
     fn note_error(&self, error: Error, planned: Instant, done: Instant) -> CallResult {
-        let is_offered: bool = self.plan.options.deadline.is_some();
+        let is_offered = self.plan.options.deadline.is_some();
         let call_result = match error {
             Error::Refused(_)
             | Error::Undetermined(_)

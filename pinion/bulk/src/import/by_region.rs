@@ -25,7 +25,7 @@ pub(super) async fn write(import: &Import, client: &Cluster) -> Result<usize, Er
     let mut start: usize = 0;
     while start < keys.len() {
         let count = client.count_in_first_region(&keys[start..]).await.filter(|count| *count > 0);
-        let end: usize = count.map_or(keys.len(), |count| start + count);
+        let end = count.map_or(keys.len(), |count| start + count);
         regions.push(&pairs[start..end]);
         start = end;
     }
@@ -49,12 +49,12 @@ async fn write_region(
     client: &Cluster,
     mut pairs: &[Put<'_>],
 ) -> Result<usize, Error> {
-    let message_bytes: usize = import.message_bytes_max.unwrap_or(usize::MAX);
-    let mut bytes_max: usize = ONE_PHASE_BYTES_MAX.min(message_bytes.saturating_sub(HEADER_BYTES));
+    let message_bytes = import.message_bytes_max.unwrap_or(usize::MAX);
+    let mut bytes_max = ONE_PHASE_BYTES_MAX.min(message_bytes.saturating_sub(HEADER_BYTES));
     let mut written: usize = 0;
     while !pairs.is_empty() {
         let (batch, bytes) = first_batch(pairs, bytes_max);
-        let is_bulk: bool = bytes <= bytes_max;
+        let is_bulk = bytes <= bytes_max;
         match import.commit(client, &batch, is_bulk).await {
             Ok(count) => {
                 written += count;
@@ -76,7 +76,7 @@ fn first_batch(pairs: &[Put<'_>], bytes_max: usize) -> (Operations, usize) {
     let mut batch = Operations::default();
     let mut bytes: usize = 0;
     for (key, value, _) in pairs.iter().take(TXN_PAIRS_MAX) {
-        let with_pair: usize = bytes + key.len() + value.len() + PAIR_BYTES;
+        let with_pair = bytes + key.len() + value.len() + PAIR_BYTES;
         if with_pair > bytes_max && !batch.is_empty() {
             break;
         }

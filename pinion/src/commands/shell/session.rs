@@ -8,7 +8,7 @@ use pinion_client::{At, Error, Scan, Transaction, TxnRange};
 use pinion_console::connection::ConnectArguments;
 use pinion_console::exit;
 use pinion_console::failure::{Failure, warn};
-use pinion_console::printer::{Output, Printer, json_line, line};
+use pinion_console::printer::{Output, json_line, line};
 use pinion_console::signals::Signals;
 use pinion_console::text::{Notation, after};
 use pinion_types::ColumnFamily;
@@ -204,7 +204,7 @@ impl Open {
     }
 
     async fn run(&mut self, request: TxnRequest, call: &txn::TxnContext) -> anyhow::Result<()> {
-        let printer: &Printer = &call.printer;
+        let printer = &call.printer;
         match request {
             TxnRequest::Get { key, at, .. } if at.is_default() => {
                 printer.value(&key, self.transaction.get(&key).await?.as_deref(), false)?;

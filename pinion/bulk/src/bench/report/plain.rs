@@ -87,7 +87,7 @@ impl Report<'_> {
         header.extend(failures.iter().map(|(_, name)| name));
         let mut table = Table::new(&header);
         for step in &self.outcome.steps {
-            let rates: [f64; 2] = step.offered.rates(step.planned_length());
+            let rates = step.offered.rates(step.planned_length());
             let counts = failures.iter().map(|(fate, _)| real(step.offered.count(*fate)));
             table.row(rates.into_iter().chain(counts).map(short_count).collect());
         }

@@ -42,7 +42,7 @@ pub(super) fn of(store: Option<u64>, track: &Track, run: TimeRange) -> Vec<Store
         .outages(run)
         .map(|(outage, window)| StoreEvent::of_outage(store, outage, window))
         .collect();
-    let is_in_p99: bool = track.stolen_share(run) >= STOLEN_SHARE_MIN;
+    let is_in_p99 = track.stolen_share(run) >= STOLEN_SHARE_MIN;
     for (kind, figure, share_min) in [
         ("election", Metric::Elections, 0.0),
         ("split", Metric::Splits, 0.0),
