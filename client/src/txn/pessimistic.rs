@@ -32,11 +32,11 @@ use std::time::Duration;
 /// How long a call waits in line for a transaction that has no locks, and so is in no deadlock.
 const WAIT_ALONE: Duration = Duration::from_millis(500);
 /// How long the first call of another one waits at most, and later ones. It reports to the deadlock
-/// detector between calls. Stores that know early reports answer sooner.
+/// detector between calls. The store answers sooner when an early report is due.
 const REPORT_AFTER: Duration = Duration::from_millis(20);
 const REPORT_EVERY: Duration = Duration::from_millis(100);
-/// How long a transaction waits for the prewritten lock of an older one. That one may be of an
-/// earlier release, which waits for pessimistic locks and reports nothing.
+/// How long a transaction waits for the prewritten lock of an older one. It then gives way, in
+/// case the two are in a deadlock that the detector does not see.
 const BEHIND_OLDER_MAX: Duration = Duration::from_secs(1);
 /// Bytes of the values that a transaction keeps from its locks. It reads others when it needs them.
 const KEPT_BYTES_MAX: usize = 1 << 20;
