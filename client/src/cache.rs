@@ -16,7 +16,7 @@ pub(crate) struct Entry {
     last_leader: Cell<Option<StoreId>>,
     /// The latest term in which a search has found a leader.
     term: Cell<Term>,
-    /// The count of its leaders' answers, which wraps, and the lane of the last one.
+    /// The count of its leaders' answers, which wraps, and the traffic class of the last one.
     answers: Cell<(u32, TrafficClass)>,
 }
 

@@ -484,7 +484,7 @@ impl Cluster {
         if !self.known.stores.borrow_mut().try_begin_refresh(store, region) {
             return;
         }
-        // The lane of the call that raised the question has a connection already.
+        // The traffic class of the call that raised the question has a connection already.
         let (cluster, scope) = (self.clone(), Scope::new(Scope::traffic_class()));
         drop(spawn(async move {
             let asked =

@@ -71,7 +71,7 @@ pub enum Error {
         /// The store's cluster.
         actual: u64,
     },
-    /// A store failed in a way that another try does not mend.
+    /// A store failed in a way that another try does not fix.
     #[error(transparent)]
     Failed(ClientError),
     /// No store has such a region.

@@ -67,7 +67,7 @@ use transaction::{StepReceiver, Steps};
 /// A call goes on when its future is dropped, so that does not undo a write.
 #[derive(Clone)]
 pub struct Client {
-    /// A caller that waits for room and is not polled again holds up no other caller.
+    /// A caller that waits for memory and is not polled again holds up no other caller.
     queue: Arc<queue::Sender>,
     steps: Arc<Steps>,
     id: u64,

@@ -107,7 +107,7 @@ impl StoreList {
         self.known.keys().copied().collect()
     }
 
-    /// The core whose turn it is. The next turn is that of another store.
+    /// The core at `cursor`. The next cursor gives a core of another store.
     pub(crate) fn round_robin(&self, cursor: u64) -> (StoreId, CoreId) {
         let mut stores = self.stores();
         stores.retain(|store| !self.known[store].record.addresses.is_empty());

@@ -3,7 +3,7 @@
 //! A [`Transaction`] reads one snapshot and its own writes, and keeps the writes until it commits.
 //! [`Cluster::transact`] runs one until it commits. [`Cluster::snapshot`] reads without writing.
 //!
-//! - `timestamps`: one question to the oracle for all who wait;
+//! - `timestamps`: one request to the oracle for all who wait;
 //! - `region`: a call for keys of one region, and of several;
 //! - `locks`: the locks of transactions under way;
 //! - `resolve`: what became of a transaction whose lock is in the way;
@@ -15,9 +15,9 @@
 //! - `thin`: transactions that a store runs;
 //! - `confined`: the steps of a client with prefixes, whose transactions a store runs;
 //! - `lists`: one call for the same step of many transactions; `by_core`: for one caller's keys;
-//! - `draft`: a small transaction as plain state;
+//! - `draft`: a small transaction that runs without a task;
 //! - `versions`: which versions are kept, and what they are;
-//! - `pessimistic`: waiting in line for keys; `held`: keeping those locks, and giving them up;
+//! - `pessimistic`: waiting in the queues of keys; `held`: keeping those locks, and giving them up;
 //! - `key_queues`: the waiters of one client; `caller`: when a store stops waiting for somebody;
 //! - `free`: locking the first free keys of a range;
 //! - `leased`: keys with leases, and demands that leases live;
@@ -412,7 +412,7 @@ impl Cluster {
                     self.known.clocks.observe(commit_ts);
                     return Ok(commit_ts);
                 }
-                // A transaction keeps its place in the line for the key.
+                // A transaction keeps its position in the queue for the key.
                 Ok(Err(TxnRefusal::Locked(lock))) if lock.ttl_ms == PESSIMISTIC_TTL_MS => {
                     let left = retry.deadline.since(pinion_runtime::now());
                     let written = Box::pin(self.write_all(&mutations, left, timeout)).await;
@@ -502,7 +502,7 @@ impl Transaction {
         Self { snapshot: self.snapshot.with_deadline(deadline), ..self }
     }
 
-    /// Lets its calls go before new work, because it has had its turn elsewhere.
+    /// Lets its calls go before new work, because it was admitted elsewhere.
     #[doc(hidden)]
     pub fn wait_in_no_window(&self) {
         self.snapshot.has_begun.set(true);

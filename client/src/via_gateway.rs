@@ -167,7 +167,7 @@ pub(crate) fn time_for_store(deadline: Instant) -> Duration {
     left.saturating_add(left / 8).saturating_add(Duration::from_millis(1))
 }
 
-/// Whether a hosted call that has changed nothing may succeed at another store.
+/// Whether a call to a gateway that has changed nothing may succeed at another store.
 fn may_pass(refusal: &Refusal) -> bool {
     matches!(
         refusal,

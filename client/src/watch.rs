@@ -28,7 +28,7 @@ use std::time::Duration;
 const MARK_WAIT: Duration = Duration::from_millis(10);
 
 /// A watch. The stores keep nothing for it, so dropping it ends it. A call that is dropped or fails
-/// delivers nothing, and the next one goes on from the same place.
+/// delivers nothing, and the next one goes on from the same position.
 pub struct Watcher {
     cluster: Cluster,
     position: Position,

@@ -59,7 +59,7 @@ impl Cluster {
         Admitted(Some((window, started, Beginning::Transaction)))
     }
 
-    /// Admits calls for as long as a core's window has room.
+    /// Admits calls for as long as a core's window has capacity.
     pub(crate) fn admit_at_once(
         &self,
         core: (StoreId, CoreId),
@@ -72,7 +72,7 @@ impl Cluster {
         })
     }
 
-    /// Admits a call for a key, if its leader is known and has room.
+    /// Admits a call for a key, if its leader is known and has capacity.
     pub(crate) fn admit_key_at_once(&self, key: &Key, beginning: Beginning) -> Option<Admitted> {
         let entry = self.known.cache.borrow().find(key.stored())?;
         self.admit_at_once(self.leading_core(&entry)?, beginning).next()
@@ -97,7 +97,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a region's leader has room for new work.
+    /// Waits until a region's leader has capacity for new work.
     ///
     /// # Errors
     /// If the work cannot end before its deadline.

@@ -103,7 +103,7 @@ impl BlockingTransaction {
         block_on(self.0.compute(key, operation))
     }
 
-    /// Waits in line for keys, and returns their newest values; see [`SendTransaction::lock`].
+    /// Waits in the queues of keys, and returns their newest values; see [`SendTransaction::lock`].
     pub fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         block_on(self.0.lock(keys))
     }

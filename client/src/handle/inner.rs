@@ -1,4 +1,4 @@
-//! Calls that a closure makes on the client's own thread. They pass the queue, because all places
+//! Calls that a closure makes on the client's own thread. They pass the queue, because all permits
 //! may belong to the closures that wait for them.
 
 use super::Client;

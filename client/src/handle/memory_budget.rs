@@ -1,14 +1,14 @@
-//! A bound on the bytes of calls, and the line of the callers that wait for it.
+//! A memory budget for calls, and the queue of the callers that wait for it.
 //!
 //! A waiter gets no reservation, because its future may never be polled again. It is only woken,
-//! and the room that it does not take is offered to the next ones at the next tick.
+//! and the bytes that it does not take are offered to the next ones at the next tick.
 
 use pinion_runtime::Instant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// A waiter's number. It keeps its place in the line by that.
+/// A waiter's number, which is its position in the queue.
 pub(super) type Ticket = u64;
 
 pub(super) struct MemoryBudget {
@@ -70,7 +70,7 @@ impl MemoryBudget {
         Poll::Pending
     }
 
-    /// Takes a waiter out of the line.
+    /// Takes a waiter out of the queue.
     pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Waker> {
         self.waiters.remove(&ticket).map(|(_, waker)| waker)
     }
@@ -112,7 +112,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Notes that a store has answered a call, so the line moves.
+    /// Notes that a store has answered a call, so the queue moves.
     pub(super) fn note_answer(&mut self) {
         self.checkpoints.clear();
     }

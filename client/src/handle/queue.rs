@@ -98,7 +98,7 @@ enum Bound {
     Large,
 }
 
-/// A caller that asks for room. Dropping it leaves the line.
+/// A caller that asks for bytes of a budget. Dropping it ends the wait.
 struct Acquire<'a> {
     queue: &'a Queue,
     bound: Bound,
@@ -213,10 +213,11 @@ impl Receiver {
         })
     }
 
-    /// Keeps the lines moving, and ends the waits for a cluster that takes no large call.
+    /// Keeps the waiters moving, and ends the waits for a cluster that takes no large call.
     /// `end` gets the items whose deadlines have passed.
     pub(super) async fn look_after_waiters(&self, end: impl Fn(Item)) -> Infallible {
-        // The calls that time out first make room, so that some for other stores can succeed.
+        // The calls that time out first free their bytes, so that some for other stores can
+        // succeed.
         let wait_max = self.0.call_timeout.saturating_add(self.0.call_timeout / 4);
         loop {
             poll_fn(|context| {

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// Calls that wait for a lost region take no place, up to so many times the bound.
+/// Calls that wait for a lost region need no permit, up to so many times the bound.
 const WAITING_TIMES_MAX: usize = 32;
 
 /// The calls under way.
@@ -122,7 +122,7 @@ fn end_late(item: Item) {
 }
 
 impl Running {
-    /// Waits until a place is free, and returns how many are.
+    /// Waits until a permit is free, and returns how many are.
     async fn free_permits(&self) -> usize {
         self.until(|| {
             let waiting = self.current.get().known.elections.calls_for_lost_regions();

@@ -327,12 +327,12 @@ impl SendTransaction {
         })
     }
 
-    /// Waits in line for keys, and returns their newest values, like `SELECT FOR UPDATE`. The locks
-    /// last until the transaction ends; see [`Transaction::lock`].
+    /// Waits in the queues of keys, and returns their newest values, like `SELECT FOR UPDATE`. The
+    /// locks last until the transaction ends; see [`Transaction::lock`].
     ///
     /// # Errors
-    /// [`Conflict`](crate::ErrorKind::Conflict) after a deadlock, if the time ends in line, or if a
-    /// key that was read before has changed. Each error ends the transaction.
+    /// [`Conflict`](crate::ErrorKind::Conflict) after a deadlock, if the time ends in a queue, or
+    /// if a key that was read before has changed. Each error ends the transaction.
     ///
     /// # Examples
     /// ```

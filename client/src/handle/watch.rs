@@ -109,7 +109,7 @@ impl SendWatcher {
         }
     }
 
-    /// Waits for a batch, which may be empty. Quiet watches take no places from other calls.
+    /// Waits for a batch, which may be empty. Idle watches take no permits from other calls.
     async fn poll(&self) -> Result<WatchBatch, Error> {
         let range = self.range.clone();
         let from = WatchFrom::Position(self.position.clone());

@@ -1,4 +1,5 @@
-//! A client's part of the lines for locks. One task asks the keeper for all waiters of a lock.
+//! A client's part of the wait queues for locks. One task asks the keeper for all waiters of a
+//! lock.
 //!
 //! The task names only the earliest waiters, so the cost of a call does not grow with the crowd.
 
@@ -31,7 +32,7 @@ pub(crate) struct LockQueues {
     pub(super) pool: Rc<Pool>,
 }
 
-/// A lease's position in a line. Dropping it leaves the line.
+/// A lease's position in a queue. Dropping it leaves the queue.
 pub(super) struct LockTicket {
     queue: Rc<LockQueue>,
     id: LeaseId,
@@ -87,7 +88,7 @@ impl Drop for LockTicket {
 pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId) -> IsFirst {
     let call = QueueCall { key: key.to_vec(), waiting: vec![id], ..QueueCall::default() };
     let states = cluster.queue_call(call).await?;
-    // The answer is empty if the stores keep no line.
+    // The answer is empty if the stores keep no queue.
     states.into_iter().next().map_or(Ok(true), |state| Ok(state?.is_first))
 }
 
@@ -137,7 +138,7 @@ impl LockQueue {
             let is_first = match answer.map(|states| states.get(index)) {
                 Ok(Some(Ok(info))) => Ok(info.is_first),
                 Ok(Some(Err(error))) => Err(Error::Lease(*error)),
-                // The stores keep no line, so the earliest waiter of each client tries.
+                // The stores keep no queue, so the earliest waiter of each client tries.
                 Ok(None) => Ok(index == 0),
                 Err(error) => Err(error.clone()),
             };

@@ -22,8 +22,8 @@ use std::rc::Rc;
 
 /// Keys that are looked up at the same time.
 pub(crate) const LOOKUPS_MAX: usize = 16;
-/// Fence records that one transaction deletes at most, so that a small core has room for its locks.
-/// A lock's lease has one. Those that stay are stale.
+/// Fence records that one transaction deletes at most, so that a small core has memory for its
+/// locks. A lock's lease has one. Those that stay are stale.
 const FENCES_MAX: usize = 64;
 
 struct Member {
@@ -139,7 +139,7 @@ fn keys_of(members: Vec<Member>) -> Vec<Vec<u8>> {
     members.into_iter().filter_map(|member| member.key).collect()
 }
 
-/// Makes room for more keys. The members that the caller is about to write stay.
+/// Frees capacity for more keys. The members that the caller is about to write stay.
 pub(crate) async fn prune(cluster: &Cluster, id: LeaseId, kept: &[Key]) -> Result<(), Error> {
     // The caller's own transaction is not in doubt.
     let late = |_| Error::timed_out(cluster.options.call_timeout);

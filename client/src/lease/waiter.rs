@@ -1,4 +1,4 @@
-//! Taking a lock. A waiter stands in line with its lease. The first one watches the key, and puts
+//! Taking a lock. A waiter joins a queue with its lease. The first one watches the key, and puts
 //! it when it is absent. A waiter whose time is over makes a last try, which passes dead waiters.
 
 use super::leader::version;
@@ -58,7 +58,7 @@ impl LockOptions {
 pub enum LockObstacle {
     /// The lock's key exists.
     Holder,
-    /// The key is absent, and an earlier waiter is in line.
+    /// The key is absent, and an earlier waiter is in the queue.
     Waiters,
 }
 

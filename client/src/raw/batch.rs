@@ -17,13 +17,13 @@ use std::time::Duration;
 /// When an operation that was not done until the deadline may be tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The time that a gateway needs to ask again for the parts that had no room.
+/// The time that a gateway needs to ask again for the parts that exceeded its budget.
 const SECOND_TRY_TIME: Duration = Duration::from_secs(1);
 
 /// That second try gets at most this part of a short timeout.
 const SECOND_TRY_PART_MAX: u32 = 4;
 
-/// Operations of one region, by their places in the list.
+/// Operations of one region, by their indexes in the list.
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
 
 impl Cluster {

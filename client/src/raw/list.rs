@@ -1,5 +1,5 @@
-//! One try of a list of single operations at the store that leads them. The gateway forwards plain
-//! calls in this way, and makes an ordinary call for each operation that the try leaves undone.
+//! One try of a list of single operations at the store that leads them. The gateway forwards point
+//! requests in this way, and makes an ordinary call for each operation that the try leaves undone.
 
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};

@@ -9,14 +9,14 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a line may stand still, and how long a wait may take in any line, while the waiter's
+/// How long a queue may stand still, and how long a wait may take in any queue, while the waiter's
 /// connection is crowded. Shorter: more errors on busy keys. Longer: an owner waits longer.
 const STILL_MAX: Duration = Duration::from_millis(200);
 const CROWDED_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Somebody on another machine or thread, for whom a transaction runs.
 pub trait Caller {
-    /// The time since its last sign of life. `None` if it has promised none.
+    /// The time since its last heartbeat. `None` if it has promised none.
     fn silence(&self) -> Option<Duration> {
         None
     }
@@ -56,7 +56,7 @@ impl WaitPolicy {
         if self.is_crowded() { wait.min(STILL_MAX) } else { wait }
     }
 
-    /// Whether a wait may go on that has `begun` in a line which has last `moved` then.
+    /// Whether a wait may go on that has `begun` in a queue which has last `moved` then.
     pub(super) fn lasts(&self, begun: Instant, moved: Instant) -> Result<bool, Error> {
         let is_gone = |caller: &Rc<dyn Caller>| {
             caller.has_given_up() || caller.silence() >= Some(Duration::from_millis(LOCK_MS))

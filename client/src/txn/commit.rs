@@ -55,7 +55,7 @@ const ASYNC_KEY_BYTES_MAX: usize = 4 << 10;
 const CHUNK_BYTES_MAX: usize = 128 << 10;
 /// How long a transaction lives without a sign of its client.
 const TTL_MS: u64 = 3000;
-/// How often a client gives a sign of life while it commits.
+/// How often a client sends a heartbeat while it commits.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// Calls of a large commit under way at most.
 pub(super) const CALLS_MAX: usize = 16;
@@ -201,7 +201,7 @@ impl<'a> Committer<'a> {
         }
         let start_ts = self.transaction.start_ts;
         let hold_max = self.cluster.txn_lists.cleanups.end_commit(start);
-        // Others probably wait in line for keys that were locked pessimistically.
+        // Others probably wait in the queues of keys that were locked pessimistically.
         let hold_max = if self.transaction.locking.is_in_use() { Duration::ZERO } else { hold_max };
         self.cluster.resolve_regions_within(hold_max, start_ts, Some(self.min_commit_ts), keys);
         Ok(self.min_commit_ts)
@@ -253,7 +253,7 @@ impl<'a> Committer<'a> {
     }
 
     /// Sends one round of prewrites, to all regions at the same time. The primary key goes first:
-    /// signs of life are for its lock.
+    /// heartbeats are for its lock.
     async fn prewrite(&mut self, mut parts: Vec<RegionPart<Mutation>>) -> PrewriteRound {
         parts.sort_by_key(|(entry, _)| !entry.region.contains(self.primary.stored()));
         self.may_have_locks.set(self.path != CommitPath::OnePhase);
@@ -556,7 +556,7 @@ pub(super) fn path_of_part(path: &CommitPath, primary: &Key, part: &[Mutation]) 
     }
 }
 
-/// For how long a transaction lives from its start on, if its client gives a sign of life now.
+/// For how long a transaction lives from its start on, if its client sends a heartbeat now.
 pub(super) fn ttl_ms(begun: Instant) -> u64 {
     TTL_MS.saturating_add(u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX))
 }

@@ -1,4 +1,5 @@
-//! A small optimistic transaction as plain state, whose steps are rows of [lists](super::lists).
+//! A small optimistic transaction that runs without a task. Its steps are items of
+//! [lists](super::lists).
 //!
 //! A draft refuses nothing. It only says that it does not take a step, and then becomes the
 //! [`Transaction`] that would have done all steps so far.
@@ -55,13 +56,14 @@ impl Draft {
         self.options.strict = true;
     }
 
-    /// Whether it has room for so many more keys, of so many bytes.
+    /// Whether it has capacity for so many more keys, of so many bytes.
     pub(crate) fn has_capacity(&self, keys: usize, bytes: usize) -> bool {
         self.seen.len().max(self.writes.len()) + keys <= Commit::KEYS_MAX
             && self.bytes + bytes <= Commit::BYTES_MAX
     }
 
-    /// Counts keys as read, if it has room for them. Their read has the draft's own writes already.
+    /// Counts keys as read, if it has capacity for them. Their read has the draft's own writes
+    /// already.
     pub fn read(&mut self, keys: impl ExactSizeIterator<Item = Key>) -> Option<Read> {
         if keys.len() > Read::KEYS_MAX {
             return None;

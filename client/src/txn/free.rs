@@ -21,8 +21,8 @@ const SPARE_CANDIDATES: usize = 16;
 
 impl Transaction {
     /// Locks the first keys of a range that nobody has locked, and returns them with their newest
-    /// values. The range's limit says how many: 256 at most. It does not wait in line, so there may
-    /// be fewer or none. It passes the keys that this transaction has locked or written.
+    /// values. The range's limit says how many: 256 at most. It does not wait in a queue, so there
+    /// may be fewer or none. It passes the keys that this transaction has locked or written.
     ///
     /// # Errors
     /// As [`Self::lock`].

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// How often the locks are prolonged. A store keeps them three times as long.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
-/// How soon a caller's sign of life is passed on. Its locks outlast its silence by this much.
+/// How soon a caller's heartbeat is passed on. Its locks outlast its silence by this much.
 const LISTEN_EVERY: Duration = Duration::from_millis(400);
 
 /// The keys that a transaction has asked for. Dropping this gives them up.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Waiters for one key that a client has at the store. Fewer: a client with many waiters gets less
-/// than its share of turns. More: fewer busy keys fill a connection.
+/// than its share of the key. More: fewer busy keys fill a connection.
 const AT_STORE_MAX: usize = 128;
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ struct KeyQueue {
     moved: Cell<Instant>,
 }
 
-/// A waiter's place, until it is dropped.
+/// A waiter's membership of a queue, until it is dropped.
 pub(super) struct KeyWaiter<'a> {
     all: &'a KeyQueues,
     key: Key,

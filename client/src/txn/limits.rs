@@ -5,7 +5,7 @@ use pinion_types::{Oversized, Refusal};
 
 /// Bytes of keys and values that a transaction may write: 256 MiB.
 const BYTES_MAX: usize = 256 << 20;
-/// Keys that a transaction may write. The room for locks on a store's core may allow fewer.
+/// Keys that a transaction may write. The budget for locks on a store's core may allow fewer.
 pub(super) const KEYS_MAX: usize = 200_000;
 /// Bytes of a caller's key at most. The stores' setting may allow less.
 const KEY_BYTES_MAX: usize = 16 << 10;

@@ -1,4 +1,4 @@
-//! Waiting in line for keys.
+//! Pessimistic locks: waiting in the queues of keys.
 //!
 //! A lock comes with the key's newest version. If that is later than the snapshot, the snapshot
 //! moves forward, provided that nothing which was read has changed. So the transaction still reads
@@ -29,7 +29,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a call waits in line for a transaction that has no locks, and so is in no deadlock.
+/// How long a call waits in a queue for a transaction that has no locks, and so is in no deadlock.
 const WAIT_ALONE: Duration = Duration::from_millis(500);
 /// How long the first call of another one waits at most, and later ones. It reports to the deadlock
 /// detector between calls. The store answers sooner when an early report is due.
@@ -81,7 +81,7 @@ struct LockWait<'a> {
     in_the_way: Option<LockInfo>,
     reported: ReportedWait,
     begun: Instant,
-    /// Its place among the client's waiters for its first key, until it has that.
+    /// Its entry among the client's waiters for its first key, until it has that.
     waiter: Option<KeyWaiter<'a>>,
 }
 
@@ -169,18 +169,18 @@ impl PessimisticLocks {
 }
 
 impl Transaction {
-    /// Whether each get locks its keys like [`Self::lock`], and the commit waits in line for the
-    /// keys that it writes. Scans lock nothing.
+    /// Whether each get locks its keys like [`Self::lock`], and the commit waits in the queues of
+    /// the keys that it writes. Scans lock nothing.
     pub fn set_pessimistic(&self, is_pessimistic: bool) {
         self.locking.is_pessimistic.set(is_pessimistic);
     }
 
-    /// Waits in line for keys, and returns their newest values, in their order. Nobody else changes
-    /// them between then and the commit, or else the commit fails. The snapshot then has all that
-    /// earlier owners have committed. A commit without writes checks no locks.
+    /// Waits in the queues of keys, and returns their newest values, in their order. Nobody else
+    /// changes them between then and the commit, or else the commit fails. The snapshot then has
+    /// all that earlier owners have committed. A commit without writes checks no locks.
     ///
     /// # Errors
-    /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in line, and
+    /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in a queue, and
     /// [`TxnRefusal::RefreshFailed`] if a key that the transaction has read before has changed.
     /// Each error ends the transaction and its locks.
     pub fn lock(
@@ -275,7 +275,7 @@ impl Transaction {
         locked
     }
 
-    /// Waits in line for keys that the transaction is about to write.
+    /// Waits in the queues of keys that the transaction is about to write.
     #[compiled_once(?Send)]
     pub(super) async fn lock_for_writing(&self, keys: Vec<Key>) -> Result<(), Error> {
         unasked(LockWait::new(self, true).lock(keys).await)
@@ -292,7 +292,7 @@ pub(super) fn unasked(locked: Result<(), Error>) -> Result<(), Error> {
     })
 }
 
-/// Goes on without locks that a store has no room for.
+/// Goes on without locks that a store has no memory for.
 fn as_far_as_possible(locked: Result<(), Error>) -> Result<(), Error> {
     match locked {
         Err(Error::Txn(TxnRefusal::TooLarge { .. }) | Error::Refused(Refusal::TooLarge { .. })) => {
@@ -433,7 +433,8 @@ impl<'a> LockWait<'a> {
         }
     }
 
-    /// Finds a way past the prewritten lock of a key that the transaction is first in line for.
+    /// Finds a way past the prewritten lock of a key that the transaction waits for at the head of
+    /// the queue.
     async fn get_past(&mut self, lock: LockInfo, pauses: bool) -> Result<(), Error> {
         let cluster = self.transaction.snapshot.cluster();
         if !is_alive(cluster.get_past(&lock, None, &mut self.retry).await?) {

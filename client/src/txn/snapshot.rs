@@ -155,7 +155,7 @@ impl Snapshot {
         !self.has_begun.get() && !self.from_replicas.get()
     }
 
-    /// Waits until the leader of a stored key has room, unless the work has begun.
+    /// Waits until the leader of a stored key has capacity, unless the work has begun.
     pub(super) async fn admit(
         &self,
         stored: &[u8],
@@ -263,7 +263,7 @@ impl Snapshot {
         self.find_rest(listed, retry, admitted).await
     }
 
-    /// Finds the versions that lists have not brought, and takes room for the others.
+    /// Finds the versions that lists have not brought, and reserves memory for the others.
     #[compiled_once(?Send)]
     async fn find_rest(
         &self,
@@ -284,7 +284,8 @@ impl Snapshot {
                 }
             };
             match found {
-                // A gateway takes room for the answer only when it has the sizes of all values.
+                // A gateway reserves memory for the answer only when it has the sizes of all
+                // values.
                 Err(error @ Error::Failed(ClientError::NoRoom(_))) => Ok(Err(error)),
                 found => {
                     *slot = Some(found?);
@@ -364,7 +365,7 @@ impl Snapshot {
         let reservation = &self.cluster.known.read_budget.begin();
         reservation.add_values(value_bytes(&found))?;
         let mut keys_at_once = KEYS_AT_ONCE;
-        // A gateway takes room for the answer only when all regions have answered.
+        // A gateway reserves memory for the answer only when all regions have answered.
         let mut budget_error = None;
         while !left.is_empty() {
             let parts = self.cluster.part_by_region(left.clone(), |(_, key)| key.stored()).await;

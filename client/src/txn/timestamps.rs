@@ -1,5 +1,5 @@
-//! Timestamps of the oracle. One question is under way for all of a client's transactions that wait
-//! for one. A transaction that begins after the question was sent waits for the next one.
+//! Timestamps of the oracle. One request is under way for all of a client's transactions that wait
+//! for one. A transaction that begins after the request was sent waits for the next one.
 
 use crate::Error;
 use crate::cluster::Cluster;
@@ -24,18 +24,18 @@ pub(crate) struct Clocks {
     is_asking: Cell<bool>,
 }
 
-/// A question to the oracle, for the timestamps of all who wait.
+/// A request to the oracle, for the timestamps of all who wait.
 #[derive(Default)]
 struct OracleRequest {
     /// Timestamps that it asks for.
     count: Cell<u32>,
-    /// Each has a place. A place is nothing while its owner is not waiting.
+    /// One slot for each caller. A slot is `None` while its caller is not waiting.
     waiting: RefCell<Vec<Option<Waker>>>,
     answer: RefCell<Option<Result<Issued, Error>>>,
 }
 
 impl OracleRequest {
-    /// The first timestamp of the answer, for the caller at this place.
+    /// The first timestamp of the answer, for the caller in this slot.
     fn poll(&self, slot: usize, cx: &mut Context<'_>) -> Poll<Result<Timestamp, Error>> {
         match &*self.answer.borrow() {
             Some(Ok(issued)) => Poll::Ready(Ok(issued.first)),
@@ -64,23 +64,23 @@ impl Clocks {
         self.issued.get()
     }
 
-    /// Joins a question that was not sent yet. Returns it, the caller's place in it, and the offset
+    /// Joins a request that was not sent yet. Returns it, the caller's slot in it, and the offset
     /// of the caller's first timestamp.
-    fn join_question(&self, count: u32) -> (Rc<OracleRequest>, usize, u32) {
+    fn join_request(&self, count: u32) -> (Rc<OracleRequest>, usize, u32) {
         let mut unsent = self.unsent.borrow_mut();
         let is_open = |last: &Rc<OracleRequest>| last.count.get() + count <= TIMESTAMPS_MAX;
         if !unsent.back().is_some_and(is_open) {
-            // All callers of a question may have given up while the oracle was away.
-            unsent.retain(|question| Rc::strong_count(question) > 1);
+            // All callers of a request may have given up while the oracle was away.
+            unsent.retain(|request| Rc::strong_count(request) > 1);
             unsent.push_back(Rc::default());
         }
-        let question = unsent.back().expect("there is one now").clone();
-        let mut waiting = question.waiting.borrow_mut();
+        let request = unsent.back().expect("there is one now").clone();
+        let mut waiting = request.waiting.borrow_mut();
         waiting.push(None);
         let slot = waiting.len() - 1;
         drop(waiting);
-        let before = question.count.replace(question.count.get() + count);
-        (question, slot, before)
+        let before = request.count.replace(request.count.get() + count);
+        (request, slot, before)
     }
 
     pub(super) fn note_issued(&self, ts: Timestamp) {
@@ -114,21 +114,21 @@ impl Cluster {
     }
 
     pub(super) async fn first_of(&self, count: u32) -> Result<Timestamp, Error> {
-        let (question, slot, before) = self.known.clocks.join_question(count);
+        let (request, slot, before) = self.known.clocks.join_request(count);
         if !self.known.clocks.is_asking.replace(true) {
             drop(pinion_runtime::spawn(self.clone().ask_for_all()));
         }
-        let first = poll_fn(|cx| question.poll(slot, cx)).await?;
+        let first = poll_fn(|cx| request.poll(slot, cx)).await?;
         Ok(Timestamp(first.0 + u64::from(before)))
     }
 
     async fn ask_for_all(self) {
         loop {
-            let Some(question) = self.known.clocks.unsent.borrow_mut().pop_front() else {
+            let Some(request) = self.known.clocks.unsent.borrow_mut().pop_front() else {
                 return self.known.clocks.is_asking.set(false);
             };
-            let issued = self.get_timestamps(question.count.get()).await;
-            question.end(issued);
+            let issued = self.get_timestamps(request.count.get()).await;
+            request.end(issued);
         }
     }
 
@@ -168,8 +168,8 @@ mod tests {
     #[test]
     fn questions_without_callers_do_not_pile_up() {
         let clocks = Clocks::default();
-        let _waiting = clocks.join_question(TIMESTAMPS_MAX);
-        (0..10).for_each(|_| drop(clocks.join_question(TIMESTAMPS_MAX)));
+        let _waiting = clocks.join_request(TIMESTAMPS_MAX);
+        (0..10).for_each(|_| drop(clocks.join_request(TIMESTAMPS_MAX)));
         assert_eq!(clocks.unsent.borrow().len(), 2);
     }
 }

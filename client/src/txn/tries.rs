@@ -1,8 +1,9 @@
 //! Running a transaction until it commits.
 //!
-//! The first try is optimistic. Each later one first waits in line for the keys that the earlier
-//! ones have used, in their order, so it cannot lose them to others again. The second try leaves
-//! out those that were only read: all transactions may share such a key, and would run one by one.
+//! The first try is optimistic. Each later one first waits in the queues of the keys that the
+//! earlier ones have used, in their order, so it cannot lose them to others again. The second try
+//! leaves out those that were only read: all transactions may share such a key, and would run one
+//! by one.
 
 use super::limits::KEYS_MAX;
 use super::pessimistic::unasked;
@@ -78,7 +79,7 @@ impl Transaction {
             footprint.only_read = seen.keys;
             footprint.only_read.retain(|key| !footprint.keys.contains(key));
         } else if !seen.keys.is_empty() || !used.is_empty() {
-            // A try that has failed in line has not run, and does not count.
+            // A try that has failed in a queue has not run, and does not count.
             let read = seen.keys.into_iter().chain(take(&mut footprint.only_read));
             footprint.add(used.into_iter().chain(read));
         }
@@ -91,8 +92,8 @@ impl Transaction {
         self.try_commit().await.map_err(|error| (error, self.into_footprint()))
     }
 
-    /// Makes a transaction that has just begun the next try of a failed one: waits in line for the
-    /// keys of the footprint.
+    /// Makes a transaction that has just begun the next try of a failed one: waits in the queues of
+    /// the keys of the footprint.
     ///
     /// # Errors
     /// As [`Self::lock`].
@@ -123,8 +124,8 @@ impl Cluster {
     /// Runs `work` in a transaction, and again while others are in its way, until it commits.
     /// `work` may run several times and must have no effect but that on the transaction.
     ///
-    /// After a conflict, the next try first waits in line for the keys that were written or in the
-    /// way. From the third try on, it also does for those that were only read. With
+    /// After a conflict, the next try first waits in the queues of the keys that were written or in
+    /// the way. From the third try on, it also does for those that were only read. With
     /// [`TxnOptions::tries_max`] or [`Transaction::set_serializable`], the second does so too.
     ///
     /// # Errors
@@ -225,7 +226,7 @@ mod tests {
         let key = |number: u32| Key::new(format!("{number:04000}").as_bytes());
         for first in (0..20_000).step_by(2000) {
             footprint.add((first..first + 2000).map(key));
-            // A try that fails in line has used no keys.
+            // A try that fails in a queue has used no keys.
             footprint.add(std::iter::empty());
             assert!(footprint.keys.contains(&key(first)));
             assert!(footprint.byte_len() < 2 * EARLIER_BYTES_MAX);

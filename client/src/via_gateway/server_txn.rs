@@ -33,7 +33,7 @@ pub(crate) struct ServerTxn {
     remote: RemoteTransaction,
     connection: Connection,
     timer: DeadlineTimer,
-    /// Dropping it ends the task that gives signs of life.
+    /// Dropping it ends the task that sends heartbeats.
     signs: OnceCell<oneshot::Sender<()>>,
     /// Whether its errors name the user's limit. A caller with a loop of its own may look for
     /// [`TxnRefusal::RolledBack`], which cannot name it.
@@ -103,7 +103,8 @@ impl ServerTxn {
         self.step(&Step::Scan(scan), retry).await.map(page)
     }
 
-    /// Waits in line for keys, in their order. Returns where the snapshot has moved, if anywhere.
+    /// Waits in the queues of keys, in their order. Returns where the snapshot has moved, if
+    /// anywhere.
     pub(crate) async fn lock(
         &self,
         mut keys: Vec<Key>,
@@ -179,7 +180,7 @@ impl ServerTxn {
         let mut answers =
             self.timer.until(deadline.min(now() + HEARTBEAT_EVERY), both.as_mut()).await;
         if answers.is_none() {
-            // A commit may be waiting in line.
+            // A commit may be waiting in a queue.
             self.start_heartbeats();
             answers = self.timer.until(deadline, both).await;
         }

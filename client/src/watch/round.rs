@@ -102,7 +102,7 @@ impl<'a> WatchRound<'a> {
             bytes.update(|bytes| bytes + events.map(Event::byte_len).sum::<usize>());
             self.take(&group, answer)?;
         }
-        // A gateway reads the pieces that had no room in its next round.
+        // A gateway reads the pieces that exceeded its budget in its next round.
         let was_over_budget =
             |it: &mut Failure| matches!(it, Failure::Final(Error::Failed(ClientError::NoRoom(_))));
         self.failure.take_if(|failure| !self.events.is_empty() && was_over_budget(failure));
@@ -169,7 +169,8 @@ impl<'a> WatchRound<'a> {
         }
     }
 
-    /// Finds the regions of the pieces. One without a place in a log is divided at their borders.
+    /// Finds the regions of the pieces. One without a position in a log is divided at their
+    /// borders.
     async fn locate(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Vec<(usize, Rc<Entry>)> {
         let (mut located, mut may_ask) = (Vec::new(), true);
         let mut rest = std::mem::take(&mut self.position.pieces);

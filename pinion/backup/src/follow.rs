@@ -351,7 +351,7 @@ impl<'a> Follower<'a> {
         let (revoked, now) = match timeout(REVOCATIONS_WAIT_MAX, read).await {
             Some(Ok(Some(changed))) => changed,
             Some(Err(error)) if !is_passing(&error) => return Err(error.into()),
-            // The commits must be saved while the cluster is in trouble. The next write asks again.
+            // The commits must be saved while the cluster is unhealthy. The next write asks again.
             _ => return Ok(()),
         };
         // The file replaces the earlier one, and a cluster that has gone back may have fewer.

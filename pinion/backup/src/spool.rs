@@ -6,7 +6,7 @@ use crate::{Destination, Error};
 use bytes::Bytes;
 use std::ops::Range;
 
-/// A file takes nothing more at this size, so that its room is freed once its pieces are dropped.
+/// A file takes nothing more at this size, so that its space is freed once its pieces are dropped.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Writes pieces. The first one opens a file, which the simulator cannot do.

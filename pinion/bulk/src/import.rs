@@ -36,7 +36,7 @@ use std::io::Read;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Pairs of one transaction at most. More take more of a core's room for locks.
+/// Pairs of one transaction at most. More take more of a core's budget for locks.
 const TXN_PAIRS_MAX: usize = 4096;
 /// Bytes of a batch that commits in one phase, at most. It is one entry of the log.
 const ONE_PHASE_BYTES_MAX: usize = 8 << 20;

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// How long the last messages of a process wait for their reader.
 pub const LAST_OUTPUT_MAX: Duration = Duration::from_secs(3);
 
-/// The first ending that was decided. It replaces that of any deadline.
+/// The first termination that was decided. It replaces that of any deadline.
 static DECIDED: OnceLock<Termination> = OnceLock::new();
 /// The number of [`Unfinished`] values.
 static UNFINISHED: AtomicUsize = AtomicUsize::new(0);

@@ -80,7 +80,7 @@ pub(crate) fn list(folder: &Path) -> io::Result<Vec<(String, io::Result<fs::Meta
     Ok(entries)
 }
 
-/// Whether an error says that the file is gone or damaged. Any other one the operator can mend.
+/// Whether an error says that the file is gone or damaged. Any other one the operator can fix.
 pub(crate) fn is_loss(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) || is_unreadable(error)
 }

@@ -31,7 +31,7 @@ pub(crate) enum Purpose {
 
 pub(crate) struct Folder {
     pub(crate) purpose: Purpose,
-    /// The place of each file among all tables, by the file's number.
+    /// The index of each file among all tables, by the file's number.
     pub(crate) files: BTreeMap<u64, usize>,
 }
 
@@ -118,7 +118,7 @@ impl Tables {
         self.sound.get(&identity(meta)).copied()
     }
 
-    /// The table at a place, or else a sound copy of it.
+    /// The table at an index, or else a sound copy of it.
     pub(crate) fn best(&self, index: usize) -> usize {
         self.sound(&self.all[index].meta).unwrap_or(index)
     }

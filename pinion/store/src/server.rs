@@ -1,6 +1,7 @@
 //! A store as a process: from settings to cores that serve, and back down.
 //!
-//! - [`data_dir`]: whose directory it is, and [`reserve`]: its room for a start on a full disk;
+//! - [`data_dir`]: whose directory it is, and [`reserve`]: its disk space for a start on a full
+//!   disk;
 //! - [`permissions`] and [`probe`]: whether the store can do there what it will need;
 //! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
 //! - [`preflight`]: whether the machine allows that, and [`listener`]: the cores' ports;
@@ -11,7 +12,7 @@
 //! - [`purger`]: returns freed memory to the operating system, and [`program_pages`] unused code;
 //! - [`security`]: the store's certificates, and [`audit_log`]: the record of who did what;
 //! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
-//! - [`mod@run`]: the cores' life: start, ready, stop;
+//! - [`mod@run`]: the cores' lifecycle: start, ready, stop;
 //! - [`temporary`]: a store on a thread, in a directory that goes with it.
 
 mod audit_log;

@@ -20,7 +20,7 @@ const CACHE_BYTES: usize = 1 << 20;
 pub struct Counts {
     /// All value records.
     pub records: u64,
-    /// Value records that nothing refers to. They only take room.
+    /// Value records that nothing refers to. They only take space.
     pub unowned: u64,
     /// References without a value record.
     pub missing: u64,

@@ -9,8 +9,9 @@ use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_types::{LockInfo, Timestamp, TxnRefusal};
 
 impl Transaction {
-    /// Waits in line for a key that it changes without having read it, if other transactions of its
-    /// client do. A commit over several regions would lock its other keys in vain, and give way.
+    /// Waits in the queue of a key that it changes without having read it, if other transactions of
+    /// its client do. A commit over several regions would lock its other keys in vain, and give
+    /// way.
     #[compiled_once(?Send)]
     pub(super) async fn join_queues(&self) -> Result<(), Error> {
         if self.locking.is_in_use() || self.wait_policy.is_over() || self.writes_one_region() {
@@ -87,7 +88,7 @@ impl Committer<'_> {
             || self.transaction.wait_policy.is_over())
     }
 
-    /// Waits in line for the key of a lock, or gives way.
+    /// Waits in the queue for the key of a lock, or gives way.
     async fn wait_in_queue(&self, lock: LockInfo) -> Result<(), TxnRefusal> {
         let key = Key::new(&lock.key);
         let gives_way = !self.may_wait_in_queue(&key);

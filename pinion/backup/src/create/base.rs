@@ -13,7 +13,7 @@ pub(super) struct Base<'a> {
     indexes: Vec<&'a IndexEntry>,
 }
 
-/// The index that was used last, by its place in the base. Callers ask for ascending keys.
+/// The index that was used last, by its position in the base. Callers ask for ascending keys.
 #[derive(Default)]
 pub(super) struct Loaded(Option<(usize, Vec<Chunk>)>);
 

@@ -26,7 +26,7 @@ struct ArchiveWriter(File);
 struct ArchiveReader {
     name: String,
     archive: File,
-    /// The place of each file in the archive.
+    /// The byte range of each file in the archive.
     files: BTreeMap<String, Range<u64>>,
     /// Sentences about what is not read.
     passed_over: Vec<String>,

@@ -33,7 +33,7 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    /// Its place in the data file.
+    /// Its offset in the data file.
     pub(crate) fn span(&self) -> Range<u64> {
         u64::from(self.offset)..u64::from(self.offset) + u64::from(self.stored_len)
     }

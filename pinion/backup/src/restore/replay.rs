@@ -4,7 +4,7 @@
 //! the same result, which is how a restore is continued.
 //!
 //! All files are checked before the first write. The replay keeps copies of them from that check,
-//! and reads only those again for which it had no room.
+//! and reads only those again for which it had no space.
 
 use super::Restore;
 use super::leases::Leases;

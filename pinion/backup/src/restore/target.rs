@@ -19,7 +19,7 @@ use std::time::Duration;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Bytes that a pair takes in a message beside its key and its value, at most.
 pub(super) const PAIR_OVERHEAD_BYTES: usize = 96;
-/// Bytes that a message takes beside its pairs, at most. A store leaves more room than this.
+/// Bytes that a message takes beside its pairs, at most. A store leaves more space than this.
 const MESSAGE_OVERHEAD_BYTES: usize = 2048;
 /// Pairs of a raw batch at most, and of a transactional one.
 const RAW_PAIRS_MAX: usize = 8192;

@@ -25,7 +25,7 @@ pub(super) const DIGITS: &[u8; 64] =
     b"-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz";
 const DIGITS_MAX: u64 = 10;
 const PREFIX_BYTES: u64 = 5;
-/// Inserts for which the keys must have room.
+/// Inserts for which the keys must have enough digits.
 const INSERTS_MAX: u64 = 1 << 32;
 /// Quantiles of the sizes that make the salt.
 const SALT_QUANTILES: u64 = 1024;

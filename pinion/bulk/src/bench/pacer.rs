@@ -64,7 +64,7 @@ struct Flight {
     last: CallResult,
     fatal_in_a_row: usize,
     pacer: Option<Waker>,
-    /// While the pacer waits for room: the time up to which that wait has been counted.
+    /// While the pacer waits for capacity: the time up to which that wait has been counted.
     full_since: Option<Instant>,
 }
 
@@ -170,7 +170,7 @@ impl Pacer {
         .await;
     }
 
-    /// Waits until a call is due. It has had room since `time`.
+    /// Waits until a call is due. It has had capacity since `time`.
     async fn wait(&mut self, planned: Instant, time: Instant) {
         self.flight.borrow_mut().note_held(&self.run, planned, time);
         self.flight.borrow_mut().full_since = None;
@@ -309,7 +309,7 @@ impl Flight {
         self.spread.take(planned, self.tick.has_grown())
     }
 
-    /// Counts how long a call that starts at `time` was held back for lack of room.
+    /// Counts how long a call that starts at `time` was held back for lack of capacity.
     fn note_held(&mut self, run: &Run, planned: Instant, time: Instant) {
         let Some(since) = &mut self.full_since else { return };
         let held = time.since(std::mem::replace(since, time).max(planned).max(run.begin));

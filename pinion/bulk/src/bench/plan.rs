@@ -55,7 +55,7 @@ pub(super) struct Plan {
     pub(super) processors: usize,
 }
 
-/// The largest key and value of a file, each in bytes and with the place that asks for it.
+/// The largest key and value of a file, each in bytes and with the location that asks for it.
 #[derive(Clone, Default)]
 pub(super) struct Largest {
     pub(super) key: (u64, String),
@@ -120,7 +120,7 @@ impl Plan {
         if flag_decides("workload") {
             shape.set_workload(options.workload);
             if options.workload != Workload::Load {
-                // This mix may need room for inserts.
+                // This mix may need longer keys for inserts.
                 Keys::new(&shape, options.records, prefix).context(largest.key.1.clone())?;
             }
         }

@@ -51,7 +51,7 @@ impl Spread {
         self.depth.min(GROUP_MAX)
     }
 
-    /// The connection of a call that starts now. Some connection must have room for it.
+    /// The connection of a call that starts now. Some connection must have capacity for it.
     pub(super) fn take(&mut self, planned: Instant, is_busy: bool) -> usize {
         if !is_busy && planned >= self.group_end {
             self.end_group();

@@ -34,7 +34,7 @@ pub(super) fn page(title: &str, data: &Value) -> String {
     for (placeholder, part) in PARTS {
         page = page.replace(placeholder, part);
     }
-    // Last, so that nothing in a run's name is taken for a place of the frame.
+    // Last, so that nothing in a run's name is taken for a placeholder.
     page.replace("{{title}}", &title).replace("{{data}}", &data)
 }
 

@@ -64,7 +64,7 @@ pub(crate) struct Batches {
     now_ms: u64,
     /// The hashes of the first keys that were put as raw keys.
     stored: HashSet<u64>,
-    /// The pair for which the batch had no room, after those that were cut off from it.
+    /// The pair for which the batch had no space, after those that were cut off from it.
     waiting: VecDeque<(u64, Record)>,
     /// The size of the current batch in a message.
     pub(crate) bytes: usize,

@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl ClusterContext {
-    /// Says how the cluster is, and waits until it is well if that is asked for.
+    /// Says how the cluster is, and waits until it is healthy if that is asked for.
     pub(super) async fn status(
         &self,
         wait: bool,

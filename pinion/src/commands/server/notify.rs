@@ -9,7 +9,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// How long a message waits for room in the service manager's socket.
+/// How long a message waits for space in the service manager's socket.
 const SEND_MAX: Duration = Duration::from_secs(5);
 
 /// Sends lines of the form `NAME=VALUE`, if a service manager has asked for them.

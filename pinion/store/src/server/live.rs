@@ -125,7 +125,7 @@ impl LiveSettings {
         for (core, untaken) in &self.cores {
             drop(untaken.try_recv());
             let (limits, description) = (limits.clone(), self.description.clone());
-            // Only this thread sends, so there is room.
+            // Only this thread sends, so the channel is not full.
             let _ = core.try_send(Update { limits, description, _waiter: waiter.clone() });
         }
         drop(waiter);

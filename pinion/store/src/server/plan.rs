@@ -225,7 +225,7 @@ pub(super) fn accept(config: &Config, connection_limit: ConnectionLimit) -> Acce
 }
 
 /// Bytes that the connections of a core may hold. However small the memory is, the cores together
-/// have room for one message of the largest size, and each has room for the largest value.
+/// have memory for one message of the largest size, and each has memory for the largest value.
 fn connections_bytes_max(config: &Config) -> usize {
     let limits = &config.limits;
     let of_message = MESSAGE_FACTOR * limits.message_max.bytes() / config.core_count();
@@ -234,7 +234,7 @@ fn connections_bytes_max(config: &Config) -> usize {
     (part_of_core(config) / 6).max(of_message).max(of_value)
 }
 
-/// Bytes of a message at most: the setting, or what a core's connections have room for.
+/// Bytes of a message at most: the setting, or what a core's connections have memory for.
 pub(super) fn message_bytes_max(config: &Config) -> usize {
     config.limits.message_max.bytes().min(connections_bytes_max(config) / MESSAGE_FACTOR)
 }

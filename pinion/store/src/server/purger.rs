@@ -6,7 +6,7 @@
 //!
 //! While the store starts, freed pages are purged at once. Otherwise objects that stay would land
 //! in the pages of the start's buffers, and keep megabytes of them resident. The same holds near
-//! the store's budget, where there is no room for what was freed in the last second.
+//! the store's budget, where there is no space for what was freed in the last second.
 
 use mimalloc as _;
 use std::convert::Infallible;

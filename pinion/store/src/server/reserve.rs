@@ -1,4 +1,4 @@
-//! The file `RESERVE`, which keeps room for starts on a full disk. Its content means nothing.
+//! The file `RESERVE`, which keeps disk space for starts on a full disk. Its content means nothing.
 
 #![expect(clippy::disallowed_types, reason = "no core runs yet, or a thread of its own does it")]
 
@@ -21,7 +21,7 @@ pub(super) const RESERVE_BYTES: u64 = 16 << 20;
 /// Bytes that are written at a time where the file system cannot reserve space.
 const NOISE_BYTES: usize = 1 << 20;
 
-/// Gives half of the reserve back if the disk is full, and fills the reserve if it has room. Each
+/// Gives half of the reserve back if the disk is full, and fills the reserve if it has space. Each
 /// start needs a new segment of the log, if only a small one.
 pub(super) async fn adjust(data_dir: &Path) -> Result<()> {
     let path = data_dir.join(FILE);
@@ -46,7 +46,7 @@ impl Release {
         shard.engine().log().when_full(Box::new(move || {
             if !self.has_begun.swap(true, Ordering::Relaxed) {
                 let thread = std::thread::Builder::new().name("reserve".to_owned());
-                // Without a thread, the log waits for other room.
+                // Without a thread, the log waits for other space.
                 drop(thread.spawn(move || self.run()));
             }
         }));
@@ -96,7 +96,7 @@ fn fill(file: &File) -> io::Result<()> {
     }
     let (mut noise, mut state) = (vec![0; NOISE_BYTES], pinion_runtime::random_u64() | 1);
     for offset in (0..RESERVE_BYTES).step_by(NOISE_BYTES) {
-        // A file system that compresses would need no room for zeros. This is xorshift.
+        // A file system that compresses would need no space for zeros. This is xorshift.
         for word in noise.chunks_exact_mut(8) {
             state ^= state << 13;
             state ^= state >> 7;

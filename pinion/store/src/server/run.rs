@@ -1,4 +1,5 @@
-//! A store's life: every core starts, core 0 says that the store is ready, a signal stops them.
+//! A store's lifecycle: every core starts, core 0 says that the store is ready, a signal stops
+//! them.
 
 use super::host_thread::{HostThread, Questions};
 use super::listener::{advertised, listen};
@@ -227,7 +228,7 @@ async fn take_directory(config: Config) -> Result<(DirLock, Abilities)> {
     Ok((lock, probe::try_directory(directory).await?))
 }
 
-/// One core's life.
+/// Runs one core from its start to its stop.
 async fn run_core(config: Config, core: CoreId, mut kit: CoreKit) -> Result<()> {
     match kit.first.take() {
         Some((process, stop, announce)) => {

@@ -194,7 +194,7 @@ impl Server {
         Ok(())
     }
 
-    /// Accepts one connection. The next turn reads its request before another can replace it.
+    /// Accepts one connection. The next iteration reads its request before another can replace it.
     fn accept(&mut self) -> io::Result<()> {
         let mut replaced = None;
         if self.connections.len() >= self.connections_max {

@@ -20,7 +20,7 @@ const FURTHER_MIN: f64 = 0.5;
 const CAUSES_MAX: usize = 3;
 /// A thread that runs for this share never waits for an answer.
 const OVERLOADED: f64 = 0.95;
-/// Waiting for a greater share of the time is trouble, even if it lasts for the whole run.
+/// Waiting for a greater share of the time is a fault, even if it lasts for the whole run.
 const USUAL_SHARE_MAX: f64 = 0.25;
 /// A wait is unusual from so many times the usual one.
 const UNUSUAL: f64 = 3.0;
@@ -33,7 +33,7 @@ enum Rank {
     /// Something that happened, at an unknown cost.
     Event,
     Wait,
-    /// Trouble of a store for which no call is known to have waited.
+    /// A fault of a store for which no call is known to have waited.
     Bystander,
 }
 

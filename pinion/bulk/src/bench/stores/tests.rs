@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 type Rises<'a> = &'a [(&'static str, u64)];
 
-/// How the counters of a leader without trouble rise in a second.
+/// How the counters of a leader without a fault rise in a second.
 const CALM: [(&str, u64); 9] = [
     ("clock_us", 1_000_000),
     ("process_us", 100_000),

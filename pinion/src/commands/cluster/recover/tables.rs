@@ -354,7 +354,7 @@ impl TableRepair<'_> {
         }
     }
 
-    /// Mends one replica. Returns `true` if nothing is left to do.
+    /// Repairs one replica. Returns `true` if nothing is left to do.
     async fn advance(&mut self) -> Result<bool, Failure> {
         let cluster = self.cluster;
         let found = Findings::list(cluster).await?;

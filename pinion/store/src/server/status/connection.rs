@@ -69,7 +69,7 @@ impl Connection {
         Self { stream, gate, state: State::Reading(Vec::new()), deadline: now() + CLIENT_MAX }
     }
 
-    /// When the connection needs a turn even if nothing happens.
+    /// When the connection must be polled even if nothing happens.
     pub(super) fn due(&self) -> Instant {
         match self.state {
             State::Waiting { since, .. } => since + ANSWER_MAX,
