@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_room_for_the_largest_calls() {
+    fn a_name_has_space_for_the_largest_calls() {
         let mut oracle = TimestampOracle::new(1000, Duration::ZERO);
         oracle.take_name(510);
         let (span, mut last) = (oracle.span_to(2000), Timestamp::ZERO);

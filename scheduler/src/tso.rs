@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_room_in_a_millisecond_begins_the_next() {
+    fn what_has_no_space_in_a_millisecond_begins_the_next() {
         let mut oracle = started();
         let firsts = (0..5).map(|_| oracle.allocate(COUNT_MAX, ms(0)).unwrap());
         let firsts: Vec<_> = firsts.map(|ts| (ts.physical_ms() - WALL_MS, ts.logical())).collect();

@@ -34,7 +34,7 @@ impl Drop for SmallDisk {
 
 #[test]
 #[ignore = "needs mounts"]
-fn a_full_disk_refuses_writes_until_there_is_room() {
+fn a_full_disk_refuses_writes_until_there_is_space() {
     let home = scratch();
     let mounted = SmallDisk::new(home.path(), 600);
     let ballast = mounted.0.join("ballast");
@@ -80,7 +80,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
 
 #[test]
 #[ignore = "needs mounts"]
-fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
+fn what_is_deleted_on_a_full_disk_gives_its_space_back() {
     let home = scratch();
     let mounted = SmallDisk::new(home.path(), 160);
     let settings = small_segments(home.path());
@@ -95,7 +95,7 @@ fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
 
 #[test]
 #[ignore = "needs mounts"]
-fn single_keys_that_are_deleted_give_their_room_back() {
+fn single_keys_that_are_deleted_give_their_space_back() {
     let home = scratch();
     let mounted = SmallDisk::new(home.path(), 160);
     let settings = small_segments(home.path());

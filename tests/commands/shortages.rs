@@ -75,7 +75,7 @@ fn with_few_files(home: &std::path::Path, files: usize, cores: &str) -> Server {
 }
 
 #[test]
-fn idle_connections_of_one_core_give_their_places_to_another_core() {
+fn idle_connections_of_one_core_give_their_slots_to_another_core() {
     let home = scratch();
     let server = with_few_files(home.path(), 2 * FILES, "2");
     let connect = |core: usize| TcpStream::connect(&server.cores[core]).unwrap();

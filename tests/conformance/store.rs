@@ -442,7 +442,7 @@ fn scan_over_deleted_keys(is_reverse: bool) {
 }
 
 #[test]
-fn what_has_expired_gives_its_room_back() {
+fn what_has_expired_gives_its_space_back() {
     with_store(async |store| {
         const VALUE_BYTES: usize = 1000;
         let route = store.shard.router().find(&Zone::Raw.stored(b"k")).unwrap().clone();

@@ -170,7 +170,7 @@ fn only_a_running_core_keeps_blocks_and_at_most_half_a_mebibyte() {
 }
 
 #[test]
-fn a_full_cache_keeps_most_blocks_and_makes_room_for_another_size() {
+fn a_full_cache_keeps_most_blocks_and_makes_space_for_another_size() {
     let taken_by = |count, bytes| {
         let mut blocks = Vec::with_capacity(count);
         let before = HELD.get();

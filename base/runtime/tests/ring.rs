@@ -33,7 +33,7 @@ async fn connections(count: usize) -> Vec<(TcpStream, TcpStream)> {
 
 #[test]
 #[ignore = "needs io_uring"]
-fn more_operations_complete_at_once_than_a_ring_has_room_for() {
+fn more_operations_complete_at_once_than_a_ring_has_space_for() {
     resources::raise_open_files().unwrap();
     let read = executor::block_on(async {
         let pairs = connections(CONNECTIONS).await;
@@ -219,7 +219,7 @@ async fn pattern_file(len: usize) -> File {
 
 #[test]
 #[ignore = "needs io_uring"]
-fn more_reads_than_the_ring_has_room_for_bring_their_own_bytes() {
+fn more_reads_than_the_ring_has_space_for_bring_their_own_bytes() {
     executor::block_on(async {
         let (file, bytes) = (pattern_file(300_000).await, pattern(300_000));
         // Some reads are large, some cross the end of the file, and some begin after it.
@@ -330,7 +330,7 @@ fn a_reader_gets_the_last_write_of_a_dropped_socket_and_then_its_end() {
 
 #[test]
 #[ignore = "needs io_uring"]
-fn small_writes_wait_for_room_in_a_full_socket_and_lose_nothing() {
+fn small_writes_wait_for_space_in_a_full_socket_and_lose_nothing() {
     executor::block_on(async {
         let (mut near, mut far) = connections(1).await.pop().unwrap();
         let (bytes, written) = (pattern(32 << 20), Rc::new(Cell::new(0)));

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_millisecond_has_room_for_262_144_timestamps() {
+    fn a_millisecond_has_space_for_262_144_timestamps() {
         let first = Timestamp::from_ms(1_700_000_000_000);
         assert_eq!((first.physical_ms(), first.logical()), (1_700_000_000_000, 0));
         let last = Timestamp(first.0 + (1 << 18) - 1);

@@ -1,4 +1,4 @@
-//! Small transactions, whose steps are rows of lists until one of them needs a task.
+//! Small transactions, whose steps are items of batches until one of them needs a task.
 
 use super::SplitStore;
 use futures_util::FutureExt as _;
@@ -17,7 +17,7 @@ async fn begin(client: &Client) -> SendTransaction {
 }
 
 /// Plays seeded transactions on keys of its own, and checks each answer. With `task_at`, each of
-/// them leaves the lists before that step.
+/// them leaves the batches before that step.
 async fn play(client: &Client, seed: u64, task_at: Option<usize>) {
     let mut random = fastrand::Rng::with_seed(seed);
     let key =
@@ -27,7 +27,7 @@ async fn play(client: &Client, seed: u64, task_at: Option<usize>) {
         let txn = begin(client).await;
         let mut own = stored.clone();
         let contended = key(random.usize(..40));
-        // Some pass the keys or the bytes that a list takes.
+        // Some pass the keys or the bytes that a batch takes.
         for step in 0..[2, 6, 40][random.usize(..3)] {
             if task_at == Some(step) {
                 txn.set_from_replicas(false);
@@ -85,7 +85,7 @@ async fn one_sequence_has_the_same_answers_in_lists_and_with_tasks() {
 
 #[tokio::test]
 async fn dropped_reads_and_refused_commits_shift_no_answer_of_a_burst() {
-    // Their steps fill about ten lists.
+    // Their steps fill about ten batches.
     const CALLERS: usize = 320;
     let (_store, client) = SplitStore::start(Options::default());
     let keys = |caller: usize| ["a", "z"].map(|letter| format!("{letter}/{caller}"));

@@ -1,4 +1,4 @@
-//! Calls that reach the client's thread as lists, and the bound on the bytes of large ones.
+//! Calls that reach the client's thread as batches, and the bound on the bytes of large ones.
 
 use super::{FAMILY, SplitStore};
 use futures_util::future::{join, join_all};

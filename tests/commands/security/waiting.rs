@@ -32,7 +32,7 @@ fn a_new_store_waits_for_its_founder_but_not_after_a_refusal() {
 }
 
 #[test]
-fn a_store_logs_why_its_clients_must_refuse_it_until_that_is_mended() {
+fn a_store_logs_why_its_clients_must_refuse_it_until_that_is_repaired() {
     let home = Home::new();
     home.done("init --secure --data-dir s1 --certs admin");
     let mut store = launch(&home, "s1", &["--advertise", "127.0.0.2"]);

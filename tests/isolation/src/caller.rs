@@ -71,7 +71,7 @@ pub struct Caller {
     session: u64,
     /// Stores that run its transactions; without any, the client does.
     hosts: Vec<SocketAddr>,
-    hosted_commits: u64,
+    server_commits: u64,
     quota_refusals: u64,
     has_large_values: bool,
     large_reads: Cell<u64>,
@@ -89,7 +89,7 @@ impl Caller {
             random,
             session,
             hosts: Vec::new(),
-            hosted_commits: 0,
+            server_commits: 0,
             quota_refusals: 0,
             has_large_values: false,
             large_reads: Cell::new(0),
@@ -115,8 +115,8 @@ impl Caller {
     }
 
     /// How many transactions stores have committed for it.
-    pub fn hosted_commits(&self) -> u64 {
-        self.hosted_commits
+    pub fn server_commits(&self) -> u64 {
+        self.server_commits
     }
 
     /// How many of its transactions a quota has refused.
@@ -233,7 +233,7 @@ impl Caller {
             Err(_) => self.history.note(self.session, Event::Aborted, &planned),
         }
         self.quota_refusals += u64::from(done.as_ref().is_err_and(|it| it.quota().is_some()));
-        self.hosted_commits += u64::from(host.is_some() && done.is_ok());
+        self.server_commits += u64::from(host.is_some() && done.is_ok());
         done.is_ok()
     }
 

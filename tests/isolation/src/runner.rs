@@ -42,7 +42,7 @@ impl Runner<'_> {
                 *footprint = Some(used);
                 error
             }),
-            Self::Store(hosted) => hosted.commit().await,
+            Self::Store(server_txn) => server_txn.commit().await,
         }
     }
 }

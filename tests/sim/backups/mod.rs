@@ -190,7 +190,7 @@ async fn restore_under_faults(all: &Cluster<'_>, client: &Client, files: &Files,
 }
 
 #[test]
-fn a_bank_is_backed_up_in_trouble_and_restored_on_other_stores() {
+fn a_bank_is_backed_up_under_faults_and_restored_on_other_stores() {
     let merges: u64 = seeds::play("a_bank_is_backed_up", 1, 2, |seed| {
         let (files, backups, merges) =
             with_cluster(seed, (&[2; 3], limits()), async |all, client| {

@@ -35,7 +35,7 @@ fn restored(files: &Files, until: Until) -> Result<Pairs, Error> {
 }
 
 #[test]
-fn a_bank_in_trouble_is_restored_to_just_before_a_mass_deletion() {
+fn a_bank_under_faults_is_restored_to_just_before_a_mass_deletion() {
     let _: u64 = seeds::play("a_bank_is_restored_to_a_time", 1, 1, |seed| {
         let (files, states) = with_cluster(seed, (&[2; 3], limits()), async |all, client| {
             open_bank(client).await;

@@ -88,7 +88,7 @@ fn cold_gets_through_another_core_and_store() {
                 for number in 0..64 {
                     bed.ours[0].put(FAMILY, &hot(number), VALUE, None).await.unwrap();
                 }
-                // The cold gets of a mixed list are sent again as a list, and not one by one.
+                // The cold gets of a mixed batch are sent again as a batch, and not one by one.
                 let both = async |_| {
                     let hot = hot(random_u64());
                     let (value, ()) = join(bed.stock[0].get(FAMILY, &hot), stock_get(bed, 0)).await;

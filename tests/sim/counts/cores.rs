@@ -48,7 +48,7 @@ fn a_few_calls_for_each_core_share_packets() {
         assert!(get.packets <= 0.01 && get.tasks <= 0.3 && get.allocations <= 6.0, "{get:?}");
         assert!(put.packets <= 0.015 && put.syncs <= 0.15, "{put:?}");
         assert!(wave.packets <= 4.0, "{wave:?}");
-        // The store has memory for the values of a list, so it skips none.
+        // The store has memory for the values of a batch, so it skips none.
         assert!(larger.packets <= 10.0, "{larger:?}");
     });
 }

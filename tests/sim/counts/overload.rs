@@ -183,7 +183,7 @@ fn transfers_on_three_stores() {
     check_routed_transfers(3, 6);
 }
 
-fn check_hosted_transfers(stores: usize, regions: u64) {
+fn check_server_transfers(stores: usize, regions: u64) {
     TestBed::run(stores, Zone::Transactional, regions, async |bed| {
         slow_down(bed);
         let transfer = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
@@ -194,12 +194,12 @@ fn check_hosted_transfers(stores: usize, regions: u64) {
 
 #[test]
 fn transfers_through_a_store() {
-    check_hosted_transfers(1, 1);
+    check_server_transfers(1, 1);
 }
 
 #[test]
 fn transfers_through_one_of_three_stores() {
-    check_hosted_transfers(3, 6);
+    check_server_transfers(3, 6);
 }
 
 /// Starts so many calls at once, and returns how many succeed in time.

@@ -82,10 +82,10 @@ fn transactional_scans() {
 
         let thin = ThinClient::connect(bed.address, Duration::from_secs(10)).await.unwrap();
         let transaction = thin.begin().unwrap();
-        let hosted = async |_, _| {
+        let server_txn = async |_, _| {
             let all = TxnScan { start: b"user".to_vec(), end: b"v".to_vec(), limit: usize::MAX };
             assert_eq!(transaction.scan(all).await.unwrap().len(), RECORDS as usize);
         };
-        assert_flat(bed.count("a hosted scan", SCANS, hosted).await, bound);
+        assert_flat(bed.count("a hosted scan", SCANS, server_txn).await, bound);
     });
 }

@@ -212,7 +212,7 @@ fn play(seed: u64, fault: PartialFailure) -> Result<Coverage, String> {
             bed.begin(fault, indexes);
             let (deadline, is_idle) = (now() + WITHIN, random.below(2) == 0);
             if BEARABLE.contains(&fault) {
-                // The regions of an idle cluster are quiet, and nothing tries its disks.
+                // The regions of an idle cluster hibernate, and nothing tries its disks.
                 sleep(if is_idle { 25 * SECOND } else { Duration::ZERO }).await;
                 calls
                     .all(deadline)

@@ -287,7 +287,7 @@ fn play(seed: u64) -> Coverage {
 }
 
 #[test]
-fn leases_locks_and_outcomes_hold_in_all_kinds_of_trouble() {
+fn leases_locks_and_outcomes_hold_under_all_faults() {
     let reached = seeds::play("leases_locks_and_outcomes_hold", FEW, u64::MAX, play);
     print!("{reached}");
     for what in [

@@ -82,7 +82,7 @@ fn scans_and_range_deletions_pass_the_records_of_leases() {
 }
 
 #[test]
-fn a_lease_has_a_bounded_number_of_keys_and_those_that_have_left_make_room() {
+fn a_lease_has_a_bounded_number_of_keys_and_those_that_have_left_make_space() {
     with_two_regions(async |_, client| {
         let id = client.grant_lease(HOUR).await.unwrap();
         let keys: Vec<String> = (0..1024).map(|number| format!("k{number}")).collect();

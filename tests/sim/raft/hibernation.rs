@@ -16,18 +16,18 @@ fn run_scenario(scenario: impl AsyncFn(Scenario<'_>) + Send + Sync) {
     run_with_replicas(1..4, 0, async |told| {
         told.lead_from(1).await;
         told.put(b"k1", b"v1").await;
-        told.until_quiet(STORES).await;
+        told.until_hibernating(STORES).await;
         scenario(told).await;
     });
 }
 
 impl Scenario<'_> {
-    fn quiet_peers(&self) -> usize {
+    fn hibernating_peers(&self) -> usize {
         shards(self.cluster).filter(|shard| testing::is_hibernating(shard, self.region)).count()
     }
 
-    async fn until_quiet(&self, peers: usize) {
-        self.wait_for("quiet peers", || (self.quiet_peers() == peers).then_some(())).await;
+    async fn until_hibernating(&self, peers: usize) {
+        self.wait_for("quiet peers", || (self.hibernating_peers() == peers).then_some(())).await;
     }
 
     async fn successor_of(&self, old: usize) -> usize {
@@ -50,9 +50,9 @@ async fn sent_during<T>(cluster: &Cluster<'_>, work: impl Future<Output = T>) ->
     (sent().0 - before.0, sent().1 - before.1)
 }
 
-/// Waits until all regions but the system region are quiet, and stay so.
-async fn until_all_quiet(cluster: &Cluster<'_>) -> u64 {
-    let is_quiet = |shard: Shard| {
+/// Waits until all regions but the system region hibernate, and stay so.
+async fn until_all_hibernate(cluster: &Cluster<'_>) -> u64 {
+    let is_hibernating = |shard: Shard| {
         let mut peers = testing::peers(&shard).into_iter().map(|peer| peer.region);
         peers.all(|region| region.start.is_empty() || testing::is_hibernating(&shard, region.id))
     };
@@ -60,14 +60,14 @@ async fn until_all_quiet(cluster: &Cluster<'_>) -> u64 {
     for _ in 0..20 {
         let before = count();
         sleep(3 * WITHIN).await;
-        if shards(cluster).all(is_quiet) && count() == before {
+        if shards(cluster).all(is_hibernating) && count() == before {
             return before;
         }
     }
     panic!("the regions do not stay quiet");
 }
 
-/// Runs a test on three stores of one core, with a quiet region for each key.
+/// Runs a test on three stores of one core, with a hibernating region for each key.
 fn with_regions(count: u16, test: impl AsyncFnOnce(&Cluster<'_>, &Client, &[Vec<u8>]) + Send) {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[1; 3]);
@@ -78,7 +78,7 @@ fn with_regions(count: u16, test: impl AsyncFnOnce(&Cluster<'_>, &Client, &[Vec<
             for some in keys.chunks(16) {
                 client.split(some).await.unwrap();
             }
-            until_all_quiet(&cluster).await;
+            until_all_hibernate(&cluster).await;
             test(&cluster, &client, &keys).await;
         });
     });
@@ -125,11 +125,11 @@ fn an_entry_costs_two_messages_for_each_follower_and_regions_share_frames() {
 fn a_write_wakes_a_region_for_a_few_heartbeats_and_a_read_for_a_second() {
     with_regions(64, async |cluster, client, keys| {
         let cost = async |work| {
-            let until_quiet = async {
+            let until_hibernating = async {
                 Box::into_pin(work).await;
                 sleep(WITHIN).await;
             };
-            sent_during(cluster, until_quiet).await.0
+            sent_during(cluster, until_hibernating).await.0
         };
         let idle = cost(Box::new(async {}) as Box<dyn Future<Output = ()> + '_>).await;
         // A round of heartbeats takes four messages, and so does an entry.
@@ -160,17 +160,17 @@ fn a_new_client_looks_up_the_regions_of_a_batch_in_few_round_trips() {
 }
 
 #[test]
-fn a_quiet_region_elects_a_leader_when_its_store_dies() {
+fn a_hibernating_region_elects_a_leader_when_its_store_dies() {
     run_scenario(async |scenario| {
         scenario.cluster.cut_power(1);
         scenario.successor_of(1).await;
         scenario.put(b"k1", b"v2").await;
-        scenario.until_quiet(STORES - 1).await;
+        scenario.until_hibernating(STORES - 1).await;
     });
 }
 
 #[test]
-fn a_quiet_region_elects_a_leader_when_its_leader_stops_on_a_live_store() {
+fn a_hibernating_region_elects_a_leader_when_its_leader_stops_on_a_live_store() {
     run_scenario(async |scenario| {
         testing::doubt(&scenario.cluster.stores[1].shards()[0], scenario.region);
         scenario.successor_of(1).await;
@@ -178,7 +178,7 @@ fn a_quiet_region_elects_a_leader_when_its_leader_stops_on_a_live_store() {
 }
 
 #[test]
-fn a_quiet_leader_reads_nothing_by_a_lease_that_has_run_out() {
+fn a_hibernating_leader_reads_nothing_by_a_lease_that_has_run_out() {
     run_scenario(async |scenario| {
         sleep(WITHIN).await;
         let (asked, host) = (scenario.cluster.client(1).await, &scenario.cluster.stores[1].host);
@@ -194,21 +194,21 @@ fn a_quiet_leader_reads_nothing_by_a_lease_that_has_run_out() {
 }
 
 #[test]
-fn reads_wake_a_quiet_region_without_an_election() {
+fn reads_wake_a_hibernating_region_without_an_election() {
     run_scenario(async |scenario| {
         let applied = scenario.applied_on(1);
         for index in [1, 3] {
             sleep(WITHIN).await;
-            assert_eq!(scenario.quiet_peers(), STORES);
+            assert_eq!(scenario.hibernating_peers(), STORES);
             assert_eq!(scenario.get_on(index, b"k1").await.as_deref(), Some(&b"v1"[..]));
-            scenario.until_quiet(0).await;
+            scenario.until_hibernating(0).await;
         }
         assert_eq!((scenario.leader().await, scenario.applied_on(1)), (1, applied));
     });
 }
 
 #[test]
-fn a_quiet_leader_without_a_quorum_steps_down() {
+fn a_hibernating_leader_without_a_quorum_steps_down() {
     run_scenario(async |scenario| {
         scenario.part(|index| index == 1);
         let leads = || scenario.leader_among(scenario.region, |index| index == 1).is_some();
@@ -217,15 +217,15 @@ fn a_quiet_leader_without_a_quorum_steps_down() {
 }
 
 #[test]
-fn a_quiet_region_wakes_for_a_learner_that_comes_back_behind() {
+fn a_hibernating_region_wakes_for_a_learner_that_comes_back_behind() {
     run_scenario(async |scenario| {
         scenario.change(4, PeerChangeKind::AddLearner).await;
-        scenario.until_quiet(STORES).await;
+        scenario.until_hibernating(STORES).await;
         scenario.cluster.stores[4].host.pause();
         scenario.part(|index| index == 4);
         scenario.put(b"k1", b"v2").await;
         sleep(WITHIN).await;
-        assert_eq!(scenario.quiet_peers(), STORES);
+        assert_eq!(scenario.hibernating_peers(), STORES);
         scenario.cluster.simulation.heal_all();
         scenario.cluster.stores[4].host.resume();
         let has_all = || (scenario.applied_on(4) == scenario.applied_on(1)).then_some(());
@@ -234,7 +234,7 @@ fn a_quiet_region_wakes_for_a_learner_that_comes_back_behind() {
 }
 
 #[test]
-fn safe_points_advance_while_regions_stay_quiet() {
+fn safe_points_advance_while_regions_hibernate() {
     let limits = ShardLimits { retention: Duration::from_secs(2), ..limits() };
     with_client_of(limits, async |cluster, client| {
         client.split_in(Zone::Transactional, &[b"b".to_vec(), b"c".to_vec()]).await.unwrap();
@@ -243,13 +243,13 @@ fn safe_points_advance_while_regions_stay_quiet() {
             transaction.put(key, b"v").unwrap();
         }
         transaction.commit().await.unwrap();
-        let gone_quiet = until_all_quiet(cluster).await;
+        let hibernations = until_all_hibernate(cluster).await;
         let (later, begun) = (client.timestamp().await.unwrap(), now());
         while client.safe_points().await.unwrap().gc <= later {
             assert!(begun.elapsed() < 4 * WITHIN, "the safe point stands still");
             client.timestamp().await.unwrap();
             sleep(Duration::from_millis(100)).await;
         }
-        assert_eq!(until_all_quiet(cluster).await, gone_quiet, "a region has woken");
+        assert_eq!(until_all_hibernate(cluster).await, hibernations, "a region has woken");
     });
 }

@@ -235,7 +235,7 @@ fn a_peer_that_is_removed_while_it_splits_leaves_the_other_half_behind() {
 }
 
 #[test]
-fn a_follower_without_room_goes_on_when_it_has_some() {
+fn a_follower_without_space_goes_on_when_it_has_some() {
     run_scenario(async |scenario| {
         scenario.lead_from(1).await;
         let full = 0;

@@ -99,7 +99,7 @@ fn a_split_that_a_stopping_store_cannot_complete_is_left_to_its_next_start() {
 }
 
 #[test]
-fn a_stopping_store_applies_nothing_behind_a_split_that_waits_for_room() {
+fn a_stopping_store_applies_nothing_behind_a_split_that_waits_for_space() {
     run_with_replicas(1..3, 0, async |scenario| {
         let (leaving, cluster) = (2, scenario.cluster);
         let store = &cluster.stores[leaving];

@@ -64,7 +64,7 @@ impl Scenario<'_> {
 }
 
 #[test]
-fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_room() {
+fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_space() {
     for seed in crate::support::seeds::fixed(SEEDS) {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[1]);

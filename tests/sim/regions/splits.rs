@@ -86,7 +86,7 @@ fn the_regions_that_a_split_makes_have_leaders_at_once() {
 }
 
 #[test]
-fn a_write_that_waited_for_room_while_its_region_was_split_is_not_lost() {
+fn a_write_that_waited_for_space_while_its_region_was_split_is_not_lost() {
     run_scenario(async |scenario| {
         let leader = 1;
         scenario.lead_from(leader).await;

@@ -336,7 +336,7 @@ fn a_condition_that_has_stopped_all_replicas_costs_only_the_bad_block() {
 }
 
 #[test]
-fn a_shared_table_is_replaced_in_both_regions_when_the_disk_has_room() {
+fn a_shared_table_is_replaced_in_both_regions_when_the_disk_has_space() {
     play(1, 1, Zone::Raw, async |bed| {
         bed.flip(0, 10);
         bed.restart(BTreeMap::new()).await;

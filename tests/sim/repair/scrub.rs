@@ -68,12 +68,12 @@ async fn pass(client: &Client, index: usize) -> ScrubState {
 }
 
 #[test]
-fn an_idle_follower_stays_quiet_and_its_changed_byte_is_repaired() {
+fn an_idle_follower_keeps_hibernating_and_its_changed_byte_is_repaired() {
     with_tables(3, async |cluster, client, [_, region]| {
         client.transfer_leader(region, Store::id(0)).await.unwrap();
         sleep(20 * SECOND).await;
         let follower = &cluster.stores[2];
-        let is_asleep =
+        let is_hibernating =
             || follower.shards().iter().any(|shard| testing::is_hibernating(shard, region));
         let counters = || {
             let of = |shard: &pinion_shard::Shard| {
@@ -84,7 +84,7 @@ fn an_idle_follower_stays_quiet_and_its_changed_byte_is_repaired() {
         };
         let before = counters();
         assert_eq!(pass(client, 2).await.damaged_tables, 0);
-        assert_eq!((counters(), is_asleep()), (before, true));
+        assert_eq!((counters(), is_hibernating()), (before, true));
 
         flip_a_bit(follower, region);
         let snapshots = cluster.snapshots_installed();

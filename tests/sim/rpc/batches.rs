@@ -106,7 +106,7 @@ fn with_stuck_region_and_reads(
                     client.change_peers(info.region.id, &[change]).await.unwrap();
                 }
             }
-            // The snapshot has flushed the key. A shared call skips a key that needs the disk.
+            // The snapshot has flushed the key. A batch skips a key that needs the disk.
             client.get(FAMILY, b"a").await.unwrap();
             cluster.stores[1].host.pause();
             test(&cluster, &client).await;

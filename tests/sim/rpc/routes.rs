@@ -4,12 +4,12 @@
 //! leaders, a store is killed, and the disks are full. Every answer must be that of the model, so
 //! all routes agree with each other too. A store has three routes:
 //!
-//! - *local*: a list of calls that this core leads;
-//! - *remote*: a list for another core or store;
+//! - *local*: a batch of calls that this core leads;
+//! - *remote*: a batch for another core or store;
 //! - *single*: the slow path, with a future for each call.
 //!
-//! A list may hand any call to the slow path, and the answers would not show that. So the test also
-//! checks which calls were forwarded, and what one more call of a group allocates.
+//! A batch may hand any call to the slow path, and the answers would not show that. So the test
+//! also checks which calls were forwarded, and what one more call of a group allocates.
 //!
 //! `PINION_SIM_FROM=N` plays another seed, and `PINION_SIM_SEEDS=N` plays up to [`SEEDS_MAX`].
 
@@ -34,22 +34,22 @@ use std::time::Duration;
 
 /// The twelve plays of one seed take several seconds.
 const SEEDS_MAX: u64 = 4;
-/// The sizes of the two groups whose allocations are compared. Both fit into one list.
+/// The sizes of the two groups whose allocations are compared. Both fit into one batch.
 const PROBE_SIZES: [u8; 2] = [8, 56];
 /// How often each of them is sent. The cheapest counts, because stores also work in the background.
 const PROBE_REPEATS: usize = 5;
-/// A further call allocates once or twice in a list, and at least ten times on the slow path.
+/// A further call allocates once or twice in a batch, and at least ten times on the slow path.
 const LISTED_ALLOCATIONS_MAX: u64 = 4;
 
 #[test]
-fn local_lists_give_the_answers_of_the_model() {
+fn local_batches_give_the_answers_of_the_model() {
     for form in [CallForm::Plain, CallForm::PlainWithContext, CallForm::Each, CallForm::EachBatch] {
         play(Route { stores: 3, entry: EntryCore::Leader, form });
     }
 }
 
 #[test]
-fn remote_lists_for_another_core_give_the_answers_of_the_model() {
+fn remote_batches_for_another_core_give_the_answers_of_the_model() {
     play(Route { stores: 1, entry: EntryCore::OtherCore, form: CallForm::Plain });
     play(Route { stores: 1, entry: EntryCore::OtherCore, form: CallForm::EachBatch });
     play(Route { stores: 3, entry: EntryCore::OtherCore, form: CallForm::Each });
@@ -57,7 +57,7 @@ fn remote_lists_for_another_core_give_the_answers_of_the_model() {
 }
 
 #[test]
-fn remote_lists_for_another_store_give_the_answers_of_the_model() {
+fn remote_batches_for_another_store_give_the_answers_of_the_model() {
     play(Route { stores: 3, entry: EntryCore::OtherStore, form: CallForm::Plain });
 }
 
@@ -72,7 +72,7 @@ fn play(route: Route) {
     let first = from_environment("PINION_SIM_FROM").unwrap_or(1);
     for seed in first..first + crate::support::seeds::count(1, SEEDS_MAX) {
         println!("seed {seed}: {route:?}");
-        // A short read would divide a group into several lists.
+        // A short read would divide a group into several batches.
         run(Config { short_transfer_percent: 0, ..Config::new(seed) }, |simulation| {
             WITH_GATEWAYS.set(true);
             let cluster = Cluster::start(simulation, &vec![2; route.stores]);
@@ -139,7 +139,7 @@ impl SequenceRunner<'_> {
         shards.map(|shard| testing::calls_forwarded(&shard)).sum()
     }
 
-    /// Checks that small calls travel in lists, unless this is the slow path.
+    /// Checks that small calls travel in batches, unless this is the slow path.
     async fn check_allocations(&mut self) {
         meter::run_steadily();
         sleep(Duration::from_secs(1)).await;
@@ -161,7 +161,7 @@ impl SequenceRunner<'_> {
                     let before = pinion_sim::allocations();
                     let skipped_before = self.caller.skipped();
                     play_groups(&mut self.caller, std::slice::from_ref(&group)).await;
-                    // A skipped operation was sent again, perhaps in another list.
+                    // A skipped operation was sent again, perhaps in another batch.
                     if self.caller.skipped() == skipped_before {
                         *cheapest = (pinion_sim::allocations() - before).min(*cheapest);
                     }

@@ -172,9 +172,9 @@ async fn check_gateway(cluster: &Cluster<'_>, index: usize) {
     assert_refused(
         thin.atomic_write(Changes::default().compute(b"shop/1", Operation::add(1))).await,
     );
-    let hosted = thin.begin().unwrap();
-    hosted.put(b"shop/1", b"");
-    assert_refused(hosted.commit().await);
+    let server_txn = thin.begin().unwrap();
+    server_txn.put(b"shop/1", b"");
+    assert_refused(server_txn.commit().await);
     thin.atomic_write(Changes::default().delete(b"shop/1")).await.unwrap();
 }
 

@@ -196,7 +196,7 @@ fn a_list_waits_for_the_disk_only_if_most_of_its_gets_need_it() {
 }
 
 #[test]
-fn a_batch_reads_a_block_once_and_may_exceed_the_room_of_its_connection() {
+fn a_batch_reads_a_block_once_and_may_exceed_the_space_of_its_connection() {
     with_cold_keys(async |there, plain| {
         let before = reads(there);
         let results = plain.batch_get(FAMILY, &vec![key(0); 100]).await.unwrap();

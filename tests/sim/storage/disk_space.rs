@@ -38,7 +38,7 @@ fn peer_on(scenario: &Scenario<'_>, index: usize) -> Option<PeerState> {
 }
 
 #[test]
-fn deleted_transactional_keys_free_their_room_on_all_stores() {
+fn deleted_transactional_keys_free_their_space_on_all_stores() {
     let limits = ShardLimits { retention: Duration::from_secs(15), ..limits() };
     with_client_of(limits, async |cluster, client| {
         for (first, is_put) in [(0, true), (1, false)] {
@@ -66,7 +66,7 @@ async fn write_all(scenario: &Scenario<'_>, keys: u64) {
 }
 
 #[test]
-fn values_that_shrank_free_their_room_on_all_stores() {
+fn values_that_shrank_free_their_space_on_all_stores() {
     run_scenario(100 * DATA_BYTES, async |scenario| {
         let stores = &scenario.cluster.stores[..3];
         assert!(stores.iter().all(|store| table_bytes(store) > DATA_BYTES / 2));
@@ -110,7 +110,7 @@ async fn demand_caught_up(scenario: &Scenario<'_>) {
 }
 
 #[test]
-fn a_follower_without_room_for_two_copies_is_filled_again() {
+fn a_follower_without_space_for_two_copies_is_filled_again() {
     run_with_outdated_follower(async |scenario| {
         let (old, value) = (peer_on(&scenario, 2).unwrap().own, scenario.get(&[0; 8]).await);
         scenario.cluster.simulation.heal_all();
@@ -122,7 +122,7 @@ fn a_follower_without_room_for_two_copies_is_filled_again() {
 }
 
 #[test]
-fn a_follower_without_any_room_is_filled_again_when_keys_are_deleted() {
+fn a_follower_without_any_space_is_filled_again_when_keys_are_deleted() {
     run_scenario(0, async |scenario| {
         write_all(&scenario, 4 * KEYS).await;
         sleep(Duration::from_secs(2)).await;
@@ -150,7 +150,7 @@ fn an_outdated_follower_that_the_quorum_needs_keeps_its_copy() {
 }
 
 #[test]
-fn a_snapshot_that_loses_its_room_does_not_keep_the_disk_full() {
+fn a_snapshot_that_loses_its_space_does_not_keep_the_disk_full() {
     run_scenario(DATA_BYTES, async |scenario| {
         scenario.demand_nothing_on(3).await;
         let host = &scenario.cluster.stores[3].host;
@@ -171,7 +171,7 @@ fn a_snapshot_that_loses_its_room_does_not_keep_the_disk_full() {
 
 /// With larger segments, the follower stops taking entries before its log is full.
 #[test]
-fn a_follower_whose_log_is_full_takes_no_turns_until_it_has_room() {
+fn a_follower_whose_log_is_full_takes_no_turns_until_it_has_space() {
     run(Config::new(1), |simulation| {
         SEGMENT_BYTES.set(32 << 10);
         let cluster = Cluster::start(simulation, &[1, 1, 1]);

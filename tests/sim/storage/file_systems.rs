@@ -79,7 +79,7 @@ fn a_core_that_copies_keeps_two_snapshots_and_sends_all() {
 }
 
 #[test]
-fn reads_go_on_while_a_write_of_the_log_waits_for_room() {
+fn reads_go_on_while_a_write_of_the_log_waits_for_space() {
     alone(async |there| {
         let (client, host) = (&there.client, &there.store.host);
         client.put(FAMILY, b"early", b"kept", None).await.unwrap();

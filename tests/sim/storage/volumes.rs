@@ -80,7 +80,7 @@ fn check_beside_readers(load: impl AsyncFn(&Client) + Sync, read: impl AsyncFn(&
 }
 
 #[test]
-fn raw_gets_leave_room_for_the_log() {
+fn raw_gets_leave_space_for_the_log() {
     let load = async |client: &Client| {
         client.split(&borders()).await.unwrap();
         for key in keys() {
@@ -95,7 +95,7 @@ fn raw_gets_leave_room_for_the_log() {
 }
 
 #[test]
-fn transactional_gets_leave_room_for_the_log() {
+fn transactional_gets_leave_space_for_the_log() {
     let load = async |client: &Client| {
         client.split_in(Zone::Transactional, &borders()).await.unwrap();
         for key in keys() {

@@ -37,7 +37,7 @@ pub(crate) struct Session {
     pub(crate) history: RefCell<History>,
     values: Cell<u64>,
     pub(crate) stopped: Cell<bool>,
-    /// No call begins before this time, so that regions go quiet.
+    /// No call begins before this time, so that regions hibernate.
     pub(crate) lull_ends: Cell<pinion_runtime::Instant>,
     /// Operations that were done, were refused, and of which nobody knows.
     pub(crate) counts: [Cell<u64>; 3],

@@ -175,7 +175,7 @@ impl CampaignRun<'_> {
     }
 }
 
-/// Lets all callers pause now and then, so that faults meet quiet regions.
+/// Lets all callers pause now and then, so that faults meet hibernating regions.
 async fn make_lulls(session: Rc<Session>, mut random: Random) {
     while !session.stopped.get() {
         pinion_runtime::sleep(Duration::from_millis(random.below(BUSY_MAX_MS))).await;
@@ -249,7 +249,7 @@ fn play_in(simulation: &Simulation, setting: &CampaignConfig, seed: u64) -> Cove
     end_without_false_alarms(&cluster);
     reached.add("seeds", 1);
     reached.add("calls forwarded", cluster.forwarded.get());
-    reached.add("peers that went quiet", cluster.gone_quiet.get());
+    reached.add("peers that went quiet", cluster.hibernations.get());
     reached.add("seeds with a store that hides its clock", WITHOUT_CLOCK.take().is_some().into());
     if setting.joins {
         reached.add("stores that joined meanwhile", u64::from(joins));

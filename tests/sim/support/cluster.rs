@@ -55,7 +55,7 @@ pub(crate) struct Cluster<'a> {
     /// Regions that incarnations that have ended split because they were too large.
     pub(crate) regions_split: Cell<u64>,
     /// How often peers hibernated in those incarnations.
-    pub(crate) gone_quiet: Cell<u64>,
+    pub(crate) hibernations: Cell<u64>,
     /// How often they found files gone.
     pub(crate) file_losses: Cell<u64>,
     /// Calls that they have forwarded.
@@ -155,7 +155,7 @@ impl<'a> Cluster<'a> {
             reshaped: Default::default(),
             retained: Default::default(),
             value_records: Default::default(),
-            gone_quiet: Cell::default(),
+            hibernations: Cell::default(),
             file_losses: Cell::default(),
         };
         for cores in cores {
@@ -238,7 +238,7 @@ impl<'a> Cluster<'a> {
             let split = incarnation.shards().iter().map(testing::regions_split).sum::<u64>();
             self.regions_split.update(|before| before + split);
             let quiet = incarnation.shards().iter().map(testing::hibernation_count).sum::<u64>();
-            self.gone_quiet.update(|before| before + quiet);
+            self.hibernations.update(|before| before + quiet);
             let losses = incarnation.shards().iter().map(testing::file_losses).sum::<u64>();
             self.file_losses.update(|before| before + losses);
             let forwarded = incarnation.shards().iter().map(testing::calls_forwarded).sum::<u64>();

@@ -207,7 +207,7 @@ fn writers_without_locks_wait_for_the_owner() {
 }
 
 #[test]
-fn a_client_that_is_gone_loses_its_lock_and_its_place() {
+fn a_client_that_is_gone_loses_its_lock_and_its_position() {
     with_two_regions(async |cluster, client| {
         put(client, b"a", b"1").await;
         let owner = client.timestamp().await.unwrap();
@@ -311,7 +311,7 @@ fn a_transaction_with_too_many_locks_is_refused_and_others_go_on() {
 }
 
 #[test]
-fn transactions_with_locks_do_not_wait_for_each_others_room() {
+fn transactions_with_locks_do_not_wait_for_each_others_space() {
     with_client_of(ShardLimits { locks_bytes_max: 1 << 20, ..limits() }, async |_, client| {
         let keys = |first: u32| (first..first + 500).map(|it| format!("{it:0200}")).collect();
         let (one, other): (Vec<_>, Vec<_>) = (keys(0), keys(500));

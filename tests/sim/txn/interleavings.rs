@@ -41,7 +41,7 @@ fn an_unread_snapshot_does_not_show_what_its_client_commits_later() {
 }
 
 #[test]
-fn scans_that_wait_for_a_lock_leave_room_for_the_call_that_ends_it() {
+fn scans_that_wait_for_a_lock_leave_space_for_the_call_that_ends_it() {
     alone(async |there| {
         let start_ts = there.lock(&[b"key"]).await.unwrap();
         let read_ts = there.client.timestamp().await.unwrap();

@@ -48,7 +48,7 @@ const MET_WITHIN: u64 = 50;
 struct IsolationCoverage {
     seeds: u64,
     committed: u64,
-    hosted: u64,
+    server_txns: u64,
     with_write_skew: u64,
     undecided: u64,
     reshaped: Coverage,
@@ -58,7 +58,7 @@ impl AddAssign for IsolationCoverage {
     fn add_assign(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.committed += other.committed;
-        self.hosted += other.hosted;
+        self.server_txns += other.server_txns;
         self.with_write_skew += other.with_write_skew;
         self.undecided += other.undecided;
         self.reshaped += other.reshaped;
@@ -73,7 +73,7 @@ struct Signals {
     /// All faults are over: they read everything once more.
     is_calm: Cell<bool>,
     /// Their transactions that stores committed during the faults.
-    hosted: Cell<u64>,
+    server_txns: Cell<u64>,
     /// The large values that they read during the faults.
     large_reads: Cell<u64>,
     /// What has happened with limits and quotas.
@@ -109,10 +109,10 @@ async fn call(
         sleep(Duration::from_micros(pauses.below(THINKS_MAX_US))).await;
         caller.once().await;
     }
-    signals.hosted.update(|count| count + caller.hosted_commits());
+    signals.server_txns.update(|count| count + caller.server_commits());
     signals.large_reads.update(|count| count + caller.large_reads());
     let refused =
-        if way == CallerRoute::Direct { sharing::REFUSED } else { sharing::REFUSED_HOSTED };
+        if way == CallerRoute::Direct { sharing::REFUSED } else { sharing::REFUSED_SERVER_TXNS };
     signals.counts.borrow_mut().add(refused, caller.quota_refusals());
     while !signals.is_calm.get() {
         sleep(LOOK_EVERY).await;
@@ -223,7 +223,7 @@ fn play_with(mix: Mix, seed: u64, has_limits: bool) -> IsolationCoverage {
             reshaped,
             seeds: 1,
             committed: history.committed(),
-            hosted: signals.hosted.get(),
+            server_txns: signals.server_txns.get(),
             with_write_skew: u64::from(judged.has_write_skew),
             undecided: u64::from(!judged.is_decided),
         }
@@ -231,13 +231,13 @@ fn play_with(mix: Mix, seed: u64, has_limits: bool) -> IsolationCoverage {
 }
 
 #[test]
-fn transactions_are_isolated_in_all_kinds_of_trouble() {
+fn transactions_are_isolated_under_all_faults() {
     let reached = seeds::play("transactions_are_isolated", MANY, u64::MAX, play);
     println!(
         "{} seeds: {} transactions committed, {} of them by stores; write skew in {}, undecided {}",
         reached.seeds,
         reached.committed,
-        reached.hosted,
+        reached.server_txns,
         reached.with_write_skew,
         reached.undecided
     );
@@ -253,11 +253,11 @@ fn transactions_are_isolated_in_all_kinds_of_trouble() {
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     // One seed that is played again need not have it.
     assert!(reached.seeds < MANY || reached.with_write_skew > 0, "the load is too tame");
-    assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
+    assert!(reached.seeds < MANY || reached.server_txns > 0, "no store has run a transaction");
 }
 
 #[test]
-fn locked_and_serializable_transactions_hold_in_all_kinds_of_trouble() {
+fn locked_and_serializable_transactions_hold_under_all_faults() {
     let play = |seed: u64| play_mix(if seed % 8 < 2 { Mix::All } else { Mix::Serializable }, seed);
     let reached = seeds::play("locked_and_serializable_transactions_hold", MANY, u64::MAX, play);
     println!("{} seeds: {} transactions committed", reached.seeds, reached.committed);
@@ -270,7 +270,7 @@ fn locked_and_serializable_transactions_hold_in_all_kinds_of_trouble() {
         sharing::demand_all(&reached.reshaped);
     }
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
-    assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
+    assert!(reached.seeds < MANY || reached.server_txns > 0, "no store has run a transaction");
 }
 
 /// In this seed an empty peer that knows its leader moves to the core that applies its split.

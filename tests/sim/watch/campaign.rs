@@ -374,7 +374,7 @@ fn play(seed: u64) -> Coverage {
 }
 
 #[test]
-fn copies_from_watches_are_right_in_all_kinds_of_trouble() {
+fn copies_from_watches_are_right_under_all_faults() {
     let reached = seeds::play("copies_from_watches_are_right", 10, u64::MAX, play);
     print!("{reached}");
     if reached.get("seeds") >= 10 {

@@ -25,7 +25,7 @@ pub(crate) enum Event {
     /// Nothing has come from a transaction's client for too long.
     Expire(Timestamp),
     /// Nobody who waits has asked again in time.
-    ExpirePlaces,
+    ExpirePositions,
     Enter {
         writer: usize,
         key: usize,
@@ -78,7 +78,7 @@ impl Queues {
             played.tickets.iter().map(|(id, (key, ticket))| (*id, (*key, has_come(ticket))));
         let tickets = tickets.collect();
         let told =
-            ReplayedQueues::new(&[&history[..], &[Event::ExpirePlaces]].concat()).into_lines();
+            ReplayedQueues::new(&[&history[..], &[Event::ExpirePositions]].concat()).into_lines();
         let view = View { lines: played.into_lines(), told, tickets, ended };
         self.0 = (view != View::default()).then(|| Rc::new(QueueHistory { history, view }));
         acquired
@@ -94,7 +94,7 @@ impl Queues {
         let is_void = match event {
             Event::Release(start_ts, _) | Event::Expire(start_ts) => !self.has(start_ts),
             Event::Leave { writer } => self.ticket(writer).is_none(),
-            Event::ExpirePlaces => self.is_idle(),
+            Event::ExpirePositions => self.is_idle(),
             Event::Acquire(..) | Event::End(_) | Event::Enter { .. } => false,
         };
         if !is_void {
@@ -170,7 +170,7 @@ impl ReplayedQueues {
                 queues.renew(start_ts, 0);
                 queues.sweep(NOW_MS);
             }
-            Event::ExpirePlaces => queues.sweep(NOW_MS + POSITION_MS),
+            Event::ExpirePositions => queues.sweep(NOW_MS + POSITION_MS),
             Event::Enter { writer, key: index } => {
                 self.tickets.insert(writer, (index, queues.enter(key(index))));
             }

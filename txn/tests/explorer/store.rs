@@ -51,7 +51,7 @@ impl Model {
         }
         if self.config.lapses {
             let mut n = s.clone();
-            n.regions[region].queues.change(Event::ExpirePlaces);
+            n.regions[region].queues.change(Event::ExpirePositions);
             out.push_if_new(s, n, "forgets who waits", region, 0);
         }
         if self.config.collects > 0 {

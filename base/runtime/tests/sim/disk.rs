@@ -262,7 +262,7 @@ fn a_dropped_write_completes_late() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_has_room_again_after_a_removal() {
+fn a_full_disk_refuses_and_has_space_again_after_a_removal() {
     outcomes(10, |simulation, host| {
         host.set_disk_size(Some(8 * ALIGNMENT as u64));
         on(simulation, host, async {

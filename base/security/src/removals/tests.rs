@@ -42,7 +42,7 @@ fn only_a_later_removal_replaces_one_and_ends_its_exceptions() {
 }
 
 #[test]
-fn many_removals_take_bounded_room_and_admit_nobody() {
+fn many_removals_take_bounded_space_and_admit_nobody() {
     let add = |name: &str| Change::SetUser(name.into(), BTreeSet::new());
     let mut table = after(&Table::default(), &Change::revoke_user(None, "again", at(1)));
     table = after(&after(&table, &add("again")), &add("steady"));

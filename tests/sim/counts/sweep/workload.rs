@@ -145,7 +145,7 @@ impl Clients {
                     Transfer { keys, besides, large: &self.noise[..LARGE_BYTES], timeout };
                 return match route {
                     Routing::Routed => transfer.routed(&self.routed[client]).await,
-                    Routing::Through => transfer.hosted(&self.thin[client]).await,
+                    Routing::Through => transfer.server_txn(&self.thin[client]).await,
                 };
             }
         };
@@ -194,7 +194,7 @@ impl Transfer<'_> {
     }
 
     /// Only a transfer that shares its counter has further tries.
-    async fn hosted(&self, client: &ThinClient) -> Result<(), Error> {
+    async fn server_txn(&self, client: &ThinClient) -> Result<(), Error> {
         let [from, to] = &self.keys;
         let transaction = client.begin_with(|options| *options = Begin::within(self.timeout))?;
         loop {

@@ -1,4 +1,4 @@
-//! A list for all cores of a store, when a core stalls or the answer is lost.
+//! A batch for all cores of a store, when a core stalls or the answer is lost.
 
 use super::{Client, Cluster, FAMILY, connect};
 use futures_util::future::join_all;
@@ -19,7 +19,7 @@ const STALL: Duration = Duration::from_millis(500);
 struct CoresBed<'a> {
     cluster: &'a Cluster<'a>,
     client: Client,
-    /// The keys in the order of a wave's calls, each with its core. The first core gets the list.
+    /// The keys in the order of a wave's calls, each with its core. The first core gets the batch.
     keys: Vec<([u8; 1], CoreId)>,
 }
 
@@ -109,7 +109,7 @@ impl CoresBed<'_> {
 }
 
 #[test]
-fn a_stalled_core_delays_one_list_by_its_patience() {
+fn a_stalled_core_delays_one_batch_by_its_patience() {
     CoresBed::run(async |bed| {
         for is_write in [false, true] {
             let [first, second] = bed.delays_of_a_stall(bed.other_core(), is_write).await;
@@ -119,7 +119,7 @@ fn a_stalled_core_delays_one_list_by_its_patience() {
 }
 
 #[test]
-fn gets_leave_the_list_of_a_stalled_core() {
+fn gets_leave_the_batch_of_a_stalled_core() {
     CoresBed::run(async |bed| {
         let [first, second] = bed.delays_of_a_stall(bed.first_core(), false).await;
         assert!(first < 50 * MILLISECOND && second < 5 * MILLISECOND, "{first:?}, {second:?}");
@@ -127,7 +127,7 @@ fn gets_leave_the_list_of_a_stalled_core() {
 }
 
 #[test]
-fn a_stalled_core_holds_one_list_of_writes_and_each_is_done_once() {
+fn a_stalled_core_holds_one_batch_of_writes_and_each_is_done_once() {
     CoresBed::run(async |bed| {
         let [first, second] = bed.delays_of_a_stall(bed.first_core(), true).await;
         assert!(first >= STALL && second < 5 * MILLISECOND, "{first:?}, {second:?}");
@@ -136,7 +136,7 @@ fn a_stalled_core_holds_one_list_of_writes_and_each_is_done_once() {
 
 /// The answer waits for a stalled core when the connections are cut.
 #[test]
-fn the_gets_of_a_lost_list_are_repeated_and_its_writes_are_not() {
+fn the_gets_of_a_lost_batch_are_repeated_and_its_writes_are_not() {
     for is_write in [false, true] {
         CoresBed::run(async |bed| {
             let (simulation, host) = (bed.cluster.simulation, &bed.cluster.stores[0].host);

@@ -1,4 +1,4 @@
-//! Prewrites and cleanups in shared calls, and calls that rely on a cleanup in flight.
+//! Prewrites and cleanups in batches, and calls that rely on a cleanup in flight.
 
 use super::{commit, keys, prepare, reported, with_stuck_region};
 use crate::support::client::{Client, begin, connect, read};

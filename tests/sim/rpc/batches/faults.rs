@@ -18,7 +18,7 @@ const STORES: usize = 3;
 const KEYS: u64 = 48;
 /// Operations that a caller starts together. Their keys differ.
 const TOGETHER: u64 = 8;
-/// Operations that fill a list of gets and a list of puts for eight cores.
+/// Operations that fill a batch of gets and a batch of puts for eight cores.
 const BURST: u64 = 170;
 
 fn key(number: u64) -> Vec<u8> {
@@ -141,8 +141,8 @@ async fn inject_fault(cluster: &Cluster<'_>, administrator: &Client) {
 }
 
 #[test]
-fn shared_calls_are_linearizable_in_trouble() {
-    let done: u64 = seeds::play("shared_calls_are_linearizable", 4, 100, |seed| {
+fn batches_are_linearizable_under_faults() {
+    let done: u64 = seeds::play("batches_are_linearizable", 4, 100, |seed| {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[1, 2, 1]);
             cluster.wait_for_voters(REPLICAS);
@@ -198,8 +198,8 @@ async fn inject_core_fault(cluster: &Cluster<'_>, administrator: &Client) {
 }
 
 #[test]
-fn lists_across_cores_are_linearizable_in_trouble() {
-    let done: u64 = seeds::play("lists_across_cores_are_linearizable", 4, 100, |seed| {
+fn batches_across_cores_are_linearizable_under_faults() {
+    let done: u64 = seeds::play("batches_across_cores_are_linearizable", 4, 100, |seed| {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[8]);
             let session = BatchSession::default();

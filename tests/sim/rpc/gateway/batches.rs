@@ -1,4 +1,5 @@
-//! Plain gets, puts and deletes that arrive together, in the core's queue and in forwarded lists.
+//! Single gets, puts and deletes that arrive together, in the core's queue and in forwarded
+//! batches.
 
 mod bounds;
 
@@ -123,7 +124,7 @@ fn writes_of_one_key_keep_their_order_in_the_queue_and_beside_it() {
     });
 }
 
-/// As in ioredis's issue 2075, a list has writes that succeed, and writes whose keys have moved.
+/// As in ioredis's issue 2075, a batch has writes that succeed, and writes whose keys have moved.
 #[test]
 fn no_write_is_lost_or_done_twice_while_keys_move_and_a_leader_dies() {
     with_gateways(1, limits(), async |cluster, client| {

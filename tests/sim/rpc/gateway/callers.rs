@@ -54,9 +54,11 @@ fn the_busiest_client_comes_first_and_its_rates_end_when_it_goes_quiet() {
 
         let at_leader = ask(client, 1, false, |request| request.with_stores = true).await;
         assert!(at_leader.is_sorted_by_key(|it| it.from_store.is_some()));
-        let is_lane = |it: &ClientInfo| it.name != "link" && it.calls_per_second >= 190;
-        assert!(at_leader.iter().any(|it| is_lane(it) && it.from_store == Some(Store::id(0))));
-        assert!(!ask(client, 1, false, |_| {}).await.iter().any(is_lane));
+        let is_forwarding = |it: &ClientInfo| it.name != "link" && it.calls_per_second >= 190;
+        assert!(
+            at_leader.iter().any(|it| is_forwarding(it) && it.from_store == Some(Store::id(0)))
+        );
+        assert!(!ask(client, 1, false, |_| {}).await.iter().any(is_forwarding));
 
         sleep(5 * SECOND).await;
         let quiet = ask(client, 0, false, |request| request.name = "flood\n".to_owned()).await;
@@ -200,7 +202,8 @@ fn a_slow_call_is_logged_with_its_caller_on_every_route() {
             let pair = while_paused(&cluster.stores[0], join_all([put(), put()]));
             assert_logged(client, expected, pair).await;
         }
-        // Calls that name their region go to the other core in a list, and not through the gateway.
+        // Calls that name their region go to the other core in a batch, and not through the
+        // gateway.
         let region = client.region(b"d").await.unwrap().region;
         let context =
             Context { region: region.id, epoch: Some(region.epoch), ..Context::default() };

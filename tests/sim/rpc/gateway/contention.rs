@@ -100,7 +100,7 @@ fn a_store_computes_changes_reads_from_replicas_and_deletes_ranges() {
 }
 
 #[test]
-fn many_waiters_leave_the_owner_room_for_its_answers() {
+fn many_waiters_leave_the_owner_space_for_its_answers() {
     with_host(1, async |_, _, host| {
         let run = async || {
             let transaction = begin(&host);

@@ -21,7 +21,7 @@ fn put(value: &'static str) -> Mutation {
 }
 
 #[test]
-fn a_silent_caller_loses_its_locks_only_if_it_has_promised_signs_of_life() {
+fn a_silent_caller_loses_its_locks_only_if_it_has_promised_heartbeats() {
     with_host(1, async |cluster, client, host| {
         for (has_signs, seconds) in [(true, 3..4), (false, 7..9)] {
             let mut options = Begin::within(8 * SECOND);

@@ -34,9 +34,9 @@ enum CallKind {
     Put,
     Scan,
     Cursor,
-    HostedWrite,
+    ServerTxnWrite,
     TxnKvWrite,
-    HostedGet,
+    ServerTxnGet,
     KeepAlive,
 }
 
@@ -121,7 +121,7 @@ impl PriorityBed<'_> {
     }
 
     async fn call(&self, connection: &Connection, kind: CallKind) {
-        let hosted = async |call| {
+        let server_txn = async |call| {
             connection.host().await.unwrap().call(call).await.unwrap().unwrap();
         };
         match kind {
@@ -137,19 +137,19 @@ impl PriorityBed<'_> {
                     page += 1;
                 }
             }
-            CallKind::HostedWrite => hosted(Single::AtomicWrite(put(b"hosted"))).await,
+            CallKind::ServerTxnWrite => server_txn(Single::AtomicWrite(put(b"hosted"))).await,
             CallKind::TxnKvWrite => {
                 let command = AtomicWrite { observed_ts: Timestamp::ZERO, mutations: put(b"kv") };
                 let call = InRegion { header: Header::default(), command };
                 connection.ask_txn(&call).await.unwrap().unwrap();
             }
-            CallKind::HostedGet => {
+            CallKind::ServerTxnGet => {
                 let keys = vec![Key::new(b"read")];
-                hosted(Single::Get(keys, Timestamp::ZERO, Source::default())).await;
+                server_txn(Single::Get(keys, Timestamp::ZERO, Source::default())).await;
             }
             CallKind::KeepAlive => {
                 let action = LeaseAction::KeepAlive(vec![self.lease]);
-                hosted(Single::Lease(LeaseCall { action, user: String::new() })).await;
+                server_txn(Single::Lease(LeaseCall { action, user: String::new() })).await;
             }
         }
     }
@@ -174,8 +174,8 @@ impl PriorityBed<'_> {
 
 #[test]
 fn calls_yield_at_their_leader_only_while_it_has_an_ordinary_caller() {
-    use CallKind::{Cursor, Get, HostedGet, HostedWrite, KeepAlive, Put, Scan, TxnKvWrite};
-    let all = [Get, Put, Scan, HostedWrite, TxnKvWrite, HostedGet, KeepAlive, Cursor];
+    use CallKind::{Cursor, Get, KeepAlive, Put, Scan, ServerTxnGet, ServerTxnWrite, TxnKvWrite};
+    let all = [Get, Put, Scan, ServerTxnWrite, TxnKvWrite, ServerTxnGet, KeepAlive, Cursor];
     with_bed(async |bed| {
         // No gateway forwards a cursor.
         for (position, kinds) in [(LEADER, &all[..]), (GATEWAY, &all[..7])] {
@@ -189,7 +189,7 @@ fn calls_yield_at_their_leader_only_while_it_has_an_ordinary_caller() {
                 assert!(100 * idle.0 >= 80 * usual.0, "{seen}");
                 let (percents, hold_max) = match kind {
                     KeepAlive => (80..=120, Duration::ZERO),
-                    HostedGet => (15..=70, 50 * MS),
+                    ServerTxnGet => (15..=70, 50 * MS),
                     _ => (1..=50, 500 * MS),
                 };
                 assert!(percents.contains(&(100 * held.0 / usual.0)), "{seen}");

@@ -30,7 +30,7 @@ enum WriteMethod {
     /// `TxnKv.atomicWrite` at this store, without timestamps.
     TxnKv(usize),
     TxnKvOverRegions,
-    Hosted,
+    ServerTxn,
 }
 
 const WAYS: [WriteMethod; 8] = [
@@ -41,7 +41,7 @@ const WAYS: [WriteMethod; 8] = [
     WriteMethod::TxnKv(LEADER),
     WriteMethod::TxnKv(2),
     WriteMethod::TxnKvOverRegions,
-    WriteMethod::Hosted,
+    WriteMethod::ServerTxn,
 ];
 
 /// Callers that share nothing with the test's client, so they know none of its timestamps.
@@ -69,7 +69,7 @@ impl Writers {
             WriteMethod::TxnKvOverRegions => {
                 self.txn_kv(LEADER, Header::default(), vec![put("b", "1"), put("c", "1")]).await
             }
-            WriteMethod::Hosted => {
+            WriteMethod::ServerTxn => {
                 let write = Single::AtomicWrite(vec![put("b", "1")]);
                 committed(&self.host.call(write).await.unwrap())
             }
@@ -212,12 +212,12 @@ fn each_way_takes_one_timestamp_for_a_write_even_if_its_condition_fails() {
             assert_eq!(refused.kind(), ErrorKind::ConditionFailed);
         };
         assert_one_timestamp_each(cluster, "a failed condition", direct).await;
-        let hosted = async || {
+        let server_txn = async || {
             let insert = Mutation { condition: Some(Condition::Absent), ..put("b", "") };
             let refused = writers.host.call(Single::AtomicWrite(vec![insert])).await.unwrap();
             assert_eq!(refused, Err(TxnRefusal::ConditionFailed(b"b".to_vec()).into()));
         };
-        assert_one_timestamp_each(cluster, "a failed condition at a host", hosted).await;
+        assert_one_timestamp_each(cluster, "a failed condition at a host", server_txn).await;
     });
 }
 

@@ -1,8 +1,8 @@
 //! One seeded sequence of transactions has the same answers on every route.
 //!
 //! Each route gets a new cluster, and plays the sequence while regions split, leaders move and a
-//! store is killed. Rivals change some keys between a read and its commit. So lists hand reads and
-//! commits over in each state, and every answer must be that of the model.
+//! store is killed. Rivals change some keys between a read and its commit. So batches hand reads
+//! and commits over in each state, and every answer must be that of the model.
 
 use super::transactions::{put, with_host, with_host_and_reads};
 use super::{Client, Cluster, Store};
@@ -31,10 +31,10 @@ const ROUNDS: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum TxnRoute {
-    Lists,
+    Batches,
     /// The store keeps nothing between the read and the commit.
     Reserved,
-    /// No list takes a read from replicas, nor a large commit.
+    /// No batch takes a read from replicas, nor a large commit.
     Task,
 }
 
@@ -76,7 +76,7 @@ fn sequence(seed: u64) -> (Vec<Vec<TxnCase>>, BTreeMap<String, Option<String>>) 
 }
 
 enum OpenTxn {
-    Hosted(RemoteTransaction),
+    Server(RemoteTransaction),
     Reserved(Reservation),
 }
 
@@ -122,7 +122,7 @@ async fn play_case(
             options.from_replica = route == TxnRoute::Task;
             let transaction = host.begin(options).unwrap();
             let read = transaction.call(&Step::Get(keys.clone())).await.unwrap()?;
-            (OpenTxn::Hosted(transaction), read)
+            (OpenTxn::Server(transaction), read)
         }
     };
     let Reply::Found(found, _) = read else { panic!("{read:?}") };
@@ -138,7 +138,7 @@ async fn play_case(
     }
     match begun {
         OpenTxn::Reserved(it) => commit_reserved(host, it, (keys, changes), Timestamp::ZERO).await,
-        OpenTxn::Hosted(transaction) => {
+        OpenTxn::Server(transaction) => {
             let write = transaction.call(&Step::Write(changes));
             join!(write, transaction.call(&Step::Commit)).1.unwrap()
         }
@@ -204,8 +204,8 @@ fn play_seeds(route: TxnRoute, seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn transactions_in_lists_give_the_answers_of_the_model() {
-    play(TxnRoute::Lists);
+fn transactions_in_batches_give_the_answers_of_the_model() {
+    play(TxnRoute::Batches);
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn transactions_with_tasks_give_the_answers_of_the_model() {
 #[test]
 fn a_conflict_is_not_undetermined_if_its_rollback_waits_for_a_slow_election() {
     play_seeds(TxnRoute::Reserved, 3..4);
-    play_seeds(TxnRoute::Lists, 31..32);
+    play_seeds(TxnRoute::Batches, 31..32);
 }
 
 /// The tasks that 256 callers start together, after a round in which the gateway learns the way.
@@ -269,7 +269,7 @@ fn with_lease_reads_small_transactions_and_snapshot_reads_get_no_tasks() {
             host.call(get).await.unwrap().unwrap();
         };
         let counts = [
-            tasks_of(async |caller| transfer(TxnRoute::Lists, caller).await).await,
+            tasks_of(async |caller| transfer(TxnRoute::Batches, caller).await).await,
             tasks_of(async |caller| transfer(TxnRoute::Reserved, caller).await).await,
             tasks_of(read).await,
         ];
@@ -350,7 +350,7 @@ fn a_long_pipeline_of_reads_that_need_no_call_is_answered() {
 }
 
 #[test]
-fn a_row_that_is_late_leaves_the_others_of_its_list_their_own_answers() {
+fn an_item_that_is_late_leaves_the_others_of_its_batch_their_own_answers() {
     with_host(1, async |cluster, client, _| {
         let far = cluster.simulation.add_host("far");
         let trip = Duration::from_millis(200);

@@ -18,7 +18,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long the finished parts of a shared call wait for the others.
+/// How long the finished parts of a batch wait for the others.
 const PATIENCE: Duration = Duration::from_millis(10);
 /// How long a group may take with all its retries.
 const GROUP_TIME_MAX: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ pub(super) enum CallForm {
     Each,
     /// The same with `isBatch`.
     EachBatch,
-    /// A `Raw.batch` for each operation. No list takes those.
+    /// A `Raw.batch` for each operation. No batch takes those.
     Batch,
 }
 

@@ -18,8 +18,8 @@ const GROUP_CALLS_MAX: usize = 20;
 pub(super) const SHORT_TTL: Duration = Duration::from_secs(1);
 /// One that does not.
 const LONG_TTL: Duration = Duration::from_hours(1);
-/// The sizes of large values: around the largest write of a list, around the largest value that a
-/// list reads, and more than the budget that a read from another core has at first.
+/// The sizes of large values: around the largest write of a batch, around the largest value that a
+/// batch reads, and more than the budget that a read from another core has at first.
 const LARGE_BYTES: [usize; 5] = [8000, 9 << 10, 16 << 10, 17 << 10, 70 << 10];
 
 type Key = (ColumnFamily, Vec<u8>);

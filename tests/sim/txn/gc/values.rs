@@ -146,7 +146,7 @@ fn held_values_stay_and_then_go_on_all_stores_after_a_split_and_restarts() {
         for key in 0..12 {
             assert!(then.get(&[key]).await.unwrap().unwrap() == old);
         }
-        // The regions go quiet.
+        // The regions hibernate.
         sleep(WITHIN).await;
         hold(client, 0).await;
         wait_for_space(cluster, 8).await;
@@ -157,7 +157,7 @@ fn held_values_stay_and_then_go_on_all_stores_after_a_split_and_restarts() {
 
 /// TiKV's estimate missed a few large values among many small keys (tikv/tikv#20051).
 #[test]
-fn a_few_values_free_their_room_beside_many_small_keys() {
+fn a_few_values_free_their_space_beside_many_small_keys() {
     alone_with(short_retention(), async |there| {
         let (client, value) = (&there.client, noise());
         let small =

@@ -224,7 +224,7 @@ fn play(seed: u64) -> Coverage {
 }
 
 #[test]
-fn scans_of_a_queue_see_their_snapshots_in_all_kinds_of_trouble() {
+fn scans_of_a_queue_see_their_snapshots_under_all_faults() {
     let reached = seeds::play("scans_of_a_queue_see_their_snapshots", MANY, u64::MAX, play);
     print!("{reached}");
     for what in [PASSED, "merges"] {

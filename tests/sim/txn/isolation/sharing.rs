@@ -26,7 +26,7 @@ const BURST: usize = 12;
 
 const QUOTAS_EXCEEDED: &str = "quotas found exceeded";
 pub(super) const REFUSED: &str = "transactions refused by a quota";
-pub(super) const REFUSED_HOSTED: &str = "hosted transactions refused by a quota";
+pub(super) const REFUSED_SERVER_TXNS: &str = "hosted transactions refused by a quota";
 const QUOTAS_LIFTED: &str = "exceeded quotas lifted";
 const LIMITS_SET: &str = "limits set";
 const LIMITS_REMOVED: &str = "limits removed";
@@ -38,7 +38,7 @@ pub(super) fn demand_all(reached: &Coverage) {
         QUOTAS_EXCEEDED,
         QUOTAS_LIFTED,
         REFUSED,
-        REFUSED_HOSTED,
+        REFUSED_SERVER_TXNS,
         LIMITS_SET,
         LIMITS_REMOVED,
         HELD_BACK,

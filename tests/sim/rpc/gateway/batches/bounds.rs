@@ -1,4 +1,4 @@
-//! What queued calls hold and count, and lists on cores that are slowed, hand over or stop.
+//! What queued calls hold and count, and batches on cores that are slowed, hand over or stop.
 
 use super::*;
 use crate::support::store::PORT;
@@ -22,10 +22,10 @@ fn a_write_without_a_deadline_keeps_no_late_write_admitted() {
 }
 
 /// The reasons for which calls have left the cheap route on the store's first core.
-fn detours(store: &Store) -> Vec<(&'static str, u64)> {
+fn fallbacks(store: &Store) -> Vec<(&'static str, u64)> {
     let samples = store.shards()[0].report().samples;
-    let detours = samples.into_iter().filter(|sample| sample.name == "calls_detoured_total");
-    let counts = detours.filter_map(|sample| match (sample.label, sample.value) {
+    let fallbacks = samples.into_iter().filter(|sample| sample.name == "calls_detoured_total");
+    let counts = fallbacks.filter_map(|sample| match (sample.label, sample.value) {
         (Some((_, reason)), Measured::Count(count @ 1..)) => Some((reason, count)),
         _ => None,
     });
@@ -43,24 +43,24 @@ fn calls_that_leave_the_cheap_route_are_counted_once_by_reason() {
             sleep(1000 * MS).await;
             connection.put(FAMILY, b"a", b"small", None).await.unwrap();
             connection.get(FAMILY, b"a").await.unwrap();
-            assert_eq!(detours(store), []);
+            assert_eq!(fallbacks(store), []);
 
             connection.put(FAMILY, b"b", &vec![0; 20_000], None).await.unwrap();
             connection.get(FAMILY, b"b").await.unwrap();
-            assert_eq!(detours(store), [("large", 2)]);
+            assert_eq!(fallbacks(store), [("large", 2)]);
 
             let mut call = OperationBatch::batch(RegionOperations::default(), 50 * MS);
             let absent = pinion_types::RegionId(region.id.0 + 100);
             let get = Operation { family: FAMILY, key: b"a", kind: OperationKind::Get };
             call.operations.push(Context { region: absent, ..Context::default() }, get);
             assert_eq!(connection.each(&call).await.unwrap().progress, [Progress::Skipped]);
-            assert_eq!(detours(store), [("large", 2), ("skipped", 1)]);
+            assert_eq!(fallbacks(store), [("large", 2), ("skipped", 1)]);
         });
     });
 }
 
 #[test]
-fn a_stopping_store_holds_no_part_of_a_list_and_answers_its_tickets() {
+fn a_stopping_store_holds_no_part_of_a_batch_and_answers_its_tickets() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[2]);
         simulation.block_on(async {

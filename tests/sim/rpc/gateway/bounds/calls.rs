@@ -161,7 +161,7 @@ impl BoundsBed<'_> {
             | ReadKind::TxnScan
             | ReadKind::GetInTransaction
             | ReadKind::ScanInTransaction => {
-                let answer = hosted_read(connection, kind, start, end).await;
+                let answer = server_txn_read(connection, kind, start, end).await;
                 of_reply(answer.map_err(failure)?.map_err(failure)?)
             }
             ReadKind::WatchNext => self.watched_values(connection, key).await,
@@ -193,7 +193,7 @@ impl BoundsBed<'_> {
     }
 }
 
-async fn hosted_read(
+async fn server_txn_read(
     connection: &Connection,
     kind: ReadKind,
     start: Vec<u8>,

@@ -101,7 +101,7 @@ fn a_large_page_ends_before_a_stuck_region() {
 }
 
 #[test]
-fn a_write_that_waits_for_room_is_not_done_after_its_caller_has_left() {
+fn a_write_that_waits_for_space_is_not_done_after_its_caller_has_left() {
     with_bed(async |bed| {
         let hoarders = bed.connect_many(30).await;
         let (leaving, _) = bed.connect().await;
@@ -177,7 +177,7 @@ fn consumers_of_large_values_that_read_late_get_one_each() {
 
 /// As in etcd's issue 9988.
 #[test]
-fn a_watch_of_several_leaders_gets_each_large_event_once_while_room_is_short() {
+fn a_watch_of_several_leaders_gets_each_large_event_once_while_space_is_short() {
     with_bed(async |bed| {
         let (watching, _) = bed.connect().await;
         let (heavy, _) = bed.connect().await;
