@@ -74,7 +74,7 @@ impl Dialer {
     }
 }
 
-/// Whom a connection must lead to.
+/// The store to which a connection must lead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExpectedStore {
     pub(crate) cluster: u64,
