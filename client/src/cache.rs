@@ -73,8 +73,8 @@ impl Entry {
 
     /// Whether a leader has answered on the caller's connection since there were so many `answers`.
     pub(crate) fn has_answered_since(&self, answers: u32) -> bool {
-        let (count, lane) = self.answers.get();
-        count != answers && lane == Scope::traffic_class()
+        let (count, traffic_class) = self.answers.get();
+        count != answers && traffic_class == Scope::traffic_class()
     }
 
     /// This store does not lead the region.

@@ -24,7 +24,7 @@ pub(crate) enum NextRegion {
 }
 
 impl Cluster {
-    /// How a scan whose page has `bytes` goes on at the place that `next` returns.
+    /// How a scan whose page has `bytes` goes on in the region that `next` returns.
     pub(crate) fn next_region(
         &self,
         bytes: usize,
@@ -35,7 +35,7 @@ impl Cluster {
             return NextRegion::AsUsual;
         }
         let cache = self.known.cache.borrow();
-        let entry = next().and_then(|place| match place {
+        let entry = next().and_then(|locator| match locator {
             RegionLocator::Of(key) => cache.find(&key),
             RegionLocator::Before(key) => cache.find_before(&key),
         });

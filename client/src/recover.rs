@@ -306,7 +306,10 @@ impl Cluster {
     }
 
     /// Has a store do a step with which a replica gets rid of damaged tables.
-    pub async fn mend(&self, step: &admin::RepairRequest) -> Result<admin::RepairAnswer, Error> {
+    pub async fn repair_replica(
+        &self,
+        step: &admin::RepairRequest,
+    ) -> Result<admin::RepairAnswer, Error> {
         let connection = self.store_connection(step.to).await.map_err(Error::Failed)?;
         let connection = connection.with_timeout(RECOVER_MAX);
         let mut answer = std::pin::pin!(connection.ask(step));

@@ -37,7 +37,8 @@ impl Cluster {
         let bytes_max = scan.bytes_max;
         while scan.limit > 0 {
             let got =
-                match self.next_region(page.pairs.size_bytes(), || Some(place_of(&scan)), &retry) {
+                match self.next_region(page.pairs.size_bytes(), || Some(locator_of(&scan)), &retry)
+                {
                     NextRegion::AsUsual => {
                         Some(self.scan_region_within(&scan, with_ttls, &mut retry).await?)
                     }
@@ -219,8 +220,8 @@ fn check_range(start: &[u8], end: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// Returns the place among the stored keys at which the scan begins.
-fn place_of(scan: &Scan) -> RegionLocator {
+/// Returns the locator of the region in which the scan begins.
+fn locator_of(scan: &Scan) -> RegionLocator {
     if scan.reverse {
         RegionLocator::Before(stored_end(&scan.end))
     } else {

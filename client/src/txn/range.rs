@@ -280,9 +280,9 @@ impl Snapshot {
         if self.uses_gateway() {
             return self.page_at_gateway(range, retry).await.map(FlatPage::from);
         }
-        let place = range.0.locator().expect("each scan begins somewhere");
+        let locator = range.0.locator().expect("each scan begins somewhere");
         loop {
-            let answer = match self.cluster().locate_place(&place).await {
+            let answer = match self.cluster().locate_by(&locator).await {
                 Ok(entry) => {
                     let mut admitted = Admitted::default();
                     if self.is_new() {

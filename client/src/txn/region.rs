@@ -33,8 +33,8 @@ impl Cluster {
     }
 
     /// The region in which a call begins.
-    pub(super) async fn locate_place(&self, place: &RegionLocator) -> Result<Rc<Entry>, Failure> {
-        match place {
+    pub(super) async fn locate_by(&self, locator: &RegionLocator) -> Result<Rc<Entry>, Failure> {
+        match locator {
             RegionLocator::Of(stored) => self.locate(stored).await,
             RegionLocator::Before(stored) => self.locate_before(stored).await,
         }

@@ -45,12 +45,12 @@ impl Cluster {
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     {
-        let place =
+        let locator =
             call.command.locator().ok_or_else(|| Refusal::invalid("the call has no key"))?;
         let mut retry = Retry::until(deadline.since(now()), deadline);
         let waits_until = now() + call.header.lock_wait;
         loop {
-            let answer = match self.locate_place(&place).await {
+            let answer = match self.locate_by(&locator).await {
                 Ok(entry) => {
                     // Without an epoch the leader refuses a range that leaves its region.
                     let context = Context { region: entry.region.id, ..Context::default() };

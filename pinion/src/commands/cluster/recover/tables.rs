@@ -107,7 +107,7 @@ impl Outcome {
         // Stopped regions do not wait for the check of all others.
         let remains = cluster.remains().await?;
         if !remains.is_whole() {
-            Findings::check(cluster, &remains).await?.mend(cluster, self).await;
+            Findings::check(cluster, &remains).await?.repair(cluster, self).await;
             let remains = cluster.remains().await?;
             // Going on from one replica would throw away the copies of the others.
             let mut failures = remains.stopped().filter_map(|it| self.failed.get(&it.region.id));
@@ -121,7 +121,7 @@ impl Outcome {
         }
         let mut findings = Findings::check(cluster, &Remains::default()).await?;
         self.failed.clear();
-        findings.mend(cluster, self).await;
+        findings.repair(cluster, self).await;
         if let Some((_, error)) = findings.unread.pop_first() {
             return Err(error);
         }
@@ -240,20 +240,20 @@ impl Findings {
     }
 
     /// Replaces the damaged tables. The system region comes first, since the others need it.
-    async fn mend(&self, cluster: &Cluster, outcome: &mut Outcome) {
+    async fn repair(&self, cluster: &Cluster, outcome: &mut Outcome) {
         let mut regions: Vec<_> = self.damaged.iter().collect();
         regions.sort_by_key(|(_, replicas)| &replicas[0].info.region.start);
         for (&id, replicas) in regions {
             let asked: Vec<_> = replicas.iter().map(|it| it.store).collect();
-            let mut mended = match self.check_no_copy(&replicas[0], &asked) {
+            let mut repaired = match self.check_no_copy(&replicas[0], &asked) {
                 Err(error) if error.is_final && !lost_keys(replicas).is_empty() => Err(error),
                 _ => Ok(()),
             };
-            if mended.is_ok() {
+            if repaired.is_ok() {
                 let mut region = TableRepair { cluster, id, outcome, untold: Vec::new() };
-                mended = region.run().await;
+                repaired = region.run().await;
             }
-            outcome.failed.extend(mended.err().map(|error| (id, error)));
+            outcome.failed.extend(repaired.err().map(|error| (id, error)));
         }
     }
 }
@@ -267,7 +267,12 @@ async fn check_store(
     let mut replicas = Vec::new();
     for &info in regions {
         match cluster
-            .mend(&RepairRequest::new(cluster.id(), store, info.region.id, RepairStep::Check))
+            .repair_replica(&RepairRequest::new(
+                cluster.id(),
+                store,
+                info.region.id,
+                RepairStep::Check,
+            ))
             .await
         {
             Ok(state) => replicas.push(Replica { store, info: info.clone(), state }),
@@ -361,14 +366,18 @@ impl TableRepair<'_> {
         let listed = found.listed.iter().filter(|(_, info)| info.region.id == self.id);
         let begun = listed.map(async |(store, info)| {
             let call = RepairRequest::new(cluster.id(), *store, self.id, RepairStep::Begin);
-            Ok(Replica { store: *store, info: info.clone(), state: cluster.mend(&call).await? })
+            Ok(Replica {
+                store: *store,
+                info: info.clone(),
+                state: cluster.repair_replica(&call).await?,
+            })
         });
         let mut replicas = join_all(begun).await.into_iter().collect::<Result<Vec<_>, Error>>()?;
         // The replica that is furthest behind can use all others.
         replicas.sort_by_key(|it| it.state.applied);
         let mut failure = None;
         for target in replicas.iter().filter(|it| !it.state.damage.is_empty()) {
-            match self.mend(target, &replicas, &found).await {
+            match self.repair(target, &replicas, &found).await {
                 Ok(()) => return Ok(false),
                 Err(error) => failure = failure.or(Some(error)),
             }
@@ -383,7 +392,7 @@ impl TableRepair<'_> {
         Ok(true)
     }
 
-    async fn mend(
+    async fn repair(
         &mut self,
         target: &Replica,
         all: &[Replica],
@@ -424,7 +433,7 @@ impl TableRepair<'_> {
         // After the next step, a repeated command would not know of the loss. But a region that
         // the damage has stopped can announce it only later.
         drop(self.announce(found).await);
-        self.cluster.mend(&target.call(self.cluster, RepairStep::Finish)).await?;
+        self.cluster.repair_replica(&target.call(self.cluster, RepairStep::Finish)).await?;
         let files = target.state.damage.iter().map(|it| (target.store, it.file.clone()));
         self.outcome.replaced.extend(files);
         Ok(())
@@ -445,13 +454,13 @@ impl TableRepair<'_> {
             for source in sources {
                 let mut read = source.call(self.cluster, RepairStep::Read);
                 (read.keys, read.is_lost) = (write.keys.clone(), is_lost);
-                let page = self.cluster.mend(&read).await?;
+                let page = self.cluster.repair_replica(&read).await?;
                 write.keys.end = page.resume;
                 write.applied = write.applied.max(page.applied);
                 pairs.extend(page.pairs);
             }
             write.pairs = first_pairs(pairs, &mut write.keys);
-            self.cluster.mend(&write).await?;
+            self.cluster.repair_replica(&write).await?;
             keys.start = write.keys.end;
         }
         Ok(())
@@ -473,7 +482,7 @@ impl TableRepair<'_> {
                 let mut call =
                     RepairRequest::new(self.cluster.id(), store, self.id, RepairStep::Announce);
                 call.keys = keys.clone();
-                self.cluster.mend(&call).await?;
+                self.cluster.repair_replica(&call).await?;
             }
             self.untold.pop();
         }
