@@ -270,12 +270,12 @@ mod tests {
 
     #[test]
     fn the_last_lines_count_all_lanes_and_name_the_flag_for_long_tests() {
-        let mut lane = Results::default();
-        lane.add_pytest("FAILED tests/test_a.py::test_one", "pytest");
-        lane.add_pytest("=== 1 failed, 5 passed, 2 deselected in 3.21s ===", "pytest");
-        lane.leave_out("a::one", "no root".to_owned());
+        let mut other = Results::default();
+        other.add_pytest("FAILED tests/test_a.py::test_one", "pytest");
+        other.add_pytest("=== 1 failed, 5 passed, 2 deselected in 3.21s ===", "pytest");
+        other.leave_out("a::one", "no root".to_owned());
         let mut results = Results { passed: 1, ..Results::default() };
-        results.add(lane);
+        results.add(other);
         results.count_long(10);
         let text = results.to_string();
         assert!(text.contains("12 long tests") && text.contains("--long runs them"), "{text}");

@@ -178,7 +178,7 @@ fn side_by_side(queues: &[StepQueue<'_>], results: &mut Results) -> Result<()> {
     std::thread::scope(|scope| {
         let threads: Vec<_> = queues.iter().map(|queue| scope.spawn(move || run(queue))).collect();
         for thread in threads {
-            results.add(thread.join().map_err(|_| anyhow!("a lane of tests has panicked"))?);
+            results.add(thread.join().map_err(|_| anyhow!("a queue of tests has panicked"))?);
         }
         Ok(())
     })
