@@ -60,4 +60,4 @@ pub use safe_points::SafePoints;
 pub use settings::Settings;
 pub use steady_clock::WallClocks;
 pub use tso::TimestampOracle;
-pub use view::{ClusterView, Directions, Heartbeat, HeartbeatReply, StoreReport};
+pub use view::{ClusterView, Heartbeat, HeartbeatReply};

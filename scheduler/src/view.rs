@@ -17,7 +17,6 @@ mod store;
 mod store_map;
 
 pub use conditions::SLOW_WRITE;
-pub use exchange::{Directions, StoreReport};
 pub use report::{Digest, Heartbeat, HeartbeatError, HeartbeatReply, NextReport, RegionReport};
 pub(crate) use store::{Backoff, Store, millionths};
 pub use store::{Condition, StoreConfig, StoreOverview, StoreState, StoreStatus};

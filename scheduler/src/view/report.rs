@@ -1,6 +1,7 @@
 //! How heartbeats and regions are taken in.
 
 use super::{ClusterView, Store, StoreState, StoreStatus, edges_of};
+use crate::load::{LoadReport, SplitPolicy};
 use crate::operator::{OperatorResult, Step};
 use crate::placement::Placement;
 use pinion_types::{Epoch, HasRegion, PeerId, Region, RegionId, StoreId, Term};
@@ -61,6 +62,9 @@ pub struct Heartbeat {
     pub has_more: bool,
     /// All regions that the store leads.
     pub digest: Digest,
+    /// The store's load, if it was measured since the last heartbeat. The receiver passes it to
+    /// [`ClusterView::hear_load`].
+    pub load: Option<LoadReport>,
 }
 
 impl Heartbeat {
@@ -88,6 +92,12 @@ pub struct HeartbeatReply {
     pub steps: Vec<Step>,
     /// The store logs calls that take longer; none if this is 0.
     pub slow_call_after: Duration,
+    /// Whether the store should report again soon.
+    pub is_hurried: bool,
+    /// Which regions the store may split by load.
+    pub policy: SplitPolicy,
+    /// The stores that are down.
+    pub down: Vec<StoreId>,
 }
 
 /// Why a heartbeat is refused.

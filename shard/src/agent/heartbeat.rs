@@ -20,7 +20,7 @@ use pinion_runtime::cold::join_all;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::view::{Digest, NextReport, RegionReport, SLOW_WRITE, StoreStatus};
-use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, Step, StepKind};
+use pinion_scheduler::{Heartbeat, HeartbeatReply, Step, StepKind};
 use pinion_types::small_map::SmallSet;
 use pinion_types::{Refusal, RegionId};
 use std::pin::pin;
@@ -151,17 +151,17 @@ impl ClusterAgent {
                 no_longer_led: std::mem::take(&mut news.no_longer_led),
                 has_more: !news.changed.is_empty(),
                 digest: news.digest,
+                load: self.changes.load().take_report(),
             };
             let (sequence, has_more) = (heartbeat.sequence, heartbeat.has_more);
-            let mut report = Box::new(SendReport(heartbeat.into()));
-            report.0.load = self.changes.load().take_report();
+            let report = Box::new(SendReport(heartbeat));
             let reply = self.cluster.ask_system_region(ClusterCall::Heartbeat(report)).await?;
-            let Directions { reply, is_hurried, policy, down, .. } = reply.heartbeat()?;
+            let HeartbeatReply { next_report, steps, slow_call_after, is_hurried, policy, down } =
+                reply.heartbeat()?;
             self.cluster.catch_up().learn_down(&self.core, down);
             // One long write must not fill so many heartbeats that the disk counts as slow.
             self.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
             self.changes.load().set_policy(policy);
-            let HeartbeatReply { next_report, steps, slow_call_after } = reply;
             if self.core.metrics().set_slow_call_bound(slow_call_after) {
                 self.core.tell_others(move |core: &Core| {
                     core.metrics().set_slow_call_bound(slow_call_after);

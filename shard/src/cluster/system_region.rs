@@ -16,7 +16,7 @@ use pinion_capnp_server::link::{
 };
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
-use pinion_scheduler::Directions;
+use pinion_scheduler::HeartbeatReply;
 use pinion_types::key::Zone;
 use pinion_types::{Issued, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
@@ -74,7 +74,7 @@ pub(crate) enum ClusterReply {
     /// The safe points, after what the call has changed.
     SafePoints(SafePointsReport),
     /// What a store is to do.
-    Heartbeat(Directions),
+    Heartbeat(HeartbeatReply),
     /// The scheduler leaves the region alone.
     Held,
     /// The borders are recorded.
@@ -110,7 +110,7 @@ impl ClusterReply {
         access: Access(AccessReply),
         spans: Spans(SpansRecord),
         formats: Formats(FormatSet),
-        heartbeat: Heartbeat(Directions),
+        heartbeat: Heartbeat(HeartbeatReply),
     }
 }
 

@@ -24,7 +24,7 @@ use pinion_capnp_server::system_records::{
 };
 use pinion_runtime::Notify;
 use pinion_scheduler::view::{StoreConfig, StoreState};
-use pinion_scheduler::{ClusterView, Directions, Rule, Settings, StoreReport};
+use pinion_scheduler::{ClusterView, Heartbeat, HeartbeatReply, Rule, Settings};
 use pinion_types::{Refusal, RegionId, StoreId};
 use settings::unsplit_rules;
 use std::cell::RefCell;
@@ -75,8 +75,8 @@ impl<R: SystemRegion> Coordinator<R> {
     /// Takes in a heartbeat, and says what the store is to do.
     pub(crate) async fn take_heartbeat(
         &self,
-        StoreReport { mut heartbeat, load, .. }: StoreReport,
-    ) -> Result<Directions, Refusal> {
+        mut heartbeat: Heartbeat,
+    ) -> Result<HeartbeatReply, Refusal> {
         self.load_scheduler(heartbeat.store).await?;
         heartbeat.status.has_wrong_clock =
             self.transport().clock().ahead_ms(heartbeat.store).is_some();
@@ -93,6 +93,7 @@ impl<R: SystemRegion> Coordinator<R> {
                 loaded.view.pass_time(silent_for, now);
             }
             let ended = loaded.view.operators_ended();
+            let load = heartbeat.load.take();
             let heard = loaded.view.hear(heartbeat, now);
             let heard = heard.map_err(|error| Refusal::invalid(error.to_string()))?;
             if let Some(load) = load {
@@ -108,7 +109,7 @@ impl<R: SystemRegion> Coordinator<R> {
             }
             self.scheduler.heard.notify();
             loaded.log.follow(&loaded.view, now);
-            Ok(loaded.view.directions_for(store, heard, now))
+            Ok(loaded.view.reply_for(store, heard, now))
         })?
     }
 

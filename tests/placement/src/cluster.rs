@@ -419,6 +419,7 @@ impl Cluster {
             has_more: !store.news.is_empty(),
             digest: store.digest,
             regions: Vec::with_capacity(told.len()),
+            load: None,
         };
         heartbeat.regions.extend(told.into_iter().map(|region| self.region(region).clone()));
         heartbeat

@@ -82,8 +82,7 @@ impl Cores {
                 let moves = store.balancer.plan(&mut store.loads, &residents);
                 self.execute(index, &moves);
             }
-            let policy =
-                cluster.view.directions_for(id(index), NextReport::Changes, cluster.now).policy;
+            let policy = cluster.view.reply_for(id(index), NextReport::Changes, cluster.now).policy;
             let find = |region| Some(&cluster.regions[region_index(region)].region);
             let store = &mut self.stores[index];
             for (region, borders) in store.splitter.plan(&store.loads, &policy, find) {

@@ -76,10 +76,10 @@ fn test_concurrent_handle_region_3c() {
                     digest,
                     ..Heartbeat::default()
                 };
-                answers.push(async move { link.ask(&SendReport(heartbeat.into())).await });
+                answers.push(async move { link.ask(&SendReport(heartbeat)).await });
             }
             for answer in futures_util::future::join_all(answers).await {
-                assert_eq!(answer.unwrap().0.reply.next_report, NextReport::Changes);
+                assert_eq!(answer.unwrap().0.next_report, NextReport::Changes);
             }
             let stores = client.scheduler().await.unwrap().stores;
             let led: Vec<u64> = stores[1..].iter().map(|store| store.leaders).collect();

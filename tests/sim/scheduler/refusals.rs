@@ -26,7 +26,7 @@ async fn wake_replaced_scheduler(cluster: &Cluster<'_>) {
     };
     let link = LinkClient::connect(cluster.stores[index].address(), &hello).await.unwrap();
     let heartbeat = Heartbeat { store: hello.from, sequence: 1, ..Heartbeat::default() };
-    let report = SendReport(heartbeat.into());
+    let report = SendReport(heartbeat);
     link.ask(&report).await.unwrap();
     cluster.stores[index].host.pause();
     let replace = async {

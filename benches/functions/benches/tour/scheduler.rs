@@ -39,7 +39,7 @@ fn round(heartbeats: Vec<Heartbeat>) -> ClusterView {
         assert_eq!(view.hear(heartbeat, NOW), Ok(NextReport::Changes));
     }
     while view.plan(NOW, PLAN_BUDGET) {}
-    let answers = stores.iter().map(|store| view.directions_for(*store, NextReport::Changes, NOW));
+    let answers = stores.iter().map(|store| view.reply_for(*store, NextReport::Changes, NOW));
     assert!(answers.map(|answer| answer.reply.steps.len()).sum::<usize>() > 0);
     let empty = *stores.last().unwrap();
     assert!(view.operators().any(|operator| operator.goal.has(empty)));

@@ -1,4 +1,7 @@
 //! The heartbeat of a store, and what the scheduler answers.
+//!
+//! The wire has the load, and the last three fields of the reply, in outer structs. The module
+//! `report` reads and writes those.
 
 use super::schema;
 use capnp::struct_list;
@@ -11,6 +14,7 @@ use pinion_capnp::convert::{
 };
 use pinion_capnp::interface::Call;
 use pinion_capnp::limits::RequestLimits;
+use pinion_scheduler::load::SplitPolicy;
 use pinion_scheduler::view::{Digest, NextReport, RegionReport, StoreStatus};
 use pinion_scheduler::{Heartbeat, HeartbeatReply, Step, StepKind};
 use pinion_types::{PeerId, RegionId, StoreId, Term};
@@ -89,6 +93,7 @@ pub(super) fn read_heartbeat(
         no_longer_led: gone.iter().map(RegionId).collect(),
         has_more: params.get_has_more(),
         digest: Digest { regions: params.get_regions_led(), sum: params.get_digest() },
+        load: None,
     })
 }
 
@@ -179,6 +184,9 @@ pub(super) fn read_reply(
         next_report: if heard.get_tell_all() { NextReport::Full } else { NextReport::Changes },
         steps: steps.iter().map(read).collect::<Result<_, _>>()?,
         slow_call_after: Duration::from_millis(heard.get_slow_call_ms().into()),
+        is_hurried: false,
+        policy: SplitPolicy::default(),
+        down: Vec::new(),
     }))
 }
 

@@ -1,4 +1,4 @@
-//! A store's report to the scheduler, with its heartbeat and its load, and the answer.
+//! The call that carries a store's heartbeat to the scheduler, and its answer.
 
 use super::heartbeat::{
     heartbeat_words, read_heartbeat, read_reply, reply_words, write_heartbeat, write_reply,
@@ -11,7 +11,7 @@ use pinion_capnp::convert::{DecodeError, check_length, list_length};
 use pinion_capnp::interface::{Answer, Call};
 use pinion_capnp::limits::RequestLimits;
 use pinion_scheduler::load::LoadReport;
-use pinion_scheduler::{Directions, StoreReport};
+use pinion_scheduler::{Heartbeat, HeartbeatReply};
 use pinion_types::{RegionId, StoreId};
 
 /// Ranges that are not split by load, at most.
@@ -19,16 +19,16 @@ const RANGES_MAX: u32 = 1000;
 /// Stores that are down, at most.
 const STORES_MAX: u32 = 1 << 16;
 
-/// Sends a store's report to the scheduler.
+/// Sends a store's heartbeat to the scheduler.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SendReport(pub StoreReport);
+pub struct SendReport(pub Heartbeat);
 
 impl Call for SendReport {
     type Params = schema::store_report::Owned;
     type Answer = ReportAnswer;
 
     fn write(&self, mut params: schema::store_report::Builder<'_>) {
-        write_heartbeat(params.reborrow().init_heartbeat(), &self.0.heartbeat);
+        write_heartbeat(params.reborrow().init_heartbeat(), &self.0);
         if let Some(report) = &self.0.load {
             let mut there = params.init_load();
             there.set_processor_us(report.processor_us);
@@ -45,9 +45,10 @@ impl Call for SendReport {
         params: schema::store_report::Reader<'_>,
         _: &RequestLimits,
     ) -> Result<Self, DecodeError> {
-        let mut report = StoreReport::from(read_heartbeat(params.get_heartbeat()?)?);
+        let mut heartbeat = read_heartbeat(params.get_heartbeat()?)?;
         if params.has_load() {
-            let (there, load) = (params.get_load()?, report.load.insert(LoadReport::default()));
+            let there = params.get_load()?;
+            let load = heartbeat.load.insert(LoadReport::default());
             let (regions, max) = (there.get_regions()?, list_length(LoadReport::REGIONS_MAX));
             check_length("the number of loads", regions.len(), max)?;
             load.processor_us = there.get_processor_us();
@@ -55,24 +56,23 @@ impl Call for SendReport {
                 load.regions.push((RegionId(entry.get_region_id()), read_load(entry.get_load()?)));
             }
         }
-        Ok(Self(report))
+        Ok(Self(heartbeat))
     }
 
     fn words(&self) -> usize {
-        heartbeat_words(&self.0.heartbeat)
-            + self.0.load.as_ref().map_or(0, |load| 6 * load.regions.len())
+        heartbeat_words(&self.0) + self.0.load.as_ref().map_or(0, |load| 6 * load.regions.len())
     }
 }
 
 /// The scheduler's answer to [`SendReport`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReportAnswer(pub Directions);
+pub struct ReportAnswer(pub HeartbeatReply);
 
 impl Answer for ReportAnswer {
     type Results = schema::directions::Owned;
 
     fn write(&self, mut results: schema::directions::Builder<'_>) {
-        write_reply(results.reborrow().init_answer(), &self.0.reply);
+        write_reply(results.reborrow().init_answer(), &self.0);
         results.set_is_hurried(self.0.is_hurried);
         let mut down = results.reborrow().init_down(list_length(self.0.down.len()));
         for (index, store) in (0..).zip(&self.0.down) {
@@ -97,15 +97,16 @@ impl Answer for ReportAnswer {
     }
 
     fn read(results: schema::directions::Reader<'_>) -> Result<Result<Self, Refusal>, DecodeError> {
-        let mut directions = match read_reply(results.get_answer()?)? {
-            Ok(reply) => Directions::from(reply),
+        let mut reply = match read_reply(results.get_answer()?)? {
+            Ok(reply) => reply,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        directions.is_hurried = results.get_is_hurried();
+        reply.is_hurried = results.get_is_hurried();
         let down = results.get_down()?;
         check_length("the number of stores", down.len(), STORES_MAX)?;
-        directions.down = down.iter().map(StoreId).collect();
-        let (there, policy) = (results.get_policy()?, &mut directions.policy);
+        reply.down = down.iter().map(StoreId).collect();
+        let there = results.get_policy()?;
+        let policy = &mut reply.policy;
         policy.splits_raw = there.get_splits_raw();
         policy.splits_transactional = there.get_splits_transactional();
         policy.split_load_us = there.get_split_load_us();
@@ -115,10 +116,10 @@ impl Answer for ReportAnswer {
         for range in ranges {
             policy.unsplit.push((range.get_start_key()?.to_vec(), range.get_end_key()?.to_vec()));
         }
-        Ok(Ok(Self(directions)))
+        Ok(Ok(Self(reply)))
     }
 
     fn words(&self) -> usize {
-        reply_words(&self.0.reply) + 8 * self.0.policy.unsplit.len() + self.0.down.len()
+        reply_words(&self.0) + 8 * self.0.policy.unsplit.len() + self.0.down.len()
     }
 }

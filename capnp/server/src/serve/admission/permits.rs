@@ -218,7 +218,7 @@ pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
             frame.messages.iter().try_for_each(|message| own_name(own, message.from.store))
         }
         LinkCall::SnapshotOffer(offer) => own_name(own, offer.message.from.store),
-        LinkCall::SendReport(report) => own_name(own, report.0.heartbeat.store),
+        LinkCall::SendReport(report) => own_name(own, report.0.store),
         LinkCall::CleanReport(report) => report.clock.map_or(Ok(()), |it| own_name(own, it.0)),
         // These name no sender.
         LinkCall::SnapshotChunk(_)
