@@ -7,8 +7,7 @@ use crate::convert::refusal::{read_error, write_error};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 
-/// A change that is only checked. A store of an earlier version refuses the call, and so changes
-/// nothing either.
+/// A change that is only checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckChange {
     /// Another set of peers of a region.

@@ -76,7 +76,7 @@ struct State {
     task: Option<Waker>,
     groups: [Group; Kind::ALL.len()],
     backoffs: [SharingBackoff; Kind::ALL.len()],
-    /// Bytes of the parts of a batch at most. It is 0 if the server knows no such calls.
+    /// Bytes of the parts of a batch at most. It is 0 until the server has sent its limits.
     shared_bytes_max: usize,
     budgets: Budgets,
     /// The store and its version, once they are known.

@@ -2,7 +2,7 @@
 //!
 //! The connection never waits for memory, because it serves many callers. It finds an answer's
 //! question in the first bytes of the message, and either gets the memory or discards the answer.
-//! A store that knows `boundAnswers` saves that transfer: it only says how large the answer is.
+//! After `boundAnswers`, the store saves that transfer: it only says how large the answer is.
 
 use super::{
     ClientError, NOTE_WORDS, Pending, Question, Response, Shared, State, Target, call_message,
