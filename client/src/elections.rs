@@ -67,7 +67,7 @@ struct Search {
     outcome: Cell<Option<SearchOutcome>>,
     /// Members whose last probe has failed.
     failed: Cell<usize>,
-    /// Whether a member denies probes or does not know them, so that it could lead unnoticed.
+    /// Whether a member denies probes, so that it could lead unnoticed.
     is_blind: Cell<bool>,
     changed: Notify,
 }
@@ -248,7 +248,7 @@ impl Prober {
                 return SearchOutcome::Released;
             }
             let answer = self.cluster.known.timer.until(now() + ASK_MAX, self.probe(store)).await;
-            if let Some(Err(ClientError::Denied(_) | ClientError::Unimplemented(_))) = answer {
+            if let Some(Err(ClientError::Denied(_))) = answer {
                 self.search.is_blind.set(true);
             }
             let info = answer.and_then(Result::ok);
