@@ -219,7 +219,7 @@ impl Cluster {
         Ok(vec![state])
     }
 
-    /// Returns a state for each waiter, or none if the stores keep no queue for the lock.
+    /// Returns a state for each waiter, or none if the keeper has too many queues to add one.
     #[compiled_once(?Send)]
     pub async fn queue_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
         let pool = if call.may_wait() { &self.known.lock_queues.pool } else { &self.pool };

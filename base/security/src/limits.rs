@@ -60,7 +60,7 @@ impl Table {
         (!is_admin).then_some(*limit)
     }
 
-    /// Whether there is a limit or a quota. Release 0.3.0 would ignore them.
+    /// Whether there is a limit or a quota.
     #[doc(hidden)]
     pub fn has_limits(&self) -> bool {
         !self.limits.is_empty() || !self.quotas.is_empty()

@@ -1,8 +1,8 @@
 //! The first bytes of a connection say whether its client has chosen the core (decision 0052).
 //!
-//! Such a client puts [`ROUTES`] into its first message, where servers of earlier releases ignore
-//! it: as a protocol of TLS's ALPN, or as the object id of Cap'n Proto's `Bootstrap`. It gives no
-//! right, and any core can serve the connection. So a search is enough, and nothing is parsed.
+//! Such a client puts [`ROUTES`] into its first message: as a protocol of TLS's ALPN, or as the
+//! object id of Cap'n Proto's `Bootstrap`. It gives no right, and any core can serve the
+//! connection. So a search is enough, and nothing is parsed.
 
 use crate::tls::HANDSHAKE;
 

@@ -88,7 +88,7 @@ impl Drop for LockTicket {
 pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId) -> IsFirst {
     let call = QueueCall { key: key.to_vec(), waiting: vec![id], ..QueueCall::default() };
     let states = cluster.queue_call(call).await?;
-    // The answer is empty if the stores keep no queue.
+    // The answer is empty if the keeper has too many queues.
     states.into_iter().next().map_or(Ok(true), |state| Ok(state?.is_first))
 }
 
@@ -138,7 +138,7 @@ impl LockQueue {
             let is_first = match answer.map(|states| states.get(index)) {
                 Ok(Some(Ok(info))) => Ok(info.is_first),
                 Ok(Some(Err(error))) => Err(Error::Lease(*error)),
-                // The stores keep no queue, so the earliest waiter of each client tries.
+                // The keeper has too many queues, so the earliest waiter of each client tries.
                 Ok(None) => Ok(index == 0),
                 Err(error) => Err(error.clone()),
             };

@@ -313,7 +313,7 @@ impl ClusterContext {
         }
     }
 
-    /// The store's I/O backend, unless the store is down, late, or too old to name it.
+    /// The store's I/O backend, unless the store is down or late.
     async fn io_backend(&self, seen: &Seen) -> Option<String> {
         let store = seen.info.as_ref()?.store;
         self.briefly(self.cluster.maintenance(store)).await?.io_backend

@@ -17,8 +17,8 @@ use std::time::Duration;
 pub const NAMED_MAX: usize = 16;
 /// How long a call waits at most, and how often a client asks. It doubts a store after a second.
 pub const WAIT_MAX: Duration = Duration::from_millis(750);
-/// The wait of a call that needs its answer at once, but is not a try. Stores of 0.3.0 forward the
-/// wait, and would drop a new field.
+/// The wait of a call that needs its answer at once, but is not a try. The wire has no other
+/// field that tells the two apart.
 pub const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Others pass a waiter that has not asked for so long, even if its lease lives.
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);

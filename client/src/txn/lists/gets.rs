@@ -2,8 +2,7 @@
 //!
 //! A call costs client and store more than the lookup of a key does. The store skips each key that
 //! it would have to wait for, so no get delays another one. If the store does not answer, that is
-//! the first try of all the gets. An older store reads only the keys of the region that the call
-//! names.
+//! the first try of all the gets.
 
 use super::{Core, End, while_in_time};
 use crate::Error;
@@ -351,7 +350,7 @@ impl Cluster {
                 }
                 Vec::new()
             }
-            // An older store does not know the call. A refusal may be about a single key.
+            // A refusal may be about a single key.
             Ok(Err(_)) | Err(Failure::Final(_)) => self.note_skipped(parts.len(), Vec::new()),
         }
         .into_iter();
