@@ -2,8 +2,6 @@
 //!
 //! It is a library because the profile `ci` optimises libraries, but not the simulator's tests.
 
-#![doc(hidden)]
-
 mod allocator;
 
 pub use allocator::*;

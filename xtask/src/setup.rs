@@ -78,7 +78,6 @@ pub fn conda(package: &str) -> Option<PathBuf> {
 }
 
 /// A program of crates.io: the one on the path, or that of conda-forge, or else `version` is built.
-#[doc(hidden)]
 pub fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
     if installed(name) {
         return Ok(name.into());
@@ -87,7 +86,6 @@ pub fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
 }
 
 /// As [`cargo_tool`], but only `version` will do.
-#[doc(hidden)]
 pub fn pinned_cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
     let printed = shell::output(&mut shell::command(name, ["--version"])).unwrap_or_default();
     if printed.split_whitespace().any(|word| word.trim_start_matches('v') == version) {
@@ -120,7 +118,6 @@ fn version_number(printed: &str) -> Option<&str> {
 
 /// Fails if a program has printed a version before `oldest`. A program that prints none is
 /// accepted: it was probably built from recent source.
-#[doc(hidden)]
 pub fn check_version(printed: &str, oldest: &str) -> Result<()> {
     let numbers = |version: &str| -> Vec<u64> {
         version.split('.').map_while(|number| number.parse().ok()).collect()

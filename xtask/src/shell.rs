@@ -79,7 +79,6 @@ pub fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
 }
 
 /// The command as one would type it.
-#[doc(hidden)]
 pub fn show(command: &Command) -> String {
     let mut line = String::new();
     for (name, value) in command.get_envs() {

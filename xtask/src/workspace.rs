@@ -32,7 +32,6 @@ pub fn build_release(package: &str, binary: &str) -> Result<PathBuf> {
 }
 
 /// `cargo test` for the whole workspace. The caller's own wrapper of rustc replaces ours.
-#[doc(hidden)]
 pub fn cargo_test() -> std::process::Command {
     let mut cargo = shell::cargo(["test", "--workspace"]);
     if std::env::var_os("RUSTC_WRAPPER").is_none() {
@@ -73,13 +72,11 @@ impl Tree {
     }
 
     /// The folder of its files.
-    #[doc(hidden)]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
     /// The folder in which it is built.
-    #[doc(hidden)]
     pub fn target(&self) -> &Path {
         &self.target
     }
