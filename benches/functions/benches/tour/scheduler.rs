@@ -40,7 +40,7 @@ fn round(heartbeats: Vec<Heartbeat>) -> ClusterView {
     }
     while view.plan(NOW, PLAN_BUDGET) {}
     let answers = stores.iter().map(|store| view.reply_for(*store, NextReport::Changes, NOW));
-    assert!(answers.map(|answer| answer.reply.steps.len()).sum::<usize>() > 0);
+    assert!(answers.map(|answer| answer.steps.len()).sum::<usize>() > 0);
     let empty = *stores.last().unwrap();
     assert!(view.operators().any(|operator| operator.goal.has(empty)));
     view
