@@ -1,6 +1,6 @@
 package pinion
 
-// Keeps held leases alive, and reads the keys of held locks, in shared calls. These calls pass no
+// Keeps held leases alive, and reads the keys of held locks, in batches. These calls pass no
 // gate, so a crowd of other calls does not delay them.
 
 import (

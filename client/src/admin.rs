@@ -56,7 +56,7 @@ handles! {
     transfer_leader(region: RegionId => region, region, to: StoreId => to, to) -> ();
     /// How the timestamp oracle stands.
     timestamp_oracle() -> OracleState;
-    /// Trouble with the stores' wall clocks; see [`Cluster::clock_report`].
+    /// Problems with the stores' wall clocks; see [`Cluster::clock_report`].
     clock_report() -> crate::ClockReport;
     /// What the scheduler knows of the stores, what is wrong with regions, and what it does.
     scheduler() -> SchedulerState;

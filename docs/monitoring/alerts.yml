@@ -65,7 +65,7 @@ groups:
           summary: "regions cannot count on {{ $labels.instance }}: {{ $labels.cause }}"
           description: >-
             The store runs, but the cluster may not bear the loss of another one. `pinion cluster
-            status` and the stores' logs have the details. Stop no store until this is mended.
+            status` and the stores' logs have the details. Stop no store until this is repaired.
       - alert: PinionStoreBehind
         expr: pinion_store_fault{cause="behind"} == 1
         for: 10m
@@ -161,7 +161,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes: its disk is full"
           description: >-
-            Reads go on. Make room or enlarge the disk, and writes are taken again by themselves.
+            Reads go on. Free some space or enlarge the disk, and writes are taken again by themselves.
       - alert: PinionDiskAlmostFull
         expr: >-
           min by (instance) (predict_linear(pinion_disk_available_bytes[6h], 24 * 3600)) < 0

@@ -1,4 +1,4 @@
-/** Keeps the held leases of one client alive, in shared calls and with one timer. */
+/** Keeps the held leases of one client alive, in batches and with one timer. */
 
 import { uptime } from "node:os";
 

@@ -1,4 +1,4 @@
-//! Whether the real machine says clearly why it cannot start. Each refusal is brought about in a
+//! Whether the real executor says clearly why it cannot start. Each refusal is brought about in a
 //! child process.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]

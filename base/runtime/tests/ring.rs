@@ -359,7 +359,7 @@ fn a_write_that_failed_on_the_ring_fails_a_later_one() {
         let (mut other, _open) = connections(1).await.pop().unwrap();
         drop(far);
         for _ in 0..100 {
-            // The first write of a turn is a system call, and the second goes to the ring.
+            // The first write of an iteration is a system call, and the second goes to the ring.
             other.write_all(&[1]).await.unwrap();
             if near.write_all(&[1]).await.is_err() {
                 return;

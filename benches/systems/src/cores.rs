@@ -63,7 +63,7 @@ enum Row {
     Plain32,
     /// As `links`, with 32 cores. Only the sockets have bounds
     Links32,
-    /// Three stores of one core: pipelined gets on io_uring and on the portable machine
+    /// Three stores of one core: pipelined gets on io_uring and on portable I/O
     Uring,
     /// One store, and a client thread for each core: gets and puts a second
     Rates,

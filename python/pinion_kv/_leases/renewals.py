@@ -1,4 +1,4 @@
-"""Keeps held leases alive, and reads the keys of held locks, in shared calls on the I/O thread."""
+"""Keeps held leases alive, and reads the keys of held locks, in batches on the I/O thread."""
 
 from __future__ import annotations
 

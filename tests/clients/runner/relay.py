@@ -14,11 +14,11 @@ class Relay:
         self.is_whole = threading.Event()
         self._store, self._is_affected = store, is_affected
         self._ends = []
-        self.mend()
+        self.repair()
         self._listener = socket.create_server(listen, backlog=1024)
         _background(self._accept)
 
-    def mend(self):
+    def repair(self):
         self.answer_delay_seconds = 0
         # For the calls of each connection.
         self.bytes_per_second = float("inf")
@@ -36,7 +36,7 @@ class Relay:
     def close(self):
         _shut(self._listener)
         self.cut()
-        self.mend()
+        self.repair()
 
     def _accept(self):
         with self._listener:

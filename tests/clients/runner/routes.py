@@ -37,7 +37,7 @@ class Balanced(World):
 
     def reset(self):
         self._relay.cut()
-        self._relay.mend()
+        self._relay.repair()
 
     def all_forget(self):
         self._relay.forget()
@@ -99,7 +99,7 @@ class Partitioned(Growing):
 
     def reset(self):
         for relay in self._relays:
-            relay.mend()
+            relay.repair()
         self.all_name(1, 2, 3)
         super().reset()
 

@@ -37,7 +37,7 @@ export class Claim {
   }
 }
 
-/** The claims of one client. Their keys are read in shared calls. */
+/** The claims of one client. Their keys are read in batches. */
 export class Claims {
   private readonly claims = new Set<Claim>();
   private isRunning = false;

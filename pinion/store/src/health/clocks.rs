@@ -1,5 +1,5 @@
 //! The part of the status about wall clocks. It only informs: a store whose clock is far off also
-//! reports a fault, and that makes the cluster unwell.
+//! reports a fault, and that makes the cluster unhealthy.
 
 use pinion_client::ClockReport;
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
 //! The stores' scrubs, why their writers are slowed, and the files that they have set aside or lost
-//! in the past. None of that makes a cluster unwell.
+//! in the past. None of that makes a cluster unhealthy.
 
 use super::Seen;
 use super::formats::Formats;

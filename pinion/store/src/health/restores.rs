@@ -1,4 +1,4 @@
-//! The restores that have begun and not ended. They do not make a cluster unwell: its stores work,
+//! The restores that have begun and not ended. They leave a cluster healthy: its stores work,
 //! and a part of a backup may be restored into a cluster that serves.
 
 use pinion_console::text;

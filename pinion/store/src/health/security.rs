@@ -1,4 +1,4 @@
-//! How the stores are secured, and what to warn of. None of it makes a cluster unwell.
+//! How the stores are secured, and what to warn of. None of it makes a cluster unhealthy.
 
 use super::Seen;
 use pinion_client::{Cluster, SecurityState};
