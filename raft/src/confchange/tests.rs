@@ -1,4 +1,4 @@
-//! The golden transcripts of this module are replayed by tests/goldens.rs.
+//! The golden transcripts of this module are replayed by raft/tests/goldens.
 
 use super::*;
 use crate::{ConfChangeTransition, ConfState};
