@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 const CLIENT_TIME: Figure = Figure("client's processor us a call", 2, |it| it.usage.client_us);
 /// The count that a row bounds.

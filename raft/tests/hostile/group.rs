@@ -385,7 +385,7 @@ fn step(
             in_flight.swap_remove(lost);
         }
         27 if !in_flight.is_empty() => {
-            in_flight.push(in_flight[input.index(in_flight.len())].clone())
+            in_flight.push(in_flight[input.index(in_flight.len())].clone());
         }
         28 if !in_flight.is_empty() => {
             let spoilt = input.index(in_flight.len());

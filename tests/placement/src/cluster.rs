@@ -277,7 +277,7 @@ impl Cluster {
             self.now = at;
             match event {
                 Event::Heartbeat { store, incarnation, follows } => {
-                    self.heartbeat(store, incarnation, follows)
+                    self.heartbeat(store, incarnation, follows);
                 }
                 Event::Done { region, fails } => self.finish(region, fails),
                 Event::Elect(region) => self.elect(region),

@@ -52,7 +52,7 @@ fn any_of(operations: Vec<MakeCall>) -> MakeCall {
 
 /// When the last call was due that failed, or took longer than `limit` in a backlog. A single slow
 /// call shows none: it may have met a conflict or a flush.
-fn last_of_backlog(calls: &[Ended], limit: Duration) -> Duration {
+fn last_of_backlog(calls: &[EndedCall], limit: Duration) -> Duration {
     let mut slow: Vec<_> = calls.iter().filter(|it| it.took > limit).map(|it| it.due).collect();
     slow.sort();
     let in_backlog = slow.windows(2).filter(|two| two[1] < two[0] + limit).map(|two| two[1]);

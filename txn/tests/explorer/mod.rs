@@ -197,7 +197,7 @@ fn write_skew_and_phantoms_are_found_without_validation() {
         let mut model = Model::new(line);
         model.config.programs.iter_mut().for_each(|program| program.validates = 0);
         let wrong = search::explore(&model, Duration::MAX).wrong.map(|(wrong, _)| wrong);
-        assert_eq!(wrong, Some(judge::NOT_SERIAL), "{line}");
+        assert_eq!(wrong, Some(invariants::NOT_SERIAL), "{line}");
     }
 }
 

@@ -4,7 +4,7 @@ use super::{ACCOUNTS, CallersArguments, start_store};
 use crate::bounds::{Bound, Verdicts};
 use crate::{data_folder, metrics, shell};
 use anyhow::Result;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 pub(super) const ROW: &str = "import";

@@ -254,7 +254,7 @@ impl PointGet {
         let call = RawCall::Get { family, key: key.to_vec() };
         let request = RawRequest { context, deadline: caller.deadline, call };
         caller.close(|inbox| {
-            inbox.take_back(caller.id, Returned::Call(request, FallbackReason::Large))
+            inbox.take_back(caller.id, Returned::Call(request, FallbackReason::Large));
         });
     }
 }

@@ -82,7 +82,7 @@ enum Plan {
 }
 
 /// A try that has what it needs.
-struct Try {
+struct AdmittedTry {
     try_budget: Rc<TryBudget>,
     /// The leader of the first key when the try began.
     leader: Option<StoreId>,
@@ -166,7 +166,7 @@ impl ForwardedRead<'_> {
     }
 
     /// Whether the answer of a try is delivered. If so, the reservation covers it.
-    fn accepts(&self, current: &Try, reservation: &mut Reservation, bytes: usize) -> bool {
+    fn accepts(&self, current: &AdmittedTry, reservation: &mut Reservation, bytes: usize) -> bool {
         // A watch goes on without the regions whose events did not fit. Those must not starve.
         let is_partial = self.shape.kind == ReadKind::Watch && current.try_budget.missed() > 0;
         if is_partial && !current.is_reserved {
@@ -194,7 +194,7 @@ impl ForwardedRead<'_> {
     }
 
     /// Admits a try, and gives it its budget. A first try waits for nothing.
-    async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<Try, Error> {
+    async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<AdmittedTry, Error> {
         let core = self.gateway.core_budget(self.frontend);
         let mut reservation = core.reserve(&origin.budget, self.budget);
         let expected = origin.last_answer_bytes(self.shape.kind);
@@ -229,7 +229,7 @@ impl ForwardedRead<'_> {
             (Some(bytes), None) => (TrafficClass::Bulk, (2 * bytes).next_power_of_two()),
         };
         let leader = self.leader();
-        Ok(Try {
+        Ok(AdmittedTry {
             leader,
             begun: now(),
             try_budget: Rc::new(TryBudget::new(
@@ -271,11 +271,11 @@ impl ForwardedRead<'_> {
     /// Runs a try. `None` if it was given up.
     async fn drive(
         &self,
-        current: &Try,
+        current: &AdmittedTry,
         mut work: LocalBoxFuture<'_, Result<usize, Error>>,
         patience: Duration,
     ) -> Option<Result<usize, Error>> {
-        let Try { try_budget, traffic_class, limit, .. } = current;
+        let AdmittedTry { try_budget, traffic_class, limit, .. } = current;
         let scope = Scope::new(*traffic_class).with_limit(*limit).with_budget(try_budget.clone());
         let mut work = pin!(scope.run(work.as_mut()));
         let may_give_up = self.shape.write_class.is_none();

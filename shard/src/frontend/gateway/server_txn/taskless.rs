@@ -198,7 +198,7 @@ impl TxnRunner {
             let next = self.next_start(&mut self.state.borrow_mut());
             match next {
                 Some(NextStep::Read(cluster, read, responder)) => {
-                    self.read(&cluster, read, responder)
+                    self.read(&cluster, read, responder);
                 }
                 Some(NextStep::Commit(open, permit, responder)) => {
                     self.commit(open, permit, responder);

@@ -38,7 +38,7 @@ pub(super) struct Credit {
 struct Balance {
     price_ps: i64,
     /// Calls pass while this is positive. Without a limit it is always 1.
-    balance_ps: i64,
+    left_ps: i64,
     position: Option<QueuePosition>,
     /// Whether a call was refused while the connection had this position.
     was_refused: bool,
@@ -69,7 +69,7 @@ impl Credit {
     /// Whether a call may pass now, whatever it costs. If not, the connection joins the queue.
     #[inline]
     pub(super) fn is_available(&mut self, now: Instant) -> bool {
-        (self.calls.balance_ps > 0 && self.bytes.balance_ps > 0) || self.refill(now)
+        (self.calls.left_ps > 0 && self.bytes.left_ps > 0) || self.refill(now)
     }
 
     #[inline(never)]
@@ -172,15 +172,15 @@ impl Credit {
         if self.bytes.price_ps == 0 || count == 0 {
             return;
         }
-        let had_portion = self.bytes.balance_ps > 0;
+        let had_portion = self.bytes.left_ps > 0;
         self.bytes.spend(self.bytes.cost(bytes));
         if self.is_overdrawn {
             self.buckets.charge_overdraft(self.time_for(0, bytes));
         }
         self.keep_advances(self.unanswered - signed(count));
         // A refunded advance is no portion. It would let a call of any size bypass the queue.
-        if !had_portion && self.bytes.balance_ps > 0 {
-            let unused_ps = std::mem::take(&mut self.bytes.balance_ps);
+        if !had_portion && self.bytes.left_ps > 0 {
+            let unused_ps = std::mem::take(&mut self.bytes.left_ps);
             self.buckets.bytes.refund((unused_ps / PS_PER_NS).unsigned_abs());
         }
         let average_ps = self.bytes.cost(bytes / count).min(ADVANCE_PS_MAX);
@@ -220,7 +220,7 @@ impl Drop for Credit {
 impl Balance {
     fn new(bucket: &Bucket) -> Self {
         let price_ps = bucket.price_ps();
-        Self { price_ps, balance_ps: (price_ps == 0).into(), position: None, was_refused: false }
+        Self { price_ps, left_ps: (price_ps == 0).into(), position: None, was_refused: false }
     }
 
     #[inline]
@@ -230,12 +230,12 @@ impl Balance {
 
     #[inline]
     fn spend(&mut self, cost_ps: i64) {
-        self.balance_ps = self.balance_ps.saturating_sub(cost_ps);
+        self.left_ps = self.left_ps.saturating_sub(cost_ps);
     }
 
     /// Takes a position if the balance is used up.
     fn enqueue(&mut self, bucket: &Bucket, now: Instant) {
-        if self.balance_ps <= 0 {
+        if self.left_ps <= 0 {
             self.settle(bucket, now);
             self.position.get_or_insert_with(|| bucket.enqueue(now));
         }
@@ -247,17 +247,17 @@ impl Balance {
     }
 
     fn until_due(&self, bucket: &Bucket, now: Instant) -> Duration {
-        let position = self.position.filter(|_| self.balance_ps <= 0);
+        let position = self.position.filter(|_| self.left_ps <= 0);
         position.map_or(Duration::ZERO, |position| bucket.wait_for(position, now))
     }
 
     fn take_portion(&mut self, bucket: &Bucket) {
-        if self.balance_ps <= 0 {
+        if self.left_ps <= 0 {
             if let Some(position) = self.position.take() {
                 bucket.note_served(position);
             }
             self.was_refused = false;
-            self.balance_ps = bucket.portion_ns() * PS_PER_NS;
+            self.left_ps = bucket.portion_ns() * PS_PER_NS;
         }
     }
 
@@ -265,7 +265,7 @@ impl Balance {
         if self.price_ps == 0 {
             return;
         }
-        match std::mem::take(&mut self.balance_ps).div_euclid(PS_PER_NS) {
+        match std::mem::take(&mut self.left_ps).div_euclid(PS_PER_NS) {
             0 => {}
             debt_ns @ ..0 => bucket.charge(debt_ns.unsigned_abs(), now),
             unused_ns => bucket.refund(unused_ns.unsigned_abs()),
