@@ -132,7 +132,7 @@ impl<'a> FailureBed<'a> {
             PartialFailure::Down => cluster.cut_power(indexes[0]),
             PartialFailure::Paused => one.host.pause(),
             PartialFailure::CorePaused => {
-                one.host.pause_core(pinion_types::CoreId(one.cores.get() - 1))
+                one.host.pause_core(pinion_types::CoreId(one.cores.get() - 1));
             }
             PartialFailure::RefusesConnections => {
                 one.host.refuse_connections(true);
@@ -140,7 +140,7 @@ impl<'a> FailureBed<'a> {
             }
             PartialFailure::DiskFull => one.host.set_disk_size(Some(one.host.disk_used())),
             PartialFailure::DiskFails => {
-                one.host.fail_io(Failing::From(one.host.io_count()), DiskError::Io)
+                one.host.fail_io(Failing::From(one.host.io_count()), DiskError::Io);
             }
             PartialFailure::SlowDisk => one.host.set_io_latency(SECOND / 20..SECOND / 10),
             PartialFailure::SlowLink => {
