@@ -247,3 +247,19 @@ fn is_passing(error: &Error) -> bool {
         _ => keeps_lease(error) || error.is_undetermined(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Error, is_passing, keeps_lease};
+    use pinion_types::Refusal;
+
+    #[test]
+    fn a_waiter_asks_for_a_new_lease_while_leases_are_not_ready() {
+        let why = "the first lease needs all stores";
+        let not_ready = Error::Refused(Refusal::LeasesNotReady(why.to_owned()));
+        assert!(is_passing(&not_ready));
+        assert!(!keeps_lease(&not_ready));
+        // On the wire, only the code tells the two refusals apart.
+        assert!(!is_passing(&Error::Refused(Refusal::invalid(why))));
+    }
+}
