@@ -81,7 +81,7 @@ impl ServerArguments {
 
 /// The exit status after settings were refused. A service manager takes [`exit::USAGE`] as final.
 pub(crate) fn refusal_status(error: &anyhow::Error) -> u8 {
-    if spelling::is_unresolved(error) { exit::ERROR } else { exit::USAGE }
+    if error.is::<spelling::UnresolvedName>() { exit::ERROR } else { exit::USAGE }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! caller, the command line, which is not optimised.
 
 use super::Config;
+use super::spelling::{UnresolvedName, is_at_name};
 use anyhow::{Context, Result, anyhow, bail};
 use std::path::Path;
 
@@ -18,7 +19,10 @@ impl Config {
     pub fn from_file(path: &Path) -> Result<Self> {
         let text = pinion_console::lines::read_text(path)?;
         Self::from_toml(&text)
-            .map_err(|error| explain(error, path))
+            .map_err(|error| match is_at_name(&error, &text) {
+                true => anyhow::Error::new(UnresolvedName(error.into())),
+                false => explain(error, path),
+            })
             .with_context(|| format!("{}", path.display()))
     }
 

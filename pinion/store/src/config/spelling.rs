@@ -4,29 +4,43 @@ use anyhow::Context as _;
 use clap::ValueEnum;
 use serde::de::{Deserialize as _, DeserializeOwned, Deserializer, Error as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use toml::Value;
+use toml::{Spanned, Value};
 
-/// How the error begins for a well-formed name without an address. Only an error's text passes
-/// through the parser of the configuration file.
-const UNRESOLVED: &str = "cannot look up the name";
+/// The error for a well-formed name that has no address now. That may pass: the name server may be
+/// late, or may not know the name yet.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct UnresolvedName(pub(super) anyhow::Error);
 
-/// The first address that `HOST:PORT` stands for.
+/// The first address that `HOST:PORT` stands for. A well-formed name without an address gives an
+/// [`UnresolvedName`].
 pub fn resolve(text: &str) -> anyhow::Result<SocketAddr> {
-    let why = || match is_name_with_port(text.trim()) {
-        true => format!("{UNRESOLVED} {text:?}"),
+    let is_name = is_name_with_port(text.trim());
+    let why = || match is_name {
+        true => format!("cannot look up the name {text:?}"),
         false => format!("{text:?} is not an address (127.0.0.1:20160)"),
     };
-    text.trim().to_socket_addrs().with_context(why)?.next().with_context(why)
+    let addresses = text.trim().to_socket_addrs().with_context(why);
+    match addresses.and_then(|mut addresses| addresses.next().with_context(why)) {
+        Err(error) if is_name => Err(UnresolvedName(error).into()),
+        result => result,
+    }
 }
 
-/// Whether settings were refused only because a name has no address now. That may pass: the name
-/// server may be late, or may not know the name yet.
+/// Whether the error of a configuration file is at a well-formed name, which can only have failed
+/// to resolve. The parser keeps an error's position, but not its type.
 #[inline]
-pub fn is_unresolved(error: &anyhow::Error) -> bool {
-    match error.downcast_ref::<toml::de::Error>() {
-        Some(in_file) => in_file.message().starts_with(UNRESOLVED),
-        None => error.to_string().starts_with(UNRESOLVED),
+pub(super) fn is_at_name(error: &toml::de::Error, file: &str) -> bool {
+    /// The settings that are resolved while the file is read.
+    #[derive(serde::Deserialize)]
+    struct Addresses {
+        listen: Option<Spanned<Value>>,
+        status: Option<Spanned<Value>>,
     }
+
+    let Ok(Addresses { listen, status }) = toml::from_str::<Addresses>(file) else { return false };
+    let failed = [listen, status].into_iter().flatten().find(|it| Some(it.span()) == error.span());
+    failed.is_some_and(|it| it.get_ref().as_str().map(str::trim).is_some_and(is_name_with_port))
 }
 
 fn is_name_with_port(text: &str) -> bool {
@@ -96,6 +110,7 @@ pub(super) fn item(value: Value) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     #[test]
     fn only_a_well_formed_name_can_get_an_address_later() {
@@ -104,6 +119,21 @@ mod tests {
         }
         for wrong in ["a", ":1", "a:", "a:70000", "10.0.0.300:1", "a..b:1", "a b:1", "http://a:1"] {
             assert!(!is_name_with_port(wrong), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_error_of_the_file_is_at_a_name_only_in_the_value_of_an_address() {
+        for (file, expected) in [
+            ("listen = 'a:1'", true),
+            ("status = ' a:1'\n[tree]\nx = 1", true),
+            ("listen = 'a'\nstatus = 'a:1'", false),
+            ("listen = 7", false),
+            ("cores = 'a:1'\nlisten = 'a:1'", false),
+        ] {
+            // No value is a boolean, so the first one is refused, and no name is looked up.
+            let error = toml::from_str::<BTreeMap<String, bool>>(file).unwrap_err();
+            assert_eq!(is_at_name(&error, file), expected, "{file}");
         }
     }
 }
