@@ -31,10 +31,9 @@ struct Peer {
   storeId @1 :UInt64;
   learner @2 :Bool;
   # A learner receives the log and neither votes nor counts in quorums. Set exactly when `role` is
-  # `learner`; readers older than `role` know nothing else.
+  # `learner`.
   role @3 :PeerRole;
-  # With `learner` set and `voter` here, the writer is older than this field, and the peer is a
-  # learner.
+  # With `learner` set and `voter` here, the peer is a learner.
 }
 
 enum PeerRole {

@@ -76,7 +76,7 @@ pub enum Error {
     /// A write or a sync of the log failed: what the medium holds is unknown, so this core's log
     /// takes nothing any more.
     #[error(
-        "the log in {} has stopped for good: {cause}; restart the store once its disk is well",
+        "the log in {} has stopped for good: {cause}; restart the store once its disk is healthy",
         .directory.display()
     )]
     LogFailed {

@@ -79,7 +79,7 @@ pub fn run(options: Options<'_>) -> anyhow::Result<(Outcome, Report)> {
     let Options { keys, secure, .. } = options;
     let is_encrypted = !keys.is_empty();
     let saving = async move { Box::pin(save(&source, &folder, keys, secure, report)).await };
-    let mut salvaged = Io::Portable.machine().block_on(saving)??;
+    let mut salvaged = Io::Portable.for_executor().block_on(saving)??;
     let (keys, cluster) = match config {
         Some(config) => new_store::make(config, &staging, &mut salvaged)?,
         None => (salvaged.backup.keys, salvaged.backup.cluster),

@@ -50,7 +50,7 @@ pub(crate) fn make(
     let backup = staging.backup();
     let (keys, refused) = serve(&config, move |address| {
         let work = async move { Box::pin(restore(address, credentials, &backup)).await };
-        Io::Portable.machine().block_on(work)?
+        Io::Portable.for_executor().block_on(work)?
     })?;
     if let Some(why) = refused {
         salvaged.report.note(&format!("some rules and settings are left out: {why}"))?;

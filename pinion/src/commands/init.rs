@@ -43,7 +43,7 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let id = format!("{id:016x}");
     pinion_console::printer::line(id.as_bytes())
         .with_context(|| format!("cluster {id} is founded"))?;
-    let io = config.io.machine();
+    let io = config.io.for_executor();
     let warning = async move { server::data_dir::durability_warning(&config.data_dir).await };
     if let Ok(Some(warning)) = io.block_on(warning) {
         eprintln!("pinion: warning: {warning}");
@@ -61,7 +61,7 @@ fn found_securely(arguments: &InitArguments, config: &Config) -> anyhow::Result<
     let directory = config.data_dir.clone();
     let is_used = async move { server::data_dir::is_used(&directory).await };
     ensure!(
-        !config.io.machine().block_on(is_used)??,
+        !config.io.for_executor().block_on(is_used)??,
         "{} is a data directory already: docs/security.md says how a cluster changes to TLS",
         config.data_dir.display()
     );

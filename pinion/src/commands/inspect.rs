@@ -26,7 +26,11 @@ use std::process::ExitCode;
 /// Runs the mode.
 pub(crate) fn run(arguments: &InspectArguments) -> anyhow::Result<ExitCode> {
     let arguments = arguments.clone();
-    arguments.io.unwrap_or_default().machine().block_on(async move { look(arguments).await })?
+    arguments
+        .io
+        .unwrap_or_default()
+        .for_executor()
+        .block_on(async move { look(arguments).await })?
 }
 
 async fn look(arguments: InspectArguments) -> anyhow::Result<ExitCode> {

@@ -461,7 +461,7 @@ pub enum Io {
 impl Io {
     /// The same choice as the runtime takes it.
     #[doc(hidden)]
-    pub fn machine(self) -> executor::Io {
+    pub fn for_executor(self) -> executor::Io {
         match self {
             Self::Auto => executor::Io::Auto,
             Self::Uring => executor::Io::Uring,

@@ -999,7 +999,7 @@ struct LeaseRequest {
 
   line @8 :LineRequest;
   # Stands in the line for a lock. Leave the union unset. The answer has the leases of `waiting`.
-  # It has none if a store is older than this field, or has too many lines: then act as the first.
+  # It has none if the store has too many lines: then act as the first.
 }
 
 struct LineRequest {

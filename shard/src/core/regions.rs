@@ -98,7 +98,7 @@ impl Regions {
         }
         // A peer that is gone counts until the last call has let go of it.
         assert!(locks_bytes <= self.locks_bytes(), "the core counts the bytes of all locks");
-        assert_eq!(self.roster.count(), peers.len(), "each peer is either awake or quiet");
+        assert_eq!(self.roster.count(), peers.len(), "each peer is either awake or hibernating");
     }
 
     /// Adds a peer without giving it a route.

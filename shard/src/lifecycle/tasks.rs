@@ -50,7 +50,7 @@ impl Tasks<'_> {
         let limits = core.limits();
         let monitor = monitor.clone();
         changes.load().track(core.cores());
-        self.start("turns", Phase::Stopping, driver.clone().run());
+        self.start("ready loop", Phase::Stopping, driver.clone().run());
         self.start("rounds", Phase::Stopping, ready_loop::run_rounds(driver.clone()));
         self.start("writes", Phase::Stopping, driver.clone().await_writes());
         self.start("ticks", Phase::Stopping, driver.clone().tick(move || monitor.balance_memory()));

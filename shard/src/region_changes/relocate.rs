@@ -53,7 +53,7 @@ struct Departure {
 fn stays(peer: &Peer) -> ShardError {
     ShardError::Raft {
         region: peer.id(),
-        what: "the region did not fall quiet, and stays on its core".to_owned(),
+        what: "the region did not become idle, and stays on its core".to_owned(),
     }
 }
 

@@ -214,7 +214,7 @@ impl Peer {
             self.to_apply.borrow().len(),
             if self.writing.get() > 0 { ", writing" } else { "" },
             if self.queued.get() { ", queued" } else { "" },
-            if self.is_hibernating() { ", quiet" } else { "" },
+            if self.is_hibernating() { ", hibernating" } else { "" },
             if self.is_merging() { ", frozen for a merge" } else { "" },
         )
     }

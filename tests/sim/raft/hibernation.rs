@@ -27,7 +27,8 @@ impl Scenario<'_> {
     }
 
     async fn until_hibernating(&self, peers: usize) {
-        self.wait_for("quiet peers", || (self.hibernating_peers() == peers).then_some(())).await;
+        self.wait_for("hibernating peers", || (self.hibernating_peers() == peers).then_some(()))
+            .await;
     }
 
     async fn successor_of(&self, old: usize) -> usize {
@@ -64,7 +65,7 @@ async fn until_all_hibernate(cluster: &Cluster<'_>) -> u64 {
             return before;
         }
     }
-    panic!("the regions do not stay quiet");
+    panic!("the regions do not stay in hibernation");
 }
 
 /// Runs a test on three stores of one core, with a hibernating region for each key.

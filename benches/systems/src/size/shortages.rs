@@ -149,7 +149,7 @@ impl ShortageBed<'_> {
     /// Waits until a put is answered, and the cluster misses nothing.
     fn wait_until_healthy(&self) -> Result<()> {
         let lines = ["raw put well again --timeout 2s", "cluster status --timeout 2s"];
-        stores::wait("the cluster is well", || {
+        stores::wait("the cluster is healthy", || {
             lines.iter().all(|line| self.bed.pinion(line).is_ok())
         })
     }

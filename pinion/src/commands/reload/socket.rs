@@ -70,9 +70,7 @@ pub(super) fn ask(store: &Store, dry_run: bool) -> Result<Value> {
         Store::Directory(path) => format!("the directory {}", text::name(&path.to_string_lossy())),
     };
     let stream = store.address().and_then(|address| UnixStream::connect_addr(&address));
-    let mut stream = stream.with_context(|| {
-        format!("no running store of release 0.4.0 or later is found by {named}")
-    })?;
+    let mut stream = stream.with_context(|| format!("no running store is found by {named}"))?;
     ensure!(store.may_be(peer_of(&stream)?), "another process poses as the store of {named}");
     // A store that refuses does not read the request; ignore the error.
     let _ = stream.write_all(if dry_run { DRY_RUN } else { RELOAD }.as_bytes());

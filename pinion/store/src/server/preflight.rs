@@ -47,7 +47,7 @@ impl Preflight {
         plan::warn_of_quota(config);
         let io = if backend == Io::Portable { backend } else { config.io };
         let spare_files = files_max - config.files_of_cores(backend);
-        Ok(Self { machine, io: io.machine(), spare_files })
+        Ok(Self { machine, io: io.for_executor(), spare_files })
     }
 }
 
@@ -71,7 +71,7 @@ fn choose_backend(config: &Config, machine: &ExecutorConfig, files_max: u64) -> 
     let files = config.files_of_cores(Io::Uring);
     let lacks_files = config.io == Io::Auto && files + OTHER_FILES_MIN > files_max / 2;
     let io = if lacks_files { Io::Portable } else { config.io };
-    let refusal = match io.machine().check(machine)? {
+    let refusal = match io.for_executor().check(machine)? {
         Choice::Portable { refusal: Some(refusal) } => refusal.to_string(),
         Choice::Portable { .. } if lacks_files => format!(
             "the cores would hold {files} open files on io_uring, which leaves too few for tables \

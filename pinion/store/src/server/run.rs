@@ -94,7 +94,7 @@ struct Access {
 pub fn found(config: &Config, bound_ms: Option<u64>) -> Result<u64> {
     check_file_size_limit(config)?;
     let (directory, options) = (config.data_dir.clone(), plan::engine(config, CoreId(0)));
-    config.io.machine().block_on(async move {
+    config.io.for_executor().block_on(async move {
         let lock = open_directory(&directory).await?;
         let cluster = pinion_shard::found(options, bound_ms).await;
         drop(lock);
