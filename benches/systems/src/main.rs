@@ -10,7 +10,6 @@ mod callgrind;
 mod clients;
 mod cluster;
 mod contention;
-mod cores;
 mod cost;
 mod dist;
 mod etcd;
@@ -28,6 +27,7 @@ mod reports;
 mod resp;
 mod rounds;
 mod size;
+mod sockets;
 mod stock;
 mod tail;
 mod tls;
@@ -74,12 +74,6 @@ enum Benchmark {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// The consensus core beside the raft crate, one run
-    Raft {
-        /// Passed on to the program in benches/peers/raft; `--help` lists its flags
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
     /// The same keys in 1 to 1,024 regions of three stores: processor time of an operation
     Regions(regions::RegionsArguments),
     /// Large reads through a store that does not lead: memory, rate, fairness and instructions
@@ -105,8 +99,6 @@ enum Benchmark {
     Reads(reads::ReadsArguments),
     /// Latency and successes against the offered rate, as plots; the longest wait in each event
     Tail(tail::TailArguments),
-    /// Stores of many cores: the busiest core, sockets, packets, and rates by the number of cores
-    Cores(cores::CoresArguments),
     /// Shortages and abuse, and what other callers notice of them
     Shortages(size::shortages::ShortagesArguments),
     /// A backup beside a scan, a restore beside a bulk load, and their memory
@@ -172,10 +164,6 @@ fn measure(bench: &Benchmark) -> Result<()> {
         Benchmark::Peers { against, busy, program, arguments } => {
             peers(against, *busy, program.as_deref(), arguments)
         }
-        Benchmark::Raft { arguments } => {
-            let program = Tree::here().build_peers("pinion-bench-raft")?;
-            shell::run(&mut in_peers(&program, arguments))
-        }
         Benchmark::Regions(arguments) => regions::run(arguments),
         Benchmark::Forwarding(arguments) => forwarding::run(arguments),
         Benchmark::IdleRegions(arguments) => idle_regions::run(arguments),
@@ -189,7 +177,6 @@ fn measure(bench: &Benchmark) -> Result<()> {
         Benchmark::Reads(arguments) => reads::run(arguments),
         Benchmark::Tail(arguments) => tail::run(arguments),
         Benchmark::BareServer(arguments) => tail::bare::run(arguments),
-        Benchmark::Cores(arguments) => cores::run(arguments),
         Benchmark::Shortages(arguments) => size::shortages::run(arguments),
         Benchmark::Backup(arguments) => backup::run(arguments),
         Benchmark::Watch(arguments) => watch::run(arguments),

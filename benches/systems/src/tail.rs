@@ -14,10 +14,10 @@ mod plot;
 use self::background::Background;
 use crate::bounds::{Bound, Verdicts};
 use crate::cluster::Builder;
-use crate::cores::sockets::Sockets;
 use crate::load::{Client, Load, Operation};
 use crate::rounds::named_or_release;
 use crate::server::Server;
+use crate::sockets::Sockets;
 use crate::{data_folder, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
@@ -214,6 +214,6 @@ fn count_packets(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
     let gets = reached * (ended - begun).as_secs_f64();
     let name = format!("packets for a get, at {reached:.0} of {rate:.0} a second");
     let bound = if bench.arguments.short { Bound::NONE } else { Bound::new(0.35, 0.15).exact() };
-    verdicts.add(name, last.packets_since(&first).with_clients / gets, bound);
+    verdicts.add(name, last.client_packets_since(&first) / gets, bound);
     Ok(())
 }

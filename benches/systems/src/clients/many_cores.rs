@@ -7,12 +7,12 @@ use super::{CLIENT_TIME, ClientsArguments};
 use crate::bounds::{Bound, Verdicts, print_header};
 use crate::callgrind::Callgrind;
 use crate::cluster::Builder;
-use crate::cores::sockets::Sockets;
 use crate::cost::{Cost, RATE};
 use crate::load::{Interface, Load, Operation, WARMUP, with_retries};
 use crate::regions::LoadedCluster;
 use crate::rounds::{Results, System};
 use crate::server::{Server, output};
+use crate::sockets::Sockets;
 use crate::{data_folder, setup, stores};
 use anyhow::{Context, Result, ensure};
 use pinion_harness::figures::{figure, median};
@@ -172,7 +172,7 @@ impl ManyCoreStore {
             let cost = self.filled.client.measure(load, duration + READINGS_MAX, servers)?;
             let [first, last] = readings.join().unwrap_or_else(|panic| resume_unwind(panic));
             let ((first, begun), (last, ended)) = (first?, last?);
-            let packets = last.packets_since(&first).with_clients;
+            let packets = last.client_packets_since(&first);
             ensure!(packets > 0.0, "the client had ended before its packets were counted");
             Ok((packets / (cost.rate * (ended - begun).as_secs_f64()), cost))
         })

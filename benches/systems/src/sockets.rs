@@ -20,13 +20,6 @@ struct Socket {
     received: u32,
 }
 
-/// Packets in both directions, bare acknowledgements included.
-#[derive(Debug, Default, PartialEq)]
-pub(crate) struct Packets {
-    pub(super) between_stores: f64,
-    pub(crate) with_clients: f64,
-}
-
 impl Sockets {
     pub(crate) fn read(stores: &[Server]) -> Result<Self> {
         let words = "--tcp --numeric --processes --info --oneline --no-header state established";
@@ -40,45 +33,19 @@ impl Sockets {
         Self(all.filter(|(_, socket)| stores.contains(&socket.process)).collect())
     }
 
-    /// The most connections that any store has to itself.
-    pub(super) fn most_connections_to_itself(&self) -> usize {
-        self.most(|store, peer| store == peer) / 2
-    }
-
-    /// The most sockets that any store has to other stores, whichever side dialled.
-    pub(super) fn most_to_other_stores(&self) -> usize {
-        self.most(|store, peer| store != peer)
-    }
-
-    /// The packets since `before`, without those of connections that have ended meanwhile.
-    pub(crate) fn packets_since(&self, before: &Self) -> Packets {
-        let mut packets = Packets::default();
-        for (ends, socket) in &self.0 {
-            let earlier = before.0.get(ends).copied().unwrap_or_default();
-            let sent = f64::from(socket.sent.wrapping_sub(earlier.sent));
-            let received = f64::from(socket.received.wrapping_sub(earlier.received));
-            match self.peer(*ends) {
-                // The other direction counts at the other end.
-                Some(_) => packets.between_stores += sent,
-                None => packets.with_clients += sent + received,
+    /// The packets between stores and clients since `before`, in both directions and with bare
+    /// acknowledgements. Connections that have ended meanwhile do not count.
+    pub(crate) fn client_packets_since(&self, before: &Self) -> f64 {
+        let mut packets = 0.0;
+        for (&(own, peer), socket) in &self.0 {
+            let is_between_stores = self.0.contains_key(&(peer, own));
+            if !is_between_stores {
+                let earlier = before.0.get(&(own, peer)).copied().unwrap_or_default();
+                packets += f64::from(socket.sent.wrapping_sub(earlier.sent));
+                packets += f64::from(socket.received.wrapping_sub(earlier.received));
             }
         }
         packets
-    }
-
-    fn most(&self, counts: fn(u32, u32) -> bool) -> usize {
-        let mut by_store = BTreeMap::<_, usize>::new();
-        for (ends, socket) in &self.0 {
-            if self.peer(*ends).is_some_and(|peer| counts(socket.process, peer)) {
-                *by_store.entry(socket.process).or_default() += 1;
-            }
-        }
-        by_store.into_values().max().unwrap_or(0)
-    }
-
-    /// The process at the other end, if it is a store.
-    fn peer(&self, (own, peer): SocketAddresses) -> Option<u32> {
-        self.0.get(&(peer, own)).map(|socket| socket.process)
     }
 }
 
@@ -111,14 +78,8 @@ mod tests {
     }
 
     #[test]
-    fn sockets_are_told_apart_by_the_process_at_their_other_end() {
-        assert_eq!(sockets(1).most_connections_to_itself(), 1);
-        assert_eq!(sockets(1).most_to_other_stores(), 2);
-    }
-
-    #[test]
-    fn each_packet_of_a_store_counts_once() {
-        let packets = sockets(15).packets_since(&sockets(5));
-        assert_eq!(packets, Packets { between_stores: 60.0, with_clients: 20.0 });
+    fn only_packets_between_a_store_and_a_client_count() {
+        let packets = sockets(15).client_packets_since(&sockets(5));
+        assert_eq!(packets.to_string(), "20");
     }
 }
