@@ -113,7 +113,7 @@ pub fn read_shortages(list: capnp::text_list::Reader<'_>) -> Result<Vec<String>,
 }
 
 /// Milliseconds as the schema's 32 bits hold them; longer is as long as they hold.
-pub fn millis32(duration: std::time::Duration) -> u32 {
+pub(crate) fn millis32(duration: std::time::Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 

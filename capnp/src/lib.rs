@@ -51,4 +51,4 @@ pub use convert::exception::no_authority_key;
 pub use limits::{
     ENTRY_BYTES_MAX, Limits, RequestLimits, SMALL_TXN_VALUE_BYTES_MAX, TXN_VALUE_BYTES_MAX,
 };
-pub use pinion_types::{ErrorCode, Oversized, PeerChange, PeerChangeKind, Refusal, StoreRecord};
+pub use pinion_types::{ErrorCode, PeerChange, PeerChangeKind, Refusal, StoreRecord};

@@ -9,7 +9,7 @@ pub const KEY_BYTES_MAX: usize = 16 << 10;
 /// Bytes of a range's start or end at most: the longest key that any setting allows, and one byte
 /// more. The key with which a scan goes on is right behind the last key that it has returned, and
 /// must be accepted however the setting has changed.
-pub const BOUND_BYTES_MAX: usize = KEY_BYTES_MAX + 1;
+pub(crate) const BOUND_BYTES_MAX: usize = KEY_BYTES_MAX + 1;
 
 /// Bytes of a Raft entry at most. No setting changes this: a follower must take every entry that
 /// its leader has accepted.

@@ -43,8 +43,7 @@ pub use merge::{MarkBorders, Merge, MergeFate, MergeStep, MergeStepKind};
 pub use read_index::{ReadIndex, ReadIndexAt};
 pub use report::{ReportAnswer, SendReport};
 pub use snapshot::{
-    ReceivedFiles, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotAbort, SnapshotChunk, SnapshotDone,
-    SnapshotKey, SnapshotOffer,
+    ReceivedFiles, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotKey, SnapshotOffer,
 };
 pub use spans::{AskSpans, SpansRecord};
 pub use terms::{ConfirmTerms, Confirmed};

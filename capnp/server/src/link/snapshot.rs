@@ -17,7 +17,7 @@ use pinion_types::{LogIndex, Oversized, PeerId, RegionId, Term};
 /// Bytes of a chunk's data at most: 4 MiB. Larger ones hold up what shares the connection and cost
 /// more to send again; a chunk is a message, which [`pinion_capnp::Limits::message_bytes_max`]
 /// bounds.
-pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 4 << 20;
+const SNAPSHOT_CHUNK_BYTES_MAX: usize = 4 << 20;
 /// Files of a snapshot at most: 65,536. A snapshot with more is of a region that should have been
 /// split long ago.
 const FILES_MAX: u32 = 1 << 16;
@@ -166,7 +166,7 @@ pub struct SnapshotChunk {
     pub offset: u64,
     /// The data's checksum, which the receiver checks: CRC-32 as in Ethernet and zlib.
     pub crc32: u32,
-    /// [`SNAPSHOT_CHUNK_BYTES_MAX`] bytes at most.
+    /// The data has at most `SNAPSHOT_CHUNK_BYTES_MAX` bytes.
     pub data: Bytes,
 }
 

@@ -69,7 +69,7 @@ struct ReplyTo {
 
 impl PointRequests {
     /// An empty batch with capacity for `count` calls with `bytes` bytes of keys and values.
-    pub fn with_capacity(count: usize, bytes: usize) -> Self {
+    fn with_capacity(count: usize, bytes: usize) -> Self {
         let operations = RegionOperations::with_capacity(count, bytes);
         let batch = OperationBatch { operations, is_batch: false, patience: PATIENCE };
         Self { batch, callers: Vec::with_capacity(count) }

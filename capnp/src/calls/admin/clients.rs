@@ -153,7 +153,7 @@ impl ListClients {
     }
 
     /// Whether the request names a connection, a user, a name or an address.
-    pub fn is_selective(&self) -> bool {
+    fn is_selective(&self) -> bool {
         self.connection.is_some()
             || self.address.is_some()
             || !self.user.is_empty()

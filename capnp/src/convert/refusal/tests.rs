@@ -5,8 +5,9 @@ use crate::calls::txn::error::{read_txn_error, write_txn_error};
 use crate::convert::text;
 use crate::generated::common_capnp::error::{self, WhichReader};
 use crate::generated::txn_capnp;
-use crate::{ErrorCode, Oversized, Refusal};
+use crate::{ErrorCode, Refusal};
 use capnp::message::Builder;
+use pinion_types::Oversized;
 use pinion_types::TxnRefusal;
 use std::time::Duration;
 
