@@ -220,7 +220,7 @@ impl TreeState {
     /// The state of a tree that has only the keys in `[start, end)`: every table's bound is
     /// narrowed, tables without such keys are left out. An empty `end` means no end.
     #[must_use]
-    pub fn bounded(&self, start: &[u8], end: &[u8]) -> Self {
+    pub(crate) fn bounded(&self, start: &[u8], end: &[u8]) -> Self {
         let mut state = self.clone();
         for table in &mut state.tables {
             table.narrow(start, end);
@@ -232,7 +232,7 @@ impl TreeState {
         state
     }
 
-    /// The state as bytes, to be read by [`from_bytes`](Self::from_bytes).
+    /// The state as bytes, to be read by `from_bytes`.
     pub fn to_bytes(&self) -> Vec<u8> {
         let payload = rkyv::to_bytes::<rancor::Error>(self);
         framed(STATE_MAGIC, &payload.unwrap_or_default())
@@ -242,7 +242,7 @@ impl TreeState {
     ///
     /// # Errors
     /// When the bytes are of an unknown version or damaged, or contradict themselves.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let payload = unframed(STATE_MAGIC, bytes)?;
         let state: Self = rkyv::from_bytes::<Self, rancor::Error>(&payload)
             .map_err(|_| Error::ManifestDamaged { what: "a state's archive is not valid" })?;

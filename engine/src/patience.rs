@@ -88,7 +88,7 @@ impl ShortageWaits {
     }
 
     /// Why steps wait at the moment, the oldest first.
-    pub fn reasons(&self) -> Vec<String> {
+    pub(crate) fn reasons(&self) -> Vec<String> {
         let now = pinion_runtime::now();
         let waiting = self.0.borrow();
         let present = waiting.steps.values().filter(|(_, end)| end.is_none_or(|end| now < end));

@@ -152,7 +152,7 @@ impl fmt::Display for Defect {
 
 impl Defect {
     /// What an operator against it improves.
-    pub fn component(self) -> Component {
+    pub(crate) fn component(self) -> Component {
         match self {
             Self::Missing { .. } => Component::Missing,
             Self::MisplacedLeader | Self::Misplaced => Component::Misplaced,

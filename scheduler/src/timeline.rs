@@ -140,7 +140,7 @@ impl Timeline {
 
     /// Removes the points that matter least, until `POINTS_MAX` are left. Returns the oracle's time
     /// before which that has made the timeline wrong by more than `error_ms_max`, or 0.
-    pub fn thin_out(&mut self, error_ms_max: u64) -> u64 {
+    pub(crate) fn thin_out(&mut self, error_ms_max: u64) -> u64 {
         let error = |three: &[TimePoint]| {
             let off = |scale: fn(TimePoint) -> u64| {
                 interpolate(three[0], three[2], scale(three[1]), scale).abs_diff(three[1].oracle_ms)

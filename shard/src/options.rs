@@ -136,7 +136,7 @@ impl RaftTiming {
 
     /// How far the clocks of two stores may differ after that time: a tenth of it. Real clocks
     /// differ by a hundredth of that.
-    pub fn drift_max(&self) -> Duration {
+    pub(crate) fn drift_max(&self) -> Duration {
         self.promise() / 10
     }
 }

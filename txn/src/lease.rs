@@ -18,9 +18,9 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The shortest and the longest time to live.
-pub const TTL_MIN: Duration = Duration::from_secs(1);
-/// See [`TTL_MIN`].
+/// The shortest time to live.
+const TTL_MIN: Duration = Duration::from_secs(1);
+/// The longest time to live.
 pub const TTL_MAX: Duration = Duration::from_hours(30 * 24);
 /// Keys of one lease at most. One transaction deletes them all.
 pub const KEYS_MAX: usize = 1024;

@@ -79,7 +79,7 @@ impl SnapshotDescription {
         self.state.tables.iter().map(file).collect()
     }
 
-    /// The description as bytes, to be read by [`decode`](Self::decode).
+    /// The description as bytes, to be read by `decode`.
     pub fn encode(&self) -> Vec<u8> {
         let state = self.state.to_bytes();
         let mut body = Vec::with_capacity(HEADER_BYTES - 12 + state.len());
@@ -100,7 +100,7 @@ impl SnapshotDescription {
     ///
     /// # Errors
     /// When it is of an unknown version, damaged, or says what cannot be.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let damaged = |what| Error::SnapshotDamaged { what };
         if bytes.len() > DESCRIPTION_BYTES_MAX {
             return Err(damaged("the description is too long"));
@@ -175,7 +175,7 @@ pub struct RegionSnapshot {
 }
 
 impl RegionSnapshot {
-    /// What a receiver must know first, to be read by [`SnapshotDescription::decode`].
+    /// What a receiver must know first, to be read by `SnapshotDescription::decode`.
     pub fn description(&self) -> Vec<u8> {
         SnapshotDescription { region: self.region, state: self.state.clone(), bytes: self.bytes }
             .encode()

@@ -22,7 +22,8 @@ impl TreeSnapshot {
     }
 
     /// The sequence of the last write that the snapshot sees.
-    pub fn sequence(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn sequence(&self) -> u64 {
         self.at
     }
 

@@ -141,7 +141,7 @@ impl Metrics {
     }
 
     /// The core's connections, once it accepts any.
-    pub fn connections(&self) -> Option<&Rc<Pool>> {
+    pub(crate) fn connections(&self) -> Option<&Rc<Pool>> {
         self.connections.get()
     }
 

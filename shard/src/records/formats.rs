@@ -4,7 +4,7 @@
 //! | offset | bytes | what |
 //! | --- | --- | --- |
 //! | 0 | 4 | kind of the record, 3 |
-//! | 4 | 8 | the set: see [`NAMES`] for its bits |
+//! | 4 | 8 | the set: see `NAMES` for its bits |
 //!
 //! Integers are little-endian. The sets of all records count together.
 
@@ -16,7 +16,7 @@ use std::ops::{BitAnd, BitOr, Sub};
 
 /// The formats and their names, from bit 1 on. Bit 0 is no format, and bit 5 is
 /// [`FormatSet::LIMITS`].
-pub const NAMES: [(Format, &str); Format::ALL.len()] = [
+const NAMES: [(Format, &str); Format::ALL.len()] = [
     (Format::ValueFrames, "value_frames"),
     (Format::Zstd, "zstd"),
     (Format::ValueRecords, "value_records"),
@@ -29,7 +29,7 @@ pub struct FormatSet(pub(crate) u64);
 
 impl FormatSet {
     /// No format.
-    pub const NONE: Self = Self(0);
+    pub(crate) const NONE: Self = Self(0);
     /// The formats of the engine.
     pub const ALL: Self = Self(((1 << NAMES.len()) - 1) << 1);
     /// This bit is no format. With it, stores of 0.5.0 use zstd by default, as later ones do.
@@ -39,7 +39,7 @@ impl FormatSet {
     /// A store that lacks one of these gets no link and cannot join. Release 0.4.0 has them all.
     pub(crate) const OLDEST_PEER: Self = Self(0b11_1111);
     /// Limits and quotas in the record of users. A cluster adopts it only with the first of them.
-    pub const LIMITS: Self = Self(1 << 5);
+    pub(crate) const LIMITS: Self = Self(1 << 5);
     pub(crate) const KNOWN: Self = Self(Self::AT_START.0 | Self::LIMITS.0);
     /// The kind of the record.
     pub(crate) const KIND: u32 = 3;

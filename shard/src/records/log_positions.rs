@@ -27,34 +27,34 @@ const CRC_BYTES: usize = 4;
 /// The peers of a store that may have forgotten what they promised, because part of the store's
 /// logs was lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Doubts {
+pub(crate) struct Doubts {
     /// The peers that are there. If the store had the only voter of a region, also the members on
     /// other stores: they may have entries that this store has forgotten.
-    pub peers: Vec<(RegionId, PeerId)>,
+    pub(crate) peers: Vec<(RegionId, PeerId)>,
     /// A peer with a lower id that is not there may have been forgotten as a whole, and must not be
     /// created again. 0 if no log was lost, and the greatest id until the store knows better.
-    pub forgotten_below: PeerId,
+    pub(crate) forgotten_below: PeerId,
 }
 
 /// The content of the file `positions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogPositions {
+pub(crate) struct LogPositions {
     /// The incarnations of this store.
-    pub incarnations: Incarnations,
+    pub(crate) incarnations: Incarnations,
     /// What the other stores have reported, in the order of their ids.
-    pub others: Vec<(StoreId, ReportedPosition)>,
+    pub(crate) others: Vec<(StoreId, ReportedPosition)>,
     /// What this store may have forgotten.
-    pub doubts: Doubts,
+    pub(crate) doubts: Doubts,
 }
 
 impl LogPositions {
     /// What another store has reported last.
-    pub fn of(&self, store: StoreId) -> Option<&ReportedPosition> {
+    pub(crate) fn of(&self, store: StoreId) -> Option<&ReportedPosition> {
         self.others.iter().find(|(other, _)| *other == store).map(|(_, remembered)| remembered)
     }
 
     /// Records a report of another store. Returns `false` if it is not new.
-    pub fn remember(&mut self, store: StoreId, told: ReportedPosition) -> bool {
+    pub(crate) fn remember(&mut self, store: StoreId, told: ReportedPosition) -> bool {
         match self.others.binary_search_by_key(&store, |(other, _)| *other) {
             Ok(index) if self.others[index].1 == told => return false,
             Ok(index) => self.others[index].1 = told,
@@ -64,7 +64,7 @@ impl LogPositions {
     }
 
     /// Encodes the file.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.put_u32_le(VERSION);
         bytes.put_u64_le(self.doubts.forgotten_below.0);
@@ -89,7 +89,7 @@ impl LogPositions {
     }
 
     /// Decodes the file. `None` if it is damaged or of another version.
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, mut crc) = bytes.split_at_checked(bytes.len().checked_sub(CRC_BYTES)?)?;
         let mut rest = body.strip_prefix(MAGIC)?;
         if crc.get_u32_le() != crc32fast::hash(body) || rest.try_get_u32_le().ok()? != VERSION {

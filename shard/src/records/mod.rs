@@ -5,7 +5,7 @@ pub mod command;
 pub mod formats;
 pub(crate) mod garbage;
 pub mod identity;
-pub mod log_positions;
+pub(crate) mod log_positions;
 pub mod merge;
 pub mod meta;
 pub(crate) mod metadata;

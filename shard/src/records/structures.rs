@@ -44,7 +44,7 @@ impl Tombstone {
 
     /// The later one of two tombstones of the same region.
     #[must_use]
-    pub fn later(self, other: Self) -> Self {
+    pub(crate) fn later(self, other: Self) -> Self {
         if other.peer > self.peer { other } else { self }
     }
 

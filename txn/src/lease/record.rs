@@ -63,7 +63,7 @@ impl Since {
     /// The cluster has had no lease.
     pub const NEVER: Self = Self(Timestamp::MAX);
     /// Release 0.2.0 has granted the first lease, and has not noted when.
-    pub const ALWAYS: Self = Self(Timestamp::ZERO);
+    const ALWAYS: Self = Self(Timestamp::ZERO);
     /// `TxnKv.lease` answers this with one ended lease, whose id is the timestamp.
     pub const QUESTION: LeaseAction = LeaseAction::ListAfter(LeaseId(u64::MAX));
 
