@@ -7,7 +7,7 @@ pub mod cache;
 mod compaction;
 pub mod disk_times;
 mod engine;
-pub mod error;
+mod error;
 pub mod formats;
 mod linker;
 pub mod log;

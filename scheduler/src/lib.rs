@@ -8,12 +8,12 @@
 //! can repeat every decision.
 //!
 //! Timestamps:
-//! - [`tso`]: the timestamp oracle;
-//! - [`steady_clock`]: the time by which it issues;
+//! - `tso`: the timestamp oracle;
+//! - `steady_clock`: the time by which it issues;
 //! - [`timekeeper`]: how far it believes the wall clocks; [`timeline`]: how old a timestamp is;
 //! - [`spans`]: which timestamps belong to the cluster's history;
 //! - [`safe_points`]: which transactions are still served, and which versions may be removed;
-//! - [`clean_ranges`]: where no older transaction is left.
+//! - `clean_ranges`: where no older transaction is left.
 //!
 //! Expiry:
 //! - [`cluster_time`]: the time by which raw keys expire, and which clocks are far off.
@@ -24,27 +24,27 @@
 //! - [`load`]: the load of regions, splits by load, and the core of each region;
 //! - [`merge`]: which regions become one;
 //! - [`operator`]: changes that are under way;
-//! - [`placement`]: the steps from one placement to another;
+//! - `placement`: the steps from one placement to another;
 //! - [`settings`]: what an administrator can set; [`rules`]: the same for ranges of keys.
 //!
 //! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
 //! the items that `pinion-client` re-exports are stable.
 
-pub mod clean_ranges;
+mod clean_ranges;
 pub mod cluster_time;
 pub mod load;
 pub mod merge;
 pub mod operator;
-pub mod placement;
+mod placement;
 pub mod plan;
 pub mod rules;
 pub mod safe_points;
 pub mod settings;
 pub mod spans;
-pub mod steady_clock;
+mod steady_clock;
 pub mod timekeeper;
 pub mod timeline;
-pub mod tso;
+mod tso;
 pub mod view;
 
 #[cfg(test)]

@@ -7,11 +7,11 @@
 //! latched from before `read` until the writes are applied, so that the facts stay true.
 //! One-phase commits share latches, and also see each other's versions in flight.
 //!
-//! - [`record`]: versions, locks and outcome records as bytes, and [`key`], where they are stored;
+//! - [`record`]: versions, locks and outcome records as bytes, and [`Key`], where they are stored;
 //! - `value`: large values, which have records of their own;
 //! - [`read`] and [`scan`]: what a reader at a timestamp sees;
-//! - [`clock`]: what a region's leader knows about timestamps; it alone chooses new ones;
-//! - [`lock_table`]: the locks of a region in memory;
+//! - [`Clock`]: what a region's leader knows about timestamps; it alone chooses new ones;
+//! - [`LockTable`]: the locks of a region in memory;
 //! - [`latches`]: which keys are being decided about, and which writes are not applied yet;
 //! - [`command`]: prewrite, commit, rollback, and what others do about a transaction's locks;
 //! - [`compute`]: changes that follow from a key's newest value;
@@ -32,18 +32,18 @@
 //! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
 //! the items that `pinion-client` re-exports are stable.
 
-pub mod change;
-pub mod clock;
+mod change;
+mod clock;
 pub mod command;
 pub mod compute;
 pub mod deadlock;
 pub mod garbage;
 pub mod grace;
-pub mod key;
+mod key;
 pub mod latches;
 pub mod lease;
 pub mod lock_queue;
-pub mod lock_table;
+mod lock_table;
 pub mod read;
 pub mod reader;
 pub mod record;

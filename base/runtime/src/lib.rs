@@ -37,7 +37,7 @@ mod os;
 mod pipeline;
 mod portable;
 mod prefetch;
-pub mod random;
+mod random;
 #[cfg(linux)]
 pub mod resources;
 pub mod signal;

@@ -8,22 +8,22 @@
 //! the items that `pinion-client` re-exports are stable.
 
 pub mod cold_sort;
-pub mod error_code;
-pub mod family;
+mod error_code;
+mod family;
 pub mod health;
-pub mod id;
+mod id;
 pub mod incarnation;
 pub mod key;
 pub mod map;
 pub mod memcomparable;
-pub mod outcome;
+mod outcome;
 mod oversized;
-pub mod refusal;
+mod refusal;
 pub mod region;
-pub mod region_map;
+mod region_map;
 pub mod small_map;
-pub mod store_record;
-pub mod timestamp;
+mod store_record;
+mod timestamp;
 pub mod txn_refusal;
 
 pub use error_code::ErrorCode;

@@ -14,6 +14,6 @@ pub mod import;
 mod limited;
 pub mod options;
 pub mod report;
-pub mod reports;
+mod reports;
 pub mod rows;
 pub mod watch_lines;
