@@ -433,14 +433,6 @@ impl IncomingSnapshot {
     pub(super) fn is_verified(&self) -> bool {
         self.is_verified
     }
-
-    /// Removes what came of it.
-    ///
-    /// # Errors
-    /// When it cannot be removed.
-    pub async fn discard(self) -> Result<(), Error> {
-        removal::remove_directory(&self.directory).await
-    }
 }
 
 /// Makes the names of what is there durable.

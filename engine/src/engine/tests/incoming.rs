@@ -245,7 +245,8 @@ fn what_does_not_fit_is_refused() {
         refused(engine.install_snapshot(&incoming, installed_tree(), HARD_STATE).await.map(|_| ()));
         drop(incoming);
         let incoming = begin(&redirected(&snapshot)).await.unwrap();
-        incoming.discard().await.unwrap();
+        drop(incoming);
+        engine.discard_incoming(RECEIVER).await;
         assert_eq!(incoming_count().await, 0);
     });
 }
