@@ -4,6 +4,8 @@
 //! is not optimised, and its library must leave the choice of an allocator to its users.
 //!
 //! The build script of this crate compiles the mimalloc of the program.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 
 use pinion_runtime::CoreCached;
 use pinion_store::allocator::Allocator;

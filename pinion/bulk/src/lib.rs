@@ -1,9 +1,10 @@
 //! The commands that handle many keys: the benchmark with its reports, imports, exports, and the
 //! lines of a watch.
 //!
-//! This crate is a part of the program `pinion`. Its items may change in any release. It is
-//! optimised, and an async function gets the level of the crate that awaits it. So the command line
-//! must call only plain or boxed functions for work that is done for each key.
+//! The crate is optimised, and an async function gets the level of the crate that awaits it. So the
+//! command line must call only plain or boxed functions for work that is done for each key.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 
 pub mod batch_put;
 pub mod bench;

@@ -1,7 +1,7 @@
 //! The store, the load generator and the command line share this code: exit statuses, users' text
 //! and files, and the options with which a command connects.
 //!
-//! This crate is a part of the program `pinion`. Its items may change in any release.
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 
 pub mod assets;
 pub mod connection;

@@ -9,7 +9,7 @@
 //! The `report` names what may be wrong, with the help of `lost_writes`, and the `destination`
 //! shows only a whole result.
 //!
-//! This crate is a part of the program `pinion`. Its items may change in any release.
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,

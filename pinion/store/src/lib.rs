@@ -1,7 +1,7 @@
 //! A store as a whole: it reads the settings, starts the cores, and serves the status pages.
 //!
-//! This crate is a part of the crate `pinion`, which re-exports the public items. The others may
-//! change in any release.
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
+//! the items that `pinion` re-exports are stable.
 
 pub mod allocator;
 pub mod certs;
