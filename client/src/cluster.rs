@@ -11,6 +11,7 @@ use crate::read_budget::ReadBudget;
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
 use crate::txn::{Clocks, KeyQueues, Lists, Replicas};
+use crate::unlocated::UnlocatedCalls;
 use crate::within::SilentStores;
 use crate::{Error, Options};
 use futures_util::future::LocalBoxFuture;
@@ -69,6 +70,7 @@ pub(crate) struct Known {
     leaving: RefCell<SmallMap<StoreId, Instant>>,
     pub(crate) silent_stores: SilentStores,
     pub(crate) elections: Elections,
+    pub(crate) unlocated: UnlocatedCalls,
     pub(crate) failovers: Failovers,
     /// How often a store said that it was busy.
     pub(crate) busy: Cell<u64>,
@@ -197,6 +199,7 @@ impl Cluster {
                 leaving: RefCell::default(),
                 silent_stores: SilentStores::default(),
                 elections: Elections::default(),
+                unlocated: UnlocatedCalls::default(),
                 failovers: Failovers::default(),
                 busy: Cell::default(),
                 waits_for_limit: Cell::default(),

@@ -39,7 +39,7 @@ const AGE_PARTS: u32 = 128;
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// The age of a search from which on that time is [`LOST_HOLD_MAX`].
 const LOST_AFTER: Duration = Duration::from_secs(2);
-const LOST_HOLD_MAX: Duration = Duration::from_secs(10);
+pub(crate) const LOST_HOLD_MAX: Duration = Duration::from_secs(10);
 
 /// The searches of a client.
 #[derive(Default)]
@@ -104,7 +104,7 @@ impl Cluster {
         }
         let searches = self.known.elections.searches.borrow();
         let found = searches.values().find(|it| it.entry.region.contains(stored) && it.is_lost());
-        let search: &Search = found.ok_or(Failure::Again(error, Pause::Growing))?;
+        let search = found.ok_or_else(|| Failure::Again(error, self.pause_for_region(stored)))?;
         Ok(self.known.cache.borrow_mut().insert(search.entry.region.clone(), None))
     }
 }

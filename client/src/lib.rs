@@ -98,6 +98,7 @@ mod read_budget;
 mod replacement;
 mod retry;
 mod store_list;
+mod unlocated;
 mod usage;
 mod via_gateway;
 mod watch;

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::elections::Election;
 use crate::txn::Sweeps;
+use crate::unlocated::UnlocatedKey;
 use pinion_capnp::{ClientError, Refusal};
 use pinion_runtime::{Instant, compiled_once, now, random_u64, sleep};
 use std::cell::Cell;
@@ -42,6 +43,8 @@ pub(crate) enum Pause {
     Growing,
     /// Until the region has a leader.
     ForLeader(Box<Election>),
+    /// Until a store that answers has the key.
+    ForRegion(Box<UnlocatedKey>),
     /// At least so long: the store asked for it.
     AtLeast(Duration),
     /// The same, and the call's time begins anew afterwards.
@@ -163,7 +166,9 @@ impl Retry {
                 self.at_once += 1;
                 Duration::ZERO
             }
-            Pause::None | Pause::Growing | Pause::ForLeader(_) => self.pause(),
+            Pause::None | Pause::Growing | Pause::ForLeader(_) | Pause::ForRegion(_) => {
+                self.pause()
+            }
             Pause::AtLeast(least) | Pause::ForLimit(least) => {
                 self.pause().max(least.min(ASKED_PAUSE_MAX))
             }
@@ -178,6 +183,7 @@ impl Retry {
             self.at_once = 0;
             match pause {
                 Pause::ForLeader(election) => election.wait(wait, self.deadline).await,
+                Pause::ForRegion(key) => key.wait(wait, self.deadline).await,
                 _ => sleep(wait).await,
             }
         }

@@ -160,8 +160,11 @@ impl<'a> WatchRound<'a> {
     }
 
     fn fail(&mut self, mut failure: Failure) {
-        if let Failure::Again(_, Pause::ForLeader(election)) = &mut failure {
-            election.hold_nothing();
+        // The next round also serves other regions.
+        match &mut failure {
+            Failure::Again(_, Pause::ForLeader(election)) => election.hold_nothing(),
+            Failure::Again(_, pause @ Pause::ForRegion(_)) => *pause = Pause::Growing,
+            _ => {}
         }
         self.position.is_busy = true;
         if !matches!(self.failure, Some(Failure::Final(_))) {

@@ -129,6 +129,48 @@ fn calls_for_a_lost_region_make_no_tries_until_it_is_back() {
     assert!(late < 500 * MS, "{late:?}");
 }
 
+/// The same for a client that has never seen the region, when all of its replicas are down.
+fn wait_for_unknown_region(gets: u32) -> (u64, Duration) {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1; 4]);
+        cluster.wait_for_voters(3);
+        simulation.block_on(async {
+            let region = connect(&cluster).await.region(b"k").await.unwrap().region;
+            let client = connect(&cluster).await.with_timeout(60_000 * MS);
+            let is_member =
+                |index: &usize| region.peers.iter().any(|it| it.store == Store::id(*index));
+            let members: Vec<usize> = (0..4).filter(is_member).collect();
+            assert_eq!(members.len(), 3);
+            for index in &members {
+                cluster.cut_power(*index);
+            }
+            let get = async |number: u32| {
+                client.get(FAMILY, &number.to_be_bytes()).await.unwrap();
+                now()
+            };
+            let observe = async {
+                sleep(6000 * MS).await;
+                let before = meter::packets();
+                sleep(5000 * MS).await;
+                let packets = meter::packets() - before;
+                join_all(members.iter().map(|index| cluster.restart(*index, 1))).await;
+                (packets, until_led(&cluster, region.id).await)
+            };
+            let (ends, (packets, elected)) = join(join_all((0..gets).map(get)), observe).await;
+            (packets, ends.into_iter().max().unwrap().since(elected))
+        })
+    })
+}
+
+#[test]
+fn lookups_of_a_region_without_replicas_do_not_grow_with_its_calls() {
+    let (of_some, _) = wait_for_unknown_region(500);
+    let (of_many, late) = wait_for_unknown_region(3000);
+    println!("{of_many} packets against {of_some}; {late:?} late");
+    assert!(of_many <= of_some * 3 / 2, "{of_many} packets against {of_some}");
+    assert!(late < 1000 * MS, "{late:?}");
+}
+
 #[test]
 fn a_store_that_has_said_that_it_stops_gets_calls_as_soon_as_it_leads_again() {
     with_leader(1, async |cluster, client, region| {
