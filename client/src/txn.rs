@@ -246,8 +246,9 @@ impl Cluster {
         self.begin_until(options, None).await
     }
 
-    /// The same. A store that runs the transaction is told its deadline.
-    async fn begin_until(
+    /// The same, until a deadline. A store that runs the transaction is told of it.
+    #[doc(hidden)]
+    pub async fn begin_until(
         &self,
         options: TxnOptions,
         deadline: Option<pinion_runtime::Instant>,
@@ -256,7 +257,10 @@ impl Cluster {
             true => {
                 ServerTxn::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?
             }
-            false => (None, self.timestamp().await?),
+            false => {
+                let deadline = deadline.unwrap_or_else(|| pinion_runtime::now() + options.timeout);
+                (None, self.timestamp_until(deadline).await?)
+            }
         };
         let mut transaction = self.transaction_at(start_ts, options);
         transaction.snapshot.server_txn = server_txn.map(Box::new);

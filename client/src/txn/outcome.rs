@@ -126,7 +126,7 @@ impl Cluster {
         key: Key,
         mut retry: Retry,
     ) -> Result<Option<Timestamp>, Error> {
-        let issued = self.timestamp().await?;
+        let issued = self.timestamp_until(retry.deadline).await?;
         if start_ts > issued {
             return Err(Error::Txn(TxnRefusal::FromFuture(issued)));
         }

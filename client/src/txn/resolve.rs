@@ -71,7 +71,7 @@ impl Cluster {
         Box::pin(async move {
             let begun = pinion_runtime::now();
             // The present time decides whether the lock has expired. The calls carry it.
-            let issued = self.timestamp().await?;
+            let issued = self.timestamp_until(retry.deadline).await?;
             let reader =
                 BlockedReader { read_ts: read_ts.unwrap_or_default(), ttl_ms: lock.ttl_ms };
             let fate = self.fate_of(lock, reader, retry).await?;

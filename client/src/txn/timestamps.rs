@@ -3,7 +3,9 @@
 
 use crate::Error;
 use crate::cluster::Cluster;
+use crate::retry::PAUSE_MAX;
 use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX};
+use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Issued, Refusal, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -96,11 +98,16 @@ impl Clocks {
 impl Cluster {
     /// A timestamp that is issued after this call.
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
+        self.timestamp_until(now() + self.options.call_timeout).await
+    }
+
+    /// The same for work that has a deadline of its own.
+    pub(crate) async fn timestamp_until(&self, deadline: Instant) -> Result<Timestamp, Error> {
         if self.is_confined() {
             let mut retry = self.retry();
             return Ok(Box::pin(self.gateway_get(&[], Timestamp::ZERO, &mut retry)).await?.1);
         }
-        self.first_of(1).await
+        self.first_of(1, deadline).await
     }
 
     /// `count` consecutive timestamps that are issued after this call.
@@ -109,11 +116,39 @@ impl Cluster {
     /// At once unless `count` is 1 to 65,536.
     pub async fn timestamps(&self, count: u32) -> Result<RangeInclusive<Timestamp>, Error> {
         let count = GetTimestamps::checked(count)?.count;
-        let first = self.first_of(count).await?;
+        let first = self.first_of(count, now() + self.options.call_timeout).await?;
         Ok(first..=Timestamp(first.0 + u64::from(count) - 1))
     }
 
-    pub(super) async fn first_of(&self, count: u32) -> Result<Timestamp, Error> {
+    pub(super) async fn first_of(&self, count: u32, deadline: Instant) -> Result<Timestamp, Error> {
+        match self.await_request(count).await {
+            Err(error) => self.await_later_requests(count, deadline, error).await,
+            first => first,
+        }
+    }
+
+    /// A request has the timeout of the caller that began to ask. Another may have more time.
+    #[compiled_once(?Send)]
+    async fn await_later_requests(
+        &self,
+        count: u32,
+        deadline: Instant,
+        mut error: Error,
+    ) -> Result<Timestamp, Error> {
+        while matches!(error, Error::TimedOut { .. })
+            && now() + PAUSE_MAX < deadline
+            && !self.known.silent_stores.is_cut_off()
+        {
+            match self.known.timer.until(deadline, self.await_request(count)).await {
+                Some(Err(next)) => error = next,
+                Some(first) => return first,
+                None => break,
+            }
+        }
+        Err(error)
+    }
+
+    async fn await_request(&self, count: u32) -> Result<Timestamp, Error> {
         let (request, slot, before) = self.known.clocks.join_request(count);
         if !self.known.clocks.is_asking.replace(true) {
             drop(pinion_runtime::spawn(self.clone().ask_for_all()));

@@ -7,7 +7,7 @@ use crate::support::seeds;
 use crate::support::store::REPLICAS;
 use futures_util::future::join_all;
 use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX};
-use pinion_client::Timestamp;
+use pinion_client::{Error, Timestamp, TxnOptions};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, random_u64, sleep};
 use std::cell::{Cell, RefCell};
@@ -180,6 +180,51 @@ fn wake_replaced_oracle(seed: u64) {
 #[test]
 fn a_store_that_wakes_up_issues_no_timestamp_below_those_of_its_successor() {
     (1..20).for_each(wake_replaced_oracle);
+}
+
+/// Runs `work` while all stores but the first are paused for `outage`, so that there is no oracle.
+fn without_oracle(outage: Duration, work: impl AsyncFnOnce(&Client) + Send) {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1; STORES]);
+        cluster.wait_for_voters(REPLICAS);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            cluster.stores[1..].iter().for_each(|store| store.host.pause());
+            sleep(Duration::from_secs(3)).await;
+            let resume = async {
+                sleep(outage).await;
+                cluster.stores[1..].iter().for_each(|store| store.host.resume());
+            };
+            futures_util::join!(work(&client), resume);
+        });
+    });
+}
+
+#[test]
+fn a_transaction_waits_for_the_oracle_until_its_own_deadline() {
+    without_oracle(Duration::from_secs(25), async |client| {
+        let write = async |seconds: u64| {
+            let timeout = Duration::from_secs(seconds);
+            let begun = now();
+            let options = TxnOptions { timeout, ..TxnOptions::default() };
+            let done = client.transact(options, async |it| it.put(b"k", b"v")).await;
+            (done, begun.elapsed())
+        };
+        let ((patient, _), (impatient, took)) = futures_util::join!(write(60), write(15));
+        assert_eq!(patient, Ok(()));
+        assert!(matches!(impatient, Err(Error::TimedOut { .. })), "{impatient:?}");
+        assert!((14..=15).contains(&took.as_secs()), "{took:?}");
+    });
+}
+
+#[test]
+fn a_short_timeout_ends_no_other_callers_wait_for_a_timestamp() {
+    without_oracle(Duration::from_secs(2), async |client| {
+        let impatient = client.with_timeout(Duration::from_millis(500));
+        let (first, second) = futures_util::join!(impatient.timestamp(), client.timestamp());
+        assert!(matches!(first, Err(Error::TimedOut { .. })), "{first:?}");
+        second.unwrap();
+    });
 }
 
 #[test]

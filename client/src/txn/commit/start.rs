@@ -51,7 +51,8 @@ impl Transaction {
         let observed_ts = match self.options.strict {
             true => {
                 let Retry { deadline, timeout: after, .. } = self.snapshot.retry();
-                let issued = cluster.known.timer.until(deadline, cluster.timestamp()).await;
+                let issued =
+                    cluster.known.timer.until(deadline, cluster.timestamp_until(deadline)).await;
                 issued.ok_or(Error::timed_out(after))??
             }
             false => cluster.known.clocks.observed(),

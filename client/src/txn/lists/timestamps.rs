@@ -40,11 +40,12 @@ impl Cluster {
             self.txn_lists.timestamps.0.replace(rows.split_off(TIMESTAMPS_MAX as usize));
         }
         let count: u32 = u32::try_from(rows.len()).expect("a question has few timestamps");
+        let latest = rows.iter().map(|row| row.0).fold(pinion_runtime::now(), Instant::max);
         let end_late = |now: Instant| {
             rows.extract_if(.., |row| row.0 <= now).for_each(|(_, end)| end(None));
             rows.iter().map(|row| row.0).min()
         };
-        let asking = pin!(self.first_of(count));
+        let asking = pin!(self.first_of(count, latest));
         let Some(first) = while_in_time(&self.known.timer, asking, end_late).await else { return };
         for (place, (_, end)) in (0..).zip(rows) {
             end(Some(first.clone().map(|first| Timestamp(first.0 + place))));

@@ -225,7 +225,8 @@ impl SessionState {
         has_all_keys: bool,
         deadline: Instant,
     ) -> Result<Snapshot, Error> {
-        let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
+        let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
+        let cluster = for_caller(cluster, has_all_keys);
         let snapshot = match ts {
             Timestamp::ZERO if self.needs_newest(source) => cluster.snapshot(At::Now).await?,
             Timestamp::ZERO => cluster.snapshot_within(source.age_max).await?,

@@ -189,7 +189,7 @@ impl<'a> TaskTxn<'a> {
                         session.redeem(&options).ok_or(Error::Txn(TxnRefusal::RolledBack))?;
                     *cluster.transaction_of(cluster.draft(start, strict, None))
                 } else {
-                    cluster.begin(strict).await?
+                    cluster.begin_until(strict, Some(deadline)).await?
                 };
                 caller.begin_permit.end(session, true);
                 let new = transaction.insert(new.with_deadline(deadline));
