@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, Store};
 use super::regions::until_leaders_stay;
 use super::seeds;
-use super::store::{REPLICAS, limits};
+use super::store::{QUORUM_READS, REPLICAS, limits};
 use pinion_client::{At, Changes, Options, Transaction, TxnOptions, Zone};
 use pinion_runtime::sim::{Config, Simulation, run};
 use pinion_runtime::sleep;
@@ -33,7 +33,22 @@ pub(crate) fn with_client_by(
     limits: ShardLimits,
     test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send,
 ) {
+    with_client_after(|| {}, seed, limits, test);
+}
+
+/// The same with stores that answer reads by their leases.
+pub(crate) fn with_lease_reads(test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send) {
+    with_client_after(|| QUORUM_READS.set(false), 1, limits(), test);
+}
+
+fn with_client_after(
+    prepare: fn(),
+    seed: u64,
+    limits: ShardLimits,
+    test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send,
+) {
     run(Config::new(seed), |simulation| {
+        prepare();
         let cluster = Cluster::start_with(simulation, &[2; STORES], limits);
         cluster.wait_for_voters(REPLICAS);
         simulation.block_on(async { test(&cluster, &connect(&cluster).await).await });

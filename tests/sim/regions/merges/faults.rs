@@ -1,6 +1,7 @@
 //! Merges that meet a partition, a slow or dead store, or a power cut.
 
 use super::*;
+use crate::support::client::with_lease_reads;
 use crate::support::interrupted_change::cut_power_at_each_operation;
 use crate::support::latency::USUAL_DISK;
 use pinion_capnp::{Context, RawRequest, ReadFrom};
@@ -49,7 +50,7 @@ fn isolate(cluster: &Cluster<'_>, index: usize) {
 
 #[test]
 fn the_leader_of_a_merged_region_answers_no_read_by_its_lease() {
-    with_client_of(limits(), async |cluster, client| {
+    with_lease_reads(async |cluster, client| {
         let both = prepare(client).await;
         merge_until_proposed(cluster, both, 0).await;
         isolate(cluster, 1);
