@@ -1,6 +1,6 @@
 //! Transactions that read two accounts and write both.
 
-use super::bed::{TestBed, Counts, key, key_at};
+use super::bed::{Counts, TestBed, key, key_at};
 use crate::support::store::QUORUM_READS;
 use futures_util::future::join_all;
 use pinion_client::{Transaction, TxnOptions, Zone};
