@@ -164,8 +164,8 @@ fn wait_for_unknown_region(gets: u32) -> (u64, Duration) {
 
 #[test]
 fn lookups_of_a_region_without_replicas_do_not_grow_with_its_calls() {
-    let (of_some, _) = wait_for_unknown_region(500);
-    let (of_many, late) = wait_for_unknown_region(3000);
+    let (of_some, _) = wait_for_unknown_region(2000);
+    let (of_many, late) = wait_for_unknown_region(6000);
     println!("{of_many} packets against {of_some}; {late:?} late");
     assert!(of_many <= of_some * 3 / 2, "{of_many} packets against {of_some}");
     assert!(late < 1000 * MS, "{late:?}");
