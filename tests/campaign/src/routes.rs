@@ -145,7 +145,7 @@ pub(crate) async fn connect(address: SocketAddr) -> Result<Connection, ClientErr
     }
 }
 
-/// What an error says of the store, if it is one that no fault explains.
+/// Describes an error that no injected fault explains, and so shows a defect of the store.
 pub(crate) fn defect(error: &ClientError) -> Option<String> {
     let is_defect = match error {
         ClientError::Refused(refused) => matches!(

@@ -275,7 +275,7 @@ impl Incarnation {
         self.started.borrow().iter().flatten().filter_map(Shard::failure).collect()
     }
 
-    /// What the cores' storage has done in this incarnation.
+    /// The statistics of each core's storage in this incarnation.
     pub(crate) fn statistics(&self) -> Vec<Statistics> {
         let started = self.started.borrow();
         started.iter().flatten().map(|shard| shard.engine().statistics()).collect()

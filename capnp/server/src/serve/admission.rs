@@ -4,7 +4,7 @@
 //!
 //! | rule | what waits or fails | module |
 //! | --- | --- | --- |
-//! | fairness | a heavy connection waits in a fair queue, and is not read meanwhile | [`fairness`] |
+//! | fairness | a heavy connection waits unread in a fair queue | [`fairness`] |
 //! | rates | a message above its user's limit waits unread, and is then refused | [`throttle`] |
 //! | rights | a call that the session may not make is denied | [`guard`], [`permits`] |
 //! | priority | the future of a call of low priority waits for a burst | [`priority`] |

@@ -44,7 +44,7 @@ pub(super) fn check_limits(
     }
 }
 
-/// What a batch says of one of its raw parts.
+/// The reply to one raw part of a batch.
 pub enum PartReply {
     /// The part has ended.
     Finished(RawReply),
