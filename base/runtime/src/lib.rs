@@ -67,7 +67,7 @@ pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
 pub use sync::{Notify, Semaphore, SemaphorePermit};
 pub use task::{
-    JoinHandle, ShortSteps, TaskQueue, TimeSlice, after_ready_tasks, is_overdue, should_yield,
-    spawn, spawn_in, yield_now,
+    JoinHandle, ShortSteps, TaskQueue, TimeSlice, after_ready_tasks, is_overdue, poll_start,
+    should_yield, spawn, spawn_in, spawn_in_order, yield_now,
 };
 pub use time::{Instant, now, pause, processor_time, sleep, wall_clock};

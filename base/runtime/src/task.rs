@@ -156,6 +156,28 @@ pub fn spawn_in<T: 'static>(
     handle
 }
 
+/// Starts a task, and runs it at once until it first waits. So what it sends leaves before anything
+/// that the caller sends later.
+pub fn spawn_in_order<T: 'static>(work: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    let mut work: Pin<Box<dyn Future<Output = T>>> = crate::boxed(|| work);
+    let first = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    spawn(async move {
+        match first {
+            Poll::Ready(result) => result,
+            Poll::Pending => work.await,
+        }
+    })
+}
+
+/// When the core has begun to poll the running task. The core has read the clock for that anyway.
+#[inline]
+pub fn poll_start() -> Instant {
+    dispatch! {
+        real => crate::event_loop::task::poll_start(),
+        simulated => crate::now(),
+    }
+}
+
 /// Lets the other ready tasks of this core run.
 pub async fn yield_now() {
     dispatch! {

@@ -38,6 +38,11 @@ pub(crate) async fn yield_now() {
     .await;
 }
 
+/// When the poll of the running task has begun.
+pub(crate) fn poll_start() -> Instant {
+    core().tasks.poll_start.get()
+}
+
 /// Whether the running task has used up the slice of its queue.
 pub(crate) fn should_yield() -> bool {
     try_core().is_some_and(|core| now() >= core.tasks.slice_ends.get())
@@ -65,6 +70,7 @@ pub(super) struct Tasks {
     yielded: RefCell<Vec<Waker>>,
     inbox: Arc<RemoteWakes>,
     iteration: Cell<u64>,
+    poll_start: Cell<Instant>,
     slice_ends: Cell<Instant>,
     long_polls: Cell<[u64; LONG_TASKS.len()]>,
 }
@@ -102,6 +108,7 @@ impl Tasks {
             yielded: RefCell::default(),
             inbox: Arc::new(inbox),
             iteration: Cell::new(0),
+            poll_start: Cell::default(),
             slice_ends: Cell::default(),
             long_polls: Cell::default(),
         }
@@ -127,6 +134,7 @@ impl Tasks {
         let begun = now();
         let mut polled = begun;
         loop {
+            self.poll_start.set(polled);
             self.slice_ends.set(polled + slice);
             before_task();
             let used = log::log_enabled!(log::Level::Debug).then(cpu_time);
