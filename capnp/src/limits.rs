@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// How long a finished part waits in the store for the other callers of its batch. Too short: slow
+/// parts often need a second call. Too long: a stuck region delays the callers of other regions.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(10);
 /// Bytes of the longest key that any setting allows. Such a key can always be read and deleted,
 /// because it may have been written before the setting was lowered.
 pub const KEY_BYTES_MAX: usize = 16 << 10;

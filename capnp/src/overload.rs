@@ -51,10 +51,12 @@ pub struct Work {
     pub trips: u32,
 }
 
-/// A call that counts in a window.
+/// A call that counts in a window, or several that have started together.
 #[derive(Clone, Copy, Debug)]
 pub struct Started {
     is_commit: bool,
+    calls: u64,
+    /// That of the last call.
     number: u64,
     /// The window's open calls at its start, with itself.
     open: u64,
@@ -133,6 +135,14 @@ pub fn target(timeout: Duration, trips: u32) -> Duration {
 }
 
 impl Started {
+    /// Takes one of the calls, which then ends by itself. The second result has the others.
+    pub fn split(self) -> (Self, Option<Self>) {
+        (
+            Self { calls: 1, ..self },
+            (self.calls > 1).then_some(Self { calls: self.calls - 1, ..self }),
+        )
+    }
+
     /// The same call, whose work also waits so long in a queue that its latency does not show.
     #[must_use]
     pub fn behind(self, backlog: Duration) -> Self {
@@ -160,6 +170,16 @@ impl Window {
     pub fn try_start(&self) -> Option<Started> {
         // A call that frees a slot lets the waiters start, so there are none now.
         self.has_space().then(|| self.start(false, now()))
+    }
+
+    /// Starts a further call with others, unless it has to wait. Returns whether it has started.
+    #[inline]
+    pub fn try_add(&self, calls: &mut Started) -> bool {
+        let has_space = self.has_space();
+        if has_space {
+            *calls = Started { calls: calls.calls + 1, ..self.start(false, calls.at) };
+        }
+        has_space
     }
 
     /// Counts the commit of work that has begun. It never waits.
@@ -190,7 +210,7 @@ impl Window {
     /// has failed.
     #[inline]
     pub fn end(&self, call: Started) {
-        self.track(call.is_commit).close(call.number);
+        self.track(call.is_commit).close(call);
         if self.is_watched.get() {
             self.start_waiters();
         }
@@ -206,7 +226,7 @@ impl Window {
             if waited > target {
                 self.note_peak(waited);
                 // Its answer would have come later, by an unknown time.
-                self.resize((call.open, 1), 2 * waited, target);
+                self.resize((call.open, call.calls), 2 * waited, target);
             }
         }
         self.end(call);
@@ -261,7 +281,7 @@ impl Window {
             track.latency.set(latency);
             self.note_peak(latency);
             if call.number > after {
-                self.resize((call.open, 1), latency, target);
+                self.resize((call.open, call.calls), latency, target);
             }
         }
     }
@@ -328,7 +348,14 @@ impl Window {
     fn start(&self, is_commit: bool, at: Instant) -> Started {
         let started = &self.track(is_commit).started;
         started.update(|number| number + 1);
-        Started { is_commit, number: started.get(), open: self.open(), at, backlog: Duration::ZERO }
+        Started {
+            is_commit,
+            calls: 1,
+            number: started.get(),
+            open: self.open(),
+            at,
+            backlog: Duration::ZERO,
+        }
     }
 
     /// Fills the window from the queues.
@@ -379,11 +406,14 @@ impl Track {
     }
 
     #[inline]
-    fn close(&self, number: u64) {
+    fn close(&self, Started { number, calls, .. }: Started) {
         let closed = self.closed.get();
         self.closed.set(match self.slow_tail.get() {
             None => closed.max(number),
-            Some(tail) => closed + u64::from(number > tail.after.max(self.stuck.get())),
+            Some(tail) => {
+                let counted = number.saturating_sub(tail.after.max(self.stuck.get())).min(calls);
+                (closed + counted).min(self.started.get())
+            }
         });
     }
 

@@ -1,5 +1,6 @@
 //! One try of a call at a region's leader, and what its outcome means.
 
+use crate::batcher::Kind;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{DOUBT_AFTER, Failure, Pause, Retry};
@@ -24,7 +25,7 @@ const UNREACHED_MAX: u32 = 4;
 const HELD_MAX: Duration = Duration::from_millis(750);
 
 impl Cluster {
-    /// Tries a raw call that is for one region.
+    /// Tries a raw call that is for one region, and does not overtake earlier writes.
     pub(crate) async fn try_raw(
         &self,
         entry: &Rc<Entry>,
@@ -33,28 +34,33 @@ impl Cluster {
     ) -> Result<RawReply, Failure> {
         request.context = Some(Box::new(entry.context()));
         let request = &*request;
-        let place = self.place_among_cores(entry);
-        let call = async |connection: &Connection| match &place {
-            _ if self.must_tell_timeout(connection, retry) => {
-                connection.with_timeout(time_for_store(retry.deadline)).call(request).await
+        self.send_now(Kind::Writes);
+        let call = async |connection: &Connection| {
+            if self.is_confined() && self.must_tell_timeout(connection, retry.deadline.since(now()))
+            {
+                return connection.with_timeout(time_for_store(retry.deadline)).call(request).await;
             }
-            Some(place) => place.call(connection, request, &self.known.timer).await,
-            None => connection.call_shared(request).await,
+            connection.call(request).await
         };
         self.at_leader(entry, request.call.is_write(), retry, call).await
     }
 
     /// Whether the user's limit could hold a call beyond its deadline, unless the store knows that.
-    /// A call with a timeout cannot be shared, so a busy client tells it only after a refusal.
-    #[inline]
-    fn must_tell_timeout(&self, connection: &Connection, retry: &Retry) -> bool {
-        self.may_have_to_tell_timeout(retry)
-            && (self.known.was_limited.get() || connection.calls_under_way() == 0)
+    /// A call with a timeout joins no batch, so a busy client tells it only after a refusal.
+    pub(crate) fn must_tell_timeout(&self, connection: &Connection, left: Duration) -> bool {
+        left < HELD_MAX && (self.known.was_limited.get() || connection.calls_under_way() == 0)
     }
 
+    /// Like [`Self::leading_core`], but also asks for a core that is unknown. A batch asks for only
+    /// one of its regions.
     #[inline]
-    pub(crate) fn may_have_to_tell_timeout(&self, retry: &Retry) -> bool {
-        self.is_confined() && retry.deadline.since(now()) < HELD_MAX
+    pub(crate) fn learn_leading_core(&self, entry: &Entry) -> Option<(StoreId, CoreId)> {
+        let store = entry.leader()?;
+        let core = self.known.stores.borrow().known_core_of(store, entry.region.id);
+        if core.is_none() {
+            self.learn_cores(store, entry.region.id);
+        }
+        Some((store, core.unwrap_or_default()))
     }
 
     /// The core that leads a region, if its leader is known.
@@ -73,7 +79,8 @@ impl Cluster {
     ) -> Result<T, Failure> {
         let (store, address, connection) = self.reach_leader(entry, is_write, retry).await?;
         let mut call = pin!(call(&connection).fuse());
-        let mut answer = self.wait(entry, store, address, is_write, retry, call.as_mut()).await;
+        let mut answer =
+            self.wait(entry, store, Some(address), is_write, retry, call.as_mut()).await;
         // A write that has never left is surely not done.
         if is_write
             && matches!(answer, Err(ClientError::TimedOut(_)))
@@ -125,7 +132,8 @@ impl Cluster {
         Ok((store, address, connection))
     }
 
-    fn judge_try(
+    /// Like [`Self::judge`], for a call that [`Self::wait`] has waited for.
+    pub(crate) fn judge_try(
         &self,
         entry: &Rc<Entry>,
         store: StoreId,
@@ -175,7 +183,7 @@ impl Cluster {
         &self,
         entry: &Rc<Entry>,
         store: StoreId,
-        address: SocketAddr,
+        address: Option<SocketAddr>,
         is_write: bool,
         retry: &Retry,
         call: impl Future<Output = Result<T, ClientError>>,
@@ -190,11 +198,12 @@ impl Cluster {
     async fn wait_for_end(
         &self,
         entry: &Rc<Entry>,
-        (store, address): (StoreId, SocketAddr),
+        (store, address): (StoreId, Option<SocketAddr>),
         is_write: bool,
         retry: &Retry,
         mut call: Pin<&mut (dyn Future<Output = Result<(), ClientError>> + '_)>,
     ) -> Result<(), ClientError> {
+        let forget_connection = || address.into_iter().for_each(|it| self.pool.forget(store, it));
         let begun = now();
         let mut doubt_at = retry.doubt_at(begun);
         loop {
@@ -203,7 +212,7 @@ impl Cluster {
                 retry.answered();
                 // A connection whose rights have changed takes no call, and stays while one waits.
                 if matches!(answer, Err(ClientError::Overloaded(_) | ClientError::RightsChanged)) {
-                    self.pool.forget(store, address);
+                    forget_connection();
                 }
                 return answer;
             }
@@ -219,7 +228,7 @@ impl Cluster {
             doubt_at = retry.deadline.min(now() + DOUBT_AFTER);
         }
         entry.is_not_leader(store);
-        self.pool.forget(store, address);
+        forget_connection();
         notices::failover(self, store, &ClientError::TimedOut(begun.elapsed()));
         let answer = match is_write {
             true => self.known.timer.until(retry.deadline, call).await,

@@ -3,13 +3,15 @@
 
 use pinion_capnp::Context;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_types::key::Zone;
 use pinion_types::{HasRegion, Region, RegionId, RegionMap, StoreId, Term};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::ops::Range;
 use std::rc::Rc;
 
 /// A region as it was when it was learned of.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub struct Entry {
     pub(crate) region: Region,
     leader: Cell<Option<StoreId>>,
     /// It stays while the leader is unknown.
@@ -51,7 +53,8 @@ impl Entry {
     }
 
     /// The context of a call for the region.
-    pub(crate) fn context(&self) -> Context {
+    #[inline]
+    pub fn context(&self) -> Context {
         Context { region: self.region.id, epoch: Some(self.region.epoch), ..Context::default() }
     }
 
@@ -98,29 +101,78 @@ impl HasRegion for Entry {
 
 /// The regions that calls have needed so far.
 #[derive(Debug, Default)]
-pub(crate) struct Cache(RegionMap<Rc<Entry>>);
+pub(crate) struct Cache {
+    regions: RegionMap<Rc<Entry>>,
+    /// The regions in their order, by the prefixes of their borders. A search in it compares only
+    /// integers.
+    index: OnceCell<Vec<(Range<u128>, Rc<Entry>)>>,
+    /// The searches since the last change. The index is built when they have cost as much as that.
+    searches: Cell<usize>,
+    stored_key: RefCell<Vec<u8>>,
+}
+
+/// The first bytes of a key. A key with a smaller prefix is smaller.
+#[inline]
+fn prefix_of(key: &[u8]) -> u128 {
+    u128::from_be_bytes(key.first_chunk().copied().unwrap_or_else(|| {
+        let mut padded = [0; size_of::<u128>()];
+        padded[..key.len()].copy_from_slice(key);
+        padded
+    }))
+}
 
 impl Cache {
     /// The region that a stored key is in.
     pub(crate) fn find(&self, stored: &[u8]) -> Option<Rc<Entry>> {
-        self.0.find(stored).cloned()
+        self.find_by_prefix(prefix_of(stored)).or_else(|| self.regions.find(stored)).cloned()
+    }
+
+    /// The region of a raw key.
+    #[inline]
+    pub(crate) fn find_raw(&self, key: &[u8]) -> Option<Rc<Entry>> {
+        self.find(Zone::Raw.stored_in(key, &mut self.stored_key.borrow_mut()))
+    }
+
+    /// The region that has all keys with this prefix.
+    #[inline]
+    fn find_by_prefix(&self, prefix: u128) -> Option<&Rc<Entry>> {
+        let index = self.index.get().or_else(|| self.build_index())?;
+        let (borders, entry) = index.get(index.partition_point(|it| it.0.end <= prefix))?;
+        (borders.start < prefix).then_some(entry)
+    }
+
+    fn build_index(&self) -> Option<&Vec<(Range<u128>, Rc<Entry>)>> {
+        let row = |entry: &Rc<Entry>| {
+            let Region { start, end, .. } = &entry.region;
+            let end = if end.is_empty() { u128::MAX } else { prefix_of(end) };
+            (prefix_of(start)..end, entry.clone())
+        };
+        let is_due =
+            self.searches.replace(self.searches.get() + 1) >= self.regions.iter().size_hint().0;
+        is_due.then(|| self.index.get_or_init(|| self.regions.iter().map(row).collect()))
+    }
+
+    fn regions_mut(&mut self) -> &mut RegionMap<Rc<Entry>> {
+        self.index.take();
+        self.searches.set(0);
+        &mut self.regions
     }
 
     /// The region of the keys just before a stored key.
     pub(crate) fn find_before(&self, stored: &[u8]) -> Option<Rc<Entry>> {
-        self.0.find_before(stored).cloned()
+        self.regions.find_before(stored).cloned()
     }
 
     /// The region with this id.
     pub(crate) fn of(&self, region: RegionId) -> Option<Rc<Entry>> {
-        self.0.get(region).cloned()
+        self.regions.get(region).cloned()
     }
 
     /// Notes a region and returns the entry to go on with. A leader that was known stays, unless
     /// the caller names another one. Where something newer is known of the region's keys, the entry
     /// is not kept.
     pub(crate) fn insert(&mut self, region: Region, leader: Option<StoreId>) -> Rc<Entry> {
-        let known = self.0.get(region.id).cloned();
+        let known = self.regions.get(region.id).cloned();
         if let Some(same) = known.as_ref().filter(|known| known.region == region) {
             if leader.is_some() {
                 same.leader.set(leader);
@@ -129,14 +181,14 @@ impl Cache {
         }
         let leader = leader.or_else(|| known.and_then(|known| known.leader.get()));
         let entry = Rc::new(Entry::new(region, leader));
-        self.0.insert(entry.clone());
+        self.regions_mut().insert(entry.clone());
         entry
     }
 
     /// Takes the next member for the leader of each region of a store that cannot be reached. That
     /// member names the real one, so a scan does not wait for the store once for each region.
     pub(crate) fn avoid(&self, store: StoreId) {
-        for entry in self.0.iter().filter(|entry| entry.leader() == Some(store)) {
+        for entry in self.regions.iter().filter(|entry| entry.leader() == Some(store)) {
             let members = || entry.region.peers.iter().map(|member| member.store);
             let mut in_turn = members().skip_while(|other| *other != store).chain(members());
             entry.leader.set(in_turn.find(|other| *other != store));
@@ -145,8 +197,8 @@ impl Cache {
 
     /// Forgets a region that turned out not to be so.
     pub(crate) fn remove(&mut self, entry: &Rc<Entry>) {
-        if self.0.get(entry.region.id).is_some_and(|there| Rc::ptr_eq(there, entry)) {
-            self.0.remove(entry.region.id);
+        if self.regions.get(entry.region.id).is_some_and(|there| Rc::ptr_eq(there, entry)) {
+            self.regions_mut().remove(entry.region.id);
         }
     }
 }
@@ -188,6 +240,28 @@ mod tests {
         assert_eq!((found(&cache, "b"), found(&cache, "n")), (Some(1), Some(5)));
         assert_eq!(cache.find_before(b"m").unwrap().region.id, RegionId(1));
         assert_eq!(cache.find_before(b"ma").unwrap().region.id, RegionId(5));
+    }
+
+    #[test]
+    fn the_index_finds_the_region_that_has_the_key() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut key = || {
+            let shared = "a".repeat([0, 13, 15, 16][random.usize(..4)]);
+            let rest = (0..random.usize(..4)).map(|_| ['\0', 'a', 'b'][random.usize(..3)]);
+            shared.chars().chain(rest).collect::<String>()
+        };
+        let mut cache = Cache::default();
+        for version in 1..200 {
+            let (start, end) = (key(), key());
+            if start < end || end.is_empty() {
+                cache.insert(region(version, &start, &end, version), None);
+            }
+            for key in [(); 100].map(|()| key()) {
+                let expected = cache.regions.iter().find(|it| it.region.contains(key.as_bytes()));
+                assert_eq!(found(&cache, &key), expected.map(|it| it.region.id.0), "{key:?}");
+            }
+            assert!(cache.index.get().is_some());
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::pool::{self, Dialer, ExpectedStore, Pool};
 use crate::read_budget::ReadBudget;
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
-use crate::txn::{Clocks, KeyQueues, Lists, Replicas};
+use crate::txn::{Cleanups, Clocks, KeyQueues, Replicas};
 use crate::unlocated::UnlocatedCalls;
 use crate::within::SilentStores;
 use crate::{Error, Options};
@@ -47,8 +47,7 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(1);
 pub struct Cluster {
     pub(crate) known: Rc<Known>,
     pub(crate) pool: Rc<Pool>,
-    /// Steps of transactions that go over the pool's connections together.
-    pub(crate) txn_lists: Rc<Lists>,
+    pub(crate) held_cleanups: Rc<Cleanups>,
     pub(crate) options: Rc<Options>,
     pub(crate) shown: RecordVisibility,
 }
@@ -221,7 +220,7 @@ impl Cluster {
             let cluster = Self {
                 known,
                 pool,
-                txn_lists: Rc::default(),
+                held_cleanups: Rc::default(),
                 options,
                 shown: RecordVisibility::Ordinary,
             };
@@ -259,7 +258,7 @@ impl Cluster {
     /// turn.
     #[must_use]
     pub fn with_own_connections(&self) -> Self {
-        Self { pool: Rc::default(), txn_lists: Rc::default(), ..self.clone() }
+        Self { pool: Rc::default(), held_cleanups: Rc::default(), ..self.clone() }
     }
 
     pub(crate) fn retry(&self) -> Retry {
@@ -335,6 +334,11 @@ impl Cluster {
             // This future is large, and would be part of every call's.
             None => self.open_connection(store, region).await,
         }
+    }
+
+    /// The same, if it is open.
+    pub(crate) fn ready_connection(&self, store: StoreId, region: RegionId) -> Option<Connection> {
+        self.pool.ready(store, self.known.stores.borrow().first_address(store, region)?)
     }
 
     #[compiled_once(?Send)]

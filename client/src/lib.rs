@@ -71,6 +71,8 @@
 
 pub mod administration;
 pub mod advanced;
+#[doc(hidden)]
+pub mod batcher;
 pub mod security;
 pub mod tuple;
 

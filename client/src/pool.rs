@@ -1,7 +1,9 @@
 //! Connections: one to each address, made when it is first wanted. The client of a gateway has one
 //! for each [`TrafficClass`].
 
+use crate::batcher::Batcher;
 use crate::raw::across_cores::AcrossCores;
+use crate::raw::batched::RecentSizes;
 use crate::replacement::OtherStore;
 use crate::windows::Windows;
 use crate::within::{Home, OWN_CORE};
@@ -35,6 +37,8 @@ pub(crate) struct Pool {
     slots: RefCell<BTreeMap<(StoreId, TrafficClass, SocketAddr), ConnectionSlot>>,
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
+    pub(crate) batcher: Batcher,
+    pub(crate) recent_sizes: RecentSizes,
     pub(crate) across_cores: AcrossCores,
     pub(crate) windows: Windows,
 }

@@ -2,30 +2,30 @@
 
 pub(crate) mod across_cores;
 mod batch;
+pub(crate) mod batched;
 mod by_core;
 mod cursor;
-mod list;
-pub(crate) mod listed;
+pub(crate) mod forwarded;
 mod range;
 
 pub use cursor::RawCursor;
 
+use self::batched::{Handover, Limit};
+use crate::batcher::verdict::Unfinished;
 use crate::cluster::Cluster;
-use crate::retry::Retry;
+use crate::retry::{Failure, Retry};
 use crate::windows::Beginning;
 use crate::{ColumnFamily, Error, Remaining};
 use bytes::Bytes;
-use pinion_capnp::{ClientError, RawCall, RawReply, RawRequest};
+use pinion_capnp::{ClientError, Operation, OperationKind, RawCall, RawReply, RawRequest};
+use pinion_runtime::compiled_once;
 use pinion_types::key::Zone;
 use std::time::Duration;
 
 impl Cluster {
     /// The value of a key; `None` when it is not there.
     pub async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        match self.key_call(key, RawCall::Get { family, key: key.to_vec() }).await? {
-            RawReply::Value(value) => Ok(value),
-            other => Err(mismatch(&other)),
-        }
+        self.operate(Operation { family, key, kind: OperationKind::Get }).await
     }
 
     /// Writes a key. With a `ttl`, it expires after that time.
@@ -36,13 +36,13 @@ impl Cluster {
         value: &[u8],
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
-        let call = RawCall::Put { family, key: key.to_vec(), value: value.to_vec(), ttl };
-        self.key_call(key, call).await.map(drop)
+        let kind = OperationKind::Put { value, ttl };
+        self.operate(Operation { family, key, kind }).await.map(drop)
     }
 
     /// Removes a key.
     pub async fn delete(&self, family: ColumnFamily, key: &[u8]) -> Result<(), Error> {
-        self.key_call(key, RawCall::Delete { family, key: key.to_vec() }).await.map(drop)
+        self.operate(Operation { family, key, kind: OperationKind::Delete }).await.map(drop)
     }
 
     /// Writes a key if its value is `expected`. Whether it did, and the value before.
@@ -62,7 +62,7 @@ impl Cluster {
             value: value.to_vec(),
             ttl,
         };
-        match self.key_call(key, call).await? {
+        match self.key_call(call, None).await? {
             RawReply::Swap { swapped, previous } => Ok((swapped, previous)),
             other => Err(mismatch(&other)),
         }
@@ -70,7 +70,7 @@ impl Cluster {
 
     /// How long a key has still to live.
     pub async fn time_to_live(&self, family: ColumnFamily, key: &[u8]) -> Result<Remaining, Error> {
-        match self.key_call(key, RawCall::TimeToLive { family, key: key.to_vec() }).await? {
+        match self.key_call(RawCall::TimeToLive { family, key: key.to_vec() }, None).await? {
             RawReply::TimeToLive(remaining) => Ok(remaining),
             other => Err(mismatch(&other)),
         }
@@ -87,43 +87,116 @@ impl Cluster {
             RawCall::DeleteRange { family, start, end } => {
                 self.delete_range(family, &start, &end).await.map(|()| RawReply::Done)
             }
-            RawCall::Get { ref key, .. }
-            | RawCall::Put { ref key, .. }
-            | RawCall::Delete { ref key, .. }
-            | RawCall::CompareAndSwap { ref key, .. }
-            | RawCall::TimeToLive { ref key, .. } => {
-                let stored = Zone::Raw.stored(key);
-                self.stored_key_call(&stored, call, self.retry()).await
-            }
+            RawCall::Get { .. }
+            | RawCall::Put { .. }
+            | RawCall::Delete { .. }
+            | RawCall::CompareAndSwap { .. }
+            | RawCall::TimeToLive { .. } => self.key_call(call, None).await,
         }
     }
 
-    async fn key_call(&self, key: &[u8], call: RawCall) -> Result<RawReply, Error> {
-        self.stored_key_call(&Zone::Raw.stored(key), call, self.retry()).await
+    /// Does a get, a put or a delete. Usually it is one part of a batch, and nothing else.
+    #[inline]
+    async fn operate(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
+        let entry = self.known.cache.borrow().find_raw(operation.key);
+        let limit = Limit::Timeout(self.options.call_timeout);
+        let handover = match entry.and_then(|it| self.add_waiter(it, operation, limit)) {
+            Some(waiter) => match waiter.await {
+                Ok(value) => return Ok(value),
+                Err(handover) => Some(handover),
+            },
+            None => None,
+        };
+        self.operate_alone(operation.to_call(), handover).await
     }
 
-    async fn stored_key_call(
+    /// Does an operation that has to wait, or that its batch has handed over.
+    #[compiled_once(?Send)]
+    async fn operate_alone(
         &self,
-        stored: &[u8],
         call: RawCall,
-        mut retry: Retry,
+        handover: Option<Box<Handover>>,
+    ) -> Result<Option<Bytes>, Error> {
+        match self.key_call(call, handover).await? {
+            RawReply::Value(value) => Ok(value),
+            RawReply::Done => Ok(None),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// Does a call for one key, with all its tries. A `handover` has the first one.
+    async fn key_call(
+        &self,
+        call: RawCall,
+        mut handover: Option<Box<Handover>>,
     ) -> Result<RawReply, Error> {
+        let timeout = self.options.call_timeout;
+        let mut retry =
+            handover.as_ref().map_or_else(|| self.retry(), |it| Retry::since(timeout, it.begun));
+        let stored = Zone::Raw.stored(call.first_key());
         let mut request = RawRequest::new(call);
-        let beginning = if request.call.is_write() { Beginning::Write } else { Beginning::Get };
         loop {
-            let outcome = match self.locate(stored).await {
-                Ok(entry) => {
-                    let admitted = self.admit_raw(&entry, beginning, &retry).await?;
-                    let outcome = self.try_raw(&entry, &mut request, &retry).await;
-                    outcome.inspect(|_| admitted.answer(retry.time()))
-                }
-                Err(failure) => Err(failure),
-            };
-            match outcome {
+            match self.try_key(&stored, &mut request, &retry, handover.take()).await {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => retry.after(failure).await?,
             }
         }
+    }
+
+    async fn try_key(
+        &self,
+        stored: &[u8],
+        request: &mut RawRequest,
+        retry: &Retry,
+        handover: Option<Box<Handover>>,
+    ) -> Result<RawReply, Failure> {
+        let is_write = request.call.is_write();
+        let handover = match handover {
+            Some(handover) => *handover,
+            None => {
+                let entry = self.locate(stored).await?;
+                let beginning = if is_write { Beginning::Write } else { Beginning::Get };
+                let admitting = self.admit_raw(&entry, beginning, retry);
+                let admitted = admitting.await.map_err(Failure::Final)?;
+                let operation = request.call.as_operation().filter(|_| !retry.has_doubts());
+                let limit = Limit::Deadline(retry.deadline);
+                match operation.and_then(|it| self.add_waiter(entry.clone(), it, limit)) {
+                    Some(waiter) => match waiter.await {
+                        Ok(value) => {
+                            admitted.answer(retry.time());
+                            return Ok(if is_write {
+                                RawReply::Done
+                            } else {
+                                RawReply::Value(value)
+                            });
+                        }
+                        Err(handover) => Handover { admitted, ..*handover },
+                    },
+                    None => {
+                        let unfinished = Unfinished::Untried;
+                        Handover {
+                            entry,
+                            unfinished,
+                            admitted,
+                            begun: retry.begun(),
+                            _behind: None,
+                        }
+                    }
+                }
+            }
+        };
+        let is_done = match handover.unfinished {
+            Unfinished::Untried => false,
+            unfinished => {
+                Box::pin(self.settle_operations(&handover.entry, unfinished, retry)).await?
+            }
+        };
+        let reply = match is_done {
+            true => RawReply::Done,
+            false => self.try_raw(&handover.entry, request, retry).await?,
+        };
+        handover.admitted.answer(retry.time());
+        Ok(reply)
     }
 }
 

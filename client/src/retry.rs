@@ -79,8 +79,12 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) fn new(timeout: Duration) -> Self {
+        Self::since(timeout, now())
+    }
+
+    /// Tries of a call whose first one has begun already.
+    pub(crate) fn since(timeout: Duration, begun: Instant) -> Self {
         let extension = timeout.saturating_mul(RECOVERY_TIMEOUTS_MAX);
-        let begun = now();
         Self { extension, ..Self::between(timeout, begun, begun + timeout) }
     }
 
@@ -103,6 +107,15 @@ impl Retry {
             recovered: 0,
             cause: None,
         }
+    }
+
+    pub(crate) fn begun(&self) -> Instant {
+        self.begun
+    }
+
+    /// Whether an answer may take longer than a batch waits for it.
+    pub(crate) fn has_doubts(&self) -> bool {
+        self.doubts.get() > 0
     }
 
     /// The time from the first try to the deadline.
@@ -138,7 +151,7 @@ impl Retry {
         self.deadline.min(sent + DOUBT_AFTER * (1 << doubts.min(4)))
     }
 
-    /// Gives the first answer twice the usual time, for a call that waits at its store.
+    /// Gives the next answer twice the usual time, for a call that waits at its store.
     pub(crate) fn expect_wait(&self) {
         self.doubts.set(1);
     }

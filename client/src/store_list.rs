@@ -163,6 +163,15 @@ impl StoreList {
         known.copied().unwrap_or_default()
     }
 
+    /// The same; `None` if the store has several cores, and has not named the region's.
+    #[inline]
+    pub(crate) fn known_core_of(&self, store: StoreId, region: RegionId) -> Option<CoreId> {
+        match self.known.get(&store) {
+            Some(known) if known.endpoints.names().len() > 1 => known.cores.get(&region).copied(),
+            _ => Some(CoreId(0)),
+        }
+    }
+
     /// To how many cores of a store the client has connections of their own.
     pub(crate) fn cores_addressed(&self, store: StoreId) -> usize {
         let known = self.known.get(&store).filter(|_| self.home.is_none());

@@ -32,6 +32,7 @@
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
 mod atomic_write;
+mod batches;
 mod bulk;
 mod by_core;
 mod caller;
@@ -48,7 +49,6 @@ mod leased;
 mod leased_keys;
 mod limits;
 mod lineage;
-mod lists;
 mod locks;
 mod mutations;
 mod obstacles;
@@ -71,13 +71,13 @@ mod tries;
 mod versions;
 
 pub use atomic_write::Changes;
+pub(crate) use batches::Cleanups;
+pub use batches::{Failures, Read};
 pub use caller::Caller;
 pub(crate) use caller::WaitPolicy;
 pub use draft::Draft;
 pub(crate) use key_queues::KeyQueues;
 pub(crate) use limits::{Size, check_size};
-pub(crate) use lists::Lists;
-pub use lists::{Failures, Read};
 pub use open_scans::OpenScan;
 pub(crate) use open_steps::OpenSteps;
 pub use range::TxnRange;
@@ -333,7 +333,7 @@ pub struct Transaction {
     /// What earlier tries have used, and a commit that has failed.
     footprint: RefCell<Footprint>,
     /// The commit that a list has begun for its draft.
-    unfinished: RefCell<Option<Box<lists::Unfinished>>>,
+    unfinished: RefCell<Option<Box<batches::Unfinished>>>,
     open_steps: OpenSteps,
 }
 

@@ -39,8 +39,8 @@ pub(crate) enum Beginning {
     Transaction,
 }
 
-/// A call that may start. It counts in its core's window until this is dropped; by default, it
-/// counts nowhere.
+/// Calls that may start. They count in their core's window until this is dropped; by default, there
+/// are none.
 #[derive(Default)]
 pub(crate) struct Admitted(Option<(Rc<Window>, Started, Beginning)>);
 
@@ -59,23 +59,21 @@ impl Cluster {
         Admitted(Some((window, started, Beginning::Transaction)))
     }
 
-    /// Admits calls for as long as a core's window has capacity.
+    /// Admits a call if its core's window has capacity.
     pub(crate) fn admit_at_once(
         &self,
         core: (StoreId, CoreId),
         beginning: Beginning,
-    ) -> impl Iterator<Item = Admitted> {
+    ) -> Option<Admitted> {
         let window = self.window(core, beginning);
-        std::iter::from_fn(move || {
-            let started = window.try_start()?;
-            Some(Admitted(Some((window.clone(), started, beginning))))
-        })
+        let started = window.try_start()?;
+        Some(Admitted(Some((window, started, beginning))))
     }
 
     /// Admits a call for a key, if its leader is known and has capacity.
     pub(crate) fn admit_key_at_once(&self, key: &Key, beginning: Beginning) -> Option<Admitted> {
         let entry = self.known.cache.borrow().find(key.stored())?;
-        self.admit_at_once(self.leading_core(&entry)?, beginning).next()
+        self.admit_at_once(self.leading_core(&entry)?, beginning)
     }
 
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {
@@ -84,7 +82,7 @@ impl Cluster {
     }
 
     /// Like [`Self::admit`], for a raw call. A store forwards no more than its connections bring,
-    /// and its lists would pass the waiters, so its calls wait in no window.
+    /// and its batches would pass the waiters, so its calls wait in no window.
     pub(crate) async fn admit_raw(
         &self,
         entry: &Entry,
@@ -135,6 +133,23 @@ impl Cluster {
 }
 
 impl Admitted {
+    /// Admits a further call, if the window has capacity. `first` admits the first one.
+    #[inline]
+    pub(crate) fn add(&mut self, first: impl FnOnce() -> Option<Self>) -> Option<()> {
+        match &mut self.0 {
+            Some((window, started, _)) => window.try_add(started).then_some(()),
+            None => first().map(|admitted| *self = admitted),
+        }
+    }
+
+    /// Takes one of the calls.
+    pub(crate) fn split_off(&mut self) -> Self {
+        let Some((window, started, beginning)) = self.0.take() else { return Self::default() };
+        let (one, others) = started.split();
+        self.0 = others.map(|others| (window.clone(), others, beginning));
+        Self(Some((window, one, beginning)))
+    }
+
     /// Notes that the call has its answer, and has waited for nothing but its core. Its work had
     /// `timeout`.
     #[inline]

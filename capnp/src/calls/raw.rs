@@ -165,6 +165,38 @@ impl RawCall {
         matches!(self, Self::ScanWithTtls(_))
     }
 
+    /// The call as an operation of a batch, if it is a get, a put or a delete.
+    #[doc(hidden)]
+    #[inline]
+    pub fn as_operation(&self) -> Option<Operation<'_>> {
+        let (family, key, kind) = match self {
+            Self::Get { family, key } => (*family, key, OperationKind::Get),
+            Self::Delete { family, key } => (*family, key, OperationKind::Delete),
+            Self::Put { family, key, value, ttl } => {
+                (*family, key, OperationKind::Put { value, ttl: *ttl })
+            }
+            _ => return None,
+        };
+        Some(Operation { family, key, kind })
+    }
+
+    /// A key of the call. A call that is routed by this key has all its keys in one region.
+    #[doc(hidden)]
+    pub fn first_key(&self) -> &[u8] {
+        match self {
+            Self::Get { key, .. }
+            | Self::Put { key, .. }
+            | Self::Delete { key, .. }
+            | Self::CompareAndSwap { key, .. }
+            | Self::TimeToLive { key, .. } => key,
+            Self::DeleteRange { start, .. } => start,
+            Self::Scan(scan) | Self::ScanWithTtls(scan) => &scan.start,
+            Self::Batch { operations, .. } => {
+                operations.iter().next().map_or(&[], |first| first.key)
+            }
+        }
+    }
+
     /// Whether the call may write.
     pub fn is_write(&self) -> bool {
         match self {

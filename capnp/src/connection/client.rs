@@ -3,25 +3,21 @@
 //! Calls run concurrently: each is a future, and what is called in one iteration of the event loop
 //! leaves with one write. It routes nothing and retries nothing. Runs on `pinion_runtime`.
 
-mod backoff;
+mod batches;
 mod connection;
 mod describe;
-mod groups;
 mod identity;
 mod link;
 mod load;
 pub mod scope;
 mod server_txn;
-mod sharing;
 mod size;
 mod watch;
 
-pub use backoff::SharingBackoff;
 pub use connection::Pending;
 pub use link::LinkConnection;
 pub use load::BulkLoad;
 pub use server_txn::{RemoteHost, RemoteTransaction};
-pub use sharing::PartReply;
 
 use crate::calls::admin::{Admin, StoreInfo};
 use crate::calls::raw::answer::read_answer;
@@ -188,6 +184,8 @@ pub struct Client {
     /// What both ends have proved, if the connection has TLS.
     proved: Option<Rc<identity::Proved>>,
     timeout: Option<Duration>,
+    /// It is 0 until the store has sent its limits.
+    batch_bytes_max: usize,
 }
 
 struct Handle(Rc<Shared>);
@@ -222,8 +220,19 @@ impl Client {
         let handle = Rc::new(Handle(shared.clone()));
         spawn(connection::drive(stream, shared.clone()));
         let pinion = capability(shared.bootstrap(mark)?.await?)?;
-        let (txn, watch, host, proved, timeout) = Default::default();
-        Ok(Self { handle, pinion, raw: NONE, admin: NONE, txn, watch, host, proved, timeout })
+        let (txn, watch, host, proved, timeout, batch_bytes_max) = Default::default();
+        Ok(Self {
+            handle,
+            pinion,
+            raw: NONE,
+            admin: NONE,
+            txn,
+            watch,
+            host,
+            proved,
+            timeout,
+            batch_bytes_max,
+        })
     }
 
     /// Asks for those of `Raw` and `Admin` that are due to this client.
@@ -235,8 +244,8 @@ impl Client {
         };
         let raw = interface(PINION_RAW, rights.has_any(Access::Read))?;
         let admin = interface(PINION_ADMIN, rights != Rights::Anonymous)?;
-        let limits = shared.call(self.pinion, sharing::LIMITS, MESSAGE_WORDS, |_| {})?;
-        shared.share_up_to(sharing::check_limits(&limits.await.and_then(answer))?);
+        let limits = shared.call(self.pinion, batches::LIMITS, MESSAGE_WORDS, |_| {})?;
+        self.batch_bytes_max = batches::check_limits(&limits.await.and_then(answer))?;
         shared.allow_bounds(self.pinion);
         for (slot, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
             if let Some(pending) = pending {
@@ -374,7 +383,14 @@ fn check_results(call: &RawCall, reply: &RawReply) -> Result<(), ClientError> {
     if results.is_empty() && operations.iter().all(|it| it.kind != OperationKind::Get) {
         return Ok(());
     }
-    groups::check_count(operations.len(), results.len())
+    check_count(operations.len(), results.len())
+}
+
+fn check_count(asked: usize, answered: usize) -> Result<(), ClientError> {
+    match asked == answered {
+        true => Ok(()),
+        false => Err(ClientError::Protocol(format!("{answered} results for a list of {asked}"))),
+    }
 }
 
 /// `None` if the answer to a call has no values.

@@ -11,22 +11,22 @@ const PAUSE_MAX: u32 = 4095;
 
 /// Pauses batching while it does not pay.
 #[derive(Debug, Default)]
-pub struct SharingBackoff {
-    /// How many of the next callers do not share, and how many will not after the next call in
+pub(super) struct Backoff {
+    /// How many of the next callers do not batch, and how many will not after the next call in
     /// vain.
     pause: Cell<u32>,
     backoff: Cell<u32>,
 }
 
-impl SharingBackoff {
+impl Backoff {
     /// Counts a caller, and says whether it joins a batch.
-    pub fn may_share(&self) -> bool {
+    pub(super) fn may_batch(&self) -> bool {
         self.pause.replace(self.pause.get().saturating_sub(1)) == 0
     }
 
     /// Notes the outcome of a batch. The pause doubles with each call in vain. Calls that were
     /// under way when a pause began do not count.
-    pub fn note_outcome(&self, asked: usize, answered: usize) {
+    pub(super) fn note_outcome(&self, asked: usize, answered: usize) {
         if self.pause.get() > 0 {
             return;
         }
@@ -44,16 +44,16 @@ mod tests {
     use super::*;
 
     /// How many gets make their own calls from now on.
-    fn paused(shared: &SharingBackoff) -> usize {
-        std::iter::repeat_with(|| shared.may_share()).take_while(|may| !may).count()
+    fn paused(backoff: &Backoff) -> usize {
+        std::iter::repeat_with(|| backoff.may_batch()).take_while(|may| !may).count()
     }
 
     #[test]
     fn the_pause_grows_with_calls_in_vain_and_shrinks_with_others() {
-        let shared = SharingBackoff::default();
+        let backoff = Backoff::default();
         let after = |answered| {
-            shared.note_outcome(8, answered);
-            paused(&shared)
+            backoff.note_outcome(8, answered);
+            paused(&backoff)
         };
         assert_eq!([5, 5, 5, 5].map(after), [0, 1, 3, 7]);
         assert_eq!([6, 8, 0].map(after), [0, 0, 3]);
@@ -62,8 +62,8 @@ mod tests {
 
     #[test]
     fn calls_that_are_in_vain_together_make_a_short_pause() {
-        let shared = SharingBackoff::default();
-        (0..20).for_each(|_| shared.note_outcome(8, 0));
-        assert_eq!(paused(&shared), 1);
+        let backoff = Backoff::default();
+        (0..20).for_each(|_| backoff.note_outcome(8, 0));
+        assert_eq!(paused(&backoff), 1);
     }
 }

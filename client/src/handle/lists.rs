@@ -4,7 +4,7 @@
 
 use super::deadline::Deadline;
 use super::serving::Permits;
-use crate::raw::listed::{Outcome, Outcomes};
+use crate::raw::batched::{Outcome, Outcomes};
 use crate::{Cluster, Error, Operations};
 use pinion_capnp::Operation;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
@@ -47,6 +47,7 @@ pub(super) struct Answer {
 
 /// Operations that have started together. Dropping it fails those without an answer.
 struct Started {
+    cluster: Cluster,
     slots: Arc<Slots>,
     indexes: Range<usize>,
     permits: Permits,
@@ -85,11 +86,12 @@ impl List {
     }
 
     /// Starts an operation for each of the places.
-    pub(super) fn start(&mut self, cluster: &Cluster, permits: Permits) {
+    pub(super) fn start(&mut self, cluster: Cluster, permits: Permits) {
         let indexes: Range<usize> = self.started..self.started + permits.count();
         self.started = indexes.end;
-        let started = Started { slots: self.slots.clone(), indexes: indexes.clone(), permits };
-        cluster.start_listed(&self.operations, indexes, Rc::new(started));
+        let started =
+            Started { cluster, slots: self.slots.clone(), indexes: indexes.clone(), permits };
+        Cluster::start_operations(&self.operations, indexes, &(Rc::new(started) as _));
     }
 
     /// Fails the operations that have not started.
@@ -106,6 +108,10 @@ impl Drop for List {
 }
 
 impl Outcomes for Started {
+    fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     fn deliver(&self, outcomes: &mut dyn Iterator<Item = (usize, Outcome)>) {
         self.permits.release(self.slots.answer(outcomes));
     }

@@ -10,7 +10,7 @@ use super::transaction::StepReceiver;
 use crate::Error;
 use futures_channel::oneshot;
 use futures_util::future::select;
-use pinion_runtime::{executor, spawn};
+use pinion_runtime::{executor, spawn, spawn_in_order};
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -84,7 +84,7 @@ async fn serve(current: &Current, queue: &Receiver, count_max: usize) {
             Some(Item::Job(job, _, deadline)) => {
                 let permit = running.add(1);
                 let call = job(Deadline::limit(deadline, &current.get()));
-                spawn(async move {
+                spawn_in_order(async move {
                     call.await;
                     drop(permit);
                 });
@@ -106,7 +106,7 @@ async fn start_list(mut list: List, running: &Rc<Running>) {
             }
         };
         match Deadline::limit(list.deadline, &cluster) {
-            Ok(cluster) => list.start(&cluster, running.add(list.left().min(free))),
+            Ok(cluster) => list.start(cluster, running.add(list.left().min(free))),
             Err(error) => return list.fail(&error),
         }
     }

@@ -6,13 +6,15 @@
 
 use super::batch::Part;
 use super::mismatch;
+use crate::batcher::verdict::{Reply, Unfinished};
+use crate::batcher::{Departure, Destination, Kind};
 use crate::cluster::Cluster;
 use crate::read_budget::ReadReservation;
 use crate::retry::{Failure, Retry};
-use crate::{Atomicity, OperationKind, OperationResult, Operations, Refusal, Results};
+use crate::{Atomicity, OperationKind, OperationResult, Operations, Results};
 use futures_util::future::join_all;
-use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
-use pinion_capnp::{Client as Connection, ClientError, RawCall, RawReply, RawRequest, Ticket};
+use pinion_capnp::raw::{OperationBatch, RegionOperations};
+use pinion_capnp::{RawCall, RawReply, RawRequest};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::{CoreId, StoreId};
@@ -91,32 +93,32 @@ impl<'a, 'p> Round<'a, 'p> {
 
     #[compiled_once(?Send)]
     async fn run_group(&self, group: &Group<'p>) {
-        let (Some((store, _)), [(first, _), _, ..]) = (group.core, &group.parts[..]) else {
-            return self.run_alone(group.parts[0]).await;
+        let kind = if group.is_write { Kind::Writes } else { Kind::Gets };
+        let to = group.core.filter(|_| group.parts.len() > 1).map(|it| Destination::new(it, kind));
+        let Some(to) = to.filter(|to| self.cluster.pool.batcher.may_batch(*to)) else {
+            join_all(group.parts.iter().map(|part| self.finish(part, Unfinished::Untried))).await;
+            return;
         };
-        let call = self.call_of(group);
-        let send =
-            async |connection: &Connection| Ok((connection.each(&call).await?, connection.clone()));
-        match self.cluster.at_leader(first, group.is_write, self.retry, send).await {
-            Ok((answer, connection)) => {
-                let unfinished = self.take_results(group, store, &answer);
-                let finish = async |(part, ticket)| match ticket {
-                    Some(ticket) => self.wait_for(part, store, &connection, ticket).await,
-                    None => self.run_alone(part).await,
-                };
-                join_all(unfinished.into_iter().map(finish)).await;
+        let parts = group.parts.iter().map(|(entry, _)| (entry, self.retry.deadline));
+        let departure = Departure::new(to).with(parts).after(self.retry);
+        self.cluster.send_now(Kind::Writes);
+        let (answer, mut judge) =
+            self.cluster.try_operations(departure, &self.call_of(group)).await;
+        let mut finishing = Vec::new();
+        let mut places = 0..0;
+        for &part in &group.parts {
+            places = places.end..places.end + part.1.len();
+            let reply = answer.as_ref().map(|it| Reply::of_operations(it, places.clone()));
+            // The results of pending writes say `Done` until they fail.
+            if let (Some(answer), Some(Reply::Done(_) | Reply::Pending(_))) = (&answer, &reply) {
+                self.merge(&part.1, places.clone().map(|place| answer.results.at(place)));
             }
-            Err(failure) => {
-                // The failure is about the store, so it holds for all of these regions.
-                let is_doubted = first.leader() != Some(store);
-                for (entry, indexes) in &group.parts {
-                    if is_doubted {
-                        entry.is_not_leader(store);
-                    }
-                    self.failures.borrow_mut().push((indexes, failure.clone()));
-                }
+            if let Err(unfinished) = judge.verdict(&part.0, reply) {
+                finishing.push(self.finish(part, unfinished));
             }
         }
+        drop(judge);
+        join_all(finishing).await;
     }
 
     fn call_of(&self, group: &Group<'p>) -> OperationBatch {
@@ -129,54 +131,12 @@ impl<'a, 'p> Round<'a, 'p> {
         OperationBatch::batch(operations, PATIENCE.min(self.retry.deadline.since(now()) / 4))
     }
 
-    /// Returns the parts that were skipped, and those that are pending with their tickets.
-    fn take_results(
-        &self,
-        group: &Group<'p>,
-        store: StoreId,
-        answer: &OperationBatchAnswer,
-    ) -> Vec<(&'p Part, Option<Ticket>)> {
-        let (mut unfinished, mut places) = (Vec::new(), 0..0);
-        for &part in &group.parts {
-            places = places.end..places.end + part.1.len();
-            match answer.progress[places.clone()].iter().find(|it| **it != Progress::Finished) {
-                Some(Progress::Pending(ticket)) => unfinished.push((part, Some(*ticket))),
-                Some(_) => {
-                    unfinished.push((part, None));
-                    continue;
-                }
-                None => {}
-            }
-            match answer.results.at(places.start) {
-                OperationResult::Error(refusal) => {
-                    self.write_failed(part, store, refusal.clone().into());
-                }
-                _ => self.merge(&part.1, places.clone().map(|place| answer.results.at(place))),
-            }
+    async fn finish(&self, part: &'p Part, unfinished: Unfinished) {
+        match self.cluster.settle_operations(&part.0, unfinished, &self.retry.clone()).await {
+            Ok(true) => {}
+            Ok(false) => self.run_alone(part).await,
+            Err(failure) => self.failures.borrow_mut().push((&part.1, failure)),
         }
-        unfinished
-    }
-
-    /// Waits for the pending writes of a part. Their results say `Done` until they fail.
-    async fn wait_for(
-        &self,
-        part: &'p Part,
-        store: StoreId,
-        connection: &Connection,
-        ticket: Ticket,
-    ) {
-        let outcome =
-            self.cluster.known.timer.until(self.retry.deadline, connection.outcome(ticket));
-        match outcome.await.unwrap_or(Err(ClientError::TimedOut(self.retry.timeout))) {
-            Ok(()) => {}
-            // Another core has skipped the part after the answer had left.
-            Err(ClientError::Refused(Refusal::ServerBusy { .. })) => self.run_alone(part).await,
-            Err(error) => self.write_failed(part, store, error),
-        }
-    }
-
-    fn write_failed(&self, (entry, indexes): &'p Part, store: StoreId, error: ClientError) {
-        self.failures.borrow_mut().push((indexes, self.cluster.judge(entry, store, true, error)));
     }
 
     async fn run_alone(&self, (entry, indexes): &'p Part) {

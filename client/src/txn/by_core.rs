@@ -1,6 +1,6 @@
 //! One caller's read of many keys, with calls for each core, and not for each region.
 
-use super::lists::Core;
+use crate::batcher::{Departure, Destination, Kind};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::Retry;
@@ -11,7 +11,6 @@ use pinion_types::Timestamp;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 impl Cluster {
     /// Reads the numbered keys of one caller, with shared calls for each core that has them in
@@ -22,32 +21,36 @@ impl Cluster {
         at: Timestamp,
         retry: &Retry,
     ) -> Vec<Option<Found>> {
-        let backoff = &self.txn_lists.gets.backoff;
-        let mut by_core: BTreeMap<Core, Vec<(usize, Rc<Entry>)>> = BTreeMap::new();
+        let mut by_core: BTreeMap<Destination, Vec<(usize, Rc<Entry>)>> = BTreeMap::new();
         for (index, (_, key)) in keys.iter().enumerate() {
             if let Some(entry) = self.known.cache.borrow().find(key.stored())
                 && let Some(core) = self.leading_core(&entry)
             {
                 self.release_cleanup_of(core, key);
-                by_core.entry(core).or_default().push((index, entry));
+                by_core
+                    .entry(Destination::new(core, Kind::Reads))
+                    .or_default()
+                    .push((index, entry));
             }
         }
-        by_core.retain(|_, gets| {
-            gets.iter().any(|(_, entry)| !Rc::ptr_eq(entry, &gets[0].1)) && backoff.may_share()
+        by_core.retain(|to, gets| {
+            gets.iter().any(|(_, entry)| !Rc::ptr_eq(entry, &gets[0].1))
+                && self.pool.batcher.may_batch(*to)
         });
         let found = RefCell::new(vec![None; keys.len()]);
-        let send = async |gets: &[(usize, Rc<Entry>)]| {
-            let (entry, retry) = (&gets[0].1, retry.clone());
-            let header = self.txn_header(entry, &retry, Duration::ZERO);
-            let call = KeysAt(gets.iter().map(|(index, _)| (keys[*index].1.clone(), at)).collect());
-            let answers = self.try_txn(entry, &retry, header, call).await;
-            let answers = answers.ok().and_then(Result::ok).unwrap_or_default();
-            backoff.note_outcome(gets.len(), answers.iter().flatten().count());
-            for ((index, _), answer) in gets.iter().zip(answers) {
-                found.borrow_mut()[*index] = answer;
+        let send = async |to, gets: &[(usize, Rc<Entry>)]| {
+            let parts = gets.iter().map(|(_, entry)| (entry, retry.deadline));
+            let call = gets.iter().map(|(index, _)| (keys[*index].1.clone(), at)).collect();
+            let departure = Departure::new(to).with(parts);
+            let (mut replies, mut judge) = self.try_gets(departure, call, |_, _| None).await;
+            for (index, entry) in gets {
+                found.borrow_mut()[*index] = judge.verdict(entry, replies.next()).ok();
             }
         };
-        join_all(by_core.values().flat_map(|gets| gets.chunks(KeysAt::COUNT_MAX)).map(send)).await;
+        let calls = by_core
+            .iter()
+            .flat_map(|(to, gets)| gets.chunks(KeysAt::COUNT_MAX).map(|it| send(*to, it)));
+        join_all(calls).await;
         found.into_inner()
     }
 }

@@ -17,7 +17,7 @@ mod blocked;
 mod refresh;
 mod start;
 
-use super::lists::Commit;
+use super::batches::Commit;
 use super::mutations::condition_bytes;
 use super::region::RegionPart;
 use super::{ReadSet, Transaction};
@@ -158,7 +158,7 @@ impl<'a> Committer<'a> {
     ) -> Result<Timestamp, Error> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         let mut left = mutations;
-        let start = self.cluster.txn_lists.cleanups.begin_commit();
+        let start = self.cluster.held_cleanups.begin_commit();
         while !left.is_empty() {
             let round = match first.is_empty() {
                 false => self.judge(std::mem::take(&mut first)).await,
@@ -200,7 +200,7 @@ impl<'a> Committer<'a> {
             return self.give_up(&keys, refusal).await;
         }
         let start_ts = self.transaction.start_ts;
-        let hold_max = self.cluster.txn_lists.cleanups.end_commit(start);
+        let hold_max = self.cluster.held_cleanups.end_commit(start);
         // Others probably wait in the queues of keys that were locked pessimistically.
         let hold_max = if self.transaction.locking.is_in_use() { Duration::ZERO } else { hold_max };
         self.cluster.resolve_regions_within(hold_max, start_ts, Some(self.min_commit_ts), keys);
@@ -302,23 +302,11 @@ impl<'a> Committer<'a> {
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;
         let call = InRegion { header, command };
-        let ask = async |connection: &pinion_capnp::Client| {
-            let prewritten = match self.path {
-                // Finding the leader may have taken all the time.
-                _ if now() >= self.retry.deadline => return Err(Refusal::TimedOut.into()),
-                _ if self.has_computed(&call.command) => {
-                    return boxed(|| self.send_computed(connection, &call)).await;
-                }
-                _ => boxed(|| connection.prewrite_shared(&call)).await?,
-            };
-            Ok(prewritten.map(Ok))
-        };
         // Each call judges by itself how long its answer takes.
-        let answer = match self.cluster.at_leader(&entry, false, &self.retry.clone(), ask).await {
-            Ok(Ok(Ok(prewritten))) => Ok(Ok(prewritten)),
-            Ok(Ok(Err(no_result))) => Err(Failure::Final(Error::Compute(no_result))),
-            Ok(Err(refusal)) => Ok(Err(refusal)),
-            Err(failure) => Err(failure),
+        let retry = self.retry.clone();
+        let answer = match self.has_computed(&call.command) {
+            true => boxed(|| self.send_computed(&entry, &call, &retry)).await,
+            false => boxed(|| self.cluster.try_prewrite(&entry, &call, &retry)).await,
         };
         if matches!(answer, Ok(Ok(_))) {
             counted.answer(self.whole_time());
@@ -342,12 +330,25 @@ impl<'a> Committer<'a> {
 
     async fn send_computed(
         &self,
-        connection: &pinion_capnp::Client,
+        entry: &Rc<Entry>,
         InRegion { header, command }: &InRegion<command::Prewrite>,
-    ) -> Result<Result<Result<Prewritten, ComputeError>, TxnRefusal>, ClientError> {
-        let command = ComputedPrewrite::new(command.clone(), &self.transaction.computed.borrow());
-        let command = command.with_owned(&self.transaction.locking.promised.borrow());
-        connection.ask_txn(&InRegion { header: header.clone(), command }).await
+        retry: &Retry,
+    ) -> PrewriteAnswer {
+        let ask = async |connection: &pinion_capnp::Client| {
+            // Finding the leader may have taken all the time.
+            if now() >= retry.deadline {
+                return Err(Refusal::TimedOut.into());
+            }
+            let command =
+                ComputedPrewrite::new(command.clone(), &self.transaction.computed.borrow());
+            let command = command.with_owned(&self.transaction.locking.promised.borrow());
+            connection.ask_txn(&InRegion { header: header.clone(), command }).await
+        };
+        match self.cluster.at_leader(entry, false, retry, ask).await? {
+            Ok(Ok(prewritten)) => Ok(Ok(prewritten)),
+            Ok(Err(no_result)) => Err(Failure::Final(Error::Compute(no_result))),
+            Err(refusal) => Ok(Err(refusal)),
+        }
     }
 
     /// The changes of a region in calls of bounded size.

@@ -4,7 +4,7 @@
 //! A draft refuses nothing. It only says that it does not take a step, and then becomes the
 //! [`Transaction`] that would have done all steps so far.
 
-use super::lists::{Commit, Read, Unfinished};
+use super::batches::{Commit, Read, Unfinished};
 use super::{Transaction, TxnOptions};
 use crate::windows::{Admitted, Beginning};
 use crate::{Cluster, Error};
@@ -217,14 +217,14 @@ impl Cluster {
             end(outcome.map_err(|unfinished| cluster.resume(draft, unfinished)));
         };
         if !is_strict {
-            return self.list_commit(commit, end);
+            return self.commit_in_batches(commit, end);
         }
         let lane = Scope::traffic_class();
         let cluster = self.clone();
-        self.list_timestamp(deadline, move |issued: Option<Result<Timestamp, Error>>| {
+        self.timestamp_in_batch(deadline, move |issued: Option<Result<Timestamp, Error>>| {
             let Some(Ok(issued)) = issued else { return end(Err(Unfinished::unsent(commit))) };
             commit.observed_ts = issued;
-            Scope::new(lane).enter(|| cluster.list_commit(commit, end));
+            Scope::new(lane).enter(|| cluster.commit_in_batches(commit, end));
         });
     }
 

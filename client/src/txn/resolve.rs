@@ -1,7 +1,7 @@
 //! What became of a transaction whose lock is in somebody's way.
 
+use super::batches::Cleanup;
 use super::commit::{CALLS_MAX, KEYS_AT_ONCE_MAX};
-use super::lists::Cleanup;
 use super::region::RegionPart;
 use crate::Error;
 use crate::cluster::Cluster;
@@ -236,7 +236,7 @@ impl Cluster {
                 };
                 let keys = [0, keys.len() - 1].map(|index| keys[index].clone());
                 let cleanup = Cleanup::new(entry.clone(), keys, start_ts, commit_ts);
-                cluster.list_cleanup(core, cleanup, hold_max);
+                cluster.hold_cleanup(core, cleanup, hold_max);
                 false
             });
             let calls =

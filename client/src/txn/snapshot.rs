@@ -1,6 +1,6 @@
 //! Reads of a snapshot.
 
-use super::lists::{Failures, Lone, Read};
+use super::batches::{Failures, Lone, Read};
 use super::{TxnOptions, TxnRange};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -251,7 +251,7 @@ impl Snapshot {
         if !self.from_replicas.get() && !self.reads_next_alone.take() {
             let (caller, ended) = oneshot::channel();
             let terms = (retry.deadline, Lone::HandedBack);
-            self.cluster.list_gets(listed.0, terms, move |listed| drop(caller.send(listed)));
+            self.cluster.get_in_batches(listed.0, terms, move |listed| drop(caller.send(listed)));
             listed = ended.await.map_err(|_| Error::Ended)?;
         }
         if listed.0.is_complete() {

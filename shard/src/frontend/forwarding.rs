@@ -7,12 +7,10 @@ use crate::core::{Core, RETRY_AFTER};
 use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::options::AdmissionLimits;
-use futures_util::FutureExt as _;
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{Limits, Refusal};
 use pinion_capnp_server::PointRequests;
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, JoinHandle, SemaphorePermit, boxed, spawn};
+use pinion_runtime::{Instant, SemaphorePermit};
 use pinion_types::{RegionId, StoreId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -136,19 +134,6 @@ pub(crate) fn count_batched(
 /// Notes that the raw call that is being polled was forwarded to this region.
 pub(crate) fn note_region(core: &Core, region: RegionId) {
     core.metrics().is_forwarded_to(region);
-}
-
-/// Starts a task, and runs it at once until it first waits. So what it sends leaves before anything
-/// that the caller sends later.
-pub(crate) fn spawn_in_order<T: 'static>(work: impl Future<Output = T> + 'static) -> JoinHandle<T> {
-    let mut work: LocalBoxFuture<'static, T> = boxed(|| work);
-    let result = work.as_mut().now_or_never();
-    spawn(async move {
-        match result {
-            Some(result) => result,
-            None => work.await,
-        }
-    })
 }
 
 /// Bytes that the core's connections may hold, once it accepts any.

@@ -261,7 +261,7 @@ async fn writes_are_denied(app: &Cluster, store: &Connection, key: &[u8]) {
     assert_denied(store.call(&RawRequest::new(range)).await, why);
     let mut each = pinion_capnp::raw::OperationBatch::default();
     puts.iter().for_each(|put| each.operations.push(pinion_capnp::Context::default(), put));
-    assert_eq!(store.each(&each).await, Ok(pinion_capnp::raw::OperationBatchAnswer::skipped(2)));
+    assert_denied(store.each(&each).await, why);
     let mut load = store.bulk_load(FAMILY, None).await.unwrap();
     load.put(&puts).await.unwrap();
     assert!(load.done().await.unwrap_err().to_string().contains("denied"));

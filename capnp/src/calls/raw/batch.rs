@@ -8,7 +8,7 @@ use crate::convert::region::{read_family, write_family};
 use crate::convert::{DecodeError, check_length, list_length, millis32};
 use crate::generated::raw_capnp as schema;
 use crate::interface::{Answer, Call};
-use crate::limits::{RequestLimits, patience};
+use crate::limits::{PATIENCE, RequestLimits, patience};
 use crate::{
     Context, Operation, OperationKind, OperationResult, Operations, RawCall, RawRequest, Refusal,
     Results,
@@ -38,6 +38,13 @@ impl RegionOperations {
     pub fn push(&mut self, context: Context, operation: Operation<'_>) {
         self.operations.push(operation);
         self.contexts.push(context);
+    }
+
+    /// Appends the operations of another list.
+    pub fn append(&mut self, other: &Self) {
+        for (operation, context) in other.operations.iter().zip(&other.contexts) {
+            self.push(*context, operation);
+        }
     }
 
     /// The number of operations.
@@ -107,6 +114,11 @@ impl OperationBatch {
     pub const COUNT_MAX: usize = 1024;
     /// Bytes that a client puts into a batch at most. A larger call would save nothing.
     pub const BYTES_MAX: usize = 256 << 10;
+
+    /// A call whose operations have different callers.
+    pub fn of_callers(operations: RegionOperations) -> Self {
+        Self { operations, is_batch: false, patience: PATIENCE }
+    }
 
     /// A call with some parts of a batch.
     pub fn batch(operations: RegionOperations, patience: Duration) -> Self {

@@ -53,6 +53,18 @@ pub struct CommandBatch {
 impl CommandBatch {
     /// Commands of one call at most.
     pub const COUNT_MAX: usize = 64;
+    /// The patience of cleanups. No caller waits for them, and the store defers them.
+    const CLEANUP_PATIENCE: Duration = Duration::from_millis(200);
+
+    /// A call whose prewrites have different callers.
+    pub fn of_callers(commands: Vec<BatchedCommand>) -> Self {
+        Self::new(commands, crate::limits::PATIENCE)
+    }
+
+    /// A call for which no caller waits.
+    pub fn of_cleanups(commands: Vec<BatchedCommand>) -> Self {
+        Self::new(commands, Self::CLEANUP_PATIENCE)
+    }
 
     /// A call with these commands.
     pub fn new(commands: Vec<BatchedCommand>, patience: Duration) -> Self {

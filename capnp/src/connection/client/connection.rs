@@ -11,11 +11,8 @@ pub(super) use task::drive;
 
 use self::budgets::Budgets;
 use self::outbox::Outbox;
-use super::groups::{Group, Kind, split_reply};
-use super::{ClientError, SharingBackoff};
-use crate::Ticket;
+use super::ClientError;
 use crate::connection::frame::MessageReader;
-use crate::connection::methods::RAW;
 use crate::connection::rpc;
 use crate::convert::DecodeError;
 use crate::convert::exception::{is_stopping, read_exception};
@@ -26,7 +23,6 @@ use capnp_rpc::rpc_capnp::{call, cap_descriptor, message, payload, return_};
 use std::any::Any;
 use std::cell::RefCell;
 use std::future::Future;
-use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -47,12 +43,6 @@ pub enum Response {
     Loaded(u64),
     /// Any other call's answer.
     Answer(Box<dyn Any>),
-    /// A part of a batch has changed nothing.
-    Skipped,
-    /// A part was not sent, because its group had too few parts.
-    Unsent,
-    /// A part of a batch is under way.
-    Pending(Ticket),
 }
 
 /// A method of an interface, and how its results are read.
@@ -74,10 +64,6 @@ struct State {
     questions: Vec<Question>,
     free: Vec<u32>,
     task: Option<Waker>,
-    groups: [Group; Kind::ALL.len()],
-    backoffs: [SharingBackoff; Kind::ALL.len()],
-    /// Bytes of the parts of a batch at most. It is 0 until the server has sent its limits.
-    shared_bytes_max: usize,
     budgets: Budgets,
     /// The store and its version, once they are known.
     store: Option<String>,
@@ -92,15 +78,8 @@ struct State {
 enum Question {
     Free,
     Waiting {
-        /// `None` for a part of a batch. The server does not know its question.
-        target: Option<Target>,
-        waker: Option<Waker>,
-    },
-    /// A batch, with the questions of its parts.
-    Shared {
         target: Target,
-        kind: Kind,
-        parts: Vec<u32>,
+        waker: Option<Waker>,
     },
     Answered(Result<Response, ClientError>),
     /// The caller gave up; the answer is still to come.
@@ -116,7 +95,7 @@ impl Shared {
     /// Asks for the server's bootstrap object.
     pub(super) fn bootstrap(self: &Rc<Self>, mark: Option<&[u8]>) -> Result<Pending, ClientError> {
         let mut state = self.0.borrow_mut();
-        let id = state.ask(Some(Target { interface: 0, method: 0, read: read_capability }))?;
+        let id = state.ask(Target { interface: 0, method: 0, read: read_capability })?;
         let mut builder = rpc::message(NOTE_WORDS);
         let mut bootstrap = builder.init_root::<message::Builder<'_>>().init_bootstrap();
         bootstrap.set_question_id(id);
@@ -137,66 +116,13 @@ impl Shared {
         write: impl FnOnce(any_pointer::Builder<'_>),
     ) -> Result<Pending, ClientError> {
         let mut state = self.0.borrow_mut();
-        let id = state.ask(Some(target))?;
-        // A raw call must not overtake the writes that were started before it.
-        if target.interface == RAW && !state.groups[Kind::Writes as usize].questions.is_empty() {
-            state.send_group(Kind::Writes);
-        }
-        // A get that overtook the cleanup of its key would meet the lock.
-        state.send_group(Kind::Cleanups);
+        let id = state.ask(target)?;
         state.push(call_message(id, capability, target, words, write));
         Ok(Pending { shared: self.clone(), id })
     }
 
     pub(super) fn name_store(&self, name: String) {
         self.0.borrow_mut().store = Some(name);
-    }
-
-    /// Allows batches whose parts have up to `bytes_max` bytes.
-    pub(super) fn share_up_to(&self, bytes_max: usize) {
-        self.0.borrow_mut().shared_bytes_max = bytes_max;
-    }
-
-    /// Counts a caller, and says whether its `bytes` should go in a batch.
-    pub(super) fn may_share(&self, kind: Kind, bytes: usize) -> bool {
-        let state = self.0.borrow();
-        bytes <= state.shared_bytes_max && state.backoffs[kind as usize].may_share()
-    }
-
-    /// Notes how many operations of a batch the server did not skip.
-    pub(super) fn note_outcome(&self, kind: Kind, asked: usize, taken: usize) {
-        self.0.borrow().backoffs[kind as usize].note_outcome(asked, taken);
-    }
-
-    /// How many groups of this kind take no more parts.
-    pub(super) fn groups_closed(&self, kind: Kind) -> u64 {
-        self.0.borrow().groups[kind as usize].closed
-    }
-
-    /// Lets `add` put a part of `bytes` bytes into the group of its kind. The group is sent only
-    /// if the number of its parts is in the range `parts`.
-    pub(super) fn join(
-        self: &Rc<Self>,
-        kind: Kind,
-        capability: u32,
-        bytes: usize,
-        parts: RangeInclusive<usize>,
-        add: impl FnOnce(&mut Group),
-    ) -> Result<Pending, ClientError> {
-        let mut state = self.0.borrow_mut();
-        let id = state.ask(None)?;
-        let group = &state.groups[kind as usize];
-        if group.questions.len() >= *parts.end() || group.bytes + bytes > state.shared_bytes_max {
-            state.send_group(kind);
-        }
-        let group = &mut state.groups[kind as usize];
-        group.capability = capability;
-        group.bytes += bytes;
-        group.parts_min = group.parts_min.max(*parts.start());
-        group.questions.push(id);
-        add(group);
-        state.wake();
-        Ok(Pending { shared: self.clone(), id })
     }
 
     /// Gives a capability back.
@@ -230,83 +156,19 @@ impl Shared {
 }
 
 impl State {
-    fn ask(&mut self, target: Option<Target>) -> Result<u32, ClientError> {
+    fn ask(&mut self, target: Target) -> Result<u32, ClientError> {
         if let Some(error) = &self.closed {
             return Err(error.clone());
         }
         if self.questions.len() - self.free.len() >= CALLS_MAX {
             return Err(ClientError::TooManyCalls(CALLS_MAX));
         }
-        let id = self.free_question();
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.questions.push(Question::Free);
+            u32::try_from(self.questions.len() - 1).expect("there are CALLS_MAX at most")
+        });
         self.questions[id as usize] = Question::Waiting { target, waker: None };
         Ok(id)
-    }
-
-    fn free_question(&mut self) -> u32 {
-        self.free.pop().unwrap_or_else(|| {
-            self.questions.push(Question::Free);
-            u32::try_from(self.questions.len() - 1).expect("there are about CALLS_MAX at most")
-        })
-    }
-
-    /// Moves the parts of a group to the send buffer.
-    fn send_group(&mut self, kind: Kind) {
-        let group = &mut self.groups[kind as usize];
-        if group.questions.is_empty() {
-            return;
-        }
-        group.bytes = 0;
-        group.closed += 1;
-        let parts_min = std::mem::take(&mut group.parts_min);
-        match group.questions[..] {
-            _ if group.questions.len() < parts_min => {
-                group.raw.operations.clear();
-                for id in std::mem::take(&mut group.questions) {
-                    self.answer_part(id, Ok(Response::Unsent));
-                }
-            }
-            [id] => {
-                group.questions.clear();
-                let (sent, message) = group.take_lone(id);
-                self.outbox.push(message);
-                match &mut self.questions[id as usize] {
-                    Question::Waiting { target, .. } => *target = Some(sent),
-                    _ => self.finish(id),
-                }
-            }
-            _ => {
-                let parts = group.questions.drain(..).collect();
-                let id = self.free_question();
-                let (target, message) = self.groups[kind as usize].take_shared(id, kind);
-                self.outbox.push(message);
-                self.questions[id as usize] = Question::Shared { target, kind, parts };
-            }
-        }
-    }
-
-    /// Gives each part of a batch its reply.
-    fn answer_parts(&mut self, kind: Kind, parts: &[u32], reply: Result<Response, ClientError>) {
-        let replies = split_reply(kind, parts.len(), reply);
-        let taken = replies.iter().filter(|reply| !matches!(reply, Ok(Response::Skipped))).count();
-        self.backoffs[kind as usize].note_outcome(parts.len(), taken);
-        for (&id, reply) in parts.iter().zip(replies) {
-            self.answer_part(id, reply);
-        }
-    }
-
-    fn answer_part(&mut self, id: u32, reply: Result<Response, ClientError>) {
-        let question = &mut self.questions[id as usize];
-        match question {
-            Question::Waiting { target: None, waker } => {
-                waker.take().into_iter().for_each(Waker::wake);
-                *question = Question::Answered(reply);
-            }
-            Question::Abandoned => {
-                *question = Question::Free;
-                self.free.push(id);
-            }
-            _ => {}
-        }
     }
 
     fn push(&mut self, message: Message) {
@@ -364,23 +226,13 @@ impl State {
 
     fn handle_return(&mut self, returned: return_::Reader<'_>) -> Result<(), ClientError> {
         let id = returned.get_answer_id();
-        let question = self.questions.get_mut(id as usize);
-        let is_sent = |it: &&mut Question| !matches!(it, Question::Waiting { target: None, .. });
-        let Some(question) = question.filter(is_sent) else {
+        let Some(question) = self.questions.get_mut(id as usize) else {
             return Err(ClientError::Protocol(format!(
                 "an answer to question {id}, which was never asked"
             )));
         };
         match std::mem::replace(question, Question::Free) {
-            Question::Shared { target, kind, parts } => {
-                let reply = read_return(target, returned, self.store.as_deref());
-                self.answer_parts(kind, &parts, reply);
-                if !returned.get_no_finish_needed() {
-                    self.finish(id);
-                }
-                self.free.push(id);
-            }
-            Question::Waiting { target: Some(target), waker } => {
+            Question::Waiting { target, waker } => {
                 let mut reply = read_return(target, returned, self.store.as_deref());
                 self.budgets.end_read(id, &mut reply);
                 *question = Question::Answered(reply);
@@ -391,7 +243,7 @@ impl State {
             }
             // Its `Finish` went when the caller gave up.
             Question::Abandoned => self.free.push(id),
-            Question::Free | Question::Answered(_) | Question::Waiting { .. } => {
+            Question::Free | Question::Answered(_) => {
                 return Err(ClientError::Protocol(format!("a second answer to question {id}")));
             }
         }
@@ -400,7 +252,7 @@ impl State {
 }
 
 /// The message that calls a method of a capability. It takes about `words` words.
-pub(super) fn call_message(
+fn call_message(
     question: u32,
     capability: u32,
     target: Target,
@@ -493,7 +345,7 @@ impl Future for Pending {
                 state.free.push(self.id);
                 Poll::Ready(reply)
             }
-            Question::Free | Question::Abandoned | Question::Shared { .. } => {
+            Question::Free | Question::Abandoned => {
                 panic!("a question is polled after its answer")
             }
         }
@@ -505,9 +357,6 @@ impl Drop for Pending {
         let mut state = self.shared.0.borrow_mut();
         let closed = state.closed.is_some();
         match &mut state.questions[self.id as usize] {
-            question @ Question::Waiting { target: None, .. } if !closed => {
-                *question = Question::Abandoned;
-            }
             question @ Question::Waiting { .. } if !closed => {
                 *question = Question::Abandoned;
                 state.budgets.abandon(self.id);
@@ -517,7 +366,7 @@ impl Drop for Pending {
                 *question = Question::Free;
                 state.free.push(self.id);
             }
-            Question::Free | Question::Abandoned | Question::Shared { .. } => {}
+            Question::Free | Question::Abandoned => {}
         }
     }
 }

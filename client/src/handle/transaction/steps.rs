@@ -130,7 +130,7 @@ fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::
     let begun = now();
     let deadline = begun + options.timeout;
     let own = cluster.clone();
-    cluster.list_timestamp(deadline, move |issued| {
+    cluster.timestamp_in_batch(deadline, move |issued| {
         let issued = issued.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
         drop(caller.send(match issued {
             Ok(start_ts) => {
@@ -144,7 +144,7 @@ fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::
 
 fn start_read(cluster: &Cluster, read: Read, caller: oneshot::Sender<Result<Read, Error>>) {
     let own = cluster.clone();
-    cluster.list_read(read, move |read, failures| {
+    cluster.read_in_batches(read, move |read, failures| {
         if read.is_complete() && !read.is_late() {
             return drop(caller.send(Ok(read)));
         }

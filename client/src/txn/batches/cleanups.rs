@@ -6,10 +6,15 @@
 
 use super::Core;
 use crate::Options;
+use crate::batcher::verdict::{Reply, Unfinished};
+use crate::batcher::{Batch, Departure, Destination, Kind};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
+use crate::retry::Retry;
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::Client as Connection;
+use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, ResolveLocks};
-use pinion_capnp::{Client as Connection, Ticket};
 use pinion_runtime::{Instant, now, sleep, spawn};
 use pinion_txn::Key;
 use pinion_types::{RegionId, Timestamp};
@@ -22,7 +27,7 @@ const HOLD_MAX: Duration = Duration::from_millis(5);
 
 /// The cleanups that one client holds.
 #[derive(Default)]
-pub(in crate::txn) struct Cleanups {
+pub(crate) struct Cleanups {
     /// One list for each core at most.
     held: RefCell<Vec<List>>,
     /// Counts the starts and the ends of commits.
@@ -39,6 +44,9 @@ struct List {
     due: Instant,
     rows: Vec<Cleanup>,
 }
+
+/// Cleanups that are held no longer.
+struct Released(Vec<Cleanup>);
 
 /// The end of a transaction's locks in one region.
 pub(in crate::txn) struct Cleanup {
@@ -90,9 +98,9 @@ impl Cleanups {
 
 impl Cluster {
     /// Adds a cleanup to its core's list, which then leaves within `hold_max`.
-    pub(in crate::txn) fn list_cleanup(&self, core: Core, cleanup: Cleanup, hold_max: Duration) {
+    pub(in crate::txn) fn hold_cleanup(&self, core: Core, cleanup: Cleanup, hold_max: Duration) {
         self.known.cleanups.update(|count| count + 1);
-        let cleanups: &Cleanups = &self.txn_lists.cleanups;
+        let cleanups: &Cleanups = &self.held_cleanups;
         let due: Instant = now() + hold_max;
         let mut held = cleanups.held.borrow_mut();
         let list: &mut List = match held.iter().position(|list| list.core == core) {
@@ -134,14 +142,19 @@ impl Cluster {
     }
 
     fn release(&self, is_wanted: impl Fn(&List) -> bool) {
-        if let Some(list) = self.txn_lists.cleanups.take(is_wanted) {
+        if let Some(list) = self.held_cleanups.take(is_wanted) {
             self.send_soon(list);
         }
     }
 
     fn send_soon(&self, list: List) {
         let cluster: Self = Self { options: list.options, ..self.clone() };
-        spawn(async move { cluster.send_cleanups(list.rows).await });
+        let to = Destination {
+            traffic_class: TrafficClass::Shared,
+            ..Destination::new(list.core, Kind::Cleanups)
+        };
+        // A prewrite or a get that overtook the cleanup of its key would meet the lock.
+        cluster.send_first(to, Box::new(Released(list.rows)));
     }
 
     async fn release_after(self, hold: Duration, number: u64) {
@@ -151,46 +164,44 @@ impl Cluster {
         self.release(|list| list.number == number);
     }
 
-    async fn send_cleanups(&self, rows: Vec<Cleanup>) {
-        let retry = self.retry();
-        let command = |row: &Cleanup| {
-            let header = self.txn_header(&row.entry, &retry, Duration::ZERO);
-            BatchedCommand::ResolveLock(InRegion { header, command: row.command })
+    async fn send_cleanups(&self, to: Destination, rows: Vec<Cleanup>) {
+        // A lone cleanup does not depart, because a call of its own is never skipped.
+        let is_batch = rows.len() > 1 && self.pool.batcher.may_batch(to);
+        let deadline = now() + self.options.call_timeout;
+        let parts = rows.iter().filter(|_| is_batch).map(|row| (&row.entry, deadline));
+        let send = async |connection: &Connection, _: &Entry, retry: &Retry| {
+            let command = |row: &Cleanup| {
+                let header = self.txn_header(&row.entry, retry, Duration::ZERO);
+                BatchedCommand::ResolveLock(InRegion { header, command: row.command })
+            };
+            let call = CommandBatch::of_cleanups(rows.iter().map(command).collect());
+            connection.each_command(&call).await
         };
-        let answer = match rows.as_slice() {
-            [first, _, ..] => {
-                let call = CommandBatch::of_cleanups(rows.iter().map(command).collect());
-                let ask = async |connection: &Connection| {
-                    Ok((connection.each_command(&call).await?, connection.clone()))
-                };
-                self.at_leader(&first.entry, false, &retry, ask).await.ok()
-            }
-            _ => None,
-        };
-        let (results, connection) = answer.unzip();
-        let mut results = results.into_iter().flatten();
+        let departure = Departure::new(to).with(parts);
+        let (results, mut judge) = self.try_batch(departure, send, |_, _| None).await;
+        let mut replies = results.into_iter().flatten().map(Reply::of_command);
         for row in rows {
-            match results.next() {
-                Some(result) if is_done(&result) => self.known.cleanups.update(|count| count - 1),
-                Some(CommandResult::Pending(ticket)) => {
-                    spawn(self.clone().clean_up_alone(row, connection.clone().zip(Some(ticket))));
-                }
-                _ => drop(spawn(self.clone().clean_up_alone(row, None))),
+            match judge.verdict(&row.entry, replies.next()) {
+                Ok(result) if is_done(&result) => self.known.cleanups.update(|count| count - 1),
+                verdict => drop(spawn(self.clone().clean_up_alone(row, verdict.err()))),
             }
         }
     }
 
-    async fn clean_up_alone(self, row: Cleanup, pending: Option<(Connection, Ticket)>) {
-        let mut result: Option<CommandResult> = None;
-        if let Some((connection, ticket)) = pending {
-            let ask = async |_: &Connection| connection.ask_txn(&ticket).await;
-            result = self.at_leader(&row.entry, false, &self.retry(), ask).await.ok();
-        }
-        if !result.as_ref().is_some_and(is_done) {
+    async fn clean_up_alone(self, row: Cleanup, unfinished: Option<Unfinished>) {
+        let unfinished = unfinished.unwrap_or(Unfinished::Untried);
+        let settled = self.settle_command(&row.entry, unfinished, &self.retry()).await;
+        if !settled.ok().flatten().as_ref().is_some_and(is_done) {
             let ResolveLocks { start_ts, commit_ts } = row.command;
             self.resolve_region(start_ts, commit_ts, &row.keys[0]).await;
         }
         self.known.cleanups.update(|count| count - 1);
+    }
+}
+
+impl Batch for Released {
+    fn send(self: Box<Self>, cluster: Cluster, to: Destination) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move { cluster.send_cleanups(to, self.0).await })
     }
 }
 

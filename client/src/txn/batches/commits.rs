@@ -1,31 +1,31 @@
-//! The prewrites of small optimistic commits share a `TxnKv.each` for each core.
+//! A small optimistic commit is a row, with a prewrite for each of its regions.
 //!
 //! A row counts the answers. If they are those of a one-phase or an async commit that has
-//! succeeded, it lists the cleanups and ends. Otherwise it hands all answers to the slow route.
+//! succeeded, it holds the cleanups and ends. Otherwise it hands all answers to the slow route.
 
 use super::cleanups::{Cleanup, CommitStart};
-use super::{Core, End, while_in_time};
+use super::prewrites::{Owner, Verdict};
+use super::{Core, End};
+use crate::batcher::verdict;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use crate::txn::commit::{PrewriteAnswer, async_path, path_of_part, primary_of, ttl_ms};
 use crate::txn::mutations::condition_bytes;
 use crate::windows::Admitted;
+use pinion_capnp::ClientError;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
-use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, Prewrite};
-use pinion_capnp::{Client as Connection, ClientError, Ticket};
+use pinion_capnp::txn::{CommandResult, InRegion, Prewrite};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_txn::Mutation;
 use pinion_txn::command::{self, CommitPath, Prewritten};
-use pinion_types::{Refusal, Timestamp};
+use pinion_types::Timestamp;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes of the commits of one list at most, roughly.
-const LIST_BYTES_MAX: usize = 64 << 10;
 /// How long a row waits for its answers. Only the slow route keeps locks alive. It is a little
 /// longer than a call waits before it doubts its leader.
 const WAIT_MAX: Duration = Duration::from_millis(1250);
@@ -54,19 +54,8 @@ pub(in crate::txn) struct Unfinished {
 
 type Outcome = Result<Timestamp, Box<Unfinished>>;
 
-/// The lists that have not left yet.
-#[derive(Default)]
-pub(super) struct Commits(RefCell<Vec<List>>);
-
-struct List {
-    to: (Core, TrafficClass),
-    commands: Vec<BatchedCommand>,
-    bytes: usize,
-    parts: Vec<PartOf>,
-}
-
 /// A row, and the place of one of its parts.
-type PartOf = (Rc<Row>, usize);
+pub(super) struct RowPart(Rc<Row>, usize);
 
 struct Row<E: ?Sized = dyn End<Outcome>> {
     /// `None` once it has ended.
@@ -111,8 +100,12 @@ impl Unfinished {
 }
 
 impl Cluster {
-    /// Commits in lists. `end` gets the timestamp of the commit, or else what is left to do.
-    pub(in crate::txn) fn list_commit(&self, commit: Commit, end: impl FnOnce(Outcome) + 'static) {
+    /// Commits in batches. `end` gets the timestamp of the commit, or else what is left to do.
+    pub(in crate::txn) fn commit_in_batches(
+        &self,
+        commit: Commit,
+        end: impl FnOnce(Outcome) + 'static,
+    ) {
         let late_at: Instant = commit.deadline.min(now() + WAIT_MAX);
         match self.plan(commit) {
             Ok(state) => {
@@ -140,7 +133,7 @@ impl Cluster {
         let Some((path, parts)) = planned else {
             return Err(Unfinished::unsent(commit));
         };
-        let start = (parts.len() > 1).then(|| self.txn_lists.cleanups.begin_commit());
+        let start = (parts.len() > 1).then(|| self.held_cleanups.begin_commit());
         Ok(State { commit, path, parts, start })
     }
 
@@ -184,143 +177,48 @@ impl Cluster {
                 mutations: mutations.to_vec(),
                 path: path_of_part(path, primary, mutations),
             };
-            self.add_prewrite(part.core, InRegion { header, command }, (row.clone(), place));
+            let owner = Owner::Row(RowPart(row.clone(), place));
+            let call = InRegion { header, command };
+            self.add_prewrite(part.core, call, (part.entry.clone(), row.late_at, owner));
         }
     }
 
-    fn add_prewrite(&self, core: Core, call: Prewrite, part: PartOf) {
-        let to: (Core, TrafficClass) = (core, Scope::traffic_class());
-        let mut unsent = self.txn_lists.commits.0.borrow_mut();
-        let has_room =
-            |it: &List| it.parts.len() < CommandBatch::COUNT_MAX && it.bytes < LIST_BYTES_MAX;
-        let list: &mut List = match unsent.iter().rposition(|it| it.to == to && has_room(it)) {
-            Some(place) => &mut unsent[place],
-            None => {
-                spawn(self.clone().send_prewrites());
-                unsent.push_mut(List { to, commands: Vec::new(), bytes: 0, parts: Vec::new() })
-            }
-        };
-        list.bytes += Commit::bytes_of(&call.command.mutations);
-        list.commands.push(BatchedCommand::Prewrite(call));
-        list.parts.push(part);
-    }
-
-    /// Sends the oldest list. Each list has started one such task.
-    async fn send_prewrites(self) {
-        let List { to: ((store, _), lane), commands, parts, .. } =
-            self.txn_lists.commits.0.borrow_mut().remove(0);
-        let call: CommandBatch = CommandBatch::of_callers(commands);
-        let answer = match parts.len() {
-            // A call of its own is never skipped.
-            1 => Ok(None),
-            _ => {
-                let asking = pin!(self.ask_each(&call, &parts));
-                let mut asking = pin!(Scope::new(lane).run(asking));
-                let end_late =
-                    |now: Instant| parts.iter().filter_map(|it| it.0.end_if_late(now)).min();
-                match while_in_time(&self.known.timer, asking.as_mut(), end_late).await {
-                    Some(answer) => answer,
-                    // The call still judges its leader.
-                    None => asking.await,
-                }
-            }
-        };
-        let (mut results, connection, failure) = match answer {
-            Ok(Some((results, connection))) => (results.into_iter(), Some(connection), None),
-            Ok(None) => (Vec::new().into_iter(), None, None),
-            Err(failure) => (Vec::new().into_iter(), None, Some(failure)),
-        };
-        for (part, command) in parts.into_iter().zip(call.commands) {
-            // A row that has ended has a result too.
-            let result: Option<CommandResult> = results.next();
-            let (Some(entry), BatchedCommand::Prewrite(call)) = (entry_of(&part), command) else {
-                continue;
-            };
-            let answer: PrewriteAnswer = match (result, &failure) {
-                (Some(CommandResult::Prewrite(answer)), _) => {
-                    entry.note_answer(store);
-                    Ok(answer)
-                }
-                (Some(CommandResult::Refused(why)), _) => {
-                    Err(self.judge(&entry, store, false, why.into()))
-                }
-                (_, Some(Failure::Again(why, pause))) => {
-                    // The failure is about the store, so it holds for all of these regions.
-                    if matches!(pause, Pause::ForLeader(_)) {
-                        entry.is_not_leader(store);
-                    }
-                    Err(Failure::Again(why.clone(), self.pause_of(pause, &entry)))
-                }
-                (_, Some(failure)) => Err(failure.clone()),
-                (result, None) => {
-                    let ticket: Option<Ticket> =
-                        if let Some(CommandResult::Pending(it)) = result { Some(it) } else { None };
-                    spawn(self.clone().prewrite_alone(
-                        lane,
-                        part,
-                        call,
-                        connection.clone().zip(ticket),
-                    ));
-                    continue;
-                }
-            };
-            self.note_prewrite(&part, answer);
-        }
-    }
-
-    /// `None` if nothing was sent.
-    async fn ask_each(
+    /// Notes the answer to a row's prewrite. Without one, the prewrite goes on in a task.
+    pub(super) fn complete_part(
         &self,
-        call: &CommandBatch,
-        parts: &[PartOf],
-    ) -> Result<Option<(Vec<CommandResult>, Connection)>, Failure> {
-        let Some(first) = entry_of(&parts[0]) else { return Ok(None) };
-        let deadlines = || parts.iter().filter_map(|(row, _)| row.deadline());
-        let retry = Retry::until(self.options.call_timeout, deadlines().fold(now(), Instant::max));
-        let ask = async |connection: &Connection| {
-            // Connecting may have taken all the time of a row.
-            let sent: Instant = now();
-            if parts.iter().any(|(row, _)| row.late_at <= sent) {
-                return Ok(None);
-            }
-            Ok(Some((connection.each_command(call).await?, connection.clone())))
-        };
-        self.at_leader(&first, false, &retry, ask).await
+        part: RowPart,
+        traffic_class: TrafficClass,
+        call: Prewrite,
+        verdict: Verdict,
+    ) {
+        match verdict {
+            Ok(CommandResult::Prewrite(answer)) => self.note_prewrite(&part, Ok(answer)),
+            Err(verdict::Unfinished::Failed(failure)) => self.note_prewrite(&part, Err(failure)),
+            _ => drop(spawn(self.clone().prewrite_alone(part, traffic_class, call, verdict))),
+        }
     }
 
-    /// Waits for a prewrite that is under way, or sends it in a call of its own.
     async fn prewrite_alone(
         self,
-        lane: TrafficClass,
-        part: PartOf,
+        part: RowPart,
+        traffic_class: TrafficClass,
         call: Prewrite,
-        pending: Option<(Connection, Ticket)>,
+        verdict: Verdict,
     ) {
-        let Some((entry, deadline)) = entry_of(&part).zip(part.0.deadline()) else { return };
-        let retry: Retry = Retry::until(self.options.call_timeout, deadline);
-        let ask = async |connection: &Connection| {
-            if let Some((sender, ticket)) = &pending {
-                match sender.ask_txn(ticket).await? {
-                    CommandResult::Prewrite(answer) => return Ok(answer),
-                    CommandResult::Refused(refusal) => return Err(refusal.into()),
-                    _ => {}
-                }
-            }
-            match now() < part.0.late_at {
-                true => connection.ask_txn(&call).await,
-                false => Err(Refusal::TimedOut.into()),
-            }
-        };
-        let asking = pin!(self.at_leader(&entry, false, &retry, ask));
-        let mut asking = pin!(Scope::new(lane).run(asking));
-        match while_in_time(&self.known.timer, asking.as_mut(), |now| part.0.end_if_late(now)).await
-        {
-            Some(answer) => self.note_prewrite(&part, answer),
-            None => drop(asking.await),
+        let Some((entry, deadline)) = part.entry_and_deadline() else { return };
+        let late_at = part.0.late_at;
+        let retry = Retry::until(self.options.call_timeout, deadline);
+        let asking = pin!(self.finish_prewrite(&entry, &call, verdict, &retry, late_at));
+        let mut asking = pin!(Scope::new(traffic_class).run(asking));
+        if let Some(answer) = self.known.timer.until(late_at, asking.as_mut()).await {
+            return self.note_prewrite(&part, answer);
         }
+        part.end_if_late(late_at);
+        // The call still judges its leader.
+        drop(asking.await);
     }
 
-    fn note_prewrite(&self, (row, place): &PartOf, answer: PrewriteAnswer) {
+    fn note_prewrite(&self, RowPart(row, place): &RowPart, answer: PrewriteAnswer) {
         let mut open = row.state.borrow_mut();
         let Some(State { commit, parts, .. }) = &mut *open else { return };
         let counted: Admitted = std::mem::take(&mut parts[*place].counted);
@@ -338,34 +236,32 @@ impl Cluster {
         };
         self.known.clocks.observe(commit_ts);
         if let Some(start) = state.start {
-            let hold_max: Duration = self.txn_lists.cleanups.end_commit(start);
+            let hold_max: Duration = self.held_cleanups.end_commit(start);
             for Part { range, entry, core, .. } in state.parts {
                 let keys =
                     [range.start, range.end - 1].map(|at| state.commit.mutations[at].key.clone());
                 let cleanup = Cleanup::new(entry, keys, state.commit.start_ts, Some(commit_ts));
-                self.list_cleanup(core, cleanup, hold_max);
+                self.hold_cleanup(core, cleanup, hold_max);
             }
         }
         row.end.call(Ok(commit_ts));
     }
 }
 
-/// `None` if the part's row has ended.
-fn entry_of((row, place): &PartOf) -> Option<Rc<Entry>> {
-    Some(row.state.borrow().as_ref()?.parts[*place].entry.clone())
-}
-
-impl Row {
-    fn deadline(&self) -> Option<Instant> {
-        Some(self.state.borrow().as_ref()?.commit.deadline)
+impl RowPart {
+    /// `None` if the row has ended.
+    fn entry_and_deadline(&self) -> Option<(Rc<Entry>, Instant)> {
+        let state = self.0.state.borrow();
+        state.as_ref().map(|it| (it.parts[self.1].entry.clone(), it.commit.deadline))
     }
 
     /// Hands the row over if it is late. Returns when it will be, if it goes on.
-    fn end_if_late(&self, now: Instant) -> Option<Instant> {
-        if now < self.late_at {
-            return self.state.borrow().is_some().then_some(self.late_at);
+    pub(super) fn end_if_late(&self, now: Instant) -> Option<Instant> {
+        let row = &self.0;
+        if now < row.late_at {
+            return row.state.borrow().is_some().then_some(row.late_at);
         }
-        self.end.call(Err(self.state.take()?.unfinished()));
+        row.end.call(Err(row.state.take()?.unfinished()));
         None
     }
 }

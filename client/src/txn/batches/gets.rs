@@ -4,20 +4,22 @@
 //! it would have to wait for, so no get delays another one. If the store does not answer, that is
 //! the first try of all the gets.
 
-use super::{Core, End, while_in_time};
+use super::End;
 use crate::Error;
+use crate::batcher::verdict::{Reply, Unfinished};
+use crate::batcher::{Batch, Departure, Destination, Judge, Kind};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use crate::windows::{Admitted, Beginning};
 use bytes::Bytes;
-use pinion_capnp::ClientError;
-use pinion_capnp::client::SharingBackoff;
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
-use pinion_capnp::txn::{Found, KeysAt};
+use pinion_capnp::txn::{Found, InRegion, KeysAt};
+use pinion_capnp::{Client as Connection, ClientError};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_txn::Key;
-use pinion_types::{Refusal, Timestamp};
+use pinion_types::Timestamp;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::pin::pin;
@@ -38,7 +40,7 @@ pub struct Read {
     pub(in crate::txn) lock_wait: Duration,
     /// The window that must admit it. `None` if its work has begun.
     pub(in crate::txn) beginning: Option<Beginning>,
-    was_listed: bool,
+    was_batched: bool,
 }
 
 /// Why the first tries of some keys have failed, with the places of the keys.
@@ -49,7 +51,7 @@ pub struct Failures(pub(in crate::txn) Vec<(usize, Failure)>);
 /// Goes on with a read that its window has admitted or refused.
 type AfterWait = Box<dyn FnOnce(&Cluster, Read, Result<Admitted, Failures>)>;
 
-/// What becomes of a get that stays alone in its list.
+/// What becomes of a get that stays alone in its batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::txn) enum Lone {
     Sent,
@@ -57,15 +59,9 @@ pub(in crate::txn) enum Lone {
     HandedBack,
 }
 
-/// The lists that have not left yet.
+/// The gets for one core.
 #[derive(Default)]
-pub(in crate::txn) struct Gets {
-    unsent: RefCell<Vec<List>>,
-    pub(in crate::txn) backoff: SharingBackoff,
-}
-
-struct List {
-    to: (Core, TrafficClass),
+struct Gets {
     gets: Vec<(Key, Timestamp)>,
     parts: Vec<Part>,
 }
@@ -114,7 +110,7 @@ impl Read {
             ends_at: None,
             lock_wait: options.lock_wait,
             beginning: None,
-            was_listed: false,
+            was_batched: false,
         }
     }
 
@@ -123,14 +119,14 @@ impl Read {
         self.slots.iter().all(|(_, found)| found.is_some())
     }
 
-    /// Whether its deadline had passed before a list could take it.
+    /// Whether its deadline had passed before a batch could take it.
     pub fn is_late(&self) -> bool {
-        !self.was_listed && self.ends_at.is_some_and(|end| now() >= end)
+        !self.was_batched && self.ends_at.is_some_and(|end| now() >= end)
     }
 
-    /// Whether a list has taken it. Another list would skip the same keys.
-    pub fn was_listed(&self) -> bool {
-        self.was_listed
+    /// Whether a batch has taken it. Another batch would skip the same keys.
+    pub fn was_batched(&self) -> bool {
+        self.was_batched
     }
 
     /// Takes the versions of the keys at these places, if all of them are known.
@@ -196,9 +192,9 @@ impl Row {
 }
 
 impl Cluster {
-    /// Reads keys in lists, once their window has room. `end` gets the read with what was found.
+    /// Reads keys in batches, once their window has room. `end` gets the read with what was found.
     #[doc(hidden)]
-    pub fn list_read(&self, mut read: Read, end: impl FnOnce(Read, Failures) + 'static) {
+    pub fn read_in_batches(&self, mut read: Read, end: impl FnOnce(Read, Failures) + 'static) {
         let begun: Instant = now();
         let deadline: Instant = read.deadline.unwrap_or(begun + read.timeout);
         read.ends_at = Some(deadline);
@@ -210,32 +206,36 @@ impl Cluster {
             }
             None => (Some(Admitted::default()), None),
         };
-        let list = move |cluster: &Self, read: Read, admitted: Result<Admitted, Failures>| {
+        let start = move |cluster: &Self, read: Read, admitted: Result<Admitted, Failures>| {
             match admitted {
                 Err(failures) => end(read, failures),
                 Ok(admitted) => {
-                    cluster.list_gets(read, (deadline, Lone::Sent), move |(read, failures)| {
-                        match read.is_complete() {
-                            true => admitted.answer(deadline.since(begun)),
-                            false => drop(admitted),
-                        }
-                        end(read, failures);
-                    });
+                    cluster.get_in_batches(
+                        read,
+                        (deadline, Lone::Sent),
+                        move |(read, failures)| {
+                            match read.is_complete() {
+                                true => admitted.answer(deadline.since(begun)),
+                                false => drop(admitted),
+                            }
+                            end(read, failures);
+                        },
+                    );
                 }
             }
         };
         match (admitted, beginning) {
-            (None, Some(at)) => self.list_after_wait(read, (at, deadline), Box::new(list)),
-            (admitted, _) => list(self, read, Ok(admitted.unwrap_or_default())),
+            (None, Some(at)) => self.read_after_wait(read, (at, deadline), Box::new(start)),
+            (admitted, _) => start(self, read, Ok(admitted.unwrap_or_default())),
         }
     }
 
     /// Waits in the window of the key at a place. The task is far smaller than that of a read.
-    fn list_after_wait(
+    fn read_after_wait(
         &self,
         read: Read,
         ((beginning, place), deadline): ((Beginning, usize), Instant),
-        list: AfterWait,
+        start: AfterWait,
     ) {
         let cluster: Self = self.clone();
         let scope: Scope = Scope::new(Scope::traffic_class());
@@ -248,7 +248,7 @@ impl Cluster {
                     }
                     None => Ok(Admitted::default()),
                 };
-                list(
+                start(
                     &cluster,
                     read,
                     admitted.map_err(|it| Failures(vec![(place, Failure::Final(it))])),
@@ -259,7 +259,7 @@ impl Cluster {
     }
 
     /// The same for a read that is admitted.
-    pub(in crate::txn) fn list_gets(
+    pub(in crate::txn) fn get_in_batches(
         &self,
         read: Read,
         (deadline, lone): (Instant, Lone),
@@ -271,8 +271,8 @@ impl Cluster {
     }
 
     fn add_get_row(&self, row: &Rc<Row>) {
-        // A list takes a lane of small messages.
-        let lane: Option<TrafficClass> = match Scope::traffic_class() {
+        // A batch takes a class of small messages.
+        let traffic_class = match Scope::traffic_class() {
             TrafficClass::Bulk => None,
             TrafficClass::Light => Some(TrafficClass::Light),
             _ => Some(TrafficClass::Shared),
@@ -285,92 +285,67 @@ impl Cluster {
                     continue;
                 };
                 self.release_cleanup_of(core, key);
-                if let Some(lane) = lane.filter(|_| self.txn_lists.gets.backoff.may_share()) {
-                    let part = Part { row: row.clone(), place, entry };
-                    self.add_get((core, lane), (key.clone(), read.at), part);
+                let Some(traffic_class) = traffic_class else { continue };
+                let to = Destination { traffic_class, ..Destination::new(core, Kind::Reads) };
+                let takes = |batch: &Gets| batch.gets.len() < KeysAt::COUNT_MAX;
+                if let Some(mut batch) = self.open_batch(to, takes, || Some(Gets::default())) {
+                    batch.gets.push((key.clone(), read.at));
+                    batch.parts.push(Part { row: row.clone(), place, entry });
                     row.open.update(|open| open + 1);
-                    read.was_listed = true;
+                    read.was_batched = true;
                 }
             }
         });
         row.close_part();
     }
 
-    fn add_get(&self, to: (Core, TrafficClass), get: (Key, Timestamp), part: Part) {
-        let mut unsent = self.txn_lists.gets.unsent.borrow_mut();
-        let open = unsent.iter().rposition(|it| it.to == to && it.gets.len() < KeysAt::COUNT_MAX);
-        let list: &mut List = match open {
-            Some(place) => &mut unsent[place],
-            None => {
-                spawn(self.clone().send_gets());
-                unsent.push_mut(List { to, gets: Vec::new(), parts: Vec::new() })
-            }
+    /// Tries a batch of gets once. Returns the reply to each, if there is an answer.
+    pub(in crate::txn) async fn try_gets(
+        &self,
+        departure: Departure<'_>,
+        gets: Vec<(Key, Timestamp)>,
+        end_late: impl FnMut(Instant, &Failure) -> Option<Instant>,
+    ) -> (impl Iterator<Item = Reply<Found>>, Judge<'_>) {
+        let send = async |connection: &Connection, entry: &Entry, retry: &Retry| {
+            let header = self.txn_header(entry, retry, Duration::ZERO);
+            connection.ask_txn(&InRegion { header, command: KeysAt(gets) }).await
         };
-        list.gets.push(get);
-        list.parts.push(part);
+        let (answer, judge) = self.try_batch(departure, send, end_late).await;
+        // The refusal of a transaction may be about a single key.
+        let found = answer.and_then(Result::ok).unwrap_or_default();
+        (found.into_iter().map(|found| found.map_or(Reply::Skipped, Reply::Done)), judge)
     }
+}
 
-    /// Sends the oldest list. Each list has started one such task.
-    async fn send_gets(self) {
-        let List { to: ((store, _), lane), gets, parts } =
-            self.txn_lists.gets.unsent.borrow_mut().remove(0);
+impl Gets {
+    async fn run(self, cluster: &Cluster, to: Destination) {
+        let Self { gets, parts } = self;
         if let [only] = parts.as_slice()
             && only.row.lone == Lone::HandedBack
         {
             return only.row.close_part();
         }
-        let first: &Rc<Entry> = &parts[0].entry;
-        let deadline: Instant = parts.iter().fold(now(), |last, it| last.max(it.row.deadline));
-        let retry: Retry = Retry::until(self.options.call_timeout, deadline);
-        let header = self.txn_header(first, &retry, Duration::ZERO);
-        let asking = pin!(self.try_txn(first, &retry, header, KeysAt(gets)));
-        let mut asking = pin!(Scope::new(lane).run(asking));
-        let end_late = |now: Instant| parts.iter().filter_map(|it| it.row.end_if_late(now)).min();
-        let answer = match while_in_time(&self.known.timer, asking.as_mut(), end_late).await {
-            Some(answer) => answer,
-            // The call still judges its leader.
-            None => asking.await,
-        };
-        let mut found = match answer {
-            Ok(Ok(found)) => self.note_skipped(parts.len(), found),
-            // The refusal may be about the one region that the call names.
-            Err(Failure::Again(ClientError::Refused(why), _))
-                if !matches!(why, Refusal::ServerBusy { .. } | Refusal::RateLimited { .. }) =>
-            {
-                Vec::new()
-            }
-            Err(Failure::Again(why, pause)) => {
-                for Part { row, place, entry } in &parts {
-                    if !matches!(why, ClientError::Refused(_)) {
-                        entry.is_not_leader(store);
-                    }
-                    let failure: Failure =
-                        Failure::Again(why.clone(), self.pause_of(&pause, entry));
+        let departure =
+            Departure::new(to).with(parts.iter().map(|it| (&it.entry, it.row.deadline)));
+        let end_late =
+            |time, _: &Failure| parts.iter().filter_map(|it| it.row.end_if_late(time)).min();
+        let trying = pin!(cluster.try_gets(departure, gets, end_late));
+        let (mut replies, mut judge) = Scope::new(to.traffic_class).run(trying).await;
+        for Part { row, place, entry } in &parts {
+            match judge.verdict(entry, replies.next()) {
+                Ok(found) => row.note(|read, _| read.slots[*place].1 = Some(found)),
+                Err(Unfinished::Failed(failure @ Failure::Again(..))) => {
                     row.note(|_, failures| failures.0.push((*place, failure)));
                 }
-                Vec::new()
+                Err(_) => {}
             }
-            // A refusal may be about a single key.
-            Ok(Err(_)) | Err(Failure::Final(_)) => self.note_skipped(parts.len(), Vec::new()),
-        }
-        .into_iter();
-        for Part { row, place, .. } in &parts {
-            let found: Option<Found> = found.next().flatten();
-            row.note(|read, _| read.slots[*place].1 = found);
             row.close_part();
         }
     }
+}
 
-    fn note_skipped(&self, asked: usize, found: Vec<Option<Found>>) -> Vec<Option<Found>> {
-        self.txn_lists.gets.backoff.note_outcome(asked, found.iter().flatten().count());
-        found
-    }
-
-    /// The pause of a region after the failure of a list, which may have named another region.
-    pub(super) fn pause_of(&self, pause: &Pause, entry: &Rc<Entry>) -> Pause {
-        match pause {
-            Pause::ForLeader(_) => self.pause_for_leader(entry),
-            pause => pause.clone(),
-        }
+impl Batch for Gets {
+    fn send(self: Box<Self>, cluster: Cluster, to: Destination) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move { self.run(&cluster, to).await })
     }
 }

@@ -3,7 +3,7 @@
 use super::{Answered, Committer};
 use crate::Error;
 use crate::retry::Retry;
-use crate::txn::lists::{Commit, Unfinished};
+use crate::txn::batches::{Commit, Unfinished};
 use crate::txn::{ReadSet, Transaction};
 use crate::windows::{Admitted, Beginning};
 use futures_channel::oneshot;
@@ -78,7 +78,7 @@ impl Transaction {
             return Ok(commit_ts);
         }
         let (caller, ended) = oneshot::channel();
-        cluster.list_commit(commit, move |outcome| drop(caller.send(outcome)));
+        cluster.commit_in_batches(commit, move |outcome| drop(caller.send(outcome)));
         match ended.await.map_err(|_| Error::Ended)? {
             Ok(commit_ts) => {
                 admitted.answer(retry.time());

@@ -1,85 +1,56 @@
 //! The remote route to other stores: point requests travel in batches (decision 0060).
 //!
-//! The calls of all ready connections gather in batches, by store and traffic class. One task then
-//! sends each batch as a `Raw.each`. Gets and writes have separate batches, because only a get may
-//! be sent twice.
+//! The calls of all ready connections gather in the client's batcher, by store and traffic class.
+//! Each batch leaves as a `Raw.each`.
 //!
 //! A leader skips the gets that need its disk, if many others do not. They are sent once more as a
 //! batch of their own. A get that is still open then falls back to the single route. A write that
 //! has surely changed nothing is sent again at once, ahead of later writes.
 
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor, spawn_in_order};
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::client::TIMEOUT;
 use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_class};
 use crate::frontend::gateway::{Gateway, raw, refusal};
-use crate::frontend::request::remote::{Unfinished, deliver_point_requests, take_skipped_gets};
-use futures_util::future::join_all;
+use crate::frontend::request::remote::take_skipped_gets;
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
-use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, RegionOperations};
-use pinion_capnp::{Client as Connection, Operation, OperationKind, RawRequest};
+use pinion_capnp::raw::{OperationBatch, RegionOperations};
+use pinion_capnp::{Operation, OperationKind, RawRequest};
 use pinion_capnp_server::{AnswerBudget, FallbackReason, PointRequests};
-use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
-use pinion_runtime::{Instant, now, spawn};
-use std::cell::RefCell;
+use pinion_client::batcher::{Batch, Departure, Destination, Entry, Kind, UnfinishedOperation};
+use pinion_client::{Cluster, Refusal};
+use pinion_runtime::{Instant, now, spawn_in_order};
+use pinion_types::CoreId;
 use std::pin::pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
 /// Calls of a batch at most. More would save little, and the first would wait for the last.
 const CALLS_MAX: usize = 256;
 
-/// The batches that have not left yet. The task that will send them owns them.
-#[derive(Default)]
-pub(crate) struct ForwardBatches(RefCell<Weak<RefCell<Vec<ForwardBatch>>>>);
-
 struct ForwardBatch {
     sender: BatchSender,
     calls: PointRequests,
+    /// The region of each call.
+    regions: Vec<Rc<Entry>>,
     permit: ForwardPermit,
     /// See [`WriteClass`].
     in_flight: Vec<Rc<()>>,
 }
 
-/// The calls of a batch have the same destination.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Destination {
-    store: StoreId,
-    traffic_class: TrafficClass,
-    is_write: bool,
-}
-
-/// Sends a batch, and the writes that it leaves unfinished.
+/// Sends the writes that a batch leaves unfinished.
 #[derive(Clone)]
 struct BatchSender {
     gateway: Gateway,
     frontend: Frontend,
-    cluster: Cluster,
     to: Destination,
     begun: Instant,
 }
 
-impl ForwardBatches {
-    /// Sends the batches now, so that a later write does not overtake them.
-    pub(crate) fn send_now(&self) {
-        let unsent = self.0.borrow().upgrade();
-        for batch in unsent.map(|batches| batches.take()).unwrap_or_default() {
-            spawn_in_order(batch.run());
-        }
-    }
-
-    fn unsent(&self) -> Rc<RefCell<Vec<ForwardBatch>>> {
-        let known = self.0.borrow().upgrade();
-        known.unwrap_or_else(|| {
-            let unsent = Rc::<RefCell<Vec<ForwardBatch>>>::default();
-            self.0.replace(Rc::downgrade(&unsent));
-            let owned = unsent.clone();
-            spawn(async move {
-                let batches = owned.take();
-                drop(owned);
-                join_all(batches.into_iter().map(ForwardBatch::run)).await;
-            });
-            unsent
-        })
+/// Sends the open batches of writes, so that a later write does not overtake them.
+pub(crate) fn send_writes_now(gateway: &Gateway, frontend: &Frontend) {
+    if let Some(cluster) = gateway.client.borrow(&frontend.core) {
+        cluster.send_now(Kind::ForwardedWrites);
     }
 }
 
@@ -91,32 +62,30 @@ pub(crate) fn add_to_batch(
     index: usize,
     stored_key: &[u8],
 ) -> Option<()> {
-    let (store, context) = gateway.client.known_region(&frontend.core, stored_key)?;
+    let cluster = gateway.client.borrow(&frontend.core)?;
+    let (store, region) = cluster.known_leader(stored_key)?;
     let operation = calls.operation(index);
     let WriteClass { traffic_class, in_flight } =
         calls.with_budget(index, |budget| class_of(operation, budget))?;
-    let to = Destination { store, traffic_class, is_write: operation.kind != OperationKind::Get };
+    let is_get = operation.kind == OperationKind::Get;
+    let kind = if is_get { Kind::ForwardedGets } else { Kind::ForwardedWrites };
+    // This core has the same connections for all cores of the store.
+    let to = Destination { store, core: CoreId(0), traffic_class, kind };
     let bytes = operation.size_bytes();
-    let unsent = gateway.batches.unsent();
-    let mut batches = unsent.borrow_mut();
-    let newest = batches.iter().rposition(|batch| batch.sender.to == to);
-    let batch = match newest.filter(|at| batches[*at].takes(calls, index)) {
-        Some(at) => batches[at].permit.add(frontend, bytes).then(|| &mut batches[at])?,
-        None => {
-            let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
-            let cluster = gateway.client.connected(&frontend.core)?;
-            let sender = BatchSender {
-                gateway: gateway.clone(),
-                frontend: frontend.clone(),
-                cluster,
-                to,
-                begun: now(),
-            };
-            let calls = calls.sized_for_rest(index);
-            batches.push_mut(ForwardBatch { sender, calls, permit, in_flight: Vec::new() })
-        }
+    let new = || {
+        let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
+        let sender =
+            BatchSender { gateway: gateway.clone(), frontend: frontend.clone(), to, begun: now() };
+        let regions = Vec::with_capacity(calls.count() - index);
+        let calls = calls.sized_for_rest(index);
+        Some(ForwardBatch { sender, calls, regions, permit, in_flight: Vec::new() })
     };
-    calls.forward_to(index, &mut batch.calls, context);
+    let mut batch = cluster.open_batch(to, |it: &ForwardBatch| it.takes(calls, index), new)?;
+    if batch.calls.count() > 0 && !batch.permit.add(frontend, bytes) {
+        return None;
+    }
+    calls.forward_to(index, &mut batch.calls, region.context());
+    batch.regions.push(region);
     batch.in_flight.extend(in_flight);
     Some(())
 }
@@ -137,6 +106,12 @@ fn class_of(operation: Operation<'_>, budget: &AnswerBudget) -> Option<WriteClas
     Some(WriteClass { traffic_class, in_flight: None })
 }
 
+impl Batch for ForwardBatch {
+    fn send(mut self: Box<Self>, cluster: Cluster, _: Destination) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move { self.run(&cluster).await })
+    }
+}
+
 impl ForwardBatch {
     /// A batch waits until its last deadline. Only a call with a deadline of its own ends earlier,
     /// so the two kinds do not share a batch.
@@ -147,64 +122,59 @@ impl ForwardBatch {
             && self.calls.deadline(0).is_some() == calls.deadline(index).is_some()
     }
 
-    async fn run(mut self) {
-        let Self { sender, calls, .. } = &self;
+    async fn run(&mut self, cluster: &Cluster) {
+        let Self { sender, calls, .. } = &*self;
         // A call of its own is never skipped, so a lone caller needs one round trip.
-        if calls.count() == 1 && sender.to.is_write {
-            return sender.write_single(calls).await;
+        if calls.count() == 1 && sender.to.kind.is_write() {
+            return Box::pin(sender.write_single(calls)).await;
         }
         if calls.count() == 1 && calls.with_budget(0, |budget| budget.presence().has_lone_call()) {
             return calls.fall_back(0, FallbackReason::Remote);
         }
         for may_repeat in [true, false] {
-            let Some(skipped) = self.send(may_repeat).await else { return };
+            let Some(skipped) = self.try_once(cluster, may_repeat).await else { return };
             self.calls = skipped;
         }
     }
 
     /// Ends the calls of the batch. With `may_repeat`, it may return skipped gets instead.
-    async fn send(&mut self, may_repeat: bool) -> Option<PointRequests> {
-        let Self { sender, calls, .. } = &*self;
-        let mut first = sender.deadline(calls, 0);
-        let mut last = first;
-        for deadline in (1..calls.count()).filter_map(|index| calls.deadline(index)) {
-            first = first.min(deadline);
-            last = last.max(deadline);
-        }
-        let sent = {
-            let sending =
-                pin!(sender.cluster.try_list(sender.to.store, calls.batch(), first..=last));
+    async fn try_once(&mut self, cluster: &Cluster, may_repeat: bool) -> Option<PointRequests> {
+        let Self { sender, calls, regions, permit, .. } = self;
+        let deadlines = (0..calls.count()).map(|index| sender.deadline(calls, index));
+        let departure = Departure::new(sender.to).with(regions.iter().zip(deadlines));
+        let (answer, mut judge) = {
+            let trying = pin!(cluster.try_operations(departure, calls.batch()));
             // The leader skips the gets of larger values.
-            Scope::new(sender.to.traffic_class).with_limit(SMALL_BYTES_MAX).run(sending).await
+            Scope::new(sender.to.traffic_class).with_limit(SMALL_BYTES_MAX).run(trying).await
         };
-        match sent {
-            Ok(Some((answer, connection))) => {
-                let skipped = may_repeat.then(|| take_skipped_gets(calls, &answer)).flatten();
-                self.deliver(&answer, Some(&connection));
-                return skipped;
+        let skipped =
+            answer.as_ref().filter(|_| may_repeat).and_then(|it| take_skipped_gets(calls, it));
+        let is_write = sender.to.kind.is_write();
+        let mut answered = 0;
+        let mut indexes = 0..;
+        // Only the regions of the skipped gets stay.
+        regions.retain(|region| {
+            let Some(index) = indexes.next().filter(|index| calls.is_open(*index)) else {
+                return true;
+            };
+            match judge.operation(region, answer.as_ref(), index) {
+                Ok(_) if is_write => {
+                    calls.acknowledge(index);
+                    answered += 1;
+                }
+                Ok(value) if calls.answer(index, value) => answered += 1,
+                Err(unfinished) if is_write => {
+                    let permit =
+                        permit.split_off(&sender.frontend, calls.operation(index).size_bytes());
+                    let write = (calls.split_off(index), permit);
+                    spawn_in_order(sender.clone().finish_write(cluster.clone(), write, unfinished));
+                }
+                _ => calls.fall_back(index, FallbackReason::Remote),
             }
-            Ok(None) => {
-                let skipped = OperationBatchAnswer::skipped(calls.count());
-                self.deliver(&skipped, None);
-            }
-            Err(error) => sender.refuse(calls, &refusal::of_forwarded(error, true)),
-        }
-        None
-    }
-
-    /// Answers the finished calls. Each other write goes on in a task of its own.
-    fn deliver(&mut self, answer: &OperationBatchAnswer, connection: Option<&Connection>) {
-        let Self { sender, calls, permit, .. } = self;
-        let answered = deliver_point_requests(calls, answer, &mut |index, unfinished| {
-            let permit = permit.split_off(&sender.frontend, calls.operation(index).size_bytes());
-            let write = calls.split_off(index);
-            let finishing = sender.clone().finish_write(write, unfinished, connection.cloned());
-            spawn_in_order(async move {
-                finishing.await;
-                drop(permit);
-            });
+            false
         });
         sender.count(calls, answered, None);
+        skipped
     }
 }
 
@@ -215,27 +185,18 @@ impl BatchSender {
 
     async fn finish_write(
         self,
-        call: PointRequests,
-        unfinished: Unfinished,
-        connection: Option<Connection>,
+        cluster: Cluster,
+        (call, _permit): (PointRequests, ForwardPermit),
+        unfinished: UnfinishedOperation,
     ) {
-        let outcome = match (unfinished, connection) {
-            (Unfinished::Skipped, _) => return self.write_single(&call).await,
-            (Unfinished::Refused(refusal), _) => Err(ClientError::Refused(refusal)),
-            (Unfinished::Pending(ticket), Some(connection)) => {
-                let at = (self.to.store, call.context(0).region);
-                let deadline = self.deadline(&call, 0);
-                let outcome = pin!(self.cluster.pending_outcome(at, &connection, ticket, deadline));
-                Scope::new(self.to.traffic_class).run(outcome).await
-            }
-            _ => Err(Refusal::Undetermined.into()),
+        let is_done = {
+            let settling = pin!(unfinished.settle(&cluster, self.deadline(&call, 0)));
+            Scope::new(self.to.traffic_class).run(settling).await
         };
-        match outcome {
-            Ok(()) => self.acknowledge(&call),
-            Err(error) if error.may_be_done() => {
-                self.refuse(&call, &refusal::of_forwarded(Error::Undetermined(error), true));
-            }
-            Err(_) => self.write_single(&call).await,
+        match is_done {
+            Ok(true) => self.acknowledge(&call),
+            Ok(false) => self.write_single(&call).await,
+            Err(error) => self.refuse(&call, refusal::of_forwarded(error, true)),
         }
     }
 
@@ -244,7 +205,7 @@ impl BatchSender {
         let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
         match raw::send(&self.gateway, &self.frontend, request, self.to.traffic_class).await {
             Ok(_) => self.acknowledge(call),
-            Err(refusal) => self.refuse(call, &refusal),
+            Err(refusal) => self.refuse(call, refusal),
         }
     }
 
@@ -253,18 +214,13 @@ impl BatchSender {
         self.count(call, 1, None);
     }
 
-    fn refuse(&self, calls: &PointRequests, refusal: &Refusal) {
-        (0..calls.count()).for_each(|index| calls.refuse(index, refusal.clone()));
-        self.count(calls, calls.count(), Some(refusal));
+    fn refuse(&self, call: &PointRequests, refusal: Refusal) {
+        self.count(call, 1, Some(&refusal));
+        call.refuse(0, refusal);
     }
 
     fn count(&self, batch: &PointRequests, calls: usize, refusal: Option<&Refusal>) {
-        forwarding::count_batched(
-            &self.frontend,
-            self.to.is_write,
-            (batch, calls),
-            self.begun,
-            refusal,
-        );
+        let is_write = self.to.kind.is_write();
+        forwarding::count_batched(&self.frontend, is_write, (batch, calls), self.begun, refusal);
     }
 }

@@ -10,7 +10,7 @@ use pinion_client::{Cluster, Refusal, StoreId};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, spawn};
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -57,19 +57,21 @@ impl LazyClient {
         self.connected(&frontend.core).ok_or(NO_ROUTE)
     }
 
-    /// The cluster gets a new id when it goes on without a majority, and then needs a new client.
     pub(crate) fn connected(&self, core: &Core) -> Option<Cluster> {
-        self.cluster.borrow().clone().filter(|cluster| cluster.id() == core.cluster_id())
+        self.borrow(core).map(|cluster| cluster.clone())
+    }
+
+    /// The cluster gets a new id when it goes on without a majority, and then needs a new client.
+    #[inline]
+    pub(crate) fn borrow(&self, core: &Core) -> Option<Ref<'_, Cluster>> {
+        let cluster = Ref::filter_map(self.cluster.borrow(), Option::as_ref).ok()?;
+        (cluster.id() == core.cluster_id()).then_some(cluster)
     }
 
     /// The leader and the context of a stored key's region, if the client knows them.
-    #[inline]
     pub(crate) fn known_region(&self, core: &Core, stored: &[u8]) -> Option<(StoreId, Context)> {
-        self.cluster
-            .borrow()
-            .as_ref()
-            .filter(|it| it.id() == core.cluster_id())?
-            .known_leader(stored)
+        let (store, region) = self.borrow(core)?.known_leader(stored)?;
+        Some((store, region.context()))
     }
 
     pub(crate) fn known_leader(&self, stored: &[u8]) -> Option<StoreId> {

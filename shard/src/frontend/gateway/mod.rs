@@ -52,7 +52,6 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub(crate) struct Gateway {
     client: Rc<LazyClient>,
-    batches: Rc<batches::ForwardBatches>,
     leaders: Rc<Leaders>,
     /// It is made for the first read, when the core has accepted connections.
     budget: Rc<OnceCell<CoreBudget>>,
@@ -72,7 +71,6 @@ impl Gateway {
     pub(crate) fn new(limits: &Limits) -> Self {
         let gateway = Self {
             client: Rc::default(),
-            batches: Rc::default(),
             leaders: Rc::default(),
             budget: Rc::default(),
             begin_window: Rc::default(),
@@ -83,12 +81,7 @@ impl Gateway {
             low: None,
         };
         let client = Rc::new(LazyClient::of_low_priority());
-        let low = Some(Rc::new(Self {
-            client,
-            batches: Rc::default(),
-            snapshots: Rc::default(),
-            ..gateway.clone()
-        }));
+        let low = Some(Rc::new(Self { client, snapshots: Rc::default(), ..gateway.clone() }));
         Self { low, ..gateway }
     }
 
@@ -122,7 +115,7 @@ impl Gateway {
     ) -> LocalBoxFuture<'static, RawAnswer> {
         let gateway = self.of(budget);
         if request.call.is_write() {
-            gateway.batches.send_now();
+            batches::send_writes_now(gateway, &frontend);
         }
         raw::start(gateway.clone(), frontend, request, budget.clone())
     }

@@ -4,13 +4,13 @@ mod batch;
 
 use self::batch::BatchTries;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor, spawn_in_order};
+use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{NO_ROUTE, TIMEOUT, extension_of};
 use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteClass};
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
 use crate::frontend::gateway::{Gateway, refusal};
-use crate::frontend::request::single::{first_key, request_bytes};
+use crate::frontend::request::single::request_bytes;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::RegionOperations;
@@ -19,7 +19,7 @@ use pinion_capnp::{
 };
 use pinion_capnp_server::AnswerBudget;
 use pinion_client::{Cluster, Error};
-use pinion_runtime::{Instant, boxed, now};
+use pinion_runtime::{Instant, boxed, now, spawn_in_order};
 use pinion_types::key::Zone;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
@@ -38,7 +38,7 @@ pub(crate) fn start(
     budget: AnswerBudget,
 ) -> LocalBoxFuture<'static, RawAnswer> {
     let write = request.call.is_write().then(|| write_class(&request.call, &budget));
-    let stored_key = Zone::Raw.stored(first_key(&request.call));
+    let stored_key = Zone::Raw.stored(request.call.first_key());
     forwarding::note_region(&frontend.core, gateway.region_of(&frontend.core, &stored_key));
     let wanted = Rc::new(());
     let call = ForwardedRawCall {
@@ -68,9 +68,9 @@ fn write_class(call: &RawCall, budget: &AnswerBudget) -> WriteClass {
         RawCall::DeleteRange { start, end, .. } => {
             start.as_slice() <= key && (end.is_empty() || key < end.as_slice())
         }
-        _ => first_key(call) == key,
+        _ => call.first_key() == key,
     };
-    Origin::of(budget).write_class(budget, is_small.then(|| first_key(call)), writes_key)
+    Origin::of(budget).write_class(budget, is_small.then(|| call.first_key()), writes_key)
 }
 
 struct ForwardedRawCall {

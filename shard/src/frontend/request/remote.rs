@@ -1,8 +1,7 @@
 //! The remote route: operations that another core or store leads. Each destination gets its gets in
 //! one sub-batch and its writes in another, and runs each sub-batch as a `Raw.each`.
 //!
-//! This file sends the sub-batches for other cores. The gateway sends those for other stores, and
-//! delivers their answers with [`deliver_point_requests`].
+//! This file sends the sub-batches for other cores. The gateway sends those for other stores.
 
 use super::batch::{Access, BatchResponder, BatchSource, Part, is_get, operations_of};
 use super::batch_call::{self, Bounds};
@@ -10,36 +9,23 @@ use crate::core::Core;
 use crate::core::admission::Admitted;
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::spawn_in_order;
 use crate::proposals::writers::SlowedWrite;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{Context, OperationResult, Ticket};
 use pinion_capnp_server::{AnswerBudget, CallerId, PointRequests, RawService};
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, compiled_once, spawn};
+use pinion_runtime::{Instant, compiled_once, spawn, spawn_in_order};
 use pinion_types::{CoreId, Refusal};
 use std::collections::BTreeMap;
 
-/// What the answer to a sub-batch says of a write that is not done.
-#[derive(Debug)]
-#[non_exhaustive]
-pub(crate) enum Unfinished {
+/// The answer of a sub-batch to a write that is not done.
+enum Unfinished {
     /// It has changed nothing.
     Skipped,
     /// It is under way.
     Pending(Ticket),
     /// It has failed, or its outcome is unknown.
     Refused(Refusal),
-}
-
-/// Answers the finished calls of a sub-batch, and returns their number. The other gets fall back,
-/// and `unfinished` must end each of the other writes.
-pub(crate) fn deliver_point_requests(
-    calls: &PointRequests,
-    answer: &OperationBatchAnswer,
-    unfinished: &mut dyn FnMut(usize, Unfinished),
-) -> usize {
-    deliver(calls, answer, unfinished)
 }
 
 /// Moves the gets that an answer has skipped to a sub-batch of their own, unless it has skipped all
@@ -59,12 +45,13 @@ pub(crate) fn take_skipped_gets(
     Some(rest)
 }
 
+/// Answers the finished calls of a sub-batch. The other gets fall back, and `unfinished` must end
+/// each of the other writes.
 fn deliver(
     sub_batch: &impl BatchResponder,
     answer: &OperationBatchAnswer,
     unfinished: &mut dyn FnMut(usize, Unfinished),
-) -> usize {
-    let mut answered = 0;
+) {
     // A sub-batch has only gets or only writes.
     let has_gets = is_get(sub_batch.operations().operations.operations().at(0));
     for (index, outcome) in answer.progress.iter().zip(answer.results.iter()).enumerate() {
@@ -76,25 +63,19 @@ fn deliver(
                 (Progress::Finished, OperationResult::NotFound) => sub_batch.value(index, None),
                 _ => false,
             };
-            if is_answered {
-                answered += 1;
-            } else {
+            if !is_answered {
                 sub_batch.fall_back(index);
             }
             continue;
         }
         match outcome {
-            (Progress::Finished, OperationResult::Done) => {
-                sub_batch.done(index);
-                answered += 1;
-            }
+            (Progress::Finished, OperationResult::Done) => sub_batch.done(index),
             (Progress::Skipped, _) => unfinished(index, Unfinished::Skipped),
             (Progress::Pending(ticket), _) => unfinished(index, Unfinished::Pending(*ticket)),
             (_, OperationResult::Error(it)) => unfinished(index, Unfinished::Refused(it.clone())),
             _ => unfinished(index, Unfinished::Refused(Refusal::Undetermined)),
         }
     }
-    answered
 }
 
 /// The sub-batches of one batch for the other cores of this store.

@@ -94,7 +94,7 @@ fn is_led_here(core: &Core, call: &RawCall) -> bool {
     if matches!(call, RawCall::Scan(_) | RawCall::ScanWithTtls(_) | RawCall::DeleteRange { .. }) {
         return false;
     }
-    let Some(peer) = serving_peer_of(core, &Zone::Raw.stored(first_key(call))) else {
+    let Some(peer) = serving_peer_of(core, &Zone::Raw.stored(call.first_key())) else {
         return false;
     };
     let RawCall::Batch { operations, .. } = call else { return true };
@@ -150,7 +150,7 @@ fn locate(core: &Core, request: &RawRequest) -> Result<(RegionId, CoreId), Refus
         }
         Some(context) => router.get(context.region).ok_or(Refusal::RegionNotFound(context.region)),
         None => {
-            let key = Zone::Raw.stored(first_key(&request.call));
+            let key = Zone::Raw.stored(request.call.first_key());
             router.find(&key).ok_or(Refusal::NoRegionForKey)
         }
     }?;
@@ -192,22 +192,6 @@ fn answer_bytes(answer: &RawAnswer) -> usize {
         Ok(RawReply::Page(page)) => page.pairs.size_bytes(),
         Ok(RawReply::Results(results)) => results.size_bytes(),
         _ => 0,
-    }
-}
-
-/// A key of the call. A call that is routed by this key has all its keys in one region.
-pub(crate) fn first_key(call: &RawCall) -> &[u8] {
-    match call {
-        RawCall::Get { key, .. }
-        | RawCall::Put { key, .. }
-        | RawCall::Delete { key, .. }
-        | RawCall::CompareAndSwap { key, .. }
-        | RawCall::TimeToLive { key, .. } => key,
-        RawCall::DeleteRange { start, .. } => start,
-        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => &scan.start,
-        RawCall::Batch { operations, .. } => {
-            operations.iter().next().map_or(&[], |first| first.key)
-        }
     }
 }
 

@@ -44,7 +44,7 @@ fn the_busiest_client_comes_first_and_its_rates_end_when_it_goes_quiet() {
         // Another store leads this key. The calls of one round travel as one `Raw.each`.
         let get = RawRequest::new(RawCall::Get { family: FAMILY, key: b"b".to_vec() });
         for _ in 0..50 {
-            let round = join_all((0..20).map(|_| flood.call_shared(&get)));
+            let round = join_all((0..20).map(|_| flood.call(&get)));
             assert!(join!(round, sleep(100 * MS)).0.iter().all(Result::is_ok));
         }
         let first = ask(client, 0, false, |request| request.limit = 3).await;

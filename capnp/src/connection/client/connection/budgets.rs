@@ -7,17 +7,20 @@
 use super::{
     ClientError, NOTE_WORDS, Pending, Question, Response, Shared, State, Target, call_message,
 };
-use crate::Refusal;
 use crate::client::scope::{Scope, ScopeBudget};
 use crate::connection::frame::{ReceiveBuffer, Returned};
 use crate::connection::methods::{PINION, PINION_BOUND_ANSWERS};
 use crate::generated::pinion_capnp::pinion::bound_answers_params;
+use crate::{RawReply, Refusal};
 use pinion_types::Oversized;
 use pinion_types::map::HashMap;
 use std::rc::Rc;
 
-const BOUND_ANSWERS: Target =
-    Target { interface: PINION, method: PINION_BOUND_ANSWERS, read: |_, _| Ok(Response::Skipped) };
+const BOUND_ANSWERS: Target = Target {
+    interface: PINION,
+    method: PINION_BOUND_ANSWERS,
+    read: |_, _| Ok(Response::Raw(RawReply::Done)),
+};
 
 /// Bytes of an error that leaves the outcome of a write open, at most.
 const ERROR_BYTES_MAX: usize = 8 << 10;
@@ -104,7 +107,7 @@ impl State {
             && self.budgets.limit != limit
             && kind != ReadKind::Small
         {
-            let id = self.ask(Some(BOUND_ANSWERS))?;
+            let id = self.ask(BOUND_ANSWERS)?;
             self.questions[id as usize] = Question::Abandoned;
             self.push(call_message(id, pinion, BOUND_ANSWERS, NOTE_WORDS, |params| {
                 params.init_as::<bound_answers_params::Builder<'_>>().set_bytes_max(limit);

@@ -8,6 +8,7 @@ use crate::connection::methods::{RAW, RAW_OUTCOME};
 use crate::interface::{Interface as _, Message};
 use capnp_rpc::rpc_capnp::message;
 use std::collections::VecDeque;
+use std::task::Waker;
 
 /// The buffer takes no further message at this size. It is enough for an efficient write.
 const BUFFERED_BYTES_MAX: usize = 256 << 10;
@@ -70,21 +71,11 @@ impl State {
 
     /// Ends a question that the server has not seen, unless its `Finish` is on the way.
     fn refuse(&mut self, id: u32, error: &ClientError) -> bool {
-        match &mut self.questions[id as usize] {
-            Question::Waiting { target, .. } => {
-                *target = None;
-                self.budgets.abandon(id);
-                self.answer_part(id, Err(error.clone()));
-            }
-            Question::Shared { parts, .. } => {
-                for part in std::mem::take(parts) {
-                    self.answer_part(part, Err(error.clone()));
-                }
-                self.questions[id as usize] = Question::Free;
-                self.free.push(id);
-            }
-            _ => return false,
-        }
+        let question = &mut self.questions[id as usize];
+        let Question::Waiting { waker, .. } = question else { return false };
+        waker.take().into_iter().for_each(Waker::wake);
+        *question = Question::Answered(Err(error.clone()));
+        self.budgets.abandon(id);
         true
     }
 }

@@ -17,7 +17,7 @@ impl Pending {
             return self.shared.call(capability, target, words, write);
         }
         let mut state = self.shared.0.borrow_mut();
-        let id = state.ask(Some(target))?;
+        let id = state.ask(target)?;
         let mut builder = rpc::message(words);
         let mut call = super::begin_call(&mut builder, id, target);
         let mut promised = call.reborrow().init_target().init_promised_answer();

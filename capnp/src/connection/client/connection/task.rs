@@ -3,7 +3,7 @@
 //! All calls made in one iteration of the event loop leave with one write; all answers of one read
 //! wake their callers together.
 
-use super::{ClientError, Kind, Shared, State, aborted};
+use super::{ClientError, Shared, State, aborted};
 use crate::connection::frame::ReceiveBuffer;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::pin::Pin;
@@ -38,9 +38,6 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Poll<Result<(), ClientError>> {
     if state.aborted {
         return Poll::Ready(Ok(()));
-    }
-    for kind in Kind::ALL {
-        state.send_group(kind);
     }
     let mut polled_bytes = 0;
     loop {

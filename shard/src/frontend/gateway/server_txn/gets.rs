@@ -38,7 +38,7 @@ impl SessionState {
                 session.answer_found(read.take_found_in(0..count), read.read_ts(), responder);
             end(answered.err().map(|responder| (read, responder)));
         };
-        Scope::new(read_class(&self.budget, bytes)).enter(|| cluster.list_read(read, answer));
+        Scope::new(read_class(&self.budget, bytes)).enter(|| cluster.read_in_batches(read, answer));
     }
 
     /// Answers a read that has found all versions, if there is budget for them now.

@@ -138,7 +138,7 @@ impl SnapshotGetBatch {
         if at != Timestamp::ZERO && self.cluster.knows_as_issued(at) {
             return self.read(at);
         }
-        self.cluster.clone().list_timestamp(self.deadline, move |now| match now {
+        self.cluster.clone().timestamp_in_batch(self.deadline, move |now| match now {
             Some(Ok(now)) if at == Timestamp::ZERO => self.read(now),
             Some(Ok(now)) if at <= now => self.read(at),
             _ => {
@@ -168,11 +168,11 @@ impl SnapshotGetBatch {
                 };
                 let keys: Vec<Key> = read.keys().skip(own.start).take(count).cloned().collect();
                 SnapshotGet { session, options, count, responder }
-                    .fall_back(keys, Some((issued, read.was_listed())));
+                    .fall_back(keys, Some((issued, read.was_batched())));
             }
         };
         Scope::new(traffic_class)
-            .enter(|| cluster.list_read(Read::new(keys, issued, deadline), answer));
+            .enter(|| cluster.read_in_batches(Read::new(keys, issued, deadline), answer));
     }
 }
 

@@ -126,7 +126,7 @@ impl TxnRunner {
         }
         let runner = self.clone();
         let asked = now();
-        cluster.clone().list_timestamp(*deadline, move |issued| {
+        cluster.clone().timestamp_in_batch(*deadline, move |issued| {
             drop(permit);
             runner.open(issued.and_then(Result::ok).map(|ts| (cluster, (ts, asked))), opening);
         });
@@ -276,7 +276,7 @@ impl TxnRunner {
                 None => open.draft.note_answer(),
                 Some((read, responder)) => {
                     open.needs_task = true;
-                    open.was_skipped |= read.was_listed();
+                    open.was_skipped |= read.was_batched();
                     let keys = read.into_keys();
                     open.memory.release(memory::of_keys(&keys));
                     steps.push_front(Ok((Step::Get(keys), responder)));
