@@ -26,6 +26,7 @@ mod call;
 mod caller;
 mod cleanup;
 mod descriptors;
+mod idle;
 mod interrupt;
 mod key_order;
 mod keys;

@@ -32,6 +32,13 @@ pub(super) struct Found {
 }
 
 impl Found {
+    pub(super) fn add(&mut self, other: Self) {
+        self.absent += other.absent;
+        self.scan_pairs += other.scan_pairs;
+        self.values += other.values;
+        self.value_bytes += other.value_bytes;
+    }
+
     pub(super) fn note_read(&mut self, value: Option<&[u8]>) {
         self.absent += u64::from(value.is_none());
         self.values += u64::from(value.is_some());
@@ -85,10 +92,7 @@ impl Achieved {
         self.values_with_ttl += other.values_with_ttl;
         self.key_bytes += other.key_bytes;
         self.value_bytes += other.value_bytes;
-        self.found.absent += other.found.absent;
-        self.found.scan_pairs += other.found.scan_pairs;
-        self.found.values += other.found.values;
-        self.found.value_bytes += other.found.value_bytes;
+        self.found.add(other.found);
         self.ttl_seconds += other.ttl_seconds;
         self.ranks.count += other.ranks.count;
         self.ranks.logarithms += other.ranks.logarithms;

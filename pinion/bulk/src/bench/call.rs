@@ -10,9 +10,10 @@ use pinion_client::{
     Atomicity, Changes, Cluster, Error, OperationResult, Operations, RawCall, RawReply, Scan,
     Snapshot, ThinClient,
 };
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, boxed, now};
 use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
+use std::mem::take;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -54,15 +55,16 @@ pub(super) struct Call {
     pub(super) reads: u64,
     /// The record to acknowledge to the generator after the answer.
     pub(super) inserts: Option<u64>,
-    /// The requests, to be counted if the call is answered.
-    pub(super) achieved: Achieved,
+    /// Requests that `work` has consumed, to be counted if the call is answered.
+    achieved: Option<Box<Achieved>>,
     pub(super) work: Work,
 }
 
 /// What a call consists of.
 pub(super) enum Work {
-    /// One call, or the two of a read-modify-write.
-    Raw(Vec<RawCall>),
+    /// One raw call, or the two of a read-modify-write.
+    Raw(Request),
+    RawBatch(Operations),
     Transaction(Vec<Request>),
     /// All or nothing, without a transaction.
     Changes(Changes),
@@ -74,21 +76,38 @@ pub(super) enum Work {
 
 impl Call {
     /// Returns `None` if there is no request.
-    pub(super) fn new(requests: impl Iterator<Item = Request>, mode: &Mode) -> Option<Self> {
-        let (mut operations, mut reads) = (0, 0);
-        let mut achieved = Achieved::default();
+    #[inline]
+    pub(super) fn new(mut requests: impl Iterator<Item = Request>, mode: &Mode) -> Option<Self> {
+        if mode.interface != Interface::Raw || mode.batch > 1 {
+            return Self::of_several(requests, mode);
+        }
+        let request = requests.next()?;
+        let kind = request.kind();
+        let work = Work::Raw(request);
+        Some(Self {
+            kind,
+            operations: 1,
+            reads: reads_of(kind),
+            inserts: None,
+            achieved: None,
+            work,
+        })
+    }
+
+    fn of_several(requests: impl Iterator<Item = Request>, mode: &Mode) -> Option<Self> {
+        let mut operations = 0;
+        let mut reads = 0;
+        let mut achieved = Box::<Achieved>::default();
         let requests = requests.inspect(|request| {
             operations += 1;
-            reads += u64::from(request.kind().can_find_nothing() || request.kind() == Kind::Scan);
+            reads += reads_of(request.kind());
             achieved.note(request);
         });
         let mut requests = requests.peekable();
         let first = requests.peek()?.kind();
-        let is_raw_batch = mode.interface == Interface::Raw && mode.batch > 1;
+        let is_raw_batch = mode.interface == Interface::Raw;
         let work = if is_raw_batch {
-            Work::Raw(vec![raw_batch(requests, mode.batch)])
-        } else if mode.interface == Interface::Raw {
-            Work::Raw(raw_calls(&requests.next()?, mode))
+            Work::RawBatch(raw_batch(requests, mode.batch))
         } else if first == Kind::Timestamp {
             Work::Timestamps(u32::try_from(requests.count()).unwrap_or(u32::MAX))
         } else if mode.from_snapshot {
@@ -103,8 +122,22 @@ impl Call {
             Kind::Add => Kind::Update,
             kind => kind,
         };
-        Some(Self { kind, operations, reads, inserts: None, achieved, work })
+        Some(Self { kind, operations, reads, inserts: None, achieved: Some(achieved), work })
     }
+
+    /// Adds the requests of an answered call to the counts of its run.
+    #[inline]
+    pub(super) fn count_in(&self, all: &mut Achieved) {
+        match (&self.work, &self.achieved) {
+            (_, Some(achieved)) => all.merge(achieved),
+            (Work::Raw(request), None) => all.note(request),
+            _ => {}
+        }
+    }
+}
+
+fn reads_of(kind: Kind) -> u64 {
+    u64::from(kind.can_find_nothing() || kind == Kind::Scan)
 }
 
 fn raw_calls(request: &Request, mode: &Mode) -> Vec<RawCall> {
@@ -130,7 +163,7 @@ fn raw_calls(request: &Request, mode: &Mode) -> Vec<RawCall> {
     }
 }
 
-fn raw_batch(requests: impl Iterator<Item = Request>, batch: usize) -> RawCall {
+fn raw_batch(requests: impl Iterator<Item = Request>, batch: usize) -> Operations {
     let mut operations = Operations::with_capacity(batch, batch * 128);
     for request in requests {
         match &request {
@@ -142,7 +175,7 @@ fn raw_batch(requests: impl Iterator<Item = Request>, batch: usize) -> RawCall {
             _ => unreachable!("it is refused before"),
         }
     }
-    RawCall::Batch { operations, atomicity: Atomicity::PerRegion }
+    operations
 }
 
 /// One of `--connections`. Its calls go through `thin`, if there is one.
@@ -167,46 +200,76 @@ impl Connection {
             None => plan.keys.key(record).to_vec(),
         };
         let keys = (0..OPENING_KEYS).map(|record| [&near(record)[..], b"\0"].concat());
-        let work = match plan.interface {
+        let mut work = match plan.interface {
             _ if self.thin.is_some() => return,
-            Interface::Raw => {
-                Work::Raw(vec![raw_batch(keys.map(Key::Other).map(Request::Read), 1)])
-            }
+            Interface::Raw => Work::RawBatch(raw_batch(keys.map(Key::Other).map(Request::Read), 1)),
             Interface::Txn => Work::Gets(keys.collect()),
         };
         // If this fails, the measured calls say why.
-        let _ = self.make(work, &Mode::new(plan), now(), &Cell::new(0)).await;
+        let _ = self.make(&mut work, &Mode::new(plan), now(), &Cell::new(0)).await;
         self.snapshot.take();
     }
 
     /// Returns what the call has read, and counts the tries of a transaction.
+    #[inline]
     pub(super) async fn make(
         &self,
-        work: Work,
+        work: &mut Work,
         mode: &Mode,
         sent: Instant,
         tries: &Cell<u64>,
     ) -> Result<Found, Error> {
-        // An open loop copies this future for each call, so its large parts are boxed.
         let client = &self.client;
-        match (work, &self.thin) {
-            (Work::Raw(calls), _) => self.make_raw(calls).await,
-            (Work::Transaction(steps), Some(thin)) => {
-                Box::pin(thin::run(thin, &steps, mode, tries)).await
+        match (&*work, &self.thin) {
+            (Work::Raw(Request::Read(key)), None) => {
+                let mut found = Found::default();
+                found.note_read(client.get(FAMILY, key).await?.as_deref());
+                Ok(found)
             }
-            (Work::Transaction(steps), None) => {
-                Box::pin(transaction::run(client, &steps, mode, tries)).await
+            (Work::Raw(Request::Update(key, value) | Request::Insert(key, value)), None) => {
+                client.put(FAMILY, key, value.bytes(), value.ttl).await.map(nothing)
             }
-            (Work::Changes(changes), Some(thin)) => thin.atomic_write(changes).await.map(nothing),
-            (Work::Changes(changes), None) => {
-                Box::pin(client.atomic_write(changes)).await.map(nothing)
+            (Work::Raw(Request::Delete(key)), None) => {
+                client.delete(FAMILY, key).await.map(nothing)
             }
-            (Work::Timestamps(count), _) => client.timestamps(count).await.map(nothing),
-            (Work::Gets(keys), _) => transaction::get(client, &self.snapshot, &keys, sent).await,
+            // Each call in flight has this future, so its large part is boxed.
+            _ => boxed(|| self.make_other(work, mode, sent, tries)).await,
         }
     }
 
-    async fn make_raw(&self, calls: Vec<RawCall>) -> Result<Found, Error> {
+    async fn make_other(
+        &self,
+        work: &mut Work,
+        mode: &Mode,
+        sent: Instant,
+        tries: &Cell<u64>,
+    ) -> Result<Found, Error> {
+        let client = &self.client;
+        match (work, &self.thin) {
+            (Work::Raw(request), _) => self.make_raw(raw_calls(request, mode)).await,
+            (Work::RawBatch(operations), _) => {
+                let operations = take(operations);
+                self.make_raw([RawCall::Batch { operations, atomicity: Atomicity::PerRegion }])
+                    .await
+            }
+            (Work::Transaction(steps), Some(thin)) => {
+                Box::pin(thin::run(thin, steps, mode, tries)).await
+            }
+            (Work::Transaction(steps), None) => {
+                Box::pin(transaction::run(client, steps, mode, tries)).await
+            }
+            (Work::Changes(changes), Some(thin)) => {
+                thin.atomic_write(take(changes)).await.map(nothing)
+            }
+            (Work::Changes(changes), None) => {
+                Box::pin(client.atomic_write(take(changes))).await.map(nothing)
+            }
+            (Work::Timestamps(count), _) => client.timestamps(*count).await.map(nothing),
+            (Work::Gets(keys), _) => transaction::get(client, &self.snapshot, keys, sent).await,
+        }
+    }
+
+    async fn make_raw(&self, calls: impl IntoIterator<Item = RawCall>) -> Result<Found, Error> {
         let mut found = Found::default();
         for call in calls {
             let is_write = call.is_write();

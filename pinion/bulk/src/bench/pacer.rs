@@ -1,9 +1,9 @@
-//! Starts the calls of an open loop or a trace when they are due, each as a task.
+//! Starts the calls of an open loop or a trace when they are due.
 //!
 //! A call takes one of `connections` × `depth` slots. If none is free and the user gave no depth,
 //! it starts without one, within the bounds below. Otherwise it waits, which counts as latency.
 //!
-//! A task whose call is answered goes on with the next call if that is overdue. So an overloaded
+//! A worker whose call is answered goes on with the next call if that is overdue. So an overloaded
 //! open loop works like a closed one, and costs about as much. That spares the stores, so a run
 //! with `--deadline` has bounds that only protect the client's memory.
 //!
@@ -11,6 +11,7 @@
 //! calls may be in flight, and `spread` which connection each takes.
 
 use super::call::Call;
+use super::idle::Idle;
 use super::key_order::{KeyOrder, Ticket};
 use super::plan::{CHOSEN_BATCH_BYTES_MAX, Plan};
 use super::schedule::{CATCH_UP_MAX, LATE_MAX, Schedule};
@@ -23,7 +24,7 @@ use super::window::Window;
 use super::worker::{CallResult, Run};
 use super::{Interface, whole};
 use pinion_runtime::task::after_ready_tasks;
-use pinion_runtime::{Instant, now, sleep, spawn};
+use pinion_runtime::{Instant, now, poll_start, sleep, spawn};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -68,6 +69,21 @@ struct Flight {
     full_since: Option<Instant>,
 }
 
+/// The state that the workers of a schedule share.
+struct Workers {
+    schedule: Rc<RefCell<Schedule>>,
+    /// The mean length of a scan.
+    scan_pairs: u64,
+    idle: Idle<Job>,
+}
+
+/// A call that is due.
+struct Job {
+    call: Call,
+    planned: Instant,
+    permit: Permit,
+}
+
 /// A call's share of the [`Flight`].
 #[derive(Clone, Copy)]
 struct Permit {
@@ -90,7 +106,10 @@ impl Pacer {
     /// Makes the workload's calls at the times of a schedule.
     pub(super) async fn follow(mut self, schedule: &Rc<RefCell<Schedule>>) {
         let run = self.run.clone();
-        let pairs = whole(run.plan.shape.scan_length.mean());
+        let scan_pairs = whole(run.plan.shape.scan_length.mean());
+        let workers =
+            Rc::new(Workers { schedule: schedule.clone(), scan_pairs, idle: Idle::default() });
+        let _dismissal = workers.idle.dismiss_on_drop();
         while let Some(time) = self.wait_for_capacity().await {
             let has_failed = run.plan.options.deadline.is_none()
                 && self.flight.borrow().last != CallResult::Answered;
@@ -99,7 +118,7 @@ impl Pacer {
             let planned = run.start + due;
             self.wait(planned, time).await;
             let Some(call) = run.draw(planned) else { break };
-            self.start_drawn(call, planned, pairs, schedule.clone());
+            self.start_drawn(call, planned, &workers);
         }
         self.until(|flight| flight.calls == 0).await;
         // The throughput of a low rate would be too high without the time after its last call.
@@ -196,49 +215,17 @@ impl Pacer {
         Permit { has_slot, bytes }
     }
 
-    /// Starts a task that makes this call, and then further ones while they are overdue.
-    fn start_drawn(
-        &self,
-        mut call: Call,
-        mut planned: Instant,
-        scan_pairs: u64,
-        schedule: Rc<RefCell<Schedule>>,
-    ) {
-        let mut permit = self.admit(bytes_of(&call, &self.run, scan_pairs));
-        let run = self.run.clone();
-        let flight = self.flight.clone();
-        drop(spawn(async move {
-            let mut time = now();
-            let mut call_result = CallResult::Answered;
-            while !run.is_stopped() {
-                let connection = flight.borrow_mut().route(planned, time);
-                (time, call_result) = run.make(connection, call, planned, time).await;
-                let mut flight = flight.borrow_mut();
-                flight.spread.give_back(connection);
-                let other_bytes = flight.bytes - permit.bytes;
-                // `Flight::end` must see each failure, and the first answer after one.
-                let is_healthy = call_result == CallResult::Answered && flight.last == call_result;
-                let fits = flight.calls <= flight.window.calls() && other_bytes < flight.bytes_max;
-                if !is_healthy || !permit.has_slot && !fits {
-                    break;
-                }
-                // The calls of the present tick wait for its end, to share a packet.
-                let overdue = time.since(run.start).saturating_sub(flight.tick.length());
-                let due = schedule.borrow_mut().take_overdue(overdue);
-                let Some(due) = due else { break };
-                planned = run.start + due;
-                let Some(next) = run.draw(planned) else { break };
-                call = next;
-                permit.bytes = bytes_of(&call, &run, scan_pairs);
-                flight.bytes = other_bytes + permit.bytes;
-                flight.note_held(&run, planned, time);
-            }
-            flight.borrow_mut().end(permit, call_result);
-        }));
+    /// Gives a call to an idle worker, or to a new one.
+    fn start_drawn(&self, call: Call, planned: Instant, workers: &Rc<Workers>) {
+        let permit = self.admit(bytes_of(&call, &self.run, workers.scan_pairs));
+        let job = Job { call, planned, permit };
+        if let Some(job) = workers.idle.give(job) {
+            drop(spawn(work(self.run.clone(), self.flight.clone(), workers.clone(), job)));
+        }
     }
 
     /// Starts a task that makes a trace's call after the earlier calls of its key.
-    fn start_in_key_order(&self, call: Call, planned: Instant, bytes: u64, mut ticket: Ticket) {
+    fn start_in_key_order(&self, mut call: Call, planned: Instant, bytes: u64, mut ticket: Ticket) {
         let permit = self.admit(bytes.min(BYTES_IN_FLIGHT_MAX));
         let (run, flight) = (self.run.clone(), self.flight.clone());
         drop(spawn(async move {
@@ -257,12 +244,47 @@ impl Pacer {
                 last
             } else {
                 let connection = flight.borrow_mut().route(planned, sent);
-                let (_, call_result) = run.make(connection, call, planned, sent).await;
+                let (_, call_result) = run.make(connection, &mut call, planned, sent).await;
                 flight.borrow_mut().spread.give_back(connection);
                 call_result
             };
             flight.borrow_mut().end(permit, call_result);
         }));
+    }
+}
+
+/// Makes the calls of jobs, and after each one further calls while they are overdue.
+async fn work(run: Rc<Run>, flight: Rc<RefCell<Flight>>, workers: Rc<Workers>, mut job: Job) {
+    let desk = Rc::default();
+    loop {
+        let mut time = poll_start();
+        let mut call_result = CallResult::Answered;
+        while !run.is_stopped() {
+            let connection = flight.borrow_mut().route(job.planned, time);
+            (time, call_result) = run.make(connection, &mut job.call, job.planned, time).await;
+            let mut flight = flight.borrow_mut();
+            flight.spread.give_back(connection);
+            let other_bytes = flight.bytes - job.permit.bytes;
+            // `Flight::end` must see each failure, and the first answer after one.
+            let is_healthy = call_result == CallResult::Answered && flight.last == call_result;
+            let fits = flight.calls <= flight.window.calls() && other_bytes < flight.bytes_max;
+            if !is_healthy || !job.permit.has_slot && !fits {
+                break;
+            }
+            // The calls of the present tick wait for its end, to share a packet.
+            let overdue = time.since(run.start).saturating_sub(flight.tick.length());
+            let Some(due) = workers.schedule.borrow_mut().take_overdue(overdue) else { break };
+            job.planned = run.start + due;
+            let Some(next) = run.draw(job.planned) else { break };
+            job.call = next;
+            job.permit.bytes = bytes_of(&job.call, &run, workers.scan_pairs);
+            flight.bytes = other_bytes + job.permit.bytes;
+            flight.note_held(&run, job.planned, time);
+        }
+        flight.borrow_mut().end(job.permit, call_result);
+        drop(job);
+        let Some(next) = workers.idle.wait(&desk).await else { return };
+        job = next;
     }
 }
 

@@ -1,7 +1,7 @@
 //! One thread's part of a measurement: it draws calls, makes them and counts them. In a closed loop
 //! workers do that one call after the other; in an open loop the pacer starts each call.
 
-use super::call::{Call, Connection, Mode};
+use super::call::{Call, Connection, Mode, Work};
 use super::caller::Start;
 use super::descriptors;
 use super::meter::{Meter, Times};
@@ -10,10 +10,11 @@ use super::outcome::{Outcome, error_kind};
 use super::plan::Plan;
 use super::request::Request;
 use super::schedule::{LATE_MAX, Schedule};
+use super::shape::Kind;
 use super::workload::Generator;
 use anyhow::Context as _;
 use pinion_client::Error;
-use pinion_runtime::{Instant, now, sleep};
+use pinion_runtime::{Instant, now, poll_start, sleep};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -144,14 +145,18 @@ impl Run {
     pub(super) async fn make(
         &self,
         connection: usize,
-        mut call: Call,
+        call: &mut Call,
         planned: Instant,
         sent: Instant,
     ) -> (Instant, CallResult) {
         let (in_flight, tries) = (self.calls_in_flight.get() + 1, Cell::new(0));
         self.calls_in_flight.set(in_flight);
-        let answer = self.connections[connection].make(call.work, &self.mode, sent, &tries).await;
-        let done = now();
+        let connection = &self.connections[connection];
+        let answer = connection.make(&mut call.work, &self.mode, sent, &tries).await;
+        // The answer for one key is there when its task is polled. Others still need work then.
+        let is_at_hand =
+            call.kind != Kind::Scan && matches!(call.work, Work::Raw(_)) && answer.is_ok();
+        let done = if is_at_hand { poll_start() } else { now() };
         self.calls_in_flight.update(|calls| calls - 1);
         if let Some(first) = call.inserts {
             self.generator.borrow_mut().acknowledge(first);
@@ -170,8 +175,8 @@ impl Run {
                 step.operations += call.operations;
                 step.reads += call.reads;
                 step.not_found += found.absent;
-                call.achieved.found = *found;
-                outcome.achieved.merge(&call.achieved);
+                outcome.achieved.found.add(*found);
+                call.count_in(&mut outcome.achieved);
             }
             if let Some(meter) = &mut *self.meter.borrow_mut() {
                 meter.note(answer.is_ok().then_some(call.kind), Times { planned, sent, done });
@@ -224,8 +229,8 @@ impl Run {
 pub(super) async fn work(run: Rc<Run>, connection: usize) {
     let mut time = now();
     // The first call is made however late it is, so that a short round is never empty.
-    while let Some(call) = run.draw(time) {
-        let (done, call_result) = run.make(connection, call, time, time).await;
+    while let Some(mut call) = run.draw(time) {
+        let (done, call_result) = run.make(connection, &mut call, time, time).await;
         if call_result == CallResult::Fatal || run.end.is_some_and(|end| done >= end) {
             return;
         }
