@@ -47,6 +47,21 @@ fn an_entry_is_refused_as_soon_as_one_of_a_later_term_is_applied_before_it() {
 }
 
 #[test]
+fn an_entry_is_refused_when_one_of_another_term_is_applied_at_its_index() {
+    // The entry of term 3 can be replaced by an older one that a later leader has committed.
+    for applied_term in [2, 4] {
+        let mut awaited = AwaitedEntries::default();
+        let (lost, outcome) = proposed(7, 3);
+        awaited.push(lost);
+        let found = awaited.take(LogIndex(7), Term(applied_term), Instant::default());
+        assert!(found.is_empty(), "the caller would get the outcome of another leader's entry");
+        let outcome = outcome.now_or_never().unwrap().unwrap().outcome;
+        assert!(matches!(outcome, Outcome::Refused(Refusal::StaleCommand)));
+        assert!(awaited.is_empty());
+    }
+}
+
+#[test]
 fn who_proposed_again_at_an_index_is_told_what_became_of_its_own_entry() {
     pinion_runtime::sim::run(pinion_runtime::sim::Config::new(1), |simulation| {
         simulation.block_on(async {
