@@ -3,7 +3,9 @@
 import asyncio
 import time
 
+import pinion_kv as kv
 import pytest
+from cluster import PATIENT
 from pinion_kv._backpressure.concurrency_limit import ConcurrencyLimit, Welcome
 from pinion_kv._backpressure.gate import Gate
 from pinion_kv._backpressure.pace import Pace
@@ -64,3 +66,41 @@ def test_refusals_lower_the_bound_until_all_slots_come_back():
         assert gate.calls_max == 100
 
     asyncio.run(play())
+
+
+class CountedText(str):
+    """A value that counts how often the client has encoded it."""
+
+    encoded_count = 0
+
+    def encode(self, encoding: str = "utf-8", errors: str = "strict") -> bytes:
+        self.encoded_count += 1
+        return super().encode(encoding, errors)
+
+
+# The manual promises at most 1,000 requests and 16 MiB of values in flight.
+@pytest.mark.parametrize(
+    ("value_bytes", "in_flight_max"), [(1, 1000), (64 << 10, 256)], ids=["calls", "bytes"]
+)
+def test_a_burst_of_puts_is_encoded_only_up_to_the_bound(
+    address: str, keys: list[bytes], value_bytes: int, in_flight_max: int
+) -> None:
+    value = CountedText("v" * value_bytes)
+    count = in_flight_max + 50
+
+    async def test() -> int:
+        async with kv.AsyncClient(address, **PATIENT) as client:
+            # A loop may pause its gate until it has a connection, which would hold back the puts.
+            driver = client._drivers.current()
+            while not driver._pump or driver.gate.is_full:
+                await client.get(keys[0])
+            puts = asyncio.gather(*(client.put(keys[0], value) for _ in range(count)))
+            # All puts start in the next iteration of the loop, so none has ended when this resumes.
+            await asyncio.sleep(0)
+            encoded_at_once = value.encoded_count
+            await puts
+            assert await client.get(keys[0]) == b"v" * value_bytes
+            return encoded_at_once
+
+    assert asyncio.run(test()) == in_flight_max
+    assert value.encoded_count == count
