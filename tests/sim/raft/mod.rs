@@ -10,6 +10,7 @@ mod hibernation;
 mod invalid_messages;
 mod links;
 mod log_retention;
+mod lost_writes;
 mod membership;
 mod quorum_reads;
 mod reads;
