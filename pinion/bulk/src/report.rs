@@ -3,7 +3,7 @@
 
 use crate::options::bench::ReportArguments;
 use crate::reports::{
-    Comparison, Folder, NAMED, Row, SavedRun, Verdict, all, has_enough, latency_text, sum,
+    Attribution, Comparison, FOOTNOTE, Folder, Row, SavedRun, Verdict, has_enough, sum,
 };
 use pinion_console::failure::Failure;
 use pinion_console::printer::Output;
@@ -16,6 +16,8 @@ use std::process::ExitCode;
 
 /// The exit status when a run meets a condition of `--fail-if`.
 const CONDITION_MET: u8 = 1;
+/// The latencies that the table shows.
+const LATENCIES: [&str; 7] = ["p50", "p90", "p95", "p99", "p99.9", "p99.99", "max"];
 /// The changes against the baseline that the table shows.
 const CHANGES: [&str; 4] = ["operations_per_second", "p50", "p99", "p99.9"];
 
@@ -99,14 +101,20 @@ fn print(out: &mut impl Write, rows: &[Row<'_>], output: Output) -> std::io::Res
     if output == Output::Json {
         return rows.iter().try_for_each(|row| writeln!(out, "{}", row.json()));
     }
-    let headings = [&["run", "calls"], &NAMED.map(|(name, _)| name)[..], &["max"]].concat();
+    let headings = [&["run", "calls"], &LATENCIES[..]].concat();
     let mut latencies = Table::new(&headings);
     let absent = rows.iter().any(|row| row.not_found > Some(0)).then_some("not found");
     let mut counts =
         Table::new(&[&["run", "operations/s", "errors", "missed"], absent.as_slice()].concat());
     let mut changes = None;
+    let mut has_marks = false;
     for row in rows.iter().flat_map(|row| std::iter::once(row).chain(&row.steps)) {
-        latencies.row(latency_fields(row));
+        let times = row.figures.attribution(None);
+        latencies.row(latency_fields(row, &times));
+        if let Some(services) = times.service_row(&LATENCIES) {
+            has_marks = true;
+            latencies.row(services);
+        }
         counts.row(count_fields(row, absent.is_some()));
         if !row.changes.is_null() {
             let table = || Table::new(&[&["run", "operations/s"], &CHANGES[1..]].concat());
@@ -114,6 +122,9 @@ fn print(out: &mut impl Write, rows: &[Row<'_>], output: Output) -> std::io::Res
         }
     }
     write!(out, "latency of all answered calls\n{}", latencies.text())?;
+    if has_marks {
+        writeln!(out, "{FOOTNOTE}")?;
+    }
     write!(out, "\nthroughput and errors\n{}", counts.text())?;
     if let Some(changes) = changes {
         write!(out, "\nchange against {}\n{}", text::name(&rows[0].name), changes.text())?;
@@ -135,12 +146,9 @@ fn search_fields(row: &Row<'_>) -> Vec<String> {
     fields(row, [row.search["limit"].as_str().map(text::name), rate, change])
 }
 
-fn latency_fields(row: &Row<'_>) -> Vec<String> {
-    let calls = all(&row.figures.latencies);
-    let mut figures = vec![Some(calls.len().to_string())];
-    figures.extend(NAMED.map(|(name, _)| Some(latency_text(&calls, name))));
-    figures.push(Some(latency_text(&calls, "max")));
-    fields(row, figures)
+fn latency_fields(row: &Row<'_>, times: &Attribution) -> Vec<String> {
+    let latencies = LATENCIES.map(|name| times.cell(name));
+    fields(row, std::iter::once(times.calls.len().to_string()).chain(latencies).map(Some))
 }
 
 fn count_fields(row: &Row<'_>, has_not_found: bool) -> Vec<String> {

@@ -19,6 +19,7 @@
     reason = "the benchmark's own files, written where no core waits for them"
 )]
 
+mod attribution;
 mod cells;
 mod comparison;
 mod composed;
@@ -42,6 +43,7 @@ mod sum;
 mod timeline;
 mod verdict;
 
+pub(crate) use attribution::{Attribution, FOOTNOTE, HELD};
 pub(crate) use cells::{has_enough, latency_text, short_count, time_text};
 pub(crate) use comparison::{Comparison, Row};
 pub(crate) use condition::Condition;

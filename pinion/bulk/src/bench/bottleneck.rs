@@ -5,6 +5,7 @@ use super::plan::Plan;
 use super::stores::THROTTLED_SHARE_MIN;
 use super::{descriptors, real};
 use crate::reports::{FAILED, SATURATED, SERVICE};
+use hdrhistogram::Histogram;
 use pinion_runtime::usage::{Usage, UsageMeter};
 use pinion_runtime::{Instant, now, sleep, spawn};
 use serde_json::{Value, json};
@@ -122,10 +123,34 @@ pub(super) fn order_share(step: &Tally) -> f64 {
     waits / if is_open { seconds + waits } else { seconds.max(waits) }.max(f64::EPSILON)
 }
 
+/// The microseconds for which the stores held calls back by not answering earlier ones.
+pub(super) fn held_by_stores_us(step: &Tally) -> u64 {
+    let mut held = (step.held + step.inherited).saturating_add(step.order_waits);
+    let load = step.client.busy + step.client.waiting;
+    let longest = Duration::from_nanos(longest_service(step).unwrap_or(0));
+    if load >= SATURATED && step.stores.is_none_or(|it| it.busiest_core < SATURATED) {
+        // A saturated client reaches the bound on calls in flight by itself, because it reads
+        // answers late. It has waited for the stores only while it was idle. The longest answer is
+        // a floor for that time, since `load` may add the shares of different threads.
+        held = held.min(step.length().mul_f64((1.0 - load).max(0.0)).max(longest));
+    } else if held > step.planned_length() / BEHIND_PARTS {
+        // The backlog may have begun in the warm-up, whose holds are not counted.
+        held = held.max(Duration::from_nanos(step.lateness.as_ref().map_or(0, Histogram::max)));
+    } else if !held.is_zero() {
+        // So may a stall.
+        held = held.max(longest);
+    }
+    u64::try_from(held.as_micros()).unwrap_or(u64::MAX)
+}
+
+fn longest_service(step: &Tally) -> Option<u64> {
+    let services = step.latencies.iter().filter(|(tag, _)| tag.ends_with(SERVICE));
+    services.map(|(_, it)| it.max()).max()
+}
+
 /// Whether one slow answer explains most of the backlog. A hot key's grows from many answers.
 fn has_stalled(step: &Tally) -> bool {
-    let services = step.latencies.iter().filter(|(tag, _)| tag.ends_with(SERVICE));
-    services.map(|(_, it)| it.max()).max() > step.lateness.as_ref().map(|it| it.max() / STALL_PARTS)
+    longest_service(step) > step.lateness.as_ref().map(|it| it.max() / STALL_PARTS)
 }
 
 /// The part that limited a step.
@@ -201,6 +226,40 @@ mod tests {
         (step.end, step.client.busy) = (Duration::from_secs(2), 0.99);
         step.lateness.insert(crate::reports::histogram()).record(4_000_000).unwrap();
         assert_eq!(saturated(&step, true).0, "client");
+    }
+
+    #[test]
+    fn a_hold_counts_for_the_stores_unless_the_client_had_no_time_to_spare() {
+        for (busy, waiting, busiest_core, held_us) in [
+            (0.25, 0.25, 0.5, 8_000_000),
+            (0.375, 0.5, 0.5, 1_000_000),
+            (1.0, 0.0, 0.5, 2),
+            (1.0, 0.0, 0.9, 8_000_000),
+        ] {
+            let mut step = Tally::default();
+            step.end = Duration::from_secs(8);
+            step.held = step.end;
+            step.client = ClientUsage { busy, waiting, ..ClientUsage::default() };
+            step.stores = Some(Usage { busiest_core, ..Usage::default() });
+            let mut services = crate::reports::histogram();
+            services.record(2000).unwrap();
+            step.latencies.insert(format!("read{SERVICE}"), services);
+            assert_eq!(held_by_stores_us(&step), held_us);
+        }
+    }
+
+    #[test]
+    fn a_backlog_or_a_stall_that_began_in_the_warm_up_counts_for_the_stores() {
+        for (held_ms, seconds) in [(0, 0), (1, 3), (1000, 9)] {
+            let mut step = Tally::default();
+            step.end = Duration::from_secs(1);
+            step.held = Duration::from_millis(held_ms);
+            let mut services = crate::reports::histogram();
+            step.lateness.insert(services.clone()).record(9_000_000_000).unwrap();
+            services.record(3_000_000_000).unwrap();
+            step.latencies.insert(format!("read{SERVICE}"), services);
+            assert_eq!(held_by_stores_us(&step) / 1_000_000, seconds);
+        }
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! The counts of a measurement, step by step.
 
 use super::achieved::Achieved;
-use super::bottleneck::ClientUsage;
+use super::bottleneck::{ClientUsage, held_by_stores_us};
 use super::offered::Offered;
 use super::plan::Plan;
 use super::real;
 use super::stores::Usage;
-use crate::reports::{Latencies, add, histogram};
+use crate::reports::{Attribution, Latencies, add, histogram};
 use hdrhistogram::Histogram;
 use pinion_client::{Error, Refusal};
 use pinion_runtime::Instant;
@@ -52,6 +52,8 @@ pub(super) struct Tally {
     pub(super) calls_in_flight_max: u64,
     /// How long a thread held due calls back, because it had too many in flight.
     pub(super) held: Duration,
+    /// How long the calls that the previous step held back kept the stores busy in this one.
+    pub(super) inherited: Duration,
     /// How long a trace's calls have waited for earlier calls of their keys, added up.
     pub(super) order_waits: Duration,
     /// How long a thread waited for lines of a trace that were due.
@@ -123,7 +125,10 @@ impl Outcome {
     /// `offset`.
     pub(super) fn complete(&mut self, offset: Duration, latencies: Vec<Latencies>) {
         self.steps.retain(|step| step.start < self.elapsed);
+        let mut backlog = Duration::ZERO;
         for (step, latencies) in self.steps.iter_mut().zip(latencies) {
+            step.inherited = backlog;
+            backlog = step.last_answer.saturating_sub(step.end).min(step.held);
             step.latencies = latencies;
             step.start += offset;
             step.end = step.end.min(self.elapsed) + offset;
@@ -141,6 +146,11 @@ impl Outcome {
             whole.add(step);
         }
         whole
+    }
+
+    /// The microseconds for which the stores held calls back, in all steps.
+    pub(super) fn held_by_stores_us(&self) -> u64 {
+        self.steps.iter().map(held_by_stores_us).fold(0, u64::saturating_add)
     }
 
     pub(super) fn error_count(&self) -> u64 {
@@ -169,6 +179,12 @@ impl Tally {
 
     pub(super) fn per_second(&self, count: u64) -> f64 {
         real(count) / self.length().as_secs_f64().max(f64::EPSILON)
+    }
+
+    /// A step's calls of one tag, or else all its answered calls.
+    pub(super) fn attribution(&self, tag: Option<&str>) -> Attribution {
+        let held_us = Some(held_by_stores_us(self));
+        Attribution::new(&self.latencies, tag, held_us, self.length().as_secs_f64())
     }
 
     fn add(&mut self, other: &Self) {

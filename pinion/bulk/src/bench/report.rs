@@ -7,7 +7,7 @@ use super::plan::Plan;
 use super::schedule::LATE_MAX;
 use super::{bottleneck, real, say, tail};
 use crate::options::bench::Arrivals;
-use crate::reports::{FAILED, SERVICE, Step, all, brief, full};
+use crate::reports::{Attribution, FAILED, HELD, SERVICE, Step, brief, full};
 use hdrhistogram::Histogram;
 use pinion_console::exit;
 use pinion_console::printer::Output;
@@ -86,7 +86,27 @@ impl<'a> Report<'a> {
             format!("The client has {threads} threads, and processors for {processors} of them.")
         });
         let others = [absent, shared, other_size, order, crowded].into_iter().flatten();
-        others.chain(tail::warnings(&self.outcome.steps)).collect()
+        others.chain(tail::warnings(&self.outcome.steps)).chain(self.late_search()).collect()
+    }
+
+    /// Says so if the client's own lateness has ended a search.
+    fn late_search(&self) -> Option<String> {
+        let limit = self.plan.options.find_rate.as_ref()?;
+        let step = self.telling_step();
+        let rate = step.rate.filter(|_| step.is_kept == Some(false))?;
+        limit.is_broken_by_client(|tag| step.attribution(tag)).then(|| {
+            format!(
+                "The search was limited by the client's own lateness: at {rate}/s, the service \
+                 times keep {}.",
+                limit.text
+            )
+        })
+    }
+
+    /// The whole run's calls of one tag, or else all its answered calls.
+    fn attribution(&self, tag: Option<&str>) -> Attribution {
+        let held_us = Some(self.outcome.held_by_stores_us());
+        Attribution::new(&self.whole.latencies, tag, held_us, self.outcome.elapsed.as_secs_f64())
     }
 
     /// The exit status. A search and a run with a deadline overload the stores on purpose, so their
@@ -174,15 +194,16 @@ impl<'a> Report<'a> {
     }
 
     fn step_json(&self, step: &Tally) -> Value {
-        let calls = all(&step.latencies);
-        let kinds: Value = step.latencies.iter().map(|(tag, it)| (tag, brief(it))).collect();
+        let answered = step.attribution(None);
+        let tags = step.latencies.keys();
+        let kinds: Value = tags.map(|tag| (tag, step.attribution(Some(tag)).json(brief))).collect();
         json!({
             "rate": step.rate,
             "start_seconds": step.start.as_secs_f64(),
             "end_seconds": step.end.as_secs_f64(),
             "seconds": step.length().as_secs_f64(),
             "operations": step.operations,
-            "calls_per_second": step.per_second(calls.len()),
+            "calls_per_second": step.per_second(answered.calls.len()),
             "operations_per_second": step.per_second(step.operations),
             "errors": step.latencies.get(FAILED).map_or(0, Histogram::len),
             "missed": step.missed,
@@ -191,9 +212,10 @@ impl<'a> Report<'a> {
             "not_found": step.not_found,
             "retries": step.retries,
             "calls_in_flight_max": step.calls_in_flight_max,
-            "latency_us": brief(&calls),
+            "latency_us": answered.json(brief),
             "latency_us_by_kind": kinds,
             "lateness_us": step.lateness.as_ref().map(brief),
+            HELD: bottleneck::held_by_stores_us(step),
             "processor": bottleneck::json(step, self.plan),
             "keeps_limit": step.is_kept,
             "confirmation": step.is_confirmation,
@@ -208,7 +230,7 @@ impl<'a> Report<'a> {
         for (tag, histogram) in &whole.latencies {
             match tag.strip_suffix(SERVICE) {
                 Some(kind) => service_times.insert(kind.to_owned(), full(histogram)),
-                None => latencies.insert(tag.clone(), full(histogram)),
+                None => latencies.insert(tag.clone(), self.attribution(Some(tag)).json(full)),
             };
         }
         let is_drawn = plan.trace.is_none();
@@ -247,6 +269,7 @@ impl<'a> Report<'a> {
             "processor": bottleneck::json(self.telling_step(), plan),
         });
         summary["outcomes"] = self.offered_json(whole).into();
+        summary[HELD] = outcome.held_by_stores_us().into();
         summary["warnings"] = self.warnings().into();
         if !options.rate.is_empty() {
             summary["steps"] = outcome.steps.iter().map(|step| self.step_json(step)).collect();

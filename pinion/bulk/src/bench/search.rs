@@ -107,7 +107,9 @@ impl Search {
             step.is_kept = Some(is_kept);
             step.is_confirmation = is_confirmation;
             let verb = if is_kept { "keep" } else { "do not keep" };
-            say(format!("{rate} operations/s {verb} {}", self.limit.text));
+            let is_late = self.limit.is_broken_by_client(|tag| step.attribution(tag));
+            let why = if is_late { ": the client was late" } else { "" };
+            say(format!("{rate} operations/s {verb} {}{why}", self.limit.text));
             if !is_confirmation {
                 self.rates.note(rate, is_kept);
             } else if is_kept {

@@ -7,7 +7,7 @@ use super::phases::{Bench, Recording};
 use super::plan::Plan;
 use super::report::Report;
 use super::{descriptors, interrupt, prepare, say, threads};
-use crate::reports::{Latencies, Round};
+use crate::reports::{HELD, Latencies, Round};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pinion_runtime::wall_clock;
 use serde_json::{Value, json};
@@ -117,6 +117,7 @@ async fn serve(
             "not_found": whole.not_found,
             "retries": whole.retries,
             "missed": whole.missed,
+            HELD: outcome.held_by_stores_us(),
             "busy": outcome.busy,
             "errors": outcome.error_count(),
             "errors_by_kind": outcome.errors,

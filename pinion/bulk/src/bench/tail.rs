@@ -1,22 +1,18 @@
-//! Finds the steps of an open loop whose p99 says more about the client or the host than about the
-//! stores.
+//! Finds the steps of an open loop whose latencies say more about the client or the host than
+//! about the stores.
 //!
 //! Calls are due evenly, so whatever stops a process for 1 % of the time delays 1 % of the calls. A
 //! closed loop makes no calls meanwhile, and its p99 does not show that.
 
 use super::outcome::Tally;
 use super::stores::STOLEN_SHARE_MIN;
-use crate::reports::{FAILED, SATURATED, SERVICE, all, has_enough, histogram, micros, time_text};
+use crate::reports::{all, has_enough};
 use std::time::Duration;
 
-/// Lateness decides a p99 that is so many times that of the service times.
-const LATENESS_FACTOR: u64 = 2;
-/// Calls that were held back for one part in so many of the time make the p99 late.
-const HELD_PARTS: u32 = 100;
 /// The kernel counts stolen time in steps of 10 ms, so less than this may be one short theft.
 const STOLEN_MIN: Duration = Duration::from_millis(20);
 
-/// A sentence for each cause that has decided the p99 of some steps.
+/// A sentence for each cause that has decided a percentile of some steps.
 pub(super) fn warnings(steps: &[Tally]) -> Vec<String> {
     // The probes of a search overload the client on purpose.
     let steps = steps.iter().filter(|step| step.is_kept.is_none() || step.is_confirmation);
@@ -43,27 +39,7 @@ fn at_rate(step: &Tally) -> String {
 }
 
 fn lateness(step: &Tally) -> Option<String> {
-    let latency = p99(step)?;
-    // A client with time to spare holds calls back only because the stores do not answer.
-    let is_held = step.held + step.order_waits > step.planned_length() / HELD_PARTS;
-    if is_held && step.client.busy < SATURATED {
-        return None;
-    }
-    let mut services = histogram();
-    for (tag, times) in &step.latencies {
-        if tag.strip_suffix(SERVICE).is_some_and(|kind| kind != FAILED) {
-            services.add(times).expect("both have the same bounds");
-        }
-    }
-    let service = services.value_at_quantile(0.99);
-    (latency >= LATENESS_FACTOR * service).then(|| {
-        format!(
-            "The client's own lateness decides the p99{}: it is {}, but {} from the sending.",
-            at_rate(step),
-            time_text(micros(latency)),
-            time_text(micros(service))
-        )
-    })
+    step.attribution(None).warning(&at_rate(step))
 }
 
 fn stolen(step: &Tally) -> Option<String> {
@@ -82,6 +58,7 @@ fn stolen(step: &Tally) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reports::histogram;
 
     /// Ten seconds of an open loop, of whose 100 calls two are slow.
     fn step(latency_ms: u64, service_ms: u64) -> Tally {

@@ -84,6 +84,15 @@ impl Comparison {
             // A log alone has its errors only among its figures.
             summary["errors"] = run.whole.errors.into();
             let mut found = differences::warnings(&summary, &runs[0].summary);
+            for (index, part) in run.parts().iter().enumerate() {
+                // The probes of a search overload the client on purpose.
+                if run.summary["search"].is_null()
+                    || summary["steps"][index]["confirmation"] == true
+                {
+                    let at = part.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
+                    found.extend(part.attribution(None).warning(&at));
+                }
+            }
             if run.is_unit_assumed {
                 let text = "the log does not tell its unit, and is read as nanoseconds; see --unit";
                 found.push(text.to_owned());

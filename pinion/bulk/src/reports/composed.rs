@@ -3,7 +3,8 @@
 
 use super::differences::{OBJECTS, SETTINGS};
 use super::recorder::add;
-use super::{ALL, FAILED, Folder, Interval, Latencies, SERVICE, all, brief, full, interval_log};
+use super::{ALL, Attribution, FAILED, Folder, HELD, Interval, Latencies, SERVICE};
+use super::{brief, full, interval_log};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer as _, V2Serializer};
 use pinion_types::cold_sort::ColdCollect as _;
@@ -11,8 +12,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The counts of a summary that add up.
-const COUNTS: [&str; 7] =
-    ["operations", "reads", "not_found", "retries", "busy", "errors", "missed"];
+const COUNTS: [&str; 8] =
+    ["operations", "reads", "not_found", "retries", "busy", "errors", "missed", HELD];
 /// The fields of a description that hold for the whole, beside the settings.
 const DESCRIBED: [&str; 7] =
     ["command", "environment", "started", "stores", "seed", "key_choice", "other_value_size_bytes"];
@@ -72,7 +73,7 @@ impl Composed {
 
     /// Adds those counts of a rate that the log does not have.
     pub(super) fn add_step_counts(&mut self, step: usize, counts: &Value) {
-        add_counts(&mut self.steps[step].fields, counts, ["missed", "not_found"]);
+        add_counts(&mut self.steps[step].fields, counts, ["missed", "not_found", HELD]);
     }
 
     pub(super) fn add_interval(
@@ -102,7 +103,8 @@ impl Composed {
             let length: f64 = step.intervals.iter().map(|it| it.length.as_secs_f64()).sum();
             seconds += length;
             fields["end_seconds"] = seconds.into();
-            fields["latency_us"] = brief(&all(&step.latencies));
+            let answered = Attribution::new(&step.latencies, None, fields[HELD].as_u64(), length);
+            fields["latency_us"] = answered.json(brief);
             let calls = fields["latency_us"]["calls"].as_f64();
             fields["calls_per_second"] = calls.map(|calls| calls / length).into();
             fields["errors"] = step.latencies.get(FAILED).map_or(0, Histogram::len).into();
@@ -116,11 +118,14 @@ impl Composed {
         summary["operations_per_second"] = throughput.into();
         summary["missed_rate"] = (summary["missed"] != 0).into();
         summary["service_time_us"] = json!({});
-        summary["latency_us"][ALL] = full(&all(&self.latencies));
+        let held_us = summary[HELD].as_u64();
+        let json =
+            |tag: Option<&str>| Attribution::new(&self.latencies, tag, held_us, seconds).json(full);
+        summary["latency_us"][ALL] = json(None);
         for (tag, histogram) in &self.latencies {
             match tag.strip_suffix(SERVICE) {
                 Some(kind) => summary["service_time_us"][kind] = full(histogram),
-                None => summary["latency_us"][tag] = full(histogram),
+                None => summary["latency_us"][tag] = json(Some(tag)),
             }
         }
         summary

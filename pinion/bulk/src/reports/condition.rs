@@ -102,6 +102,11 @@ fn parse_test(figure: &str, unit: &str) -> Result<(Test, f64), &'static str> {
 }
 
 impl Latency {
+    /// The percentile as a share; `None` for the mean.
+    pub(super) fn quantile(&self) -> Option<f64> {
+        self.percentile.map(|percentile| percentile / 100.0)
+    }
+
     fn parse(figure: &str) -> Option<Self> {
         // Both the kind and the percentile may have a dot, as in `read.service.p99.9`.
         let (kind, name) = match figure.trim_end_matches(is_of_number).rfind('.') {

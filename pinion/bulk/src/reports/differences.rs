@@ -26,7 +26,7 @@ const CLUSTER: &str = "the cluster's ";
 /// Flags that the summaries of earlier versions have only in their command.
 const FLAGS: [&str; 5] = ["--one-call", "--across", "--snapshot", "--through-store", "--no-load"];
 /// The beginnings of a run's own warnings that its counts do not give.
-const CARRIED: [&str; 3] = ["Reads found", "Calls spent", "The client has"];
+const CARRIED: [&str; 4] = ["Reads found", "Calls spent", "The client has", "The search"];
 
 /// The warnings of a run that also hold for a comparison or a sum with it.
 pub(super) fn carried(summary: &Value) -> Vec<String> {

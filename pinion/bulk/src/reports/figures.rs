@@ -1,7 +1,7 @@
 //! The figures of a run, of one of its rates, or of several runs together.
 
 use super::recorder::add;
-use super::{ALL, Latencies, NAMED, all, brief, full};
+use super::{ALL, Attribution, Latencies, NAMED, all, brief, full};
 use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Value, json};
 
@@ -17,6 +17,8 @@ pub(crate) struct Figures {
     pub(crate) errors: Option<u64>,
     /// Operations that were due and not sent.
     pub(crate) missed: Option<u64>,
+    /// How long the stores held calls back.
+    pub(super) held_us: Option<u64>,
     /// The histograms by tag.
     pub(crate) latencies: Latencies,
 }
@@ -37,6 +39,7 @@ impl Figures {
             operations: parts.iter().map(|part| part.operations).fold(0, u64::saturating_add),
             errors: sum(|part| part.errors),
             missed: sum(|part| part.missed),
+            held_us: sum(|part| part.held_us),
             latencies,
         }
     }
@@ -51,10 +54,16 @@ impl Figures {
         self.seconds.filter(|seconds| *seconds > 0.0).map(|seconds| count as f64 / seconds)
     }
 
+    /// The calls of one tag, or else all answered calls.
+    pub(crate) fn attribution(&self, tag: Option<&str>) -> Attribution {
+        Attribution::new(&self.latencies, tag, self.held_us, self.seconds.unwrap_or(0.0))
+    }
+
     /// The distributions by tag, and that of all answered calls together.
     pub(super) fn latencies_json(&self) -> Value {
-        let kinds = self.latencies.iter().map(|(tag, histogram)| (tag.clone(), full(histogram)));
-        let together = (ALL.to_owned(), full(&all(&self.latencies)));
+        let json = |tag: Option<&str>| self.attribution(tag).json(full);
+        let kinds = self.latencies.keys().map(|tag| (tag.clone(), json(Some(tag))));
+        let together = (ALL.to_owned(), json(None));
         Value::Object(kinds.chain([together]).cold_collect())
     }
 

@@ -1,7 +1,8 @@
 //! The limit of `pinion bench --find-rate`: `[KIND.]FIGURE<TIME`, or several with commas.
 
-use super::condition::{Condition, Test};
-use super::{Latencies, all, micros};
+use super::condition::{Condition, Latency, Test};
+use super::{Attribution, Latencies, all, micros};
+use hdrhistogram::Histogram;
 use std::str::FromStr;
 
 /// Latencies that a rate has to keep.
@@ -20,12 +21,28 @@ impl Limit {
         self.breaches.iter().try_fold(true, |is_kept, breach| {
             let Test::Latency(latency) = &breach.test else { return None };
             let calls = latency.kind.as_ref().map_or(Some(&all), |kind| latencies.get(kind))?;
-            let nanos = match latency.percentile {
-                Some(percentile) => micros(calls.value_at_percentile(percentile)) * 1000.0,
-                None => calls.mean(),
-            };
-            (!calls.is_empty()).then_some(is_kept && nanos <= breach.limit)
+            (!calls.is_empty()).then_some(is_kept && nanos(latency, calls) <= breach.limit)
         })
+    }
+
+    /// Whether the limit is not kept, and the client's own lateness is the only reason. `calls`
+    /// gives the calls of a kind, or all answered calls.
+    pub(crate) fn is_broken_by_client(&self, calls: impl Fn(Option<&str>) -> Attribution) -> bool {
+        let is_by_client = |breach: &Condition| {
+            let Test::Latency(latency) = &breach.test else { return None };
+            let times = calls(latency.kind.as_deref());
+            let service_us = times.client_decides(latency.quantile());
+            (nanos(latency, &times.calls) > breach.limit)
+                .then_some(service_us.is_some_and(|us| us * 1000.0 <= breach.limit))
+        };
+        self.breaches.iter().filter_map(is_by_client).reduce(|all, one| all && one) == Some(true)
+    }
+}
+
+fn nanos(latency: &Latency, calls: &Histogram<u64>) -> f64 {
+    match latency.percentile {
+        Some(percentile) => micros(calls.value_at_percentile(percentile)) * 1000.0,
+        None => calls.mean(),
     }
 }
 
@@ -49,6 +66,23 @@ impl FromStr for Limit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_client_breaks_a_limit_only_if_the_stores_keep_all_of_it() {
+        let reads = crate::reports::attribution::tests::late_reads(20);
+        for (text, held_us, expected) in [
+            ("p50<2ms,read.p99<2ms", 0, true),
+            ("p99<2ms", 100_000, false),
+            ("p99<1s", 0, false),
+            ("p99<500us", 0, false),
+            ("p50<500us,p99<2ms", 0, false),
+        ] {
+            let limit: Limit = text.parse().unwrap();
+            let is_broken =
+                limit.is_broken_by_client(|tag| Attribution::new(&reads, tag, Some(held_us), 1.0));
+            assert_eq!(is_broken, expected, "{text}");
+        }
+    }
 
     #[test]
     fn a_limit_is_kept_if_all_of_its_parts_are() {

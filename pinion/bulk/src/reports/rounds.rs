@@ -16,7 +16,7 @@ pub(crate) use judgement::Answer;
 
 use super::composed::Composed;
 use super::not_found::NotFound;
-use super::{Latencies, all, histogram, micros};
+use super::{Attribution, HELD, Latencies, histogram, micros};
 use estimate::{Estimate, trimmed_mean};
 use hdrhistogram::Histogram;
 use judgement::Judgement;
@@ -27,6 +27,8 @@ use std::time::Duration;
 pub(crate) const ROUNDS_IN_TURN: usize = 2;
 /// The names of the sides of a comparison, and of their folders.
 const SIDES: [&str; 2] = ["baseline", "candidate"];
+/// The latencies that get an interval, each with its quantile.
+const JUDGED: [(&str, Option<f64>); 3] = [("p50", Some(0.5)), ("p99", Some(0.99)), ("mean", None)];
 
 /// The result of one round.
 pub(crate) struct Round {
@@ -66,6 +68,9 @@ struct Series {
     removes: bool,
     /// The sum over the rounds of the share of the time that the client's busiest thread ran.
     client_busy: f64,
+    /// For each of [`JUDGED`], its service time in microseconds in each round in which the client's
+    /// own lateness decided it.
+    late_rounds: [Vec<f64>; JUDGED.len()],
 }
 
 /// The figures of a round. Latencies are microseconds, and 0 without an answered call.
@@ -106,8 +111,13 @@ impl Rounds {
     pub(crate) fn add(&mut self, side: usize, step: usize, round: &Round) -> anyhow::Result<()> {
         let (side, summary) = (&mut self.sides[side], &round.summary);
         let count = |name: &str| summary[name].as_u64().unwrap_or(0);
-        let (seconds, calls) = (summary["seconds"].as_f64().unwrap_or(0.0), all(&round.latencies));
+        let seconds = summary["seconds"].as_f64().unwrap_or(0.0);
+        let times = Attribution::new(&round.latencies, None, summary[HELD].as_u64(), seconds);
         let series = &mut side.series[step];
+        for (late, (_, quantile)) in series.late_rounds.iter_mut().zip(JUDGED) {
+            late.extend(times.client_decides(quantile));
+        }
+        let calls = times.calls;
         series.samples.push(Sample {
             seconds,
             operations: count("operations") as f64,
@@ -164,6 +174,7 @@ impl Series {
             not_found: NotFound::default(),
             removes: false,
             client_busy: 0.0,
+            late_rounds: Default::default(),
         }
     }
 

@@ -4,7 +4,7 @@ use super::folder::{LOG, SUMMARY};
 use super::log_file::{LogFile, Unit};
 use super::recorder::add;
 use super::timeline::Timeline;
-use super::{ALL, FAILED, Figures, all, full, shown};
+use super::{ALL, FAILED, Figures, HELD, all, full, shown};
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
 use serde::Deserialize;
@@ -92,8 +92,10 @@ impl SavedRun {
             operations: counts.operations,
             errors: Some(counts.errors),
             missed: Some(counts.missed),
+            held_us: run.summary[HELD].as_u64(),
             ..run.whole
         };
+        run.summary["latency_us"][ALL] = run.whole.attribution(None).json(full);
         for (index, (step, figures)) in steps.iter().zip(&mut run.steps).enumerate() {
             // The last rate lasts until the last answer, or until the interruption.
             let end =
@@ -107,6 +109,7 @@ impl SavedRun {
                 told["operations"].as_u64().unwrap_or(calls.len().saturating_mul(counts.batch));
             figures.errors = Some(figures.latencies.get(FAILED).map_or(0, Histogram::len));
             figures.missed = Some(step.missed);
+            figures.held_us = told[HELD].as_u64();
         }
         Ok(run)
     }
@@ -146,7 +149,6 @@ impl SavedRun {
             }
         }
         summary["timeline"] = timeline.into_json();
-        summary["latency_us"][ALL] = full(&all(&whole.latencies));
         Ok(Self { summary, whole, steps: of_steps, is_unit_assumed: false })
     }
 

@@ -106,9 +106,8 @@ fn measure(test: &Test, part: &Figures, baseline: Option<&Figures>) -> Measured 
     let baseline = baseline.ok_or("the baseline did not run at this rate");
     let calls = || all(&part.latencies).len();
     match test {
-        Test::Latency(latency) => {
-            nanos(latency, part).map(|ns| (ns, format!("it is {}", time(ns))))
-        }
+        Test::Latency(latency) => nanos(latency, part)
+            .map(|ns| (ns, format!("it is {}{}", time(ns), lateness(latency, part)))),
         Test::Rise(latency) => rise("it", latency, baseline?, part),
         Test::Slower => slowdown(baseline?, part),
         Test::Throughput => throughput(part).map(|rate| (rate, format!("it is {rate:.1}/s"))),
@@ -141,7 +140,17 @@ fn rise(name: &str, latency: &Latency, baseline: &Figures, part: &Figures) -> Me
     let from = nanos(latency, baseline).map_err(|why| format!("in the baseline, {why}"))?;
     let to = nanos(latency, part)?;
     let percent = change_percent(from, to).ok_or("the baseline's latency is 0")?;
-    Ok((percent, format!("{name} rose by {percent:.1}%, from {} to {}", time(from), time(to))))
+    let [from, to] =
+        [(from, baseline), (to, part)].map(|(ns, side)| time(ns) + &lateness(latency, side));
+    Ok((percent, format!("{name} rose by {percent:.1}%, from {from} to {to}")))
+}
+
+/// The words that follow a figure if the client decides it.
+fn lateness(latency: &Latency, part: &Figures) -> String {
+    let service_us = part.attribution(latency.kind.as_deref()).client_decides(latency.quantile());
+    service_us.map_or_else(String::new, |us| {
+        format!(" (decided by the client's own lateness; {} in service time)", time(us * 1000.0))
+    })
 }
 
 fn slowdown(baseline: &Figures, part: &Figures) -> Measured {
@@ -174,7 +183,8 @@ fn time(nanos: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reports::histogram;
+    use crate::reports::attribution::tests::late_reads;
+    use crate::reports::{Comparison, Folder, HELD, composed::Composed, histogram};
 
     const PASSES: (usize, usize) = (0, 0);
     const FAILS: (usize, usize) = (1, 0);
@@ -228,6 +238,27 @@ mod tests {
         assert_eq!(check(&runs, "slower>10%"), FAILS);
         assert_eq!(check(&runs, "slower>10% errors>1%"), FAILS);
         assert_eq!(check(&runs, "slower>10% errors>2%"), PASSES);
+    }
+
+    #[test]
+    fn a_saved_run_fails_by_a_late_figure_and_says_if_the_client_decided_it() {
+        let home = tempfile::tempdir().unwrap();
+        for (held_us, is_named) in [(0, true), (100_000, false)] {
+            let folder = Folder::create(home.path(), None, "run", Duration::ZERO).unwrap();
+            let mut run = Composed::new(serde_json::json!({ "batch": 1 }), &[Some(1000)]);
+            run.add_counts(&serde_json::json!({ HELD: held_us }));
+            run.add_interval(0, Duration::from_secs(1), &late_reads(20)).unwrap();
+            run.write(&folder, false).unwrap();
+            let run = SavedRun::open(&folder.path, || None).unwrap();
+            let marks = &run.summary["latency_us"]["all"]["decided_by_client"];
+            assert_eq!(marks["p99"].is_number(), is_named);
+            let comparison = Comparison::new(vec![run]);
+            let verdict = Verdict::new(&comparison.runs, &["read.p99>9ms".parse().unwrap()]);
+            assert_eq!(verdict.failed.len(), 1);
+            for said in [verdict.failed, comparison.warnings()] {
+                assert_eq!(said.concat().contains("own lateness"), is_named, "{said:?}");
+            }
+        }
     }
 
     #[test]

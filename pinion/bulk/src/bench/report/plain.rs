@@ -4,7 +4,7 @@ use super::Report;
 use crate::bench::offered::Fate;
 use crate::bench::outcome::{Outcome, Tally};
 use crate::bench::{Interface, bottleneck, real};
-use crate::reports::{FAILED, all, latency_text, short_count};
+use crate::reports::{FAILED, FOOTNOTE, latency_text, short_count};
 use hdrhistogram::Histogram;
 use pinion_console::table::Table;
 use pinion_types::cold_sort::ColdSort as _;
@@ -21,7 +21,12 @@ impl Report<'_> {
         let options = &self.plan.options;
         self.write_counts(out)?;
         let table = if options.rate.len() > 1 { self.rates() } else { self.kinds() };
-        writeln!(out, "\n{}", table.text())?;
+        let text = table.text();
+        write!(out, "\n{text}")?;
+        if text.contains('*') {
+            writeln!(out, "{FOOTNOTE}")?;
+        }
+        writeln!(out)?;
         if options.deadline.is_some() {
             writeln!(out, "{}", self.outcomes().text())?;
         }
@@ -71,11 +76,16 @@ impl Report<'_> {
 
     fn kinds(&self) -> Table {
         let mut table = Table::new(&[&["latency", "calls"], &OF_KIND[..]].concat());
-        let kinds = self.whole.latencies.iter().map(|(tag, histogram)| (tag.as_str(), histogram));
-        for (tag, calls) in kinds.chain(self.whole.lateness.iter().map(|it| ("lateness", it))) {
-            let mut row = vec![tag.to_owned(), short_count(real(calls.len()))];
-            row.extend(OF_KIND.map(|name| latency_text(calls, name)));
-            table.row(row);
+        let mut add = |tag: &str, calls: u64, cells: [String; OF_KIND.len()]| {
+            table
+                .row([tag.to_owned(), short_count(real(calls))].into_iter().chain(cells).collect());
+        };
+        for tag in self.whole.latencies.keys() {
+            let times = self.attribution(Some(tag));
+            add(tag, times.calls.len(), OF_KIND.map(|name| times.cell(name)));
+        }
+        if let Some(lateness) = &self.whole.lateness {
+            add("lateness", lateness.len(), OF_KIND.map(|name| latency_text(lateness, name)));
         }
         table
     }
@@ -104,10 +114,10 @@ impl Report<'_> {
             steps.cold_sort_by_key(|step| step.rate);
         }
         for step in steps {
-            let calls = all(&step.latencies);
+            let times = step.attribution(None);
             let rates = [real(step.rate.unwrap_or(0)), step.per_second(step.operations)];
             let mut row = rates.map(short_count).to_vec();
-            row.extend(OF_RATE.map(|name| latency_text(&calls, name)));
+            row.extend(OF_RATE.map(|name| times.cell(name)));
             row.push(match step.is_kept {
                 Some(true) if step.is_confirmation => "yes".to_owned(),
                 Some(true) => "probe".to_owned(),
@@ -118,6 +128,9 @@ impl Report<'_> {
             row.push(short_count(real(step.latencies.get(FAILED).map_or(0, Histogram::len))));
             row.push(bottleneck::limit(step, self.plan).0.to_owned());
             table.row(row);
+            if let Some(services) = times.service_row(&OF_RATE) {
+                table.row(services);
+            }
         }
         table
     }

@@ -21,8 +21,12 @@ function hasEnough(calls, which) {
   return Math.round(calls) >= Math.round(needed);
 }
 
+// The style sheet explains a figure that the client's own lateness decides.
 function figure(latency, which) {
-  return time(hasEnough(latency.calls, which) ? latency[which] : null);
+  if (!hasEnough(latency.calls, which)) return time(null);
+  const service = latency.decided_by_client?.[which];
+  const text = time(latency[which]);
+  return service == null ? text : element("data", { "data-service": time(service) }, text);
 }
 
 // A percentile of each interval that has enough calls for it.

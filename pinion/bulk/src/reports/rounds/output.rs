@@ -1,7 +1,7 @@
 //! Rounds as JSON, as text, and as a folder.
 
 use super::estimate::Estimate;
-use super::{Answer, Figure, Look, Rounds, SIDES, Series};
+use super::{Answer, Figure, JUDGED, Look, Rounds, SIDES, Series};
 use crate::reports::{
     Folder, SATURATED, brief, differences, has_enough, latency_text, short_count, time_text,
 };
@@ -77,6 +77,8 @@ impl Rounds {
                     busy * 100.0
                 ));
             }
+            let rates = side.series.iter().zip(&self.rates);
+            warnings.extend(rates.flat_map(|(series, rate)| lateness(series, *rate)));
             warnings.into_iter().map(move |warning| format!("{name}: {warning}"))
         });
         of_sides.collect()
@@ -145,4 +147,19 @@ impl Rounds {
         }
         folder.publish(data)
     }
+}
+
+/// A sentence for each figure that the client has decided in some rounds.
+fn lateness(series: &Series, rate: Option<u64>) -> impl Iterator<Item = String> {
+    JUDGED.into_iter().zip(&series.late_rounds).filter_map(move |((name, _), services)| {
+        let longest = services.iter().copied().reduce(f64::max)?;
+        Some(format!(
+            "the client's own lateness decides the {name} at {}/s in {} of {} rounds; in those it \
+             is at most {} in service time",
+            rate?,
+            services.len(),
+            series.samples.len(),
+            time_text(longest)
+        ))
+    })
 }

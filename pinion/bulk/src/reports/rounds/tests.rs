@@ -136,3 +136,19 @@ fn a_loss_stands_if_the_workload_removes_records_and_a_busy_client_is_named() {
         assert!(said.contains("found nothing, but") && said.matches("% busy").count() == 1);
     }
 }
+
+#[test]
+fn rounds_in_which_the_client_decides_a_figure_are_counted() {
+    let mut rounds = Rounds::new(vec![json!({})], &[Some(1000)], 10.0);
+    for held_us in [0, 100_000, 0] {
+        let summary = json!({ "seconds": 1.0, "operations": 1000, HELD: held_us });
+        let latencies = crate::reports::attribution::tests::late_reads(20);
+        rounds.add(0, 0, &Round { summary, latencies }).unwrap();
+    }
+    let said = rounds.warnings().concat();
+    assert!(
+        said.contains("p99 at 1000/s in 2 of 3 rounds; in those it is at most 1.00ms"),
+        "{said}"
+    );
+    assert!(!said.contains("p50"), "{said}");
+}
