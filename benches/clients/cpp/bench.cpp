@@ -5,33 +5,108 @@
 #include <pinion/client.h>
 #include <sys/resource.h>
 
+#include <chrono>
+#include <fstream>
+#include <limits>
+#include <map>
+
 namespace {
 
-constexpr size_t KEYS = 4096;
+constexpr std::string_view PREFIX = "bench/";
 constexpr size_t KEY_DIGITS = 8;
-constexpr size_t VALUE_BYTES = 100;
 
-struct Run {
-  bool isPut;
+using Pairs = std::vector<pinion::Pair>;
+// Makes one operation, and checks the answer.
+using Operate = std::function<kj::Promise<void>(const pinion::Pair&)>;
+
+// Makes operations that go round the pairs.
+class Callers {
+ public:
+  Callers(const Pairs& pairs, size_t inFlight) : pairs(pairs), inFlight(inFlight) {}
+
+  kj::Promise<void> run(Operate next, size_t calls) {
+    operate = std::move(next);
+    count = calls;
+    started = 0;
+    auto callers = kj::heapArrayBuilder<kj::Promise<void>>(inFlight);
+    while (!callers.isFull()) callers.add(callUntilEnd());
+    return kj::joinPromises(callers.finish());
+  }
+
+ private:
+  kj::Promise<void> callUntilEnd() {
+    if (started == count) return kj::READY_NOW;
+    return operate(pairs[started++ % pairs.size()]).then([this] { return callUntilEnd(); });
+  }
+
+  const Pairs& pairs;
   size_t inFlight;
-  size_t count;
+  Operate operate;
+  size_t count = 0;
+  size_t started = 0;
 };
 
 class Header {
  public:
-  explicit Header(const char* address) : client(*io.provider, {address}) {}
+  Header(const char* address, const Pairs& pairs) : pairs(pairs), client(*io.provider, {address}) {}
 
-  kj::WaitScope& scope() { return io.waitScope; }
-
-  kj::Promise<void> put(const pinion::Pair& pair) { return client.put(pair.key, pair.value); }
-
-  kj::Promise<void> get(const pinion::Pair& pair) {
-    return client.get(pair.key).then([&pair](const pinion::Value& value) {
-      KJ_REQUIRE(value == pair.value, "a get has returned a wrong value");
-    });
+  void run(const std::string& operation, Callers& callers, size_t count) {
+    if (operation != "watch") return callers.run(named(operation), count).wait(io.waitScope);
+    auto watch = client.watch(range).wait(io.waitScope);
+    auto received = receive(watch, count).eagerlyEvaluate(nullptr);
+    callers.run(named("put"), count).wait(io.waitScope);
+    received.wait(io.waitScope);
   }
 
  private:
+  static auto checker(const pinion::Pair& pair) {
+    return [&pair](const pinion::Value& value) { KJ_REQUIRE(value == pair.value); };
+  }
+
+  Operate named(const std::string& operation) {
+    std::map<std::string, Operate> operations;
+    operations["get"] = [this](auto& pair) { return client.get(pair.key).then(checker(pair)); };
+    operations["put"] = [this](auto& pair) { return client.put(pair.key, pair.value); };
+    operations["scan"] = [this](auto&) {
+      auto scan = kj::heap<pinion::Scan>(client.scan(range));
+      auto pages = readPages(*scan, 0);
+      return pages.attach(kj::mv(scan));
+    };
+    operations["swap"] = [this](auto& pair) {
+      auto swap = client.compareAndSwap(pair.key, pair.value, pair.value);
+      return swap.then([](bool isSwapped) { KJ_REQUIRE(isSwapped); });
+    };
+    operations["transaction"] = [this](const pinion::Pair& pair) {
+      return client.transact([&pair](pinion::Transaction& txn) {
+        auto read = txn.get(pair.key).then(checker(pair));
+        return read.then([&pair, &txn] { txn.put(pair.key, pair.value); });
+      });
+    };
+    KJ_REQUIRE(operations.count(operation) > 0, "there is no such operation");
+    return operations[operation];
+  }
+
+  kj::Promise<void> readPages(pinion::Scan& scan, size_t seen) {
+    return scan.next().then([this, &scan, seen](const Pairs& page) mutable -> kj::Promise<void> {
+      for (const auto& pair : page) KJ_REQUIRE(pair.value == pairs.at(seen++).value);
+      if (!page.empty()) return readPages(scan, seen);
+      KJ_REQUIRE(seen == pairs.size(), "a scan has missed keys");
+      return kj::READY_NOW;
+    });
+  }
+
+  kj::Promise<void> receive(pinion::Watch& watch, size_t count) {
+    if (count == 0) return kj::READY_NOW;
+    return watch.next().then([this, &watch, count](const std::vector<pinion::Event>& events) {
+      for (const auto& event : events) {
+        KJ_REQUIRE(event.value == pairs.at(std::stoul(event.key.substr(PREFIX.size()))).value);
+      }
+      return receive(watch, count - std::min(count, events.size()));
+    });
+  }
+
+  const Pairs& pairs;
+  pinion::Range range = pinion::Range::prefix(std::string(PREFIX));
   kj::AsyncIoContext io = kj::setupAsyncIo();
   pinion::Client client;
 };
@@ -40,10 +115,16 @@ class Stock {
  public:
   explicit Stock(const char* address) : store(address) { raw.whenResolved().wait(store.scope); }
 
-  kj::WaitScope& scope() { return store.scope; }
+  void run(const std::string& operation, Callers& callers, size_t count) {
+    bool isPut = operation == "put";
+    KJ_REQUIRE(isPut || operation == "get", "there is no such operation");
+    auto operate = [this, isPut](auto& pair) { return isPut ? put(pair) : get(pair); };
+    callers.run(operate, count).wait(store.scope);
+  }
 
+ private:
   kj::Promise<void> put(const pinion::Pair& pair) {
-    auto request = raw.putRequest(capnp::MessageSize{16 + VALUE_BYTES / 8, 0});
+    auto request = raw.putRequest(capnp::MessageSize{16 + pair.value.size() / 8, 0});
     request.setKey(data(pair.key));
     request.setValue(data(pair.value));
     return request.send().then([](auto answer) { KJ_REQUIRE(answer.isDone(), answer); });
@@ -59,7 +140,6 @@ class Stock {
     });
   }
 
- private:
   static capnp::Data::Reader data(const std::string& text) {
     return kj::arrayPtr(text.data(), text.size()).asBytes();
   }
@@ -75,60 +155,48 @@ double processorMicroseconds() {
   return 1e6 * seconds + static_cast<double>(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec);
 }
 
+Pairs readPairs(const char* path, size_t valueBytes) {
+  std::ifstream file(path, std::ios::binary);
+  Pairs pairs;
+  std::string value(valueBytes, '\0');
+  while (file.read(value.data(), static_cast<std::streamsize>(valueBytes))) {
+    std::string digits = std::to_string(pairs.size());
+    digits.insert(0, KEY_DIGITS - digits.size(), '0');
+    pairs.push_back({std::string(PREFIX) + digits, value});
+  }
+  KJ_REQUIRE(!pairs.empty(), "the file has no values", path);
+  return pairs;
+}
+
 template <typename Side>
-class Load {
- public:
-  explicit Load(const char* address) : side(address) {
-    for (size_t number = 0; number < KEYS; number++) {
-      std::string digits = std::to_string(number);
-      std::string key = "bench/" + std::string(KEY_DIGITS - digits.size(), '0') + digits;
-      pairs.push_back({key, key + std::string(VALUE_BYTES - key.size(), '.')});
-    }
-  }
-
-  // Returns the microseconds for a key.
-  double measure(Run measured) {
-    play({true, measured.inFlight, KEYS});
-    play({measured.isPut, measured.inFlight, measured.count / 5});
-    double before = processorMicroseconds();
-    play(measured);
-    return (processorMicroseconds() - before) / static_cast<double>(measured.count);
-  }
-
- private:
-  void play(Run next) {
-    run = next;
-    started = 0;
-    auto callers = kj::heapArrayBuilder<kj::Promise<void>>(run.inFlight);
-    while (!callers.isFull()) callers.add(callUntilEnd());
-    kj::joinPromises(callers.finish()).wait(side.scope());
-  }
-
-  kj::Promise<void> callUntilEnd() {
-    if (started == run.count) return kj::READY_NOW;
-    const pinion::Pair& pair = pairs[started++ % KEYS];
-    return (run.isPut ? side.put(pair) : side.get(pair)).then([this] { return callUntilEnd(); });
-  }
-
-  Side side;
-  std::vector<pinion::Pair> pairs;
-  Run run{};
-  size_t started = 0;
-};
+void measure(Side&& side, const std::string& operation, Callers& callers, size_t count) {
+  side.run(operation, callers, count / 5 + 1);
+  std::cout << "warm" << std::endl;
+  std::cin.ignore(std::numeric_limits<std::streamsize>::max());
+  auto began = std::chrono::steady_clock::now();
+  double before = processorMicroseconds();
+  side.run(operation, callers, count);
+  double spent = processorMicroseconds() - before;
+  std::chrono::duration<double> took = std::chrono::steady_clock::now() - began;
+  auto calls = static_cast<double>(count);
+  std::cout << "{\"cpu_us\": " << spent / calls << ", \"per_second\": " << calls / took.count()
+            << '}' << std::endl;
+}
 
 }  // namespace
 
 int main(int argc, char** argv) try {
-  KJ_REQUIRE(argc == 6, "usage: bench header|stock HOST:PORT get|put IN_FLIGHT COUNT");
+  KJ_REQUIRE(argc == 8, "usage: see benches/clients/README.md");
   std::string side = argv[1];
-  std::string operation = argv[3];
-  Run run{operation == "put", std::stoul(argv[4]), std::stoul(argv[5])};
-  KJ_REQUIRE(side == "header" || side == "stock", "the side must be header or stock");
-  KJ_REQUIRE(run.isPut || operation == "get", "the operation must be get or put");
-  KJ_REQUIRE(run.inFlight > 0 && run.count > 0, "IN_FLIGHT and COUNT must be positive");
-  double microseconds =
-      side == "header" ? Load<Header>(argv[2]).measure(run) : Load<Stock>(argv[2]).measure(run);
-  std::cout << "{\"cpu_us_per_key\": " << microseconds << "}\n";
+  Pairs pairs = readPairs(argv[6], std::stoul(argv[7]));
+  Callers callers(pairs, std::stoul(argv[4]));
+  size_t count = std::stoul(argv[5]);
+  if (side == "header") {
+    measure(Header(argv[2], pairs), argv[3], callers, count);
+  } else {
+    KJ_REQUIRE(side == "stock", "the side must be header or stock");
+    measure(Stock(argv[2]), argv[3], callers, count);
+  }
 } catch (const kj::Exception& error) {
   std::cerr << error.getDescription().cStr() << '\n';
   return 1;

@@ -1,40 +1,36 @@
-// Bench measures the processor time that a Go client takes for a key. See ../README.md.
+// Bench measures the processor time that a Go client takes for an operation.
+// See ../README.md.
 package main
 
 import (
 	"bytes"
-	"context"
 	"fmt"
+	"io"
 	"log"
 	"math"
 	"os"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/gomodule/redigo/redis"
-	"pinion.invalid/pinion"
 )
 
-const (
-	keyCount   = 4096
-	valueBytes = 100
-)
+const prefix = "bench/"
 
 var (
-	keys   [keyCount]string
-	values [keyCount][]byte
+	keys   []string
+	values [][]byte
 )
 
 // A side makes count operations of this name.
 type side func(operation string, inFlight, count int)
 
 func main() {
-	if len(os.Args) != 6 {
-		log.Fatal("usage: bench pinion|redigo|redigo-pool HOST:PORT OPERATION IN_FLIGHT COUNT")
+	if len(os.Args) != 8 {
+		log.Fatal("usage: see benches/clients/README.md")
 	}
 	open, ok := map[string]func(string) side{
 		"pinion": openPinion, "redigo": openRedigo, "redigo-pool": openRedigoPool,
@@ -44,35 +40,23 @@ func main() {
 	}
 	operation := os.Args[3]
 	inFlight, count := must(strconv.Atoi(os.Args[4])), must(strconv.Atoi(os.Args[5]))
-	for i := range keys {
-		keys[i] = fmt.Sprintf("bench/%08d", i)
-		values[i] = []byte(keys[i] + strings.Repeat(".", valueBytes-len(keys[i])))
+	content := must(os.ReadFile(os.Args[6]))
+	for size := must(strconv.Atoi(os.Args[7])); len(content) > 0; content = content[size:] {
+		keys = append(keys, fmt.Sprintf("%s%08d", prefix, len(keys)))
+		values = append(values, content[:size])
 	}
 	run := open(os.Args[2])
-	if operation == "get" || operation == "put" {
-		run("put", inFlight, keyCount)
-	}
-	run(operation, inFlight, count/5)
+	run(operation, inFlight, count/5+1)
 	fmt.Println("warm")
+	must(io.ReadAll(os.Stdin))
 	tries.Store(0)
 	began, before := time.Now(), processorTime()
 	run(operation, inFlight, count)
 	spent, calls := processorTime()-before, float64(count)
 	fmt.Printf(
-		"{\"cpu_us_per_key\": %.3f, \"per_second\": %.3f, \"tries\": %.3f}\n",
+		"{\"cpu_us\": %.3f, \"per_second\": %.3f, \"tries\": %.3f}\n",
 		spent.Seconds()*1e6/calls, calls/time.Since(began).Seconds(), float64(tries.Load())/calls,
 	)
-}
-
-func openPinion(address string) side {
-	ctx, client := context.Background(), must(pinion.New([]string{address}))
-	return withGoroutines(map[string]func(i int){
-		"get":      func(i int) { checkValue(i, must(client.Get(ctx, keys[i%keyCount]))) },
-		"put":      func(i int) { check(client.Put(ctx, keys[i%keyCount], values[i%keyCount])) },
-		"read":     func(int) { balance(must(client.Snapshot().Get(ctx, anyAccount()))) },
-		"transfer": func(int) { must(client.Transact(ctx, transfer())) },
-		"large":    func(i int) { must(client.Transact(ctx, writeLarge(i))) },
-	})
 }
 
 func openRedigoPool(address string) side {
@@ -87,12 +71,12 @@ func openRedigoPool(address string) side {
 		return reply
 	}
 	return withGoroutines(map[string]func(i int){
-		"get": func(i int) { checkValue(i, must(redis.Bytes(do("GET", keys[i%keyCount]), nil))) },
-		"put": func(i int) { checkOK(do("SET", keys[i%keyCount], values[i%keyCount])) },
+		"get": func(i int) { checkValue(i, must(redis.Bytes(do("GET", keys[i]), nil))) },
+		"put": func(i int) { checkOK(do("SET", keys[i], values[i])) },
 	})
 }
 
-// withGoroutines gives each call in flight a goroutine.
+// withGoroutines gives each call in flight a goroutine. An operation gets the index of a pair.
 func withGoroutines(operations map[string]func(i int)) side {
 	return func(operation string, inFlight, count int) {
 		operate, ok := operations[operation]
@@ -107,7 +91,7 @@ func withGoroutines(operations map[string]func(i int)) side {
 			go func() {
 				defer callers.Done()
 				for i := next(); i < count; i = next() {
-					operate(i)
+					operate(i % len(keys))
 				}
 			}()
 		}
@@ -129,15 +113,15 @@ func openRedigo(address string) side {
 			}
 			for i := first; i < end; i++ {
 				if isPut {
-					check(connection.Send("SET", keys[i%keyCount], values[i%keyCount]))
+					check(connection.Send("SET", keys[i%len(keys)], values[i%len(keys)]))
 				} else {
-					check(connection.Send("GET", keys[i%keyCount]))
+					check(connection.Send("GET", keys[i%len(keys)]))
 				}
 			}
 			check(connection.Flush())
 			for i := first; i < end; i++ {
 				if !isPut {
-					checkValue(i, must(redis.Bytes(connection.Receive())))
+					checkValue(i%len(keys), must(redis.Bytes(connection.Receive())))
 				} else {
 					checkOK(must(connection.Receive()))
 				}
@@ -147,8 +131,8 @@ func openRedigo(address string) side {
 }
 
 func checkValue(i int, value []byte) {
-	if !bytes.Equal(value, values[i%keyCount]) {
-		log.Fatalf("%s has the value %q", keys[i%keyCount], value)
+	if !bytes.Equal(value, values[i]) {
+		log.Fatalf("%s has the value %q", keys[i], value)
 	}
 }
 

@@ -43,6 +43,18 @@ func transfer() func(*pinion.Txn) error {
 	}
 }
 
+// rewrite returns a function that reads a key, and writes its value again.
+func rewrite(i int) func(*pinion.Txn) error {
+	return func(tx *pinion.Txn) error {
+		value, err := tx.Get(keys[i])
+		if err != nil {
+			return err
+		}
+		checkValue(i, value)
+		return tx.Put(keys[i], values[i])
+	}
+}
+
 // writeLarge returns a function that writes 4 MiB to keys of its own.
 func writeLarge(number int) func(*pinion.Txn) error {
 	return func(tx *pinion.Txn) error {

@@ -1,15 +1,15 @@
-"""Measures a client's processor time for a key. See ../README.md."""
+"""Measures a client's processor time for an operation. See ../README.md."""
 
 from __future__ import annotations
 
 import asyncio
-import functools
 import json
 import random
 import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pinion_kv as kv
@@ -17,157 +17,205 @@ import redis
 import redis.asyncio
 from redis.utils import HIREDIS_AVAILABLE
 
-KEYS = [b"bench/%08d" % number for number in range(4096)]
-VALUES = {key: key.ljust(100, b".") for key in KEYS}
+PREFIX = b"bench/"
+BATCH_KEYS = 32
 ACCOUNTS = [b"account/%05d" % number for number in range(64_000)]
+KEYS: list[bytes] = []
+VALUES: list[bytes] = []
 
-Pair = tuple[bytes, bytes]
-
-# Runs an operation on each of these keys, and checks the answers.
-Work = Callable[[str, Sequence[bytes]], None]
+# Makes one operation on the pair with each of these indexes, and checks the answers.
+Work = Callable[[Sequence[int]], object]
 
 
 def check(is_right: bool) -> None:
     if not is_right:
-        sys.exit("a get has returned a wrong value")
+        sys.exit("an answer is wrong")
 
 
-def concurrent(
-    get: Callable[[bytes], Awaitable[Any]],
-    put: Callable[[bytes, bytes], Awaitable[Any]],
-    in_flight: int,
-) -> Work:
+def batch_at(index: int) -> slice:
+    first = index * BATCH_KEYS % len(KEYS)
+    return slice(first, first + BATCH_KEYS)
+
+
+def move_one(
+    txn: kv.Transaction | kv.AsyncTransaction, accounts: list[bytes], found: Sequence[Any]
+) -> None:
+    txn.put(accounts[0], b"%d" % (int(found[0]) - 1))
+    txn.put(accounts[1], b"%d" % (int(found[1]) + 1))
+
+
+class Awaited:
+    """The operations with asyncio. redis-py has only `get` and `put`."""
+
+    def __init__(self, client: Any, put: Callable[[bytes, bytes], Awaitable[Any]]) -> None:
+        self.client = client
+        self.write = put
+
+    async def get(self, index: int) -> None:
+        check(await self.client.get(KEYS[index]) == VALUES[index])
+
+    async def put(self, index: int) -> None:
+        await self.write(KEYS[index], VALUES[index])
+
+    async def batch_get(self, index: int) -> None:
+        batch = batch_at(index)
+        check(await self.client.batch_get(KEYS[batch]) == VALUES[batch])
+
+    async def batch_put(self, index: int) -> None:
+        batch = batch_at(index)
+        await self.client.batch_put(zip(KEYS[batch], VALUES[batch]))
+
+    async def scan(self, _: int) -> None:
+        expected = iter(VALUES)
+        async for _key, value in self.client.scan(prefix=PREFIX):
+            check(value == next(expected))
+        check(next(expected, None) is None)
+
+    async def swap(self, index: int) -> None:
+        check(await self.client.compare_and_swap(KEYS[index], VALUES[index], VALUES[index]))
+
+    async def delete_range(self, index: int) -> None:
+        await self.client.delete_range(KEYS[index], KEYS[index] + b"/")
+
+    async def transaction(self, index: int) -> None:
+        async def attempt(txn: kv.AsyncTransaction) -> None:
+            check(await txn.get(KEYS[index]) == VALUES[index])
+            txn.put(KEYS[index], VALUES[index])
+
+        await self.client.transact(attempt)
+
+    async def lock(self, index: int) -> None:
+        await (await self.client.lock(KEYS[index])).release()
+
+    async def transfer(self, _: int) -> None:
+        accounts = random.sample(ACCOUNTS, 2)
+
+        async def attempt(txn: kv.AsyncTransaction) -> None:
+            move_one(txn, accounts, await txn.batch_get(accounts))
+
+        await self.client.transact(attempt)
+
+    async def run(self, operation: str, in_flight: int, indexes: Sequence[int]) -> None:
+        if operation == "watch":
+            async with await self.client.watch(prefix=PREFIX) as watch:
+                puts = self.run("put", in_flight, indexes)
+                await asyncio.gather(puts, receive(watch, len(indexes)))
+            return
+        operate = getattr(self, operation.replace("-", "_"))
+
+        async def caller(own: Sequence[int]) -> None:
+            for index in own:
+                await operate(index)
+
+        await asyncio.gather(*(caller(indexes[n::in_flight]) for n in range(in_flight)))
+
+
+async def receive(watch: kv.AsyncWatch, count: int) -> None:
+    while count > 0:
+        for event in (await watch.__anext__()).events:
+            check(event.value == VALUES[int(event.key[len(PREFIX) :])])
+            count -= 1
+
+
+def with_tasks(operations: Awaited, operation: str, in_flight: int) -> Work:
     loop = asyncio.new_event_loop()
-
-    async def caller(operation: str, keys: Sequence[bytes]) -> None:
-        for key in keys:
-            if operation == "get":
-                check(await get(key) == VALUES[key])
-            else:
-                await put(key, VALUES.get(key, b""))
-
-    async def callers(operation: str, keys: Sequence[bytes]) -> None:
-        await asyncio.gather(*(caller(operation, keys[n::in_flight]) for n in range(in_flight)))
-
-    return lambda operation, keys: loop.run_until_complete(callers(operation, keys))
+    return lambda indexes: loop.run_until_complete(operations.run(operation, in_flight, indexes))
 
 
-def blocking(get: Callable[[bytes], Any], put: Callable[[bytes, bytes], Any]) -> Work:
-    def work(operation: str, keys: Sequence[bytes]) -> None:
-        for key in keys:
-            if operation == "get":
-                check(get(key) == VALUES[key])
-            else:
-                put(key, VALUES[key])
+def with_threads(client: Any, put: Callable[..., Any], operation: str, in_flight: int) -> Work:
+    def transfer(_: int) -> None:
+        accounts = random.sample(ACCOUNTS, 2)
+        client.transact(lambda txn: move_one(txn, accounts, txn.batch_get(accounts)))
+
+    operations: dict[str, Callable[[int], object]] = {
+        "get": lambda index: check(client.get(KEYS[index]) == VALUES[index]),
+        "put": lambda index: put(KEYS[index], VALUES[index]),
+        "transfer": transfer,
+    }
+    operate = operations[operation]
+    threads = ThreadPoolExecutor(in_flight)
+
+    def caller(own: Sequence[int]) -> None:
+        for index in own:
+            operate(index)
+
+    return lambda indexes: list(
+        threads.map(caller, (indexes[n::in_flight] for n in range(in_flight)))
+    )
+
+
+def batched(send: Callable[[Sequence[int]], list[Any]], is_get: bool, size: int) -> Work:
+    """Both libraries raise an exception for a put that fails."""
+
+    def work(indexes: Sequence[int]) -> None:
+        for first in range(0, len(indexes), size):
+            batch = indexes[first : first + size]
+            answers = send(batch)
+            check(not is_get or answers == [VALUES[index] for index in batch])
 
     return work
 
 
-def batched(send: Callable[[str, Sequence[bytes]], list[Any]], done: object, size: int) -> Work:
-    def work(operation: str, keys: Sequence[bytes]) -> None:
-        for first in range(0, len(keys), size):
-            batch = keys[first : first + size]
-            expected = [VALUES[key] if operation == "get" else done for key in batch]
-            check(send(operation, batch) == expected)
-
-    return work
-
-
-def with_pinion(way: str, address: str, in_flight: int) -> Work:
+def with_pinion(way: str, address: str, operation: str, in_flight: int) -> Work:
     if way == "async":
         awaited = kv.AsyncClient(address)
-        return concurrent(awaited.get, awaited.put, in_flight)
+        return with_tasks(Awaited(awaited, awaited.put), operation, in_flight)
     client = kv.Client(address)
+    if way == "blocking":
+        return with_threads(client, client.put, operation, in_flight)
 
-    def send(operation: str, keys: Sequence[bytes]) -> list[Any]:
+    def send(batch: Sequence[int]) -> list[Any]:
         if operation == "get":
-            return client.batch([kv.Get(key) for key in keys])
-        return client.batch([kv.Put(key, VALUES[key]) for key in keys])
+            return client.batch([kv.Get(KEYS[index]) for index in batch])
+        return client.batch([kv.Put(KEYS[index], VALUES[index]) for index in batch])
 
-    return batched(send, None, in_flight) if way == "batch" else blocking(client.get, client.put)
+    return batched(send, operation == "get", in_flight)
 
 
-def with_redis(way: str, address: str, in_flight: int) -> Work:
+def with_redis(way: str, address: str, operation: str, in_flight: int) -> Work:
     if not HIREDIS_AVAILABLE:
         sys.exit("redis-py does not find hiredis")
     if way == "async":
         awaited = redis.asyncio.Redis.from_url(f"redis://{address}")
-        return concurrent(awaited.get, awaited.set, in_flight)
+        return with_tasks(Awaited(awaited, awaited.set), operation, in_flight)
     client = redis.Redis.from_url(f"redis://{address}")
+    if way == "blocking":
+        return with_threads(client, client.set, operation, in_flight)
 
-    def send(operation: str, keys: Sequence[bytes]) -> list[Any]:
+    def send(batch: Sequence[int]) -> list[Any]:
         pipeline = client.pipeline(transaction=False)
-        for key in keys:
+        for index in batch:
             if operation == "get":
-                pipeline.get(key)
+                pipeline.get(KEYS[index])
             else:
-                pipeline.set(key, VALUES[key])
+                pipeline.set(KEYS[index], VALUES[index])
         return list(pipeline.execute())
 
-    return batched(send, True, in_flight) if way == "batch" else blocking(client.get, client.set)
+    return batched(send, operation == "get", in_flight)
 
 
-def move_one(txn: kv.Transaction | kv.AsyncTransaction, pair: Pair, found: Sequence[Any]) -> None:
-    txn.put(pair[0], b"%d" % (int(found[0]) - 1))
-    txn.put(pair[1], b"%d" % (int(found[1]) + 1))
-
-
-def with_other_account(account: bytes) -> Pair:
-    while (other := random.choice(ACCOUNTS)) == account:
-        pass
-    return account, other
-
-
-def transfers(way: str, address: str, in_flight: int) -> Work:
-    """Each key is the account that a transfer debits. Blocking callers are threads."""
-    if way == "async":
-        awaited = kv.AsyncClient(address)
-
-        async def transfer(account: bytes, _: bytes) -> None:
-            pair = with_other_account(account)
-
-            async def attempt(txn: kv.AsyncTransaction) -> None:
-                move_one(txn, pair, await txn.batch_get(pair))
-
-            await awaited.transact(attempt)
-
-        return concurrent(awaited.get, transfer, in_flight)
-    client = kv.Client(address)
-    threads = ThreadPoolExecutor(in_flight)
-
-    def caller(accounts: Sequence[bytes]) -> None:
-        for pair in map(with_other_account, accounts):
-            client.transact(functools.partial(blocking_attempt, pair))
-
-    def work(_: str, accounts: Sequence[bytes]) -> None:
-        list(threads.map(caller, (accounts[n::in_flight] for n in range(in_flight))))
-
-    return work
-
-
-def blocking_attempt(pair: Pair, txn: kv.Transaction) -> None:
-    move_one(txn, pair, txn.batch_get(pair))
-
-
-def main(side: str, address: str, operation: str, in_flight: str, count: str) -> None:
+def main(
+    side: str, address: str, operation: str, in_flight: str, count: str, file: str, value_bytes: str
+) -> None:
+    content = Path(file).read_bytes()
+    size = int(value_bytes)
+    VALUES.extend(content[at : at + size] for at in range(0, len(content), size))
+    KEYS.extend(PREFIX + b"%08d" % index for index in range(len(VALUES)))
     library, _, way = side.partition("-")
-    if operation == "transfer":
-        work = transfers(way, address, int(in_flight))
-        keys = random.choices(ACCOUNTS, k=int(count))
-    else:
-        work = {"pinion": with_pinion, "redis": with_redis}[library](way, address, int(in_flight))
-        keys = [KEYS[number % len(KEYS)] for number in range(int(count))]
-        work("put", KEYS)
-    work(operation, keys[: len(keys) // 5])
+    connect = {"pinion": with_pinion, "redis": with_redis}[library]
+    work = connect(way, address, operation, int(in_flight))
+    indexes = [number % len(KEYS) for number in range(int(count))]
+    work(indexes[: len(indexes) // 5 + 1])
     print("warm", flush=True)
+    sys.stdin.read()
     began = time.monotonic()
     before = time.process_time()
-    work(operation, keys)
+    work(indexes)
     figures = {
-        "cpu_us_per_key": (time.process_time() - before) / len(keys) * 1e6,
-        "per_second": len(keys) / (time.monotonic() - began),
+        "cpu_us": (time.process_time() - before) / len(indexes) * 1e6,
+        "per_second": len(indexes) / (time.monotonic() - began),
     }
-    print(json.dumps(figures))
+    print(json.dumps(figures), flush=True)
 
 
 if __name__ == "__main__":

@@ -6,24 +6,20 @@ mod rows;
 
 use self::rows::{Base, ROWS, Row};
 use crate::bounds::Verdicts;
-use crate::clients::{Language, Program};
+use crate::clients::{Job, Language, Program, Values};
 use crate::cluster::Builder;
-use crate::cost::{Cost, Figure, RATE, TIME};
+use crate::cost::{CLIENT_TIME, Figure, RATE, TIME};
 use crate::resp::Product;
 use crate::rounds::{Results, existing};
-use crate::server::{Server, pinned};
-use crate::usage::{Usage, processor_time};
+use crate::server::Server;
 use crate::workspace::Tree;
 use crate::{data_folder, shell, stores};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::{Args, value_parser};
-use pinion_harness::figures::figure;
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-const CLIENT_TIME: Figure = Figure("client's processor us a call", 2, |it| it.usage.client_us);
 /// The count that a row bounds.
 const COUNT: Figure = Figure("allocations or tries", 2, |it| it.count);
 const ACCOUNTS: usize = 64_000;
@@ -164,8 +160,22 @@ fn measure(
     };
     let names: [&str; 2] = ["now", base.0];
     let label = format!("{}, {}", row.name, crate::cluster::label(regions));
-    results
-        .compare(&label, &[("now", ours), base], |side, _| side.run(row, arguments.client_cpu))?;
+    let values = &Values::compared(data.path())?;
+    results.compare(&label, &[("now", ours), base], |side, round| {
+        let job = Job {
+            side: side.library,
+            address: &side.address,
+            operation: row.operation,
+            in_flight: row.in_flight,
+            count: row.count,
+            values,
+            counted: row.counted.map(|(name, _)| name),
+        };
+        if round == 1 && row.operation == "get" {
+            side.program.fill(&job)?;
+        }
+        side.program.measure(arguments.client_cpu, &job, &side.server)
+    })?;
     for &ratio in row.ratios {
         results.judge_by(verdicts, &label, names, ratio);
     }
@@ -173,29 +183,4 @@ fn measure(
         verdicts.add(format!("{label}: {name}"), count, bound);
     }
     Ok(())
-}
-
-impl Side<'_> {
-    /// Runs the program once. The server's time counts from the end of the warm-up.
-    fn run(&self, row: &Row, cpu: usize) -> Result<Cost> {
-        let mut command: Command = self.program.command(pinned(cpu, Path::new("sh")));
-        command.args([self.library, &self.address, row.operation]);
-        command.args([row.in_flight, row.count].map(|number| number.to_string()));
-        let mut child = command.stdout(Stdio::piped()).spawn()?;
-        let mut printed = BufReader::new(child.stdout.take().context("it has no output")?);
-        printed.read_line(&mut String::new())?;
-        let before = processor_time(self.server.id())?;
-        let mut figures = String::new();
-        printed.read_to_string(&mut figures)?;
-        let spent = processor_time(self.server.id())?.saturating_sub(before);
-        ensure!(child.wait()?.success(), "{command:?} failed");
-        let usage = Usage {
-            server_us: spent.as_secs_f64() * 1e6 / f64::from(row.count),
-            client_us: figure(&figures, "/cpu_us_per_key")?,
-            ..Usage::default()
-        };
-        let counted = row.counted.map(|(name, _)| figure(&figures, &format!("/{name}")));
-        let count: f64 = counted.transpose()?.unwrap_or(f64::NAN);
-        Ok(Cost { rate: figure(&figures, "/per_second")?, usage, count, ..Cost::default() })
-    }
 }

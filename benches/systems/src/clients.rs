@@ -5,24 +5,23 @@
 
 mod language;
 mod many_cores;
+mod values;
 
-pub(crate) use self::language::{Language, Program};
+pub(crate) use self::language::{Job, Language, Program};
+pub(crate) use self::values::{Content, PREFIX, Shape, Size, Values};
 
 use self::language::{Row, ServerKind, Side};
 use crate::bounds::{Bound, Verdicts};
 use crate::cluster::Builder;
-use crate::cost::{Cost, Figure};
+use crate::cost::CLIENT_TIME;
 use crate::data_folder;
 use crate::load::with_retries;
 use crate::resp::Product;
 use crate::rounds::{Results, RoundsArguments};
-use crate::server::{Server, pinned};
-use crate::usage::Usage;
+use crate::server::Server;
 use anyhow::{Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};
-
-const CLIENT_TIME: Figure = Figure("client's processor us a key", 2, |it| it.usage.client_us);
 
 /// The rows to measure.
 #[derive(Args)]
@@ -99,6 +98,7 @@ struct RowBench<'a> {
     row: &'a Row,
     client_cpu: usize,
     sides: Vec<(&'a Side, Server, String)>,
+    values: Values,
     _data: tempfile::TempDir,
 }
 
@@ -120,7 +120,8 @@ impl<'a> RowBench<'a> {
             };
             sides.push((side, server, address));
         }
-        Ok(Self { row, client_cpu: arguments.client_cpu, sides, _data: data })
+        let values = Values::compared(data.path())?;
+        Ok(Self { row, client_cpu: arguments.client_cpu, sides, values, _data: data })
     }
 
     fn measure(&self, program: &Program, all: &mut Results, verdicts: &mut Verdicts) -> Result<()> {
@@ -128,11 +129,20 @@ impl<'a> RowBench<'a> {
         let sides: Vec<_> = self.sides.iter().map(|it| (&it.0.side, it)).collect();
         for operation in operations {
             let label = format!("{name}, {}", operation.name());
-            all.compare(&label, &sides, |(side, _, address), _| {
-                let shell = || pinned(self.client_cpu, Path::new("sh"));
-                let run = || program.measure(shell(), (side, address), *operation, *in_flight);
-                let usage = Usage { client_us: with_retries(run)?, ..Usage::default() };
-                Ok(Cost { usage, ..Cost::default() })
+            all.compare(&label, &sides, |(side, server, address), round| {
+                let job = Job {
+                    side: &side.side,
+                    address,
+                    operation: operation.name(),
+                    in_flight: in_flight.get(),
+                    count: side.count.get(),
+                    values: &self.values,
+                    counted: None,
+                };
+                if round == 1 {
+                    program.fill(&job)?;
+                }
+                with_retries(|| program.measure(self.client_cpu, &job, server))
             })?;
             let medians = [ours, base].map(|it| all.median(&label, &it.side, CLIENT_TIME));
             if let [Some(ours), Some(base)] = medians {

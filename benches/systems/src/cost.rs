@@ -35,6 +35,8 @@ pub(super) struct Figure(pub(super) &'static str, pub(super) usize, pub(super) f
 
 pub(super) const RATE: Figure = Figure("operations a second", 0, |it| it.rate);
 pub(super) const TIME: Figure = Figure("processor us an operation", 2, |it| it.usage.server_us);
+pub(super) const CLIENT_TIME: Figure =
+    Figure("client's processor us an operation", 2, |it| it.usage.client_us);
 pub(super) const P50: Figure = Figure("p50 in us", 0, |it| it.p50_us);
 pub(super) const P99: Figure = Figure("p99 in us", 0, |it| it.p99_us);
 pub(super) const P999: Figure = Figure("p99.9 in us", 0, |it| it.p999_us);

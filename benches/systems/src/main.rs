@@ -13,6 +13,7 @@ mod contention;
 mod cost;
 mod dist;
 mod etcd;
+mod features;
 mod flushes;
 mod forwarding;
 mod idle_regions;
@@ -84,6 +85,8 @@ enum Benchmark {
     Valkey(valkey::ValkeyArguments),
     /// The processor time of each language's client, beside a client of Valkey
     Clients(clients::ClientsArguments),
+    /// Each feature through each client and the command line, and the worst gaps between them
+    Features(features::FeaturesArguments),
     /// Calls and transactions from tokio, Go and Python, beside redis-rs and an earlier commit
     Callers(callers::CallersArguments),
     /// Three stores beside a cluster of three etcd members, in turn, with durable writes and
@@ -169,6 +172,7 @@ fn measure(bench: &Benchmark) -> Result<()> {
         Benchmark::IdleRegions(arguments) => idle_regions::run(arguments),
         Benchmark::Valkey(arguments) => valkey::run(arguments),
         Benchmark::Clients(arguments) => clients::run(arguments),
+        Benchmark::Features(arguments) => features::run(arguments),
         Benchmark::Callers(arguments) => callers::run(arguments),
         Benchmark::Etcd(arguments) => etcd::run(arguments),
         Benchmark::Postgres(arguments) => postgres::run(arguments),

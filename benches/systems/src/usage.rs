@@ -121,6 +121,18 @@ pub(super) fn processor_time(process: u32) -> Result<Duration> {
     Ok(Duration::new(time.tv_sec.try_into()?, time.tv_nsec.try_into()?))
 }
 
+/// The processor time of all children that this process has waited for, and of theirs.
+pub(super) fn children_time() -> Result<Duration> {
+    // SAFETY: The struct has only integers, so zeros are a valid value.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: The call writes only to the local variable that it is given.
+    let is_read = unsafe { libc::getrusage(libc::RUSAGE_CHILDREN, &raw mut usage) == 0 };
+    ensure!(is_read, "cannot read the processor time of the children");
+    let seconds = (usage.ru_utime.tv_sec + usage.ru_stime.tv_sec).try_into()?;
+    let micros = (usage.ru_utime.tv_usec + usage.ru_stime.tv_usec).try_into()?;
+    Ok(Duration::from_secs(seconds) + Duration::from_micros(micros))
+}
+
 /// Processor time that the host gave to others, and all that there was, in ticks; proc_stat(5).
 fn stolen_and_all(stat: &str) -> Option<(f64, f64)> {
     let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
@@ -148,6 +160,13 @@ mod tests {
         let Usage { server_us, client_us, stolen_percent } = after(3).since(&after(1), 1000.0);
         let shown = format!("{server_us:.0} {client_us:.0} {stolen_percent}");
         assert_eq!(shown, "50 20 3");
+    }
+
+    #[test]
+    fn a_child_counts_once_it_has_ended() {
+        let before = children_time().unwrap();
+        assert!(shell::succeeds(&mut shell::command("true", [])));
+        assert!(children_time().unwrap() > before);
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Measures what the Rust client costs a program on tokio. See ../README.md.
 
+mod features;
+
+use self::features::Feature;
 use anyhow::{Context as _, Result, bail, ensure};
 use pinion_client::{Bytes, Client, ColumnFamily, Options, SendTransaction, TxnOptions};
 use redis::AsyncCommands as _;
@@ -16,16 +19,15 @@ use tokio::task::JoinSet;
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
+const PREFIX: &str = "bench/";
 const ACCOUNT_COUNT: usize = 64_000;
 /// It has no factor in common with the number of accounts, and spreads the hot ones over regions.
 const STRIDE: usize = 7919;
 
-static PAIRS: LazyLock<Vec<(Vec<u8>, Vec<u8>)>> = LazyLock::new(|| {
-    let pair = |key: String| (key.clone().into_bytes(), format!("{key:.<100}").into_bytes());
-    (0..4096).map(|number| pair(format!("bench/{number:08}"))).collect()
-});
 static ACCOUNTS: LazyLock<Vec<String>> =
     LazyLock::new(|| (0..ACCOUNT_COUNT).map(|number| format!("account/{number:05}")).collect());
+
+type Pair = (Vec<u8>, Vec<u8>);
 
 #[derive(Clone, Copy)]
 enum Operation {
@@ -33,6 +35,15 @@ enum Operation {
     Put,
     Transfer(fn(&mut fastrand::Rng) -> usize),
     BatchTransfer,
+    Watch,
+    Feature(Feature),
+}
+
+#[derive(Clone, Copy)]
+struct Work {
+    operation: Operation,
+    in_flight: usize,
+    pairs: &'static [Pair],
 }
 
 #[derive(Clone)]
@@ -44,8 +55,8 @@ enum Side {
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [side, address, operation, in_flight, count] = arguments.as_slice() else {
-        bail!("usage: bench pinion|redis-rs HOST:PORT OPERATION IN_FLIGHT COUNT");
+    let [side, address, operation, in_flight, count, file, value_bytes] = &arguments[..] else {
+        bail!("usage: see benches/clients/README.md");
     };
     let operation: Operation = match operation.as_str() {
         "get" => Operation::Get,
@@ -53,7 +64,8 @@ async fn main() -> Result<()> {
         "transfer" => Operation::Transfer(uniform),
         "zipfian" => Operation::Transfer(zipfian),
         "batch-transfer" => Operation::BatchTransfer,
-        other => bail!("there is no operation {other}"),
+        "watch" => Operation::Watch,
+        other => Operation::Feature(Feature::named(other)?),
     };
     let side: Side = match side.as_str() {
         "pinion" => Side::Pinion(Client::connect(&[address.parse()?], Options::default()).await?),
@@ -63,20 +75,19 @@ async fn main() -> Result<()> {
         }
         other => bail!("there is no side {other}"),
     };
-    let in_flight: usize = in_flight.parse()?;
+    let pairs = read_pairs(file, value_bytes.parse()?)?.leak();
+    let work = Work { operation, in_flight: in_flight.parse()?, pairs };
     let count: usize = count.parse()?;
-    if matches!(operation, Operation::Get) {
-        run(&side, Operation::Put, 256, PAIRS.len()).await?;
-    }
-    run(&side, operation, in_flight, count / 5).await?;
+    run(&side, work, count / 5 + 1).await?;
     println!("warm");
+    std::io::read_to_string(std::io::stdin())?;
     let allocations: Region<'_, System> = Region::new(ALLOCATOR);
     let began = Instant::now();
     let before = processor_time()?;
-    run(&side, operation, in_flight, count).await?;
+    run(&side, work, count).await?;
     let count = count as f64;
     println!(
-        r#"{{"cpu_us_per_key": {}, "per_second": {}, "allocations": {}}}"#,
+        r#"{{"cpu_us": {}, "per_second": {}, "allocations": {}}}"#,
         (processor_time()? - before).as_secs_f64() * 1e6 / count,
         count / began.elapsed().as_secs_f64(),
         allocations.change().allocations as f64 / count,
@@ -84,15 +95,24 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
+fn read_pairs(file: &str, value_bytes: usize) -> Result<Vec<Pair>> {
+    let pair =
+        |(index, value): (usize, &[u8])| (format!("{PREFIX}{index:08}").into(), value.into());
+    Ok(std::fs::read(file)?.chunks(value_bytes).enumerate().map(pair).collect())
+}
+
 fn processor_time() -> Result<Duration> {
     Ok(clock_gettime(ClockId::ProcessCPUTime).try_into()?)
 }
 
-/// Makes `count` operations with `in_flight` tasks.
-async fn run(side: &Side, operation: Operation, in_flight: usize, count: usize) -> Result<()> {
+/// Makes `count` operations with a task for each call in flight.
+async fn run(side: &Side, work: Work, count: usize) -> Result<()> {
     let taken: Arc<AtomicUsize> = Arc::default();
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
-    for _ in 0..in_flight {
+    if let (Side::Pinion(client), Operation::Watch) = (side, work.operation) {
+        tasks.spawn(features::receive(features::watch(client).await?, work.pairs, count));
+    }
+    for _ in 0..work.in_flight {
         let mut side: Side = side.clone();
         let taken: Arc<AtomicUsize> = taken.clone();
         tasks.spawn(async move {
@@ -102,21 +122,25 @@ async fn run(side: &Side, operation: Operation, in_flight: usize, count: usize) 
                 if number >= count {
                     return Ok(());
                 }
-                side.operate(operation, number, &mut random).await?;
+                side.operate(work, number % work.pairs.len(), &mut random).await?;
             }
         });
     }
-    tasks.join_all().await.into_iter().collect()
+    // After a failed put, the watch would wait for ever.
+    while let Some(ended) = tasks.join_next().await {
+        ended??;
+    }
+    Ok(())
 }
 
 impl Side {
     async fn operate(
         &mut self,
-        operation: Operation,
-        number: usize,
+        Work { operation, pairs, .. }: Work,
+        index: usize,
         random: &mut fastrand::Rng,
     ) -> Result<()> {
-        let (key, value) = &PAIRS[number % PAIRS.len()];
+        let (key, value) = &pairs[index];
         match (self, operation) {
             (Self::Pinion(client), Operation::Get) => {
                 check(client.get(FAMILY, key).await?.as_deref(), value)
@@ -124,7 +148,7 @@ impl Side {
             (Self::Redis(redis), Operation::Get) => {
                 check(redis.get::<_, Option<Vec<u8>>>(key).await?.as_deref(), value)
             }
-            (Self::Pinion(client), Operation::Put) => {
+            (Self::Pinion(client), Operation::Put | Operation::Watch) => {
                 Ok(client.put(FAMILY, key, value, None).await?)
             }
             (Self::Redis(redis), Operation::Put) => Ok(redis.set(key, value).await?),
@@ -134,7 +158,10 @@ impl Side {
             (Self::Pinion(client), Operation::BatchTransfer) => {
                 transfer(client, two_accounts(uniform, random), true).await
             }
-            (Self::Redis(_), _) => bail!("only Pinion makes transfers"),
+            (Self::Pinion(client), Operation::Feature(feature)) => {
+                feature.operate(client, pairs, index).await
+            }
+            (Self::Redis(_), _) => bail!("redis-rs makes only gets and puts"),
         }
     }
 }

@@ -1,8 +1,7 @@
 //! The rows of `cargo xtask bench callers`, with their bounds.
 
-use super::CLIENT_TIME;
 use crate::bounds::Bound;
-use crate::cost::{Figure, RATE, TIME};
+use crate::cost::{CLIENT_TIME, Figure, RATE, TIME};
 
 /// With one call in flight, this is how long a call takes.
 const LONE_TIME: Figure = Figure("us a call", 1, |it| 1e6 / it.rate);
@@ -22,8 +21,8 @@ pub(super) struct Row {
     pub(super) language: &'static str,
     pub(super) library: &'static str,
     pub(super) operation: &'static str,
-    pub(super) in_flight: u32,
-    pub(super) count: u32,
+    pub(super) in_flight: usize,
+    pub(super) count: usize,
     pub(super) regions: &'static [usize],
     pub(super) base: Base,
     /// The bounds of its figures, as ratios of those of the base.

@@ -1,15 +1,19 @@
 //! A folder of benches/clients: its bench.toml, and its measuring program. The README there is the
 //! contract.
 
-use crate::server::output;
+use super::Values;
+use crate::cost::Cost;
+use crate::server::{Server, output, pinned};
+use crate::usage::{Usage, processor_time};
 use crate::workspace::Tree;
 use crate::{setup, shell, workspace};
 use anyhow::{Context, Result, ensure};
 use pinion_harness::figures::figure;
 use serde::Deserialize;
-use std::num::NonZeroU32;
-use std::path::PathBuf;
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 const FOLDER: &str = "benches/clients";
 
@@ -25,6 +29,11 @@ pub(crate) struct Language {
     requirements: Option<String>,
     build: Option<String>,
     run: String,
+    /// The side that `bench features` measures.
+    pub(crate) side: String,
+    /// The operations that this side cannot make.
+    #[serde(default)]
+    pub(crate) lacks: Vec<String>,
     #[serde(default, rename = "row")]
     pub(super) rows: Vec<Row>,
 }
@@ -37,7 +46,7 @@ pub(super) struct Row {
     pub(super) ours: Side,
     pub(super) base: Side,
     pub(super) operations: Vec<Operation>,
-    pub(super) in_flight: NonZeroU32,
+    pub(super) in_flight: NonZeroUsize,
     pub(super) floor: f64,
     pub(super) aim: f64,
 }
@@ -48,7 +57,7 @@ pub(super) struct Side {
     #[expect(clippy::struct_field_names, reason = "it is the key in the file")]
     pub(super) side: String,
     pub(super) server: ServerKind,
-    count: NonZeroU32,
+    pub(super) count: NonZeroUsize,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -139,27 +148,60 @@ pub(crate) struct Program {
     run: String,
 }
 
+/// One run of a measuring program.
+#[derive(Clone, Copy)]
+pub(crate) struct Job<'a> {
+    pub(crate) side: &'a str,
+    pub(crate) address: &'a str,
+    pub(crate) operation: &'a str,
+    pub(crate) in_flight: usize,
+    pub(crate) count: usize,
+    pub(crate) values: &'a Values,
+    /// A further figure that the program prints. It becomes the count of the cost.
+    pub(crate) counted: Option<&'a str>,
+}
+
 impl Program {
-    /// Runs the program once in `shell`, and returns its microseconds for a key.
-    pub(super) fn measure(
-        &self,
-        shell: Command,
-        (side, address): (&Side, &str),
-        operation: Operation,
-        in_flight: NonZeroU32,
-    ) -> Result<f64> {
-        let mut command = self.command(shell);
-        command.args([&side.side, address, operation.name()]);
-        command.args([in_flight, side.count].map(|number| number.to_string()));
-        let time_us = figure(&output(&mut command)?, "/cpu_us_per_key")?;
-        ensure!(time_us > 0.0, "{command:?} has measured no time");
-        Ok(time_us)
+    /// Puts all keys of a job.
+    pub(crate) fn fill(&self, job: &Job<'_>) -> Result<()> {
+        let job = Job { operation: "put", in_flight: 64, count: job.values.count(), ..*job };
+        output(&mut self.command(Command::new("sh"), &job)).map(drop)
     }
 
-    /// The program in `shell`, without its five arguments.
-    pub(crate) fn command(&self, shell: Command) -> Command {
-        let mut command: Command = self.script(shell, &format!("{} \"$@\"", self.run));
-        command.arg("sh");
+    /// Runs the program on one processor, and returns the cost of an operation.
+    pub(crate) fn measure(&self, cpu: usize, job: &Job<'_>, server: &Server) -> Result<Cost> {
+        self.measure_in(pinned(cpu, Path::new("sh")), job, server)
+    }
+
+    fn measure_in(&self, shell: Command, job: &Job<'_>, server: &Server) -> Result<Cost> {
+        let mut command = self.command(shell, job);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut printed = BufReader::new(child.stdout.take().context("it has no output")?);
+        printed.read_line(&mut String::new())?;
+        // The program waits for the end of its input, so the server's time excludes the warm-up.
+        server.wait_until_idle()?;
+        let before = processor_time(server.id())?;
+        drop(child.stdin.take());
+        let mut figures = String::new();
+        printed.read_line(&mut figures)?;
+        let spent = processor_time(server.id())?.saturating_sub(before);
+        ensure!(child.wait()?.success(), "{command:?} failed");
+        let usage = Usage {
+            server_us: spent.as_secs_f64() * 1e6 / f64::from(u32::try_from(job.count)?),
+            client_us: figure(&figures, "/cpu_us")?,
+            ..Usage::default()
+        };
+        ensure!(usage.client_us > 0.0, "{command:?} has measured no time");
+        let counted = job.counted.map(|name| figure(&figures, &format!("/{name}")));
+        let count = counted.transpose()?.unwrap_or(f64::NAN);
+        Ok(Cost { rate: figure(&figures, "/per_second")?, usage, count, ..Cost::default() })
+    }
+
+    fn command(&self, shell: Command, job: &Job<'_>) -> Command {
+        let mut command = self.script(shell, &format!("{} \"$@\"", self.run));
+        command.args(["sh", job.side, job.address, job.operation]);
+        command.args([job.in_flight, job.count].map(|number| number.to_string()));
+        command.arg(&job.values.path).arg(job.values.shape.value_bytes().to_string());
         command
     }
 
@@ -191,15 +233,27 @@ mod tests {
     }
 
     #[test]
-    fn a_program_gets_five_arguments_and_must_print_its_time() {
-        let row = &Language::parse(&example()).unwrap().rows[0];
+    fn a_program_gets_its_arguments_and_must_print_its_time() {
+        let folder = tempfile::tempdir().unwrap();
+        let values = &Values::compared(folder.path()).unwrap();
+        let server = Server::spawn(Command::new("sleep").arg("600")).unwrap();
+        let job = Job {
+            side: "pinion",
+            address: "a:1",
+            operation: "put",
+            in_flight: 64,
+            count: 2000,
+            values,
+            counted: None,
+        };
         let measure = |body: &str| {
             let run = format!("bench() {{ {body}; }}; bench");
             let program = Program { folder: ".".into(), variables: Vec::new(), run };
-            program.measure(Command::new("sh"), (&row.ours, "a:1"), Operation::Put, row.in_flight)
+            program.measure_in(Command::new("sh"), &job, &server)
         };
-        let checking = r#"[ "$*" = "pinion a:1 put 64 200000" ] && echo '{"cpu_us_per_key": 1.5}'"#;
-        assert_eq!(measure(checking).unwrap().to_string(), "1.5");
+        let checking = r#"[ "$1 $2 $3 $4 $5 $7" = "pinion a:1 put 64 2000 100" -a -s "$6" ] &&
+            echo warm && cat && echo '{"cpu_us": 1.5, "per_second": 9}'"#;
+        assert_eq!(measure(checking).unwrap().usage.client_us.to_string(), "1.5");
         assert!(measure("true").is_err());
         assert!(measure(&format!("{checking}; false")).is_err());
     }

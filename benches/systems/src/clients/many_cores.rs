@@ -3,11 +3,11 @@
 //! Each program is both the store and its client. No core is pinned, so a small machine can count
 //! the packets and the instructions of many cores, but its rates say little.
 
-use super::{CLIENT_TIME, ClientsArguments};
+use super::ClientsArguments;
 use crate::bounds::{Bound, Verdicts, print_header};
 use crate::callgrind::Callgrind;
 use crate::cluster::Builder;
-use crate::cost::{Cost, RATE};
+use crate::cost::{CLIENT_TIME, Cost, RATE};
 use crate::load::{Interface, Load, Operation, WARMUP, with_retries};
 use crate::regions::LoadedCluster;
 use crate::rounds::{Results, System};
