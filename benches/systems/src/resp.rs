@@ -67,9 +67,13 @@ impl Installation {
         Self { name: format!("{} with rewrites", self.name), rewrites_log: true, ..self.clone() }
     }
 
-    /// Another program of the same package.
-    pub(super) fn tool(&self, name: &str) -> PathBuf {
-        self.server.with_file_name(name)
+    /// Valkey's own benchmark if its package has one, and otherwise that of Redis.
+    pub(super) fn benchmark(&self) -> Result<PathBuf> {
+        let own = self.server.with_file_name("valkey-benchmark");
+        if self.product == Product::Valkey && own.exists() {
+            return Ok(own);
+        }
+        Ok(Product::Redis.install()?.server.with_file_name("redis-benchmark"))
     }
 
     /// Starts a server on one processor with an empty folder. Returns it and its port.
@@ -179,7 +183,9 @@ impl Client {
         let after = self.usage(server)?;
         let rate = redis_rate(&printed).context(format!("redis-benchmark printed: {printed}"))?;
         let operations = f64::from(turns) * f64::from(load.connections * load.depth * load.batch);
-        let cost = Cost::new(rate * f64::from(load.batch), (after.0 - before.0) * 1e6 / operations);
+        let server_us = (after.0 - before.0) * 1e6 / operations;
+        let mut cost = Cost::new(rate * f64::from(load.batch), server_us);
+        cost.usage.client_us = f64::NAN;
         Ok(Cost { flushes: self.rewrites_log.then_some(after.1 - before.1), ..cost })
     }
 

@@ -1,9 +1,11 @@
 //! `cargo xtask bench valkey`: one store beside Valkey, Redis and Kvrocks, for clients that
 //! pipeline. Server and client have a processor each, and all keys fit in memory.
 
+mod open_loop;
+
 use super::bounds::{Bound, Verdicts};
 use super::cluster::Builder;
-use super::cost::{Cost, TIME};
+use super::cost::{CLIENT_TIME, Cost, RATE, TIME};
 use super::load::{Client, Interface, Load, Operation};
 use super::resp::{self, Installation, Product};
 use super::rounds::{Results, RoundsArguments, System, Systems};
@@ -24,8 +26,15 @@ const WARM_SECONDS_MAX: u32 = 30;
 #[derive(Args)]
 pub(crate) struct ValkeyArguments {
     /// The loads, with commas between them
-    #[arg(long, value_delimiter = ',', default_value = "get,batch-get,put,batch-put,put50")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "get,deep-get,batch-get,put,deep-put,batch-put,put50"
+    )]
     rows: Vec<Row>,
+    /// Also measure the p99 of open loops of gets, on each of so many new stores
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    open_loop_stores: u32,
     /// The other products, with commas between them; without a value, none. Valkey runs twice:
     /// without rewrites of its log, and with them
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_value = "valkey,redis,kvrocks")]
@@ -61,8 +70,10 @@ struct ServerArguments {
 #[derive(Clone, Copy, ValueEnum)]
 enum Row {
     Get,
+    DeepGet,
     BatchGet,
     Put,
+    DeepPut,
     BatchPut,
     Put50,
 }
@@ -72,11 +83,24 @@ impl Row {
     /// without rewrites.
     fn load_and_bound(self) -> (Load, Bound) {
         match self {
-            Self::Get => (Load::single(Operation::Get, 4, 64), Bound::new(1.4, 0.8)),
+            Self::Get => (Load::single(Operation::Get, 4, 64), Bound::new(0.6, 0.4)),
+            Self::DeepGet => (Load::single(Operation::Get, 4, 512), Bound::NONE),
             Self::BatchGet => (Load::batched(Operation::Get), Bound::new(1.3, 0.8)),
-            Self::Put => (Load::single(Operation::Put, 4, 64), Bound::new(1.0, 0.6)),
+            Self::Put => (Load::single(Operation::Put, 4, 64), Bound::new(0.6, 0.4)),
+            Self::DeepPut => (Load::single(Operation::Put, 4, 512), Bound::NONE),
             Self::BatchPut => (Load::batched(Operation::Put), Bound::new(1.0, 0.7)),
             Self::Put50 => (Load::single(Operation::Put, 50, 1), Bound::new(1.0, 0.6)),
+        }
+    }
+
+    /// The bound of our rate, relative to the faster of the same two.
+    fn rate_bound(self) -> Bound {
+        match self {
+            Self::Get => Bound::new(1.2, 2.0).of_rate(),
+            Self::DeepGet => Bound::new(1.3, 2.0).of_rate(),
+            Self::Put => Bound::new(1.6, 2.5).of_rate(),
+            Self::DeepPut => Bound::new(1.4, 2.5).of_rate(),
+            Self::BatchGet | Self::BatchPut | Self::Put50 => Bound::NONE,
         }
     }
 }
@@ -120,11 +144,15 @@ pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
             Err(error) => return Err(error),
         }
     }
-    let mut results = arguments.rounds.results()?;
+    let mut results = Results::new(arguments.rounds.rounds as usize, &[TIME, CLIENT_TIME, RATE])?;
     systems.measure(loads.clone(), arguments.rounds.seconds, &mut results)?;
     results.print()?;
     flushes::print(&results, &loads, "--memtable-size");
-    judge(&arguments.rows, &results, &stock, &in_memory, rewriting.as_deref())
+    let mut verdicts = judge(&arguments.rows, &results, &stock, &in_memory, rewriting.as_deref());
+    judge_benchmark(&results, &mut verdicts);
+    // The loads' verdicts are worth printing also after an open loop has failed.
+    let measured = open_loop::run(arguments, &pinion, &mut verdicts);
+    measured.and(verdicts.finish("ratio"))
 }
 
 fn judge(
@@ -133,9 +161,14 @@ fn judge(
     stock: &[Stock],
     in_memory: &[String],
     rewriting: Option<&str>,
-) -> Result<()> {
+) -> Verdicts {
     let mut verdicts = Verdicts::default();
-    for (load, bound) in rows.iter().map(|row| row.load_and_bound()) {
+    for row in rows {
+        let (load, bound) = row.load_and_bound();
+        let rate = |peer: &str| results.median(load, peer, RATE).unwrap_or_default();
+        if let Some(fastest) = in_memory.iter().max_by(|a, b| rate(a).total_cmp(&rate(b))) {
+            results.judge_by(&mut verdicts, load, [OURS, fastest], (RATE, row.rate_bound()));
+        }
         let cost = |peer: &str| results.median(load, peer, TIME).unwrap_or(f64::INFINITY);
         if let Some(best) = in_memory.iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
             results.judge(&mut verdicts, load, [OURS, best], bound);
@@ -160,7 +193,17 @@ fn judge(
         }
         results.judge(&mut verdicts, load, [OURS, EARLIER], Bound::floor(1.0));
     }
-    verdicts.finish("ratio")
+    verdicts
+}
+
+/// `pinion bench` should take little more time for a pipelined get than for a get of a batch.
+fn judge_benchmark(results: &Results, verdicts: &mut Verdicts) {
+    let loads = [Row::Get, Row::BatchGet].map(|row| row.load_and_bound().0);
+    if let [Some(single), Some(batched)] = loads.map(|it| results.median(it, OURS, CLIENT_TIME)) {
+        let name = format!("get: {}, pipelined / in batches", CLIENT_TIME.0);
+        verdicts.add(name, single / batched, Bound::new(1.5, 1.0));
+    }
+    results.judge_by(verdicts, loads[1], [OURS, EARLIER], (CLIENT_TIME, Bound::floor(1.0)));
 }
 
 /// One of our stores, with all keys.
@@ -231,7 +274,7 @@ impl Peer {
         peer: &Installation,
         directory: &Path,
     ) -> Result<Self> {
-        let benchmark = Product::Redis.install()?.tool("redis-benchmark");
+        let benchmark = peer.benchmark()?;
         let (server, port) = peer.start(setup.server_cpu, directory)?;
         let cpu = setup.client_cpu;
         let rewrites_log = peer.rewrites_log;
@@ -266,4 +309,32 @@ fn warm<S: System>(system: S, keys: u64) -> Result<S> {
         }
     }
     Ok(system)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether the floors hold if our store has this rate, and its client this time for a get.
+    fn passes(rate: f64, client_us: f64) -> bool {
+        let mut results = Results::new(1, &[]).unwrap();
+        let rows = [Row::Get, Row::BatchGet];
+        for (row, client_us) in rows.into_iter().zip([client_us, 1.0]) {
+            let load = row.load_and_bound().0;
+            let mut ours = Cost::new(rate, 0.5);
+            ours.usage.client_us = client_us;
+            results.add(load, OURS, ours);
+            results.add(load, "Valkey", Cost::new(100.0, 1.0));
+        }
+        let mut verdicts = judge(&rows, &results, &[], &["Valkey".to_owned()], None);
+        judge_benchmark(&results, &mut verdicts);
+        verdicts.finish("ratio").is_ok()
+    }
+
+    #[test]
+    fn a_low_rate_or_a_slow_benchmark_misses_a_floor() {
+        assert!(passes(130.0, 1.4));
+        assert!(!passes(60.0, 1.4));
+        assert!(!passes(130.0, 3.5));
+    }
 }
