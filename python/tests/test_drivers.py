@@ -7,10 +7,13 @@ import signal
 import socket
 import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
 from cluster import PATIENT, wait_until
+from pinion_kv._calls import drivers
+from pinion_kv._transport import pool as pool_module
 from proxy import Proxy
 from support import warm, warm_async
 
@@ -93,6 +96,38 @@ def test_loops_that_take_turns_keep_their_connections(address):
         for loop in loops * 3:
             gc.collect()
             assert loop.run_until_complete(has_pump()) is pumps[loop]()
+
+
+@pytest.mark.parametrize("is_raw", [True, False])
+def test_more_threads_than_channels_all_share_one_connection(proxy, monkeypatch, is_raw):
+    monkeypatch.setattr(pool_module, "_CHANNELS_MAX", 1)
+    client = kv.Client(proxy.address, timeout=600, failover_after=600)
+    warm(client)
+    shared, run_blocking = [], drivers.run_blocking
+
+    def counted(*arguments):
+        shared.append(arguments)
+        return run_blocking(*arguments)
+
+    def read():
+        return client.get("k") if is_raw else client.transact(lambda txn: txn.get("k"))
+
+    monkeypatch.setattr(drivers, "run_blocking", counted)
+    pool = client._inner._stores.pool
+    with client, ThreadPoolExecutor(2) as threads:
+        channel = pool.take()
+        proxy.answering.clear()
+        try:
+            first = threads.submit(read)
+            wait_until(lambda: len(shared) == 1)
+            pool.put_back(channel)
+            second = threads.submit(read)
+            wait_until(lambda: len(shared) == 2 or not pool.has_idle())
+            assert pool.has_idle()
+        finally:
+            proxy.answering.set()
+        assert first.result() == second.result() == read()
+        assert len(shared) == 2, "a lone thread has a connection of its own again"
 
 
 def test_a_large_answer_takes_few_iterations_of_a_busy_loop(address, keys):

@@ -18,9 +18,11 @@ import asyncio
 import contextlib
 import functools
 import os
+import threading
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
 from .._backpressure.concurrency_limit import ConcurrencyLimit, Welcome
 from .._backpressure.gate import Gate
@@ -48,6 +50,8 @@ _FIRST_READS_MAX = 500
 # With so many calls in flight, those that may wait for a lock should leave slots for others.
 _BUSY_CALLS = 256
 _READ = Effect.READ
+
+T = TypeVar("T")
 
 
 class LoopDriver:
@@ -128,6 +132,12 @@ class LoopDriver:
         finally:
             answer = None
             gate.leave(size, generation, end)
+
+    async def fall_back(
+        self, work: Coroutine[Any, Any, T], deadline: Deadline, effect: Effect
+    ) -> T:
+        """Lets the I/O thread make a call that `try_call` has not sent."""
+        return await run_async(work, deadline, effect)
 
     def is_busy(self) -> bool:
         return self.gate.calls_max - self.gate.free_slots() >= _BUSY_CALLS
@@ -228,12 +238,20 @@ class _OpenGate:
 
 
 class ThreadDriver:
-    """The driver of all blocking callers. Its coroutines never suspend."""
+    """The driver of all blocking callers. Its coroutines never suspend.
+
+    A channel carries one call at a time, so the store wakes, reads and writes for each call. While
+    more threads call than there are channels, all of them use the I/O thread, whose calls travel
+    together.
+    """
 
     gate = transactions = atomic_writes = first_reads = concurrency_limit = _OpenGate()
 
     def __init__(self, stores: Stores) -> None:
         self._stores = stores
+        # The threads that have a call in flight.
+        self._callers: set[int] = set()
+        self._process = os.getpid()
 
     async def call(
         self, target: str, method: str, request: Struct, effect: Effect, end: float, size: int = 0
@@ -241,7 +259,8 @@ class ThreadDriver:
         check_caller()
         answer: Struct | PinionError | None = None
         try:
-            if channel := self._stores.pool.take():
+            self._callers.add(threading.get_ident())
+            if channel := self._take_channel():
                 answer = self._exchange(channel, target, method, request, effect, end)
                 if isinstance(answer, dict):
                     return answer
@@ -256,6 +275,7 @@ class ThreadDriver:
             raise
         finally:
             answer = None
+            self._callers.discard(threading.get_ident())
 
     async def try_call(
         self,
@@ -269,7 +289,8 @@ class ThreadDriver:
         check_caller()
         answer: Struct | PinionError | None = None
         try:
-            channel = self._stores.pool.take()
+            self._callers.add(threading.get_ident())
+            channel = self._take_channel()
             if channel and home and home.former:
                 self._stores.pool.put_back(channel)
             elif channel:
@@ -279,9 +300,29 @@ class ThreadDriver:
             return answer
         finally:
             answer = None
+            self._callers.discard(threading.get_ident())
+
+    async def fall_back(
+        self, work: Coroutine[Any, Any, T], deadline: Deadline, effect: Effect
+    ) -> T:
+        try:
+            self._callers.add(threading.get_ident())
+            return await run_blocking(work, deadline, effect)
+        finally:
+            self._callers.discard(threading.get_ident())
 
     def is_busy(self) -> bool:
         return False
+
+    def _take_channel(self) -> Channel | None:
+        pool = self._stores.pool
+        if not pool.suffices_for(len(self._callers)):
+            if self._process == os.getpid():
+                return None
+            # A forked child does not have the other threads of its parent.
+            self._process = os.getpid()
+            self._callers.clear()
+        return pool.take()
 
     def _exchange(
         self,

@@ -45,6 +45,10 @@ class Pool:
         """Returns whether an event loop drives a usable channel. Runs on the I/O thread."""
         return any(channel.on_close and channel.is_usable() for channel in self._channels)
 
+    def suffices_for(self, callers: int) -> bool:
+        """Returns whether each of so many callers can have a channel."""
+        return callers <= _CHANNELS_MAX
+
     def take(self) -> Channel | None:
         """Returns a usable channel, if one is idle. Any thread may call this."""
         while self._idle:

@@ -152,7 +152,7 @@ class FirstTry:
             sent = driver.try_call("commit", request, _COMMIT, end, 2 * size, home)
             if answer := await sent:
                 return answer
-        return await self._run(session.commit_reserved(request), session.deadline, _COMMIT)
+        return await driver.fall_back(session.commit_reserved(request), session.deadline, _COMMIT)
 
     async def _read(self, keys: list[bytes]) -> list[Struct] | None:
         """Reads keys from the snapshot, which it takes if there is none."""
@@ -222,7 +222,8 @@ class FirstTry:
         deadline = self._session.deadline
         if answer := await driver.try_call("get", request, _READ, deadline.end):
             return answer
-        return await self._run(self._stores.try_call("get", request, _READ, deadline), deadline)
+        read = self._stores.try_call("get", request, _READ, deadline)
+        return await driver.fall_back(read, deadline, _READ)
 
     def _note_welcome(self, request: Struct, error: PinionError | None) -> None:
         """Judges the answer to the first read, if that was sent."""
