@@ -4,7 +4,7 @@ use crate::convert::region::{read_family, write_family};
 use crate::convert::{DecodeError, check_length, list_length, too_large};
 use crate::generated::watch_capnp as schema;
 use crate::limits::BOUND_BYTES_MAX;
-use capnp::message::{Builder, ReaderOptions};
+use capnp::message::ReaderOptions;
 use capnp::{serialize_packed, struct_list};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, LogIndex, Oversized, Refusal, RegionId, Term, Timestamp};
@@ -13,6 +13,8 @@ use pinion_types::{ColumnFamily, LogIndex, Oversized, Refusal, RegionId, Term, T
 const STORED_BYTES_MAX: usize = BOUND_BYTES_MAX + BOUND_BYTES_MAX / 8 + 16;
 /// Pieces of a position at most.
 const POSITION_PIECES_MAX: u32 = 1 << 18;
+/// Words of a position besides its pieces, at most.
+const HEAD_WORDS: usize = 16;
 /// Words that a position may unpack to, for each of its bytes, and at least.
 const UNPACKED_WORDS_A_BYTE: usize = 2;
 const UNPACKED_WORDS_MIN: usize = 16 << 10;
@@ -237,7 +239,8 @@ impl Position {
 
     /// The bytes that a reader keeps.
     pub fn encode(&self) -> Vec<u8> {
-        let mut message = Builder::new_default();
+        let words = HEAD_WORDS + self.pieces.iter().map(Piece::byte_len).sum::<usize>() / 8;
+        let mut message = crate::rpc::message(words);
         let mut builder: schema::position::Builder<'_> = message.init_root();
         builder.set_cluster(self.cluster);
         builder.set_newest_ts(self.newest_ts.0);
