@@ -27,7 +27,7 @@ use std::time::Duration;
 /// calls while a transaction is slow. Longer: whole transactions come later.
 const MARK_WAIT: Duration = Duration::from_millis(10);
 
-/// A watch. The stores keep nothing for it, so dropping it ends it. A call that is dropped or fails
+/// A watch. It has no session in the stores; dropping it ends it. A call that is dropped or fails
 /// delivers nothing, and the next one goes on from the same position.
 pub struct Watcher {
     cluster: Cluster,

@@ -3,7 +3,8 @@
 //! - `connections`, `closes`, `drain`: the accepted connections, and how they end;
 //! - `services`: the RPC interfaces; `counters`: the figures that a benchmark reads;
 //! - `request`: the routes of a raw request; `expected_keys`: prefetching for calls;
-//! - `gateway`, `forwarding`: the calls whose regions other cores lead, and their admission.
+//! - `gateway`, `forwarding`: the calls whose regions other cores lead, and their admission;
+//! - `recent_ranges`: the ranges of watches between their calls.
 
 pub(crate) mod closes;
 pub(crate) mod connections;
@@ -12,6 +13,7 @@ mod drain;
 pub(crate) mod expected_keys;
 pub(crate) mod forwarding;
 pub(crate) mod gateway;
+mod recent_ranges;
 pub(crate) mod request;
 pub(crate) mod services;
 
@@ -28,6 +30,7 @@ use counters::Counters;
 use expected_keys::ExpectedKeys;
 use forwarding::Forwarding;
 use pinion_runtime::Semaphore;
+use recent_ranges::RecentRanges;
 use services::admin::SettingsSource;
 use std::cell::OnceCell;
 use std::ops::Deref;
@@ -51,6 +54,7 @@ pub(crate) struct Inner {
     /// Calls in progress that other cores have sent here, or that this core has forwarded.
     calls_of_others: Semaphore,
     expected_keys: ExpectedKeys,
+    recent_ranges: RecentRanges,
     counters: Counters,
     settings: OnceCell<Rc<dyn SettingsSource>>,
 }
@@ -89,6 +93,7 @@ impl Frontend {
             forwarding: Forwarding::new(core.limits().admission),
             calls_of_others: Semaphore::default(),
             expected_keys: ExpectedKeys::default(),
+            recent_ranges: RecentRanges::new(core.limits().admission.bytes_max / 4),
             counters: Counters::default(),
             settings: OnceCell::default(),
         }))
@@ -100,6 +105,10 @@ impl Frontend {
 
     pub(crate) fn forwarding(&self) -> &Forwarding {
         &self.forwarding
+    }
+
+    pub(crate) fn recent_ranges(&self) -> &RecentRanges {
+        &self.recent_ranges
     }
 
     pub(crate) fn counters(&self) -> &Counters {

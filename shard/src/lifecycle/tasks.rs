@@ -46,14 +46,19 @@ impl Tasks<'_> {
 
     /// Starts the work on the core's regions, which are open now.
     pub(super) fn start_regions(&self) {
-        let Parts { core, reads, changes, driver, repairer, monitor, .. } = &**self.0;
+        let Parts { core, reads, changes, driver, repairer, frontend, monitor, .. } = &**self.0;
         let limits = core.limits();
         let monitor = monitor.clone();
+        let frontend = frontend.clone();
+        let on_tick = move || {
+            monitor.balance_memory();
+            frontend.recent_ranges().release_unused();
+        };
         changes.load().track(core.cores());
         self.start("ready loop", Phase::Stopping, driver.clone().run());
         self.start("rounds", Phase::Stopping, ready_loop::run_rounds(driver.clone()));
         self.start("writes", Phase::Stopping, driver.clone().await_writes());
-        self.start("ticks", Phase::Stopping, driver.clone().tick(move || monitor.balance_memory()));
+        self.start("ticks", Phase::Stopping, driver.clone().tick(on_tick));
         self.start("cold gets", Phase::Stopped, cold_gets::run(reads.clone()));
         self.start("log failure", Phase::Stopped, watch_log(core.clone()));
         self.start("log bound", Phase::Stopped, driver.clone().keep_log_in_bound());

@@ -200,6 +200,16 @@ pub fn messages_sent(shard: &Shard) -> (u64, u64) {
     shard.core.transport().links().messages_sent()
 }
 
+/// The entries that watches have decoded at a core's present peers.
+pub fn entries_read_by_watches(shard: &Shard) -> u64 {
+    shard.core.peers().iter().map(|peer| peer.feed.entries_read()).sum()
+}
+
+/// How many ranges a core tracks between the calls of their watches.
+pub fn ranges_kept_for_watches(shard: &Shard) -> usize {
+    shard.frontend.recent_ranges().count()
+}
+
 /// Makes a core answer probes without its clock, as a store of 0.5.0 does.
 pub fn hide_clock(shard: &Shard) {
     shard.core.transport().hide_clock();

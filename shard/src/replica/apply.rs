@@ -186,7 +186,7 @@ impl Peer {
             let at = if batches.peek().is_none() { applying.position } else { before };
             self.tree.borrow().write(batch, at);
             self.follow_locks(batch)?;
-            self.tell_readers(batch);
+            self.tell_readers(batch, applying.position.0);
         }
         self.wrote(applying.position);
         if !applying.waiters.is_empty() {
@@ -225,7 +225,7 @@ impl Peer {
             _ => self.feed.note_void(applying.position.0),
         }
         self.tree.borrow().write(batch.view(), applying.position);
-        self.tell_readers(batch.view());
+        self.tell_readers(batch.view(), applying.position.0);
         self.wrote(applying.position);
         Self::answer(applying, || match present {
             _ if swapped => Outcome::Swapped { swapped, previous: command.expected.clone() },
@@ -284,7 +284,7 @@ impl Peer {
     /// Skips an entry that was proposed in another epoch. Its callers get the present region.
     pub(crate) fn refuse(&self, applying: Applying) {
         if applying.header.is_notice() {
-            self.tell_all_readers();
+            self.tell_all_readers(applying.position.0);
         }
         self.feed.note_void(applying.position.0);
         self.wrote(applying.position);

@@ -81,7 +81,7 @@ impl Peer {
         self.take_stamp(stamp_ms);
         self.tree.borrow().write(&merged, position);
         self.follow_locks(merged.view())?;
-        self.tell_readers(merged.view());
+        self.tell_readers(merged.view(), position.0);
         self.wrote(position);
         Ok(Some(bytes))
     }

@@ -4,21 +4,22 @@
 //! region goes on. Every peer remembers the latest of both. While its region is watched, it also
 //! keeps the latest entries from compaction.
 
+mod ranges;
 mod tail;
-mod waiters;
 
+pub(crate) use ranges::{Tracked, Waiter, Woken};
 pub(crate) use tail::{Tail, Tails};
-pub(crate) use waiters::{Registered, Waiter, Woken};
 
 use super::Peer;
 use pinion_capnp::watch::LogPosition;
 use pinion_engine::batch::BatchView;
-use pinion_runtime::{Instant, now};
-use pinion_types::{LogIndex, RegionId, Term, Timestamp};
-use std::cell::{Cell, RefCell};
+use pinion_runtime::{Instant, now, random_u64};
+use pinion_types::{ColumnFamily, LogIndex, RegionId, Term, Timestamp};
+use ranges::{Ranges, Step};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::Duration;
-use waiters::Waiters;
 
 /// Entries without effect that a peer remembers, while its region is watched and otherwise.
 const VOID_WATCHED_MAX: usize = 4096;
@@ -32,7 +33,9 @@ const WATCHED_FOR: Duration = Duration::from_secs(5);
 
 /// A peer's state for watches.
 pub(crate) struct Feed {
-    waiters: Waiters,
+    /// Only a peer that was ever watched has them.
+    ranges: OnceCell<Rc<Ranges>>,
+    entries_read: Cell<u64>,
     /// The entries after `known_after` that have changed nothing, in their order.
     void: RefCell<VecDeque<LogIndex>>,
     known_after: Cell<LogIndex>,
@@ -72,7 +75,8 @@ impl Feed {
     /// The state of a peer that has applied its log up to an index.
     pub(super) fn new(applied: LogIndex) -> Self {
         Self {
-            waiters: Waiters::default(),
+            ranges: OnceCell::new(),
+            entries_read: Cell::new(0),
             void: RefCell::default(),
             known_after: Cell::new(applied),
             merges: RefCell::default(),
@@ -101,6 +105,16 @@ impl Feed {
     /// Whether a reader has called lately.
     pub(crate) fn is_watched(&self) -> bool {
         self.watched().is_some()
+    }
+
+    /// Counts an entry that a reader has decoded.
+    pub(crate) fn count_entry_read(&self) {
+        self.entries_read.update(|count| count + 1);
+    }
+
+    /// The entries that readers have decoded at this peer.
+    pub(crate) fn entries_read(&self) -> u64 {
+        self.entries_read.get()
     }
 
     /// Whether an applied entry has had its effect. `None` if the peer does not know any more.
@@ -166,30 +180,47 @@ impl Peer {
         position
     }
 
-    /// Wakes the readers that wait for the keys of writes which are being applied.
-    pub(super) fn tell_readers(&self, batch: BatchView<'_>) {
-        self.feed.waiters.wake_for(batch, self.applied());
+    /// Notes from now on which entries concern the stored keys `[start, end)` of a family.
+    pub(crate) fn track(&self, family: ColumnFamily, start: &[u8], end: &[u8]) -> Tracked {
+        let ranges = self.feed.ranges.get_or_init(|| Ranges::new(random_u64()));
+        ranges.track(family, (start, end), self.applied().0)
     }
 
-    /// Wakes all readers for an entry that is being applied.
-    pub(super) fn tell_all_readers(&self) {
-        self.feed.waiters.wake_those(|_| true, Woken::After(self.applied()));
+    /// Tells the readers of a batch's keys that it is being applied. It is of the entries through
+    /// an index.
+    pub(super) fn tell_readers(&self, batch: BatchView<'_>, through: LogIndex) {
+        if let Some(ranges) = self.feed.ranges.get() {
+            ranges.note_writes(batch, Step { after: self.applied(), through });
+        }
     }
 
-    /// Wakes the readers whose ranges go beyond the end that a split is giving the region.
-    pub(super) fn tell_readers_of_end(&self, end: &[u8]) {
-        let is_cut = |waiter: &Waiter| !end.is_empty() && waiter.end() > end;
-        self.feed.waiters.wake_those(is_cut, Woken::After(self.applied()));
+    /// Tells all readers of the entry at an index, which is being applied.
+    pub(super) fn tell_all_readers(&self, index: LogIndex) {
+        self.tell_readers_by_end(|_| true, index);
+    }
+
+    /// Tells the readers whose ranges go beyond the end that the split at an index is giving the
+    /// region.
+    pub(super) fn tell_readers_of_end(&self, end: &[u8], index: LogIndex) {
+        self.tell_readers_by_end(|own| !end.is_empty() && own > end, index);
+    }
+
+    fn tell_readers_by_end(&self, is_meant: impl Fn(&[u8]) -> bool, through: LogIndex) {
+        if let Some(ranges) = self.feed.ranges.get() {
+            ranges.note_by_end(is_meant, Step { after: self.applied(), through });
+        }
     }
 
     /// Wakes all readers, because the peer applies no more writes.
     pub(crate) fn dismiss_readers(&self) {
-        self.feed.waiters.wake_those(|_| true, Woken::ByEnd);
+        if let Some(ranges) = self.feed.ranges.get() {
+            ranges.dismiss();
+        }
     }
 
     /// Forgets the log, which a snapshot at an index is replacing.
     pub(super) fn restart_feed(&self, index: LogIndex) {
-        self.tell_all_readers();
+        self.tell_all_readers(index);
         self.feed.void.take();
         self.feed.known_after.set(index);
     }

@@ -141,7 +141,7 @@ impl Peer {
 
     /// Takes over the region after the split at `position`.
     pub(crate) fn set_region(&self, region: Region, position: (LogIndex, Term)) {
-        self.tell_readers_of_end(&region.end);
+        self.tell_readers_of_end(&region.end, position.0);
         self.change_region(region, position.0);
         self.narrow_locks();
         self.wrote(position);

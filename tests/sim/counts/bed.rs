@@ -203,6 +203,11 @@ impl TestBed {
         self.shards.iter().map(|shard| shard.engine().cache().stats().misses).sum()
     }
 
+    /// The entries that watches have decoded on all cores.
+    pub(super) fn entries_read_by_watches(&self) -> u64 {
+        self.shards.iter().map(testing::entries_read_by_watches).sum()
+    }
+
     /// Runs `operation` with a connection's index and each number below `count`. The
     /// connections have `callers` operations in flight together.
     pub(super) async fn load(

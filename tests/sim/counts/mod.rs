@@ -16,3 +16,4 @@ mod raw;
 mod scans;
 mod sweep;
 mod transfers;
+mod watches;

@@ -3,6 +3,7 @@
 mod campaign;
 mod history;
 mod merges;
+mod quiet;
 
 use crate::support::client::{Client, connect, put, with_client_of, with_two_regions};
 use crate::support::cluster::{Cluster, Store};

@@ -1,4 +1,4 @@
-//! Calls of watches. A store keeps nothing for a reader between its calls.
+//! Calls of watches. A reader needs nothing that a store has kept from its earlier calls.
 //!
 //! - `history`: refuses a piece that is not of the cluster's history;
 //! - `log`: follows a piece through the logs of regions;

@@ -1,5 +1,6 @@
 //! Follows a piece through the applied entries of a region's log.
 //!
+//! The peer knows the last entry that has concerned the piece, and the reader skips all later ones.
 //! A split hands parts of the piece to the new regions, whose logs begin there. After a merge, the
 //! piece goes on in the log of the region that has taken it over.
 
@@ -14,7 +15,7 @@ use crate::records::merge::MergeEntry;
 use crate::records::value;
 use crate::region_changes::RegionChanges;
 use crate::replica::Peer;
-use crate::replica::feed::Tail;
+use crate::replica::feed::{Tail, Tracked};
 use crate::replica::storage::raft_entry;
 use bytes::Bytes;
 use pinion_capnp::watch::{Event, EventKind, Keys, LogPosition, Piece, Stop};
@@ -59,7 +60,7 @@ pub(super) struct LogReader<'a> {
 }
 
 /// The family in which a change of the keys shows.
-pub(super) fn family_of(keys: Keys) -> ColumnFamily {
+fn family_of(keys: Keys) -> ColumnFamily {
     match keys {
         Keys::Raw(family) => family,
         Keys::Transactional => ColumnFamily::Write,
@@ -95,12 +96,24 @@ impl LogReader<'_> {
         if has_applied(peer, position) { Ok(()) } else { Err(Stop::Lost) }
     }
 
+    /// Lets the peer note the entries that concern the piece, also for its next calls.
+    pub(super) fn track(&self, piece: &Piece) -> Tracked {
+        let tracked = self.peer.track(family_of(self.keys), &piece.start, &piece.end);
+        self.frontend.recent_ranges.keep(&tracked);
+        tracked
+    }
+
     /// Delivers the changes after the piece's position, and moves that. After an error too, the
     /// position is that of the last event.
     pub(super) async fn follow(&self, piece: &mut Piece, events: &mut Events) -> Result<End, Stop> {
+        let tracked = self.track(piece);
+        let log = self.frontend.core.engine().log();
         loop {
             let (index, term) = position_of(piece).entry;
-            if (index, term) == self.peer.applied() {
+            let applied = self.peer.applied();
+            let is_in_log = || log.term(self.peer.id(), index) == Some(term);
+            let is_rest_quiet = (tracked.quiet_after()..=applied.0).contains(&index);
+            if (index, term) == applied || (is_rest_quiet && is_in_log()) {
                 piece.log = Some(self.peer.log_end());
                 return if is_within(piece, self.peer) {
                     Ok(End::CaughtUp)
@@ -111,10 +124,10 @@ impl LogReader<'_> {
             if !events.may_work() {
                 return Ok(End::Paused);
             }
-            if self.frontend.core.engine().log().term(self.peer.id(), index) != Some(term) {
+            if !is_in_log() {
                 return Err(self.gap());
             }
-            for entry in self.entries_after(index).await? {
+            for entry in self.entries_after(index, tracked.quiet_after().min(applied.0)).await? {
                 let effect =
                     (self.peer.feed.had_effect(entry.index), self.peer.region().epoch.version);
                 if let Some(end) = self.pass(piece, &entry, effect, events).await? {
@@ -168,6 +181,7 @@ impl LogReader<'_> {
         events: &mut Events,
     ) -> Result<Option<End>, Stop> {
         events.count_work(entry.data.len());
+        self.peer.feed.count_entry_read();
         let read = self.read_entry(piece, entry, effect, events).await;
         let end = match read.map_err(|error| error.refusal())? {
             Continue(()) => None,
@@ -187,10 +201,10 @@ impl LogReader<'_> {
         }
     }
 
-    /// Some applied entries, at least one.
-    async fn entries_after(&self, index: LogIndex) -> Result<Vec<Entry>, Stop> {
+    /// Some applied entries, at least one, and none after `last`.
+    async fn entries_after(&self, index: LogIndex, last: LogIndex) -> Result<Vec<Entry>, Stop> {
         let (log, region) = (self.frontend.core.engine().log(), self.peer.id());
-        let (low, high) = (index.next(), self.peer.applied().0.next());
+        let (low, high) = (index.next(), last.next());
         let entries = match log.entries_cached(region, low, high, CHUNK_BYTES_MAX) {
             Some(entries) => Ok(entries),
             None => Box::pin(log.entries(region, low, high, CHUNK_BYTES_MAX)).await,

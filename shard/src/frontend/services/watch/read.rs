@@ -134,6 +134,8 @@ async fn prepare(
                 return Err(peer.epoch_not_match().into());
             }
             piece.log = Some(peer.log_end());
+            // The first call with this position then reads no entries of other keys.
+            drop(reader.track(&piece));
             return Ok(Prepared::Changed(piece));
         }
     }

@@ -3,20 +3,22 @@
 
 use super::events::Events;
 use super::history::History;
-use super::log::{End, LogReader, after_split, family_of, has_applied};
+use super::log::{End, LogReader, after_split, has_applied};
 use super::{PieceOutcome, advanced, leader_of};
 use crate::core::Core;
 use crate::frontend::Frontend;
-use crate::replica::feed::{Registered, Waiter, Woken};
+use crate::replica::Peer;
+use crate::replica::feed::{Waiter, Woken};
 use pinion_capnp::watch::{Keys, Piece, PieceResults, WaitForPieces};
 use pinion_runtime::now;
 use pinion_runtime::time::timeout;
 use pinion_types::RegionId;
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 /// A piece that waits, or else its outcome.
-type Parked = Result<(Piece, Registered), Box<PieceOutcome>>;
+type Parked = Result<(Piece, Waiter, Rc<Peer>), Box<PieceOutcome>>;
 
 pub(super) async fn wait(
     frontend: &Frontend,
@@ -46,17 +48,18 @@ async fn park(
 ) -> Parked {
     let peer = leader_of(frontend, region, &piece)?;
     history.check(&peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
+    let reader = LogReader { frontend, peer: &peer, keys };
     let mut end = None;
     if piece.log.as_ref().is_some_and(|position| has_applied(&peer, position))
         && piece.catch_up.is_none()
     {
         // A read meets the same error, and knows what to do about it.
-        end = LogReader { frontend, peer: &peer, keys }.follow(&mut piece, no_events).await.ok();
+        end = reader.follow(&mut piece, no_events).await.ok();
     }
     let pieces = match end {
         Some(End::CaughtUp) if !peer.is_gone() => {
-            let registered = Waiter::new(family_of(keys), &piece.start, &piece.end).register(&peer);
-            return Ok((piece, registered));
+            let waiter = reader.track(&piece).wait();
+            return Ok((piece, waiter, peer));
         }
         Some(End::Split(parts)) => after_split(piece, parts),
         _ => vec![piece],
@@ -65,14 +68,14 @@ async fn park(
 }
 
 fn outcome(core: &Core, parked: Parked) -> PieceOutcome {
-    let (mut piece, registered) = match parked {
+    let (mut piece, waiter, peer) = match parked {
         Ok(parked) => parked,
         Err(outcome) => return *outcome,
     };
-    let woken = registered.woken(Waker::noop());
+    let woken = waiter.woken(Waker::noop());
     match (woken, &mut piece.log) {
         (Some(Woken::After(entry)), Some(position)) => position.entry = entry,
-        (_, position) => *position = Some(registered.peer().log_end()),
+        (_, position) => *position = Some(peer.log_end()),
     }
     Ok(advanced(core, vec![piece], woken.is_some()))
 }
