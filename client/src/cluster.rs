@@ -12,6 +12,7 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
 use crate::txn::{Cleanups, Clocks, KeyQueues, Replicas};
 use crate::unlocated::UnlocatedCalls;
+use crate::watch::Slots;
 use crate::within::SilentStores;
 use crate::{Error, Options};
 use futures_util::future::LocalBoxFuture;
@@ -88,6 +89,7 @@ pub(crate) struct Known {
     pub(crate) lock_queues: LockQueues,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,
+    pub(crate) watch_slots: Slots,
 }
 
 impl Known {
@@ -212,6 +214,7 @@ impl Cluster {
                 leases_since: Cell::new(Since::NEVER),
                 lock_queues: LockQueues::default(),
                 watch_pool: Rc::default(),
+                watch_slots: Slots::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());

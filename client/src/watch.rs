@@ -4,6 +4,7 @@
 //! each core. Between two rounds it waits at all cores until one has something.
 //!
 //! - `round`: the calls of one round;
+//! - `slots`: the connections of those calls;
 //! - `confined`: the watch of a client with prefixes, which a store reads for it;
 //! - `replaced`: notices another cluster at the stores' addresses;
 //! - `commits`: whole transactions from the events.
@@ -12,8 +13,10 @@ mod commits;
 mod confined;
 pub(crate) mod replaced;
 mod round;
+mod slots;
 
 pub use commits::{Commit, Commits};
+pub(crate) use slots::Slots;
 
 use crate::retry::{Failure, Pause};
 use crate::{Cluster, Error};

@@ -8,7 +8,6 @@ use crate::{ClientError, Cluster, Error, TxnOutcome};
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
-use pinion_capnp::Client as Connection;
 use pinion_capnp::interface::Method;
 use pinion_capnp::watch::{
     Advanced, Event, PIECES_MAX, Piece, PieceResults, Pieces, Position, ReadPieces, Stop,
@@ -21,7 +20,6 @@ use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, LockInfo, Refusal, StoreId, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -270,44 +268,27 @@ impl<'a> WatchRound<'a> {
     }
 }
 
-/// With so many calls under way, later ones get a new connection. A store reads no further at twice
-/// as many, and reads would queue behind waits.
-const CALLS_MAX: usize = 512;
-
 impl PieceGroup {
-    /// All who wait for a new connection get the same one, so it may be full at once.
-    async fn connection_with_capacity(
-        &self,
-        cluster: &Cluster,
-    ) -> Result<(SocketAddr, Connection), ClientError> {
-        let is_full = |connection: &Connection| connection.calls_under_way() >= CALLS_MAX;
-        loop {
-            let (address, connection) =
-                cluster.connection(self.store, self.members[0].1.region.id).await?;
-            if !is_full(&connection) {
-                return Ok((address, connection));
-            }
-            if cluster.pool.ready(self.store, address).as_ref().is_some_and(is_full) {
-                cluster.pool.forget(self.store, address);
-            }
-        }
-    }
-
     async fn ask<C: Method<Watch, Answer = PieceResults>>(
         &self,
         cluster: &Cluster,
         call: &C,
         answer_max: Duration,
     ) -> Result<PieceResults, ClientError> {
+        let region = self.members[0].1.region.id;
+        let address = cluster.known.stores.borrow().first_address(self.store, region);
+        let slot = cluster.known.watch_slots.take((self.store, address));
+        let extra = slot.extra_pool.clone().map(|pool| Cluster { pool, ..cluster.clone() });
+        let caller = extra.as_ref().unwrap_or(cluster);
         let mut reached = None;
         let asked = async {
-            let (address, connection) = self.connection_with_capacity(cluster).await?;
+            let (address, connection) = caller.connection(self.store, region).await?;
             reached = Some(address);
             connection.ask_watch(call).await
         };
         let answer = timeout(answer_max, asked).await;
         match (&answer, reached) {
-            (None, Some(address)) => cluster.pool.forget(self.store, address),
+            (None, Some(address)) => caller.pool.forget(self.store, address),
             (Some(_), Some(_)) => {}
             // The regions may have left the store, and it may have come back at another address.
             (_, None) => {
