@@ -1,8 +1,12 @@
 //! Names, keys and placements as text for people. The commands and the live view share it.
 
+mod escape;
 mod notation;
+mod unescape;
 
+pub use escape::{Syntax, append_readable};
 pub use notation::{Notation, after, excerpt, is_terminal, printable};
+pub use unescape::unescape_in_json;
 
 use pinion_client::{Placement, RegionInfo, uncovered_ranges};
 use pinion_types::key::{Escaped, Zone};
@@ -16,30 +20,9 @@ pub fn name(name: &str) -> String {
 
 /// Escapes like `Escaped`, but keeps printable characters beyond ASCII.
 pub fn readable(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            // Emoji and several scripts need the zero-width joiners between their characters.
-            let joins = matches!(character, '\u{200c}' | '\u{200d}')
-                && text.ends_with(|last: char| !last.is_ascii());
-            if character != '\\' && (joins || is_printable(character)) {
-                text.push(character);
-            } else {
-                text += &Escaped(character.encode_utf8(&mut [0; 4]).as_bytes()).to_string();
-            }
-        }
-        text += &Escaped(chunk.invalid()).to_string();
-    }
-    text
-}
-
-fn is_printable(character: char) -> bool {
-    if character.is_ascii() {
-        return !character.is_ascii_control();
-    }
-    // The standard library offers its table of printable characters only through `escape_debug`,
-    // which keeps a combining mark only after another character.
-    String::from_iter(['a', character]).escape_debug().nth(1) == Some(character)
+    let mut text = Vec::with_capacity(bytes.len());
+    append_readable(bytes, Syntax::Bare, &mut text);
+    String::from_utf8(text).expect("invalid bytes are escaped")
 }
 
 /// A bound for people: the zone's letter, a colon, the caller's key. `open` stands for a bound that

@@ -1,10 +1,11 @@
 //! Keys and values as text: escaped or hexadecimal, both ways.
 
+use super::escape::{Syntax, append_escaped};
 use super::readable;
+use super::unescape::unescape;
 use crate::keys::RangeArguments;
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
-use pinion_types::key::Escaped;
 use std::ffi::{OsStr, OsString};
 use std::io::IsTerminal as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -56,16 +57,29 @@ impl Notation {
     /// The bytes of a field of a file.
     pub fn field(self, text: &[u8]) -> anyhow::Result<Vec<u8>> {
         match self {
-            Self::Plain | Self::Escaped => unescape(text),
+            Self::Plain | Self::Escaped => unescape(text).with_context(|| {
+                format!("{} has a backslash that is neither `\\\\` nor `\\xNN`", excerpt(text))
+            }),
             Self::Hex => from_hex(text),
         }
     }
 
     /// The bytes as text that `field` reads back.
     pub fn show(self, bytes: &[u8]) -> String {
+        let mut text = Vec::with_capacity(bytes.len());
+        self.append(bytes, Syntax::Bare, &mut text);
+        String::from_utf8(text).expect("each notation is ASCII")
+    }
+
+    /// Appends that text.
+    pub fn append(self, bytes: &[u8], syntax: Syntax, text: &mut Vec<u8>) {
         match self {
-            Self::Plain | Self::Escaped => Escaped(bytes).to_string(),
-            Self::Hex => HEXLOWER.encode(bytes),
+            Self::Plain | Self::Escaped => append_escaped(bytes, syntax, text),
+            Self::Hex => {
+                let start = text.len();
+                text.resize(start + 2 * bytes.len(), 0);
+                HEXLOWER.encode_mut(bytes, &mut text[start..]);
+            }
         }
     }
 }
@@ -103,39 +117,10 @@ fn from_hex(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     })
 }
 
-/// Reads what `Escaped` prints.
-fn unescape(text: &[u8]) -> anyhow::Result<Vec<u8>> {
-    if !text.contains(&b'\\') {
-        return Ok(text.to_vec());
-    }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((&first, after)) = rest.split_first() {
-        rest = after;
-        if first != b'\\' {
-            bytes.push(first);
-            continue;
-        }
-        match rest {
-            [b'\\', after @ ..] => {
-                bytes.push(b'\\');
-                rest = after;
-            }
-            [b'x', high, low, after @ ..]
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                bytes.extend(from_hex(&[*high, *low])?);
-                rest = after;
-            }
-            _ => bail!("{} has a backslash that is neither `\\\\` nor `\\xNN`", excerpt(text)),
-        }
-    }
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pinion_types::key::Escaped;
 
     #[test]
     fn every_byte_is_read_back_in_both_notations() {
