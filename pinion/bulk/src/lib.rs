@@ -1,5 +1,5 @@
-//! The commands that handle many keys: the benchmark with its reports, imports, exports, and the
-//! lines of a watch.
+//! The commands that handle many keys: the benchmark with its reports, imports, exports, scans,
+//! and the lines of a watch.
 //!
 //! The crate is optimised, and an async function gets the level of the crate that awaits it. So the
 //! command line must call only plain or boxed functions for work that is done for each key.
@@ -17,4 +17,5 @@ pub mod options;
 pub mod report;
 mod reports;
 pub mod rows;
+pub mod scan;
 pub mod watch_lines;

@@ -2,7 +2,7 @@
 
 use crate::exit;
 use crate::failure::warn;
-use crate::text::{Notation, is_terminal};
+use crate::text::{Notation, Syntax, is_terminal};
 use anyhow::Context as _;
 use clap::ValueEnum;
 use pinion_client::Remaining;
@@ -12,6 +12,8 @@ use std::process::ExitCode;
 
 /// Pairs, locks or versions that a terminal gets without `--limit`.
 pub const TERMINAL_ROWS: usize = 100;
+/// Bytes of lines that are collected for one write. It is the capacity of a pipe.
+const WRITE_BYTES: usize = 64 << 10;
 
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -67,18 +69,40 @@ impl Printer {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// A key with its value, or alone.
-    pub fn pair(&self, key: &[u8], value: &[u8], key_only: bool) -> anyhow::Result<()> {
-        match (self.output, key_only) {
-            (Output::Json, false) => {
-                json_line(&json!({"key": self.show(key), "value": self.show(value)}))
+    /// Keys with their values, or alone. All lines are written when it returns.
+    pub fn pairs<'a>(
+        &self,
+        pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+        keys_only: bool,
+    ) -> anyhow::Result<()> {
+        let mut text = Vec::new();
+        for (key, value) in pairs {
+            self.append_pair(key, (!keys_only).then_some(value), &mut text);
+            if text.len() >= WRITE_BYTES {
+                print(&text)?;
+                text.clear();
             }
-            (Output::Json, true) => json_line(&json!({"key": self.show(key)})),
-            (Output::Plain, false) => {
-                line(format!("{}\t{}", self.show(key), self.show(value)).as_bytes())
-            }
-            (Output::Plain, true) => line(self.show(key).as_bytes()),
         }
+        print(&text)
+    }
+
+    fn append_pair(&self, key: &[u8], value: Option<&[u8]>, text: &mut Vec<u8>) {
+        if self.output == Output::Json {
+            text.extend_from_slice(b"{\"key\":\"");
+            self.notation.append(key, Syntax::Json, text);
+            if let Some(value) = value {
+                text.extend_from_slice(b"\",\"value\":\"");
+                self.notation.append(value, Syntax::Json, text);
+            }
+            text.extend_from_slice(b"\"}");
+        } else {
+            self.notation.append_displayed(key, text);
+            if let Some(value) = value {
+                text.push(b'\t');
+                self.notation.append_displayed(value, text);
+            }
+        }
+        text.push(b'\n');
     }
 
     /// What a compare-and-swap came to.
@@ -150,4 +174,34 @@ pub fn row_limit(given: Option<usize>, on_terminal: usize) -> usize {
 /// Says that a list was cut short.
 pub fn warn_of_limit(limit: usize, name: &str) {
     warn(format_args!("there are more than {limit} {name}; raise --limit for the rest"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_is_the_line_that_its_shown_texts_make() {
+        for seed in 0..200 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut bytes = || (0..random.usize(..40)).map(|_| random.u8(..)).collect::<Vec<_>>();
+            let (key, value) = (bytes(), bytes());
+            let notation = Notation::new(seed % 4 == 0);
+            for output in [Output::Plain, Output::Json] {
+                let printer = Printer { notation, output };
+                let mut text = Vec::new();
+                printer.append_pair(&key, Some(&value), &mut text);
+                printer.append_pair(&key, None, &mut text);
+                let (key, value) = (printer.show(&key), printer.show(&value));
+                let expected = match output {
+                    Output::Plain => format!("{key}\t{value}\n{key}\n"),
+                    Output::Json => {
+                        let pair = json!({"key": key, "value": value});
+                        format!("{pair}\n{}\n", json!({"key": key}))
+                    }
+                };
+                assert_eq!(String::from_utf8(text).unwrap(), expected, "seed {seed}");
+            }
+        }
+    }
 }

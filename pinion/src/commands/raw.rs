@@ -4,11 +4,12 @@ use crate::cli::raw::{RawArguments, RawCommand};
 use anyhow::{Context as _, ensure};
 use pinion_bulk::batch_put::Load;
 use pinion_bulk::options::file::BatchPutArguments;
+use pinion_bulk::scan::print_raw;
 use pinion_client::{Cluster, Scan};
 use pinion_console::connection::block_on;
 use pinion_console::exit;
 use pinion_console::failure::{Failure, warn};
-use pinion_console::printer::{Printer, TERMINAL_ROWS, row_limit, warn_of_limit};
+use pinion_console::printer::{Printer, TERMINAL_ROWS, row_limit};
 use pinion_console::text::Notation;
 use pinion_types::ColumnFamily;
 use std::ffi::OsStr;
@@ -132,7 +133,10 @@ impl RawContext {
                 client.delete(family, &key).await?;
                 self.printer.done()
             }
-            RawRequest::Scan { scan, limit } => self.scan(Scan { family, ..scan }, limit).await,
+            RawRequest::Scan { scan, limit } => {
+                print_raw(client, &self.printer, Scan { family, ..scan }, limit).await?;
+                Ok(ExitCode::SUCCESS)
+            }
             RawRequest::BatchPut(load) => {
                 load.write(client).await?;
                 self.printer.done()
@@ -154,29 +158,5 @@ impl RawContext {
                 self.printer.remaining(&key, client.time_to_live(family, &key).await?)
             }
         }
-    }
-
-    /// Asks for page after page until the limit or the range's end.
-    async fn scan(&self, mut scan: Scan, limit: usize) -> anyhow::Result<ExitCode> {
-        let mut left = limit;
-        loop {
-            // One pair more tells whether the limit has cut the scan short.
-            scan.limit = left.saturating_add(1);
-            let page = self.client.scan(scan.clone()).await?;
-            for (key, value) in page.pairs.iter().take(left) {
-                self.printer.pair(key, value, scan.keys_only)?;
-            }
-            if page.pairs.len() > left {
-                warn_of_limit(limit, "pairs");
-                break;
-            }
-            left -= page.pairs.len();
-            match page.resume {
-                None => break,
-                Some(resume) if scan.reverse => scan.end = resume,
-                Some(resume) => scan.start = resume,
-            }
-        }
-        Ok(ExitCode::SUCCESS)
     }
 }

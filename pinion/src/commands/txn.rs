@@ -9,9 +9,10 @@ use super::raw::value_argument;
 use crate::cli::txn::{TxnArguments, TxnCommand};
 use anyhow::{Context as _, ensure};
 use futures_util::{Stream, TryStreamExt as _};
+use pinion_bulk::scan::print_snapshot;
 use pinion_client::{
     Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, SafePointsReport, Timestamp,
-    Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
+    Transaction, TxnOptions, TxnOutcome, TxnRange, TxnRefusal, Version,
 };
 use pinion_console::connection::{ConnectArguments, block_on, finish_cleanups};
 use pinion_console::failure::{Failure, warn};
@@ -221,10 +222,8 @@ impl TxnContext {
             }
             TxnRequest::Scan { range, limit, keys_only, at } => {
                 let snapshot = at.snapshot(&self.client).await?;
-                self.print_pages(range, limit, keys_only, async |range| {
-                    snapshot.scan_page(range).await
-                })
-                .await
+                print_snapshot(&snapshot, &self.printer, range, limit, keys_only).await?;
+                Ok(ExitCode::SUCCESS)
             }
             TxnRequest::Run(steps) => {
                 let work = async |transaction: &Transaction| {
@@ -272,32 +271,6 @@ impl TxnContext {
                 Ok(ExitCode::SUCCESS)
             }
         }
-    }
-
-    /// Prints page after page of a range.
-    pub(super) async fn print_pages(
-        &self,
-        range: TxnRange,
-        limit: usize,
-        keys_only: bool,
-        read_page: impl AsyncFn(&TxnRange) -> Result<TxnPage, Error>,
-    ) -> anyhow::Result<ExitCode> {
-        let range = range.keys_only(keys_only);
-        // One pair more tells whether the limit has cut the scan short.
-        let (mut rest, mut left) = (Some(range.limit(limit.saturating_add(1))), limit);
-        while let Some(range) = rest {
-            let page = read_page(&range).await?;
-            for pair in page.pairs.iter().take(left) {
-                self.printer.pair(&pair.key, &pair.value, keys_only)?;
-            }
-            if page.pairs.len() > left {
-                warn_of_limit(limit, "pairs");
-                break;
-            }
-            left -= page.pairs.len();
-            rest = range.after(&page);
-        }
-        Ok(ExitCode::SUCCESS)
     }
 
     async fn delete_range(&self, start: &[u8], end: &[u8]) -> anyhow::Result<ExitCode> {

@@ -1,6 +1,6 @@
 //! Keys and values as text: escaped or hexadecimal, both ways.
 
-use super::escape::{Syntax, append_escaped};
+use super::escape::{Syntax, append_escaped, append_readable};
 use super::readable;
 use super::unescape::unescape;
 use crate::keys::RangeArguments;
@@ -51,7 +51,20 @@ impl Notation {
     /// Like `show`, but a terminal gets printable characters beyond ASCII as they are. JSON must
     /// use `show`.
     pub fn display(self, bytes: &[u8]) -> String {
-        if self != Self::Hex && is_terminal() { readable(bytes) } else { self.show(bytes) }
+        if self.keeps_characters() { readable(bytes) } else { self.show(bytes) }
+    }
+
+    /// Appends that text.
+    pub(crate) fn append_displayed(self, bytes: &[u8], text: &mut Vec<u8>) {
+        if self.keeps_characters() {
+            append_readable(bytes, Syntax::Bare, text);
+        } else {
+            self.append(bytes, Syntax::Bare, text);
+        }
+    }
+
+    fn keeps_characters(self) -> bool {
+        self != Self::Hex && is_terminal()
     }
 
     /// The bytes of a field of a file.

@@ -4,6 +4,7 @@ use super::statement::Statement;
 use crate::commands::txn::{self, Step, TxnRequest};
 use crate::commands::{lease, raw};
 use anyhow::{Context as _, bail, ensure};
+use pinion_bulk::scan::print_pages;
 use pinion_client::{At, Error, Scan, Transaction, TxnRange};
 use pinion_console::connection::ConnectArguments;
 use pinion_console::exit;
@@ -128,9 +129,8 @@ impl Session {
                 if pairs.is_empty() {
                     warn("the range has no free key");
                 }
-                for (key, value) in pairs {
-                    self.call.printer.pair(&key, &value, false)?;
-                }
+                let pairs = pairs.iter().map(|(key, value)| (&key[..], &value[..]));
+                self.call.printer.pairs(pairs, false)?;
             }
             (Statement::Lease(command), _) => lease::answer(&self.call, command).await?,
             (
@@ -211,7 +211,7 @@ impl Open {
             }
             TxnRequest::Scan { range, limit, keys_only, at } if at.is_default() => {
                 let page = async |range: &TxnRange| self.transaction.scan_page(range).await;
-                call.print_pages(range, limit, keys_only, page).await?;
+                print_pages(page, printer, range, limit, keys_only).await?;
             }
             TxnRequest::Run(steps) => {
                 for step in steps {
