@@ -13,7 +13,7 @@ mod leased;
 mod lifetimes;
 
 use crate::options::export::{ExportArguments, ExportCommand, ExportOptions, Format};
-use crate::rows::{Record, counted, progress_bar};
+use crate::rows::{counted, progress_bar};
 use anyhow::{Context as _, ensure};
 use barrier::Barrier;
 use compressor::{Compression, Compressor};
@@ -21,7 +21,8 @@ use destination::Destination;
 pub(super) use encoder::{Encoder, Lifetime};
 use indicatif::ProgressBar;
 use leased::LeasedKeys;
-use pinion_client::{Cluster, Scan, Snapshot, TxnPage, TxnRange};
+use lifetimes::TimedPairs;
+use pinion_client::{Cluster, Pairs, Scan, Snapshot, TxnPage, TxnRange};
 use pinion_console::connection::{ConnectArguments, block_on};
 use pinion_console::deadline::{Deadline, LAST_OUTPUT_MAX, Termination};
 use pinion_console::exit;
@@ -159,9 +160,9 @@ impl ExportPlan {
                 .await?;
             rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
             // A page may wait long for the writer, and its times to live count from now.
-            Ok(Some(lifetimes::read(client, family, &page, self.encoder.lifetime).await?))
+            Ok(Some(TimedPairs::read(client, family, page.pairs, self.encoder.lifetime).await?))
         };
-        pipeline(read, async |records| writer.write(records).await).await?;
+        pipeline(read, async |pairs| writer.write(pairs).await).await?;
         writer.finish().await
     }
 
@@ -180,8 +181,13 @@ impl ExportPlan {
             let found = page.pairs.len();
             page.pairs.retain(|pair| !leased.contains(pair));
             left_out += (found - page.pairs.len()) as u64;
-            let pairs = page.pairs.into_iter().map(|pair| Record::new(pair.key, pair.value.into()));
-            writer.write(pairs.collect()).await
+            // One buffer goes to the writer, because freeing memory of another thread is slow.
+            let bytes = page.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+            let mut pairs = Pairs::with_capacity(page.pairs.len(), bytes);
+            for pair in page.pairs {
+                pairs.push(&pair.key, &pair.value);
+            }
+            writer.write(TimedPairs::endless(pairs)).await
         };
         pipeline(read, write).await?;
         writer.finish().await.map(|()| left_out)
@@ -220,7 +226,7 @@ fn report(
 /// The client's end of the thread that writes.
 struct Writer {
     /// `None` after the last page. The message `None` says that the export is complete.
-    pages: Option<flume::Sender<Option<Vec<Record>>>>,
+    pages: Option<flume::Sender<Option<TimedPairs>>>,
     ended: flume::Receiver<io::Result<()>>,
     name: String,
     /// Its position is the number of pairs.
@@ -231,17 +237,17 @@ impl Writer {
     fn start(
         mut file: Compressor<impl Write + Send + 'static>,
         destination: &Destination,
-        mut text: String,
+        mut text: Vec<u8>,
         encoder: Encoder,
     ) -> anyhow::Result<Self> {
         let ((pages, queue), (end, ended)) = (flume::bounded(1), flume::bounded(1));
         let write = move || {
             // The head waits for the first page, so a refused export writes nothing.
-            let written = queue.into_iter().try_for_each(|page: Option<Vec<Record>>| {
-                for record in page.iter().flatten() {
-                    encoder.row(record, &mut text);
+            let written = queue.into_iter().try_for_each(|page: Option<TimedPairs>| {
+                for (key, value, millis) in page.iter().flat_map(TimedPairs::iter) {
+                    encoder.row(key, value, millis, &mut text);
                 }
-                file.write_all(text.as_bytes())?;
+                file.write_all(&text)?;
                 text.clear();
                 if page.is_some() { Ok(()) } else { file.finish() }
             });
@@ -258,7 +264,7 @@ impl Writer {
         Ok(Self { pages: Some(pages), ended, name: destination.name.clone(), progress })
     }
 
-    async fn write(&mut self, page: Vec<Record>) -> anyhow::Result<()> {
+    async fn write(&mut self, page: TimedPairs) -> anyhow::Result<()> {
         self.progress.inc(page.len() as u64);
         match &self.pages {
             Some(pages) if pages.send_async(Some(page)).await.is_ok() => Ok(()),

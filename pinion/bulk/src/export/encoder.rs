@@ -8,13 +8,16 @@
 //! Below a header, all rows have all columns. Elsewhere a row has only the fields that it needs.
 
 use crate::options::export::Format;
-use crate::rows::{Mark, Record, Title, needs_mark};
-use pinion_console::text::{Notation, readable};
-use serde_json::Value;
-use std::fmt::Write as _;
+use crate::rows::{Mark, Title, needs_mark};
+use memchr::{memchr, memchr_iter, memchr3};
+use pinion_console::text::{Notation, Syntax, append_readable};
+use std::fmt::Display;
+use std::io::Write as _;
+use std::iter;
+use std::ops::Range;
 
 /// Spreadsheets take a cell that begins with one of these for a formula.
-const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+const FORMULA_STARTS: [&str; 8] = ["=", "+", "-", "@", "＝", "＋", "－", "＠"];
 
 /// How an export is written.
 #[derive(Clone, Copy)]
@@ -39,148 +42,184 @@ pub(crate) enum Lifetime {
 
 impl Encoder {
     /// The text before the first row.
-    pub(crate) fn head(self, has_bom: bool) -> String {
-        let mut head = String::from(if has_bom { "\u{feff}" } else { "" });
+    pub(crate) fn head(self, has_bom: bool) -> Vec<u8> {
+        let mut head = Vec::from(if has_bom { "\u{feff}" } else { "" });
         if self.has_header && self.format != Format::Jsonl {
-            let [key, value, ttl, expiry] =
-                [Title::Key, Title::Value, Title::Ttl, Title::Expiry].map(|it| self.title(it));
-            self.cells([key, value, ttl, Mark::TITLE, expiry], &mut head);
+            head.extend_from_slice(self.title(Title::Key).as_bytes());
+            head.push(self.separator());
+            head.extend_from_slice(self.title(Title::Value).as_bytes());
+            let time = if self.lifetime == Lifetime::Ttl { Title::Ttl } else { Title::Expiry };
+            self.further_cells(Mark::TITLE, Some(self.title(time)), &mut head);
+            head.push(b'\n');
         }
         head
     }
 
-    /// Appends a pair's line to `text`, which may be the start of a file.
-    pub(crate) fn row(self, record: &Record, text: &mut String) {
-        let key = self.field(&record.key);
-        let value = self.field(&record.value);
-        let ttl = record.ttl.map(|ttl| ttl.as_millis().max(1).to_string()).unwrap_or_default();
-        let expiry = record.expires_ms.map(|ms| ms.to_string()).unwrap_or_default();
-        let mark = if self.is_hex { Mark::Hex } else { Mark::Escaped }.name();
-        let has_escapes = key.contains('\\') || value.contains('\\');
+    /// Appends a pair's line to `text`, which may be the start of a file. `millis` is the time that
+    /// [`Self::lifetime`] names, if the key expires.
+    pub(crate) fn row(self, key: &[u8], value: &[u8], millis: Option<u64>, text: &mut Vec<u8>) {
         if self.format == Format::Jsonl {
-            let json = |text: String| Value::from(text).to_string();
-            let fields = [
-                (self.title(Title::Key), json(key)),
-                (self.title(Title::Value), json(value)),
-                (self.title(Title::Ttl), ttl),
-                (Mark::TITLE, if has_escapes { json(mark.to_owned()) } else { String::new() }),
-                (self.title(Title::Expiry), expiry),
-            ];
-            let mut before = '{';
-            for (name, json) in fields.into_iter().filter(|(_, json)| !json.is_empty()) {
-                text.push(std::mem::replace(&mut before, ','));
-                text.extend(["\"", name, "\":", &json]);
-            }
-            text.push_str("}\n");
-        } else if self.has_header
-            || self.is_hex
-            || has_escapes
-            || !(ttl.is_empty() && expiry.is_empty())
-            || needs_mark([key.as_bytes(), value.as_bytes()], !text.ends_with('\n'))
-        {
-            self.cells([&key, &value, &ttl, mark, &expiry], text);
+            self.object(key, value, millis, text);
         } else {
-            text.extend([&key, self.separator(), &value, "\n"]);
+            self.cells(key, value, millis, text);
         }
+        text.push(b'\n');
+    }
+
+    fn object(self, key: &[u8], value: &[u8], millis: Option<u64>, text: &mut Vec<u8>) {
+        text.push(b'{');
+        let mut has_escapes = self.string_field(Title::Key, key, text);
+        text.push(b',');
+        has_escapes |= self.string_field(Title::Value, value, text);
+        let number_field = |lifetime, title, text: &mut Vec<u8>| {
+            if let Some(millis) = millis.filter(|_| self.lifetime == lifetime) {
+                text.push(b',');
+                append_name(self.title(title), text);
+                append_shown(millis, text);
+            }
+        };
+        number_field(Lifetime::Ttl, Title::Ttl, text);
+        if has_escapes {
+            text.push(b',');
+            append_name(Mark::TITLE, text);
+            text.push(b'"');
+            text.extend_from_slice(Mark::Escaped.name().as_bytes());
+            text.push(b'"');
+        }
+        number_field(Lifetime::Expiry, Title::Expiry, text);
+        text.push(b'}');
+    }
+
+    /// Returns whether the string's text has escapes, beyond those of JSON.
+    fn string_field(self, title: Title, bytes: &[u8], text: &mut Vec<u8>) -> bool {
+        append_name(self.title(title), text);
+        text.push(b'"');
+        let start = text.len();
+        self.field(bytes, text);
+        let added = text.len() - start - bytes.len();
+        text.push(b'"');
+        // JSON adds one byte for each quote.
+        !self.is_hex && added > 0 && added > memchr_iter(b'"', bytes).count()
+    }
+
+    fn cells(self, key: &[u8], value: &[u8], millis: Option<u64>, text: &mut Vec<u8>) {
+        let is_first = !text.ends_with(b"\n");
+        let start = text.len();
+        self.field(key, text);
+        let key_end = text.len();
+        text.push(self.separator());
+        self.field(value, text);
+        if self.has_header
+            || self.is_hex
+            || millis.is_some()
+            || memchr(b'\\', &text[start..]).is_some()
+            || needs_mark([&text[start..key_end], &text[key_end + 1..]], is_first)
+        {
+            let mark = if self.is_hex { Mark::Hex } else { Mark::Escaped };
+            self.further_cells(mark.name(), millis, text);
+        }
+    }
+
+    /// Without a header, the mark's position tells a time to live from a time of expiry.
+    fn further_cells(self, mark: &str, time: Option<impl Display + Copy>, text: &mut Vec<u8>) {
+        let time_cell = |lifetime, text: &mut Vec<u8>| {
+            if self.lifetime == lifetime {
+                text.push(self.separator());
+                if let Some(time) = time {
+                    append_shown(time, text);
+                }
+            }
+        };
+        time_cell(Lifetime::Ttl, text);
+        text.push(self.separator());
+        text.extend_from_slice(mark.as_bytes());
+        time_cell(Lifetime::Expiry, text);
     }
 
     fn title(self, title: Title) -> &'static str {
         title.name(self.is_hex)
     }
 
-    fn separator(self) -> &'static str {
-        if self.format == Format::Csv { "," } else { "\t" }
+    fn separator(self) -> u8 {
+        if self.format == Format::Csv { b',' } else { b'\t' }
     }
 
-    /// Without a header, the mark's position tells a time to live from a time of expiry.
-    fn cells(self, [key, value, ttl, mark, expiry]: [&str; 5], text: &mut String) {
-        let cells: &[&str] = match self.lifetime {
-            Lifetime::Endless => &[value, mark],
-            Lifetime::Expiry => &[value, mark, expiry],
-            Lifetime::Ttl => &[value, ttl, mark],
-        };
-        text.push_str(key);
-        text.extend(cells.iter().flat_map(|cell| [self.separator(), cell]));
-        text.push('\n');
-    }
-
-    fn field(self, bytes: &[u8]) -> String {
+    /// Appends a cell, or the content of a JSON string.
+    fn field(self, bytes: &[u8], text: &mut Vec<u8>) {
         match self.format {
-            _ if self.is_hex => Notation::Hex.show(bytes),
-            Format::Jsonl => readable(bytes),
+            _ if self.is_hex => Notation::Hex.append(bytes, Syntax::Bare, text),
+            Format::Jsonl => append_readable(bytes, Syntax::Json, text),
             Format::Tsv => {
-                let cell = defuse(readable(bytes));
-                cell.strip_prefix('"').map(|rest| format!("\\x22{rest}")).unwrap_or(cell)
-            }
-            Format::Csv => match defuse(readable(bytes)) {
-                cell if cell.contains(['"', ',', ';']) => {
-                    format!("\"{}\"", cell.replace('"', "\"\""))
+                let start = text.len();
+                append_defused(bytes, Syntax::Bare, text);
+                if bytes.starts_with(b"\"") {
+                    text.splice(start..=start, *br"\x22");
                 }
-                cell => cell,
-            },
-        }
-    }
-}
-
-/// Escapes the start of a formula, and spaces that a reader may trim.
-fn defuse(cell: String) -> String {
-    let is_harmless =
-        !cell.starts_with(FORMULA_STARTS) && !cell.contains(';') && cell.trim_matches(' ') == cell;
-    if is_harmless || is_negative_number(&cell) {
-        return cell;
-    }
-    let (mut text, mut may_begin_cell) = (String::with_capacity(cell.len()), true);
-    for (at, character) in cell.char_indices() {
-        let is_outer_space = character == ' ' && (at == 0 || at + 1 == cell.len());
-        if is_outer_space || (may_begin_cell && FORMULA_STARTS.contains(&character)) {
-            for byte in character.encode_utf8(&mut [0; 4]).bytes() {
-                write!(text, "\\x{byte:02x}").expect("a string takes any text");
             }
-        } else {
-            text.push(character);
+            Format::Csv if memchr3(b'"', b',', b';', bytes).is_some() => {
+                text.push(b'"');
+                append_defused(bytes, Syntax::Csv, text);
+                text.push(b'"');
+            }
+            Format::Csv => append_defused(bytes, Syntax::Bare, text),
         }
-        // In many languages, a spreadsheet cuts each line at its semicolons.
-        may_begin_cell = character == ';' || (may_begin_cell && matches!(character, ' ' | '"'));
     }
-    text
 }
 
-fn is_negative_number(cell: &str) -> bool {
-    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    cell.strip_prefix('-').is_some_and(|number| number.splitn(2, '.').all(is_digits))
+fn append_name(name: &str, text: &mut Vec<u8>) {
+    text.push(b'"');
+    text.extend_from_slice(name.as_bytes());
+    text.extend_from_slice(b"\":");
+}
+
+fn append_shown(shown: impl Display, text: &mut Vec<u8>) {
+    write!(text, "{shown}").expect("a vector takes any text");
+}
+
+/// Also escapes the start of a formula, and spaces that a reader may trim.
+fn append_defused(bytes: &[u8], syntax: Syntax, text: &mut Vec<u8>) {
+    let start = text.len();
+    append_readable(bytes, syntax, text);
+    let is_harmless = formula_start(bytes).is_none()
+        && !(bytes.starts_with(b" ") || bytes.ends_with(b" "))
+        && memchr(b';', bytes).is_none();
+    if is_harmless || is_negative_number(bytes) || harmful(bytes).next().is_none() {
+        return;
+    }
+    let cell = text.split_off(start);
+    let mut copied = 0;
+    for character in harmful(&cell) {
+        text.extend_from_slice(&cell[copied..character.start]);
+        copied = character.end;
+        for byte in &cell[character] {
+            append_shown(format_args!("\\x{byte:02x}"), text);
+        }
+    }
+    text.extend_from_slice(&cell[copied..]);
+}
+
+/// The positions of a cell's outer spaces and starts of formulas, in order. Escapes and doubled
+/// quotes neither add nor remove any.
+fn harmful(cell: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    // In many languages, a spreadsheet cuts each line at its semicolons.
+    let parts = iter::once(0).chain(memchr_iter(b';', cell).map(|at| at + 1));
+    let formulas = parts.filter_map(move |part| {
+        let start = part + cell[part..].iter().position(|byte| !matches!(byte, b' ' | b'"'))?;
+        Some(start..start + formula_start(&cell[start..])?.len())
+    });
+    let first = cell.starts_with(b" ").then_some(0..1);
+    let last = matches!(cell, [_, .., b' ']).then(|| cell.len() - 1..cell.len());
+    first.into_iter().chain(formulas).chain(last)
+}
+
+fn formula_start(cell: &[u8]) -> Option<&'static str> {
+    FORMULA_STARTS.iter().copied().find(|start| cell.starts_with(start.as_bytes()))
+}
+
+fn is_negative_number(cell: &[u8]) -> bool {
+    let is_digits = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
+    cell.strip_prefix(b"-").is_some_and(|rest| rest.splitn(2, |it| *it == b'.').all(is_digits))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn field(format: Format, text: &str) -> String {
-        Encoder { format, is_hex: false, has_header: true, lifetime: Lifetime::Endless }
-            .field(text.as_bytes())
-    }
-
-    #[test]
-    fn no_cell_is_a_formula() {
-        for (value, csv, tsv) in [
-            ("=1+1", r"\x3d1+1", r"\x3d1+1"),
-            ("@SUM(A1)", r"\x40SUM(A1)", r"\x40SUM(A1)"),
-            ("-2+3", r"\x2d2+3", r"\x2d2+3"),
-            ("＋1", r"\xef\xbc\x8b1", r"\xef\xbc\x8b1"),
-            (" =A1 ", r"\x20\x3dA1\x20", r"\x20\x3dA1\x20"),
-            ("\t=A1", r"\x09=A1", r"\x09=A1"),
-            ("a; =A1", r#""a; \x3dA1""#, r"a; \x3dA1"),
-            ("\"=A1\"", r#""""=A1""""#, r#"\x22=A1""#),
-        ] {
-            assert_eq!([field(Format::Csv, value), field(Format::Tsv, value)], [csv, tsv]);
-        }
-    }
-
-    #[test]
-    fn text_and_numbers_stay_as_they_are() {
-        for format in [Format::Jsonl, Format::Csv, Format::Tsv] {
-            for text in ["-5", "-0.25", "a=b", "a@b.example", "Köln 東京 🦀", ""] {
-                assert_eq!(field(format, text), text);
-            }
-        }
-    }
-}
+mod tests;

@@ -2,58 +2,77 @@
 
 use super::Lifetime;
 use crate::cluster_clock;
-use crate::rows::Record;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::{Cluster, Error, Page, Remaining};
+use pinion_client::{Cluster, Error, Pairs, Remaining};
 use pinion_types::ColumnFamily;
-use std::time::Duration;
 
 /// Calls for times to live that are in flight at most.
 const CALLS_MAX: usize = 128;
 
-/// Returns the pairs of a page that has just been read, with their lifetimes.
-pub(super) async fn read(
-    client: &Cluster,
-    family: ColumnFamily,
-    page: &Page,
-    lifetime: Lifetime,
-) -> Result<Vec<Record>, Error> {
-    let mut records = match page.pairs.ttls_ms() {
-        Some(ttls) => {
-            let ttls = ttls.iter().map(|&ms| (ms > 0).then_some(Duration::from_millis(ms)));
-            page.pairs.iter().zip(ttls).map(|(pair, ttl)| record(pair, ttl)).collect()
-        }
-        None => ask_for_each_key(client, family, page).await?,
-    };
-    if lifetime == Lifetime::Expiry && records.iter().any(|record| record.ttl.is_some()) {
-        // The time is read after the times to live, so a delay can only make an expiry later.
-        let time = Duration::from_millis(cluster_clock::now_ms(client).await?);
-        for record in &mut records {
-            let expiry = record.ttl.take().map(|ttl| time.saturating_add(ttl));
-            record.expires_ms = expiry.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
-        }
+/// The pairs of a page, with their lifetimes.
+pub(super) struct TimedPairs {
+    pairs: Pairs,
+    /// The time that is added to each time to live.
+    base_ms: u64,
+}
+
+impl TimedPairs {
+    /// Pairs that never expire.
+    pub(super) fn endless(pairs: Pairs) -> Self {
+        Self { pairs, base_ms: 0 }
     }
-    Ok(records)
+
+    /// Finds the lifetimes of pairs that have just been read.
+    pub(super) async fn read(
+        client: &Cluster,
+        family: ColumnFamily,
+        mut pairs: Pairs,
+        lifetime: Lifetime,
+    ) -> Result<Self, Error> {
+        if pairs.ttls_ms().is_none() {
+            pairs = ask_for_each_key(client, family, &pairs).await?;
+        }
+        let has_ttls = pairs.ttls_ms().is_some_and(|ttls| ttls.iter().any(|ms| *ms > 0));
+        let mut base_ms = 0;
+        if lifetime == Lifetime::Expiry && has_ttls {
+            // The time is read after the times to live, so a delay can only make an expiry later.
+            base_ms = cluster_clock::now_ms(client).await?;
+        }
+        Ok(Self { pairs, base_ms })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.pairs.len()
+    }
+
+    /// Each key and value, with its time to live or its time of expiry in milliseconds.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<u64>)> {
+        let mut ttls = self.pairs.ttls_ms().unwrap_or_default().iter();
+        self.pairs.iter().map(move |(key, value)| {
+            let ttl = ttls.next().filter(|ms| **ms > 0);
+            (key, value, ttl.map(|ms| self.base_ms.saturating_add(*ms)))
+        })
+    }
 }
 
 /// Stores up to 0.5.0 send no times to live with a page. A key that has gone since is left out.
 async fn ask_for_each_key(
     client: &Cluster,
     family: ColumnFamily,
-    page: &Page,
-) -> Result<Vec<Record>, Error> {
-    let ask = async |pair: (&[u8], &[u8])| {
-        Ok::<_, Error>(match client.time_to_live(family, pair.0).await? {
-            Remaining::NotFound => None,
-            Remaining::Forever => Some(record(pair, None)),
-            Remaining::For(time) => Some(record(pair, Some(time))),
-        })
-    };
+    pairs: &Pairs,
+) -> Result<Pairs, Error> {
+    let ask = async |pair: (&[u8], &[u8])| client.time_to_live(family, pair.0).await;
     let answers: Vec<_> =
-        stream::iter(page.pairs.iter()).map(ask).buffered(CALLS_MAX).try_collect().await?;
-    Ok(answers.into_iter().flatten().collect())
-}
-
-fn record((key, value): (&[u8], &[u8]), ttl: Option<Duration>) -> Record {
-    Record { ttl, ..Record::new(key.into(), value.into()) }
+        stream::iter(pairs.iter()).map(ask).buffered(CALLS_MAX).try_collect().await?;
+    let mut living = Pairs::with_capacity(pairs.len(), pairs.size_bytes());
+    for ((key, value), answer) in pairs.iter().zip(answers) {
+        let ttl_ms = match answer {
+            Remaining::NotFound => continue,
+            Remaining::Forever => 0,
+            Remaining::For(time) => u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1),
+        };
+        living.push(key, value);
+        living.push_ttl(ttl_ms);
+    }
+    Ok(living)
 }

@@ -16,6 +16,15 @@ fn random_record(random: &mut fastrand::Rng, lifetime: Lifetime) -> Record {
     }
 }
 
+fn encoded(encoder: Encoder, records: &[Record]) -> String {
+    let mut text = Vec::new();
+    for Record { key, value, ttl, expires_ms } in records {
+        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap());
+        encoder.row(key, value, ttl_ms.or(*expires_ms), &mut text);
+    }
+    String::from_utf8(text).unwrap()
+}
+
 #[test]
 fn any_export_is_read_back_byte_for_byte() {
     for seed in 0..400 {
@@ -30,10 +39,8 @@ fn any_export_is_read_back_byte_for_byte() {
             let mut written: Vec<_> =
                 (0..random.usize(..8)).map(|_| random_record(&mut random, lifetime)).collect();
             written.retain(|record| !record.key.is_empty());
-            let mut rows = String::new();
-            for record in &written {
-                encoder.row(record, &mut rows);
-            }
+            let rows = encoded(encoder, &written);
+            let head = |has_bom| String::from_utf8(encoder.head(has_bom)).unwrap();
             let check = |text: &str, options: &str, expected: &[Record]| {
                 let read = records(text, &format!("{file} {options}"));
                 let read = read.map_err(|error| format!("{error:#}"));
@@ -44,7 +51,7 @@ fn any_export_is_read_back_byte_for_byte() {
                 (false, false) => "--no-header",
                 (false, true) => "--no-header --hex",
             };
-            let text = encoder.head(random.bool()) + &rows;
+            let text = head(random.bool()) + &rows;
             check(&text, options, &written);
             check(&text.replace('\n', "\r\n"), options, &written);
             check(&text, &format!("{options} --escapes"), &written);
@@ -53,7 +60,7 @@ fn any_export_is_read_back_byte_for_byte() {
             }
             if has_header {
                 check(&rows, "", &written);
-                let joined = [text.as_str(), &encoder.head(false), &rows].concat();
+                let joined = [text.as_str(), &head(false), &rows].concat();
                 check(&joined, "", &[written.as_slice(), &written].concat());
             }
             let is_control = |it: char| it.is_control() && !"\t\n".contains(it);
@@ -77,11 +84,10 @@ fn pairs_that_resemble_titles_are_read_back_without_a_header() {
         for (format, file) in [(Format::Csv, "f.csv --no-header"), (Format::Tsv, "f.tsv")] {
             let lifetime = Lifetime::Expiry;
             let encoder = Encoder { format, is_hex: false, has_header: false, lifetime };
-            let mut text = String::new();
-            for (key, value) in pairs.split('&').filter_map(|pair| pair.rsplit_once('=')) {
-                encoder.row(&Record::new(key.into(), value.into()), &mut text);
-            }
-            assert_eq!(read(&text, file), pairs);
+            let split = pairs.split('&').filter_map(|pair| pair.rsplit_once('='));
+            let written: Vec<_> =
+                split.map(|(key, value)| Record::new(key.into(), value.into())).collect();
+            assert_eq!(read(&encoded(encoder, &written), file), pairs);
         }
     }
 }
