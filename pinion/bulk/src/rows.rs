@@ -38,6 +38,7 @@ use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
 use doubts::Doubts;
 use line_ends::LineEnds;
+use memchr::memchr_iter;
 use pinion_capnp::limits::KEY_BYTES_MAX;
 use pinion_console::lines::{BYTE_ORDER_MARK, Lines};
 use pinion_console::text::{Notation, excerpt};
@@ -57,6 +58,8 @@ const INDEX: &str = "the first column has no title, like an index of pandas; if 
 const SPACES: &str = "a cell begins or ends with a space, which is kept";
 /// Bytes of a row that are copied for a message; more than an excerpt shows.
 const SHOWN_BYTES_MAX: usize = 256;
+/// Bytes of a row's cells that are kept for the next row at most.
+const SPARE_BYTES_MAX: usize = 1 << 20;
 const WHOLE_ROWS: &str = "--key-field TITLE stores each row as a JSON object";
 
 /// The cells of a row, without their quotes but still escaped.
@@ -118,6 +121,8 @@ pub struct Rows {
     pub line: u64,
     /// Which cells of the current row were in quotes. It is empty if quotes are data.
     quoted: Vec<bool>,
+    /// The cells of the last row. The next row reuses their memory.
+    spare_cells: Cells,
     /// The latest line that begins with a U+FEFF that may be data.
     marked_line: Option<u64>,
     /// Rows read so far, the header included.
@@ -162,6 +167,7 @@ impl Rows {
             key_column: 0,
             line: 0,
             quoted: Vec::new(),
+            spare_cells: Cells::new(),
             marked_line: None,
             count: 0,
             line_ends: LineEnds::default(),
@@ -184,6 +190,9 @@ impl Rows {
             bail!("{}: {doubt}", self.lines.location(line));
         }
         let parsed = parse(self, &cells).and_then(|parsed| self.check_mark().map(|()| parsed));
+        if cells.iter().map(Vec::capacity).sum::<usize>() <= SPARE_BYTES_MAX {
+            self.spare_cells = cells;
+        }
         if let Some((line, doubt)) = self.preamble.doubt() {
             bail!("{}: {doubt}", self.lines.location(line));
         }
@@ -252,12 +261,12 @@ impl Rows {
                 }
                 continue;
             }
-            let cells: Cells;
+            let mut cells = std::mem::take(&mut self.spare_cells);
             if self.format.quotes {
-                (cells, self.quoted) = quotes::split(line, self.separator, &mut self.lines)
+                quotes::split(line, self.separator, &mut self.lines, &mut cells, &mut self.quoted)
                     .with_context(|| self.lines.location(self.line))?;
             } else {
-                cells = quotes::split_bare(&line, self.separator).map(<[u8]>::to_vec).collect();
+                quotes::split_bare_into(&line, self.separator, &mut cells);
             }
             if self.is_blank(&cells)? {
                 self.check_mark().with_context(|| self.lines.location(self.line))?;
@@ -291,8 +300,9 @@ impl Rows {
     /// go on in the next line, which looks like a row then.
     fn look_for_quotes(&mut self, mut cells: &[Vec<u8>]) {
         if self.format.escapes && !self.has_header && !self.doubts.has_escape {
-            self.doubts.has_escape =
-                cells.iter().any(|cell| cell.windows(2).any(|pair| pair == b"\\x"));
+            self.doubts.has_escape = cells
+                .iter()
+                .any(|cell| memchr_iter(b'\\', cell).any(|at| cell.get(at + 1) == Some(&b'x')));
         }
         if self.format.quotes || self.format.no_quotes {
             return;

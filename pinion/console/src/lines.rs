@@ -6,6 +6,7 @@
 
 use anyhow::{Context as _, ensure};
 use encoding_rs_io::DecodeReaderBytesBuilder;
+use memchr::memchr3;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
@@ -15,10 +16,13 @@ pub const LINE_BYTES_MAX: usize = 256 << 20;
 pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The refusal of a binary file, of UTF-32, and of UTF-16 without a byte order mark.
 pub const ZERO_BYTE: &str = "the line has a zero byte; save the file as UTF-8 text";
+/// Bytes of one read at most.
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Converts UTF-16 with a byte order mark to UTF-8. Any other input stays as it is.
 pub fn decoded(input: impl Read + 'static) -> Box<dyn BufRead> {
-    Box::new(BufReader::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).build(input)))
+    let input = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(input);
+    Box::new(BufReader::with_capacity(BUFFER_BYTES, input))
 }
 
 /// Reads a whole file as text, with an LF after every line.
@@ -157,13 +161,13 @@ impl Lines {
                 self.input.consume(1);
                 continue;
             }
-            let end = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+            let end = memchr3(b'\n', b'\r', 0, buffer);
             let length = end.unwrap_or(buffer.len());
             ensure!(
                 line.len() + length <= LINE_BYTES_MAX,
                 "the line is longer than {LINE_BYTES_MAX} bytes"
             );
-            ensure!(!buffer[..length].contains(&0), ZERO_BYTE);
+            ensure!(buffer.get(length) != Some(&0), ZERO_BYTE);
             line.extend_from_slice(&buffer[..length]);
             if let Some(end) = end {
                 self.last_end = Some(buffer[end]);

@@ -8,6 +8,7 @@ use super::first_row::FirstRow;
 use super::{Record, Title};
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{anyhow, bail, ensure};
+use memchr::memchr_iter;
 use pinion_console::text::{Notation, excerpt};
 
 /// The notation that a row of an export names for its key and value.
@@ -136,10 +137,9 @@ pub(super) fn is_marked_line(line: &[u8], separator: u8) -> bool {
 }
 
 fn has_escape(text: &[u8]) -> bool {
-    text.contains(&b'\\')
-        && (0..text.len()).any(|start| match text[start..] {
-            [b'\\', b'\\', ..] => true,
-            [b'\\', b'x', high, low, ..] => high.is_ascii_hexdigit() && low.is_ascii_hexdigit(),
-            _ => false,
-        })
+    memchr_iter(b'\\', text).any(|start| match text[start..] {
+        [b'\\', b'\\', ..] => true,
+        [b'\\', b'x', high, low, ..] => high.is_ascii_hexdigit() && low.is_ascii_hexdigit(),
+        _ => false,
+    })
 }

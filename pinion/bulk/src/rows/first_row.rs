@@ -13,9 +13,27 @@ const COMPARED_ROWS_MAX: u64 = 20;
 const WORDS_BYTES: RangeInclusive<usize> = 2..=40;
 const TITLE_BYTES_MAX: usize = 200;
 /// The last words of usual titles of the two columns.
-const KEY_TITLES: &str = "key keys id name user username account code sku item setting column1";
-const VALUE_TITLES: &str = "value values val name amount balance price count quantity score age \
-    city email description column2";
+const KEY_TITLES: &[&str] = &[
+    "key", "keys", "id", "name", "user", "username", "account", "code", "sku", "item", "setting",
+    "column1",
+];
+const VALUE_TITLES: &[&str] = &[
+    "value",
+    "values",
+    "val",
+    "name",
+    "amount",
+    "balance",
+    "price",
+    "count",
+    "quantity",
+    "score",
+    "age",
+    "city",
+    "email",
+    "description",
+    "column2",
+];
 
 /// The first row, while it may be a header.
 pub(super) struct FirstRow {
@@ -142,7 +160,8 @@ fn is_usual_title(cell: &[u8]) -> bool {
     is_title(cell, KEY_TITLES) || is_title(cell, VALUE_TITLES)
 }
 
-fn is_title(cell: &[u8], titles: &str) -> bool {
-    let last_word = cell.rsplit(|byte| b" _#".contains(byte)).next().unwrap_or_default();
-    titles.split(' ').any(|title| title.as_bytes().eq_ignore_ascii_case(last_word))
+fn is_title(cell: &[u8], titles: &[&str]) -> bool {
+    let last_word =
+        cell.rsplit(|byte| matches!(byte, b' ' | b'_' | b'#')).next().unwrap_or_default();
+    titles.iter().any(|title| title.as_bytes().eq_ignore_ascii_case(last_word))
 }

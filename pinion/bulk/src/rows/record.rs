@@ -74,9 +74,17 @@ impl Title {
 
     /// The title with this name in any letter case, and whether its text is hexadecimal.
     pub(crate) fn parse(name: &[u8]) -> Option<(Self, bool)> {
-        let all = [Self::Key, Self::Value, Self::Ttl, Self::Expiry].into_iter();
-        all.flat_map(|title| [(title, false), (title, true)]).find(|(title, is_hex)| {
-            name.trim_ascii().eq_ignore_ascii_case(title.name(*is_hex).as_bytes())
-        })
+        const ALL: [(Title, bool); 6] = [
+            (Title::Key, false),
+            (Title::Key, true),
+            (Title::Value, false),
+            (Title::Value, true),
+            (Title::Ttl, false),
+            (Title::Expiry, false),
+        ];
+        let name = name.trim_ascii();
+        ALL.iter()
+            .copied()
+            .find(|(title, is_hex)| name.eq_ignore_ascii_case(title.name(*is_hex).as_bytes()))
     }
 }

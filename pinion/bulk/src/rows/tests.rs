@@ -115,3 +115,35 @@ fn no_short_pair_is_misread_from_a_dump_or_from_quoted_cells() {
         }
     }
 }
+
+#[test]
+fn rows_of_any_width_are_split_into_their_own_cells() {
+    for seed in 0..500 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let has_quotes = random.bool();
+        let pieces = if has_quotes { &["a", "\"", "\t", "\n"][..] } else { &["a", "\""] };
+        let mut expected = Vec::new();
+        let mut text = String::new();
+        for _ in 0..5 {
+            let mut cells = vec![b"k".to_vec()];
+            text.push('k');
+            for _ in 0..random.usize(..5) {
+                let cell: String =
+                    (0..random.usize(..6)).map(|_| *random.choice(pieces).unwrap()).collect();
+                if has_quotes && (cell.contains(['"', '\t', '\n']) || random.bool()) {
+                    text.extend(["\t\"", &cell.replace('"', "\"\""), "\""]);
+                } else {
+                    text.extend(["\t", &cell]);
+                }
+                cells.push(cell.into_bytes());
+            }
+            text.push('\n');
+            expected.push(cells);
+        }
+        let option = if has_quotes { "--quotes" } else { "--no-quotes" };
+        let format = Command::parse_from(["load", "f", option]).format;
+        let mut rows = Rows::of_steps(Cursor::new(text), &format, Notation::Plain).unwrap();
+        let next = || rows.read(|_| false, |_, cells| Ok(cells.to_vec())).unwrap();
+        assert_eq!(std::iter::from_fn(next).collect::<Vec<_>>(), expected, "seed {seed}");
+    }
+}
