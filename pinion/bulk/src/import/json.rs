@@ -1,5 +1,7 @@
 //! Reads JSON Lines, as `pinion export` and `scan --output json` write them.
 
+mod usual_row;
+
 use super::fields::{Field, Fields, is_document, string};
 use crate::options::file::{ExtraCells, FileArguments};
 use crate::rows::{Mark, Record, RecordSource, Title, checked_key, unmarked_bytes};
@@ -39,6 +41,10 @@ impl JsonLines {
     }
 
     fn parse(&self, line: &[u8]) -> anyhow::Result<Record> {
+        usual_row::read(line, self.notation, &self.options).map_or_else(|| self.parse_any(line), Ok)
+    }
+
+    fn parse_any(&self, line: &[u8]) -> anyhow::Result<Record> {
         let text = object_text(line)?;
         self.parse_object(text).map_err(|error| malformation(text).unwrap_or(error))
     }
