@@ -62,6 +62,8 @@ pub(crate) struct Batches {
     expiries_ms: Vec<Option<u64>>,
     /// The cluster's time when the current batch was sent, if it has such a pair.
     now_ms: u64,
+    /// Whether a pair may have a time of expiry. Only such a pair needs `stored`.
+    may_expire: bool,
     /// The hashes of the first keys that were put as raw keys.
     stored: HashSet<u64>,
     /// The pair for which the batch had no space, after those that were cut off from it.
@@ -90,6 +92,7 @@ impl Batches {
         let decompress = |bytes: Box<dyn Read>| Decompressed::new(bytes).with_context(cannot_read);
         let is_checked = options.has_many && file.metadata()?.is_file();
         let mut total = None;
+        let mut may_expire = !is_checked;
         let mut longest: [(u64, Vec<u8>, usize); 2] = Default::default();
         if is_checked {
             let start = file.stream_position()?;
@@ -97,7 +100,8 @@ impl Batches {
             let progress = progress_bar(Some(length), "checking {wide_bar} {percent}%")?;
             let content = decompress(Box::new(progress.wrap_read(file.try_clone()?)))?;
             let checked = parse(Box::new(content)).and_then(|mut records| {
-                while let Some((line, Record { key, value, .. })) = records.record()? {
+                while let Some((line, Record { key, value, expires_ms, .. })) = records.record()? {
+                    may_expire |= expires_ms.is_some();
                     if key.len() > longest[0].1.len() {
                         longest[0] = (line, key.clone(), value.len());
                     }
@@ -136,6 +140,7 @@ impl Batches {
             lines: Vec::new(),
             expiries_ms: Vec::new(),
             now_ms: 0,
+            may_expire,
             stored: HashSet::default(),
             waiting: VecDeque::new(),
             bytes: 0,
@@ -249,8 +254,10 @@ impl Batches {
         if living.is_empty() {
             return Ok(());
         }
-        for put in living.iter().take(STORED_KEYS_MAX.saturating_sub(self.stored.len())) {
-            self.stored.insert(self.stored.hasher().hash_one(put.key));
+        if self.may_expire {
+            for put in living.iter().take(STORED_KEYS_MAX.saturating_sub(self.stored.len())) {
+                self.stored.insert(self.stored.hasher().hash_one(put.key));
+            }
         }
         Error::check_writes(&client.run_batch(living, atomicity).await?)
     }
@@ -281,7 +288,11 @@ impl Batches {
 
     fn read_batch(&mut self) -> anyhow::Result<()> {
         let BatchOptions { family, pairs_max, bytes_max, .. } = self.options;
-        (self.batch, self.lines, self.expiries_ms, self.bytes) = Default::default();
+        // The next batch is probably as large as the last one, and growing would copy it.
+        self.batch = Operations::with_capacity(self.batch.len(), self.bytes);
+        self.lines.clear();
+        self.expiries_ms.clear();
+        self.bytes = 0;
         loop {
             if self.waiting.is_empty() {
                 self.waiting.extend(self.records.record()?);
