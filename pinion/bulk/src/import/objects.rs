@@ -4,6 +4,7 @@
 //! finds the end of each object, and the caller has that library check the object's text.
 
 use anyhow::{bail, ensure};
+use memchr::{memchr2, memchr2_iter};
 use pinion_console::lines::{BYTE_ORDER_MARK, LINE_BYTES_MAX, ZERO_BYTE};
 use pinion_console::text::excerpt;
 use std::io::{self, BufRead};
@@ -83,23 +84,20 @@ impl Objects {
 
     fn object(&mut self) -> io::Result<Vec<u8>> {
         let mut text = Vec::new();
-        let mut depth = 0_usize;
-        let (mut is_in_string, mut is_escaped) = (false, false);
-        self.consume_while(|byte, _| {
-            if depth == 0 && !text.is_empty() || text.len() > OBJECT_BYTES_MAX {
-                return false;
-            }
-            match byte {
-                _ if is_escaped => is_escaped = false,
-                b'\\' if is_in_string => is_escaped = true,
-                b'"' => is_in_string = !is_in_string,
-                b'{' if !is_in_string => depth += 1,
-                b'}' if !is_in_string => depth -= 1,
-                _ => {}
-            }
-            text.push(byte);
-            true
-        })?;
+        let mut nesting = Nesting::default();
+        let mut end = None;
+        while end.is_none() && !self.has_ended && text.len() <= OBJECT_BYTES_MAX {
+            let buffer = self.input.fill_buf()?;
+            self.has_ended = buffer.is_empty();
+            let part = &buffer[..buffer.len().min(OBJECT_BYTES_MAX + 1 - text.len())];
+            end = nesting.end_in(part);
+            let length = end.unwrap_or(part.len());
+            text.extend_from_slice(&part[..length]);
+            self.input.consume(length);
+        }
+        let ends = memchr2_iter(b'\r', b'\n', &text);
+        self.line += ends.filter(|&at| !text[..=at].ends_with(b"\r\n")).count() as u64;
+        self.after_cr = text.ends_with(b"\r");
         Ok(text)
     }
 
@@ -144,5 +142,63 @@ impl Objects {
             self.input.consume(length);
         }
         Ok(None)
+    }
+}
+
+/// The position within an object whose text arrives in parts.
+#[derive(Default)]
+struct Nesting {
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Nesting {
+    /// Takes the next part. Returns the position after the object, if it ends there.
+    fn end_in(&mut self, part: &[u8]) -> Option<usize> {
+        let mut at = 0;
+        loop {
+            if self.is_in_string && !self.is_escaped {
+                at += memchr2(b'"', b'\\', &part[at..])?;
+            }
+            match *part.get(at)? {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' => self.is_escaped = self.is_in_string,
+                b'"' => self.is_in_string = !self.is_in_string,
+                b'{' => self.depth += 1,
+                b'}' if self.depth == 1 => return Some(at + 1),
+                b'}' => self.depth -= 1,
+                _ => {}
+            }
+            at += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufReader, Cursor};
+
+    #[test]
+    fn objects_and_their_lines_are_found_wherever_a_read_ends() {
+        for seed in 0..300 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut text = String::new();
+            let mut expected = Vec::new();
+            for line in [1, 3, 5] {
+                let pieces = ["a", "{", "}", r"\\", "\\\""];
+                let string: String =
+                    (0..random.usize(..6)).map(|_| random.choice(pieces).unwrap()).collect();
+                let end = random.choice(["\n", "\r", "\r\n"]).unwrap();
+                let object = format!("{{\"{string}\":{end}{{\"a\":\"{string}\"}}}}");
+                text.extend([&object, end]);
+                expected.push((line, object.into_bytes()));
+            }
+            let input = BufReader::with_capacity(random.usize(1..20), Cursor::new(text));
+            let mut objects = Objects::new(Box::new(input), "f".to_owned());
+            let found: Vec<_> = std::iter::from_fn(|| objects.read().unwrap()).collect();
+            assert_eq!(found, expected, "seed {seed}");
+        }
     }
 }
