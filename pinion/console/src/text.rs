@@ -2,10 +2,12 @@
 
 mod escape;
 mod notation;
+mod search;
 mod unescape;
 
 pub use escape::{Syntax, append_readable};
 pub use notation::{Notation, after, excerpt, is_terminal, printable};
+pub use search::has_byte;
 pub use unescape::unescape_in_json;
 
 use pinion_client::{Placement, RegionInfo, uncovered_ranges};

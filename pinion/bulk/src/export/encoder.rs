@@ -9,8 +9,8 @@
 
 use crate::options::export::Format;
 use crate::rows::{Mark, Title, needs_mark};
-use memchr::{memchr, memchr_iter, memchr3};
-use pinion_console::text::{Notation, Syntax, append_readable};
+use memchr::memchr_iter;
+use pinion_console::text::{Notation, Syntax, append_readable, has_byte};
 use std::fmt::Display;
 use std::io::Write as _;
 use std::iter;
@@ -112,7 +112,7 @@ impl Encoder {
         if self.has_header
             || self.is_hex
             || millis.is_some()
-            || memchr(b'\\', &text[start..]).is_some()
+            || has_byte(&text[start..], |byte| byte == b'\\')
             || needs_mark([&text[start..key_end], &text[key_end + 1..]], is_first)
         {
             let mark = if self.is_hex { Mark::Hex } else { Mark::Escaped };
@@ -156,7 +156,7 @@ impl Encoder {
                     text.splice(start..=start, *br"\x22");
                 }
             }
-            Format::Csv if memchr3(b'"', b',', b';', bytes).is_some() => {
+            Format::Csv if has_byte(bytes, |byte| byte == b'"' || byte == b',' || byte == b';') => {
                 text.push(b'"');
                 append_defused(bytes, Syntax::Csv, text);
                 text.push(b'"');
@@ -182,7 +182,7 @@ fn append_defused(bytes: &[u8], syntax: Syntax, text: &mut Vec<u8>) {
     append_readable(bytes, syntax, text);
     let is_harmless = formula_start(bytes).is_none()
         && !(bytes.starts_with(b" ") || bytes.ends_with(b" "))
-        && memchr(b';', bytes).is_none();
+        && !has_byte(bytes, |byte| byte == b';');
     if is_harmless || is_negative_number(bytes) || harmful(bytes).next().is_none() {
         return;
     }

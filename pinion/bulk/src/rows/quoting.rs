@@ -4,8 +4,7 @@
 //! doubted: a quote written twice, a row of quoted cells, or a quoted cell of several lines.
 
 use super::quotes::closing;
-use memchr::memchr;
-use pinion_console::text::excerpt;
+use pinion_console::text::{excerpt, has_byte};
 
 /// A cell's line, and its beginning for a message.
 type Sign = (u64, String);
@@ -43,7 +42,7 @@ impl Quoting {
             _ => self.has_bare_key = true,
         }
         let is_all_quoted = cells.iter().all(|cell| is_quoted(cell));
-        for cell in cells.iter().filter(|cell| memchr(b'"', cell).is_some()) {
+        for cell in cells.iter().filter(|cell| has_byte(cell, |byte| byte == b'"')) {
             if self.open.is_some() {
                 self.continue_open_cell(line, cell, origin);
                 continue;

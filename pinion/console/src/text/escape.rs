@@ -4,6 +4,7 @@
 //! through a table, because a branch for each byte of random data is mispredicted half of the time.
 //! The table also has the escapes of JSON or CSV, so those need no second pass.
 
+use super::has_byte;
 use pinion_types::key::Escaped;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -41,12 +42,11 @@ impl Syntax {
         }
     }
 
-    /// Whether each byte stands for itself. The loop has no early exit, so that it is vectorised.
+    /// Whether each byte stands for itself.
     #[inline]
     fn is_verbatim(self, bytes: &[u8]) -> bool {
         let quote = if self == Self::Bare { b'\\' } else { b'"' };
-        let is_special = |byte| !(0x20..=0x7e).contains(&byte) || byte == b'\\' || byte == quote;
-        bytes.iter().fold(0, |found, &byte| found | u8::from(is_special(byte))) == 0
+        !has_byte(bytes, |byte| !(0x20..=0x7e).contains(&byte) || byte == b'\\' || byte == quote)
     }
 }
 

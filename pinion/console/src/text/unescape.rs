@@ -3,6 +3,7 @@
 //! Random data has an escape every few bytes, and a branch for each byte would be mispredicted half
 //! of the time. So the next backslash is looked for in a whole word, and then with `memchr`.
 
+use super::has_byte;
 use memchr::memchr;
 
 /// A value in [`DIGITS`] that makes a pair of digits larger than any byte.
@@ -48,6 +49,9 @@ fn decode<const PREFIX_BYTES: usize>(
     prefix: &[u8; PREFIX_BYTES],
     mut other: impl FnMut(&[u8]) -> Option<(u8, &[u8])>,
 ) -> Option<Vec<u8>> {
+    if !has_byte(text, |byte| byte == b'\\') {
+        return Some(text.to_vec());
+    }
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     loop {

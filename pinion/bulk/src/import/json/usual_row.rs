@@ -7,7 +7,7 @@
 use crate::options::file::FileArguments;
 use crate::rows::{Mark, Record, Title, checked_key};
 use memchr::memchr_iter;
-use pinion_console::text::{Notation, unescape_in_json};
+use pinion_console::text::{Notation, has_byte, unescape_in_json};
 
 /// Returns the pair that the general reader would find, or `None`.
 pub(super) fn read(line: &[u8], notation: Notation, options: &FileArguments) -> Option<Record> {
@@ -23,7 +23,8 @@ pub(super) fn read(line: &[u8], notation: Notation, options: &FileArguments) -> 
     if rest.0 != b"}"
         || mark.is_some_and(|mark| mark != Mark::Escaped.name().as_bytes())
         || is_marked && notation == Notation::Hex
-        || !is_text(line)
+        || has_byte(line, |byte| byte < b' ')
+        || str::from_utf8(line).is_err()
     {
         return None;
     }
@@ -36,13 +37,6 @@ pub(super) fn read(line: &[u8], notation: Notation, options: &FileArguments) -> 
         (takes_escapes || !has_escape).then_some(bytes)
     };
     Record::new(checked_key(bytes(key)?).ok()?, bytes(value)?).with_times(ttl, expiry).ok()
-}
-
-/// Whether a line is UTF-8 without control characters. The loop has no early exit, so that it is
-/// vectorised.
-fn is_text(line: &[u8]) -> bool {
-    line.iter().fold(u8::MAX, |least, &byte| least.min(byte)) >= b' '
-        && str::from_utf8(line).is_ok()
 }
 
 /// The part of a line that is not read yet. It advances only over a field that is found.
@@ -69,6 +63,7 @@ impl<'a> Rest<'a> {
         Some(digits)
     }
 
+    #[inline]
     fn after_name(&self, before: u8, name: &str) -> Option<&'a [u8]> {
         let text = after_space(self.0.strip_prefix(&[before])?).strip_prefix(b"\"")?;
         text.strip_prefix(name.as_bytes())?.strip_prefix(b"\":").map(after_space)
