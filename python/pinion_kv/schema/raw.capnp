@@ -331,6 +331,19 @@ struct RawEachRequest {
   # How long finished parts wait for the others, at most 1,000. After that the store skips the
   # remaining reads and answers the remaining writes with `pending`. A store that is stopping, or
   # has 16,384 unused tickets on the connection, waits for all writes.
+
+  followerTerms @3 :List(FollowerTerm);
+  # Only for stores that forward gets; the field is ignored if anybody else sends it. At most 1,024,
+  # in the order of the regions' ids. A leader that makes a quorum with such a follower, and has its
+  # term, answers the gets of its region without asking anybody.
+}
+
+struct FollowerTerm {
+  # A peer remembered its votes and was in this term, after all gets of the call had begun.
+
+  regionId @0 :UInt64;
+  peerId @1 :UInt64;
+  term @2 :UInt64;
 }
 
 struct RegionOperation {

@@ -6,14 +6,14 @@
 //! through its leader. If the caller accepts a state of a certain age, the follower uses the time
 //! at which it last asked.
 //!
-//! With quorum reads a lease is not enough: see `core::read_rounds`.
+//! With quorum reads a lease is not enough: see `reads::read_rounds`.
 
 use super::{ClosedTimestamp, Peer};
 use bytes::Bytes;
 use pinion_raft::ReadState;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
-use pinion_types::LogIndex;
+use pinion_types::{LogIndex, PeerId, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -96,6 +96,23 @@ impl Peer {
     /// The same for background work, which does not keep the region from hibernating.
     pub(crate) fn is_readable(&self) -> bool {
         !self.needs_quorum() && self.is_readable_by_lease()
+    }
+
+    /// Whether a read may be answered from the tree as it is, given that `follower` was in `term`
+    /// after the read had begun. The two peers are then the quorum that a round would ask.
+    pub(crate) fn is_confirmed_by(&self, follower: PeerId, term: Term) -> bool {
+        term == self.term() && self.has_quorum_with(follower) && self.reads_if_confirmed()
+    }
+
+    /// Whether this peer and one other make a quorum.
+    pub(crate) fn has_quorum_with(&self, other: PeerId) -> bool {
+        self.region().has_quorum(|member| member.id == self.replica.id || member.id == other)
+    }
+
+    /// Whether a read that a quorum has confirmed already may be answered from the tree as it is.
+    pub(crate) fn reads_if_confirmed(&self) -> bool {
+        self.note_read();
+        self.is_readable_by_lease()
     }
 
     /// Whether every read needs the confirmation of a quorum.

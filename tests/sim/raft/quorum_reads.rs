@@ -1,9 +1,10 @@
 //! Reads and timestamps that ask a quorum.
 
+mod forwarded;
 mod routes;
 mod stopped_clocks;
 
-use crate::support::client::{Client, connect};
+use crate::support::client::{Client, connect, connect_with_retries};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::scenario::FAMILY;
 use crate::support::store::{QUORUM_READS, WITH_GATEWAYS, limits};
@@ -76,6 +77,32 @@ async fn prepare<'a>(cluster: &'a Cluster<'_>, client: &Client, keys: &[Vec<u8>]
     reader
 }
 
+/// Cuts the first `count` stores off from the others.
+fn cut_off(cluster: &Cluster<'_>, count: usize) {
+    let (minority, majority) = cluster.stores.split_at(count);
+    for near in minority {
+        for far in majority {
+            cluster.simulation.partition(&near.host, &far.host);
+        }
+    }
+}
+
+/// Stops the first store's clocks, until other leaders have given `k` the value `new`. The store
+/// then still has its leases, and hears nothing from the others.
+async fn depose_unnoticed(cluster: &Cluster<'_>, zone: Zone) {
+    cluster.stores[0].host.pause_with_clocks();
+    cut_off(cluster, 1);
+    sleep(Duration::from_secs(5)).await;
+    let others: Vec<_> = cluster.stores[1..].iter().map(Store::address).collect();
+    let client = connect_with_retries(&others).await.with_timeout(Duration::from_millis(1500));
+    let begun = now();
+    while write(&client, zone, b"k", b"new").await.is_err() {
+        assert!(begun.elapsed() < Duration::from_secs(30), "no other store leads");
+        sleep(Duration::from_millis(50)).await;
+    }
+    cluster.stores[0].host.resume();
+}
+
 #[test]
 fn the_clocks_of_a_paused_machine_stop_and_its_timers_are_late() {
     run(Config::new(1), |simulation| {
@@ -109,11 +136,7 @@ fn a_minority_with_a_lease_answers_by_no_route() {
             let answers = join_all(ReadRoute::ALL.map(|route| read(route, at))).await;
             assert_eq!(answers, ReadRoute::ALL.map(|route| (route, true)));
             let at = leader.timestamp().await.unwrap();
-            for near in &cluster.stores[..2] {
-                for far in &cluster.stores[2..] {
-                    cluster.simulation.partition(&near.host, &far.host);
-                }
-            }
+            cut_off(cluster, 2);
             let (answers, ts) =
                 join!(join_all(ReadRoute::ALL.map(|route| read(route, at))), leader.timestamp());
             assert_eq!(answers, ReadRoute::ALL.map(|route| (route, !has_quorum_reads)));

@@ -2,6 +2,7 @@
 
 mod callers;
 mod confined;
+mod follower_terms;
 mod leases;
 mod limit_records;
 mod lock_tries;

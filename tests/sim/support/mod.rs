@@ -17,6 +17,7 @@ pub(crate) mod coverage;
 pub(crate) mod data;
 pub(crate) mod destination;
 pub(crate) mod follower_reads;
+pub(crate) mod follower_terms;
 pub(crate) mod hosts;
 pub(crate) mod interrupted_change;
 pub(crate) mod latency;

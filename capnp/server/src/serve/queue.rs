@@ -71,7 +71,7 @@ impl PointRequests {
     /// An empty batch with capacity for `count` calls with `bytes` bytes of keys and values.
     fn with_capacity(count: usize, bytes: usize) -> Self {
         let operations = RegionOperations::with_capacity(count, bytes);
-        let batch = OperationBatch { operations, is_batch: false, patience: PATIENCE };
+        let batch = OperationBatch { operations, patience: PATIENCE, ..OperationBatch::default() };
         Self { batch, callers: Vec::with_capacity(count) }
     }
 

@@ -13,7 +13,7 @@ use crate::{
     Context, Operation, OperationKind, OperationResult, Operations, RawCall, RawRequest, Refusal,
     Results,
 };
-use pinion_types::{Epoch, RegionId};
+use pinion_types::{Epoch, PeerId, RegionId, Term};
 use std::time::Duration;
 
 /// Bytes that an operation takes in a message at most, besides its key and its value.
@@ -107,6 +107,9 @@ pub struct OperationBatch {
     pub is_batch: bool,
     /// How long finished parts wait for the others.
     pub patience: Duration,
+    /// The terms that a forwarding store's peers were in after all gets had begun, in the order of
+    /// the regions' ids. A server ignores them unless a store has sent them.
+    pub follower_terms: Vec<(RegionId, PeerId, Term)>,
 }
 
 impl OperationBatch {
@@ -117,12 +120,12 @@ impl OperationBatch {
 
     /// A call whose operations have different callers.
     pub fn of_callers(operations: RegionOperations) -> Self {
-        Self { operations, is_batch: false, patience: PATIENCE }
+        Self { operations, is_batch: false, patience: PATIENCE, follower_terms: Vec::new() }
     }
 
     /// A call with some parts of a batch.
     pub fn batch(operations: RegionOperations, patience: Duration) -> Self {
-        Self { operations, is_batch: true, patience }
+        Self { operations, is_batch: true, patience, follower_terms: Vec::new() }
     }
 
     /// Whether any operation writes.
@@ -138,6 +141,16 @@ impl Call for OperationBatch {
     fn write(&self, mut params: schema::raw_each_request::Builder<'_>) {
         params.set_is_batch(self.is_batch);
         params.set_patience_ms(millis32(self.patience));
+        if !self.follower_terms.is_empty() {
+            let count = list_length(self.follower_terms.len());
+            let mut list = params.reborrow().init_follower_terms(count);
+            for (index, (region, peer, term)) in (0..).zip(&self.follower_terms) {
+                let mut entry = list.reborrow().get(index);
+                entry.set_region_id(region.0);
+                entry.set_peer_id(peer.0);
+                entry.set_term(term.0);
+            }
+        }
         let RegionOperations { operations, contexts } = &self.operations;
         let mut list = params.init_operations(list_length(contexts.len()));
         for ((index, operation), context) in (0..).zip(operations.iter()).zip(contexts) {
@@ -192,11 +205,17 @@ impl Call for OperationBatch {
             operations.push(context, Operation { family, key, kind });
         }
         let patience = patience(params.get_patience_ms());
-        Ok(Self { operations, is_batch: params.get_is_batch(), patience })
+        let terms = params.get_follower_terms()?;
+        check_length("the number of terms", terms.len(), list_length(Self::COUNT_MAX))?;
+        let follower_terms = terms
+            .iter()
+            .map(|it| (RegionId(it.get_region_id()), PeerId(it.get_peer_id()), Term(it.get_term())))
+            .collect();
+        Ok(Self { operations, is_batch: params.get_is_batch(), patience, follower_terms })
     }
 
     fn words(&self) -> usize {
-        self.operations.message_bytes() / 8
+        self.operations.message_bytes() / 8 + 3 * self.follower_terms.len()
     }
 }
 

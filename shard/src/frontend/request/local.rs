@@ -33,7 +33,7 @@ pub(super) struct Leader {
 /// When a leader's tree may be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Readiness {
-    /// Now, because the leader has its lease.
+    /// Now, because the leader trusts its lease, or a follower has forwarded the get.
     Now,
     /// After the core's next round of quorum reads.
     AfterRound,
@@ -51,9 +51,11 @@ impl Leader {
     }
 
     #[inline]
-    fn readiness(&mut self, check: &mut ReadCheck<'_>) -> Readiness {
+    fn readiness(&mut self, call: &OperationBatch, check: &mut ReadCheck<'_>) -> Readiness {
         *self.readiness.get_or_insert_with(|| {
-            if !check.admits(&self.peer) {
+            if is_confirmed_by_sender(&self.peer, call) {
+                Readiness::Now
+            } else if !check.admits(&self.peer) {
                 Readiness::AfterReadIndex
             } else if self.peer.needs_quorum() {
                 Readiness::AfterRound
@@ -62,6 +64,16 @@ impl Leader {
             }
         })
     }
+}
+
+/// Whether the follower that has forwarded a batch confirms the leader for its gets.
+#[inline]
+fn is_confirmed_by_sender(leader: &Peer, call: &OperationBatch) -> bool {
+    let terms = &call.follower_terms;
+    terms.binary_search_by_key(&leader.id(), |(region, ..)| *region).is_ok_and(|index| {
+        let (_, follower, term) = terms[index];
+        leader.is_confirmed_by(follower, term)
+    })
 }
 
 /// The local parts of one batch, while it is divided.
@@ -108,7 +120,7 @@ impl<'a> Local<'a> {
             return Err(FallbackReason::Busy);
         }
         let is_checked = leader.readiness.is_some();
-        let lookup = match leader.readiness(&mut self.check) {
+        let lookup = match leader.readiness(self.call, &mut self.check) {
             Readiness::Now => &mut self.reads.ready,
             Readiness::AfterRound => &mut self.reads.held,
             Readiness::AfterReadIndex if !B::WAITS_FOR_LEADERS => {

@@ -139,7 +139,11 @@ impl Guard {
     /// Checks a call by its parameters, and narrows it to what the peer may see.
     pub(in crate::serve) fn check(&self, question: u32, mut task: Task) -> Result<Task, Message> {
         match (&mut task, &*self.rights) {
-            (Task::Batch(call), _) => {
+            (Task::Batch(call), rights) => {
+                // Only a store knows the terms of its peers.
+                if !matches!(rights, Rights::Store(_) | Rights::Unchecked) {
+                    call.follower_terms.clear();
+                }
                 let operations = call.operations.operations();
                 self.check_keys(question, |keys| permits::operations(keys, operations))?;
             }

@@ -45,6 +45,7 @@ impl RawSubBatch {
         let call = OperationBatch {
             is_batch: whole.is_batch,
             patience: whole.patience,
+            follower_terms: whole.follower_terms.clone(),
             ..OperationBatch::default()
         };
         Self {
