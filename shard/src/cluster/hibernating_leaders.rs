@@ -81,7 +81,7 @@ pub(crate) async fn answer(cluster: &ClusterState, question: &ConfirmTerms) -> C
 }
 
 /// Whether a peer of this core is in the term, and remembers its votes.
-fn is_in_term(core: &Core, (region, id, term): (RegionId, PeerId, Term)) -> bool {
+pub(crate) fn is_in_term(core: &Core, (region, id, term): (RegionId, PeerId, Term)) -> bool {
     let Some(peer) = core.peer(region) else { return false };
     // A peer that has just started is awake. Until its store is introduced, it may not know that
     // it has lost its log.

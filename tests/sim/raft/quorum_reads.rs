@@ -77,6 +77,13 @@ async fn prepare<'a>(cluster: &'a Cluster<'_>, client: &Client, keys: &[Vec<u8>]
     reader
 }
 
+/// Lets the last store lead the system region, whose calls take rounds of their own.
+async fn move_oracle(cluster: &Cluster<'_>, client: &Client) {
+    let system = client.regions().await.unwrap().remove(0).region.id;
+    client.transfer_leader(system, Store::id(cluster.stores.len() - 1)).await.unwrap();
+    client.timestamp().await.unwrap();
+}
+
 /// Cuts the first `count` stores off from the others.
 fn cut_off(cluster: &Cluster<'_>, count: usize) {
     let (minority, majority) = cluster.stores.split_at(count);

@@ -11,7 +11,7 @@ use crate::RawService;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use pinion_capnp::{Context, Operation, OperationKind, RawCall, RawRequest, Refusal};
 use pinion_runtime::Instant;
-use pinion_types::{ColumnFamily, RegionId};
+use pinion_types::{ColumnFamily, PeerId, RegionId, Term};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -93,6 +93,11 @@ impl PointRequests {
     #[inline]
     pub fn batch(&self) -> &OperationBatch {
         &self.batch
+    }
+
+    /// Sets [`OperationBatch::follower_terms`]. No call may be added afterwards.
+    pub fn set_follower_terms(&mut self, terms: Vec<(RegionId, PeerId, Term)>) {
+        self.batch.follower_terms = terms;
     }
 
     /// Returns the operation of a call.

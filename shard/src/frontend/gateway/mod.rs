@@ -19,6 +19,7 @@
 mod batches;
 mod budget;
 mod client;
+mod follower_terms;
 mod origin;
 mod raw;
 mod read;
