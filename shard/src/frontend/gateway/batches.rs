@@ -11,7 +11,7 @@ use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::client::TIMEOUT;
 use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_class};
-use crate::frontend::gateway::{Gateway, raw, refusal};
+use crate::frontend::gateway::{Gateway, follower_terms, raw, refusal};
 use crate::frontend::request::remote::take_skipped_gets;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
@@ -123,7 +123,12 @@ impl ForwardBatch {
     }
 
     async fn run(&mut self, cluster: &Cluster) {
-        let Self { sender, calls, .. } = &*self;
+        let Self { sender, calls, .. } = self;
+        if !sender.to.kind.is_write() {
+            let gets = &calls.batch().operations;
+            let terms = follower_terms::of_gets(&sender.frontend.core, gets, sender.to.store);
+            calls.set_follower_terms(terms);
+        }
         // A call of its own is never skipped, so a lone caller needs one round trip.
         if calls.count() == 1 && sender.to.kind.is_write() {
             return Box::pin(sender.write_single(calls)).await;
@@ -133,7 +138,9 @@ impl ForwardBatch {
         }
         for may_repeat in [true, false] {
             let Some(skipped) = self.try_once(cluster, may_repeat).await else { return };
+            let terms = self.calls.batch().follower_terms.clone();
             self.calls = skipped;
+            self.calls.set_follower_terms(terms);
         }
     }
 
