@@ -31,12 +31,23 @@ pub(super) struct TimestampQueue {
 impl ClusterState {
     /// A timestamp that is issued after this call.
     pub(crate) async fn timestamp(&self) -> Result<Issued, Refusal> {
+        self.request_timestamp().await.unwrap_or(Err(Refusal::ShuttingDown))
+    }
+
+    fn request_timestamp(&self) -> oneshot::Receiver<Result<Issued, Refusal>> {
         let (sender, issued) = oneshot::channel();
         self.timestamps.waiting.borrow_mut().push(sender);
         if !self.timestamps.is_asking.replace(true) {
             pinion_runtime::spawn(self.clone().ask_for_all());
         }
-        issued.await.unwrap_or(Err(Refusal::ShuttingDown))
+        issued
+    }
+
+    /// Gets a timestamp in the background, unless a question is under way.
+    pub(crate) fn refresh_timestamp(&self) {
+        if !self.timestamps.is_asking.get() {
+            drop(self.request_timestamp());
+        }
     }
 
     /// Asks until nobody waits any more.
@@ -106,6 +117,10 @@ impl ClusterState {
 
     /// Consecutive timestamps that are issued after this call.
     pub(crate) async fn timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {
-        self.ask_system_region(ClusterCall::Timestamps(call)).await?.timestamps()
+        let cluster = self.core.cluster_id();
+        let further = u64::from(call.count.saturating_sub(1));
+        let issued = self.ask_system_region(ClusterCall::Timestamps(call)).await?.timestamps()?;
+        self.reads.learn_issued(cluster, Timestamp(issued.first.0.saturating_add(further)));
+        Ok(issued)
     }
 }

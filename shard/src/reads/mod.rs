@@ -1,6 +1,7 @@
 //! The resources that the reads of a core share, and the checks that make a read linearizable.
 //!
 //! - `quorum`, `read_rounds`: a leader confirms its term, once for all reads that wait;
+//! - `snapshots`: a round also confirms later reads at earlier timestamps;
 //! - `disk_reads`: which calls may read from disk;
 //! - `cold_gets`, `small_reads`: the gets that read small blocks;
 //! - `raw_cursors`: the views of regions that backups read.
@@ -11,6 +12,7 @@ pub(crate) mod quorum;
 pub(crate) mod raw_cursors;
 pub(crate) mod read_rounds;
 pub(crate) mod small_reads;
+mod snapshots;
 
 use crate::core::Core;
 use cold_gets::ColdGets;
@@ -18,6 +20,7 @@ use disk_reads::ReadBudgets;
 use raw_cursors::RawCursors;
 use read_rounds::ReadRounds;
 use small_reads::SmallReads;
+use snapshots::Snapshots;
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -32,6 +35,7 @@ pub(crate) struct Inner {
     small_reads: SmallReads,
     cursors: RawCursors,
     read_rounds: ReadRounds,
+    snapshots: Snapshots,
 }
 
 impl Deref for Reads {
@@ -52,6 +56,7 @@ impl Reads {
             small_reads: SmallReads::default(),
             cursors: RawCursors::default(),
             read_rounds: ReadRounds::default(),
+            snapshots: Snapshots::default(),
         }))
     }
 

@@ -4,6 +4,7 @@ use crate::core::waits::Stage;
 use crate::reads::Reads;
 use crate::reads::read_rounds::ReadCheck;
 use crate::reads::read_rounds::TermQuestion;
+use crate::reads::snapshots::RoundSnapshot;
 use crate::replica::Peer;
 use futures_util::future::join_all;
 use pinion_capnp_server::link::Confirmed;
@@ -21,10 +22,14 @@ const ROUND_TRIPS_MAX: u32 = 5;
 /// Sends one round after the other.
 pub(crate) async fn send(reads: Reads) {
     let queue = reads.read_rounds.open();
+    let mut snapshot = RoundSnapshot::default();
     loop {
-        let round = queue.next().await;
+        let mut round = queue.next().await;
+        snapshot.begin(&reads, &queue, &mut round);
         let answers = join_all(round.questions().map(|question| ask(&reads, question))).await;
-        if !answers.contains(&false) {
+        let is_confirmed = !answers.contains(&false);
+        snapshot.end(is_confirmed);
+        if is_confirmed {
             round.confirm();
         }
     }

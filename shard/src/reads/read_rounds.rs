@@ -99,9 +99,7 @@ impl<'a> ReadCheck<'a> {
             rounds.wanted.notify();
             ReadRound::new(self.reads)
         });
-        let leader = (peer.id(), peer.term(), peer.region().epoch.conf_ver);
-        if joined.insert(leader) && (joined.len() > REGIONS_MAX || !round.add(peer)) {
-            joined.remove(&leader);
+        if !round.add_once(&mut joined, peer) {
             return false;
         }
         self.round.get_or_insert_with(|| round.outcome.clone());
@@ -133,6 +131,16 @@ impl ReadRound {
         questions.sort_unstable_by_key(|it| (least_ms(it.store).unwrap_or(0), it.store));
         let (readers, outcome) = oneshot::channel();
         Self { questions, readers, outcome: RoundOutcome(outcome.shared()) }
+    }
+
+    /// Adds a leader, unless it is in `joined` already. `false` if the round cannot confirm it.
+    fn add_once(&mut self, joined: &mut HashSet<(RegionId, Term, u64)>, peer: &Peer) -> bool {
+        let leader = (peer.id(), peer.term(), peer.region().epoch.conf_ver);
+        if joined.insert(leader) && (joined.len() > REGIONS_MAX || !self.add(peer)) {
+            joined.remove(&leader);
+            return false;
+        }
+        true
     }
 
     /// Adds the followers that make a quorum with this leader. `false` if there are too few.
@@ -196,11 +204,19 @@ impl RoundQueue<'_> {
             self.0.wanted.wait().await;
             // The other ready connections add their reads.
             yield_now().await;
-            if let Some(round) = self.0.next.take() {
+            if let Some(mut round) = self.0.next.take() {
                 self.0.begun.update(|count| count + 1);
+                let farthest = round.questions.iter().rposition(|it| !it.peers.0.is_empty());
+                round.questions.truncate(farthest.map_or(0, |index| index + 1));
                 return round;
             }
         }
+    }
+
+    /// Adds a leader to the round that [`Self::next`] has just returned. `false` if it has no
+    /// lease, or needs a farther store than the waiting reads do.
+    pub(crate) fn add(&self, round: &mut ReadRound, peer: &Peer) -> bool {
+        peer.is_readable_by_lease() && round.add_once(&mut self.0.joined.borrow_mut(), peer)
     }
 }
 

@@ -10,7 +10,7 @@ use pinion_txn::grace::GracePeriods;
 use pinion_txn::latches::Latches;
 use pinion_txn::lock_queue::LockQueues;
 use pinion_types::{Issued, Term, Timestamp};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// The timestamps that the leader respects, and the keys about which it decides.
@@ -19,6 +19,8 @@ pub(crate) struct Leadership {
     /// The version of the region's epoch: it changes with the range.
     version: u64,
     pub(crate) clock: RefCell<Clock>,
+    /// A cluster's id, and the timestamp up to which a quorum has confirmed all reads.
+    pub(crate) confirmed: Cell<(u64, Timestamp)>,
     pub(crate) latches: Latches,
     pub(crate) lock_queues: LockQueues,
     pub(crate) grace_periods: RefCell<GracePeriods>,
@@ -52,7 +54,15 @@ impl Peer {
         let clock = RefCell::new(Clock::new(Timestamp::ZERO));
         let (latches, lock_queues) = (Latches::default(), self.roster.new_lock_queues());
         let grace_periods = RefCell::default();
-        let new = Rc::new(Leadership { term, version, clock, latches, lock_queues, grace_periods });
+        let new = Rc::new(Leadership {
+            term,
+            version,
+            clock,
+            confirmed: Cell::default(),
+            latches,
+            lock_queues,
+            grace_periods,
+        });
         *present = Some(new.clone());
         new
     }

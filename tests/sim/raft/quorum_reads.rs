@@ -2,6 +2,7 @@
 
 mod forwarded;
 mod routes;
+mod snapshots;
 mod stopped_clocks;
 
 use crate::support::client::{Client, connect, connect_with_retries};
@@ -84,6 +85,11 @@ async fn move_oracle(cluster: &Cluster<'_>, client: &Client) {
     client.timestamp().await.unwrap();
 }
 
+/// A timestamp of the near future. Stores accept it, but no round confirms it for later reads.
+async fn unissued_timestamp(reader: &Reader<'_>) -> Timestamp {
+    reader.timestamp().await.unwrap().plus_ms(700)
+}
+
 /// Cuts the first `count` stores off from the others.
 fn cut_off(cluster: &Cluster<'_>, count: usize) {
     let (minority, majority) = cluster.stores.split_at(count);
@@ -142,7 +148,7 @@ fn a_minority_with_a_lease_answers_by_no_route() {
             let at = leader.timestamp().await.unwrap();
             let answers = join_all(ReadRoute::ALL.map(|route| read(route, at))).await;
             assert_eq!(answers, ReadRoute::ALL.map(|route| (route, true)));
-            let at = leader.timestamp().await.unwrap();
+            let at = unissued_timestamp(&leader).await;
             cut_off(cluster, 2);
             let (answers, ts) =
                 join!(join_all(ReadRoute::ALL.map(|route| read(route, at))), leader.timestamp());
@@ -203,7 +209,7 @@ fn gets_of_many_regions_share_their_rounds() {
     with_cluster(1, &[1, 2, 2], true, async |cluster, client| {
         let keys: Vec<_> = (b'a'..=b't').map(|letter| vec![letter]).collect();
         let reader = prepare(cluster, client, &keys).await;
-        let (shard, at) = (&cluster.stores[0].shards()[0], reader.timestamp().await.unwrap());
+        let shard = &cluster.stores[0].shards()[0];
         let counts = || {
             [
                 testing::read_rounds(shard),
@@ -214,6 +220,7 @@ fn gets_of_many_regions_share_their_rounds() {
         for route in
             [ReadRoute::Get, ReadRoute::SharedGet, ReadRoute::TxnGet, ReadRoute::TxnSharedGet]
         {
+            let at = unissued_timestamp(&reader).await;
             let before = counts();
             let read = async |key: &Vec<u8>| {
                 assert_eq!(reader.read(route, key, at).await.unwrap(), key, "{route:?}");

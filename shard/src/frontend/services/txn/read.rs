@@ -4,7 +4,8 @@
 //! 1. The region's clock is raised to `T`: later writes commit above it.
 //! 2. The read waits for writes in flight that may commit at or below `T`. A read of keys does not
 //!    wait for the cleanup of an async commit, but takes the outcome from it.
-//! 3. The leader makes sure that it still leads. Whoever leads later begins above `T`.
+//! 3. The leader makes sure that it has led since `T` was issued. Whoever leads later begins above
+//!    `T`.
 //! 4. It looks at a key's lock and takes its view of the tree, without waiting between the two.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
@@ -63,10 +64,12 @@ impl Frontend {
         let ([key], Some(at), Some(_)) = (get.keys.as_slice(), get.read_ts, &header.context) else {
             return None;
         };
-        let peer = self.txn_peer(header).ok().filter(|peer| !peer.needs_quorum());
-        let found = peer.and_then(|it| {
-            self.read_at_once(&it, header, key, at, &mut ReadCheck::new(&self.reads))
+        let peer = self.txn_peer(header).ok().filter(|peer| {
+            !peer.needs_quorum() || self.reads.is_confirmed_at(peer, &peer.leadership(), at)
         });
+        let mut check = ReadCheck::new(&self.reads);
+        let found = peer.and_then(|it| self.read_at_once(&it, header, key, at, &mut check));
+        let found = found.filter(|_| check.round().is_none());
         if found.is_none() {
             self.core.metrics().count_fallbacks(FallbackReason::TxnRead, 1);
         }
@@ -75,7 +78,7 @@ impl Frontend {
 
     /// Answers the gets that [need no waiting](Self::read_at_once), until their values have
     /// `bytes_max` bytes. The keys may be of any region that this core leads. With quorum reads
-    /// the answers wait for one round.
+    /// the answers wait for one round at most.
     pub(super) async fn txn_get_batch(
         &self,
         header: &Header,
@@ -125,7 +128,7 @@ impl Frontend {
         let may_read = clock.is_started()
             && at <= clock.issued_ts().next()
             && clock.admit_read(at).is_ok()
-            && check.admits(peer);
+            && (self.is_confirmed_at(peer, &leadership, at) || check.admits(peer));
         if !may_read {
             return None;
         }
@@ -275,7 +278,22 @@ impl Frontend {
             }
             self.past_deferred(peer, leadership.latches.wait_for_writes(start..end, at)).await;
         }
-        Ok(self.reads.wait_until_readable(peer).await?)
+        if !self.is_confirmed_at(peer, leadership, at) {
+            self.reads.wait_until_readable(peer).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether an earlier round of quorum reads has done step 3 for a read at `at`.
+    fn is_confirmed_at(&self, peer: &Peer, leadership: &Leadership, at: Timestamp) -> bool {
+        if !peer.needs_quorum() {
+            return false;
+        }
+        let is_confirmed = self.reads.is_confirmed_at(peer, leadership, at);
+        if !is_confirmed && self.reads.wants_timestamp_for(at) {
+            self.cluster.refresh_timestamp();
+        }
+        is_confirmed
     }
 
     /// Reads the newest versions, all of one moment.
