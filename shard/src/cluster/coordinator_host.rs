@@ -15,7 +15,7 @@ use pinion_capnp::{Page, RawReply};
 use pinion_capnp_server::link::{Merge, MergeFate, MergeStepKind};
 use pinion_client::{Cluster, Error};
 use pinion_engine::batch::WriteBatch;
-use pinion_types::{ColumnFamily, Refusal, StoreId, StoreRecord};
+use pinion_types::{ColumnFamily, Refusal, StoreId, StoreRecord, Timestamp};
 use std::rc::{Rc, Weak};
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
@@ -65,6 +65,10 @@ impl SystemRegion for LedRegion {
     async fn confirm(&self) -> Result<(), Refusal> {
         self.cluster.reads.wait_until_readable(&self.peer).await?;
         self.check_term()
+    }
+
+    fn note_reserved(&self, cluster: u64, last: Timestamp) {
+        self.cluster.reads.learn_issued(cluster, last);
     }
 
     async fn read(&self, key: &[u8]) -> Result<Option<Bytes>, Refusal> {

@@ -18,7 +18,7 @@ use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::TimestampOracle;
 use pinion_scheduler::spans::Spans;
 use pinion_scheduler::timekeeper::Timekeeper;
-use pinion_types::{Issued, Refusal, StoreId};
+use pinion_types::{Issued, Refusal, StoreId, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -78,6 +78,9 @@ impl<R: SystemRegion> Coordinator<R> {
         let issued =
             Issued { first: loaded.oracle.allocate(count, now)?, txn_safe_point, gc_safe_point };
         self.carryover.timestamps_issued.update(|issued| issued + u64::from(count));
+        // Any later oracle begins above the durable bound, so this needs no confirmation.
+        let last = Timestamp(issued.first.0 + u64::from(count.saturating_sub(1)));
+        self.region.note_reserved(loaded.cluster, last);
         Some((issued, loaded.oracle.wanted_bound_ms(now).is_some()))
     }
 

@@ -8,7 +8,7 @@ use pinion_capnp::Page;
 use pinion_capnp_server::link::{Merge, MergeFate, MergeStepKind};
 use pinion_client::{Cluster, Error};
 use pinion_engine::batch::WriteBatch;
-use pinion_types::{Refusal, StoreId, StoreRecord};
+use pinion_types::{Refusal, StoreId, StoreRecord, Timestamp};
 
 pub(crate) type KeyRange = (Vec<u8>, Vec<u8>);
 
@@ -25,6 +25,8 @@ pub(crate) trait SystemRegion: 'static {
     fn not_leader(&self) -> Refusal;
     /// Succeeds only if no later coordinator had begun when this was called.
     async fn confirm(&self) -> Result<(), Refusal>;
+    /// Tells the store that the oracle of this cluster will only reserve timestamps above `last`.
+    fn note_reserved(&self, cluster: u64, last: Timestamp);
     /// Confirms the term, and reads a record.
     async fn read(&self, key: &[u8]) -> Result<Option<Bytes>, Refusal>;
     /// Reads at most so many records and bytes. It does not confirm the term.

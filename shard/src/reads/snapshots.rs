@@ -6,11 +6,14 @@
 //!
 //! A caller can invent a timestamp. So `T` is the latest one that the oracle has given to this
 //! core, and the core asks for a new one if reads keep coming at an older snapshot.
+//!
+//! The oracle's own core knows a timestamp before the round that the oracle waits for. That round
+//! also confirms the regions that were read lately, so a new transaction reads them at once.
 
 use super::Reads;
 use super::read_rounds::{ReadRound, RoundQueue};
 use crate::replica::{Leadership, Peer};
-use pinion_types::map::HashSet;
+use pinion_types::map::HashMap;
 use pinion_types::{RegionId, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,14 +21,18 @@ use std::rc::Rc;
 /// The core asks the oracle at most once in so many rounds. Too few: short transactions cause
 /// useless requests. Too many: a snapshot takes more rounds before its reads need none.
 const SAMPLE_ROUNDS: u64 = 4;
+/// So many rounds after a read confirm new timestamps for its region. Too few: the rounds between
+/// a transaction's begin and its first read use them up. Too many: rounds list idle regions.
+const WANTED_ROUNDS: u8 = 4;
 
 /// The state from which a core's rounds confirm timestamps.
 #[derive(Default)]
 pub(super) struct Snapshots {
     /// The latest timestamp that is known to be issued, and the id of its cluster.
     issued: Cell<(u64, Timestamp)>,
-    /// The regions that the next round confirms that timestamp for.
-    wanted: RefCell<HashSet<RegionId>>,
+    /// The regions that were read lately, and how many further rounds confirm that timestamp for
+    /// each.
+    wanted: RefCell<HashMap<RegionId, u8>>,
     /// The timestamp of a read that needed a round, and how many rounds had begun then.
     sample: Cell<(Timestamp, u64)>,
 }
@@ -53,7 +60,7 @@ impl Reads {
         leadership: &Leadership,
         at: Timestamp,
     ) -> bool {
-        self.snapshots.wanted.borrow_mut().insert(peer.id());
+        self.snapshots.wanted.borrow_mut().insert(peer.id(), WANTED_ROUNDS);
         at <= self.in_this_cluster(leadership.confirmed.get())
             && peer.is_led_by(leadership)
             && peer.reads_if_confirmed()
@@ -82,8 +89,11 @@ impl RoundSnapshot {
     pub(super) fn begin(&mut self, reads: &Reads, queue: &RoundQueue<'_>, round: &mut ReadRound) {
         self.issued = reads.snapshots.issued.get();
         let issued = reads.in_this_cluster(self.issued);
-        for region in reads.snapshots.wanted.borrow_mut().drain() {
-            let Some(peer) = reads.core.peer(region).filter(|it| it.serves()) else { continue };
+        let mut wanted = reads.snapshots.wanted.borrow_mut();
+        wanted.retain(|_, rounds| *rounds > 0);
+        for (region, rounds) in &mut *wanted {
+            *rounds -= 1;
+            let Some(peer) = reads.core.peer(*region).filter(|it| it.serves()) else { continue };
             let leadership = peer.leadership();
             let is_behind = reads.in_this_cluster(leadership.confirmed.get()) < issued;
             if is_behind && queue.add(round, &peer) {

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use pinion_client::Zone;
 use pinion_runtime::sleep;
 use pinion_shard::testing;
+use pinion_txn::Key;
 use pinion_types::Timestamp;
 use std::time::Duration;
 
@@ -36,6 +37,34 @@ fn repeated_reads_of_a_snapshot_take_no_rounds() {
             read_repeatedly(&reader, at, 200).await;
             assert!(rounds() - before < 25, "{} rounds", rounds() - before);
         }
+    });
+}
+
+#[test]
+fn the_round_of_the_oracle_confirms_the_regions_of_its_core() {
+    with_cluster(1, &[1; 3], true, async |cluster, client| {
+        let reader = prepare(cluster, client, &[b"k".to_vec()]).await;
+        let rounds = || testing::read_rounds(&cluster.stores[0].shards()[0]);
+        let before = rounds();
+        for _ in 0..100 {
+            read_repeatedly(&reader, reader.timestamp().await.unwrap(), 2).await;
+        }
+        assert!(rounds() - before < 150, "{} rounds", rounds() - before);
+    });
+}
+
+#[test]
+fn the_round_of_the_oracle_does_not_confirm_a_region_without_a_quorum() {
+    with_cluster(1, &[1; 3], true, async |cluster, client| {
+        let reader = prepare(cluster, client, &[b"k".to_vec()]).await;
+        let stored = Key::new(b"k").stored().to_vec();
+        for follower in &cluster.stores[1..] {
+            let shard = &follower.shards()[0];
+            let peer = testing::peers(shard).into_iter().find(|it| it.region.contains(&stored));
+            testing::doubt(shard, peer.unwrap().region.id);
+        }
+        let at = reader.timestamp().await.unwrap();
+        assert_eq!(reader.read(ReadRoute::TxnSharedGet, b"k", at).await, None);
     });
 }
 
