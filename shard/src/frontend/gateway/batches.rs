@@ -133,7 +133,14 @@ impl ForwardBatch {
         if calls.count() == 1 && sender.to.kind.is_write() {
             return Box::pin(sender.write_single(calls)).await;
         }
-        if calls.count() == 1 && calls.with_budget(0, |budget| budget.presence().has_lone_call()) {
+        // But such a get waits for a round, which a batch with the follower's term does not.
+        let has_terms = !calls.batch().follower_terms.is_empty();
+        let is_faster_alone = |budget: &AnswerBudget| {
+            let is_small =
+                || Origin::of(budget).last_answer_bytes(ReadKind::Key) <= SMALL_BYTES_MAX;
+            budget.presence().has_lone_call() && !(has_terms && is_small())
+        };
+        if calls.count() == 1 && calls.with_budget(0, is_faster_alone) {
             return calls.fall_back(0, FallbackReason::Remote);
         }
         for may_repeat in [true, false] {

@@ -47,6 +47,21 @@ fn gets_through_a_follower_take_no_rounds() {
 }
 
 #[test]
+fn a_lone_get_through_a_follower_takes_no_round() {
+    with_cluster(1, &[1; 3], true, async |cluster, client| {
+        prepare(cluster, client, &[b"k".to_vec()]).await;
+        move_oracle(cluster, client).await;
+        let connection = cluster.client(1).await;
+        let rounds = || testing::read_rounds(&cluster.stores[0].shards()[0]);
+        let before = rounds();
+        for _ in 0..100 {
+            assert_eq!(connection.get(FAMILY, b"k").await.unwrap().unwrap(), "k");
+        }
+        assert!(rounds() - before < 10, "{} rounds", rounds() - before);
+    });
+}
+
+#[test]
 fn a_follower_that_may_have_forgotten_its_vote_confirms_nothing() {
     with_cluster(1, &[1; 3], true, async |cluster, client| {
         let keys = [b"k".to_vec()];
