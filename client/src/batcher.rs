@@ -39,6 +39,8 @@ pub enum Kind {
     ForwardedGets,
     /// The raw puts and deletes that it forwards.
     ForwardedWrites,
+    /// The transactional gets for which it takes one snapshot.
+    Snapshots,
     /// The beginnings of transactions.
     Timestamps,
     /// Transactional gets.

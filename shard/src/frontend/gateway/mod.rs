@@ -59,7 +59,6 @@ pub(crate) struct Gateway {
     /// Decides when server-side transactions begin.
     begin_window: Rc<Window>,
     reservations: Rc<server_txn::Reservations>,
-    snapshots: Rc<server_txn::SnapshotGets>,
     timer: DeadlineTimer,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -76,13 +75,12 @@ impl Gateway {
             budget: Rc::default(),
             begin_window: Rc::default(),
             reservations: Rc::default(),
-            snapshots: Rc::default(),
             timer: DeadlineTimer::default(),
             message_bytes_max: limits.message_bytes_max,
             low: None,
         };
         let client = Rc::new(LazyClient::of_low_priority());
-        let low = Some(Rc::new(Self { client, snapshots: Rc::default(), ..gateway.clone() }));
+        let low = Some(Rc::new(Self { client, ..gateway.clone() }));
         Self { low, ..gateway }
     }
 

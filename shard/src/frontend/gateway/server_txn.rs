@@ -32,7 +32,6 @@ mod timing;
 mod transaction;
 
 pub(crate) use reservations::Reservations;
-pub(crate) use snapshots::SnapshotGets;
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::Frontend;

@@ -5,19 +5,17 @@
 use super::{ReadDeadline, Responder, SessionState, memory, shape_of_keys};
 use crate::frontend::forwarding::{ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::read_class;
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::KeysAt;
 use pinion_capnp::txn::server_txn::{Reply, Source};
 use pinion_capnp_server::server_txn::Promise;
+use pinion_client::batcher::{Batch, Destination, Kind};
 use pinion_client::{Cluster, Error, Read, StoreId, Timestamp};
 use pinion_runtime::{Instant, spawn};
 use pinion_txn::Key;
-use std::cell::RefCell;
+use pinion_types::CoreId;
 use std::rc::Rc;
-
-/// The batches of a gateway that still take gets, the oldest first.
-#[derive(Default)]
-pub(crate) struct SnapshotGets(RefCell<Vec<SnapshotGetBatch>>);
 
 /// A call of `Txn.get`, without its keys.
 #[derive(Clone, Copy)]
@@ -38,9 +36,6 @@ struct SnapshotGet {
 }
 
 struct SnapshotGetBatch {
-    cluster: Cluster,
-    /// The leader of all keys, and the traffic class. `None` if no other get may join.
-    to: Option<(StoreId, TrafficClass)>,
     traffic_class: TrafficClass,
     keys: Vec<Key>,
     gets: Vec<SnapshotGet>,
@@ -70,77 +65,36 @@ impl SessionState {
         let has_one_leader = || keys.iter().skip(1).all(|key| known(key).map(|it| it.0) == leader);
         let common_leader = leader.filter(|_| may_batch && is_newest && has_one_leader());
         let get = SnapshotGet { session: self.clone(), options, count: keys.len(), responder };
-        match may_batch {
-            true => gateway.snapshots.add(keys, get, (leader, common_leader)),
-            false => get.fall_back(keys, None),
+        match gateway.client.connected(&self.frontend.core).filter(|_| may_batch) {
+            Some(cluster) => get.join(cluster, keys, (leader, common_leader)),
+            None => get.fall_back(keys, None),
         }
         promise
     }
 }
 
-impl SnapshotGets {
-    fn add(
-        self: &Rc<Self>,
-        keys: Vec<Key>,
-        get: SnapshotGet,
-        (leader, common_leader): (Option<StoreId>, Option<StoreId>),
-    ) {
-        let SessionState { gateway, frontend, budget, .. } = &*get.session;
-        let bytes = memory::of_keys(&keys);
-        let traffic_class = read_class(budget, bytes);
-        let to = common_leader.map(|store| (store, traffic_class));
-        let mut batches = self.0.borrow_mut();
-        let takes = |it: &&mut SnapshotGetBatch| {
-            it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX
-        };
-        if let Some(batch) = to.and_then(|_| batches.iter_mut().rev().find(takes))
-            && batch.permit.add(frontend, bytes)
-        {
-            batch.deadline = batch.deadline.min(get.options.limit.deadline);
-            batch.keys.extend(keys);
-            return batch.gets.push(get);
-        }
-        let admit = |cluster| {
-            Some((cluster, ForwardPermit::new(frontend, bytes, WaitsFor::Leader(leader)).ok()?))
-        };
-        let Some((cluster, permit)) =
-            gateway.of(budget).client.connected(&frontend.core).and_then(admit)
-        else {
-            return get.fall_back(keys, None);
-        };
-        let deadline = get.options.limit.deadline;
-        let batch = SnapshotGetBatch {
-            cluster,
-            to,
-            traffic_class,
-            keys,
-            gets: vec![get],
-            deadline,
-            permit,
-        };
-        if to.is_none() {
-            drop(batches);
-            return batch.take_snapshot();
-        }
-        batches.push(batch);
-        let all = self.clone();
-        spawn(async move {
-            let oldest = all.0.borrow_mut().remove(0);
-            oldest.take_snapshot();
-        });
+impl Batch for SnapshotGetBatch {
+    fn send(self: Box<Self>, cluster: Cluster, _: Destination) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move { self.take_snapshot(cluster) })
     }
 }
 
 impl SnapshotGetBatch {
+    fn push(&mut self, keys: Vec<Key>, get: SnapshotGet) {
+        self.deadline = self.deadline.min(get.options.limit.deadline);
+        self.keys.extend(keys);
+        self.gets.push(get);
+    }
+
     /// All of its gets have asked for the same snapshot.
-    fn take_snapshot(self) {
+    fn take_snapshot(self, cluster: Cluster) {
         let at = self.gets[0].options.at;
-        if at != Timestamp::ZERO && self.cluster.knows_as_issued(at) {
-            return self.read(at);
+        if at != Timestamp::ZERO && cluster.knows_as_issued(at) {
+            return self.read(&cluster, at);
         }
-        self.cluster.clone().timestamp_in_batch(self.deadline, move |now| match now {
-            Some(Ok(now)) if at == Timestamp::ZERO => self.read(now),
-            Some(Ok(now)) if at <= now => self.read(at),
+        cluster.clone().timestamp_in_batch(self.deadline, move |now| match now {
+            Some(Ok(now)) if at == Timestamp::ZERO => self.read(&cluster, now),
+            Some(Ok(now)) if at <= now => self.read(&cluster, at),
             _ => {
                 let mut keys = self.keys.into_iter();
                 for get in self.gets {
@@ -151,8 +105,8 @@ impl SnapshotGetBatch {
         });
     }
 
-    fn read(self, issued: Timestamp) {
-        let Self { cluster, traffic_class, keys, gets, deadline, permit, .. } = self;
+    fn read(self, cluster: &Cluster, issued: Timestamp) {
+        let Self { traffic_class, keys, gets, deadline, permit } = self;
         // Later commits of the connections follow the snapshot.
         cluster.try_observe(issued);
         let answer = move |mut read: Read, _| {
@@ -177,6 +131,35 @@ impl SnapshotGetBatch {
 }
 
 impl SnapshotGet {
+    /// Joins the batch of the store that leads all its keys. Without one, it is a batch by itself.
+    fn join(
+        self,
+        cluster: Cluster,
+        keys: Vec<Key>,
+        (leader, common_leader): (Option<StoreId>, Option<StoreId>),
+    ) {
+        let SessionState { frontend, budget, .. } = &*self.session;
+        let bytes = memory::of_keys(&keys);
+        let traffic_class = read_class(budget, bytes);
+        let deadline = self.options.limit.deadline;
+        let new = || {
+            let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(leader)).ok()?;
+            Some(SnapshotGetBatch { traffic_class, keys: vec![], gets: vec![], deadline, permit })
+        };
+        if let Some(store) = common_leader {
+            let to = Destination { store, core: CoreId(0), traffic_class, kind: Kind::Snapshots };
+            let takes = |it: &SnapshotGetBatch| it.keys.len() + keys.len() <= KeysAt::COUNT_MAX;
+            if let Some(mut batch) = cluster.open_batch(to, takes, new)
+                && (batch.gets.is_empty() || batch.permit.add(frontend, bytes))
+            {
+                return batch.push(keys, self);
+            }
+        }
+        let Some(mut batch) = new() else { return self.fall_back(keys, None) };
+        batch.push(keys, self);
+        batch.take_snapshot(cluster);
+    }
+
     fn fall_back(self, keys: Vec<Key>, taken: TakenSnapshot) {
         let Self {
             session,
