@@ -19,8 +19,15 @@ type Destination = (StoreId, Option<SocketAddr>);
 /// The slots of a client's watches.
 #[derive(Default)]
 pub(crate) struct Slots {
+    stores: RefCell<BTreeMap<Destination, StoreSlots>>,
+}
+
+#[derive(Default)]
+struct StoreSlots {
     /// Each call holds its group, so the count of references is the number of calls.
-    groups: RefCell<BTreeMap<Destination, Vec<Weak<SlotGroup>>>>,
+    groups: Vec<Weak<SlotGroup>>,
+    /// It outlives its group, because a watch that is alone there holds no slot between its calls.
+    newest_pool: Rc<Pool>,
 }
 
 /// The calls that share a connection.
@@ -32,15 +39,18 @@ pub(super) struct SlotGroup {
 impl Slots {
     /// Takes a slot in the first group that has one, until the result is dropped.
     pub(super) fn take(&self, destination: Destination) -> Rc<SlotGroup> {
-        let mut all = self.groups.borrow_mut();
-        let groups = all.entry(destination).or_default();
+        let mut stores = self.stores.borrow_mut();
+        let StoreSlots { groups, newest_pool } = stores.entry(destination).or_default();
         let free = groups.iter().position(|group| group.strong_count() < CALLS_MAX);
         let index = free.unwrap_or_else(|| {
             groups.push(Weak::new());
             groups.len() - 1
         });
         groups[index].upgrade().unwrap_or_else(|| {
-            let group = Rc::new(SlotGroup { extra_pool: (index > 0).then(Rc::default) });
+            if index > 0 && Rc::strong_count(newest_pool) > 1 {
+                *newest_pool = Rc::default();
+            }
+            let group = Rc::new(SlotGroup { extra_pool: (index > 0).then(|| newest_pool.clone()) });
             groups[index] = Rc::downgrade(&group);
             group
         })
@@ -65,8 +75,17 @@ mod tests {
         assert_eq!(calls.iter().filter(|group| group.extra_pool.is_none()).count(), CALLS_MAX);
         assert!(slots.take((StoreId(2), None)).extra_pool.is_none());
 
-        let extra = Rc::downgrade(calls.last().unwrap().extra_pool.as_ref().unwrap());
+        let extra = Rc::downgrade(calls[CALLS_MAX].extra_pool.as_ref().unwrap());
         drop(calls);
-        assert!(extra.upgrade().is_none(), "an unused extra connection must close");
+        assert!(extra.upgrade().is_none(), "only the newest unused connection may stay");
+    }
+
+    #[test]
+    fn a_watch_that_is_alone_on_its_connection_keeps_it() {
+        let slots = Slots::default();
+        let take = || slots.take((StoreId(1), None));
+        let _quiet: Vec<_> = (0..CALLS_MAX).map(|_| take()).collect();
+        let pool = || Rc::downgrade(take().extra_pool.as_ref().unwrap());
+        assert!(pool().ptr_eq(&pool()));
     }
 }
