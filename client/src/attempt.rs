@@ -8,6 +8,7 @@ use crate::via_gateway::time_for_store;
 use crate::{Error, Refusal, notices};
 use futures_util::FutureExt as _;
 use pinion_capnp::admin;
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::{Client as Connection, ClientError, RawReply, RawRequest, RegionInfo};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
@@ -34,7 +35,10 @@ impl Cluster {
     ) -> Result<RawReply, Failure> {
         request.context = Some(Box::new(entry.context()));
         let request = &*request;
-        self.send_now(Kind::Writes);
+        self.send_now(|to| {
+            let is_its_core = |core| core == (to.store, to.core);
+            to.kind == Kind::Writes && self.leading_core(entry).is_none_or(is_its_core)
+        });
         let call = async |connection: &Connection| {
             if self.is_confined() && self.must_tell_timeout(connection, retry.deadline.since(now()))
             {
@@ -91,7 +95,7 @@ impl Cluster {
         }
         match answer {
             Ok(value) => {
-                entry.note_answer(store);
+                entry.note_answer(store, Scope::traffic_class());
                 self.learn_cores(store, entry.region.id);
                 Ok(value)
             }

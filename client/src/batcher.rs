@@ -148,11 +148,10 @@ impl Cluster {
         batcher.queue.open.borrow_mut().push_front(OpenBatch { to, cluster: self.clone(), batch });
     }
 
-    /// Sends the open batches of a kind at once, so that the caller's next call does not overtake
-    /// them.
+    /// Sends some open batches at once, so that the caller's next call does not overtake them.
     #[doc(hidden)]
-    pub fn send_now(&self, kind: Kind) {
-        while let Some(open) = self.pool.batcher.queue.take(|it| it.to.kind == kind) {
+    pub fn send_now(&self, is_wanted: impl Fn(Destination) -> bool) {
+        while let Some(open) = self.pool.batcher.queue.take(|it| is_wanted(it.to)) {
             Scope::default().enter(|| spawn_in_order(open.send()));
         }
     }

@@ -64,10 +64,10 @@ impl Entry {
         self.last_leader.set(Some(store));
     }
 
-    /// This store has answered a call as the region's leader.
-    pub(crate) fn note_answer(&self, store: StoreId) {
+    /// This store has answered a call as the region's leader, on the connection of this class.
+    pub(crate) fn note_answer(&self, store: StoreId, traffic_class: TrafficClass) {
         self.set_leader(store);
-        self.answers.set((self.answers().wrapping_add(1), Scope::traffic_class()));
+        self.answers.set((self.answers().wrapping_add(1), traffic_class));
     }
 
     pub(crate) fn answers(&self) -> u32 {

@@ -177,8 +177,9 @@ impl Cluster {
         let retry = departure.retry.unwrap_or(&own_retry);
         let sent_on = OnceCell::new();
         let send_in_time = async |connection: &Connection| {
-            // Connecting may have taken all the time of a part.
-            if departure.first_deadline <= Some(now()) {
+            // Connecting may have taken all the time of a part. A late read does no harm.
+            let is_read = matches!(departure.to.kind, Kind::Gets | Kind::Reads);
+            if !is_read && departure.first_deadline <= Some(now()) {
                 return Ok(None);
             }
             sent_on.get_or_init(|| connection.clone());
@@ -252,7 +253,8 @@ impl Cluster {
         retry: &Retry,
         ask: impl AsyncFnOnce(&Connection, Ticket) -> Result<Option<T>, ClientError>,
     ) -> Result<Option<T>, Failure> {
-        let (Destination { store, kind, .. }, connection, ticket) = match unfinished {
+        let (Destination { store, kind, traffic_class, .. }, connection, ticket) = match unfinished
+        {
             Unfinished::Untried => return Ok(None),
             Unfinished::Failed(failure) => {
                 if matches!(failure, Failure::Again(ClientError::TimedOut(_), _)) {
@@ -265,7 +267,9 @@ impl Cluster {
         let address = self.known.stores.borrow().first_address(store, entry.region.id);
         let asking = ask(&connection, ticket);
         let outcome = self.wait(entry, store, address, kind.is_write(), retry, asking).await;
-        outcome.map_err(|error| self.judge_try(entry, store, kind.is_write(), retry, error))
+        outcome
+            .inspect(|_| entry.note_answer(store, traffic_class))
+            .map_err(|error| self.judge_try(entry, store, kind.is_write(), retry, error))
     }
 }
 
@@ -280,12 +284,21 @@ impl Judge<'_> {
         match reply {
             Some(Reply::Done(result)) => {
                 self.judged += 1;
-                entry.note_answer(self.to.store);
+                entry.note_answer(self.to.store, self.to.traffic_class);
                 Ok(result)
             }
             Some(Reply::Pending(ticket)) => Err(self.unfinished(entry, Reply::Pending(ticket))),
             Some(Reply::Refused(refusal)) => Err(self.unfinished(entry, Reply::Refused(refusal))),
             Some(Reply::Skipped) | None => Err(self.unfinished(entry, Reply::Skipped)),
+        }
+    }
+
+    /// Whether the parts that the call's core should have passed on are untried. Its failure says
+    /// nothing about their own cores.
+    pub(crate) fn spares_other_cores(&self) -> bool {
+        match &self.ending {
+            Ending::Failed { failure: Failure::Final(error), .. } => !error.is_undetermined(),
+            ending => matches!(ending, Ending::Failed { .. }),
         }
     }
 
@@ -323,7 +336,8 @@ impl Judge<'_> {
 
 impl Drop for Judge<'_> {
     fn drop(&mut self) {
-        if self.judged > 0 {
+        // A lone part says nothing about batches.
+        if self.judged > 1 {
             let mut backoffs = self.cluster.pool.batcher.backoffs.borrow_mut();
             backoffs
                 .entry(self.to)

@@ -60,6 +60,7 @@ pub(super) struct InFlight {
     store: Rc<Store>,
     to: Destination,
     parts: usize,
+    left_at: Instant,
     is_shared: bool,
 }
 
@@ -110,7 +111,7 @@ impl Cluster {
             core.overdue_at.set(Some(time + WAIT_MIN + 2 * store.took.get()));
         }
         store.parts_in_flight.update(|all| all + parts);
-        Some(InFlight { store, to, parts, is_shared })
+        Some(InFlight { store, to, parts, left_at: time, is_shared })
     }
 
     fn store_of_many_cores(&self, id: StoreId) -> Option<Rc<Store>> {
@@ -173,10 +174,10 @@ impl InFlight {
         Some(self.store.core(core).filter(|_| self.is_shared)?.unfinished.clone())
     }
 
-    /// Notes the answer to gets that have left at `begun`.
-    pub(super) fn note_answer(&self, begun: Instant) {
+    /// Notes the answer to gets.
+    pub(super) fn note_answer(&self) {
         if self.is_shared {
-            self.store.took.set(begun.elapsed());
+            self.store.took.set(self.left_at.elapsed());
         }
     }
 }

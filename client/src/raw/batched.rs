@@ -1,6 +1,6 @@
 //! The gets, puts and deletes of many callers, as the parts of a `Raw.each`.
 //!
-//! A part costs no task, timer or reading of the clock. Its time begins when its batch leaves, and
+//! A part costs no task, timer or reading of the clock. Its time begins when its batch opens, and
 //! the parts that have not waited for their window count in it together.
 
 use super::across_cores::InFlight;
@@ -43,6 +43,8 @@ pub(crate) type Outcome = Result<Option<Bytes>, Box<Error>>;
 /// The same for one try in a batch.
 pub(super) type Tried = Result<Option<Bytes>, Box<Handover>>;
 
+type Verdict = Result<Option<Bytes>, Unfinished>;
+
 /// Takes the outcomes of operations, each with its index in their list.
 pub(crate) trait Outcomes {
     /// The client of these operations.
@@ -56,7 +58,7 @@ pub(super) struct Handover {
     pub(super) entry: Rc<Entry>,
     pub(super) unfinished: Unfinished,
     pub(super) admitted: Admitted,
-    /// When its batch left.
+    /// When its batch opened.
     pub(super) begun: Instant,
     /// See [`InFlight::fall_behind`].
     pub(super) _behind: Option<Rc<()>>,
@@ -85,6 +87,7 @@ pub(super) struct CoreBatch {
     parts: Rc<RefCell<Vec<Part>>>,
     parts_max: usize,
     pub(super) bytes_max: usize,
+    begun: Instant,
     /// The places of the new work in the window, and its shortest timeout.
     admitted: Admitted,
     timeout: Duration,
@@ -114,7 +117,6 @@ pub(super) struct Waiter {
 /// The batches that one call carries. The first one is for the core that gets the call.
 struct Flight<'a> {
     cluster: &'a Cluster,
-    begun: Instant,
     call: &'a OperationBatch,
     batches: Vec<(CoreId, CoreBatch)>,
     across_cores: Option<InFlight>,
@@ -247,6 +249,7 @@ impl CoreBatch {
             parts: Rc::new(RefCell::new(Vec::with_capacity(parts))),
             parts_max: fitting.clamp(*PARTS_MAX.start(), *PARTS_MAX.end()),
             bytes_max: connection.batch_bytes_max(),
+            begun: now(),
             admitted: Admitted::default(),
             timeout: Duration::MAX,
         }
@@ -261,6 +264,10 @@ impl CoreBatch {
 
     async fn run(self, cluster: &Cluster, to: Destination) {
         let operations = self.operations.operations();
+        // The window has refused the part that opened it.
+        if operations.is_empty() {
+            return;
+        }
         cluster.pool.recent_sizes.batch.set((operations.len(), operations.size_bytes()));
         let mut batches = vec![(to.core, self)];
         let across_cores = cluster.take_along(to, &mut batches);
@@ -269,7 +276,7 @@ impl CoreBatch {
             operations.append(&take(&mut other.operations));
         }
         let call = OperationBatch::of_callers(operations);
-        Flight { cluster, begun: now(), call: &call, batches, across_cores }.run(to).await;
+        Flight { cluster, call: &call, batches, across_cores }.run(to).await;
     }
 }
 
@@ -283,10 +290,10 @@ impl Batch for CoreBatch {
 
 impl Flight<'_> {
     async fn run(mut self, to: Destination) {
-        let Self { cluster, begun, call, .. } = self;
+        let Self { cluster, call, .. } = self;
         let departure = self.batches.iter().fold(Departure::new(to), |departure, (_, batch)| {
-            departure
-                .with(batch.parts.borrow().iter().map(|it| (&it.entry, it.limit.deadline(begun))))
+            let parts = batch.parts.borrow();
+            departure.with(parts.iter().map(|it| (&it.entry, it.limit.deadline(batch.begun))))
         });
         let send = async |connection: &Connection, _: &Entry, _: &_| match call.operations.len() {
             1 => connection.call(&call.operations.request(0)).await.map(Answer::Lone),
@@ -296,8 +303,9 @@ impl Flight<'_> {
         let (mut answer, mut judge) = cluster.try_batch(departure, send, end_late).await;
         let mut done = 0;
         let mut bytes = 0;
-        self.end_parts(|part, index, _| {
+        self.end_parts(|part, _, index, is_passed_on| {
             let verdict = match &mut answer {
+                None if is_passed_on && judge.spares_other_cores() => Err(Unfinished::Untried),
                 Some(Answer::Each(answer)) => {
                     let reply = Reply::of_operations(answer, index..index + 1);
                     judge.verdict(&part.entry, Some(reply)).map(value_of)
@@ -318,7 +326,7 @@ impl Flight<'_> {
         }
         if to.kind == Kind::Gets {
             cluster.pool.recent_sizes.note_values(done, bytes);
-            self.across_cores.iter().for_each(|it| it.note_answer(begun));
+            self.across_cores.iter().for_each(InFlight::note_answer);
         }
         for (_, batch) in self.batches {
             batch.admitted.answer(batch.timeout);
@@ -327,10 +335,9 @@ impl Flight<'_> {
 
     /// Ends the parts that may wait no longer. Returns when the next one will have to end.
     fn end_late(&mut self, time: Instant, failure: &Failure) -> Option<Instant> {
-        let begun = self.begun;
         let overdue_at = self.across_cores.as_ref().and_then(InFlight::gets_leave_at);
         let mut next: Option<Instant> = None;
-        self.end_parts(|part, _, is_passed_on| {
+        self.end_parts(|part, begun, _, is_passed_on| {
             let deadline = part.limit.deadline(begun);
             let due = overdue_at.filter(|_| is_passed_on).map_or(deadline, |it| it.min(deadline));
             if time < due {
@@ -347,12 +354,12 @@ impl Flight<'_> {
         next
     }
 
-    /// Completes the open parts for which `decide` has a verdict. It also gets a part's index in
-    /// the call, and whether another core leads it.
+    /// Completes the open parts for which `decide` has a verdict. It also gets when a part has
+    /// begun, its index in the call, and whether another core leads it.
     #[inline]
     fn end_parts(
         &mut self,
-        mut decide: impl FnMut(&Part, usize, bool) -> Option<Result<Option<Bytes>, Unfinished>>,
+        mut decide: impl FnMut(&Part, Instant, usize, bool) -> Option<Verdict>,
     ) {
         let mut slots = SlotOutcomes::default();
         let mut indexes = 0..;
@@ -360,10 +367,8 @@ impl Flight<'_> {
             for (part, index) in batch.parts.borrow_mut().iter_mut().zip(&mut indexes) {
                 let is_open =
                     matches!(part.completion, Completion::Waker(_) | Completion::Slot(..));
-                let Some(verdict) = is_open.then(|| decide(part, index, position > 0)).flatten()
-                else {
-                    continue;
-                };
+                let verdict = is_open.then(|| decide(part, batch.begun, index, position > 0));
+                let Some(verdict) = verdict.flatten() else { continue };
                 let tried = verdict.map_err(|unfinished| {
                     let is_counted = matches!(part.limit, Limit::Timeout(_));
                     Box::new(Handover {
@@ -374,7 +379,7 @@ impl Flight<'_> {
                         } else {
                             Admitted::default()
                         },
-                        begun: self.begun,
+                        begun: batch.begun,
                         _behind: self.across_cores.as_ref().and_then(|it| it.fall_behind(*core)),
                     })
                 });

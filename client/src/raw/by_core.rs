@@ -101,7 +101,8 @@ impl<'a, 'p> Round<'a, 'p> {
         };
         let parts = group.parts.iter().map(|(entry, _)| (entry, self.retry.deadline));
         let departure = Departure::new(to).with(parts).after(self.retry);
-        self.cluster.send_now(Kind::Writes);
+        self.cluster
+            .send_now(|it| (it.store, it.core, it.kind) == (to.store, to.core, Kind::Writes));
         let (answer, mut judge) =
             self.cluster.try_operations(departure, &self.call_of(group)).await;
         let mut finishing = Vec::new();

@@ -30,16 +30,10 @@ impl Cluster {
         deadline: Instant,
         end: impl FnOnce(Option<Result<Timestamp, Error>>) + 'static,
     ) {
-        self.add_beginning(deadline, Box::new(end));
-    }
-
-    fn add_beginning(&self, deadline: Instant, end: End) {
         let takes = |batch: &Beginnings| batch.0.len() < TIMESTAMPS_MAX as usize;
         let batch = self.open_batch(ORACLE, takes, || Some(Beginnings(Vec::new())));
-        batch
-            .expect("the oracle skips nothing, so its batches never pause")
-            .0
-            .push((deadline, end));
+        let mut batch = batch.expect("the oracle skips nothing, so its batches never pause");
+        batch.0.push((deadline, Box::new(end)));
     }
 }
 

@@ -47,10 +47,10 @@ struct BatchSender {
     begun: Instant,
 }
 
-/// Sends the open batches of writes, so that a later write does not overtake them.
-pub(crate) fn send_writes_now(gateway: &Gateway, frontend: &Frontend) {
+/// Sends the open batches, so that a later write does not overtake them.
+pub(crate) fn send_now(gateway: &Gateway, frontend: &Frontend) {
     if let Some(cluster) = gateway.client.borrow(&frontend.core) {
-        cluster.send_now(Kind::ForwardedWrites);
+        cluster.send_now(|to| matches!(to.kind, Kind::ForwardedGets | Kind::ForwardedWrites));
     }
 }
 

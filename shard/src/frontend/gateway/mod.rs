@@ -114,7 +114,7 @@ impl Gateway {
     ) -> LocalBoxFuture<'static, RawAnswer> {
         let gateway = self.of(budget);
         if request.call.is_write() {
-            batches::send_writes_now(gateway, &frontend);
+            batches::send_now(gateway, &frontend);
         }
         raw::start(gateway.clone(), frontend, request, budget.clone())
     }
