@@ -60,6 +60,8 @@ struct Flight {
     tick: Tick,
     free_slots: usize,
     calls: usize,
+    /// Counts the calls that have ended.
+    ends: u64,
     bytes: u64,
     bytes_max: u64,
     last: CallResult,
@@ -168,13 +170,26 @@ impl Pacer {
     async fn wait_for_capacity(&self) -> Option<Instant> {
         let has_capacity = |flight: &Flight| {
             flight.free_slots > 0
-                || flight.calls < flight.window.calls() && flight.bytes < flight.bytes_max
+                || flight.window.has_room(flight.calls) && flight.bytes < flight.bytes_max
         };
         if !has_capacity(&self.flight.borrow()) {
             self.flight.borrow_mut().full_since = Some(now());
             self.until(has_capacity).await;
         }
+        self.take_answers().await;
         (self.flight.borrow().fatal_in_a_row < self.slots).then(now)
+    }
+
+    /// Lets the event loop run while it brings answers, if the window demands that.
+    async fn take_answers(&self) {
+        while self.flight.borrow().needs_pause() {
+            let before = self.flight.borrow().ends;
+            sleep(Duration::ZERO).await;
+            let mut flight = self.flight.borrow_mut();
+            if flight.ends == before {
+                flight.window.note_pause();
+            }
+        }
     }
 
     async fn until(&self, holds: impl Fn(&Flight) -> bool) {
@@ -197,6 +212,7 @@ impl Pacer {
             let tick = self.flight.borrow().tick.length();
             self.timer.wait(planned, tick, || self.flight.borrow().calls > 0).await;
             self.flight.borrow_mut().spread.end_group();
+            self.flight.borrow_mut().window.note_pause();
             self.burst_start = now();
             return;
         }
@@ -209,6 +225,7 @@ impl Pacer {
     fn admit(&self, bytes: u64) -> Permit {
         let mut flight = self.flight.borrow_mut();
         flight.calls += 1;
+        flight.window.note_start();
         flight.bytes += bytes;
         let has_slot = flight.free_slots > 0;
         flight.free_slots -= usize::from(has_slot);
@@ -245,7 +262,7 @@ impl Pacer {
             } else {
                 let connection = flight.borrow_mut().route(planned, sent);
                 let (_, call_result) = run.make(connection, &mut call, planned, sent).await;
-                flight.borrow_mut().spread.give_back(connection);
+                flight.borrow_mut().give_back(connection);
                 call_result
             };
             flight.borrow_mut().end(permit, call_result);
@@ -263,11 +280,11 @@ async fn work(run: Rc<Run>, flight: Rc<RefCell<Flight>>, workers: Rc<Workers>, m
             let connection = flight.borrow_mut().route(job.planned, time);
             (time, call_result) = run.make(connection, &mut job.call, job.planned, time).await;
             let mut flight = flight.borrow_mut();
-            flight.spread.give_back(connection);
+            flight.give_back(connection);
             let other_bytes = flight.bytes - job.permit.bytes;
             // `Flight::end` must see each failure, and the first answer after one.
             let is_healthy = call_result == CallResult::Answered && flight.last == call_result;
-            let fits = flight.calls <= flight.window.calls() && other_bytes < flight.bytes_max;
+            let fits = flight.window.keeps(flight.calls) && other_bytes < flight.bytes_max;
             if !is_healthy || !job.permit.has_slot && !fits {
                 break;
             }
@@ -311,6 +328,7 @@ impl Flight {
             spread,
             free_slots: connections.saturating_mul(depth),
             calls: 0,
+            ends: 0,
             bytes: 0,
             bytes_max: if has_deadline { OFFERED_BYTES_MAX } else { BYTES_IN_FLIGHT_MAX },
             last: CallResult::Answered,
@@ -322,13 +340,17 @@ impl Flight {
 
     /// Takes the connection of a call that starts at `time`. The caller must give it back.
     fn route(&mut self, planned: Instant, time: Instant) -> usize {
-        let before = self.window.calls();
-        self.window.note(planned, time, self.calls);
-        if let Some(pacer) = self.pacer.take_if(|_| self.window.calls() > before) {
-            pacer.wake();
-        }
         self.tick.note(time);
         self.spread.take(planned, self.tick.has_grown())
+    }
+
+    fn give_back(&mut self, connection: usize) {
+        self.spread.give_back(connection);
+        self.ends += 1;
+    }
+
+    fn needs_pause(&self) -> bool {
+        self.free_slots == 0 && self.window.needs_pause(self.calls)
     }
 
     /// Counts how long a call that starts at `time` was held back for lack of capacity.

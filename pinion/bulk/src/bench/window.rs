@@ -1,75 +1,54 @@
-//! Bounds the calls in flight of an open loop that has a backlog.
+//! Bounds the calls in flight of an open loop.
 //!
-//! More calls help only while the thread waits for answers. Once it is always busy, thousands of
-//! them overflow the processor's cache, and each costs twice as much. Latency counts from when a
-//! call was due, so the bound hides no delay.
+//! More calls help only while the thread waits for answers. Thousands of them overflow the
+//! processor's cache, and each costs twice as much, so a busy thread would keep its backlog. So a
+//! thread with many calls takes its answers before it starts further ones. Latency counts from when
+//! a call was due, so this hides no delay.
 
-use super::{length, real, whole};
-use pinion_runtime::usage::UsageMeter;
-use pinion_runtime::{Instant, now};
-use std::time::Duration;
-
-/// Fewer calls would share fewer messages, and save nothing in the cache.
+/// So many calls start however busy the thread is. Fewer would share fewer messages, and save
+/// nothing in the cache.
 const CALLS_MIN: usize = 256;
-/// How often the bound changes, and the age of a backlog from which it does.
-const PERIOD: Duration = Duration::from_millis(10);
-/// A thread that is busy for this share of a period has not waited for answers.
-const ALWAYS_BUSY: f64 = 0.97;
-/// Below this share, the bound grows in proportion.
-const MOSTLY_BUSY: f64 = 0.9;
-/// The bound shrinks by one part in so many.
-const SHRINK_PARTS: usize = 16;
+/// Beyond those, so many start each time that the thread has nothing else to do.
+const CALLS_PER_PAUSE: usize = 128;
 
-#[derive(Default)]
 pub(super) struct Window {
-    calls: usize,
     calls_min: usize,
     calls_max: usize,
-    /// The start of the period. Reading the meter takes system calls, so only a late call does it.
-    period: Option<(Instant, UsageMeter)>,
-    /// Whether a call of the period was on time.
-    has_caught_up: bool,
+    /// The calls that may still start beyond `calls_min`.
+    credit: usize,
 }
 
 impl Window {
     pub(super) fn new(calls_max: usize) -> Self {
-        Self { calls: calls_max, calls_min: CALLS_MIN, calls_max, ..Self::default() }
+        Self { calls_min: CALLS_MIN.min(calls_max), calls_max, credit: 0 }
     }
 
-    /// A bound that never shrinks.
+    /// A bound that does not depend on the thread's load.
     pub(super) fn fixed(calls: usize) -> Self {
         Self { calls_min: calls, ..Self::new(calls) }
     }
 
-    pub(super) fn calls(&self) -> usize {
-        self.calls
+    pub(super) fn has_room(&self, in_flight: usize) -> bool {
+        in_flight < self.calls_max
     }
 
-    /// Notes a call that starts at `time`.
-    pub(super) fn note(&mut self, planned: Instant, time: Instant, in_flight: usize) {
-        if time.since(planned) < PERIOD {
-            self.calls = self.calls_max;
-            self.has_caught_up = self.period.is_some();
-            return;
-        }
-        let (start, meter) = self.period.get_or_insert_with(|| (now(), UsageMeter::begin()));
-        if time.since(*start) >= PERIOD {
-            *start = now();
-            let usage = meter.read(0);
-            if !std::mem::take(&mut self.has_caught_up) {
-                self.adapt(usage.busy.div_duration_f64(usage.elapsed), in_flight);
-            }
-        }
+    /// Whether one of the calls in flight may be followed by another as soon as it is answered.
+    pub(super) fn keeps(&self, in_flight: usize) -> bool {
+        in_flight <= self.calls_min
     }
 
-    /// The steps are small, because each one ends or starts tasks and leaves a gap in the calls.
-    fn adapt(&mut self, busy: f64, in_flight: usize) {
-        let calls = match busy {
-            ALWAYS_BUSY.. => self.calls.min(in_flight) * (SHRINK_PARTS - 1) / SHRINK_PARTS,
-            MOSTLY_BUSY.. => self.calls,
-            _ => length(whole(real(self.calls as u64) * MOSTLY_BUSY / busy)).min(2 * self.calls),
-        };
-        self.calls = calls.max(self.calls_min).min(self.calls_max);
+    /// Whether a further call has to wait until the thread has taken its answers.
+    pub(super) fn needs_pause(&self, in_flight: usize) -> bool {
+        in_flight >= self.calls_min && self.credit == 0
+    }
+
+    /// Notes that the thread has had nothing to do.
+    pub(super) fn note_pause(&mut self) {
+        self.credit = CALLS_PER_PAUSE;
+    }
+
+    pub(super) fn note_start(&mut self) {
+        self.credit = self.credit.saturating_sub(1);
     }
 }
 
@@ -77,24 +56,29 @@ impl Window {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_window_is_small_only_while_a_busy_thread_has_a_backlog() {
-        let mut window = Window::new(4096);
-        for (busy, calls) in [(1.0, CALLS_MIN), (0.5, 4096), (1.0, CALLS_MIN)] {
-            (0..50).for_each(|_| window.adapt(busy, 4096));
-            assert_eq!(window.calls(), calls);
+    /// Starts calls while it may, and returns how many are in flight then.
+    fn fill(window: &mut Window, mut in_flight: usize) -> usize {
+        while window.has_room(in_flight) && !window.needs_pause(in_flight) {
+            window.note_start();
+            in_flight += 1;
         }
-        window.note(Instant::default(), Instant::default(), 1);
-        assert_eq!(window.calls(), 4096);
+        in_flight
     }
 
     #[test]
-    fn late_calls_among_punctual_ones_share_a_reading_of_the_meter() {
-        let (mut window, early) = (Window::new(4096), Instant::default());
-        let starts = [early, early + PERIOD, early].map(|planned| {
-            window.note(planned, early + PERIOD, 1);
-            window.period.as_ref().map(|it| it.0)
-        });
-        assert!(starts[0].is_some() && starts == [starts[0]; 3]);
+    fn only_a_thread_that_waits_gets_many_calls() {
+        let mut window = Window::new(600);
+        let mut in_flight = fill(&mut window, 0);
+        assert!(in_flight == 256 && window.keeps(in_flight));
+        for expected in [384, 512, 600] {
+            window.note_pause();
+            in_flight = fill(&mut window, in_flight);
+            assert!(in_flight == expected && !window.keeps(in_flight));
+        }
+    }
+
+    #[test]
+    fn a_fixed_window_needs_no_pause() {
+        assert_eq!(fill(&mut Window::fixed(5000), 0), 5000);
     }
 }
