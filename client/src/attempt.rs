@@ -55,16 +55,15 @@ impl Cluster {
         left < HELD_MAX && (self.known.was_limited.get() || connection.calls_under_way() == 0)
     }
 
-    /// Like [`Self::leading_core`], but also asks for a core that is unknown. A batch asks for only
-    /// one of its regions.
+    /// The core of a store that has a region. If that is unknown, the client asks, because a batch
+    /// asks for only one of its regions.
     #[inline]
-    pub(crate) fn learn_leading_core(&self, entry: &Entry) -> Option<(StoreId, CoreId)> {
-        let store = entry.leader()?;
+    pub(crate) fn learn_core(&self, store: StoreId, entry: &Entry) -> CoreId {
         let core = self.known.stores.borrow().known_core_of(store, entry.region.id);
         if core.is_none() {
             self.learn_cores(store, entry.region.id);
         }
-        Some((store, core.unwrap_or_default()))
+        core.unwrap_or_default()
     }
 
     /// The core that leads a region, if its leader is known.
@@ -74,14 +73,27 @@ impl Cluster {
     }
 
     /// Tries a call at a region's leader.
-    pub(crate) async fn at_leader<T>(
+    pub(crate) fn at_leader<T>(
         &self,
         entry: &Rc<Entry>,
         is_write: bool,
         retry: &Retry,
         call: impl AsyncFnOnce(&Connection) -> Result<T, ClientError>,
+    ) -> impl Future<Output = Result<T, Failure>> {
+        self.at_store(entry, None, is_write, retry, call)
+    }
+
+    /// The same at a `chosen` store, if there is one.
+    pub(crate) async fn at_store<T>(
+        &self,
+        entry: &Rc<Entry>,
+        chosen: Option<StoreId>,
+        is_write: bool,
+        retry: &Retry,
+        call: impl AsyncFnOnce(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        let (store, address, connection) = self.reach_leader(entry, is_write, retry).await?;
+        let (store, address, connection) =
+            self.reach_leader(entry, chosen, is_write, retry).await?;
         let mut call = pin!(call(&connection).fuse());
         let mut answer =
             self.wait(entry, store, Some(address), is_write, retry, call.as_mut()).await;
@@ -104,13 +116,14 @@ impl Cluster {
     }
 
     /// The connection for a try. The parts of a try that know no type of call are compiled once.
-    async fn reach_leader(
+    pub(crate) async fn reach_leader(
         &self,
         entry: &Rc<Entry>,
+        chosen: Option<StoreId>,
         is_write: bool,
         retry: &Retry,
     ) -> Result<(StoreId, SocketAddr, Connection), Failure> {
-        let Some(store) = entry.target(retry.tries) else {
+        let Some(store) = chosen.or_else(|| entry.target(retry.tries)) else {
             self.known.cache.borrow_mut().remove(entry);
             return Err(Failure::Again(
                 Refusal::RegionNotFound(entry.region.id).into(),

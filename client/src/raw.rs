@@ -10,16 +10,19 @@ mod range;
 
 pub use cursor::RawCursor;
 
-use self::batched::{Handover, Limit};
+use self::batched::{Handover, Limit, Tried};
 use crate::batcher::verdict::Unfinished;
+use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use crate::windows::Beginning;
 use crate::{ColumnFamily, Error, Remaining};
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use pinion_capnp::{ClientError, Operation, OperationKind, RawCall, RawReply, RawRequest};
 use pinion_runtime::compiled_once;
 use pinion_types::key::Zone;
+use std::rc::Rc;
 use std::time::Duration;
 
 impl Cluster {
@@ -98,9 +101,9 @@ impl Cluster {
     /// Does a get, a put or a delete. Usually it is one part of a batch, and nothing else.
     #[inline]
     async fn operate(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
-        let entry = self.known.cache.borrow().find_raw(operation.key);
+        let route = self.known_route(operation.key);
         let limit = Limit::Timeout(self.options.call_timeout);
-        let handover = match entry.and_then(|it| self.add_waiter(it, operation, limit)) {
+        let handover = match route.and_then(|it| self.add_waiter(it, operation, limit)) {
             Some(waiter) => match waiter.await {
                 Ok(value) => return Ok(value),
                 Err(handover) => Some(handover),
@@ -151,52 +154,47 @@ impl Cluster {
         handover: Option<Box<Handover>>,
     ) -> Result<RawReply, Failure> {
         let is_write = request.call.is_write();
-        let handover = match handover {
-            Some(handover) => *handover,
-            None => {
-                let entry = self.locate(stored).await?;
-                let beginning = if is_write { Beginning::Write } else { Beginning::Get };
-                let admitting = self.admit_raw(&entry, beginning, retry);
-                let admitted = admitting.await.map_err(Failure::Final)?;
-                let operation = request.call.as_operation().filter(|_| !retry.has_doubts());
-                let limit = Limit::Deadline(retry.deadline);
-                match operation.and_then(|it| self.add_waiter(entry.clone(), it, limit)) {
-                    Some(waiter) => match waiter.await {
-                        Ok(value) => {
-                            admitted.answer(retry.time());
-                            return Ok(if is_write {
-                                RawReply::Done
-                            } else {
-                                RawReply::Value(value)
-                            });
-                        }
-                        Err(handover) => Handover { admitted, ..*handover },
-                    },
-                    None => {
-                        let unfinished = Unfinished::Untried;
-                        Handover {
-                            entry,
-                            unfinished,
-                            admitted,
-                            begun: retry.begun(),
-                            _behind: None,
-                        }
-                    }
+        let (entry, admitted, tried) = if let Some(mut handover) = handover {
+            (handover.entry.clone(), std::mem::take(&mut handover.admitted), Some(Err(handover)))
+        } else {
+            let entry = self.locate(stored).await?;
+            let beginning = if is_write { Beginning::Write } else { Beginning::Get };
+            let admitted =
+                self.admit_raw(&entry, beginning, retry).await.map_err(Failure::Final)?;
+            let tried = self.try_as_part(&entry, &request.call, retry).await?;
+            (entry, admitted, tried)
+        };
+        let reply = match tried {
+            Some(Ok(_)) if is_write => RawReply::Done,
+            Some(Ok(value)) => RawReply::Value(value),
+            Some(Err(handover)) => {
+                let Handover { unfinished, behind: _behind, .. } = *handover;
+                let is_done = !matches!(unfinished, Unfinished::Untried)
+                    && Box::pin(self.settle_operations(&entry, unfinished, retry)).await?;
+                match is_done {
+                    true => RawReply::Done,
+                    false => self.try_raw(&entry, request, retry).await?,
                 }
             }
+            None => self.try_raw(&entry, request, retry).await?,
         };
-        let is_done = match handover.unfinished {
-            Unfinished::Untried => false,
-            unfinished => {
-                Box::pin(self.settle_operations(&handover.entry, unfinished, retry)).await?
-            }
-        };
-        let reply = match is_done {
-            true => RawReply::Done,
-            false => self.try_raw(&handover.entry, request, retry).await?,
-        };
-        handover.admitted.answer(retry.time());
+        admitted.answer(retry.time());
         Ok(reply)
+    }
+
+    /// Tries a call in a batch, if it may join one. That also holds while the leader is in doubt,
+    /// because calls of their own would add to the load that has caused the doubt.
+    async fn try_as_part(
+        &self,
+        entry: &Rc<Entry>,
+        call: &RawCall,
+        retry: &Retry,
+    ) -> Result<Option<Tried>, Failure> {
+        let operation = call.as_operation().filter(|it| self.may_be_part(*it));
+        let Some(operation) = operation.filter(|_| !retry.has_doubts()) else { return Ok(None) };
+        let (store, ..) = self.reach_leader(entry, None, call.is_write(), retry).await?;
+        let limit = Limit::Deadline(retry.deadline);
+        Ok(OptionFuture::from(self.add_waiter((store, entry.clone()), operation, limit)).await)
     }
 }
 

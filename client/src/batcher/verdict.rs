@@ -37,7 +37,7 @@ pub(crate) enum Unfinished {
 /// A batch that is about to leave.
 pub struct Departure<'r> {
     to: Destination,
-    /// One of its regions that the store still leads.
+    /// One of its regions for which no other leader is known.
     named: Option<Rc<Entry>>,
     parts: usize,
     /// It is not sent after the first deadline of its parts, and is awaited until the last.
@@ -113,7 +113,7 @@ impl<'r> Departure<'r> {
     #[must_use]
     pub fn with<'e>(mut self, parts: impl IntoIterator<Item = (&'e Rc<Entry>, Instant)>) -> Self {
         for (entry, deadline) in parts {
-            if self.named.is_none() && entry.leader() == Some(self.to.store) {
+            if self.named.is_none() && entry.leader().is_none_or(|it| it == self.to.store) {
                 self.named = Some(entry.clone());
             }
             self.parts += 1;
@@ -175,6 +175,7 @@ impl Cluster {
         let is_write = departure.to.kind.is_write();
         let own_retry = Retry::until(self.options.call_timeout, departure.last_deadline);
         let retry = departure.retry.unwrap_or(&own_retry);
+        let store = Some(departure.to.store);
         let sent_on = OnceCell::new();
         let send_in_time = async |connection: &Connection| {
             // Connecting may have taken all the time of a part. A late read does no harm.
@@ -185,7 +186,7 @@ impl Cluster {
             sent_on.get_or_init(|| connection.clone());
             send(connection, named, retry).await.map(Some)
         };
-        let mut asking = pin!(self.at_leader(named, is_write, retry, send_in_time));
+        let mut asking = pin!(self.at_store(named, store, is_write, retry, send_in_time));
         let outcome = loop {
             let time = now();
             let silence = ClientError::TimedOut(time.since(retry.begun()));

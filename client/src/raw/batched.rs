@@ -18,7 +18,7 @@ use pinion_capnp::client::scope::Scope;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, RegionOperations};
 use pinion_capnp::{Client as Connection, Operation, RawReply};
 use pinion_runtime::{Instant, now, spawn_in_order};
-use pinion_types::CoreId;
+use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};
 use std::mem::{replace, take};
 use std::ops::{Range, RangeInclusive};
@@ -61,7 +61,7 @@ pub(super) struct Handover {
     /// When its batch opened.
     pub(super) begun: Instant,
     /// See [`InFlight::fall_behind`].
-    pub(super) _behind: Option<Rc<()>>,
+    pub(super) behind: Option<Rc<()>>,
 }
 
 /// The sizes of recent batches, which the next ones are likely to have.
@@ -139,39 +139,51 @@ impl Cluster {
         let limit = Limit::Timeout(cluster.options.call_timeout);
         for index in indexes {
             let operation = operations.at(index);
-            let entry = cluster.known.cache.borrow().find_raw(operation.key);
+            let route = cluster.known_route(operation.key);
             let slot = Completion::Slot(outcomes.clone(), index);
-            if entry.and_then(|it| cluster.add_part(it, operation, limit, slot)).is_none() {
+            if route.and_then(|it| cluster.add_part(it, operation, limit, slot)).is_none() {
                 go_on_alone(outcomes.clone(), index, operation, None);
             }
         }
     }
 
+    /// The leader and the region of a raw key, if they are known without asking.
+    #[inline]
+    pub(super) fn known_route(&self, key: &[u8]) -> Option<(StoreId, Rc<Entry>)> {
+        let entry = self.known.cache.borrow().find_raw(key)?;
+        Some((entry.leader()?, entry))
+    }
+
+    /// A gateway has batches of its own, and keeps the order of the calls beside them.
+    #[inline]
+    pub(super) fn may_be_part(&self, operation: Operation<'_>) -> bool {
+        operation.size_bytes() <= PART_BYTES_MAX && self.known.dialer.home.is_none()
+    }
+
     /// Adds an operation to the batch of its region's core, if it can leave with that at once.
     pub(super) fn add_waiter(
         &self,
-        entry: Rc<Entry>,
+        route: (StoreId, Rc<Entry>),
         operation: Operation<'_>,
         limit: Limit,
     ) -> Option<Waiter> {
-        let batch = self.add_part(entry, operation, limit, Completion::Waker(None))?;
+        let batch = self.add_part(route, operation, limit, Completion::Waker(None))?;
         Some(Waiter { parts: batch.parts.clone(), index: batch.operations.len() - 1 })
     }
 
     #[inline]
     fn add_part(
         &self,
-        entry: Rc<Entry>,
+        (store, entry): (StoreId, Rc<Entry>),
         operation: Operation<'_>,
         limit: Limit,
         completion: Completion,
     ) -> Option<std::cell::RefMut<'_, CoreBatch>> {
-        // A gateway has batches of its own, and keeps the order of the calls beside them.
-        if operation.size_bytes() > PART_BYTES_MAX || self.known.dialer.home.is_some() {
+        if !self.may_be_part(operation) {
             return None;
         }
-        let core = self.learn_leading_core(&entry)?;
-        let connection = || self.ready_connection(core.0, entry.region.id);
+        let core = (store, self.learn_core(store, &entry));
+        let connection = || self.ready_connection(store, entry.region.id);
         if self.is_confined() && self.must_tell_timeout(&connection()?, limit.left()) {
             return None;
         }
@@ -380,7 +392,7 @@ impl Flight<'_> {
                             Admitted::default()
                         },
                         begun: batch.begun,
-                        _behind: self.across_cores.as_ref().and_then(|it| it.fall_behind(*core)),
+                        behind: self.across_cores.as_ref().and_then(|it| it.fall_behind(*core)),
                     })
                 });
                 match (replace(&mut part.completion, Completion::Ended), tried) {
