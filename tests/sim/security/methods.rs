@@ -260,7 +260,10 @@ async fn writes_are_denied(app: &Cluster, store: &Connection, key: &[u8]) {
         RawCall::DeleteRange { family: FAMILY, start: key.into(), end: [key, b"z"].concat() };
     assert_denied(store.call(&RawRequest::new(range)).await, why);
     let mut each = pinion_capnp::raw::OperationBatch::default();
-    puts.iter().for_each(|put| each.operations.push(pinion_capnp::Context::default(), put));
+    let region = app.region(b"m/2").await.unwrap().region;
+    let context =
+        pinion_capnp::Context { region: region.id, epoch: Some(region.epoch), ..<_>::default() };
+    puts.iter().for_each(|put| each.operations.push(context, put));
     assert_denied(store.each(&each).await, why);
     let mut load = store.bulk_load(FAMILY, None).await.unwrap();
     load.put(&puts).await.unwrap();
