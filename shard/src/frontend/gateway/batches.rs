@@ -22,6 +22,7 @@ use pinion_client::batcher::{Batch, Departure, Destination, Entry, Kind, Unfinis
 use pinion_client::{Cluster, Refusal};
 use pinion_runtime::{Instant, now, spawn_in_order};
 use pinion_types::CoreId;
+use smallvec::SmallVec;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -32,7 +33,7 @@ struct ForwardBatch {
     sender: BatchSender,
     calls: PointRequests,
     /// The region of each call.
-    regions: Vec<Rc<Entry>>,
+    regions: SmallVec<[Rc<Entry>; 4]>,
     permit: ForwardPermit,
     /// See [`WriteClass`].
     in_flight: Vec<Rc<()>>,
@@ -76,7 +77,7 @@ pub(crate) fn add_to_batch(
         let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
         let sender =
             BatchSender { gateway: gateway.clone(), frontend: frontend.clone(), to, begun: now() };
-        let regions = Vec::with_capacity(calls.count() - index);
+        let regions = SmallVec::with_capacity(calls.count() - index);
         let calls = calls.sized_for_rest(index);
         Some(ForwardBatch { sender, calls, regions, permit, in_flight: Vec::new() })
     };
