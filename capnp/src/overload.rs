@@ -74,7 +74,7 @@ pub struct Window {
     commits: Track,
     /// The longest recent latency, and until when it counts.
     peak: Cell<(Duration, Instant)>,
-    /// The target of the last change of the size.
+    /// The target of the last answer. It judges the calls that get none.
     target: Cell<Option<Duration>>,
     queues: RefCell<WaitQueues>,
     /// Whether a task looks for stuck calls.
@@ -239,12 +239,14 @@ impl Window {
         let before = track.answered.get();
         if call.number > before {
             track.note_answer(call);
+            let target = target();
+            self.target.set(Some(target));
             let latency = self.latency();
             // A window that is mostly empty need not grow, and none shrinks below this target.
             let may_change = latency > TARGET_MIN || 2 * call.open * PARTS > self.size.get();
             if may_change && call.number > track.stuck.get() {
                 self.note_peak(latency);
-                self.resize((call.open, call.number - before), latency, target());
+                self.resize((call.open, call.number - before), latency, target);
             }
         }
         self.end(call);
