@@ -1,7 +1,7 @@
 //! Keeps the ranges of watches tracked between their calls, so that the next call of a quiet watch
 //! reads no entries.
 //!
-//! This is a cache with second-chance eviction. A reader whose range is not in it reads the log.
+//! This is a cache. A reader whose range is not in it reads the log.
 
 use crate::replica::feed::Tracked;
 use pinion_runtime::{Instant, now};
@@ -9,7 +9,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A range stays for at least this time after a call, and at most twice as long.
+/// While there is room, a range stays for at least this time after a call, and at most twice as
+/// long.
 const KEPT_FOR: Duration = Duration::from_secs(5);
 /// Ranges that one tick looks at. Too few: unused ones stay long. Too many: the tick takes long.
 const REVIEWED_MAX: usize = 1024;
@@ -18,22 +19,30 @@ const REVIEWED_MAX: usize = 1024;
 pub(crate) struct RecentRanges {
     /// Each with the time of its next review, in that order.
     kept: RefCell<VecDeque<(Instant, Tracked)>>,
-    bytes_left: Cell<usize>,
+    bytes: Cell<usize>,
+    bytes_max: usize,
 }
 
 impl RecentRanges {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { kept: RefCell::default(), bytes_left: Cell::new(bytes_max) }
+        Self { kept: RefCell::default(), bytes: Cell::new(0), bytes_max }
     }
 
-    /// Keeps a range, unless it is kept already or does not fit.
+    /// Keeps a range, unless it is kept already. The oldest ones make room, because a reader
+    /// usually calls again at once, and its call then holds the range.
     pub(super) fn keep(&self, tracked: &Tracked) {
-        if let Some(bytes_left) = self.bytes_left.get().checked_sub(tracked.byte_len())
-            && let Some(hold) = tracked.keep()
-        {
-            self.bytes_left.set(bytes_left);
-            self.kept.borrow_mut().push_back((now() + KEPT_FOR, hold));
+        let Some(hold) = tracked.keep() else { return };
+        let mut kept = self.kept.borrow_mut();
+        self.bytes.update(|bytes| bytes + hold.byte_len());
+        kept.push_back((now() + KEPT_FOR, hold));
+        while let Some((_, oldest)) = kept.pop_front_if(|_| self.bytes.get() > self.bytes_max) {
+            self.release(oldest);
         }
+    }
+
+    fn release(&self, hold: Tracked) {
+        self.bytes.update(|bytes| bytes - hold.byte_len());
+        hold.release();
     }
 
     /// Releases the ranges that no call has used since their last review.
@@ -46,8 +55,7 @@ impl RecentRanges {
             if hold.take_use() {
                 kept.push_back((now + KEPT_FOR, hold));
             } else {
-                self.bytes_left.update(|bytes| bytes + hold.byte_len());
-                hold.release();
+                self.release(hold);
             }
         }
         if kept.is_empty() {

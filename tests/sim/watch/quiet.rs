@@ -7,7 +7,7 @@ use crate::support::cluster::Store;
 use crate::support::store::limits;
 use pinion_client::{BALANCE_OFF_FOR, ChangeSetting, EventKind, WatchRange, Zone};
 use pinion_runtime::sleep;
-use pinion_shard::testing::ranges_kept_for_watches;
+use pinion_shard::testing::{entries_read_by_watches, ranges_kept_for_watches};
 use std::time::Duration;
 
 #[test]
@@ -68,5 +68,22 @@ fn a_store_forgets_the_range_of_a_reader_that_stays_away() {
         assert_eq!(kept(), 0);
         client.put(FAMILY, b"k", b"1", None).await.unwrap();
         assert_eq!(events_of(&mut watcher, 1).await[0].key, b"k");
+    });
+}
+
+#[test]
+fn the_ranges_of_readers_that_have_gone_make_room_for_a_new_one() {
+    let mut limits = limits();
+    limits.admission.bytes_max = 1 << 20;
+    with_client_of(limits, async |cluster, client| {
+        let shards = || cluster.stores.iter().flat_map(Store::shards);
+        for number in 0..600_u16 {
+            watch_now(client, WatchRange::raw_key(&number.to_be_bytes())).await;
+        }
+        assert!(shards().map(|shard| ranges_kept_for_watches(&shard)).sum::<usize>() < 600);
+        let mut watcher = watch_now(client, WatchRange::raw_key(b"a longer key")).await;
+        client.put(FAMILY, b"other", b"", None).await.unwrap();
+        assert!(watcher.poll(Duration::from_millis(1)).await.unwrap().events.is_empty());
+        assert!(shards().all(|shard| entries_read_by_watches(&shard) == 0));
     });
 }

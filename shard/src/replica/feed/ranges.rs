@@ -200,6 +200,10 @@ impl Drop for Tracked {
 }
 
 impl Waiter {
+    pub(crate) fn tracked(&self) -> &Tracked {
+        &self.tracked
+    }
+
     /// Why the wait is over. If it is not, `task` is woken when it is.
     pub(crate) fn woken(&self, task: &Waker) -> Option<Woken> {
         let mut waits = self.tracked.range.waits.borrow_mut();

@@ -5,7 +5,6 @@ use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split, has_applied};
 use super::{PieceOutcome, advanced, leader_of};
-use crate::core::Core;
 use crate::frontend::Frontend;
 use crate::replica::Peer;
 use crate::replica::feed::{Waiter, Woken};
@@ -35,7 +34,7 @@ pub(super) async fn wait(
         if all.iter().all(waits) { Poll::Pending } else { Poll::Ready(()) }
     });
     timeout(deadline.since(now()), any_ended).await;
-    let outcomes = all.into_iter().map(|parked| outcome(&frontend.core, parked)).collect();
+    let outcomes = all.into_iter().map(|parked| outcome(frontend, parked)).collect();
     PieceResults(history.witnessed(outcomes), Vec::new())
 }
 
@@ -67,15 +66,16 @@ async fn park(
     Err(Box::new(Ok(advanced(&frontend.core, pieces, true))))
 }
 
-fn outcome(core: &Core, parked: Parked) -> PieceOutcome {
+fn outcome(frontend: &Frontend, parked: Parked) -> PieceOutcome {
     let (mut piece, waiter, peer) = match parked {
         Ok(parked) => parked,
         Err(outcome) => return *outcome,
     };
+    frontend.recent_ranges.keep(waiter.tracked());
     let woken = waiter.woken(Waker::noop());
     match (woken, &mut piece.log) {
         (Some(Woken::After(entry)), Some(position)) => position.entry = entry,
         (_, position) => *position = Some(peer.log_end()),
     }
-    Ok(advanced(core, vec![piece], woken.is_some()))
+    Ok(advanced(&frontend.core, vec![piece], woken.is_some()))
 }
