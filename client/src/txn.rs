@@ -15,7 +15,7 @@
 //! - `relay`: calls that are made for others;
 //! - `thin`: transactions that a store runs;
 //! - `confined`: the steps of a client with prefixes, whose transactions a store runs;
-//! - `lists`: one call for the same step of many transactions; `by_core`: for one caller's keys;
+//! - `batches`: one call for the same step of many transactions; `by_core`: for one caller's keys;
 //! - `draft`: a small transaction that runs without a task;
 //! - `versions`: which versions are kept, and what they are;
 //! - `pessimistic`: waiting in the queues of keys; `held`: keeping those locks, and giving them up;
@@ -332,7 +332,7 @@ pub struct Transaction {
     locking: pessimistic::PessimisticLocks,
     /// What earlier tries have used, and a commit that has failed.
     footprint: RefCell<Footprint>,
-    /// The commit that a list has begun for its draft.
+    /// The commit that a batch has begun for its draft.
     unfinished: RefCell<Option<Box<batches::Unfinished>>>,
     open_steps: OpenSteps,
 }

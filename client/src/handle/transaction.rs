@@ -1,6 +1,6 @@
 //! A transaction that any thread can use.
 //!
-//! A small first try is a draft that its caller keeps (`route`), and whose `steps` join the lists
+//! A small first try is a draft that its caller keeps (`route`), and whose `steps` join the batches
 //! of the client's thread. For anything else, a task on that thread owns the [`Transaction`]
 //! (`owner`), and runs its tries. Writes then wait in a `buffer` until the next read or the commit.
 

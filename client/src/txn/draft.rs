@@ -1,5 +1,5 @@
 //! A small optimistic transaction that runs without a task. Its steps are items of
-//! [lists](super::lists).
+//! [batches](super::batches).
 //!
 //! A draft refuses nothing. It only says that it does not take a step, and then becomes the
 //! [`Transaction`] that would have done all steps so far.
@@ -182,7 +182,7 @@ impl Cluster {
         Box::new(transaction)
     }
 
-    /// Commits a draft in lists. Unless that succeeds, `end` gets a transaction to commit instead.
+    /// Commits a draft in batches. If that fails, `end` gets a transaction to commit instead.
     /// If that [is committing](Transaction::is_committing), nothing may come before its commit.
     pub fn commit_draft(
         &self,
@@ -252,12 +252,12 @@ impl Cluster {
 
 #[doc(hidden)]
 impl Transaction {
-    /// Whether a list has sent its prewrites. Only its commit can tell what they came to.
+    /// Whether a batch has sent its prewrites. Only its commit can tell what they came to.
     pub fn is_committing(&self) -> bool {
         self.unfinished.borrow().is_some()
     }
 
-    /// Lets its next read make calls of its own, because a list has skipped that read.
+    /// Lets its next read make calls of its own, because a batch has skipped that read.
     pub fn read_next_alone(&self) {
         self.snapshot.read_next_alone();
     }

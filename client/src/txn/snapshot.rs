@@ -80,7 +80,7 @@ impl Cluster {
         Snapshot::new(self.clone(), read_ts, &options)
     }
 
-    /// Finishes a read that lists have handed back.
+    /// Finishes a read that batches have handed back.
     pub(crate) async fn finish_read(&self, read: Read, failures: Failures) -> Result<Read, Error> {
         let Read { timeout, lock_wait, .. } = read;
         let options = TxnOptions { timeout, lock_wait, ..TxnOptions::default() };
@@ -226,7 +226,7 @@ impl Snapshot {
         Ok(self.find_one(Key::new(key)).await?.value)
     }
 
-    /// Lets its next read make calls of its own, because a list has skipped that read.
+    /// Lets its next read make calls of its own, because a batch has skipped that read.
     #[doc(hidden)]
     pub fn read_next_alone(&self) {
         self.reads_next_alone.set(true);
@@ -240,7 +240,7 @@ impl Snapshot {
         Ok(self.find_few(vec![(key, None)]).await?.slots.remove(0).1.unwrap_or_default())
     }
 
-    /// Finds the versions of a few keys, in lists with the gets of other callers.
+    /// Finds the versions of a few keys, in batches with the gets of other callers.
     pub(super) async fn find_few(&self, slots: Vec<(Key, Option<Found>)>) -> Result<Read, Error> {
         let retry = self.retry();
         let options = TxnOptions { timeout: self.timeout, ..TxnOptions::default() };
@@ -263,7 +263,7 @@ impl Snapshot {
         self.find_rest(listed, retry, admitted).await
     }
 
-    /// Finds the versions that lists have not brought, and reserves memory for the others.
+    /// Finds the versions that batches have not brought, and reserves memory for the others.
     #[compiled_once(?Send)]
     async fn find_rest(
         &self,

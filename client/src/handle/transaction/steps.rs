@@ -1,4 +1,4 @@
-//! The steps of drafts, on their way from the callers to the lists of the client's thread.
+//! The steps of drafts, on their way from the callers to the batches of the client's thread.
 //!
 //! They do not pass the client's queue: that may be full of calls which wait for these
 //! transactions. Each has a caller that waits for it, and that bounds them.

@@ -1,4 +1,4 @@
-//! Prepares a commit, and gives it to the lists or to the slow route.
+//! Prepares a commit, and gives it to the batches or to the slow route.
 
 use super::{Answered, Committer};
 use crate::Error;
@@ -94,7 +94,7 @@ impl Transaction {
         }
     }
 
-    /// Commits without lists.
+    /// Commits without batches.
     #[compiled_once(?Send)]
     async fn commit_alone(
         &self,
@@ -121,7 +121,7 @@ impl Transaction {
         Ok(commit_ts)
     }
 
-    /// Goes on with a commit whose first prewrites a list has sent.
+    /// Goes on with a commit whose first prewrites a batch has sent.
     #[compiled_once(?Send)]
     async fn finish_commit(&self, unfinished: Box<Unfinished>) -> Result<Timestamp, Error> {
         let Unfinished { commit: whole, path, answers } = *unfinished;
