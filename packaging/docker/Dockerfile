@@ -1,6 +1,6 @@
 # From the root of the checkout: docker build --file packaging/docker/Dockerfile --tag pinion .
 
-FROM rust:1.95.0-bookworm AS build
+FROM rust:1.100.1-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --package pinion

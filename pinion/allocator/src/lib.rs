@@ -3,8 +3,6 @@
 //! rustc compiles the allocator's entry points in the crate that declares it. The crate `pinion`
 //! is not optimised, and its library must leave the choice of an allocator to its users.
 //!
-//! The build script of this crate compiles the mimalloc of the program.
-//!
 //! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 
 use pinion_runtime::CoreCached;
@@ -25,7 +23,8 @@ mod tests {
         fn mi_usable_size(block: *const c_void) -> usize;
     }
 
-    /// In a large page, the block would have the 160 KiB of its size class.
+    /// mimalloc can be built to keep blocks of 84 to 512 KiB in large pages, whose free parts stay
+    /// resident: about 15 MiB a core under writes. This block would then have 160 KiB.
     #[test]
     fn a_block_of_129_kib_has_its_own_page() {
         // SAFETY: the block is mimalloc's, and is freed once.

@@ -16,9 +16,9 @@ use std::task::{Poll, Waker};
 #[derive(Default)]
 pub(super) struct Claim {
     /// Its keys, sorted.
-    pub(super) keys: SmallVec<[Key; 1]>,
+    pub(super) keys: SmallVec<Key, 1>,
     /// Of a one-phase commit: its `start_ts`, and the new value of each key.
-    one_phase: Option<(Timestamp, SmallVec<[Option<Bytes>; 1]>)>,
+    one_phase: Option<(Timestamp, SmallVec<Option<Bytes>, 1>)>,
     /// The values that replace some of those, by their index, once the command is decided.
     pub(super) computed: OnceCell<Vec<(usize, Bytes)>>,
     /// Whether its large values have records of their own, once the command is decided.

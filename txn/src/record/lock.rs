@@ -26,7 +26,7 @@ const RECORD: &str = "lock";
 const ASYNC: u8 = 1;
 
 /// A record or its beginning. A short one needs no allocation.
-pub(crate) type InlineRecord = SmallVec<[u8; 256]>;
+pub(crate) type InlineRecord = SmallVec<u8, 256>;
 
 /// What a lock's transaction does to the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -133,8 +133,8 @@ impl NewVersion<'_> {
         start_ts: Timestamp,
         other_ts: Timestamp,
         value: Option<Stored<'_>>,
-    ) -> SmallVec<[u8; 32]> {
-        let mut head = SmallVec::<[u8; 32]>::new();
+    ) -> SmallVec<u8, 32> {
+        let mut head = SmallVec::<u8, 32>::new();
         head.push(if value.is_some() { PUT } else { DELETE });
         head.extend_from_slice(&start_ts.0.to_le_bytes());
         head.extend_from_slice(&other_ts.0.to_le_bytes());

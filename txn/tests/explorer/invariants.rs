@@ -43,7 +43,7 @@ impl Model {
             let is_change = id != reader && self.program(id).changes >> key & 1 == 1;
             Some((txn.truth.filter(|commit_ts| is_change && *commit_ts <= at)?, id))
         });
-        let mut committed: SmallVec<[_; 4]> = committed.collect();
+        let mut committed: SmallVec<_, 4> = committed.collect();
         committed.sort_unstable();
         committed.iter().fold(0, |value, (_, id)| match self.program(*id).adds >> key & 1 {
             1 => value + Self::amount_of(*id),

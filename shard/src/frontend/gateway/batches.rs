@@ -33,7 +33,7 @@ struct ForwardBatch {
     sender: BatchSender,
     calls: PointRequests,
     /// The region of each call.
-    regions: SmallVec<[Rc<Entry>; 4]>,
+    regions: SmallVec<Rc<Entry>, 4>,
     permit: ForwardPermit,
     /// See [`WriteClass`].
     in_flight: Vec<Rc<()>>,
