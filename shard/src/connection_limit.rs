@@ -59,14 +59,14 @@ impl ConnectionLimit {
         let tables = tables - before + now;
         let is_near = tables > (self.open_files_max - self.max) / 4 * 3;
         let due = |warned| (is_near && tables > warned + warned / 4).then_some(tables);
-        let warned = self.tables_warned.fetch_update(Ordering::Relaxed, Ordering::Relaxed, due);
+        let warned = self.tables_warned.try_update(Ordering::Relaxed, Ordering::Relaxed, due);
         warned.is_ok().then_some(tables)
     }
 
     /// A permit, if one is free.
     pub(crate) fn take(&self) -> Option<ConnectionPermit> {
         let more = |taken| (taken < self.max).then_some(taken + 1);
-        let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+        let taken = self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, more);
         taken.ok().map(|_| ConnectionPermit(self.taken.clone()))
     }
 }

@@ -110,8 +110,8 @@ impl Key {
     /// The same without an allocation, unless the key is long.
     pub(crate) fn at_inline(&self, ts: Timestamp) -> SmallVec<u8, 64> {
         let mut stored = SmallVec::with_capacity(self.stored().len() + TIMESTAMP_LEN);
-        stored.extend_from_slice(self.stored());
-        stored.extend_from_slice(&(!ts.0).to_be_bytes());
+        stored.extend_from_slice_copy(self.stored());
+        stored.extend_from_slice_copy(&(!ts.0).to_be_bytes());
         stored
     }
 
@@ -139,7 +139,7 @@ impl Key {
     pub fn caller_key_inline(&self) -> impl Deref<Target = [u8]> + use<> {
         let encoded = Zone::Transactional.caller_key(self.stored()).unwrap_or_default();
         let mut key = SmallVec::<u8, 64>::with_capacity(encoded.len());
-        memcomparable::for_each_part(encoded, |part| key.extend_from_slice(part));
+        memcomparable::for_each_part(encoded, |part| key.extend_from_slice_copy(part));
         key
     }
 }

@@ -101,7 +101,7 @@ impl ValueRef {
     /// The stored key of the value record, and of its end record.
     pub fn stored_key(self, key: &Key) -> impl Deref<Target = [u8]> + use<> {
         let mut stored = key.at_inline(Timestamp::ZERO);
-        stored.extend_from_slice(&self.0);
+        stored.extend_from_slice_copy(&self.0);
         stored
     }
 

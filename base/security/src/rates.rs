@@ -69,13 +69,13 @@ impl Buckets {
         let take = |due: u64| {
             (due <= now.as_nanos()).then(|| due.max(earliest).saturating_add(overdraft_ns(cost)))
         };
-        self.overdraft_ns.fetch_update(Relaxed, Relaxed, take).is_ok()
+        self.overdraft_ns.try_update(Relaxed, Relaxed, take).is_ok()
     }
 
     /// Adds the cost of such a poll's answer.
     pub fn charge_overdraft(&self, cost: Duration) {
         let add = |due: u64| Some(due.saturating_add(overdraft_ns(cost)));
-        let _ = self.overdraft_ns.fetch_update(Relaxed, Relaxed, add);
+        let _ = self.overdraft_ns.try_update(Relaxed, Relaxed, add);
     }
 }
 
@@ -121,7 +121,7 @@ impl Bucket {
     pub fn note_served(&self, position: QueuePosition) {
         let advance =
             |served: u64| (position.0.wrapping_sub(served).cast_signed() > 0).then_some(position.0);
-        let _ = self.served.fetch_update(Relaxed, Relaxed, advance);
+        let _ = self.served.try_update(Relaxed, Relaxed, advance);
     }
 
     /// Whether a later position has been served.
@@ -153,7 +153,7 @@ impl Bucket {
             _ => tail,
         };
         let extend = |tail| Some(start(tail).wrapping_add_signed(length_ns));
-        let (Ok(tail) | Err(tail)) = self.tail.fetch_update(Relaxed, Relaxed, extend);
+        let (Ok(tail) | Err(tail)) = self.tail.try_update(Relaxed, Relaxed, extend);
         QueuePosition(start(tail))
     }
 }

@@ -141,14 +141,14 @@ impl Expiry {
     fn time_left(&self) -> Duration {
         let now = now();
         let expire = |end| (end <= now.as_nanos()).then_some(0);
-        let (Ok(end) | Err(end)) = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, expire);
+        let (Ok(end) | Err(end)) = self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, expire);
         Instant::from_nanos(end).since(now)
     }
 
     /// Returns false if the lease is lost.
     fn prolong(&self, until: Instant) -> bool {
         let prolong = |end| (end > 0).then_some(until.as_nanos());
-        self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, prolong).is_ok()
+        self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, prolong).is_ok()
     }
 }
 

@@ -56,7 +56,7 @@ impl SharedRate {
         let later =
             |free: u64| Some(free.max(now.as_nanos()) + bytes as u64 * 1_000_000_000 / rate);
         let (Ok(free) | Err(free)) =
-            self.free_from_nanos.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+            self.free_from_nanos.try_update(Ordering::Relaxed, Ordering::Relaxed, later);
         Instant::from_nanos(free).since(now)
     }
 }

@@ -54,7 +54,7 @@ impl Claim {
         keys: impl Iterator<Item = Key>,
         one_phase: Option<OnePhase<'_>>,
     ) -> Rc<Self> {
-        let mut keys: SmallVec<_> = keys.collect();
+        let mut keys: SmallVec<Key, 1> = keys.collect();
         if !keys.is_sorted() {
             assert!(one_phase.is_none(), "the changes of a command are normalized");
             keys.sort_unstable();

@@ -101,7 +101,7 @@ impl<V: Deref<Target = [u8]>> Lock<V> {
     /// The lock with its own copy of the record.
     pub(crate) fn into_owned(self) -> Lock<InlineRecord> {
         let Self { summary, secondaries, value, reference, record } = self;
-        Lock { summary, secondaries, value, reference, record: InlineRecord::from_slice(&record) }
+        Lock { summary, secondaries, value, reference, record: InlineRecord::from(&*record) }
     }
 
     pub(crate) fn record(&self) -> &[u8] {
@@ -199,19 +199,19 @@ impl NewLock<'_> {
             LockKind::Delete => DELETE,
             LockKind::Check => CHECK,
         });
-        head.extend_from_slice(&summary.start_ts.0.to_le_bytes());
-        head.extend_from_slice(&summary.ttl_ms.to_le_bytes());
-        head.extend_from_slice(&summary.min_commit_ts.0.to_le_bytes());
+        head.extend_from_slice_copy(&summary.start_ts.0.to_le_bytes());
+        head.extend_from_slice_copy(&summary.ttl_ms.to_le_bytes());
+        head.extend_from_slice_copy(&summary.min_commit_ts.0.to_le_bytes());
         head.push(if summary.is_async { ASYNC } else { 0 });
         push_key(&mut head, primary);
         if summary.is_async {
             let count = u32::try_from(self.secondaries.len()).unwrap_or(u32::MAX);
-            head.extend_from_slice(&count.to_le_bytes());
+            head.extend_from_slice_copy(&count.to_le_bytes());
             self.secondaries.iter().for_each(|key| push_key(&mut head, key));
         }
         if let Some(Stored::Apart(reference)) = value {
             head.push(FORM_APART);
-            head.extend_from_slice(reference.as_bytes());
+            head.extend_from_slice_copy(reference.as_bytes());
         } else if summary.kind == LockKind::Put {
             head.push(FORM_INLINE);
         }
@@ -222,8 +222,8 @@ impl NewLock<'_> {
 fn push_key(to: &mut InlineRecord, key: &[u8]) {
     let len = u16::try_from(key.len());
     assert!(len.is_ok(), "a key of {} bytes does not fit a lock", key.len());
-    to.extend_from_slice(&len.unwrap_or_default().to_le_bytes());
-    to.extend_from_slice(key);
+    to.extend_from_slice_copy(&len.unwrap_or_default().to_le_bytes());
+    to.extend_from_slice_copy(key);
 }
 
 #[cfg(test)]

@@ -136,14 +136,14 @@ impl NewVersion<'_> {
     ) -> SmallVec<u8, 32> {
         let mut head = SmallVec::<u8, 32>::new();
         head.push(if value.is_some() { PUT } else { DELETE });
-        head.extend_from_slice(&start_ts.0.to_le_bytes());
-        head.extend_from_slice(&other_ts.0.to_le_bytes());
+        head.extend_from_slice_copy(&start_ts.0.to_le_bytes());
+        head.extend_from_slice_copy(&other_ts.0.to_le_bytes());
         match value {
             None => {}
             Some(Stored::Inline(_)) => head.push(FORM_INLINE),
             Some(Stored::Apart(reference)) => {
                 head.push(FORM_APART);
-                head.extend_from_slice(reference.as_bytes());
+                head.extend_from_slice_copy(reference.as_bytes());
             }
         }
         head

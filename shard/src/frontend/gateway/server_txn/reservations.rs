@@ -74,5 +74,5 @@ fn take(number: u64) -> bool {
     let bit: u64 = 1 << (number % WORD_BITS);
     let without =
         |bits: u64| (bits >> WORD_BITS == round && bits & bit != 0).then_some(bits & !bit);
-    word.fetch_update(Ordering::AcqRel, Ordering::Acquire, without).is_ok()
+    word.try_update(Ordering::AcqRel, Ordering::Acquire, without).is_ok()
 }
