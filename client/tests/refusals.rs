@@ -235,15 +235,15 @@ impl TxnService for Fake {
         if self.0.is_old.get() { None } else { Some(Rc::new(self.clone())) }
     }
 
-    async fn get_timestamps(&self, _: GetTimestamps) -> Result<Issued, Refusal> {
-        Ok(Issued { first: Timestamp(1), ..Issued::default() })
+    fn get_timestamps(&self, _: GetTimestamps) -> impl Future<Output = Result<Issued, Refusal>> {
+        std::future::ready(Ok(Issued { first: Timestamp(1), ..Issued::default() }))
     }
 
-    async fn each(
+    fn each(
         &self,
         call: CommandBatch,
         _: &AnswerBudget,
-    ) -> Result<Vec<CommandResult>, Refusal> {
+    ) -> impl Future<Output = Result<Vec<CommandResult>, Refusal>> {
         self.0.commands.borrow_mut().push(call.commands.len());
         let result = |command: &BatchedCommand| match command {
             BatchedCommand::Prewrite(_) => {
@@ -251,18 +251,18 @@ impl TxnService for Fake {
             }
             _ => CommandResult::ResolveLock(Ok(Resolved { locks: 1, has_more: false })),
         };
-        Ok(call.commands.iter().map(result).collect())
+        std::future::ready(Ok(call.commands.iter().map(result).collect()))
     }
 }
 
 impl AdminService for Fake {
-    async fn regions(&self, _: Regions) -> Result<RegionPage, Refusal> {
+    fn regions(&self, _: Regions) -> impl Future<Output = Result<RegionPage, Refusal>> {
         let infos = self.0.regions.borrow().iter().map(|region| self.info_of(region)).collect();
-        Ok(RegionPage { regions: infos, resume: None })
+        std::future::ready(Ok(RegionPage { regions: infos, resume: None }))
     }
 
-    async fn info(&self, _: Info) -> Result<StoreInfo, Refusal> {
-        Ok(StoreInfo {
+    fn info(&self, _: Info) -> impl Future<Output = Result<StoreInfo, Refusal>> {
+        std::future::ready(Ok(StoreInfo {
             store: StoreId(self.0.store.get()),
             cluster: CLUSTER,
             version: "0.0.7".to_owned(),
@@ -271,21 +271,24 @@ impl AdminService for Fake {
             // A client takes a store with a short uptime to have restarted.
             uptime: Duration::from_hours(1),
             ..StoreInfo::default()
-        })
+        }))
     }
 
     async fn label_store(&self, _: LabelStore) -> Result<(), Refusal> {
         std::future::pending().await
     }
 
-    async fn stores(&self, _: Stores) -> Result<Vec<StoreRecord>, Refusal> {
-        Ok(self.0.others.borrow().clone())
+    fn stores(&self, _: Stores) -> impl Future<Output = Result<Vec<StoreRecord>, Refusal>> {
+        std::future::ready(Ok(self.0.others.borrow().clone()))
     }
 
-    async fn region(&self, FindRegion { stored_key }: FindRegion) -> Result<RegionInfo, Refusal> {
+    fn region(
+        &self,
+        FindRegion { stored_key }: FindRegion,
+    ) -> impl Future<Output = Result<RegionInfo, Refusal>> {
         let regions = self.0.regions.borrow();
         let found = regions.iter().find(|region| region.contains(&stored_key));
-        found.map(|region| self.info_of(region)).ok_or(Refusal::NoRegionForKey)
+        std::future::ready(found.map(|region| self.info_of(region)).ok_or(Refusal::NoRegionForKey))
     }
 }
 

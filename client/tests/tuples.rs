@@ -12,7 +12,7 @@ fn vectors(section: &str) -> Vec<Value> {
     let file = include_str!("../../tests/clients/tuples.json");
     let file: Value = serde_json::from_str(file).expect("JSON");
     let vectors = file[section].as_array().expect("a section");
-    assert!(!vectors.is_empty());
+    assert!(!vectors.is_empty(), "the file has no vector");
     vectors.clone()
 }
 

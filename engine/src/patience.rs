@@ -171,7 +171,7 @@ mod tests {
                     assert_eq!(patience.reasons().len(), 1);
                 }
                 pinion_runtime::sleep(NAMED_FOR).await;
-                assert!(patience.reasons().is_empty());
+                assert_eq!(patience.reasons(), [] as [String; 0]);
                 assert_eq!(patience.0.borrow().steps.len(), 1);
             });
         });
@@ -189,7 +189,7 @@ mod tests {
                     if tries.get() < 5 { Err(no_descriptors()) } else { Ok(tries.get()) }
                 };
                 assert_eq!(patience.wait_for("a step", || false, step).await.unwrap(), 5);
-                assert!(patience.reasons().is_empty());
+                assert_eq!(patience.reasons(), [] as [String; 0]);
                 let damaged = async || Err::<(), _>(Error::corrupt(Path::new("table"), 0, "torn"));
                 assert!(patience.wait_for("a step", || false, damaged).await.is_err());
                 let short = async || Err::<(), _>(no_descriptors());
@@ -198,7 +198,7 @@ mod tests {
                 let _noted = patience.note("a step that may not be tried again".to_owned());
                 assert_eq!(patience.reasons().len(), 1);
                 pinion_runtime::sleep(NAMED_FOR).await;
-                assert!(patience.reasons().is_empty());
+                assert_eq!(patience.reasons(), [] as [String; 0]);
             });
         });
     }

@@ -100,7 +100,7 @@ fn it_restarts_and_applies_from_where_it_was() {
     storage.set_hard_state(HardState { commit: LogIndex(1), ..storage.hard_state() });
     let mut node = start(&storage, |config| config.applied = LogIndex(4));
     assert_eq!(node.hard_state().commit, LogIndex(4));
-    assert!(handle_all(&mut node, &storage).is_empty());
+    assert_eq!(handle_all(&mut node, &storage), [] as [Bytes; 0]);
 
     // The commit index may be lost: then the new leader commits its whole log again.
     storage.set_hard_state(HardState { commit: LogIndex(0), ..storage.hard_state() });
@@ -174,7 +174,7 @@ fn a_read_waits_for_the_first_commit_of_the_term() {
     }
     node.read_index(Bytes::from_static(b"r1")).unwrap();
     let ready = node.ready();
-    assert!(ready.read_states.is_empty());
+    assert_eq!(ready.read_states, []);
     storage.append(&ready.entries).unwrap();
     node.advance(ready);
     let ready = node.ready();

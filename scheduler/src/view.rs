@@ -216,7 +216,7 @@ impl ClusterView {
     /// Where a region is now.
     pub(crate) fn actual(&self, region: RegionId) -> Placement {
         let report = self.reported.get(region);
-        report.map(|report| Placement::of(&report.region, report.leader)).unwrap_or_default()
+        report.map_or_default(|report| Placement::of(&report.region, report.leader))
     }
 
     /// Notes where a region will be, and its size.

@@ -149,7 +149,7 @@ fn families_expiry_rules_and_settings_come_through_a_pipe() {
     let restore = command(home, &target, "restore -").stdin(create.stdout.take().unwrap()).output();
     assert_refused(&create.wait_with_output().unwrap(), 0, &["created", "5 keys"]);
     assert_refused(&restore.unwrap(), 0, &[]);
-    assert!(dump(home, &target) == dump(home, &source));
+    assert_eq!(dump(home, &target), dump(home, &source));
     let ttl_ms: u64 = done(home, &target, "raw --cf lock ttl k").trim().parse().unwrap();
     assert!((3_000_000..3_610_000).contains(&ttl_ms), "{ttl_ms}");
     assert_eq!(done(home, &target, "raw --cf write ttl k"), "forever\n");
@@ -209,7 +209,7 @@ fn a_region_with_several_indexes_is_shared_and_restored_in_parts() {
     done("raw delete-range 1 :");
     assert!(done("restore b --prefix 8").starts_with("restored 100 keys"));
     done("restore b --continue");
-    assert!(done("raw scan --limit 1000") == pairs[..990].concat());
+    assert_eq!(done("raw scan --limit 1000"), pairs[..990].concat());
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn every_refusal_has_its_status_and_says_why() {
     );
     assert_refused(&server.raw(&["delete-range", "b", "a"]), 3, &["start is after its end"]);
     assert_refused(&server.raw(&["scan", "--limit", "many"]), 2, &["--limit"]);
-    assert!(server.raw(&["scan", "--limit", "0"]).stdout.is_empty());
+    assert_eq!(server.raw(&["scan", "--limit", "0"]).stdout, [] as [u8; 0]);
     assert_refused(&server.raw(&["put", "k", "v", "--hex"]), 2, &["k"]);
     assert_refused(&server.raw(&["get"]), 2, &["KEY"]);
 

@@ -116,7 +116,7 @@ fn a_plain_thread_and_tokio_share_a_client() {
         );
         // A call goes on without its future, and connecting works from here too.
         drop(client.put(FAMILY, b"dropped", b"", None));
-        assert!(Client::connect(&stores, Options::default()).await.unwrap().id() == client.id());
+        assert_eq!(Client::connect(&stores, Options::default()).await.unwrap().id(), client.id());
     });
     let empty = client.blocking().batch(Operations::default()).unwrap_err();
     assert!(matches!(empty, Error::Refused(_)), "{empty}");

@@ -101,7 +101,7 @@ fn a_replica_with_lost_tables_is_filled_again() {
     let addresses: Vec<_> = stores.iter().map(|store| store.address.clone()).collect();
     assert!(stores.remove(1).stop().success());
     let lost = tables(&directories[1]);
-    assert!(!lost.is_empty());
+    assert!(!lost.is_empty(), "no file was lost");
     for path in lost {
         std::fs::remove_file(path).unwrap();
     }
@@ -127,7 +127,7 @@ fn a_damaged_block_is_an_error_and_the_rest_is_answered() {
     fill(home.path(), &Server::start(&directory, &options), std::slice::from_ref(&directory));
     // One byte in the first data block of every table.
     let damaged = tables(&directory);
-    assert!(!damaged.is_empty());
+    assert!(!damaged.is_empty(), "no file was damaged");
     for path in &damaged {
         let table = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
         let mut byte = [0];

@@ -193,10 +193,10 @@ fn open_with_archives(fixture: &Path) {
         inspected(&home.path().join(number), &["verify"]);
     }
     let servers = [1, 2, 3].map(|number| start_with(home.path(), number, "archive/config.toml"));
-    assert!(found(&servers) == expected);
+    assert_eq!(found(&servers), expected);
     let transfer = format!("transfer-leader {} 3", region(&servers[0], "zeros-00")["id"]);
     assert!(until(|| cluster(&servers[0], &transfer).status.success()));
-    assert!(found(&servers) == expected);
+    assert_eq!(found(&servers), expected);
 }
 
 fn fixtures_in(folder: &Path) -> Vec<PathBuf> {
@@ -204,7 +204,7 @@ fn fixtures_in(folder: &Path) -> Vec<PathBuf> {
         fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     fixtures.retain(|path| path.extension().is_some_and(|extension| extension == "fixture"));
     fixtures.sort();
-    assert!(!fixtures.is_empty());
+    assert!(!fixtures.is_empty(), "no fixture was found");
     fixtures
 }
 

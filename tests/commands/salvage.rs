@@ -116,7 +116,7 @@ fn a_running_store_and_a_wrong_destination_are_refused() {
     assert_refused(&attempt(home, "store not/mounted"), 3, &["cannot use the directory"]);
     assert_refused(&attempt(home, "store small.toml"), 3, &["cannot use the directory"]);
     assert_refused(&attempt(home, "begun new"), 3, &["not a data directory"]);
-    assert!(contents(home) == before);
+    assert_eq!(contents(home), before);
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn a_rule_covers_both_kinds_of_keys_unless_it_names_one() {
         let output = cluster(server, &format!("rules set eu --prefix eu/ {lowering}"));
         assert_refused(&output, 2, &["--raw", "--txn"]);
     }
-    assert!(starts("rules").is_empty());
+    assert_eq!(starts("rules"), [] as [String; 0]);
     assert!(cluster(server, "labels 2 zone=eu").status.success());
     let borders = starts("rules set eu --prefix eu/ --leaders-on zone=eu");
     assert_eq!(borders, ["raw:eu/", "txn:eu/"]);
@@ -226,7 +226,7 @@ fn a_rule_covers_both_kinds_of_keys_unless_it_names_one() {
     assert_eq!(starts("rules"), ["txn:eu/"]);
     assert_eq!(starts("rules set eu --prefix eu/").len(), 2);
     assert!(cluster(server, "rules remove eu").status.success());
-    assert!(starts("rules").is_empty());
+    assert_eq!(starts("rules"), [] as [String; 0]);
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn test_different_db_path() {
         // The log and the regions' tables are in directories of their own: neither path holds the
         // other.
         let opening = Opening::open(options(CoreId(0))).await.unwrap();
-        assert!(opening.streams().is_empty());
+        assert_eq!(opening.streams(), []);
         let log = options(CoreId(0)).log_directory();
         let region = options(CoreId(0)).region_directory(RegionId(1));
         assert!(!log.starts_with(&region) && !region.starts_with(&log));
@@ -419,7 +419,7 @@ fn scan_over_deleted_keys(is_reverse: bool) {
         store.put(ColumnFamily::Default, b"z-last", b"value").await;
         for number in 0..600u32 {
             let key = format!("k{number:03}").into_bytes();
-            let ttl = Some(Duration::from_millis(1)).filter(|_| number < 300);
+            let ttl = (number < 300).then_some(Duration::from_millis(1));
             let (family, value) = (ColumnFamily::Default, Vec::new());
             let put = RawCall::Put { family, key: key.clone(), value, ttl };
             assert_eq!(store.call(put).await, Ok(RawReply::Done));

@@ -9,8 +9,6 @@
 //! `PINION_SIM_PERCENT` scales. Each prints what it has reached, and fails when that leaves
 //! something out.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod backups;
 #[path = "../conformance/mod.rs"]
 mod conformance;

@@ -248,7 +248,7 @@ impl LockTable {
         let mut right = Self { latest_outcomes, replaced, lost_at, ..Self::default() };
         let from = (Bound::Included(at), Bound::Unbounded);
         let first = self.by_key.range::<[u8], _>(from).next().map(|(key, _)| key.clone());
-        for (key, lock) in first.map(|first| self.by_key.split_off(&first)).unwrap_or_default() {
+        for (key, lock) in first.map_or_default(|first| self.by_key.split_off(&first)) {
             self.forget(&key, &lock);
             right.insert(key, lock);
         }

@@ -234,17 +234,21 @@ impl Reader for MapRegion {
         look(&self.locks)
     }
 
-    async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, DamagedRecord> {
-        Ok(self.records.get(&(family, Bytes::copy_from_slice(key))).cloned())
+    fn get(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+    ) -> impl Future<Output = Result<Option<Bytes>, DamagedRecord>> {
+        std::future::ready(Ok(self.records.get(&(family, Bytes::copy_from_slice(key))).cloned()))
     }
 
-    async fn first(
+    fn first(
         &self,
         family: ColumnFamily,
         range: Range<&[u8]>,
-    ) -> Result<Option<(Vec<u8>, Bytes)>, DamagedRecord> {
+    ) -> impl Future<Output = Result<Option<(Vec<u8>, Bytes)>, DamagedRecord>> {
         let first = self.entries(family, range).next();
-        Ok(first.map(|(key, value)| (key.to_vec(), value.clone())))
+        std::future::ready(Ok(first.map(|(key, value)| (key.to_vec(), value.clone()))))
     }
 
     fn scan(&self, family: ColumnFamily, range: Range<&[u8]>, is_reverse: bool) -> MapCursor {
@@ -268,11 +272,11 @@ pub struct MapCursor {
 impl Cursor for MapCursor {
     type Error = DamagedRecord;
 
-    async fn advance(&mut self) -> Result<bool, DamagedRecord> {
+    fn advance(&mut self) -> impl Future<Output = Result<bool, DamagedRecord>> {
         let next = self.entries.pop();
         let has_entry = next.is_some();
         self.present = next.unwrap_or_default();
-        Ok(has_entry)
+        std::future::ready(Ok(has_entry))
     }
 
     fn key(&self) -> &[u8] {

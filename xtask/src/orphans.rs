@@ -74,7 +74,7 @@ mod tests {
         let mut shell = shell.args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
         assert!(shell.wait().unwrap().success());
         kill();
-        assert!(children().is_empty());
+        assert_eq!(children(), []);
         // Nobody holds the output open.
         assert_eq!(std::io::read_to_string(shell.stdout.unwrap()).unwrap(), "there\n");
     }

@@ -261,7 +261,7 @@ impl Credentials {
 
     /// The authorities that are trusted.
     pub fn authorities(&self) -> Vec<Certificate> {
-        self.state().tls().map(|tls| tls.authorities.clone()).unwrap_or_default()
+        self.state().tls().map_or_default(|tls| tls.authorities.clone())
     }
 
     /// The authority, if this is a store that has its key.

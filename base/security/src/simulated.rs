@@ -23,7 +23,7 @@ pub(crate) async fn greet(
     own: Option<&Subject>,
     mark: Option<&[u8]>,
 ) -> io::Result<()> {
-    let text = [own.map(text).unwrap_or_default().as_bytes(), mark.unwrap_or_default()].concat();
+    let text = [own.map_or_default(text).as_bytes(), mark.unwrap_or_default()].concat();
     let length = u8::try_from(text.len()).map_err(io::Error::other)?;
     socket.write_all(&[&[HANDSHAKE, length, 1, 1, 0, 0, 0, 0], &text[..]].concat()).await
 }

@@ -76,7 +76,7 @@ impl Verdicts {
         if !self.0.is_empty() {
             print_header(subject, &["measured", "floor", "aim", "verdict"]);
         }
-        let show = |limit: Option<f64>| limit.map(|limit| limit.to_string()).unwrap_or_default();
+        let show = |limit: Option<f64>| limit.map_or_default(|limit| limit.to_string());
         let mut missed = Vec::new();
         for (name, figure, bound) in self.0 {
             let (floor, aim) = (show(bound.floor), show(bound.aim));

@@ -103,7 +103,7 @@ impl Load {
 
     /// The flags of a client that say how many calls it makes.
     pub(super) fn callers(self) -> String {
-        let rate = self.rate.map(|rate| format!(" --rate {rate}")).unwrap_or_default();
+        let rate = self.rate.map_or_default(|rate| format!(" --rate {rate}"));
         format!("--connections {} --depth {}{rate}", self.connections, self.depth)
     }
 }

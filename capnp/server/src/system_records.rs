@@ -101,7 +101,7 @@ impl SystemRecord for StoreSettings {
     fn read(reader: schema::store_settings::Reader<'_>) -> Self {
         Self {
             draining: reader.get_draining(),
-            labels: reader.get_labels().map(read_labels).unwrap_or_default(),
+            labels: reader.get_labels().map_or_default(read_labels),
             removed: reader.get_removed(),
         }
     }

@@ -107,7 +107,7 @@ impl Rows {
     /// Prefetches and returns the only row that may be the key's.
     #[inline]
     pub(crate) fn candidate(&self, key: RowKey<'_>) -> Option<Candidate<'_>> {
-        debug_assert!(self.invalid.is_empty());
+        debug_assert_eq!(self.invalid, [] as [u64; 0]);
         let offset = self.index.get(key.hash)?.wrapping_sub(self.start) as usize * UNIT;
         let bytes = &self.chunks[offset / CHUNK_BYTES][offset % CHUNK_BYTES..];
         TOUCHED_OFFSETS.iter().filter_map(|offset| bytes.get(*offset)).for_each(prefetch);

@@ -56,9 +56,9 @@ impl LevelSizes {
     /// Bytes that must be rewritten until every level from the base on has its size.
     pub(super) fn debt(&self, levels: &Levels, options: &TreeOptions) -> u64 {
         let mut debt = 0;
-        for level in self.base..LAST_LEVEL {
+        for (level, &target) in self.targets[..LAST_LEVEL].iter().enumerate().skip(self.base) {
             let bytes = levels.bytes(level);
-            let excess = bytes.saturating_sub(self.targets[level]);
+            let excess = bytes.saturating_sub(target);
             if excess > 0 && bytes > 0 {
                 let below = levels.bytes(level + 1);
                 debt += excess + (below / bytes.max(1)).min(options.level_ratio) * excess;

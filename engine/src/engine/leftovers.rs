@@ -326,7 +326,7 @@ impl<'a> PendingLinks<'a> {
         let incoming = incoming_directory(evidence.data_dir).join(id.to_string());
         let description = read_description(&incoming).await?;
         let description = description.and_then(|it| SnapshotDescription::decode(&it).ok());
-        let mut sources = description.map(|it| it.state.tables).unwrap_or_default();
+        let mut sources = description.map_or_default(|it| it.state.tables);
         for staged in StagedMerge::list(evidence.data_dir).await? {
             if has_merge && staged.target == id {
                 let manifest = ManifestFile::read(&evidence.data_dir.join(staged.path())).await;

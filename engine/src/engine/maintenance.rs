@@ -482,7 +482,7 @@ impl Engine {
                     log::warn!("{why}");
                 }
                 // Of a full disk the engine tells by itself.
-                let why = Some(why).filter(|_| !error.is_disk_full());
+                let why = (!error.is_disk_full()).then_some(why);
                 let waiting = why.map(|why| self.0.patience.note(why));
                 *self.0.maintenance.waiting.borrow_mut() = waiting;
                 let factor = u32::try_from(failures).unwrap_or(u32::MAX);

@@ -178,7 +178,7 @@ impl Stream {
     fn substitute(&mut self, index: LogIndex, restored: Option<LogEntry>) {
         if self.slots.get(index).is_some() {
             let (kind, payload) =
-                restored.as_ref().map(|it| (it.kind, it.payload.clone())).unwrap_or_default();
+                restored.as_ref().map_or_default(|it| (it.kind, it.payload.clone()));
             let len = u32::try_from(payload.len()).expect("an entry fits into a message");
             self.slots.update(index, |slot| (slot.location.len, slot.kind) = (len, kind));
             // The cache does not count it, and so keeps it until it is released.

@@ -44,8 +44,8 @@ impl IndexNode {
         let layout = check(block.bytes(), within)?;
         let sections: Box<[_]> =
             (0..layout.len()).filter_map(|index| pointer(block.bytes(), &layout, index)).collect();
-        let groups = layout.heads(block.bytes()).chunks_exact(GROUP);
-        let sample = groups.filter_map(|group| group.last().copied()).collect();
+        let (groups, _) = layout.heads(block.bytes()).as_chunks::<GROUP>();
+        let sample = groups.iter().map(|&[.., last]| last).collect();
         let frames = Frames::new(sections.len());
         Ok(Self { block, layout, sample, sections, frames })
     }

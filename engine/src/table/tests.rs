@@ -226,9 +226,9 @@ fn a_scan_crosses_partitions_of_the_index_while_the_cache_has_no_space() {
         let table = open(Path::new("/1.sst"), &cache).await.unwrap();
         assert!(table.children() > 1);
         for options in [ReadOptions::Scan, ReadOptions::Bulk] {
-            assert!(collect(&table, options).await.unwrap() == entries);
+            assert_eq!(collect(&table, options).await.unwrap(), entries);
         }
-        assert!(collect_backward(&table).await.unwrap() == entries);
+        assert_eq!(collect_backward(&table).await.unwrap(), entries);
     };
     sim::run(sim::Config::new(1), |simulation| {
         let ended = simulation.block_on(async { timeout(Duration::from_secs(1), scan()).await });

@@ -37,7 +37,7 @@ impl Tree {
                 table.set_obsolete();
             }
         }
-        let memtables = flushed.map(|flushed| flushed.memtables.as_slice()).unwrap_or_default();
+        let memtables = flushed.map_or_default(|flushed| flushed.memtables.as_slice());
         let is_flushed = |memtable: &&Rc<Memtable>| {
             memtables.iter().any(|flushed| Rc::ptr_eq(flushed, memtable))
         };

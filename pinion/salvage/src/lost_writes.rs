@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) fn name(regions: &Regions, plan: &Plan, report: &mut Report) -> anyhow::Result<()> {
     let mut txn_keys = BTreeSet::new();
     for (id, region) in regions.all.iter().filter(|(_, region)| !region.is_complete) {
-        let flushed = region.flushed.map(|flush| flush.index).unwrap_or_default();
+        let flushed = region.flushed.map_or_default(|flush| flush.index);
         let is_lost =
             |index| index > flushed && region.writes.indexes.binary_search(&index).is_err();
         let mut lost = BTreeMap::<_, LogIndex>::new();
@@ -72,8 +72,7 @@ fn keys(command: &Command) -> Vec<(ColumnFamily, Vec<u8>)> {
     match command {
         Command::CompareAndSwap(swap) => vec![(swap.family, swap.key.to_vec())],
         Command::Write(batch) => WriteBatch::decode(batch)
-            .map(|batch| (&batch).into_iter().filter_map(key).collect())
-            .unwrap_or_default(),
+            .map_or_default(|batch| (&batch).into_iter().filter_map(key).collect()),
     }
 }
 

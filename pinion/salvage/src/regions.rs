@@ -86,7 +86,7 @@ impl Regions {
             let folder = regions_directory(&source.path).join(id.to_string());
             let log = logs.streams.get(&id).and_then(|stream| stream.ownership.as_ref());
             let mut region = Region::describe(folder, files, tables, log).await;
-            let flushed = region.flushed.map(|flush| flush.index).unwrap_or_default();
+            let flushed = region.flushed.map_or_default(|flush| flush.index);
             region.writes = Writes::read(&logs, id, Some(&region), flushed, LOG_END)?;
             region.is_complete = region.has_current_list && region.writes.is_complete;
             if region.has_guess {
@@ -187,7 +187,7 @@ impl Region {
         }
         // The region may have had any keys before its last change.
         let changed_at = self.meta.as_ref()?.changed_at;
-        let flushed = self.flushed.map(|flush| flush.index).unwrap_or_default();
+        let flushed = self.flushed.map_or_default(|flush| flush.index);
         let is_flushed = self.has_current_list && changed_at <= flushed;
         let own = self.keys();
         let is_apart = !own.is_empty() && own.iter().all(|range| keys.within(range).is_empty());

@@ -174,7 +174,7 @@ fn failure(error: &Error, advice: &str) -> anyhow::Error {
 fn described(summary: &Summary) -> String {
     let Summary { id, keys, .. } = summary;
     let (bytes, stored) = (HumanBytes(summary.bytes), HumanBytes(summary.stored_bytes));
-    let base = summary.base.map(|base| format!(" on top of {base}")).unwrap_or_default();
+    let base = summary.base.map_or_default(|base| format!(" on top of {base}"));
     format!("{id}: {keys} keys, {bytes}, stored in {stored}{base}")
 }
 

@@ -259,7 +259,7 @@ impl ClusterContext {
         let scheduler = self.briefly(self.cluster.scheduler());
         let (stores, regions, scheduler) =
             futures_util::join!(Seen::all(&self.cluster), self.cluster.regions(), scheduler);
-        let placed = scheduler.map(|state| state.stores).unwrap_or_default();
+        let placed = scheduler.map_or_default(|state| state.stores);
         let (stores, regions) = (stores?, regions?);
         let backends = join_all(stores.iter().map(|seen| self.io_backend(seen))).await;
         // Scripts count the columns, so a new one goes last.

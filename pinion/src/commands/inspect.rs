@@ -96,7 +96,7 @@ fn plain(value: &Value) -> String {
 
 /// A region's description, or an empty one where it cannot be read.
 fn described(region: &ExaminedRegion) -> Region {
-    Meta::decode(region.meta.clone()).map(|meta| meta.region).unwrap_or_default()
+    Meta::decode(region.meta.clone()).map_or_default(|meta| meta.region)
 }
 
 fn overview(store: &ExaminedStore, printer: &mut Printer) {

@@ -117,6 +117,6 @@ fn explain(error: anyhow::Error, arguments: &WatchArguments) -> anyhow::Error {
         _ => return error,
     };
     let file = arguments.position_file.as_ref().filter(|it| status == exit::AGAIN && it.exists());
-    let removal = file.map(|it| format!("; remove {} first", it.display())).unwrap_or_default();
+    let removal = file.map_or_default(|it| format!("; remove {} first", it.display()));
     Failure::new(status, format!("{error:#}{advice}{removal}")).into()
 }

@@ -109,7 +109,7 @@ fn applying_pauses_at_its_limit_until_it_is_acknowledged() {
         assert_eq!(out.iter().map(|entry| entry.index.0).collect::<Vec<_>>(), [index]);
         let mut none = Vec::new();
         log.next_committed_into(true, &mut none);
-        assert!(none.is_empty());
+        assert_eq!(none, []);
         assert_eq!(log.applied_to(LogIndex(index)), 10);
     }
 }

@@ -42,7 +42,7 @@ fn test_commit_after_remove_node_3a() {
     let mut node = fresh(1, &[1, 2]);
     become_leader(&mut node);
     node.propose_conf_change(&remove(2)).unwrap();
-    assert!(handle_all(&mut node).0.is_empty());
+    assert_eq!(handle_all(&mut node).0, []);
     let change = node.last_index();
     node.propose(Bytes::from_static(b"hello")).unwrap();
     let acknowledged = Message { index: change, ..message(MessageKind::AppendResponse, 2, 1, 1) };

@@ -123,5 +123,5 @@ fn two_stores_have_no_time_of_the_cluster() {
     let mut store = Store::of(3);
     store.read(1, &[DAY, 0, 0], None);
     assert_eq!(store.time.update(StoreId(1), &store.stores[..2], store.now), None);
-    assert!(store.far_off().is_empty());
+    assert_eq!(store.far_off(), [] as [u64; 0]);
 }

@@ -81,9 +81,12 @@ fn a_border_avoids_scans_atomic_batches_and_ranges_that_forbid_it() {
     };
     assert_eq!(beside("r50/a", "r50/z"), ["r5"]);
     assert_eq!(beside("r20", "r60"), ["r61"]);
-    assert!(beside("r00", "r99").is_empty());
-    assert!(split(&[90, 0], uniform, |_, policy| policy.splits_raw = false).is_empty());
-    assert!(split(&[90, 0], uniform, |_, it| it.unsplit.push(("r".into(), vec![]))).is_empty());
+    assert_eq!(beside("r00", "r99"), [] as [String; 0]);
+    assert_eq!(split(&[90, 0], uniform, |_, policy| policy.splits_raw = false), [] as [String; 0]);
+    assert_eq!(
+        split(&[90, 0], uniform, |_, it| it.unsplit.push(("r".into(), vec![]))),
+        [] as [String; 0]
+    );
 }
 
 /// Regions that are numbered from 0, and their loads in percent.

@@ -675,8 +675,8 @@ proptest! {
             replicas: Some(of_rule),
             on: zone(place).into_iter().collect(),
             leaders_on: zone(leaders).into_iter().collect(),
-            voters: Some(1 + usize::from(leaders) % of_rule.max(1)).filter(|_| first % 3 == 0),
-            apart_by: Some("zone".to_owned()).filter(|_| first % 4 == 0),
+            voters: (first % 3 == 0).then_some(1 + usize::from(leaders) % of_rule.max(1)),
+            apart_by: (first % 4 == 0).then_some("zone".to_owned()),
         };
         if model.view.check_rules(std::slice::from_ref(&rule)).is_ok() {
             model.view.set_rules(vec![rule]);
@@ -714,7 +714,7 @@ fn scattered_regions_are_spread_over_all_stores() {
     for (_, report) in model.regions.iter_mut().skip(1) {
         report.region.epoch.version += 1;
     }
-    assert!(!model.settle().is_empty());
+    assert_ne!(model.settle(), [] as [String; 0]);
     assert_eq!(model.view.spread(b"r", b"").unwrap().scattering, 12, "more may be reported");
     model.pass(2);
     model.plan();

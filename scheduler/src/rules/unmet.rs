@@ -189,7 +189,7 @@ mod tests {
     }
 
     fn why(rule: &Rule, stores: &[&str]) -> String {
-        check(rule, stores).unmet().pop().map(|unmet| unmet.why).unwrap_or_default()
+        check(rule, stores).unmet().pop().map_or_default(|unmet| unmet.why)
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub(crate) async fn reclaim(agent: ClusterAgent) {
     loop {
         pause((took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         let begun = now();
-        let exceeded = QuotaCheck::of(&agent.core).map(QuotaCheck::prefixes).unwrap_or_default();
+        let exceeded = QuotaCheck::of(&agent.core).map_or_default(QuotaCheck::prefixes);
         let mut earlier = std::mem::take(&mut visits);
         if exceeded != prefixes {
             prefixes = exceeded;

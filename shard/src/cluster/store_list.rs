@@ -80,7 +80,7 @@ impl ClusterState {
             return Ok(());
         }
         let answer = timeout(CHECK_MAX, futures_util::future::select_ok(asked)).await;
-        let records = answer.and_then(Result::ok).map(|(records, _)| records).unwrap_or_default();
+        let records = answer.and_then(Result::ok).map_or_default(|(records, _)| records);
         let newest = records.into_iter().find(|record| record.id == self.core.store());
         if newest.as_ref().is_some_and(|record| record.is_removed) {
             return Err(self.removed());

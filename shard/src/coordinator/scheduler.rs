@@ -214,7 +214,7 @@ impl<R: SystemRegion> Coordinator<R> {
                 Some(settings) if settings.draining => StoreState::Draining,
                 _ => StoreState::Serving,
             };
-            let labels = own.map(|own| own.labels.clone()).unwrap_or_default();
+            let labels = own.map_or_default(|own| own.labels.clone());
             loaded.view.configure_store(store, StoreConfig { state, labels }, now);
         }
         loaded.view.emptied_stores()

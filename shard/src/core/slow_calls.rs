@@ -130,7 +130,7 @@ impl Metrics {
     /// The connection that is being polled.
     #[inline]
     pub(crate) fn running(&self) -> CallerId {
-        self.connections().map(|pool| pool.running()).unwrap_or_default()
+        self.connections().map_or_default(|pool| pool.running())
     }
 }
 

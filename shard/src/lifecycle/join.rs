@@ -120,7 +120,7 @@ impl Join {
             }
             // Waiting does not repair certificates.
             tries.waits &= !matches!(error, Some(ClientError::Tls(_)));
-            let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+            let error = error.map_or_default(|error| format!(": {error}"));
             tries.pause(format!("no store can be reached there{error}")).await?;
         }
     }

@@ -59,7 +59,7 @@ impl Monitor {
             is_stalled: false,
             samples: self.samples(),
             health: CoreHealth::of(self),
-            quotas: coordinator.map(|it| it.quota_use()).unwrap_or_default(),
+            quotas: coordinator.map_or_default(|it| it.quota_use()),
         }
     }
 

@@ -179,7 +179,7 @@ impl ReadRounds {
     /// Notes that a store has answered a question that was sent at `asked`.
     pub(crate) fn note_answer(&self, store: StoreId, asked: Instant) {
         let mut times = self.answer_times.borrow_mut();
-        let [_, second, third] = times.get(&store).map(|(_, last)| *last).unwrap_or_default();
+        let [_, second, third] = times.get(&store).map_or_default(|(_, last)| *last);
         times.insert(store, (asked, [second, third, asked.elapsed()]));
     }
 

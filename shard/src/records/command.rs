@@ -192,7 +192,8 @@ impl CommandsBuilder {
     /// Returns the entry. The builder is empty again.
     pub(crate) fn finish(&mut self, header: Header) -> Bytes {
         self.count = 0;
-        put_header(&mut &mut self.body[..HEADER_BYTES], KIND_COMMANDS, header);
+        let mut place = &mut self.body[..HEADER_BYTES];
+        put_header(&mut place, KIND_COMMANDS, header);
         if self.body.len() > COPIED_BYTES_MAX {
             return std::mem::take(&mut self.body).freeze();
         }

@@ -4,7 +4,6 @@ use std::process::{Command, Output};
 
 pinion_harness::supervise_tests!();
 
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn run(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_pinion-campaign")).args(arguments).output().unwrap()
 }

@@ -68,7 +68,7 @@ fn no_file_shows_a_pair_and_all_come_back() {
         let target = Server::start(&home.join(name), &[]);
         done(home, &target, &format!("restore {line}"));
         done(home, &target, "txn delete counter");
-        assert!(dump(home, &target) == dump(home, &source));
+        assert_eq!(dump(home, &target), dump(home, &source));
     }
 }
 

@@ -63,7 +63,7 @@ fn a_value_over_the_limit_is_named_and_continue_finishes_that_restore() {
     drop(target);
     let target = Server::start(&home.join("target"), &[]);
     assert_refused(&attempt(home, &target, "restore b --continue"), 0, &[&first, "raw writes"]);
-    assert!(done(home, &target, "txn scan") == asked);
+    assert_eq!(done(home, &target, "txn scan"), asked);
     assert_eq!(unfinished(home, &target), json!([]));
 }
 

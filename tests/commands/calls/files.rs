@@ -65,10 +65,10 @@ fn a_long_dump_loads_per_region_and_a_failure_says_how_far_it_came() {
     assert_eq!(all(&server), "");
     let piped = server.raw_with_input(&["batch-put", "--per-region", "-"], bad.as_bytes());
     assert_refused(&piped, 2, &["line 20001", "16384 pairs", "--skip-lines 16384"]);
-    assert!(all(&server) == dump(16_384, "v"));
+    assert_eq!(all(&server), dump(16_384, "v"));
     std::fs::write(&file, &good).unwrap();
     assert!(server.raw(&[&load[..], &["--skip-lines", "16384"]].concat()).status.success());
-    assert!(all(&server) == good);
+    assert_eq!(all(&server), good);
     std::fs::write(&file, format!("{good}{}\tv\n", "k".repeat(5000))).unwrap();
     assert_refused(&server.raw(&load), 3, &["line 20001", "5000", "--skip-lines 16384"]);
 }
@@ -86,7 +86,7 @@ fn batches_are_bounded_in_bytes() {
     assert!(text(&load(&[]).stderr).contains("--per-region"));
     assert!(text(&load(&["--per-region"]).stderr).contains("--batch-size"));
     assert!(load(&["--per-region", "--batch-size", "100K"]).status.success());
-    assert!(all(&server) == pairs);
+    assert_eq!(all(&server), pairs);
 }
 
 #[test]

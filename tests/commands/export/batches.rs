@@ -20,7 +20,7 @@ fn an_import_halves_batches_that_are_too_large_for_a_message_or_for_the_log() {
         for (kind, size) in sizes {
             let said = json(home, &server, &format!("import {kind} in.tsv --batch-size {size}"));
             assert_eq!(said[0]["imported"], 601);
-            assert!(done(home, &server, &format!("{kind} scan --limit 1000")) == pairs);
+            assert_eq!(done(home, &server, &format!("{kind} scan --limit 1000")), pairs);
         }
         let commit =
             |key| json(home, &server, &format!("txn history {key}"))[0]["commit_ts"].take();

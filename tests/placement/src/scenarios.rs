@@ -207,7 +207,7 @@ fn takeover(cluster: &mut Cluster, size: Size, outcome: &mut Outcome) {
     for run in 0..if size.is_short { 1 } else { TAKEOVERS } {
         let (memory, begin) = (resident_bytes(), cluster.now);
         // In the first run the last view keeps its memory, so that the new view cannot reuse it.
-        let last = Some(cluster.begin_anew()).filter(|_| run == 0);
+        let last = (run == 0).then_some(cluster.begin_anew());
         // The first use of a huge page takes milliseconds on a virtual machine. Each run begins at
         // another offset in such a page, so that these faults come in other stretches.
         let _offset = std::hint::black_box(vec![vec![1_u8; 1024]; run * 2048 / TAKEOVERS]);

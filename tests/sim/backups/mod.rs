@@ -279,7 +279,7 @@ fn an_interrupted_backup_is_the_base_of_one_with_all_later_writes() {
         pinion_backup::restore(client, &MemoryDestination::of(&files), &options, &drop)
             .await
             .unwrap();
-        assert!(all_keys(client).await == expected);
+        assert_eq!(all_keys(client).await, expected);
     });
 }
 
@@ -318,7 +318,7 @@ fn a_few_changes_give_a_small_backup_and_an_interrupted_restore_goes_on() {
         let (begun, rest) = (now(), restore(slow.clone().continues(true)).await.unwrap());
         assert!(rest.keys < rest.backup.keys, "{rest:?}");
         assert!(begun.elapsed() > 3 * SECOND, "the rate is not kept");
-        assert!(all_keys(client).await == expected);
+        assert_eq!(all_keys(client).await, expected);
         assert_eq!(restore(slow.continues(true)).await.unwrap().keys, 0);
     });
 }
@@ -338,7 +338,7 @@ fn a_cursor_shows_one_moment_until_its_region_splits_or_nobody_reads_it() {
             client.delete_range(ColumnFamily::Default, b"", b"").await.unwrap();
             fill(client, 0..100).await;
         }
-        assert!(seen == before[..90]);
+        assert_eq!(seen, before[..90]);
 
         let lost = Err(Error::Refused(Refusal::StaleCommand));
         let mut cursor = client.raw_cursor(b"", b"").await.unwrap();

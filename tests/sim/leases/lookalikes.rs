@@ -67,7 +67,7 @@ fn keys_in_the_form_of_records_are_ordinary_until_the_first_lease() {
         assert!(refusal.contains("lease/n12345678"), "{refusal}");
         assert_eq!(client.delete_txn_range(b"", b"").await, Ok(1));
         client.grant_lease(HOUR).await.unwrap();
-        assert!(all_keys(client, false).await.is_empty());
+        assert_eq!(all_keys(client, false).await, [] as [Vec<u8>; 0]);
         assert_eq!(before.scan_page(&TxnRange::new(b"", b"")).await.unwrap().pairs[0].key, key);
         let other = || Changes::default().put(&[0xff; 4], b"");
         let add = other().compute(&key, Operation::add(1));

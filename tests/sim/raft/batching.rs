@@ -23,7 +23,7 @@ async fn split(client: &Client) {
 /// Commits a new key in each of the first two regions. The cleanups follow later.
 async fn commit(client: &Client, number: u8) {
     let transaction = begin(client).await;
-    for region in [b'a', b'm'] {
+    for region in *b"am" {
         transaction.put(&[region, number], b"value").unwrap();
     }
     transaction.commit().await.unwrap();

@@ -97,7 +97,7 @@ fn a_store_says_why_it_slows_writers_for_as_long_as_it_does() {
         simulation.block_on(async {
             let client = cluster.client(0).await.with_timeout(CAUGHT_UP_WITHIN);
             let causes = async || client.ask(&admin::AskMaintenance).await.unwrap().writers_slowed;
-            assert!(causes().await.is_empty());
+            assert_eq!(causes().await, [] as [String; 0]);
             cluster.stores[0].host.set_io_latency(SLOW_DISK);
             let value = vec![7; VALUE_BYTES];
             let write = async |caller: u8| {
@@ -115,7 +115,7 @@ fn a_store_says_why_it_slows_writers_for_as_long_as_it_does() {
             assert!(matches!(&said[..], [cause] if cause.ends_with(" behind")), "{said:?}");
             cluster.stores[0].host.set_io_latency(USUAL_DISK);
             pinion_runtime::sleep(Duration::from_secs(15)).await;
-            assert!(causes().await.is_empty());
+            assert_eq!(causes().await, [] as [String; 0]);
         });
     });
 }

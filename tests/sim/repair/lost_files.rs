@@ -406,7 +406,7 @@ fn a_table_that_regions_share_is_restored_once() {
         let before = host.disk_used();
         bed.on(0, Mistake::Deletes(".sst").make(Copies::new())).await;
         sleep(NOTICED).await;
-        assert!(!bed.on(0, files(".sst")).await.is_empty());
+        assert!(!bed.on(0, files(".sst")).await.is_empty(), "the store has no table");
         assert!(host.disk_used() <= before + before / 4, "{} {before}", host.disk_used());
         bed.demand_durable().await;
     });

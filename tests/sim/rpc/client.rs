@@ -22,7 +22,7 @@ fn start(simulation: &Simulation, cores: u16) -> Vec<Host> {
     let mut hosts: Vec<Host> = Vec::new();
     for number in 1..=3 {
         let host = simulation.add_host(&format!("store-{number}"));
-        let join = hosts.first().map(|first| join(first, &host, cores)).unwrap_or_default();
+        let join = hosts.first().map_or_default(|first| join(first, &host, cores));
         let incarnation = Incarnation::begin_as(&host, cores, &join);
         assert!(incarnation.wait(simulation, &host), "nothing cuts the power");
         hosts.push(host);

@@ -111,7 +111,7 @@ fn every_store_answers_every_raw_call() {
             }
             let whole = connection.batch_put(puts(&keys, b"3")).await;
             assert_eq!(refusal(whole), Refusal::BatchSpansRegions);
-            assert!(scanned(&connection, false).await.is_empty());
+            assert_eq!(scanned(&connection, false).await, [] as [Vec<u8>; 0]);
             assert_eq!(connection.batch(puts(&keys, b"3")).await.unwrap().first_error(), None);
             let found = connection.batch_get(FAMILY, &keys).await.unwrap();
             assert!(found.iter().eq([OperationResult::Value(b"3"); 8]));

@@ -54,7 +54,7 @@ fn a_user_of_all_keys_has_no_right_under_the_prefix_of_leases() {
         let both = Changes::default().put(&keys[0], b"").put(&keys[1], b"");
         let commit_ts = admin.atomic_write(both).await.unwrap();
         while watcher.mark() < commit_ts {
-            assert!(watcher.next().await.unwrap().events.is_empty());
+            assert_eq!(watcher.next().await.unwrap().events, []);
         }
         assert_denied(user.atomic_write(Changes::default().delete(&keys[0])).await, "of leases");
         let range = TxnRange::new(b"\xff", b"").limit(9);

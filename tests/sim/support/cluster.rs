@@ -169,7 +169,7 @@ impl<'a> Cluster<'a> {
         let number = self.stores.len() + 1;
         let host = self.simulation.add_host(&format!("store-{number}"));
         let first = self.stores.first();
-        let join = first.map(|first| join(&first.host, &host, cores)).unwrap_or_default();
+        let join = first.map_or_default(|first| join(&first.host, &host, cores));
         let incarnation = Incarnation::begin_with(&host, cores, &join, self.limits);
         assert!(incarnation.wait(self.simulation, &host), "nothing cuts the power");
         self.stores.push(Store {

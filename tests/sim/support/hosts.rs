@@ -36,7 +36,7 @@ pub(crate) fn start(simulation: &Simulation) -> (Vec<Host>, Vec<Incarnation>) {
     let mut incarnations = Vec::new();
     for number in 1..=STORES {
         let host = simulation.add_host(&format!("store-{number}"));
-        let join = hosts.first().map(|first| join(first, &host, 1)).unwrap_or_default();
+        let join = hosts.first().map_or_default(|first| join(first, &host, 1));
         let incarnation = Incarnation::begin_as(&host, 1, &join);
         assert!(incarnation.wait(simulation, &host), "nothing cuts the power");
         hosts.push(host);

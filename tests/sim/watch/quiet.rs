@@ -83,7 +83,7 @@ fn the_ranges_of_readers_that_have_gone_make_room_for_a_new_one() {
         assert!(shards().map(|shard| ranges_kept_for_watches(&shard)).sum::<usize>() < 600);
         let mut watcher = watch_now(client, WatchRange::raw_key(b"a longer key")).await;
         client.put(FAMILY, b"other", b"", None).await.unwrap();
-        assert!(watcher.poll(Duration::from_millis(1)).await.unwrap().events.is_empty());
+        assert_eq!(watcher.poll(Duration::from_millis(1)).await.unwrap().events, []);
         assert!(shards().all(|shard| entries_read_by_watches(&shard) == 0));
     });
 }

@@ -28,7 +28,7 @@ fn test_rollback_duplicate_keys_4c() {
     let ts = Timestamp(100);
     let mut course = Course::new().locked(&[3], ts, Some(&[42])).locked(&[15], ts, Some(&[44]));
     course.roll_back(100, &[&[3], &[15], &[3]]).unwrap();
-    assert!(course.lock_count() == 0);
+    assert_eq!(course.lock_count(), 0);
     assert!(course.is_rolled_back(&[3], 100) && course.is_rolled_back(&[15], 100));
 }
 
@@ -191,12 +191,12 @@ fn scanned() -> Course {
 
 #[test]
 fn test_scan_empty_4c() {
-    assert!(Course::new().scan(&[], 10_000, 100).is_empty());
+    assert_eq!(Course::new().scan(&[], 10_000, 100), []);
 }
 
 #[test]
 fn test_scan_limit_zero_4c() {
-    assert!(scanned().scan(&[], 0, 100).is_empty());
+    assert_eq!(scanned().scan(&[], 0, 100), []);
 }
 
 #[test]

@@ -221,7 +221,7 @@ fn read_field(parent: &str, field: &Field) -> String {
 
 fn writer(owner: &Struct, name: &str, body: &Body) -> String {
     let statement = |indent: &str, field: &Field| {
-        write_field(owner, name, field).map(|it| format!("{indent}{it};\n")).unwrap_or_default()
+        write_field(owner, name, field).map_or_default(|it| format!("{indent}{it};\n"))
     };
     let mut lines: Vec<String> = shared(body).map(|field| statement("  ", field)).collect();
     if let Some(offset) = body.discriminant_offset {

@@ -56,7 +56,7 @@ pub(crate) fn is_overdue() -> bool {
 
 /// The polls of this core that took longer than each of [`LONG_TASKS`].
 pub(crate) fn long_polls() -> [u64; LONG_TASKS.len()] {
-    try_core().map(|core| core.tasks.long_polls.get()).unwrap_or_default()
+    try_core().map_or_default(|core| core.tasks.long_polls.get())
 }
 
 /// The tasks of a core.

@@ -101,7 +101,7 @@ fn a_large_file_that_is_removed_keeps_its_other_names(io: Io) {
             [("other", 20 << 20)]
         );
         fs::remove_large_file(dir.join("other")).await.unwrap();
-        assert!(fs::read_dir(&dir).await.unwrap().is_empty());
+        assert_eq!(fs::read_dir(&dir).await.unwrap(), []);
         let missing = fs::remove_large_file(dir.join("other")).await;
         assert_eq!(missing.unwrap_err().kind(), std::io::ErrorKind::NotFound);
     })

@@ -403,6 +403,6 @@ fn directories_are_made_listed_and_removed_with_all_in_them() {
             fs::sync_dir("/").await.unwrap();
         });
         host.crash();
-        assert!(host.files().is_empty());
+        assert_eq!(host.files(), [] as [(String, u64); 0]);
     });
 }

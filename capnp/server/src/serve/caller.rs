@@ -151,7 +151,7 @@ impl Caller {
     /// Fills in what the caller knows of its connection.
     pub(super) fn report(&self, info: &mut ClientInfo) {
         self.with_names(|address, user, name| {
-            info.address = address.map(|it| it.to_string()).unwrap_or_default();
+            info.address = address.map_or_default(|it| it.to_string());
             user.clone_into(&mut info.user);
             name.clone_into(&mut info.name);
         });

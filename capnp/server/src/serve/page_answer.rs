@@ -169,7 +169,7 @@ mod tests {
         let [fixed, expected] = [fixed, expected].map(|send| {
             let mut bytes = send.pending();
             let message = capnp::serialize::read_message(&mut bytes, ReaderOptions::new()).unwrap();
-            assert!(bytes.is_empty());
+            assert_eq!(bytes, []);
             message.canonicalize().unwrap()
         });
         assert_eq!(fixed, expected);

@@ -208,7 +208,7 @@ fn damaged_messages_end_their_connection_or_are_answered() {
         let get = RawCall::Get { family: ColumnFamily::Default, key: b"key".to_vec() };
         assert!(memory.call(RawRequest::new(get), AnswerBudget::new(usize::MAX)).await.is_ok());
         assert_eq!(memory.running(), 0);
-        assert!(!receiver.take_messages().is_empty());
+        assert_ne!(receiver.take_messages(), []);
     })
     .unwrap();
 }

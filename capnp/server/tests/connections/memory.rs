@@ -327,17 +327,23 @@ impl RawService for Memory {
 }
 
 impl AdminService for Memory {
-    async fn regions(&self, Regions { start, limit }: Regions) -> Result<RegionPage, Refusal> {
+    fn regions(
+        &self,
+        Regions { start, limit }: Regions,
+    ) -> impl Future<Output = Result<RegionPage, Refusal>> {
         let regions = self.0.regions.borrow();
         let mut matching =
             regions.iter().filter(|region| region.end.is_empty() || region.end > start);
         let infos = matching.by_ref().take(limit as usize).cloned();
         let infos = infos.map(|region| RegionInfo { region, ..RegionInfo::default() }).collect();
         let resume = matching.next().map(|region| region.start.clone());
-        Ok(RegionPage { regions: infos, resume })
+        std::future::ready(Ok(RegionPage { regions: infos, resume }))
     }
 
-    async fn split(&self, Split { keys, .. }: Split) -> Result<Vec<RegionInfo>, Refusal> {
+    fn split(
+        &self,
+        Split { keys, .. }: Split,
+    ) -> impl Future<Output = Result<Vec<RegionInfo>, Refusal>> {
         let mut regions = self.0.regions.borrow_mut();
         let mut changed = Vec::new();
         for key in keys {
@@ -356,28 +362,28 @@ impl AdminService for Memory {
         }
         let infos =
             changed.into_iter().map(|region| RegionInfo { region, ..RegionInfo::default() });
-        Ok(infos.collect())
+        std::future::ready(Ok(infos.collect()))
     }
 
-    async fn info(&self, _: Info) -> Result<StoreInfo, Refusal> {
-        Ok(StoreInfo {
+    fn info(&self, _: Info) -> impl Future<Output = Result<StoreInfo, Refusal>> {
+        std::future::ready(Ok(StoreInfo {
             store: STORE,
             cluster: 7,
             version: "memory".into(),
             cores: 1,
             ..StoreInfo::default()
-        })
+        }))
     }
 
-    async fn statistics(&self, _: Statistics) -> Result<String, Refusal> {
-        Ok(format!("regions {}\n", self.0.regions.borrow().len()))
+    fn statistics(&self, _: Statistics) -> impl Future<Output = Result<String, Refusal>> {
+        std::future::ready(Ok(format!("regions {}\n", self.0.regions.borrow().len())))
     }
 
-    async fn stores(&self, _: Stores) -> Result<Vec<StoreRecord>, Refusal> {
-        Ok(self.stores_now())
+    fn stores(&self, _: Stores) -> impl Future<Output = Result<Vec<StoreRecord>, Refusal>> {
+        std::future::ready(Ok(self.stores_now()))
     }
 
-    async fn join(&self, request: JoinRequest) -> Result<Joined, Refusal> {
+    fn join(&self, request: JoinRequest) -> impl Future<Output = Result<Joined, Refusal>> {
         let mut stores = self.0.stores.borrow_mut();
         let known =
             stores.iter().find(|(token, _)| *token == request.token).map(|(_, record)| record.id);
@@ -392,20 +398,23 @@ impl AdminService for Memory {
             stores.push((request.token, record));
         }
         drop(stores);
-        Ok(Joined { cluster: 7, store, stores: self.stores_now() })
+        std::future::ready(Ok(Joined { cluster: 7, store, stores: self.stores_now() }))
     }
 
-    async fn announce(&self, Announce { store, addresses, .. }: Announce) -> Result<(), Refusal> {
+    fn announce(
+        &self,
+        Announce { store, addresses, .. }: Announce,
+    ) -> impl Future<Output = Result<(), Refusal>> {
         let mut stores = self.0.stores.borrow_mut();
         let record = stores.iter_mut().map(|(_, record)| record).find(|record| record.id == store);
         let outcome = record.map(|record| {
             record.addresses = addresses;
             record.version += 1;
         });
-        outcome.ok_or_else(|| Refusal::invalid("no such store"))
+        std::future::ready(outcome.ok_or_else(|| Refusal::invalid("no such store")))
     }
 
-    async fn change_peers(&self, call: ChangePeers) -> Result<RegionInfo, Refusal> {
+    fn change_peers(&self, call: ChangePeers) -> impl Future<Output = Result<RegionInfo, Refusal>> {
         let ChangePeers { region, changes } = call;
         let mut regions = self.0.regions.borrow_mut();
         let found = regions.iter_mut().find(|known| known.id == region);
@@ -431,20 +440,23 @@ impl AdminService for Memory {
                 ..RegionInfo::default()
             }
         });
-        outcome.ok_or(Refusal::RegionNotFound(region))
+        std::future::ready(outcome.ok_or(Refusal::RegionNotFound(region)))
     }
 
-    async fn transfer_leader(&self, call: TransferLeader) -> Result<(), Refusal> {
+    fn transfer_leader(&self, call: TransferLeader) -> impl Future<Output = Result<(), Refusal>> {
         let TransferLeader { region, to } = call;
         let regions = self.0.regions.borrow();
         let known = regions.iter().find(|known| known.id == region && known.peer_on(to).is_some());
-        known.map(drop).ok_or(Refusal::RegionNotFound(region))
+        std::future::ready(known.map(drop).ok_or(Refusal::RegionNotFound(region)))
     }
 
-    async fn region(&self, FindRegion { stored_key }: FindRegion) -> Result<RegionInfo, Refusal> {
+    fn region(
+        &self,
+        FindRegion { stored_key }: FindRegion,
+    ) -> impl Future<Output = Result<RegionInfo, Refusal>> {
         let regions = self.0.regions.borrow();
         let found = regions.iter().find(|region| region.contains(&stored_key)).cloned();
         let info = found.map(|region| RegionInfo { region, ..RegionInfo::default() });
-        info.ok_or_else(|| Refusal::invalid("no region has this key"))
+        std::future::ready(info.ok_or_else(|| Refusal::invalid("no region has this key")))
     }
 }

@@ -86,9 +86,9 @@ impl LinkService for Receiver {
         hello.check(CLUSTER, RECEIVER)
     }
 
-    async fn frame(&self, frame: Frame) -> Result<Taken, Refusal> {
+    fn frame(&self, frame: Frame) -> impl Future<Output = Result<Taken, Refusal>> {
         self.0.batches.borrow_mut().push(frame.messages);
-        Ok(Taken)
+        std::future::ready(Ok(Taken))
     }
 
     async fn snapshot_offer(&self, offer: SnapshotOffer) -> Result<ReceivedFiles, Refusal> {
@@ -108,9 +108,12 @@ impl LinkService for Receiver {
         self.after_delay(outcome).await
     }
 
-    async fn snapshot_abort(&self, SnapshotAbort(key): SnapshotAbort) -> Result<Taken, Refusal> {
+    fn snapshot_abort(
+        &self,
+        SnapshotAbort(key): SnapshotAbort,
+    ) -> impl Future<Output = Result<Taken, Refusal>> {
         self.0.aborted.borrow_mut().push(key);
-        Ok(Taken)
+        std::future::ready(Ok(Taken))
     }
 
     async fn allocate_ids(&self, AllocateIds { count }: AllocateIds) -> Result<FirstId, Refusal> {

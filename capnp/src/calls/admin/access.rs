@@ -53,7 +53,7 @@ impl SecurityState {
     pub fn of(gate: &Gate) -> Self {
         let credentials = gate.credentials();
         let (own, authorities) = (credentials.certificate(), credentials.authorities());
-        let issuer = own.as_ref().map(|own| own.issuer.clone()).unwrap_or_default();
+        let issuer = own.as_ref().map_or_default(|own| own.issuer.clone());
         Self {
             mode: credentials.mode(),
             is_exposed: gate.is_exposed(),

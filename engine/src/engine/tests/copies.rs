@@ -91,7 +91,7 @@ fn each_refusal_of_a_link_leads_to_a_copy() {
     for error in [1, 18, 31, 38] {
         with_large_table(error, async |engine, _| {
             let child = split(&engine).await.unwrap().remove(0);
-            assert!(content(&child.tree).await == pairs(BORDER..20, &LARGE));
+            assert_eq!(content(&child.tree).await, pairs(BORDER..20, &LARGE));
         });
     }
 }

@@ -240,7 +240,8 @@ impl Decoder {
         };
         self.open(part, DIRECTORY_MAGIC, |mut body, _| {
             let salt = (version > 1).then(|| body.try_get_u32_le()).transpose().ok()?;
-            let rows = body.chunks_exact(ROW_BYTES).map(|bytes| row(bytes, FileLayout { salt }));
+            let rows =
+                body.as_chunks::<ROW_BYTES>().0.iter().map(|bytes| row(bytes, FileLayout { salt }));
             Some((FileLayout { salt }, rows.collect::<Option<_>>()?))
         })
     }

@@ -73,7 +73,7 @@ impl BlockSpan {
         loop {
             let index = match route.is_backward {
                 true => self.first.checked_sub(1).filter(|_| self.first >= bound.unwrap_or(0)),
-                false => Some(self.last + 1).filter(|_| bound.is_none_or(|it| self.last <= it)),
+                false => bound.is_none_or(|it| self.last <= it).then_some(self.last + 1),
             };
             let Some((index, next)) = index.and_then(|it| Some((it, partition.section(it)?)))
             else {

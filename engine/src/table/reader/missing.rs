@@ -95,12 +95,12 @@ impl MissingBlock {
             let Some(block) = self.read_with_neighbours(table).await else {
                 return LookupResult::Unknown;
             };
-            send(&block, reading.map(SharedRead::into_waiters).unwrap_or_default());
+            send(&block, reading.map_or_default(SharedRead::into_waiters));
             return self.search_block(table, Some(block), &mut wanted);
         }
         let Some(frame) = self.read_frame(table).await else { return LookupResult::Unknown };
         let Some(part) = self.open(table, &frame) else { return LookupResult::Unknown };
-        let waiters = reading.map(SharedRead::into_waiters).unwrap_or_default();
+        let waiters = reading.map_or_default(SharedRead::into_waiters);
         if self.index.is_none() || !wanted.is_single || !waiters.is_empty() {
             let block = self.cache(table, &part);
             send(&block, waiters);

@@ -126,7 +126,7 @@ impl Inner {
         Rc::new(Self {
             links: RefCell::default(),
             version: footer.map_or(0, |footer| footer.version),
-            salt: footer.map(|footer| footer.salt).unwrap_or_default(),
+            salt: footer.map_or_default(|footer| footer.salt),
             garbage_from: footer.and_then(|footer| footer.garbage_from),
             cache: cache.clone(),
             cache_id,

@@ -233,7 +233,7 @@ impl PieceReader<'_> {
         let Reach { is_backward, window, both, next_block } = self.reach;
         let (value, table) = (self.value, self.value.table());
         let own = value.reference.section;
-        let held = Some(part.with(own)).filter(|_| part.end() >= own.end())?;
+        let held = (part.end() >= own.end()).then_some(part.with(own))?;
         let space = both.checked_sub(held.len as usize)?;
         let next = match value.row(held, usize::MAX, is_backward) {
             Some(_) => value.row(held, space.min(window), is_backward)?,

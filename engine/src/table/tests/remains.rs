@@ -69,7 +69,7 @@ fn damage_costs_only_the_blocks_that_it_touches() {
             let without_footer = [&whole[..len - 20], &[0; 20]].concat();
             let table = salvage(without_footer).0;
             assert_eq!(table.tombstones.as_ref().map(Vec::len), Some(usize::from(!is_new)));
-            assert!(table.gaps.is_empty());
+            assert_eq!(table.gaps, []);
             assert_eq!(check(whole[..len - 300].to_vec(), &written, "no properties"), all);
             let offsets =
                 (16..len - 64).step_by(len / 12).chain((len - 1200..len - 64).step_by(150));

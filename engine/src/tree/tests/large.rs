@@ -74,8 +74,9 @@ fn a_filter_sees_whole_values_unless_it_asks_for_heads() {
             assert_eq!(fixture.content().await.len(), values.len());
             rewrite(&mut fixture).await.unwrap();
             for (at, value) in (0..).zip(&values) {
-                assert!(
-                    fixture.get(&key(at)).await.as_ref() == kept.contains(&at).then_some(value)
+                assert_eq!(
+                    fixture.get(&key(at)).await.as_ref(),
+                    kept.contains(&at).then_some(value)
                 );
             }
         }

@@ -42,7 +42,7 @@ fn small_flushes_are_rewritten_few_times_and_take_bounded_space() {
         let written = files.values().sum::<u64>() - size;
         assert!(written < 4 * 2 * size, "{written} bytes for twice {size}");
         let expected: Vec<_> = (0..KEYS).map(|number| (key(number), vec![2; 1000])).collect();
-        assert!(fixture.content().await == expected);
+        assert_eq!(fixture.content().await, expected);
     });
 }
 

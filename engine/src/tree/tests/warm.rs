@@ -132,7 +132,10 @@ fn a_load_that_nobody_reads_caches_nothing() {
         core.load(&mut fixture, keys.clone()).await;
         // None of these is a caller that reads data.
         assert_eq!(fixture.get(b"absent").await, None);
-        assert!(!collect(fixture.tree.iter(Values, b"", b"", bulk)).await.is_empty());
+        assert_ne!(
+            collect(fixture.tree.iter(Values, b"", b"", bulk)).await,
+            [] as [(Vec<u8>, Vec<u8>); 0]
+        );
         assert!(fixture.tree.split_key(b"", b"", 50).await.unwrap().is_some());
         fixture.delete_range(b"a", b"b");
         waste_of(&fixture.tree).await;

@@ -31,10 +31,10 @@ impl UnfinishedRestore {
     }
 
     fn name(&self) -> String {
-        let until = self.until.map(|until| format!(".until-{}", until.0)).unwrap_or_default();
+        let until = self.until.map_or_default(|until| format!(".until-{}", until.0));
         let zone = self.zone.map_or("", |zone| if zone == Zone::Raw { ".raw" } else { ".txn" });
         let settings = if self.settings { "" } else { ".no-settings" };
-        let part = self.part.as_ref().map(|part| format!(".{part}")).unwrap_or_default();
+        let part = self.part.as_ref().map_or_default(|part| format!(".{part}"));
         format!("{}{until}{zone}{settings}{part}", self.backup)
     }
 

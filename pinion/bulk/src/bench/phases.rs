@@ -225,7 +225,7 @@ impl Bench {
             step.client.throttled = observed.client_throttled(step.start, step.end);
             step.stolen = observed.stolen(step.start, step.end);
         }
-        let mut side = observed.json(&folder.map(Folder::timeline).unwrap_or_default());
+        let mut side = observed.json(&folder.map_or_default(Folder::timeline));
         let report = Report::new(&plan, &outcome);
         let written = folder.map(|folder| {
             let mut summary = report.json();

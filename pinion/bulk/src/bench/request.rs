@@ -101,7 +101,7 @@ impl Values {
         let words = (POOL_BYTES + length(largest).min(VALUE_BYTES_MAX)) / 8;
         let mut pool: Vec<_> = (0..=words).flat_map(|_| random.next().to_le_bytes()).collect();
         let zeros = length(whole((real(PIECE_BYTES as u64) * compressibility).round()));
-        for piece in pool.chunks_exact_mut(PIECE_BYTES) {
+        for piece in pool.as_chunks_mut::<PIECE_BYTES>().0 {
             piece[..zeros].fill(0);
         }
         Self { pool: pool.into(), compressibility }

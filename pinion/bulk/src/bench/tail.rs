@@ -35,7 +35,7 @@ fn p99(step: &Tally) -> Option<u64> {
 }
 
 fn at_rate(step: &Tally) -> String {
-    step.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default()
+    step.rate.map_or_default(|rate| format!(" at {rate}/s"))
 }
 
 fn lateness(step: &Tally) -> Option<String> {
@@ -81,7 +81,7 @@ mod tests {
         assert!(said.contains("lateness decides the p99 at 10/s") && said.contains("1 more"));
         let mut held = [step(150, 3)];
         held[0].held = Duration::from_secs(1);
-        assert!(warnings(&held).is_empty());
+        assert_eq!(warnings(&held), [] as [String; 0]);
         held[0].client.busy = 1.0;
         assert_eq!(warnings(&held).len(), 1);
     }

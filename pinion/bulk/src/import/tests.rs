@@ -28,7 +28,7 @@ fn records(text: &(impl AsRef<[u8]> + ?Sized), arguments: &str) -> anyhow::Resul
 #[track_caller]
 fn read(text: &str, arguments: &str) -> String {
     let show = |Record { key, value, ttl, .. }| {
-        let ttl = ttl.map(|ttl| format!("@{}", ttl.as_millis())).unwrap_or_default();
+        let ttl = ttl.map_or_default(|ttl| format!("@{}", ttl.as_millis()));
         String::from_utf8([key, value].join(&b'=')).unwrap() + &ttl
     };
     records(text, arguments).unwrap().into_iter().map(show).collect::<Vec<_>>().join("&")

@@ -89,7 +89,7 @@ impl Comparison {
                 if run.summary["search"].is_null()
                     || summary["steps"][index]["confirmation"] == true
                 {
-                    let at = part.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
+                    let at = part.rate.map_or_default(|rate| format!(" at {rate}/s"));
                     found.extend(part.attribution(None).warning(&at));
                 }
             }

@@ -149,8 +149,8 @@ mod tests {
             "machine": { "kernel": "6" }, "command": [], "stores": [{ "cores": 1 }],
             "serializable": false, "operations": 1000, "not_found": 0,
         });
-        assert!(warnings(&baseline, &baseline).is_empty());
-        assert!(warnings(&json!({ "name": "a log" }), &baseline).is_empty());
+        assert_eq!(warnings(&baseline, &baseline), [] as [String; 0]);
+        assert_eq!(warnings(&json!({ "name": "a log" }), &baseline), [] as [String; 0]);
         for (summary, said) in [
             (json!({ "batch": 2, "options": { "batch": 2 } }), "batch is 2, but 1"),
             (json!({ "options": { "batch": 1, "new": 5 } }), "new is 5, but not given"),
@@ -191,6 +191,6 @@ mod tests {
         let new = |grows: bool| json!({ "depth": 1, "options": { "depth_grows": grows } });
         let old = json!({ "depth": 1 });
         assert_eq!(warnings(&new(true), &old), ["depth_grows is true, but false in the baseline"]);
-        assert!(warnings(&new(false), &old).is_empty());
+        assert_eq!(warnings(&new(false), &old), [] as [String; 0]);
     }
 }

@@ -106,7 +106,7 @@ impl Folder {
     /// The latencies over time of a run whose log is complete, as its summary will have them.
     pub(crate) fn timeline(&self) -> Value {
         let run = SavedRun::open(&self.path.join(LOG), || None);
-        run.map(|mut run| run.summary["timeline"].take()).unwrap_or_default()
+        run.map_or_default(|mut run| run.summary["timeline"].take())
     }
 
     /// Writes all other files of a run whose log is complete.

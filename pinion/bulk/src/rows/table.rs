@@ -304,7 +304,7 @@ impl Columns {
             _ => self.check_others(cells).map(|()| value)?,
         };
         let cell = |index: Option<usize>| {
-            index.and_then(|index| cells.get(index)).map(Vec::as_slice).unwrap_or_default()
+            index.and_then(|index| cells.get(index)).map_or_default(Vec::as_slice)
         };
         let mark = Mark::of_column(cell(self.mark), &rows.format)?;
         let mut field = |column: TableColumn, cell: &[u8]| match mark {

@@ -17,7 +17,7 @@ impl ClusterContext {
         let labels: BTreeMap<String, String> = labels.iter().cloned().collect();
         let stores = self.cluster.scheduler().await?.stores;
         let before = stores.into_iter().find(|there| there.store == store);
-        let mut erased = before.map(|there| there.labels).unwrap_or_default();
+        let mut erased = before.map_or_default(|there| there.labels);
         erased.retain(|name, value| labels.get(name) != Some(value));
         let call = LabelStore { store, labels: labels.clone() };
         let is_json = self.output == ClusterOutput::Json;

@@ -121,7 +121,7 @@ impl Session {
                 // Each error of a lock ends the transaction.
                 let locked = open.transaction.lock(&[&key]).await;
                 let value = locked.inspect_err(|_| self.state = State::Failed)?.remove(0);
-                self.call.printer.value(&key, value.as_deref(), false)?;
+                let _ = self.call.printer.value(&key, value.as_deref(), false)?;
             }
             (Statement::LockFree(range), State::Open(open)) => {
                 let locked = open.transaction.lock_free(&range).await;
@@ -207,7 +207,9 @@ impl Open {
         let printer = &call.printer;
         match request {
             TxnRequest::Get { key, at, .. } if at.is_default() => {
-                printer.value(&key, self.transaction.get(&key).await?.as_deref(), false)?;
+                let value = self.transaction.get(&key).await?;
+                // A missing key does not end the session.
+                let _ = printer.value(&key, value.as_deref(), false)?;
             }
             TxnRequest::Scan { range, limit, keys_only, at } if at.is_default() => {
                 let page = async |range: &TxnRange| self.transaction.scan_page(range).await;

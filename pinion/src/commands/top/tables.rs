@@ -71,7 +71,7 @@ pub(super) fn regions(view: &View, count_max: usize) -> String {
             rate(load.map(|load| load.writes)),
             bytes(region.bytes),
             known(region.start.clone()),
-            hot_key.map(|key| format!("hot key {key}")).unwrap_or_default(),
+            hot_key.map_or_default(|key| format!("hot key {key}")),
         ]);
     }
     table.text()

@@ -31,7 +31,7 @@ pub(super) async fn publish(source: Source, labels: Labels) {
 async fn try_publish(source: &Source, own: &Labels) -> Result<()> {
     let (store, cluster) = source.connect().await?;
     let known = cluster.scheduler().await?.stores.into_iter().find(|known| known.store == store);
-    let mut labels = known.map(|known| known.labels).unwrap_or_default();
+    let mut labels = known.map_or_default(|known| known.labels);
     if own.0.iter().any(|(name, value)| labels.get(name) != Some(value)) {
         labels.extend(own.0.clone());
         cluster.label_store(LabelStore { store, labels }).await?;

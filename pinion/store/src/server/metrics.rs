@@ -133,7 +133,7 @@ fn labels(core: Option<CoreId>, label: Option<(&str, &str)>) -> String {
 
 /// The lines of one histogram: each bucket counts those before it, too.
 fn histogram(name: &str, label: Option<(&str, &str)>, counts: &[u64], sum: Duration) -> String {
-    let label = label.map(|(name, value)| format!("{name}=\"{value}\"")).unwrap_or_default();
+    let label = label.map_or_default(|(name, value)| format!("{name}=\"{value}\""));
     let (mut text, mut total) = (String::new(), 0);
     let ends = bucket_ends().map(|end| end.as_secs_f64().to_string()).chain(["+Inf".to_owned()]);
     for (count, end) in counts.iter().zip(ends) {

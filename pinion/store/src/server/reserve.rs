@@ -97,7 +97,7 @@ fn fill(file: &File) -> io::Result<()> {
     let (mut noise, mut state) = (vec![0; NOISE_BYTES], pinion_runtime::random_u64() | 1);
     for offset in (0..RESERVE_BYTES).step_by(NOISE_BYTES) {
         // A file system that compresses would need no space for zeros. This is xorshift.
-        for word in noise.chunks_exact_mut(8) {
+        for word in noise.as_chunks_mut::<8>().0 {
             state ^= state << 13;
             state ^= state >> 7;
             state ^= state << 17;

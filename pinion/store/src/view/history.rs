@@ -31,7 +31,7 @@ impl History {
     }
 
     pub(super) fn span_seconds(&self, now: Instant) -> f64 {
-        let span = self.0.front().map(|oldest| now.since(oldest.began)).unwrap_or_default();
+        let span = self.0.front().map_or_default(|oldest| now.since(oldest.began));
         span.clamp(SPAN_MIN, WINDOW).as_secs_f64().round()
     }
 

@@ -153,12 +153,12 @@ impl<R: SystemRegion> Coordinator<R> {
             let explanation = loaded.view.explain(region)?;
             Some(Explained {
                 placement: explanation.placement,
-                defect: explanation.defect.map(|there| there.to_string()).unwrap_or_default(),
+                defect: explanation.defect.map_or_default(|there| there.to_string()),
                 operator: explanation.operator.map(|it| operator_info(&loaded.view, &it)),
                 stores: explanation
                     .stores
                     .into_iter()
-                    .map(|(store, why)| (store, why.map(|why| why.to_string()).unwrap_or_default()))
+                    .map(|(store, why)| (store, why.map_or_default(|why| why.to_string())))
                     .collect(),
             })
         })?;

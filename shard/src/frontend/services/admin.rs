@@ -78,8 +78,8 @@ impl AdminService for StoreAdmin {
         self.frontend.changes.split_at(zone, keys).await
     }
 
-    async fn info(&self, _: Info) -> Result<StoreInfo, Refusal> {
-        Ok(StoreInfo {
+    fn info(&self, _: Info) -> impl Future<Output = Result<StoreInfo, Refusal>> {
+        std::future::ready(Ok(StoreInfo {
             store: self.frontend.core.store(),
             cluster: self.frontend.core.cluster_id(),
             version: self.version.to_owned(),
@@ -87,7 +87,7 @@ impl AdminService for StoreAdmin {
             addresses: self.addresses.to_vec(),
             uptime: self.started.elapsed(),
             replicas: u16::try_from(self.frontend.core.limits().replicas).unwrap_or(u16::MAX),
-        })
+        }))
     }
 
     async fn statistics(&self, _: Statistics) -> Result<String, Refusal> {
@@ -130,8 +130,8 @@ impl AdminService for StoreAdmin {
         self.frontend.cluster.at_coordinator(async move |it| it.change_access(&change).await).await
     }
 
-    async fn security(&self, _: AskSecurity) -> Result<SecurityState, Refusal> {
-        Ok(self.frontend.core.gate().map(SecurityState::of).unwrap_or_default())
+    fn security(&self, _: AskSecurity) -> impl Future<Output = Result<SecurityState, Refusal>> {
+        std::future::ready(Ok(self.frontend.core.gate().map_or_default(SecurityState::of)))
     }
 
     async fn maintenance(&self, _: AskMaintenance) -> Result<MaintenanceState, Refusal> {
@@ -163,8 +163,12 @@ impl AdminService for StoreAdmin {
         maintenance::start_scrub(&self.frontend.core).await
     }
 
-    async fn store_settings(&self, _: AskStoreSettings) -> Result<SettingsReport, Refusal> {
-        Ok(SettingsReport(self.frontend.settings_source()?.describe()))
+    fn store_settings(
+        &self,
+        _: AskStoreSettings,
+    ) -> impl Future<Output = Result<SettingsReport, Refusal>> {
+        let source = self.frontend.settings_source();
+        std::future::ready(source.map(|source| SettingsReport(source.describe())))
     }
 
     async fn reload(&self, call: Reload) -> Result<SettingsReport, Refusal> {

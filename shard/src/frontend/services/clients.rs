@@ -44,5 +44,5 @@ fn of_core(
     spared: Option<u64>,
 ) -> ClientList {
     let pool = frontend.connections.pool.get();
-    pool.map(|pool| pool.clients(frontend.core.id(), request, closes, spared)).unwrap_or_default()
+    pool.map_or_default(|pool| pool.clients(frontend.core.id(), request, closes, spared))
 }

@@ -53,12 +53,12 @@ impl LinkService for Frontend {
         Ok(ClusterFormats(reply.formats()?.0))
     }
 
-    async fn frame(&self, frame: Frame) -> Result<Taken, Refusal> {
+    fn frame(&self, frame: Frame) -> impl Future<Output = Result<Taken, Refusal>> {
         if let Some(liveness) = frame.liveness {
             self.core.transport().receive_heartbeat(liveness);
         }
         self.driver.receive_messages(frame.messages);
-        Ok(Taken)
+        std::future::ready(Ok(Taken))
     }
 
     async fn confirm_terms(&self, question: ConfirmTerms) -> Result<Confirmed, Refusal> {
@@ -77,10 +77,13 @@ impl LinkService for Frontend {
         self.driver.snapshot_is_whole(key).await
     }
 
-    async fn snapshot_abort(&self, SnapshotAbort(key): SnapshotAbort) -> Result<Taken, Refusal> {
+    fn snapshot_abort(
+        &self,
+        SnapshotAbort(key): SnapshotAbort,
+    ) -> impl Future<Output = Result<Taken, Refusal>> {
         let changes = self.changes.clone();
         pinion_runtime::spawn(async move { changes.snapshot_given_up(key).await });
-        Ok(Taken)
+        std::future::ready(Ok(Taken))
     }
 
     async fn allocate_ids(&self, AllocateIds { count }: AllocateIds) -> Result<FirstId, Refusal> {
@@ -112,8 +115,8 @@ impl LinkService for Frontend {
         self.cluster.cluster_call(ClusterCall::MarkBorders(marks)).await.map(drop)
     }
 
-    async fn features(&self, _: AskFeatures) -> Result<Features, Refusal> {
-        Ok(Features { formats: FormatSet::KNOWN.0 })
+    fn features(&self, _: AskFeatures) -> impl Future<Output = Result<Features, Refusal>> {
+        std::future::ready(Ok(Features { formats: FormatSet::KNOWN.0 }))
     }
 
     async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {

@@ -111,7 +111,7 @@ impl TxnService for Frontend {
         self.prefetch_expected();
         let (begun, _admitted) = (self.core.metrics().arrived(), self.admit(CALL_BYTES).ok()?);
         let found = self.txn_get_at_once(&call.header, &call.command)?;
-        let region = call.header.context.as_ref().map(|it| it.region).unwrap_or_default();
+        let region = call.header.context.as_ref().map_or_default(|it| it.region);
         let waits = Waits::in_region(region).by(self.core.metrics().running());
         self.core.metrics().called(CallKind::TxnRead, begun, None, waits);
         Some(found)

@@ -151,7 +151,7 @@ fn held_values_stay_and_then_go_on_all_stores_after_a_split_and_restarts() {
         hold(client, 0).await;
         wait_for_space(cluster, 8).await;
         assert!(matches!(then.get(&[1]).await, Err(Error::Txn(TxnRefusal::TooOld(_)))));
-        assert!(read(client, &[1]).await == Some(new));
+        assert_eq!(read(client, &[1]).await, Some(new));
     });
 }
 
@@ -286,7 +286,7 @@ fn a_watch_gets_a_value_that_a_split_has_taken_and_is_too_old_for_a_deleted_one(
         };
         write(client, b"z", Some(&value)).await;
         client.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
-        assert!(first_event().await == Ok(EventKind::Put(value.into())));
+        assert_eq!(first_event().await, Ok(EventKind::Put(value.into())));
         write(client, b"z", None).await;
         sleep(WITHIN).await;
         assert!(matches!(first_event().await, Err(Error::Txn(TxnRefusal::TooOld(_)))));
@@ -308,7 +308,7 @@ fn values_of_an_earlier_release_are_replaced_in_pieces() {
         }
         let before = there.client.snapshot(At::Now).await.unwrap();
         transaction.commit().await.unwrap();
-        assert!(read(&there.client, b"c").await == Some(new));
+        assert_eq!(read(&there.client, b"c").await, Some(new));
         assert!(before.get(b"c").await.unwrap().unwrap() == old);
     });
 }

@@ -118,7 +118,7 @@ fn snapshots_refreshes_and_watches_see_a_later_delete_in_a_gap() {
         let early = begin(client).await;
         early.set_serializable(true);
         write(client, 100..101, None).await.unwrap();
-        assert!(begin(client).await.scan_page(&queue()).await.unwrap().pairs.is_empty());
+        assert_eq!(begin(client).await.scan_page(&queue()).await.unwrap().pairs, []);
         assert!(passed(cluster).await > 200);
 
         let range = WatchRange::txn(b"j", b"k");

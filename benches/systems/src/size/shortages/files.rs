@@ -145,7 +145,7 @@ pub(super) fn flip_bits(folder: &Path, end: &str, one_in: usize) -> Result<()> {
             flip_bits(&path, end, one_in)?;
         } else if path.to_str().is_some_and(|name| name.ends_with(end)) {
             let mut bytes = std::fs::read(&path)?;
-            let used = bytes.chunks_exact_mut(BLOCK).filter(|block| block[AT] != 0);
+            let used = bytes.as_chunks_mut::<BLOCK>().0.iter_mut().filter(|block| block[AT] != 0);
             for block in used.step_by(one_in) {
                 block[AT] ^= 0x10;
                 flipped += 1;

@@ -35,7 +35,7 @@ impl Report<'_> {
         }
         let step = self.telling_step();
         let (limit, advice) = bottleneck::limit(step, self.plan);
-        let at = step.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
+        let at = step.rate.map_or_default(|rate| format!(" at {rate}/s"));
         writeln!(out, "limit{at}: {limit}\n{advice}")?;
         let processor = bottleneck::json(step, self.plan);
         let [client, stores] = ["client", "stores"].map(|side| {

@@ -79,7 +79,7 @@ fn plain_row(encoder: Encoder, pair: [&[u8]; 2], millis: Option<u64>, is_first: 
     let [key, value] = pair.map(|bytes| plain_field(encoder, bytes));
     let time = |lifetime| {
         let millis = millis.filter(|_| encoder.lifetime == lifetime);
-        millis.map(|millis| millis.to_string()).unwrap_or_default()
+        millis.map_or_default(|millis| millis.to_string())
     };
     let ttl = time(Lifetime::Ttl);
     let expiry = time(Lifetime::Expiry);

@@ -309,7 +309,7 @@ impl Replica {
 /// The keys that none of these replicas can read.
 pub(crate) fn lost_keys(replicas: &[Replica]) -> Vec<Keys> {
     let all: Vec<_> = replicas.iter().collect();
-    let parts = replicas.first().map(|first| divide(first, &all)).unwrap_or_default();
+    let parts = replicas.first().map_or_default(|first| divide(first, &all));
     parts.into_iter().filter(|(_, source)| source.is_none()).map(|(keys, _)| keys).collect()
 }
 

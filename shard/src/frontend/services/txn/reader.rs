@@ -98,21 +98,28 @@ impl Reader for MemoryReader<'_> {
         self.region.locks(look)
     }
 
-    async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, NotAtOnce> {
-        let value = match self.region.kept_lock(family, key) {
-            None => self.region.0.tree().get_cached(family, key).ok_or(NotAtOnce)?,
-            lock => lock,
+    fn get(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+    ) -> impl Future<Output = Result<Option<Value>, NotAtOnce>> {
+        let cached = match self.region.kept_lock(family, key) {
+            None => self.region.0.tree().get_cached(family, key),
+            lock => Some(lock),
         };
-        self.bytes.update(|bytes| bytes + value.as_deref().map_or(0, <[u8]>::len));
-        (self.bytes.get() <= FREE_BYTES).then_some(value).ok_or(NotAtOnce)
+        let affordable = cached.filter(|value| {
+            self.bytes.update(|bytes| bytes + value.as_deref().map_or(0, <[u8]>::len));
+            self.bytes.get() <= FREE_BYTES
+        });
+        std::future::ready(affordable.ok_or(NotAtOnce))
     }
 
-    async fn first(
+    fn first(
         &self,
         _: ColumnFamily,
         _: Range<&[u8]>,
-    ) -> Result<Option<Entry<Value>>, NotAtOnce> {
-        Err(NotAtOnce)
+    ) -> impl Future<Output = Result<Option<Entry<Value>>, NotAtOnce>> {
+        std::future::ready(Err(NotAtOnce))
     }
 
     fn scan(&self, _: ColumnFamily, _: Range<&[u8]>, _: bool) -> NotAtOnce {
@@ -124,8 +131,8 @@ impl Reader for MemoryReader<'_> {
 impl Cursor for NotAtOnce {
     type Error = Self;
 
-    async fn advance(&mut self) -> Result<bool, Self> {
-        Err(Self)
+    fn advance(&mut self) -> impl Future<Output = Result<bool, Self>> {
+        std::future::ready(Err(Self))
     }
 
     fn key(&self) -> &[u8] {
