@@ -34,15 +34,12 @@ use capnp_rpc::rpc_capnp::payload;
 use connection::{ReadKind, Response, Shared, Target, read_capability};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
-use pinion_runtime::{now, sleep, spawn};
+use pinion_runtime::{now, spawn, time};
 use pinion_security::{Access, Rights};
 use pinion_types::{ColumnFamily, ErrorCode};
 use std::cell::Cell;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::Duration;
 
 /// How much longer than the server's time this end waits, so that the server's own `timedOut`
@@ -238,14 +235,11 @@ impl Client {
     /// Asks for those of `Raw` and `Admin` that are due to this client.
     async fn with_interfaces(mut self) -> Result<Self, ClientError> {
         let (shared, rights) = (&self.handle.0, self.rights().clone());
-        let interface = |method, is_due: bool| {
-            let target = Target { interface: PINION, method, read: read_capability };
-            is_due.then(|| shared.call(self.pinion, target, MESSAGE_WORDS, |_| {})).transpose()
-        };
+        let interface = |method, is_due: bool| is_due.then(|| self.ask_for(method)).transpose();
         let raw = interface(PINION_RAW, rights.has_any(Access::Read))?;
         let admin = interface(PINION_ADMIN, rights != Rights::Anonymous)?;
-        let limits = shared.call(self.pinion, batches::LIMITS, MESSAGE_WORDS, |_| {})?;
-        self.batch_bytes_max = batches::check_limits(&limits.await.and_then(answer))?;
+        let limits = shared.call(self.pinion, size::LIMITS, MESSAGE_WORDS, |_| {})?;
+        self.batch_bytes_max = batches::bytes_max(&limits.await.and_then(answer))?;
         shared.allow_bounds(self.pinion);
         for (slot, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
             if let Some(pending) = pending {
@@ -292,28 +286,27 @@ impl Client {
 
     /// Makes a call of the interface `TxnKv`.
     pub async fn ask_txn<C: Method<TxnKv>>(&self, call: &C) -> Result<C::Answer, ClientError> {
-        let txn = self.txn().await?;
+        let txn = self.interface(&self.txn, PINION_TXN).await?;
         if call.words() > size::UNCHECKED_WORDS_MAX {
             Box::pin(self.check_size(call)).await?;
         }
         let send = || begin(&self.handle.0, txn, call);
-        let pending = match txn_read_kind(C::NUMBER) {
-            Some(kind) => self.handle.0.read(kind, send)?,
-            None => send()?,
-        };
-        answer(self.wait(pending).await?)
+        answer(self.wait(self.handle.0.read(txn_read_kind(C::NUMBER), send)?).await?)
     }
 
-    /// The capability of the interface `TxnKv`.
-    async fn txn(&self) -> Result<u32, ClientError> {
-        if let Some(txn) = self.txn.get() {
-            return Ok(txn);
+    /// The capability that a method of the bootstrap object returns. `known` keeps it.
+    async fn interface(&self, known: &Cell<Option<u32>>, method: u16) -> Result<u32, ClientError> {
+        if let Some(interface) = known.get() {
+            return Ok(interface);
         }
-        let target = Target { interface: PINION, method: PINION_TXN, read: read_capability };
-        let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
-        let txn = capability(self.wait(pending).await?)?;
-        self.txn.set(Some(txn));
-        Ok(txn)
+        let interface = capability(self.wait(self.ask_for(method)?).await?)?;
+        known.set(Some(interface));
+        Ok(interface)
+    }
+
+    fn ask_for(&self, method: u16) -> Result<Pending, ClientError> {
+        let target = Target { interface: PINION, method, read: read_capability };
+        self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})
     }
 
     /// Does any raw call. A batch that is to be one whole has operations of one kind, one family
@@ -329,17 +322,13 @@ impl Client {
         let now = now();
         let deadline = request.deadline.or_else(|| self.timeout.map(|timeout| now + timeout));
         let timeout = deadline.map(|deadline| deadline.since(now));
-        let target = raw_target(method);
+        let target = Target { interface: RAW, method: method.number(), read: read_raw };
         let send = || {
             self.handle.0.call(self.raw, target, request_words(request), |params| {
                 write_request(method, request, timeout, params);
             })
         };
-        let pending = match read_kind(&request.call) {
-            Some(kind) => self.handle.0.read(kind, send)?,
-            None => send()?,
-        };
-        match self.wait(pending).await? {
+        match self.wait(self.handle.0.read(read_kind(&request.call), send)?).await? {
             Response::Raw(reply) => check_results(&request.call, &reply).map(|()| reply),
             other => Err(mismatch(&other)),
         }
@@ -363,15 +352,7 @@ impl Client {
 
     async fn wait(&self, pending: Pending) -> Result<Response, ClientError> {
         let Some(timeout) = self.timeout else { return pending.await };
-        let mut pending = pin!(pending);
-        let mut timer = pin!(sleep(timeout + GRACE));
-        std::future::poll_fn(|context| match pending.as_mut().poll(context) {
-            Poll::Ready(reply) => Poll::Ready(reply),
-            Poll::Pending => {
-                timer.as_mut().poll(context).map(|()| Err(ClientError::TimedOut(timeout)))
-            }
-        })
-        .await
+        time::timeout(timeout + GRACE, pending).await.unwrap_or(Err(ClientError::TimedOut(timeout)))
     }
 }
 
@@ -437,17 +418,9 @@ fn begin<I: Interface, C: Method<I>>(
     capability: u32,
     call: &C,
 ) -> Result<Pending, ClientError> {
-    let target = target_of::<I, C>();
+    let target = Target { interface: I::ID, method: C::NUMBER, read: read_results::<C::Answer> };
     let words = MESSAGE_WORDS + call.words();
     shared.call(capability, target, words, |params| call.write(params.init_as()))
-}
-
-fn target_of<I: Interface, C: Method<I>>() -> Target {
-    Target { interface: I::ID, method: C::NUMBER, read: read_results::<C::Answer> }
-}
-
-fn raw_target(method: RawMethod) -> Target {
-    Target { interface: RAW, method: method.number(), read: read_raw }
 }
 
 fn read_results<A: Answer>(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {

@@ -5,31 +5,23 @@ use super::{Client, ClientError, answer, check_count, read_results};
 use crate::calls::raw::answer::read_done;
 use crate::calls::raw::{OperationBatch, OperationBatchAnswer};
 use crate::calls::txn::{CommandBatch, CommandResult};
-use crate::connection::methods::{PINION, PINION_LIMITS, RAW, RAW_EACH, RAW_OUTCOME};
-use crate::generated::{pinion_capnp, raw_capnp};
+use crate::connection::methods::{RAW, RAW_EACH, RAW_OUTCOME};
+use crate::generated::raw_capnp;
 use crate::interface::{Call, MESSAGE_WORDS};
 use crate::{Refusal, Ticket};
 use capnp_rpc::rpc_capnp::payload;
 
-pub(super) const LIMITS: Target =
-    Target { interface: PINION, method: PINION_LIMITS, read: read_limits };
 const EACH: Target =
     Target { interface: RAW, method: RAW_EACH, read: read_results::<OperationBatchAnswer> };
 const OUTCOME: Target = Target { interface: RAW, method: RAW_OUTCOME, read: read_outcome };
 
-/// What a store's answer to `limits` means for its client.
-pub(super) struct StoreLimits {
-    batch_bytes_max: usize,
-    bounds_answers: bool,
-}
-
-/// Refuses a store before release 0.4.0. Returns how many bytes a batch may have.
-pub(super) fn check_limits(
-    limits: &Result<StoreLimits, ClientError>,
-) -> Result<usize, ClientError> {
-    match limits {
-        Ok(StoreLimits { batch_bytes_max, bounds_answers: true }) => Ok(*batch_bytes_max),
-        Ok(_) | Err(ClientError::Unimplemented(_)) => Err(ClientError::Unimplemented(format!(
+/// How many bytes the parts of a batch may have, by a store's answer to `limits`. Refuses a store
+/// before release 0.4.0.
+pub(super) fn bytes_max(limit: &Result<usize, ClientError>) -> Result<usize, ClientError> {
+    match limit {
+        // The sizes of parts are estimates, so they get half of a message.
+        Ok(message_bytes_max) => Ok((message_bytes_max / 2).min(OperationBatch::BYTES_MAX)),
+        Err(ClientError::Unimplemented(_)) => Err(ClientError::Unimplemented(format!(
             "the store is too old for a client of version {}: upgrade it",
             env!("CARGO_PKG_VERSION")
         ))),
@@ -54,12 +46,11 @@ impl Client {
         }
         let words = MESSAGE_WORDS + call.words();
         let send = || shared.call(self.raw, EACH, words, |params| call.write(params.init_as()));
-        let pending = match call.is_write() {
-            false => shared.read(ReadKind::Repeatable, send)?,
-            true if call.is_batch => shared.read(ReadKind::SmallWithWrites, send)?,
-            true => send()?,
+        let kind = match call.is_write() {
+            false => Some(ReadKind::Repeatable),
+            true => call.is_batch.then_some(ReadKind::SmallWithWrites),
         };
-        let answer: OperationBatchAnswer = answer(self.wait(pending).await?)?;
+        let answer: OperationBatchAnswer = answer(self.wait(shared.read(kind, send)?).await?)?;
         check_count(count, answer.progress.len()).map(|()| answer)
     }
 
@@ -92,17 +83,6 @@ impl Client {
         let results = self.ask_txn(call).await?;
         check_count(count, results.len()).map(|()| results)
     }
-}
-
-/// Reads how many bytes the parts of a batch may have. Their sizes are estimates, so they get half
-/// of a message.
-fn read_limits(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
-    let limits: pinion_capnp::pinion::limits_results::Reader<'_> =
-        payload.get_content().get_as()?;
-    let bytes = usize::try_from(limits.get_message_bytes_max() / 2).unwrap_or(usize::MAX);
-    let batch_bytes_max = bytes.min(OperationBatch::BYTES_MAX);
-    let bounds_answers = limits.get_bounds_answers();
-    Ok(Response::Answer(Box::new(StoreLimits { batch_bytes_max, bounds_answers })))
 }
 
 /// Reads a refusal as data, so that it differs from a failure of the call that asked.

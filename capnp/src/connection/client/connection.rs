@@ -39,8 +39,6 @@ pub enum Response {
     Raw(RawReply),
     /// A capability.
     Capability(u32),
-    /// Pairs that a bulk load wrote.
-    Loaded(u64),
     /// Any other call's answer.
     Answer(Box<dyn Any>),
 }

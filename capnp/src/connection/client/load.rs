@@ -1,7 +1,7 @@
 //! A stream of writes from this end.
 
 use super::connection::{Pending, Response, Target};
-use super::{ClientError, Handle, mismatch};
+use super::{ClientError, Handle, answer};
 use crate::Operations;
 use crate::calls::raw::request::write_pairs;
 use crate::connection::methods::{LOADER, LOADER_DONE, LOADER_PUT};
@@ -17,14 +17,17 @@ use std::rc::Rc;
 /// Bytes of chunks that may be on their way: enough to keep a server's disk busy.
 const WINDOW_BYTES: usize = 4 << 20;
 
-const PUT: Target =
-    Target { interface: LOADER, method: LOADER_PUT, read: |_, _| Ok(Response::Loaded(0)) };
+const PUT: Target = Target {
+    interface: LOADER,
+    method: LOADER_PUT,
+    read: |_, _| Ok(Response::Answer(Box::new(()))),
+};
 const DONE: Target = Target { interface: LOADER, method: LOADER_DONE, read: read_done };
 
 /// How many pairs were written, or why the load ended early.
 fn read_done(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     match payload.get_content().get_as::<load_answer::Reader<'_>>()?.which()? {
-        load_answer::Pairs(pairs) => Ok(Response::Loaded(pairs)),
+        load_answer::Pairs(pairs) => Ok(Response::Answer(Box::new(pairs))),
         load_answer::Error(error) => Err(read_error(error?)?.into()),
     }
 }
@@ -74,10 +77,7 @@ impl BulkLoad {
         while self.window_bytes > 0 {
             let _ = self.take_one().await;
         }
-        match pending.await? {
-            Response::Loaded(pairs) => Ok(pairs),
-            other => Err(mismatch(&other)),
-        }
+        answer(pending.await?)
     }
 
     async fn take_one(&mut self) -> Result<(), ClientError> {

@@ -1,10 +1,10 @@
 //! Server transactions from this end, with promise pipelining.
 
 use super::connection::{Pending, Response, Target, read_capability};
-use super::{Client, ClientError, answer, capability};
+use super::{Client, ClientError, answer};
 use crate::calls::txn::server_txn::wire::{BEGIN, ResultsKind, TRANSACTION, TXN};
 use crate::calls::txn::server_txn::{Begin, ServerTxnResult, Single, Step};
-use crate::connection::methods::{PINION, PINION_HOST};
+use crate::connection::methods::PINION_HOST;
 use crate::interface::MESSAGE_WORDS;
 use capnp_rpc::rpc_capnp::payload;
 use std::cell::OnceCell;
@@ -28,16 +28,7 @@ pub struct RemoteTransaction {
 impl Client {
     /// Asks for the store's interface `Txn`.
     pub async fn host(&self) -> Result<RemoteHost, ClientError> {
-        let capability = match self.host.get() {
-            Some(host) => host,
-            None => {
-                let target =
-                    Target { interface: PINION, method: PINION_HOST, read: read_capability };
-                let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
-                capability(self.wait(pending).await?)?
-            }
-        };
-        self.host.set(Some(capability));
+        let capability = self.interface(&self.host, PINION_HOST).await?;
         Ok(RemoteHost { client: self.clone(), capability })
     }
 }

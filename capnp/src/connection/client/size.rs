@@ -14,12 +14,13 @@ use pinion_types::Oversized;
 /// Words of a call that is sent without a question for the limit: 2 MiB.
 pub(super) const UNCHECKED_WORDS_MAX: usize = (2 << 20) / 8;
 
-const LIMIT: Target = Target { interface: PINION, method: PINION_LIMITS, read: read_limit };
+pub(super) const LIMITS: Target =
+    Target { interface: PINION, method: PINION_LIMITS, read: read_limit };
 
 impl Client {
     /// Asks how large a message may be.
     pub async fn message_bytes_max(&self) -> Result<usize, ClientError> {
-        let pending = self.handle.0.call(self.pinion, LIMIT, MESSAGE_WORDS, |_| {})?;
+        let pending = self.handle.0.call(self.pinion, LIMITS, MESSAGE_WORDS, |_| {})?;
         answer(self.wait(pending).await?)
     }
 
@@ -41,8 +42,12 @@ impl Client {
     }
 }
 
+/// Reads how large a message may be. A store before release 0.4.0 cannot bound its answers.
 fn read_limit(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     let limits: limits_results::Reader<'_> = payload.get_content().get_as()?;
+    if !limits.get_bounds_answers() {
+        return Err(ClientError::Unimplemented("boundAnswers".to_owned()));
+    }
     let bytes = usize::try_from(limits.get_message_bytes_max()).unwrap_or(usize::MAX);
     Ok(Response::Answer(Box::new(bytes)))
 }

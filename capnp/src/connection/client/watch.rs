@@ -1,30 +1,17 @@
 //! Calls of the interface `Watch` from this end.
 
-use super::connection::{ReadKind, Target, read_capability};
-use super::{Client, ClientError, answer, begin, capability};
+use super::connection::ReadKind;
+use super::{Client, ClientError, answer, begin};
 use crate::calls::watch::{ReadPieces, Watch};
-use crate::connection::methods::{PINION, PINION_WATCH};
-use crate::interface::{MESSAGE_WORDS, Method};
+use crate::connection::methods::PINION_WATCH;
+use crate::interface::Method;
 
 impl Client {
     /// Makes a call of the interface `Watch`. Dropping the future cancels it.
     pub async fn ask_watch<C: Method<Watch>>(&self, call: &C) -> Result<C::Answer, ClientError> {
-        let watch = match self.watch.get() {
-            Some(watch) => watch,
-            None => {
-                let target =
-                    Target { interface: PINION, method: PINION_WATCH, read: read_capability };
-                let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
-                capability(self.wait(pending).await?)?
-            }
-        };
-        self.watch.set(Some(watch));
+        let watch = self.interface(&self.watch, PINION_WATCH).await?;
+        let is_read = C::NUMBER == <ReadPieces as Method<Watch>>::NUMBER;
         let send = || begin(&self.handle.0, watch, call);
-        let pending = if C::NUMBER == <ReadPieces as Method<Watch>>::NUMBER {
-            self.handle.0.read(ReadKind::Repeatable, send)?
-        } else {
-            send()?
-        };
-        answer(self.wait(pending).await?)
+        answer(self.wait(self.handle.0.read(is_read.then_some(ReadKind::Repeatable), send)?).await?)
     }
 }

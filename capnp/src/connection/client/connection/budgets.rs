@@ -79,13 +79,14 @@ impl Shared {
         self.0.borrow_mut().budgets.pinion = Some(pinion);
     }
 
-    /// Lets `send` make a call whose answer has values, within the current scope.
+    /// Lets `send` make a call within the current scope. It has a `kind` if its answer has values.
     #[inline]
     pub(in crate::connection::client) fn read(
         &self,
-        kind: ReadKind,
+        kind: Option<ReadKind>,
         send: impl FnOnce() -> Result<Pending, ClientError>,
     ) -> Result<Pending, ClientError> {
+        let Some(kind) = kind else { return send() };
         let is_scoped =
             Scope::limit() > 0 || (kind != ReadKind::Small && self.0.borrow().budgets.limit > 0);
         let read = if is_scoped { self.0.borrow_mut().prepare_read(kind)? } else { None };
