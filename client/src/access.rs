@@ -25,9 +25,7 @@ impl Cluster {
     /// Changes users, roles, tokens, limits or quotas, and returns all of them. The change then
     /// holds on every store that the leader of the system region reaches.
     pub async fn change_access(&self, change: Change) -> Result<Table, Error> {
-        let (is_change, call) = (!matches!(change, Change::None), ChangeAccess(change));
-        let ask = async |connection: &Connection| connection.ask(&call).await;
-        self.change_at_system_region(is_change, ask).await
+        self.administer(!matches!(change, Change::None), &ChangeAccess(change)).await
     }
 
     /// Who this client is, and what it may do.

@@ -129,13 +129,7 @@ impl Cluster {
     /// does that knows most.
     pub async fn regions(&self) -> Result<Vec<RegionInfo>, Error> {
         self.learn_stores().await;
-        let mut retry = self.retry();
-        loop {
-            match self.look_up_all().await {
-                Ok(regions) => return Ok(regions),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+        self.retry().run(async |_| self.look_up_all().await).await
     }
 
     /// Every region that any store in reach has.
@@ -177,26 +171,15 @@ impl Cluster {
 
     /// The region that a raw key is in, as its leader has it.
     pub async fn region(&self, key: &[u8]) -> Result<RegionInfo, Error> {
-        let stored = Zone::Raw.stored(key);
-        let mut retry = self.retry();
-        loop {
-            let outcome = match self.locate(&stored).await {
-                Ok(entry) => {
-                    let call = async |connection: &Connection| {
-                        let info = connection
-                            .ask(&admin::FindRegion { stored_key: stored.clone() })
-                            .await?;
-                        of_leader(entry.region.id, info).map_err(ClientError::Refused)
-                    };
-                    self.at_leader(&entry, false, &retry, call).await
-                }
-                Err(failure) => Err(failure),
+        let call = admin::FindRegion { stored_key: Zone::Raw.stored(key) };
+        let make_try = async |retry: &Retry| {
+            let entry = self.locate(&call.stored_key).await?;
+            let ask = async |connection: &Connection| {
+                Ok(of_leader(entry.region.id, connection.ask(&call).await?)?)
             };
-            match outcome {
-                Ok(info) => return Ok(info),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+            self.at_leader(&entry, false, retry, ask).await
+        };
+        self.retry().run(make_try).await
     }
 
     /// Splits regions at raw keys; see [`Self::split_in`].
@@ -217,13 +200,10 @@ impl Cluster {
             return Err(Refusal::invalid("a split takes a key at least").into());
         }
         while !rest.is_empty() {
-            match self.split_region(zone, &rest, &retry).await {
-                Ok((done, regions)) => {
-                    rest.drain(..done);
-                    made.extend(regions.into_iter().map(|info| (info.region.id, info)));
-                }
-                Err(failure) => retry.after(failure).await?,
-            }
+            let make_try = async |retry: &Retry| self.split_region(zone, &rest, retry).await;
+            let (done, regions) = retry.run(make_try).await?;
+            rest.drain(..done);
+            made.extend(regions.into_iter().map(|info| (info.region.id, info)));
         }
         let mut made: Vec<_> = made.into_values().collect();
         made.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
@@ -276,26 +256,18 @@ impl Cluster {
         let call = async |connection: &Connection| {
             connection.ask(&admin::TransferLeader { region, to }).await
         };
-        let mut retry = Retry::new(self.options.call_timeout);
-        loop {
-            let failure = match self.entry_of(region).await? {
-                Ok(entry) => {
-                    let asked = entry.target(retry.tries);
-                    match self.at_leader(&entry, true, &retry, call).await {
-                        Ok(()) if asked == Some(to) => return Ok(()),
-                        // Only the new leader can confirm that it serves.
-                        Ok(()) => {
-                            entry.set_leader(to);
-                            let refusal = Refusal::NotLeader { region, leader: None };
-                            Failure::Again(refusal.into(), Pause::Growing)
-                        }
-                        Err(failure) => failure,
-                    }
-                }
-                Err(failure) => failure,
-            };
-            retry.after(failure).await?;
-        }
+        let make_try = async |retry: &Retry| {
+            let entry = self.entry_of(region).await?;
+            let asked = entry.target(retry.tries);
+            self.at_leader(&entry, true, retry, call).await?;
+            if asked == Some(to) {
+                return Ok(());
+            }
+            // Only the new leader can confirm that it serves.
+            entry.set_leader(to);
+            Err(Failure::Again(Refusal::NotLeader { region, leader: None }.into(), Pause::Growing))
+        };
+        self.retry().run(make_try).await
     }
 
     /// Takes a store out of the cluster: its peers move to other stores, as far as there are any. A
@@ -305,7 +277,7 @@ impl Cluster {
         self.check_removal(store).await?;
         let leave = admin::Announce { store, leaves: true, ..Default::default() };
         // Asked twice, it is done once.
-        self.change_at_system_region(true, async |connection| connection.ask(&leave).await).await
+        self.administer(true, &leave).await
     }
 
     /// Fails if the store is unknown, or if no other store of the cluster answers. Clients have no
@@ -328,51 +300,40 @@ impl Cluster {
 
     /// How the timestamp oracle stands.
     pub async fn timestamp_oracle(&self) -> Result<OracleState, Error> {
-        self.at_system_region(async |connection| connection.ask(&admin::AskOracle).await).await
+        self.administer(false, &admin::AskOracle).await
     }
 
     /// What the scheduler knows of the stores, what is wrong with regions, and what it does.
     pub async fn scheduler(&self) -> Result<SchedulerState, Error> {
-        self.at_system_region(async |connection| connection.ask(&admin::AskScheduler).await).await
+        self.administer(false, &admin::AskScheduler).await
     }
 
     /// Why a region is where it is.
     pub async fn explain_region(&self, region: RegionId) -> Result<Explained, Error> {
-        let call = admin::ExplainRegion(region);
-        self.at_system_region(async |connection| connection.ask(&call).await).await
+        self.administer(false, &admin::ExplainRegion(region)).await
     }
 
     /// Moves all replicas of a store to other stores, or ends that. The answer says what is still
     /// there.
     pub async fn drain_store(&self, call: DrainStore) -> Result<Drain, Error> {
-        self.change_at_system_region(!call.dry_run, async |connection| connection.ask(&call).await)
-            .await
+        self.administer(!call.dry_run, &call).await
     }
 
     /// Changes a setting of the scheduler, if one is named. All of them.
     pub async fn settings(&self, change: ChangeSetting) -> Result<Vec<SettingState>, Error> {
-        self.change_at_system_region(!change.name.is_empty(), async |connection| {
-            connection.ask(&change).await
-        })
-        .await
+        self.administer(!change.name.is_empty(), &change).await
     }
 
     /// Changes the scheduler's rules for ranges of keys, if that is asked for. All of them. Regions
     /// have to be split where a rule begins or ends: see [`Self::split_in`].
     pub async fn rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Error> {
-        self.change_at_system_region(!matches!(change, ChangeRules::None), async |connection| {
-            connection.ask(&change).await
-        })
-        .await
+        self.administer(!matches!(change, ChangeRules::None), &change).await
     }
 
     /// Sets the options of a rule, if one is named. Returns those of all rules. A rule keeps its
     /// options until it is removed.
     pub async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Error> {
-        self.change_at_system_region(!options.name.is_empty(), async |connection| {
-            connection.ask(&options).await
-        })
-        .await
+        self.administer(!options.name.is_empty(), &options).await
     }
 
     /// The rules, and the stores that have to meet them: see [`RuleCheck::unmet`].
@@ -392,21 +353,19 @@ impl Cluster {
 
     /// Says where a store stands. Voters of a region are kept apart by it.
     pub async fn label_store(&self, call: LabelStore) -> Result<(), Error> {
-        self.change_at_system_region(true, async |connection| connection.ask(&call).await).await
+        self.administer(true, &call).await
     }
 
     /// Ends what the scheduler does with a region.
     pub async fn cancel_operator(&self, region: RegionId) -> Result<(), Error> {
-        let call = admin::CancelOperator(region);
-        self.change_at_system_region(true, async |connection| connection.ask(&call).await).await
+        self.administer(true, &admin::CancelOperator(region)).await
     }
 
     /// Spreads the regions of a range of keys over the stores, or only says how they are spread. It
     /// goes on for some time after the answer; if the scheduler moves to another store meanwhile,
     /// it ends early.
     pub async fn scatter(&self, call: Scatter) -> Result<Spread, Error> {
-        self.change_at_system_region(!call.dry_run, async |connection| connection.ask(&call).await)
-            .await
+        self.administer(!call.dry_run, &call).await
     }
 
     /// Fails if a change would, and changes nothing. About how many regions would move because of
@@ -424,25 +383,33 @@ impl Cluster {
         }
     }
 
+    /// Makes a call of `Admin` at the system region; see [`Self::change_at_system_region`].
+    pub(crate) async fn administer<C: Method<admin::Admin>>(
+        &self,
+        is_change: bool,
+        call: &C,
+    ) -> Result<C::Answer, Error> {
+        self.change_at_system_region(is_change, async |it| it.ask(call).await).await
+    }
+
     /// Has the leader of the system region do something that may be done twice.
     pub(crate) async fn at_system_region<T>(
         &self,
         call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
-        let mut retry = self.retry();
-        loop {
-            let outcome = match self.locate(&[Zone::System.prefix()]).await {
-                Ok(entry) => {
-                    let call = async |connection: &Connection| call(connection).await;
-                    self.at_leader(&entry, false, &retry, call).await
-                }
-                Err(failure) => Err(failure),
-            };
-            match outcome {
-                Ok(value) => return Ok(value),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+        self.at_leader_of(&[Zone::System.prefix()], call).await
+    }
+
+    /// The same at the region of a stored key.
+    pub(crate) async fn at_leader_of<T>(
+        &self,
+        stored: &[u8],
+        call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
+    ) -> Result<T, Error> {
+        let make_try = async |retry: &Retry| {
+            self.at_leader(&self.locate(stored).await?, false, retry, &call).await
+        };
+        self.retry().run(make_try).await
     }
 
     /// Has a region's leader do something.
@@ -452,33 +419,21 @@ impl Cluster {
         timeout: Duration,
         call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
-        let mut retry = Retry::new(timeout);
-        loop {
-            let outcome = match self.entry_of(region).await? {
-                Ok(entry) => {
-                    let call = async |connection: &Connection| call(connection).await;
-                    self.at_leader(&entry, true, &retry, call).await
-                }
-                Err(failure) => Err(failure),
-            };
-            match outcome {
-                Ok(value) => return Ok(value),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+        let make_try = async |retry: &Retry| {
+            self.at_leader(&self.entry_of(region).await?, true, retry, &call).await
+        };
+        Retry::new(timeout).run(make_try).await
     }
 
     #[compiled_once(?Send)]
-    async fn entry_of(&self, region: RegionId) -> Result<Result<Rc<Entry>, Failure>, Error> {
+    async fn entry_of(&self, region: RegionId) -> Result<Rc<Entry>, Failure> {
         let found = self.known.cache.borrow().of(region);
         if let Some(entry) = found {
-            return Ok(Ok(entry));
+            return Ok(entry);
         }
-        if let Err(failure) = self.look_up_all().await {
-            return Ok(Err(failure));
-        }
+        self.look_up_all().await?;
         let found = self.known.cache.borrow().of(region);
-        found.map(Ok).ok_or(Error::NoSuchRegion(region))
+        found.ok_or(Failure::Final(Error::NoSuchRegion(region)))
     }
 }
 

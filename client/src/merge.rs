@@ -65,9 +65,7 @@ impl Cluster {
     ) -> Result<Vec<Option<SplitCause>>, Error> {
         let mut causes = Vec::new();
         for regions in regions.chunks(BorderCauses::REGIONS_MAX as usize) {
-            let call = BorderCauses::new(regions, set);
-            let ask = async |connection: &Connection| connection.ask(&call).await;
-            causes.extend(self.change_at_system_region(set.is_some(), ask).await?);
+            causes.extend(self.administer(set.is_some(), &BorderCauses::new(regions, set)).await?);
         }
         Ok(causes)
     }

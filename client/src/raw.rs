@@ -138,12 +138,9 @@ impl Cluster {
             handover.as_ref().map_or_else(|| self.retry(), |it| Retry::since(timeout, it.begun));
         let stored = Zone::Raw.stored(call.first_key());
         let mut request = RawRequest::new(call);
-        loop {
-            match self.try_key(&stored, &mut request, &retry, handover.take()).await {
-                Ok(reply) => return Ok(reply),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+        retry
+            .run(async |retry| self.try_key(&stored, &mut request, retry, handover.take()).await)
+            .await
     }
 
     async fn try_key(

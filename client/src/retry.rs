@@ -161,6 +161,19 @@ impl Retry {
         self.doubts.set(self.doubts.get().saturating_sub(1));
     }
 
+    /// Makes tries until one succeeds, or the call is over.
+    pub(crate) async fn run<T>(
+        &mut self,
+        mut make_try: impl AsyncFnMut(&Self) -> Result<T, Failure>,
+    ) -> Result<T, Error> {
+        loop {
+            match make_try(self).await {
+                Ok(value) => return Ok(value),
+                Err(failure) => self.after(failure).await?,
+            }
+        }
+    }
+
     /// Waits until the next try is due; an error ends the call.
     #[compiled_once(?Send)]
     pub(crate) async fn after(&mut self, failure: Failure) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! Estimates of how much ranges of keys hold.
 
 use crate::handle::handles;
-use crate::retry::{Failure, Pause};
+use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error, Refusal};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{AskUsage, Usage, UsageReport};
@@ -53,13 +53,10 @@ impl Cluster {
             });
             let rest = ranges.split_off(fitting.count().max(1));
             let call = AskUsage { ranges, ..asked };
-            let mut retry = self.retry();
-            let mut report = loop {
-                match self.try_usage(&call, retry.deadline).await {
-                    Ok(report) => break report,
-                    Err(error) => retry.after(failure_of(error)).await?,
-                }
+            let make_try = async |retry: &Retry| {
+                self.try_usage(&call, retry.deadline).await.map_err(failure_of)
             };
+            let mut report = self.retry().run(make_try).await?;
             all.ranges.append(&mut report.ranges);
             all.samples.append(&mut report.samples);
             if all.missing.is_empty() {

@@ -27,20 +27,8 @@ impl Cluster {
             let opened = connection.ask(&call).await?;
             Ok((connection.clone(), opened))
         };
-        let mut retry = self.retry();
-        loop {
-            let outcome = match self.locate(&stored).await {
-                Ok(entry) => self.at_leader(&entry, false, &retry, &open).await,
-                Err(failure) => Err(failure),
-            };
-            match outcome {
-                Ok((connection, opened)) => {
-                    let cluster = self.clone();
-                    return Ok(RawCursor { cluster, connection, opened, page: Some(0) });
-                }
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+        let (connection, opened) = self.at_leader_of(&stored, open).await?;
+        Ok(RawCursor { cluster: self.clone(), connection, opened, page: Some(0) })
     }
 }
 

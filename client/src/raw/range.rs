@@ -1,9 +1,10 @@
 //! Calls for a range of keys: region after region.
 
+use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::holding::NextRegion;
 use crate::raw::mismatch;
-use crate::retry::Failure;
+use crate::retry::{Failure, Pause, Retry};
 use crate::windows::Beginning;
 use crate::{ClientError, ColumnFamily, Error, Page, Refusal, Scan};
 use pinion_capnp::txn::RegionLocator;
@@ -36,21 +37,16 @@ impl Cluster {
         let (mut page, begun) = (Page::default(), pinion_runtime::now());
         let bytes_max = scan.bytes_max;
         while scan.limit > 0 {
-            let got =
-                match self.next_region(page.pairs.size_bytes(), || Some(locator_of(&scan)), &retry)
-                {
-                    NextRegion::AsUsual => {
-                        Some(self.scan_region_within(&scan, with_ttls, &mut retry).await?)
-                    }
-                    NextRegion::Briefly(mut retry) => match self
-                        .scan_region_within(&scan, with_ttls, &mut retry)
-                        .await
-                    {
-                        Err(error @ Error::Failed(ClientError::NoRoom(_))) => return Err(error),
-                        got => got.ok(),
-                    },
-                    NextRegion::Later => None,
-                };
+            let make_try = async |retry: &Retry| self.scan_region(&scan, with_ttls, retry).await;
+            let locator = || Some(locator_of(&scan));
+            let got = match self.next_region(page.pairs.size_bytes(), locator, &retry) {
+                NextRegion::AsUsual => Some(retry.run(make_try).await?),
+                NextRegion::Briefly(mut retry) => match retry.run(make_try).await {
+                    Err(error @ Error::Failed(ClientError::NoRoom(_))) => return Err(error),
+                    got => got.ok(),
+                },
+                NextRegion::Later => None,
+            };
             let Some((region, got)) = got else {
                 page.resume = Some(if scan.reverse { scan.end } else { scan.start });
                 return Ok(page);
@@ -78,27 +74,13 @@ impl Cluster {
         Ok(page)
     }
 
-    async fn scan_region_within(
-        &self,
-        scan: &Scan,
-        with_ttls: bool,
-        retry: &mut crate::retry::Retry,
-    ) -> Result<(Region, Page), Error> {
-        loop {
-            match self.scan_region(scan, with_ttls, retry).await {
-                Ok(got) => return Ok(got),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
-    }
-
     /// Scans the first region of the range, or the last when it goes backwards.
     #[compiled_once(?Send)]
     async fn scan_region(
         &self,
         scan: &Scan,
         with_ttls: bool,
-        retry: &crate::retry::Retry,
+        retry: &Retry,
     ) -> Result<(Region, Page), Failure> {
         let entry = match scan.reverse {
             true => self.locate_before(&stored_end(&scan.end)).await?,
@@ -123,10 +105,7 @@ impl Cluster {
     /// The region of the keys just before a stored key. Stores find regions by the keys in them, so
     /// that all are asked for where it is not known.
     #[compiled_once(?Send)]
-    pub(crate) async fn locate_before(
-        &self,
-        stored: &[u8],
-    ) -> Result<Rc<crate::cache::Entry>, Failure> {
+    pub(crate) async fn locate_before(&self, stored: &[u8]) -> Result<Rc<Entry>, Failure> {
         let found = self.known.cache.borrow().find_before(stored);
         if let Some(entry) = found {
             return Ok(entry);
@@ -134,7 +113,7 @@ impl Cluster {
         self.look_up_all().await?;
         let found = self.known.cache.borrow().find_before(stored);
         let missing = || Refusal::NoRegionForKey.into();
-        found.ok_or_else(|| Failure::Again(missing(), crate::retry::Pause::Growing))
+        found.ok_or_else(|| Failure::Again(missing(), Pause::Growing))
     }
 
     /// Removes every key of `[start, end)`, region by region; an empty end is no end. After an
@@ -170,7 +149,7 @@ impl Cluster {
     async fn delete_in_region(
         &self,
         range: &Scan,
-        retry: &crate::retry::Retry,
+        retry: &Retry,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let entry = self.locate(&Zone::Raw.stored(&range.start)).await?;
         let call = RawCall::DeleteRange {
@@ -203,13 +182,12 @@ impl Cluster {
         let mut range =
             Scan { family, start: start.to_vec(), end: end.to_vec(), ..Scan::default() };
         let mut retry = self.retry();
-        loop {
-            match self.delete_in_region(&range, &retry).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(next)) => (range.start, *regions) = (next, *regions + 1),
-                Err(failure) => retry.after(failure).await?,
-            }
+        while let Some(next) = retry.run(async |it| self.delete_in_region(&range, it).await).await?
+        {
+            range.start = next;
+            *regions += 1;
         }
+        Ok(())
     }
 }
 

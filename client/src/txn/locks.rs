@@ -8,7 +8,6 @@ use pinion_capnp::txn::ScanLocks;
 use pinion_txn::Key;
 use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Timestamp};
-use std::time::Duration;
 
 /// Locks of a page at most. Each has two keys.
 const PAGE_LOCKS_MAX: usize = 256;
@@ -51,20 +50,8 @@ impl Cluster {
             Key::new(&start).stored().to_vec()
         };
         let scan = ScanLocks { start, end: Vec::new(), started_before, limit: PAGE_LOCKS_MAX };
-        let mut retry = self.retry();
-        loop {
-            let answer = match self.locate(&stored).await {
-                Ok(entry) => {
-                    let header = self.txn_header(&entry, &retry, Duration::ZERO);
-                    self.try_txn(&entry, &retry, header, scan.clone()).await
-                }
-                Err(failure) => Err(failure),
-            };
-            match answer {
-                Ok(Ok(page)) => return Ok((page.locks, page.resume)),
-                Ok(Err(refusal)) => return Err(Error::from_txn(refusal)),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+        let page =
+            self.txn_at(&stored, &mut self.retry(), &scan).await?.map_err(Error::from_txn)?;
+        Ok((page.locks, page.resume))
     }
 }

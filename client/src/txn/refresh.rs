@@ -116,23 +116,18 @@ impl<'a> Refresh<'a> {
     async fn divide(&self, left: &mut ReadSet, retry: &mut Retry) -> Result<Vec<Piece>, Error> {
         let cluster = self.transaction.snapshot.cluster();
         let mut pieces = Vec::new();
-        while !left.keys.is_empty() {
-            match cluster.part_by_region(left.keys.iter().cloned().collect(), Key::stored).await {
-                Ok(parts) => {
-                    left.keys.clear();
-                    for (entry, keys) in parts {
-                        let piece = |keys: &[Key]| (entry.clone(), keys.to_vec(), None);
-                        pieces.extend(keys.chunks(KEYS_AT_ONCE_MAX).map(piece));
-                    }
-                }
-                Err(failure) => retry.after(failure).await?,
-            }
+        let keys = std::mem::take(&mut left.keys);
+        let divide = async |_: &Retry| {
+            cluster.part_by_region(keys.iter().cloned().collect(), Key::stored).await
+        };
+        for (entry, keys) in retry.run(divide).await? {
+            let piece = |keys: &[Key]| (entry.clone(), keys.to_vec(), None);
+            pieces.extend(keys.chunks(KEYS_AT_ONCE_MAX).map(piece));
         }
-        while let Some((start, _)) = left.ranges.last() {
-            match cluster.locate(Key::new(start).stored()).await {
-                Ok(entry) => pieces.push((entry, Vec::new(), left.ranges.pop())),
-                Err(failure) => retry.after(failure).await?,
-            }
+        while let Some(range) = left.ranges.pop() {
+            let start = Key::new(&range.0);
+            let entry = retry.run(async |_| cluster.locate(start.stored()).await).await?;
+            pieces.push((entry, Vec::new(), Some(range)));
         }
         Ok(pieces)
     }

@@ -67,19 +67,12 @@ impl Cluster {
         C: Clone,
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,
     {
-        loop {
-            let outcome = match self.locate(stored).await {
-                Err(failure) => Err(failure),
-                Ok(entry) => {
-                    let header = self.txn_header(&entry, retry, Duration::ZERO);
-                    self.try_txn(&entry, retry, header, command.clone()).await
-                }
-            };
-            match outcome {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
+        let make_try = async |retry: &Retry| {
+            let entry = self.locate(stored).await?;
+            let header = self.txn_header(&entry, retry, Duration::ZERO);
+            self.try_txn(&entry, retry, header, command.clone()).await
+        };
+        retry.run(make_try).await
     }
 
     /// Parts things by the regions of their stored keys. Their order within a region stays.

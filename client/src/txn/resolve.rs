@@ -143,13 +143,8 @@ impl Cluster {
         let mut commit_ts = lock.min_commit_ts;
         let mut left: Vec<Key> = secondaries.iter().map(|key| Key::new(key)).collect();
         while !left.is_empty() {
-            let parts = match self.part_by_region(left.clone(), Key::stored).await {
-                Ok(parts) => parts,
-                Err(failure) => {
-                    retry.after(failure).await?;
-                    continue;
-                }
-            };
+            let parts =
+                retry.run(async |_| self.part_by_region(left.clone(), Key::stored).await).await?;
             for (entry, keys) in parts {
                 let question =
                     CheckSecondaryLocks { start_ts: lock.start_ts, keys, reader: Some(reader) };

@@ -3,9 +3,11 @@
 use super::{Snapshot, TxnOptions};
 use crate::Error;
 use crate::cluster::Cluster;
+use crate::retry::Retry;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use pinion_capnp::Client as Connection;
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::{GcBarrier, GetSafePoints, SafePointsReport, TxnKv};
 use pinion_types::key::Zone;
@@ -79,24 +81,14 @@ impl Cluster {
         &self,
         call: &C,
     ) -> Result<C::Answer, Error> {
-        let mut retry = self.retry();
-        loop {
-            let outcome = match self.locate(&[Zone::System.prefix()]).await {
-                Err(failure) => Err(failure),
-                Ok(entry) => {
-                    let ask =
-                        async |connection: &pinion_capnp::Client| connection.ask_txn(call).await;
-                    self.at_leader(&entry, false, &retry, ask).await
-                }
-            };
-            match outcome {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => {
-                    // Who leads answers at once: the next store gets no more time than this one.
-                    retry.answered();
-                    retry.after(failure).await?;
-                }
-            }
-        }
+        let ask = async |connection: &Connection| connection.ask_txn(call).await;
+        let make_try = async |retry: &Retry| {
+            let entry = self.locate(&[Zone::System.prefix()]).await?;
+            self.at_leader(&entry, false, retry, ask).await
+        };
+        // Who leads answers at once: the next store gets no more time than this one.
+        self.retry()
+            .run(async |retry| make_try(retry).await.inspect_err(|_| retry.answered()))
+            .await
     }
 }
