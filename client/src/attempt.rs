@@ -72,6 +72,19 @@ impl Cluster {
         Some((store, self.known.stores.borrow().core_of(store, entry.region.id)))
     }
 
+    /// The region of a stored key and the store that leads it, if they are known without asking.
+    #[doc(hidden)]
+    pub fn known_leader(&self, stored: &[u8]) -> Option<(StoreId, Rc<Entry>)> {
+        let entry = self.known.cache.borrow().find(stored)?;
+        Some((entry.leader()?, entry))
+    }
+
+    /// The same with the core that leads it.
+    pub(crate) fn known_core(&self, stored: &[u8]) -> Option<((StoreId, CoreId), Rc<Entry>)> {
+        let entry = self.known.cache.borrow().find(stored)?;
+        Some((self.leading_core(&entry)?, entry))
+    }
+
     /// Tries a call at a region's leader.
     pub(crate) fn at_leader<T>(
         &self,

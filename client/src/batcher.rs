@@ -8,14 +8,13 @@ mod backoff;
 pub(crate) mod verdict;
 
 pub use crate::cache::Entry;
-pub use crate::raw::forwarded::UnfinishedOperation;
-pub use verdict::{Departure, Judge};
+pub use verdict::{Departure, Judge, UnfinishedOperation};
 
 use self::backoff::Backoff;
 use crate::Cluster;
-use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_runtime::{spawn, spawn_in_order};
 use pinion_types::small_map::SmallMap;
@@ -24,6 +23,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
@@ -65,9 +65,9 @@ pub struct Destination {
 }
 
 /// Parts with their completions.
-pub trait Batch: Any {
-    /// Sends the parts, and completes each of them.
-    fn send(self: Box<Self>, cluster: Cluster, to: Destination) -> LocalBoxFuture<'static, ()>;
+pub trait Batch: 'static {
+    /// Sends the parts, and completes each of them. It runs in the scope of its traffic class.
+    fn send(self, cluster: &Cluster, to: Destination) -> impl Future<Output = ()>;
 }
 
 /// The batches for the connections of a pool.
@@ -91,7 +91,9 @@ struct Queue {
 struct OpenBatch {
     to: Destination,
     cluster: Cluster,
-    batch: Box<dyn Batch>,
+    batch: Box<dyn Any>,
+    /// Knows the type of the batch.
+    send: fn(Self) -> LocalBoxFuture<'static, ()>,
 }
 
 /// The task's hold on the queue. An open batch keeps its batcher alive, so it must not outlive the
@@ -125,7 +127,11 @@ impl Cluster {
     ) -> Option<RefMut<'_, B>> {
         let batcher = &self.pool.batcher;
         let newest = RefMut::filter_map(batcher.queue.open.borrow_mut(), |open| {
-            open.iter_mut().rfind(|it| it.to == to)?.downcast().filter(|batch| takes(batch))
+            open.iter_mut()
+                .rfind(|it| it.to == to)?
+                .batch
+                .downcast_mut()
+                .filter(|batch| takes(batch))
         });
         if let Ok(batch) = newest {
             return Some(batch);
@@ -134,25 +140,23 @@ impl Cluster {
         if !batcher.may_batch(to) {
             return None;
         }
-        let batch = Box::new(new()?);
+        let batch = OpenBatch::new(self, to, new()?);
         batcher.wake();
-        let mut open = batcher.queue.open.borrow_mut();
-        open.push_back(OpenBatch { to, cluster: self.clone(), batch });
-        RefMut::filter_map(open, |open| open.back_mut()?.downcast()).ok()
+        let open = batcher.queue.open.borrow_mut();
+        RefMut::filter_map(open, |open| open.push_back_mut(batch).batch.downcast_mut()).ok()
     }
 
     /// Lets a complete batch leave ahead of the open ones.
-    pub(crate) fn send_first(&self, to: Destination, batch: Box<dyn Batch>) {
-        let batcher = &self.pool.batcher;
-        batcher.wake();
-        batcher.queue.open.borrow_mut().push_front(OpenBatch { to, cluster: self.clone(), batch });
+    pub(crate) fn send_first(&self, to: Destination, batch: impl Batch) {
+        self.pool.batcher.wake();
+        self.pool.batcher.queue.open.borrow_mut().push_front(OpenBatch::new(self, to, batch));
     }
 
     /// Sends some open batches at once, so that the caller's next call does not overtake them.
     #[doc(hidden)]
     pub fn send_now(&self, is_wanted: impl Fn(Destination) -> bool) {
         while let Some(open) = self.pool.batcher.queue.take(|it| is_wanted(it.to)) {
-            Scope::default().enter(|| spawn_in_order(open.send()));
+            Scope::default().enter(|| spawn_in_order((open.send)(open)));
         }
     }
 }
@@ -165,9 +169,8 @@ impl Batcher {
 
     /// Shows `look` the open batches of a type.
     pub(crate) fn for_each<B: Batch>(&self, mut look: impl FnMut(Destination, &B)) {
-        for open in &mut *self.queue.open.borrow_mut() {
-            let to = open.to;
-            open.downcast().into_iter().for_each(|batch| look(to, batch));
+        for open in &*self.queue.open.borrow() {
+            open.batch.downcast_ref().into_iter().for_each(|batch| look(open.to, batch));
         }
     }
 
@@ -176,12 +179,10 @@ impl Batcher {
         &self,
         mut is_wanted: impl FnMut(Destination, &B) -> bool,
     ) -> Option<(Destination, B)> {
-        let open = self.queue.take(|open| {
-            let to = open.to;
-            open.downcast().is_some_and(|batch| is_wanted(to, batch))
-        })?;
-        let batch: Box<dyn Any> = open.batch;
-        Some((open.to, *batch.downcast().ok()?))
+        let open = self
+            .queue
+            .take(|it| it.batch.downcast_ref().is_some_and(|batch| is_wanted(it.to, batch)))?;
+        Some((open.to, *open.batch.downcast().ok()?))
     }
 
     fn wake(&self) {
@@ -200,9 +201,9 @@ impl Drop for Batcher {
 }
 
 impl Queue {
-    fn take(&self, is_wanted: impl FnMut(&mut OpenBatch) -> bool) -> Option<OpenBatch> {
+    fn take(&self, is_wanted: impl FnMut(&OpenBatch) -> bool) -> Option<OpenBatch> {
         let mut open = self.open.borrow_mut();
-        let index = open.iter_mut().position(is_wanted)?;
+        let index = open.iter().position(is_wanted)?;
         open.remove(index)
     }
 
@@ -212,14 +213,13 @@ impl Queue {
 }
 
 impl OpenBatch {
-    #[inline]
-    fn downcast<B: Batch>(&mut self) -> Option<&mut B> {
-        let batch: &mut dyn Any = &mut *self.batch;
-        batch.downcast_mut()
-    }
-
-    fn send(self) -> LocalBoxFuture<'static, ()> {
-        self.batch.send(self.cluster, self.to)
+    fn new<B: Batch>(cluster: &Cluster, to: Destination, batch: B) -> Self {
+        let send = |Self { to, cluster, batch, .. }| {
+            let batch: Box<B> = batch.downcast().expect("a batch keeps its type");
+            async move { Scope::new(to.traffic_class).run(pin!(batch.send(&cluster, to))).await }
+                .boxed_local()
+        };
+        Self { to, cluster: cluster.clone(), batch: Box::new(batch), send }
     }
 }
 
@@ -229,7 +229,7 @@ impl Sender {
         // A batch stays open until it is sent, so `send_now` misses none.
         let send_oldest = async || {
             if let Some(open) = queue.take(|_| true) {
-                open.send().await;
+                (open.send)(open).await;
             }
         };
         let mut sending = FuturesUnordered::new();

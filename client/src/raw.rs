@@ -5,13 +5,12 @@ mod batch;
 pub(crate) mod batched;
 mod by_core;
 mod cursor;
-pub(crate) mod forwarded;
 mod range;
 
 pub use cursor::RawCursor;
 
 use self::batched::{Handover, Limit, Tried};
-use crate::batcher::verdict::Unfinished;
+use crate::batcher::verdict::{Unfinished, outcome_of_operations};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
@@ -166,8 +165,9 @@ impl Cluster {
             Some(Ok(value)) => RawReply::Value(value),
             Some(Err(handover)) => {
                 let Handover { unfinished, behind: _behind, .. } = *handover;
+                let settle = |it| Box::pin(self.settle(&entry, it, retry, outcome_of_operations));
                 let is_done = !matches!(unfinished, Unfinished::Untried)
-                    && Box::pin(self.settle_operations(&entry, unfinished, retry)).await?;
+                    && settle(unfinished).await?.is_some();
                 match is_done {
                     true => RawReply::Done,
                     false => self.try_raw(&entry, request, retry).await?,

@@ -72,8 +72,7 @@ impl Cluster {
 
     /// Admits a call for a key, if its leader is known and has capacity.
     pub(crate) fn admit_key_at_once(&self, key: &Key, beginning: Beginning) -> Option<Admitted> {
-        let entry = self.known.cache.borrow().find(key.stored())?;
-        self.admit_at_once(self.leading_core(&entry)?, beginning)
+        self.admit_at_once(self.known_core(key.stored())?.0, beginning)
     }
 
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {

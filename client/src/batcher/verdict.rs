@@ -8,7 +8,7 @@ use crate::cache::Entry;
 use crate::retry::{Failure, Pause, Retry};
 use crate::{Cluster, Error, OperationResult, Refusal};
 use futures_util::FutureExt as _;
-use pinion_capnp::raw::{OperationBatchAnswer, Progress};
+use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::txn::CommandResult;
 use pinion_capnp::{Client as Connection, ClientError, Ticket};
 use pinion_runtime::{Instant, now};
@@ -33,6 +33,9 @@ pub(crate) enum Unfinished {
     Pending(Destination, Connection, Ticket),
     Failed(Failure),
 }
+
+/// An operation that a gateway has forwarded, and that its batch has left without a result.
+pub struct UnfinishedOperation(Rc<Entry>, Unfinished);
 
 /// A batch that is about to leave.
 pub struct Departure<'r> {
@@ -99,14 +102,8 @@ impl Reply<CommandResult> {
 impl<'r> Departure<'r> {
     /// A batch without parts.
     pub fn new(to: Destination) -> Self {
-        Self {
-            to,
-            named: None,
-            parts: 0,
-            first_deadline: None,
-            last_deadline: Instant::default(),
-            retry: None,
-        }
+        let last_deadline = Instant::default();
+        Self { to, named: None, parts: 0, first_deadline: None, last_deadline, retry: None }
     }
 
     /// Notes parts, by their regions and their deadlines.
@@ -214,48 +211,28 @@ impl Cluster {
         }
     }
 
-    /// Waits for raw operations that are unfinished. Returns whether they are done. If not, they
-    /// have changed nothing.
-    pub(crate) async fn settle_operations(
+    /// Tries a batch whose parts nobody ends before its last deadline.
+    #[doc(hidden)]
+    pub async fn try_operations(
         &self,
-        entry: &Rc<Entry>,
-        unfinished: Unfinished,
-        retry: &Retry,
-    ) -> Result<bool, Failure> {
-        let ask = async |connection: &Connection, ticket| match connection.outcome(ticket).await {
-            // Another core has skipped them after the answer had left.
-            Err(ClientError::Refused(Refusal::ServerBusy { .. })) => Ok(None),
-            outcome => outcome.map(Some),
-        };
-        Ok(self.settle(entry, unfinished, retry, ask).await?.is_some())
+        departure: Departure<'_>,
+        call: &OperationBatch,
+    ) -> (Option<OperationBatchAnswer>, Judge<'_>) {
+        let send =
+            async |connection: &Connection, _: &Entry, _: &Retry| connection.each(call).await;
+        self.try_batch(departure, send, |_, _| None).await
     }
 
-    /// The same for a command of a transaction. `None` if it needs a call of its own.
-    pub(crate) async fn settle_command(
-        &self,
-        entry: &Rc<Entry>,
-        unfinished: Unfinished,
-        retry: &Retry,
-    ) -> Result<Option<CommandResult>, Failure> {
-        let ask = async |connection: &Connection, ticket: Ticket| match Reply::of_command(
-            connection.ask_txn(&ticket).await?,
-        ) {
-            Reply::Done(result) => Ok(Some(result)),
-            Reply::Refused(refusal) => Err(refusal.into()),
-            Reply::Skipped | Reply::Pending(_) => Ok(None),
-        };
-        self.settle(entry, unfinished, retry, ask).await
-    }
-
-    async fn settle<T>(
+    /// Waits for an unfinished part. `None` if it has changed nothing, and needs a call of its own.
+    /// `ask` is [`outcome_of_operations`] or [`outcome_of_command`].
+    pub(crate) async fn settle<T>(
         &self,
         entry: &Rc<Entry>,
         unfinished: Unfinished,
         retry: &Retry,
         ask: impl AsyncFnOnce(&Connection, Ticket) -> Result<Option<T>, ClientError>,
     ) -> Result<Option<T>, Failure> {
-        let (Destination { store, kind, traffic_class, .. }, connection, ticket) = match unfinished
-        {
+        let (to, connection, ticket) = match unfinished {
             Unfinished::Untried => return Ok(None),
             Unfinished::Failed(failure) => {
                 if matches!(failure, Failure::Again(ClientError::TimedOut(_), _)) {
@@ -265,6 +242,7 @@ impl Cluster {
             }
             Unfinished::Pending(to, connection, ticket) => (to, connection, ticket),
         };
+        let Destination { store, kind, traffic_class, .. } = to;
         let address = self.known.stores.borrow().first_address(store, entry.region.id);
         let asking = ask(&connection, ticket);
         let outcome = self.wait(entry, store, address, kind.is_write(), retry, asking).await;
@@ -274,7 +252,58 @@ impl Cluster {
     }
 }
 
+pub(crate) async fn outcome_of_operations(
+    connection: &Connection,
+    ticket: Ticket,
+) -> Result<Option<()>, ClientError> {
+    match connection.outcome(ticket).await {
+        // Another core has skipped them after the answer had left.
+        Err(ClientError::Refused(Refusal::ServerBusy { .. })) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+pub(crate) async fn outcome_of_command(
+    connection: &Connection,
+    ticket: Ticket,
+) -> Result<Option<CommandResult>, ClientError> {
+    match connection.ask_txn(&ticket).await? {
+        CommandResult::Refused(refusal) => Err(refusal.into()),
+        CommandResult::Skipped | CommandResult::Pending(_) => Ok(None),
+        result => Ok(Some(result)),
+    }
+}
+
+impl UnfinishedOperation {
+    /// Returns whether a write is done. If not, it has changed nothing.
+    ///
+    /// # Errors
+    /// If it may be done.
+    pub async fn settle(self, cluster: &Cluster, deadline: Instant) -> Result<bool, Error> {
+        let retry = Retry::until(cluster.options.call_timeout, deadline);
+        match cluster.settle(&self.0, self.1, &retry, outcome_of_operations).await {
+            Err(Failure::Final(error)) if error.is_undetermined() => Err(error),
+            settled => Ok(matches!(settled, Ok(Some(())))),
+        }
+    }
+}
+
 impl Judge<'_> {
+    /// The value that the operation with this index has found. A write has none.
+    #[inline]
+    pub fn operation<'r>(
+        &mut self,
+        entry: &Rc<Entry>,
+        answer: Option<&'r OperationBatchAnswer>,
+        index: usize,
+    ) -> Result<Option<&'r [u8]>, UnfinishedOperation> {
+        match self.verdict(entry, answer.map(|it| Reply::of_operations(it, index..index + 1))) {
+            Ok(OperationResult::Value(value)) => Ok(Some(value)),
+            Ok(_) => Ok(None),
+            Err(unfinished) => Err(UnfinishedOperation(entry.clone(), unfinished)),
+        }
+    }
+
     /// The result of a part in this region. It has no reply if the batch has no answer.
     #[inline]
     pub(crate) fn verdict<T>(

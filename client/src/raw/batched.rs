@@ -13,8 +13,6 @@ use crate::retry::Failure;
 use crate::windows::{Admitted, Beginning};
 use crate::{Error, OperationKind, OperationResult, Operations, notices};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
-use pinion_capnp::client::scope::Scope;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, RegionOperations};
 use pinion_capnp::{Client as Connection, Operation, RawReply};
 use pinion_runtime::{Instant, now, spawn_in_order};
@@ -22,7 +20,7 @@ use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};
 use std::mem::{replace, take};
 use std::ops::{Range, RangeInclusive};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -273,8 +271,10 @@ impl CoreBatch {
         self.operations.len() < self.parts_max
             && self.operations.message_bytes() + bytes <= self.bytes_max
     }
+}
 
-    async fn run(self, cluster: &Cluster, to: Destination) {
+impl Batch for CoreBatch {
+    async fn send(self, cluster: &Cluster, to: Destination) {
         let operations = self.operations.operations();
         // The window has refused the part that opened it.
         if operations.is_empty() {
@@ -289,14 +289,6 @@ impl CoreBatch {
         }
         let call = OperationBatch::of_callers(operations);
         Flight { cluster, call: &call, batches, across_cores }.run(to).await;
-    }
-}
-
-impl Batch for CoreBatch {
-    fn send(self: Box<Self>, cluster: Cluster, to: Destination) -> LocalBoxFuture<'static, ()> {
-        Box::pin(
-            async move { Scope::new(to.traffic_class).run(pin!(self.run(&cluster, to))).await },
-        )
     }
 }
 
@@ -356,12 +348,8 @@ impl Flight<'_> {
                 next = Some(next.map_or(due, |it| it.min(due)));
                 return None;
             }
-            let is_late = time >= deadline;
-            Some(Err(if is_late {
-                Unfinished::Failed(failure.clone())
-            } else {
-                Unfinished::Untried
-            }))
+            let failed = (time >= deadline).then(|| Unfinished::Failed(failure.clone()));
+            Some(Err(failed.unwrap_or(Unfinished::Untried)))
         });
         next
     }
@@ -373,7 +361,7 @@ impl Flight<'_> {
         &mut self,
         mut decide: impl FnMut(&Part, Instant, usize, bool) -> Option<Verdict>,
     ) {
-        let mut slots = SlotOutcomes::default();
+        let mut slots = Vec::new();
         let mut indexes = 0..;
         for (position, (core, batch)) in self.batches.iter_mut().enumerate() {
             for (part, index) in batch.parts.borrow_mut().iter_mut().zip(&mut indexes) {
@@ -382,22 +370,21 @@ impl Flight<'_> {
                 let verdict = is_open.then(|| decide(part, batch.begun, index, position > 0));
                 let Some(verdict) = verdict.flatten() else { continue };
                 let tried = verdict.map_err(|unfinished| {
-                    let is_counted = matches!(part.limit, Limit::Timeout(_));
+                    let admitted = match part.limit {
+                        Limit::Timeout(_) => batch.admitted.split_off(),
+                        Limit::Deadline(_) => Admitted::default(),
+                    };
                     Box::new(Handover {
                         entry: part.entry.clone(),
                         unfinished,
-                        admitted: if is_counted {
-                            batch.admitted.split_off()
-                        } else {
-                            Admitted::default()
-                        },
+                        admitted,
                         begun: batch.begun,
                         behind: self.across_cores.as_ref().and_then(|it| it.fall_behind(*core)),
                     })
                 });
                 match (replace(&mut part.completion, Completion::Ended), tried) {
                     (Completion::Slot(outcomes, slot), Ok(value)) => {
-                        slots.add(outcomes, slot, value);
+                        slots.push((outcomes, slot, value));
                     }
                     (Completion::Slot(outcomes, slot), Err(handover)) => {
                         let operation = self.call.operations.operations().at(index);
@@ -411,29 +398,10 @@ impl Flight<'_> {
                 }
             }
         }
-        slots.deliver();
-    }
-}
-
-/// The outcomes of adjacent slots of one list, which take its lock together.
-#[derive(Default)]
-struct SlotOutcomes {
-    list: Option<Rc<dyn Outcomes>>,
-    outcomes: Vec<(usize, Outcome)>,
-}
-
-impl SlotOutcomes {
-    fn add(&mut self, list: Rc<dyn Outcomes>, index: usize, value: Option<Bytes>) {
-        if !self.list.as_ref().is_some_and(|it| Rc::ptr_eq(it, &list)) {
-            self.deliver();
-            self.list = Some(list);
-        }
-        self.outcomes.push((index, Ok(value)));
-    }
-
-    fn deliver(&mut self) {
-        if let Some(list) = self.list.take() {
-            list.deliver(&mut self.outcomes.drain(..));
+        // Adjacent slots of one list take its lock together.
+        for slots in slots.chunk_by_mut(|left, right| Rc::ptr_eq(&left.0, &right.0)) {
+            let list = slots[0].0.clone();
+            list.deliver(&mut slots.iter_mut().map(|(_, slot, value)| (*slot, Ok(value.take()))));
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::batch::Part;
 use super::mismatch;
-use crate::batcher::verdict::{Reply, Unfinished};
+use crate::batcher::verdict::{Reply, Unfinished, outcome_of_operations};
 use crate::batcher::{Departure, Destination, Kind};
 use crate::cluster::Cluster;
 use crate::read_budget::ReadReservation;
@@ -133,9 +133,10 @@ impl<'a, 'p> Round<'a, 'p> {
     }
 
     async fn finish(&self, part: &'p Part, unfinished: Unfinished) {
-        match self.cluster.settle_operations(&part.0, unfinished, &self.retry.clone()).await {
-            Ok(true) => {}
-            Ok(false) => self.run_alone(part).await,
+        let retry = self.retry.clone();
+        match self.cluster.settle(&part.0, unfinished, &retry, outcome_of_operations).await {
+            Ok(Some(())) => {}
+            Ok(None) => self.run_alone(part).await,
             Err(failure) => self.failures.borrow_mut().push((&part.1, failure)),
         }
     }

@@ -23,15 +23,9 @@ impl Cluster {
     ) -> Vec<Option<Found>> {
         let mut by_core: BTreeMap<Destination, Vec<(usize, Rc<Entry>)>> = BTreeMap::new();
         for (index, (_, key)) in keys.iter().enumerate() {
-            if let Some(entry) = self.known.cache.borrow().find(key.stored())
-                && let Some(core) = self.leading_core(&entry)
-            {
-                self.release_cleanup_of(core, key);
-                by_core
-                    .entry(Destination::new(core, Kind::Reads))
-                    .or_default()
-                    .push((index, entry));
-            }
+            let Some((core, entry)) = self.known_core(key.stored()) else { continue };
+            self.release_cleanup_of(core, key);
+            by_core.entry(Destination::new(core, Kind::Reads)).or_default().push((index, entry));
         }
         by_core.retain(|to, gets| {
             gets.iter().any(|(_, entry)| !Rc::ptr_eq(entry, &gets[0].1))

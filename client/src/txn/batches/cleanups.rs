@@ -6,12 +6,11 @@
 
 use super::Core;
 use crate::Options;
-use crate::batcher::verdict::{Reply, Unfinished};
+use crate::batcher::verdict::{Reply, Unfinished, outcome_of_command};
 use crate::batcher::{Batch, Departure, Destination, Kind};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::Retry;
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, ResolveLocks};
@@ -142,19 +141,13 @@ impl Cluster {
     }
 
     fn release(&self, is_wanted: impl Fn(&List) -> bool) {
-        if let Some(list) = self.held_cleanups.take(is_wanted) {
-            self.send_soon(list);
-        }
-    }
-
-    fn send_soon(&self, list: List) {
+        let Some(list) = self.held_cleanups.take(is_wanted) else { return };
         let cluster: Self = Self { options: list.options, ..self.clone() };
-        let to = Destination {
-            traffic_class: TrafficClass::Shared,
-            ..Destination::new(list.core, Kind::Cleanups)
-        };
+        let (store, core) = list.core;
+        let to =
+            Destination { store, core, traffic_class: TrafficClass::Shared, kind: Kind::Cleanups };
         // A prewrite or a get that overtook the cleanup of its key would meet the lock.
-        cluster.send_first(to, Box::new(Released(list.rows)));
+        cluster.send_first(to, Released(list.rows));
     }
 
     async fn release_after(self, hold: Duration, number: u64) {
@@ -164,33 +157,9 @@ impl Cluster {
         self.release(|list| list.number == number);
     }
 
-    async fn send_cleanups(&self, to: Destination, rows: Vec<Cleanup>) {
-        // A lone cleanup does not depart, because a call of its own is never skipped.
-        let is_batch = rows.len() > 1 && self.pool.batcher.may_batch(to);
-        let deadline = now() + self.options.call_timeout;
-        let parts = rows.iter().filter(|_| is_batch).map(|row| (&row.entry, deadline));
-        let send = async |connection: &Connection, _: &Entry, retry: &Retry| {
-            let command = |row: &Cleanup| {
-                let header = self.txn_header(&row.entry, retry, Duration::ZERO);
-                BatchedCommand::ResolveLock(InRegion { header, command: row.command })
-            };
-            let call = CommandBatch::of_cleanups(rows.iter().map(command).collect());
-            connection.each_command(&call).await
-        };
-        let departure = Departure::new(to).with(parts);
-        let (results, mut judge) = self.try_batch(departure, send, |_, _| None).await;
-        let mut replies = results.into_iter().flatten().map(Reply::of_command);
-        for row in rows {
-            match judge.verdict(&row.entry, replies.next()) {
-                Ok(result) if is_done(&result) => self.known.cleanups.update(|count| count - 1),
-                verdict => drop(spawn(self.clone().clean_up_alone(row, verdict.err()))),
-            }
-        }
-    }
-
     async fn clean_up_alone(self, row: Cleanup, unfinished: Option<Unfinished>) {
         let unfinished = unfinished.unwrap_or(Unfinished::Untried);
-        let settled = self.settle_command(&row.entry, unfinished, &self.retry()).await;
+        let settled = self.settle(&row.entry, unfinished, &self.retry(), outcome_of_command).await;
         if !settled.ok().flatten().as_ref().is_some_and(is_done) {
             let ResolveLocks { start_ts, commit_ts } = row.command;
             self.resolve_region(start_ts, commit_ts, &row.keys[0]).await;
@@ -200,8 +169,29 @@ impl Cluster {
 }
 
 impl Batch for Released {
-    fn send(self: Box<Self>, cluster: Cluster, to: Destination) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move { cluster.send_cleanups(to, self.0).await })
+    async fn send(self, cluster: &Cluster, to: Destination) {
+        let Self(rows) = self;
+        // A lone cleanup does not depart, because a call of its own is never skipped.
+        let is_batch = rows.len() > 1 && cluster.pool.batcher.may_batch(to);
+        let deadline = now() + cluster.options.call_timeout;
+        let parts = rows.iter().filter(|_| is_batch).map(|row| (&row.entry, deadline));
+        let send = async |connection: &Connection, _: &Entry, retry: &Retry| {
+            let command = |row: &Cleanup| {
+                let header = cluster.txn_header(&row.entry, retry, Duration::ZERO);
+                BatchedCommand::ResolveLock(InRegion { header, command: row.command })
+            };
+            let call = CommandBatch::of_cleanups(rows.iter().map(command).collect());
+            connection.each_command(&call).await
+        };
+        let departure = Departure::new(to).with(parts);
+        let (results, mut judge) = cluster.try_batch(departure, send, |_, _| None).await;
+        let mut replies = results.into_iter().flatten().map(Reply::of_command);
+        for row in rows {
+            match judge.verdict(&row.entry, replies.next()) {
+                Ok(result) if is_done(&result) => cluster.known.cleanups.update(|count| count - 1),
+                verdict => drop(spawn(cluster.clone().clean_up_alone(row, verdict.err()))),
+            }
+        }
     }
 }
 

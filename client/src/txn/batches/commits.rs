@@ -14,7 +14,7 @@ use crate::txn::commit::{PrewriteAnswer, async_path, path_of_part, primary_of, t
 use crate::txn::mutations::condition_bytes;
 use crate::windows::Admitted;
 use pinion_capnp::ClientError;
-use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::{CommandResult, InRegion, Prewrite};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_txn::Mutation;
@@ -146,8 +146,7 @@ impl Cluster {
                 part.range.end += 1;
                 continue;
             }
-            let entry: Rc<Entry> = self.known.cache.borrow().find(stored)?;
-            let core: Core = self.leading_core(&entry)?;
+            let (core, entry) = self.known_core(stored)?;
             let counted = Admitted::default();
             parts.push(Part { range: place..place + 1, entry, core, counted, answer: None });
         }
@@ -184,32 +183,21 @@ impl Cluster {
     }
 
     /// Notes the answer to a row's prewrite. Without one, the prewrite goes on in a task.
-    pub(super) fn complete_part(
-        &self,
-        part: RowPart,
-        traffic_class: TrafficClass,
-        call: Prewrite,
-        verdict: Verdict,
-    ) {
+    pub(super) fn complete_part(&self, part: RowPart, call: Prewrite, verdict: Verdict) {
+        let scope = Scope::new(Scope::traffic_class());
         match verdict {
             Ok(CommandResult::Prewrite(answer)) => self.note_prewrite(&part, Ok(answer)),
             Err(verdict::Unfinished::Failed(failure)) => self.note_prewrite(&part, Err(failure)),
-            _ => drop(spawn(self.clone().prewrite_alone(part, traffic_class, call, verdict))),
+            _ => drop(spawn(self.clone().prewrite_alone(part, scope, call, verdict))),
         }
     }
 
-    async fn prewrite_alone(
-        self,
-        part: RowPart,
-        traffic_class: TrafficClass,
-        call: Prewrite,
-        verdict: Verdict,
-    ) {
+    async fn prewrite_alone(self, part: RowPart, scope: Scope, call: Prewrite, verdict: Verdict) {
         let Some((entry, deadline)) = part.entry_and_deadline() else { return };
         let late_at = part.0.late_at;
         let retry = Retry::until(self.options.call_timeout, deadline);
         let asking = pin!(self.finish_prewrite(&entry, &call, verdict, &retry, late_at));
-        let mut asking = pin!(Scope::new(traffic_class).run(asking));
+        let mut asking = pin!(scope.run(asking));
         if let Some(answer) = self.known.timer.until(late_at, asking.as_mut()).await {
             return self.note_prewrite(&part, answer);
         }

@@ -13,7 +13,6 @@ use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use crate::windows::{Admitted, Beginning};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::{Found, InRegion, KeysAt};
 use pinion_capnp::{Client as Connection, ClientError};
@@ -279,11 +278,7 @@ impl Cluster {
         };
         row.note(|read, _| {
             for (place, (key, _)) in read.slots.iter().enumerate().filter(|it| it.1.1.is_none()) {
-                let entry: Option<Rc<Entry>> = self.known.cache.borrow().find(key.stored());
-                let Some((core, entry)) = entry.and_then(|it| Some((self.leading_core(&it)?, it)))
-                else {
-                    continue;
-                };
+                let Some((core, entry)) = self.known_core(key.stored()) else { continue };
                 self.release_cleanup_of(core, key);
                 let Some(traffic_class) = traffic_class else { continue };
                 let to = Destination { traffic_class, ..Destination::new(core, Kind::Reads) };
@@ -317,8 +312,8 @@ impl Cluster {
     }
 }
 
-impl Gets {
-    async fn run(self, cluster: &Cluster, to: Destination) {
+impl Batch for Gets {
+    async fn send(self, cluster: &Cluster, to: Destination) {
         let Self { gets, parts } = self;
         if let [only] = parts.as_slice()
             && only.row.lone == Lone::HandedBack
@@ -329,8 +324,7 @@ impl Gets {
             Departure::new(to).with(parts.iter().map(|it| (&it.entry, it.row.deadline)));
         let end_late =
             |time, _: &Failure| parts.iter().filter_map(|it| it.row.end_if_late(time)).min();
-        let trying = pin!(cluster.try_gets(departure, gets, end_late));
-        let (mut replies, mut judge) = Scope::new(to.traffic_class).run(trying).await;
+        let (mut replies, mut judge) = cluster.try_gets(departure, gets, end_late).await;
         for Part { row, place, entry } in &parts {
             match judge.verdict(entry, replies.next()) {
                 Ok(found) => row.note(|read, _| read.slots[*place].1 = Some(found)),
@@ -341,11 +335,5 @@ impl Gets {
             }
             row.close_part();
         }
-    }
-}
-
-impl Batch for Gets {
-    fn send(self: Box<Self>, cluster: Cluster, to: Destination) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move { self.run(&cluster, to).await })
     }
 }

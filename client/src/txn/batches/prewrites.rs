@@ -2,20 +2,17 @@
 
 use super::Core;
 use super::commits::RowPart;
-use crate::batcher::verdict::{Reply, Unfinished};
+use crate::batcher::verdict::{Reply, Unfinished, outcome_of_command};
 use crate::batcher::{Batch, Departure, Destination, Entry, Kind};
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use crate::txn::commit::PrewriteAnswer;
-use futures_util::future::LocalBoxFuture;
-use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::Call as _;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, Prewrite};
 use pinion_capnp::{Client as Connection, ClientError};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now};
 use pinion_types::Refusal;
-use std::pin::pin;
 use std::rc::Rc;
 
 /// Bytes of a caller's prewrite at most. To copy a larger one costs more than batching saves.
@@ -53,11 +50,8 @@ impl Cluster {
         if let Some(core) = self.leading_core(entry).filter(|_| call.words() * 8 <= PART_BYTES_MAX)
         {
             let (sender, receiver) = oneshot::channel();
-            self.add_prewrite(
-                core,
-                call.clone(),
-                (entry.clone(), retry.deadline, Owner::Caller(sender)),
-            );
+            let part = (entry.clone(), retry.deadline, Owner::Caller(sender));
+            self.add_prewrite(core, call.clone(), part);
             let silence = Failure::Again(ClientError::TimedOut(retry.timeout), Pause::Growing);
             let outcome = self.known.timer.until(retry.deadline, receiver).await;
             verdict = outcome.and_then(Result::ok).ok_or(silence)?;
@@ -76,7 +70,7 @@ impl Cluster {
     ) -> PrewriteAnswer {
         let result = match verdict {
             Ok(result) => Some(result),
-            Err(unfinished) => self.settle_command(entry, unfinished, retry).await?,
+            Err(unfinished) => self.settle(entry, unfinished, retry, outcome_of_command).await?,
         };
         if let Some(CommandResult::Prewrite(answer)) = result {
             return Ok(answer);
@@ -106,55 +100,44 @@ impl Cluster {
                 batch.commands.push(BatchedCommand::Prewrite(call));
                 batch.parts.push(part);
             }
-            None => part.2.complete(self, to, call, Err(Unfinished::Untried)),
+            None => part.2.complete(self, call, Err(Unfinished::Untried)),
         }
     }
 }
 
 impl Owner {
-    fn complete(self, cluster: &Cluster, to: Destination, call: Prewrite, verdict: Verdict) {
+    fn complete(self, cluster: &Cluster, call: Prewrite, verdict: Verdict) {
         match self {
-            Self::Row(part) => cluster.complete_part(part, to.traffic_class, call, verdict),
+            Self::Row(part) => cluster.complete_part(part, call, verdict),
             Self::Caller(sender) => drop(sender.send(verdict)),
-        }
-    }
-
-    fn end_if_late(&self, time: Instant) -> Option<Instant> {
-        match self {
-            Self::Row(part) => part.end_if_late(time),
-            Self::Caller(_) => None,
-        }
-    }
-}
-
-impl Prewrites {
-    async fn run(self, cluster: &Cluster, to: Destination) {
-        let Self { commands, parts, .. } = self;
-        let call = CommandBatch::of_callers(commands);
-        // A lone prewrite does not depart, because a call of its own is never skipped.
-        let departing = if parts.len() > 1 { &parts[..] } else { &[] };
-        let departure = Departure::new(to).with(departing.iter().map(|it| (&it.0, it.1)));
-        let (results, mut judge) = {
-            let send = async |connection: &Connection, _: &Entry, _: &Retry| {
-                connection.each_command(&call).await
-            };
-            let end_late =
-                |time, _: &Failure| parts.iter().filter_map(|it| it.2.end_if_late(time)).min();
-            let trying = pin!(cluster.try_batch(departure, send, end_late));
-            Scope::new(to.traffic_class).run(trying).await
-        };
-        let mut replies = results.into_iter().flatten().map(Reply::of_command);
-        for ((entry, _, owner), command) in parts.into_iter().zip(call.commands) {
-            let verdict = judge.verdict(&entry, replies.next());
-            if let BatchedCommand::Prewrite(call) = command {
-                owner.complete(cluster, to, call, verdict);
-            }
         }
     }
 }
 
 impl Batch for Prewrites {
-    fn send(self: Box<Self>, cluster: Cluster, to: Destination) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move { self.run(&cluster, to).await })
+    async fn send(self, cluster: &Cluster, to: Destination) {
+        let Self { commands, parts, .. } = self;
+        let call = CommandBatch::of_callers(commands);
+        // A lone prewrite does not depart, because a call of its own is never skipped.
+        let departing = if parts.len() > 1 { &parts[..] } else { &[] };
+        let departure = Departure::new(to).with(departing.iter().map(|it| (&it.0, it.1)));
+        let send = async |connection: &Connection, _: &Entry, _: &Retry| {
+            connection.each_command(&call).await
+        };
+        let end_late = |time, _: &Failure| {
+            let ends = parts.iter().filter_map(|(.., owner)| match owner {
+                Owner::Row(part) => part.end_if_late(time),
+                Owner::Caller(_) => None,
+            });
+            ends.min()
+        };
+        let (results, mut judge) = cluster.try_batch(departure, send, end_late).await;
+        let mut replies = results.into_iter().flatten().map(Reply::of_command);
+        for ((entry, _, owner), command) in parts.into_iter().zip(call.commands) {
+            let verdict = judge.verdict(&entry, replies.next());
+            if let BatchedCommand::Prewrite(call) = command {
+                owner.complete(cluster, call, verdict);
+            }
+        }
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::batcher::{Batch, Destination, Kind};
 use crate::{Cluster, Error};
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::TIMESTAMPS_MAX;
 use pinion_runtime::{Instant, now};
@@ -38,23 +37,21 @@ impl Cluster {
 }
 
 impl Batch for Beginnings {
-    fn send(self: Box<Self>, cluster: Cluster, _: Destination) -> LocalBoxFuture<'static, ()> {
+    async fn send(self, cluster: &Cluster, _: Destination) {
         let mut rows = self.0;
-        Box::pin(async move {
-            let count = u32::try_from(rows.len()).expect("a question has few timestamps");
-            let latest = rows.iter().map(|row| row.0).fold(now(), Instant::max);
-            let mut asking = pin!(cluster.first_of(count, latest));
-            let first = loop {
-                let time = now();
-                rows.extract_if(.., |row| row.0 <= time).for_each(|(_, end)| end(None));
-                let Some(due) = rows.iter().map(|row| row.0).min() else { return };
-                if let Some(first) = cluster.known.timer.until(due, asking.as_mut()).await {
-                    break first;
-                }
-            };
-            for (place, (_, end)) in (0..).zip(rows) {
-                end(Some(first.clone().map(|first| Timestamp(first.0 + place))));
+        let count = u32::try_from(rows.len()).expect("a question has few timestamps");
+        let latest = rows.iter().map(|row| row.0).fold(now(), Instant::max);
+        let mut asking = pin!(cluster.first_of(count, latest));
+        let first = loop {
+            let time = now();
+            rows.extract_if(.., |row| row.0 <= time).for_each(|(_, end)| end(None));
+            let Some(due) = rows.iter().map(|row| row.0).min() else { return };
+            if let Some(first) = cluster.known.timer.until(due, asking.as_mut()).await {
+                break first;
             }
-        })
+        };
+        for (place, (_, end)) in (0..).zip(rows) {
+            end(Some(first.clone().map(|first| Timestamp(first.0 + place))));
+        }
     }
 }

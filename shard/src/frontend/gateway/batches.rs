@@ -13,7 +13,6 @@ use crate::frontend::gateway::client::TIMEOUT;
 use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_class};
 use crate::frontend::gateway::{Gateway, follower_terms, raw, refusal};
 use crate::frontend::request::remote::take_skipped_gets;
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use pinion_capnp::{Operation, OperationKind, RawRequest};
@@ -108,23 +107,8 @@ fn class_of(operation: Operation<'_>, budget: &AnswerBudget) -> Option<WriteClas
 }
 
 impl Batch for ForwardBatch {
-    fn send(mut self: Box<Self>, cluster: Cluster, _: Destination) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move { self.run(&cluster).await })
-    }
-}
-
-impl ForwardBatch {
-    /// A batch waits until its last deadline. Only a call with a deadline of its own ends earlier,
-    /// so the two kinds do not share a batch.
-    fn takes(&self, calls: &PointRequests, index: usize) -> bool {
-        let bytes = RegionOperations::message_bytes_of(calls.operation(index));
-        self.calls.count() < CALLS_MAX
-            && self.calls.batch().operations.message_bytes() + bytes <= OperationBatch::BYTES_MAX
-            && self.calls.deadline(0).is_some() == calls.deadline(index).is_some()
-    }
-
-    async fn run(&mut self, cluster: &Cluster) {
-        let Self { sender, calls, .. } = self;
+    async fn send(mut self, cluster: &Cluster, _: Destination) {
+        let Self { sender, calls, .. } = &mut self;
         if !sender.to.kind.is_write() {
             let gets = &calls.batch().operations;
             let terms = follower_terms::of_gets(&sender.frontend.core, gets, sender.to.store);
@@ -150,6 +134,17 @@ impl ForwardBatch {
             self.calls = skipped;
             self.calls.set_follower_terms(terms);
         }
+    }
+}
+
+impl ForwardBatch {
+    /// A batch waits until its last deadline. Only a call with a deadline of its own ends earlier,
+    /// so the two kinds do not share a batch.
+    fn takes(&self, calls: &PointRequests, index: usize) -> bool {
+        let bytes = RegionOperations::message_bytes_of(calls.operation(index));
+        self.calls.count() < CALLS_MAX
+            && self.calls.batch().operations.message_bytes() + bytes <= OperationBatch::BYTES_MAX
+            && self.calls.deadline(0).is_some() == calls.deadline(index).is_some()
     }
 
     /// Ends the calls of the batch. With `may_repeat`, it may return skipped gets instead.

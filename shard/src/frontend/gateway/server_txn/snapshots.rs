@@ -5,7 +5,7 @@
 use super::{ReadDeadline, Responder, SessionState, memory, shape_of_keys};
 use crate::frontend::forwarding::{ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::read_class;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::lazy;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::KeysAt;
 use pinion_capnp::txn::server_txn::{Reply, Source};
@@ -66,7 +66,7 @@ impl SessionState {
         let common_leader = leader.filter(|_| may_batch && is_newest && has_one_leader());
         let get = SnapshotGet { session: self.clone(), options, count: keys.len(), responder };
         match gateway.client.connected(&self.frontend.core).filter(|_| may_batch) {
-            Some(cluster) => get.join(cluster, keys, (leader, common_leader)),
+            Some(cluster) => get.join(&cluster, keys, (leader, common_leader)),
             None => get.fall_back(keys, None),
         }
         promise
@@ -74,8 +74,8 @@ impl SessionState {
 }
 
 impl Batch for SnapshotGetBatch {
-    fn send(self: Box<Self>, cluster: Cluster, _: Destination) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move { self.take_snapshot(cluster) })
+    fn send(self, cluster: &Cluster, _: Destination) -> impl Future<Output = ()> {
+        lazy(|_| self.take_snapshot(cluster))
     }
 }
 
@@ -87,14 +87,15 @@ impl SnapshotGetBatch {
     }
 
     /// All of its gets have asked for the same snapshot.
-    fn take_snapshot(self, cluster: Cluster) {
+    fn take_snapshot(self, cluster: &Cluster) {
         let at = self.gets[0].options.at;
         if at != Timestamp::ZERO && cluster.knows_as_issued(at) {
-            return self.read(&cluster, at);
+            return self.read(cluster, at);
         }
-        cluster.clone().timestamp_in_batch(self.deadline, move |now| match now {
-            Some(Ok(now)) if at == Timestamp::ZERO => self.read(&cluster, now),
-            Some(Ok(now)) if at <= now => self.read(&cluster, at),
+        let own = cluster.clone();
+        cluster.timestamp_in_batch(self.deadline, move |now| match now {
+            Some(Ok(now)) if at == Timestamp::ZERO => self.read(&own, now),
+            Some(Ok(now)) if at <= now => self.read(&own, at),
             _ => {
                 let mut keys = self.keys.into_iter();
                 for get in self.gets {
@@ -134,7 +135,7 @@ impl SnapshotGet {
     /// Joins the batch of the store that leads all its keys. Without one, it is a batch by itself.
     fn join(
         self,
-        cluster: Cluster,
+        cluster: &Cluster,
         keys: Vec<Key>,
         (leader, common_leader): (Option<StoreId>, Option<StoreId>),
     ) {
