@@ -331,7 +331,7 @@ pub struct Transaction {
     has_lease_records: Cell<bool>,
     locking: pessimistic::PessimisticLocks,
     /// What earlier tries have used, and a commit that has failed.
-    footprint: RefCell<Footprint>,
+    footprint: RefCell<tries::UsedKeys>,
     /// The commit that a batch has begun for its draft.
     unfinished: RefCell<Option<Box<batches::Unfinished>>>,
     open_steps: OpenSteps,

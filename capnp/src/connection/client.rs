@@ -262,7 +262,7 @@ impl Client {
 
     /// Lets the errors of calls that the store does not know name the store and its version.
     pub fn name_store(&self, info: &StoreInfo) {
-        let at_address = info.addresses.first().map(|it| format!(" at {it}")).unwrap_or_default();
+        let at_address = info.addresses.first().map_or_default(|it| format!(" at {it}"));
         let name = format!("store {}{at_address} has version {}", info.store, info.version);
         self.handle.0.name_store(name);
     }

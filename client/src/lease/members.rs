@@ -170,10 +170,10 @@ async fn visit<'a>(
         }
         let ended = matches!(action, MemberAction::Deleted).then_some(id);
         let counted = remove(transaction, &members, ended).await?;
-        Ok(counted.map(|counted| (members, counted)).unwrap_or_default())
+        Ok(counted.map_or_default(|counted| (members, counted)))
     };
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
-    let wait_policy = caller.map(WaitPolicy::of).unwrap_or_default();
+    let wait_policy = caller.map_or_default(WaitPolicy::of);
     Ok(cluster.with_lease_records().run_until_committed(options, wait_policy, work).await?.0)
 }
 
@@ -203,7 +203,7 @@ async fn remove(
     let all = members.iter().flat_map(|member| member.key.iter().chain([&member.record]));
     all.chain(unused.take(FENCES_MAX).map(|((key, _), _)| key))
         .try_for_each(|key| transaction.delete(key))?;
-    Ok(Some(found.first().map(|count| count.commit_ts).unwrap_or_default()))
+    Ok(Some(found.first().map_or_default(|count| count.commit_ts)))
 }
 
 async fn read(source: Source<'_>, id: LeaseId) -> Result<Vec<Member>, Error> {

@@ -62,7 +62,7 @@ impl Cluster {
             Ok((page.pairs.len() as u64, resume))
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
-        let wait_policy = caller.map(WaitPolicy::of).unwrap_or_default();
+        let wait_policy = caller.map_or_default(WaitPolicy::of);
         Ok(self.run_until_committed(options, wait_policy, delete).await?.0)
     }
 }

@@ -46,7 +46,7 @@ impl NamedLeases {
     }
 
     pub(super) fn take(&self) -> Named {
-        self.0.take().map(|named| *named).unwrap_or_default()
+        self.0.take().map_or_default(|named| *named)
     }
 
     fn name(&self, lease: LeaseId, key: Option<Key>, user: &str) {

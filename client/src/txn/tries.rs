@@ -25,7 +25,11 @@ const EARLIER_BYTES_MAX: usize = 16 << 20;
 
 /// What the failed tries of a transaction have read and written.
 #[derive(Debug, Default)]
-pub struct Footprint {
+pub struct Footprint(Box<UsedKeys>);
+
+/// A footprint as its transaction has it. Only an error needs the box.
+#[derive(Debug, Default)]
+pub(super) struct UsedKeys {
     /// The start of the first try.
     first_ts: Option<Timestamp>,
     keys: BTreeSet<Key>,
@@ -44,6 +48,12 @@ pub struct Footprint {
 impl Footprint {
     /// Bytes of its keys and ranges.
     pub fn byte_len(&self) -> usize {
+        self.0.byte_len()
+    }
+}
+
+impl UsedKeys {
+    fn byte_len(&self) -> usize {
         let keys = self.keys.iter().chain(&self.only_read);
         let keys = keys.map(|key| size_of::<Key>() + key.stored().len());
         keys.chain(self.ranges.iter().map(|(start, end)| start.len() + end.len())).sum()
@@ -84,7 +94,7 @@ impl Transaction {
             footprint.add(used.into_iter().chain(read));
         }
         footprint.ranges = if self.is_serializable.get() { seen.ranges } else { Vec::new() };
-        footprint
+        Footprint(Box::new(footprint))
     }
 
     /// Like [`Self::commit`]. An error comes with what the next try needs.
@@ -98,8 +108,8 @@ impl Transaction {
     /// # Errors
     /// As [`Self::lock`].
     pub async fn follow(&self, mut footprint: Footprint) -> Result<(), Error> {
-        let ranges = take(&mut footprint.ranges);
-        self.footprint.replace(footprint);
+        let ranges = take(&mut footprint.0.ranges);
+        self.footprint.replace(*footprint.0);
         let mut bytes = 0;
         for (start, end) in ranges {
             let keys_left = KEYS_MAX.saturating_sub(self.footprint.borrow().keys.len());
@@ -222,7 +232,7 @@ mod tests {
 
     #[test]
     fn tries_with_ever_new_keys_keep_a_bounded_footprint() {
-        let mut footprint = Footprint::default();
+        let mut footprint = UsedKeys::default();
         let key = |number: u32| Key::new(format!("{number:04000}").as_bytes());
         for first in (0..20_000).step_by(2000) {
             footprint.add((first..first + 2000).map(key));

@@ -225,9 +225,7 @@ impl<'a> TaskTxn<'a> {
             (Ok(()), Some(transaction)) => Ok(Self::new(settings, transaction, memory)),
             (opened, transaction) => {
                 let end = opened.expect_err("a transaction has begun");
-                Err(Ended::new(end, || {
-                    transaction.map(Transaction::into_footprint).unwrap_or_default()
-                }))
+                Err(Ended::new(end, || transaction.map_or_default(Transaction::into_footprint)))
             }
         }
     }
