@@ -108,26 +108,16 @@ impl Cluster {
         let Some(store) = entry.last_leader() else { return Ok(Admitted::default()) };
         let core = self.known.stores.borrow().core_of(store, entry.region.id);
         let window = self.window((store, core), beginning);
-        let started = match window.try_start() {
-            Some(started) => Some(started),
-            None => {
-                window
-                    .clone()
-                    .wait(
-                        entry.region.id.0,
-                        Work { deadline: retry.deadline, trips: beginning.trips() },
-                        &self.known.timer,
-                    )
-                    .await
-            }
-        };
-        match started {
-            Some(started) => Ok(Admitted(Some((window, started, beginning)))),
-            None => {
-                let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-                Err(Error::TimedOut { after: retry.timeout, last: busy.into() })
-            }
+        let mut started = window.try_start();
+        if started.is_none() {
+            let work = Work { deadline: retry.deadline, trips: beginning.trips() };
+            started = window.clone().wait(entry.region.id.0, work, &self.known.timer).await;
         }
+        let Some(started) = started else {
+            let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+            return Err(Error::TimedOut { after: retry.timeout, last: busy.into() });
+        };
+        Ok(Admitted(Some((window, started, beginning))))
     }
 }
 

@@ -2,7 +2,7 @@
 //! for it between reads.
 
 use super::{Client, ScanStream};
-use crate::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnOptions, TxnRange};
+use crate::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -121,9 +121,7 @@ impl SendSnapshot {
             if cluster.id() != requested {
                 return Err(Refusal::ClusterNotMatch { requested, actual: cluster.id() }.into());
             }
-            let timeout = cluster.options.call_timeout;
-            let options = TxnOptions { timeout, ..TxnOptions::default() };
-            let snapshot = Snapshot::new(cluster, read_ts, &options);
+            let snapshot = cluster.snapshot_at_issued(read_ts);
             snapshot.set_from_replicas(from_replicas);
             read(snapshot).await
         });

@@ -13,16 +13,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 impl Cluster {
-    /// Reads the numbered keys of one caller, with shared calls for each core that has them in
+    /// Reads the keys of one caller, with shared calls for each core that has them in
     /// several regions. A key gets `None` if the caller has to ask its region.
     pub(super) async fn get_by_core(
         &self,
-        keys: &[(usize, Key)],
+        keys: &[Key],
         at: Timestamp,
         retry: &Retry,
     ) -> Vec<Option<Found>> {
         let mut by_core: BTreeMap<Destination, Vec<(usize, Rc<Entry>)>> = BTreeMap::new();
-        for (index, (_, key)) in keys.iter().enumerate() {
+        for (index, key) in keys.iter().enumerate() {
             let Some((core, entry)) = self.known_core(key.stored()) else { continue };
             self.release_cleanup_of(core, key);
             by_core.entry(Destination::new(core, Kind::Reads)).or_default().push((index, entry));
@@ -34,7 +34,7 @@ impl Cluster {
         let found = RefCell::new(vec![None; keys.len()]);
         let send = async |to, gets: &[(usize, Rc<Entry>)]| {
             let parts = gets.iter().map(|(_, entry)| (entry, retry.deadline));
-            let call = gets.iter().map(|(index, _)| (keys[*index].1.clone(), at)).collect();
+            let call = gets.iter().map(|(index, _)| (keys[*index].clone(), at)).collect();
             let departure = Departure::new(to).with(parts);
             let (mut replies, mut judge) = self.try_gets(departure, call, |_, _| None).await;
             for (index, entry) in gets {

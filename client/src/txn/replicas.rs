@@ -4,7 +4,7 @@
 //! asks its leader only for a timestamp above all that it has asked for, so snapshots that share a
 //! timestamp cost the leader and the oracle nothing after the first read.
 
-use super::{Snapshot, TxnOptions};
+use super::Snapshot;
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -76,8 +76,7 @@ impl Cluster {
                 read_ts
             }
         };
-        let options = TxnOptions { timeout: self.options.call_timeout, ..TxnOptions::default() };
-        Ok(Snapshot::new(self.clone(), read_ts, &options))
+        Ok(self.snapshot_at_issued(read_ts))
     }
 
     /// Tries a read at a follower. `None` if the caller has to ask the leader.

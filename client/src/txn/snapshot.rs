@@ -275,8 +275,7 @@ impl Snapshot {
         let find = async |(index, (key, slot)): (usize, &mut (Key, Option<Found>))| {
             let found: Result<Found, Error> = match slot.take() {
                 Some(found) => {
-                    let held = Scope::hold(value_bytes(std::slice::from_ref(&found)));
-                    held.map(|()| found).map_err(Error::Failed)
+                    Scope::hold(value_bytes([&found])).map(|()| found).map_err(Error::Failed)
                 }
                 None => {
                     let failed = failures.0.iter().find(|it| it.0 == index).map(|it| it.1.clone());
@@ -335,7 +334,8 @@ impl Snapshot {
 
     /// The values of several keys, in their order.
     pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
-        self.values_of(self.find(keys).await?)
+        let keys: Vec<Key> = keys.iter().map(|key| Key::new(key)).collect();
+        self.values_of(self.versions(&keys).await?)
     }
 
     /// The answer of a `batch_get`, within its bound. A transaction's own writes do not count.
@@ -346,30 +346,25 @@ impl Snapshot {
         Ok(found.into_iter().map(|found| found.value).collect())
     }
 
-    /// The versions of several keys, in their order.
-    pub(super) async fn find(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
-        self.versions(&keys.iter().map(|key| Key::new(key)).collect::<Vec<_>>()).await
-    }
-
     #[compiled_once(?Send)]
     pub(super) async fn find_in_regions(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
         let mut retry = self.retry();
-        let mut found = vec![Found::default(); keys.len()];
-        let mut left: Vec<(usize, Key)> = keys.iter().cloned().enumerate().collect();
-        let Some((_, first)) = left.first() else { return Ok(found) };
+        let Some(first) = keys.first() else { return Ok(Vec::new()) };
         let mut admitted = self.admit(first.stored(), self.beginning, &retry).await?;
-        if keys.len() <= CALLS_MAX * KEYS_AT_ONCE && !self.from_replicas.get() {
-            let shared = self.cluster.get_by_core(&left, self.read_ts(), &retry).await;
-            take_shared(shared, &mut left, &mut found);
-        }
+        let mut found = if keys.len() <= CALLS_MAX * KEYS_AT_ONCE && !self.from_replicas.get() {
+            self.cluster.get_by_core(keys, self.read_ts(), &retry).await
+        } else {
+            vec![None; keys.len()]
+        };
         let reservation = &self.cluster.known.read_budget.begin();
-        reservation.add_values(value_bytes(&found))?;
+        reservation.add_values(value_bytes(found.iter().flatten()))?;
         let mut keys_at_once = KEYS_AT_ONCE;
         // A gateway reserves memory for the answer only when all regions have answered.
         let mut budget_error = None;
-        while !left.is_empty() {
-            let parts = self.cluster.part_by_region(left.clone(), |(_, key)| key.stored()).await;
-            let parts = match parts {
+        while found.iter().any(Option::is_none) {
+            let left =
+                keys.iter().enumerate().filter(|(index, _)| found[*index].is_none()).collect();
+            let parts = match self.cluster.part_by_region(left, |(_, key)| key.stored()).await {
                 Ok(parts) => parts,
                 Err(failure) => {
                     admitted = Admitted::default();
@@ -377,17 +372,16 @@ impl Snapshot {
                     continue;
                 }
             };
-            let parts = parts.into_iter().flat_map(|(entry, part)| {
-                let pieces = part.chunks(keys_at_once).map(<[_]>::to_vec).collect::<Vec<_>>();
-                pieces.into_iter().map(move |piece| (entry.clone(), piece))
-            });
+            let parts = parts
+                .iter()
+                .flat_map(|(entry, part)| part.chunks(keys_at_once).map(move |it| (entry, it)));
             let calls = parts.map(|(entry, part)| {
-                let keys = part.iter().map(|(_, key)| key.clone()).collect();
+                let keys = part.iter().map(|(_, key)| Key::clone(key)).collect();
                 let get = GetKeys { keys, read_ts: Some(self.read_ts()) };
                 // Each call judges by itself how long its answer takes.
                 let retry = retry.clone();
                 async move {
-                    let answer = self.try_read(&entry, &retry, get).await;
+                    let answer = self.try_read(entry, &retry, get).await;
                     if let Ok(Ok(values)) = &answer {
                         reservation.add_values(value_bytes(values))?;
                     }
@@ -399,16 +393,17 @@ impl Snapshot {
                 stream::iter(calls).buffer_unordered(CALLS_MAX).try_collect().await?;
             self.note_try(answers.iter().all(|(_, it)| it.is_ok()), &mut admitted, &retry);
             for (part, answer) in answers {
-                match answer {
-                    Ok(Ok(values)) => {
-                        for ((index, _), value) in part.iter().zip(values) {
-                            found[*index] = value;
-                        }
-                        left.retain(|(index, _)| !part.iter().any(|(there, _)| there == index));
+                let mut fill = |values: Vec<Found>| {
+                    let mut values = values.into_iter();
+                    for (index, _) in part {
+                        found[*index] = Some(values.next().unwrap_or_default());
                     }
+                };
+                match answer {
+                    Ok(Ok(values)) => fill(values),
                     Err(Failure::Final(error @ Error::Failed(ClientError::NoRoom(_)))) => {
                         budget_error = Some(error);
-                        left.retain(|(index, _)| !part.iter().any(|(there, _)| there == index));
+                        fill(Vec::new());
                     }
                     Err(Failure::Final(Error::Refused(Refusal::TooLarge { .. })))
                         if part.len() > 1 =>
@@ -421,7 +416,8 @@ impl Snapshot {
             }
         }
         self.note_try(true, &mut admitted, &retry);
-        budget_error.map_or(Ok(found), Err)
+        budget_error
+            .map_or_else(|| Ok(found.into_iter().map(Option::unwrap_or_default).collect()), Err)
     }
 
     /// The pairs of a range, in ascending order, up to `scan.limit`.
@@ -449,16 +445,6 @@ impl Snapshot {
     }
 }
 
-/// Moves the versions that shared calls have brought to `found`, and drops their keys from `left`.
-fn take_shared(shared: Vec<Option<Found>>, left: &mut Vec<(usize, Key)>, found: &mut [Found]) {
-    let mut shared = shared.into_iter();
-    left.retain(|(index, _)| {
-        let Some(version) = shared.next().flatten() else { return true };
-        found[*index] = version;
-        false
-    });
-}
-
-fn value_bytes(found: &[Found]) -> usize {
-    found.iter().filter_map(|found| found.value.as_ref()).map(Bytes::len).sum()
+fn value_bytes<'a>(found: impl IntoIterator<Item = &'a Found>) -> usize {
+    found.into_iter().filter_map(|found| found.value.as_ref()).map(Bytes::len).sum()
 }

@@ -10,6 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::{GcBarrier, GetSafePoints, SafePointsReport, TxnKv};
+use pinion_txn::Key;
 use pinion_types::key::Zone;
 use pinion_types::{Timestamp, TxnRefusal};
 
@@ -67,7 +68,7 @@ impl Cluster {
             return Ok(None);
         }
         let snapshot = Snapshot::new(self.clone(), read_ts, &TxnOptions::default());
-        let found = match snapshot.find(&[key.to_vec()]).await {
+        let found = match snapshot.versions(&[Key::new(key)]).await {
             // Older versions may have been removed.
             Err(Error::Txn(TxnRefusal::TooOld(_))) if newer.is_some() => return Ok(None),
             found => found?.pop().unwrap_or_default(),

@@ -5,7 +5,6 @@
 //! the first try of all the gets.
 
 use super::End;
-use crate::Error;
 use crate::batcher::verdict::{Reply, Unfinished};
 use crate::batcher::{Batch, Departure, Destination, Judge, Kind};
 use crate::cache::Entry;
@@ -46,9 +45,6 @@ pub struct Read {
 #[doc(hidden)]
 #[derive(Default)]
 pub struct Failures(pub(in crate::txn) Vec<(usize, Failure)>);
-
-/// Goes on with a read that its window has admitted or refused.
-type AfterWait = Box<dyn FnOnce(&Cluster, Read, Result<Admitted, Failures>)>;
 
 /// What becomes of a get that stays alone in its batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -197,67 +193,55 @@ impl Cluster {
         let begun: Instant = now();
         let deadline: Instant = read.deadline.unwrap_or(begun + read.timeout);
         read.ends_at = Some(deadline);
-        let first: Option<usize> = read.slots.iter().position(|(_, found)| found.is_none());
-        let (admitted, beginning) = match read.beginning.take().zip(first) {
-            _ if begun >= deadline => return end(read, Failures::default()),
-            Some((it, first)) => {
-                (self.admit_key_at_once(&read.slots[first].0, it), Some((it, first)))
-            }
-            None => (Some(Admitted::default()), None),
-        };
-        let start = move |cluster: &Self, read: Read, admitted: Result<Admitted, Failures>| {
-            match admitted {
-                Err(failures) => end(read, failures),
-                Ok(admitted) => {
-                    cluster.get_in_batches(
-                        read,
-                        (deadline, Lone::Sent),
-                        move |(read, failures)| {
-                            match read.is_complete() {
-                                true => admitted.answer(deadline.since(begun)),
-                                false => drop(admitted),
-                            }
-                            end(read, failures);
-                        },
-                    );
-                }
-            }
-        };
-        match (admitted, beginning) {
-            (None, Some(at)) => self.read_after_wait(read, (at, deadline), Box::new(start)),
-            (admitted, _) => start(self, read, Ok(admitted.unwrap_or_default())),
+        if begun >= deadline {
+            return end(read, Failures::default());
         }
-    }
-
-    /// Waits in the window of the key at a place. The task is far smaller than that of a read.
-    fn read_after_wait(
-        &self,
-        read: Read,
-        ((beginning, place), deadline): ((Beginning, usize), Instant),
-        start: AfterWait,
-    ) {
-        let cluster: Self = self.clone();
-        let scope: Scope = Scope::new(Scope::traffic_class());
+        let first = read.slots.iter().position(|(_, found)| found.is_none());
+        let Some((beginning, place)) = read.beginning.take().zip(first) else {
+            return self.read_admitted(read, begun..deadline, Admitted::default(), end);
+        };
+        if let Some(admitted) = self.admit_key_at_once(&read.slots[place].0, beginning) {
+            return self.read_admitted(read, begun..deadline, admitted, end);
+        }
+        let cluster = self.clone();
+        let scope = Scope::new(Scope::traffic_class());
+        // This task waits in the window. It is far smaller than that of a read.
         spawn(async move {
             let waiting = pin!(async {
                 let entry = cluster.known.cache.borrow().find(read.slots[place].0.stored());
-                let admitted: Result<Admitted, Error> = match entry {
+                let admitted = match entry {
                     Some(it) => {
                         cluster.admit(&it, beginning, &Retry::until(read.timeout, deadline)).await
                     }
                     None => Ok(Admitted::default()),
                 };
-                start(
-                    &cluster,
-                    read,
-                    admitted.map_err(|it| Failures(vec![(place, Failure::Final(it))])),
-                );
+                match admitted {
+                    Ok(admitted) => cluster.read_admitted(read, begun..deadline, admitted, end),
+                    Err(error) => end(read, Failures(vec![(place, Failure::Final(error))])),
+                }
             });
             scope.run(waiting).await;
         });
     }
 
-    /// The same for a read that is admitted.
+    fn read_admitted(
+        &self,
+        read: Read,
+        time: Range<Instant>,
+        admitted: Admitted,
+        end: impl FnOnce(Read, Failures) + 'static,
+    ) {
+        self.get_in_batches(read, (time.end, Lone::Sent), move |(read, failures)| {
+            if read.is_complete() {
+                admitted.answer(time.end.since(time.start));
+            } else {
+                drop(admitted);
+            }
+            end(read, failures);
+        });
+    }
+
+    /// Like [`Self::read_in_batches`], for a read whose caller deals with the window.
     pub(in crate::txn) fn get_in_batches(
         &self,
         read: Read,
