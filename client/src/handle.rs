@@ -246,6 +246,16 @@ macro_rules! handles {
             })*
         }
 
+        $crate::handle::blocking_calls! {
+            $(#![$heading])*
+            $($name($($argument: $given),*) -> $answer;)*
+        }
+    };
+}
+
+/// Gives [`Blocking`] calls of [`Client`].
+macro_rules! blocking_calls {
+    ($(#![$heading:meta])* $($name:ident($($argument:ident: $given:ty),*) -> $answer:ty;)*) => {
         $(#[$heading])*
         impl $crate::Blocking<'_> {
             $(#[doc = concat!(
@@ -261,7 +271,7 @@ macro_rules! handles {
     };
 }
 
-pub(crate) use handles;
+pub(crate) use {blocking_calls, handles};
 
 /// The calls of a [`Client`] for a thread without an executor. [`Client::blocking`] returns it.
 #[derive(Clone, Copy)]

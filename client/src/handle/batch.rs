@@ -3,7 +3,7 @@
 //! On the wire, an error is one of the results, and a get does not see the batch's writes. The
 //! calls here raise such an error, and give a get the outcome of the last earlier write of its key.
 
-use super::{Blocking, Client, block_on};
+use super::{Client, blocking_calls};
 use crate::{
     Atomicity, BatchError, ColumnFamily, Error, OperationKind, OperationResult, Operations, Results,
 };
@@ -96,35 +96,13 @@ impl Client {
     }
 }
 
-/// # Batches of raw keys
-impl Blocking<'_> {
-    /// Like [`Client::batch`], but blocks the thread.
-    #[inline]
-    pub fn batch(&self, operations: Operations) -> Result<Results, Error> {
-        block_on(self.0.batch(operations))
-    }
+blocking_calls! {
+    //! # Batches of raw keys
 
-    /// Like [`Client::batch_returning_errors`], but blocks the thread.
-    #[inline]
-    pub fn batch_returning_errors(&self, operations: Operations) -> Result<Results, Error> {
-        block_on(self.0.batch_returning_errors(operations))
-    }
-
-    /// Like [`Client::run_batch`], but blocks the thread.
-    #[inline]
-    pub fn run_batch(
-        &self,
-        operations: Operations,
-        atomicity: Atomicity,
-    ) -> Result<Results, Error> {
-        block_on(self.0.run_batch(operations, atomicity))
-    }
-
-    /// Like [`Client::batch_get`], but blocks the thread.
-    #[inline]
-    pub fn batch_get(&self, family: ColumnFamily, keys: &[Vec<u8>]) -> Result<Results, Error> {
-        block_on(self.0.batch_get(family, keys))
-    }
+    batch(operations: Operations) -> Results;
+    batch_returning_errors(operations: Operations) -> Results;
+    run_batch(operations: Operations, atomicity: Atomicity) -> Results;
+    batch_get(family: ColumnFamily, keys: &[Vec<u8>]) -> Results;
 }
 
 /// The part of a batch that is needed to interpret its results.

@@ -1,7 +1,7 @@
 //! The calls of [`Client`] for raw keys.
 
 use super::queue::SMALL_BYTES_MAX;
-use super::{Blocking, Client, block_on, handles};
+use super::{Client, blocking_calls, handles};
 use crate::{ColumnFamily, Error, OperationKind, Operations, Page, Remaining, Scan};
 use bytes::Bytes;
 use pinion_capnp::raw::check_ttl;
@@ -106,31 +106,12 @@ impl Client {
     }
 }
 
-/// # Raw keys
-impl Blocking<'_> {
-    /// Like [`Client::get`], but blocks the thread.
-    #[inline]
-    pub fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        block_on(self.0.get(family, key))
-    }
+blocking_calls! {
+    //! # Raw keys
 
-    /// Like [`Client::put`], but blocks the thread.
-    #[inline]
-    pub fn put(
-        &self,
-        family: ColumnFamily,
-        key: &[u8],
-        value: &[u8],
-        ttl: Option<Duration>,
-    ) -> Result<(), Error> {
-        block_on(self.0.put(family, key, value, ttl))
-    }
-
-    /// Like [`Client::delete`], but blocks the thread.
-    #[inline]
-    pub fn delete(&self, family: ColumnFamily, key: &[u8]) -> Result<(), Error> {
-        block_on(self.0.delete(family, key))
-    }
+    get(family: ColumnFamily, key: &[u8]) -> Option<Bytes>;
+    put(family: ColumnFamily, key: &[u8], value: &[u8], ttl: Option<Duration>) -> ();
+    delete(family: ColumnFamily, key: &[u8]) -> ();
 }
 
 handles! {
