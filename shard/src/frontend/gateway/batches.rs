@@ -47,47 +47,48 @@ struct BatchSender {
     begun: Instant,
 }
 
-/// Sends the open batches, so that a later write does not overtake them.
-pub(crate) fn send_now(gateway: &Gateway, frontend: &Frontend) {
-    if let Some(cluster) = gateway.client.borrow(&frontend.core) {
-        cluster.send_now(|to| matches!(to.kind, Kind::ForwardedGets | Kind::ForwardedWrites));
+impl Gateway {
+    /// Moves a point request to the batch of its leader, if that is known and the call is admitted.
+    /// `None` if it has to be an ordinary call.
+    pub(crate) fn add_to_batch(
+        &self,
+        frontend: &Frontend,
+        calls: &PointRequests,
+        index: usize,
+        stored_key: &[u8],
+    ) -> Option<()> {
+        let gateway = calls.with_budget(index, |budget| self.of(budget));
+        let cluster = gateway.client.borrow(&frontend.core)?;
+        let (store, region) = cluster.known_leader(stored_key)?;
+        let operation = calls.operation(index);
+        let WriteClass { traffic_class, in_flight } =
+            calls.with_budget(index, |budget| class_of(operation, budget))?;
+        let is_get = operation.kind == OperationKind::Get;
+        let kind = if is_get { Kind::ForwardedGets } else { Kind::ForwardedWrites };
+        // This core has the same connections for all cores of the store.
+        let to = Destination { store, core: CoreId(0), traffic_class, kind };
+        let bytes = operation.size_bytes();
+        let new = || {
+            let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
+            let sender = BatchSender {
+                gateway: gateway.clone(),
+                frontend: frontend.clone(),
+                to,
+                begun: now(),
+            };
+            let regions = SmallVec::with_capacity(calls.count() - index);
+            let calls = calls.sized_for_rest(index);
+            Some(ForwardBatch { sender, calls, regions, permit, in_flight: Vec::new() })
+        };
+        let mut batch = cluster.open_batch(to, |it: &ForwardBatch| it.takes(calls, index), new)?;
+        if batch.calls.count() > 0 && !batch.permit.add(frontend, bytes) {
+            return None;
+        }
+        calls.forward_to(index, &mut batch.calls, region.context());
+        batch.regions.push(region);
+        batch.in_flight.extend(in_flight);
+        Some(())
     }
-}
-
-/// Moves a call to the batch of its leader, if that is known and the call is admitted.
-pub(crate) fn add_to_batch(
-    gateway: &Gateway,
-    frontend: &Frontend,
-    calls: &PointRequests,
-    index: usize,
-    stored_key: &[u8],
-) -> Option<()> {
-    let cluster = gateway.client.borrow(&frontend.core)?;
-    let (store, region) = cluster.known_leader(stored_key)?;
-    let operation = calls.operation(index);
-    let WriteClass { traffic_class, in_flight } =
-        calls.with_budget(index, |budget| class_of(operation, budget))?;
-    let is_get = operation.kind == OperationKind::Get;
-    let kind = if is_get { Kind::ForwardedGets } else { Kind::ForwardedWrites };
-    // This core has the same connections for all cores of the store.
-    let to = Destination { store, core: CoreId(0), traffic_class, kind };
-    let bytes = operation.size_bytes();
-    let new = || {
-        let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
-        let sender =
-            BatchSender { gateway: gateway.clone(), frontend: frontend.clone(), to, begun: now() };
-        let regions = SmallVec::with_capacity(calls.count() - index);
-        let calls = calls.sized_for_rest(index);
-        Some(ForwardBatch { sender, calls, regions, permit, in_flight: Vec::new() })
-    };
-    let mut batch = cluster.open_batch(to, |it: &ForwardBatch| it.takes(calls, index), new)?;
-    if batch.calls.count() > 0 && !batch.permit.add(frontend, bytes) {
-        return None;
-    }
-    calls.forward_to(index, &mut batch.calls, region.context());
-    batch.regions.push(region);
-    batch.in_flight.extend(in_flight);
-    Some(())
 }
 
 /// `None` for a get whose value is likely too large for a batch.

@@ -40,8 +40,9 @@ use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::overload::Window;
 use pinion_capnp::watch::Next;
 use pinion_capnp::{Limits, RawAnswer, RawRequest};
+use pinion_capnp_server::AnswerBudget;
 use pinion_capnp_server::server_txn::Host;
-use pinion_capnp_server::{AnswerBudget, PointRequests};
+use pinion_client::batcher::Kind;
 use pinion_runtime::DeadlineTimer;
 use pinion_types::RegionId;
 use read::Leaders;
@@ -113,8 +114,11 @@ impl Gateway {
         budget: &AnswerBudget,
     ) -> LocalBoxFuture<'static, RawAnswer> {
         let gateway = self.of(budget);
-        if request.call.is_write() {
-            batches::send_now(gateway, &frontend);
+        // A write must not overtake the open batches.
+        if request.call.is_write()
+            && let Some(cluster) = gateway.client.borrow(&frontend.core)
+        {
+            cluster.send_now(|to| matches!(to.kind, Kind::ForwardedGets | Kind::ForwardedWrites));
         }
         raw::start(gateway.clone(), frontend, request, budget.clone())
     }
@@ -122,19 +126,6 @@ impl Gateway {
     /// Bytes of the budget that large answers have taken.
     pub(crate) fn answer_bytes(&self) -> usize {
         self.budget.get().map_or(0, CoreBudget::taken_bytes)
-    }
-
-    /// Moves a point request with this stored key to a batch for its leader. Returns `false` if it
-    /// has to be an ordinary call.
-    pub(crate) fn add_to_batch(
-        &self,
-        frontend: &Frontend,
-        calls: &PointRequests,
-        index: usize,
-        key: &[u8],
-    ) -> bool {
-        let gateway = calls.with_budget(index, |budget| self.of(budget));
-        batches::add_to_batch(gateway, frontend, calls, index, key).is_some()
     }
 
     /// Runs the server-side transactions of the connection that has this budget.

@@ -135,8 +135,9 @@ impl BatchSource for QueueRun<'_> {
 
     #[inline]
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool {
-        gateway(self.frontend)
-            .is_some_and(|it| it.add_to_batch(self.frontend, self.calls, index, stored_key))
+        gateway(self.frontend).is_some_and(|it| {
+            it.add_to_batch(self.frontend, self.calls, index, stored_key).is_some()
+        })
     }
 
     fn fall_back(&mut self, part: Part, why: FallbackReason) {
