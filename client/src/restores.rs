@@ -1,7 +1,6 @@
 //! The records that a cluster has of unfinished restores.
 
 use crate::{Cluster, Error};
-use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::RecordRestore;
 
 #[doc(hidden)]
@@ -17,8 +16,6 @@ impl Cluster {
         record: &str,
         is_unfinished: bool,
     ) -> Result<Vec<String>, Error> {
-        let call = RecordRestore::new(record, is_unfinished);
-        let ask = async |connection: &Connection| connection.ask(&call).await;
-        self.change_at_system_region(!record.is_empty(), ask).await
+        self.administer(!record.is_empty(), &RecordRestore::new(record, is_unfinished)).await
     }
 }

@@ -295,8 +295,7 @@ impl PieceGroup {
                 for (_, entry) in &self.members {
                     cluster.known.cache.borrow_mut().remove(entry);
                 }
-                let cluster = cluster.clone();
-                drop(pinion_runtime::spawn(async move { cluster.learn_stores().await }));
+                cluster.learn_stores_soon();
             }
         }
         match answer.unwrap_or(Err(ClientError::TimedOut(answer_max)))? {
