@@ -31,12 +31,10 @@ pub(crate) struct Cleanups {
     held: RefCell<Vec<List>>,
     /// Counts the starts and the ends of commits.
     events: Cell<u64>,
-    lists: Cell<u64>,
 }
 
 struct List {
     core: Core,
-    number: u64,
     /// Those of its first row's client. Whoever lets it leave may have almost no time.
     options: Rc<Options>,
     /// When it leaves at the latest.
@@ -99,25 +97,17 @@ impl Cluster {
     /// Adds a cleanup to its core's list, which then leaves within `hold_max`.
     pub(in crate::txn) fn hold_cleanup(&self, core: Core, cleanup: Cleanup, hold_max: Duration) {
         self.known.cleanups.update(|count| count + 1);
-        let cleanups: &Cleanups = &self.held_cleanups;
         let due: Instant = now() + hold_max;
-        let mut held = cleanups.held.borrow_mut();
+        let mut held = self.held_cleanups.held.borrow_mut();
         let list: &mut List = match held.iter().position(|list| list.core == core) {
             Some(place) => &mut held[place],
             None => {
-                let number: u64 = cleanups.lists.replace(cleanups.lists.get() + 1);
-                held.push_mut(List {
-                    core,
-                    number,
-                    options: self.options.clone(),
-                    due,
-                    rows: Vec::new(),
-                })
+                held.push_mut(List { core, options: self.options.clone(), due, rows: Vec::new() })
             }
         };
         if list.rows.is_empty() || due < list.due {
             list.due = due;
-            spawn(self.clone().release_after(hold_max, list.number));
+            spawn(self.clone().release_after(hold_max, core, due));
         }
         list.rows.push(cleanup);
         drop(held);
@@ -150,11 +140,12 @@ impl Cluster {
         cluster.send_first(to, Released(list.rows));
     }
 
-    async fn release_after(self, hold: Duration, number: u64) {
+    async fn release_after(self, hold: Duration, core: Core, due: Instant) {
         if !hold.is_zero() {
             sleep(hold).await;
         }
-        self.release(|list| list.number == number);
+        // The list may have left, and a later one may have more time.
+        self.release(|list| list.core == core && list.due <= due);
     }
 
     async fn clean_up_alone(self, row: Cleanup, unfinished: Option<Unfinished>) {
