@@ -34,8 +34,8 @@ pub(crate) enum Unfinished {
     Failed(Failure),
 }
 
-/// An operation that a gateway has forwarded, and that its batch has left without a result.
-pub struct UnfinishedOperation(Rc<Entry>, Unfinished);
+/// An operation that its batch has left without a result, and its region.
+pub struct UnfinishedOperation(pub(crate) Rc<Entry>, pub(crate) Unfinished);
 
 /// A batch that is about to leave.
 pub struct Departure<'r> {

@@ -4,14 +4,14 @@
 //! the parts that have not waited for their window count in it together.
 
 use super::across_cores::InFlight;
-use crate::batcher::verdict::{Reply, Unfinished};
+use crate::batcher::verdict::{Reply, Unfinished, UnfinishedOperation};
 use crate::batcher::{Batch, Departure, Destination, Kind};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::handle::catch_panic;
 use crate::retry::Failure;
 use crate::windows::{Admitted, Beginning};
-use crate::{Error, OperationKind, OperationResult, Operations, notices};
+use crate::{Error, OperationKind, Operations, notices};
 use bytes::Bytes;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, RegionOperations};
 use pinion_capnp::{Client as Connection, Operation, RawReply};
@@ -311,8 +311,10 @@ impl Flight<'_> {
             let verdict = match &mut answer {
                 None if is_passed_on && judge.spares_other_cores() => Err(Unfinished::Untried),
                 Some(Answer::Each(answer)) => {
-                    let reply = Reply::of_operations(answer, index..index + 1);
-                    judge.verdict(&part.entry, Some(reply)).map(value_of)
+                    match judge.operation(&part.entry, Some(answer), index) {
+                        Ok(value) => Ok(value.map(Bytes::copy_from_slice)),
+                        Err(UnfinishedOperation(_, unfinished)) => Err(unfinished),
+                    }
                 }
                 Some(Answer::Lone(RawReply::Value(value))) => {
                     judge.verdict(&part.entry, Some(Reply::Done(value.take())))
@@ -430,13 +432,5 @@ impl Drop for Waiter {
     fn drop(&mut self) {
         let left = replace(&mut self.parts.borrow_mut()[self.index].completion, Completion::Ended);
         drop(left);
-    }
-}
-
-#[inline]
-fn value_of(result: OperationResult<'_>) -> Option<Bytes> {
-    match result {
-        OperationResult::Value(value) => Some(Bytes::copy_from_slice(value)),
-        _ => None,
     }
 }
