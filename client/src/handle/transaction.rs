@@ -16,6 +16,7 @@ use crate::txn::OpenSteps;
 use crate::{Error, LeaseId, Operation, Timestamp, Transaction, TxnOptions, TxnPage, TxnRange};
 use bytes::Bytes;
 use owner::NextTry;
+use pinion_txn::Change;
 use route::Try;
 use std::ops::ControlFlow;
 use std::sync::OnceLock;
@@ -221,7 +222,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        self.attempt.put(key, value)
+        self.attempt.write(key, value.len(), || Change::Put(Bytes::copy_from_slice(value)))
     }
 
     /// Deletes a key when the transaction commits. Fails as [`Self::put`] does.
@@ -239,7 +240,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
-        self.attempt.delete(key)
+        self.attempt.write(key, 0, || Change::Delete)
     }
 
     /// Makes the commit fail if another transaction changes the key after this one's snapshot. Use
@@ -260,7 +261,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn check(&self, key: &[u8]) -> Result<(), Error> {
-        self.attempt.check(key)
+        self.attempt.write(key, 0, || Change::Check)
     }
 
     /// Commits, and returns the commit's timestamp once it is durable. A transaction that has

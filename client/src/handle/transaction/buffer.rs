@@ -7,7 +7,6 @@
 
 use crate::txn::Size;
 use crate::{Error, Transaction, TxnRange};
-use bytes::Bytes;
 use pinion_txn::{Change, Key, Mutation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -42,16 +41,11 @@ impl Buffer {
         Self(Arc::new(Mutex::new(writes)))
     }
 
-    pub(super) fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let change = Change::Put(Bytes::copy_from_slice(value));
-        self.lock().insert(key, change)
-    }
-
-    pub(super) fn delete(&self, key: &[u8]) -> Result<(), Error> {
-        self.lock().insert(key, Change::Delete)
-    }
-
-    pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
+    /// Puts, deletes or checks a key. A check replaces nothing.
+    pub(super) fn write(&self, key: &[u8], change: Change) -> Result<(), Error> {
+        if change != Change::Check {
+            return self.lock().insert(key, change);
+        }
         let (checked, mut writes) = (Key::new(key), self.lock());
         if !writes.sizes.contains_key(&checked) {
             writes.insert(key, Change::Check)?;

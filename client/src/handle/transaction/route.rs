@@ -7,7 +7,6 @@ use super::buffer::Buffer;
 use super::owner::{self, NextTry, Owner, Terms};
 use super::steps::Step;
 use crate::{Client, Draft, Error, Read, Timestamp, TxnOptions, notices};
-use bytes::Bytes;
 use futures_channel::oneshot;
 use pinion_txn::{Change, Key, Mutation};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -71,20 +70,19 @@ impl Try {
         Some(read)
     }
 
-    pub(super) fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let change = || Change::Put(Bytes::copy_from_slice(value));
-        self.write_draft(key, value.len(), change)
-            .map_or_else(|| self.owner().buffer.put(key, value), Ok)
-    }
-
-    pub(super) fn delete(&self, key: &[u8]) -> Result<(), Error> {
-        self.write_draft(key, 0, || Change::Delete)
-            .map_or_else(|| self.owner().buffer.delete(key), Ok)
-    }
-
-    pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
-        self.write_draft(key, 0, || Change::Check)
-            .map_or_else(|| self.owner().buffer.check(key), Ok)
+    /// Makes a change whose value has so many bytes, as a draft if that takes it.
+    pub(super) fn write(
+        &self,
+        key: &[u8],
+        bytes: usize,
+        change: impl Fn() -> Change,
+    ) -> Result<(), Error> {
+        let written = self.with_draft(|_, draft| {
+            let is_small = !key.is_empty() && draft.has_capacity(1, key.len() + bytes);
+            let mutation = is_small.then(|| Mutation::new(Key::new(key), change()))?;
+            draft.takes(std::slice::from_ref(&mutation)).then(|| draft.write(mutation))
+        });
+        written.flatten().map_or_else(|| self.owner().buffer.write(key, change()), Ok)
     }
 
     pub(super) fn set_serializable(&self, is_serializable: bool) {
@@ -111,15 +109,6 @@ impl Try {
             notices::if_undetermined(done.as_ref().err());
         }
         next
-    }
-
-    /// `None` unless it is a draft that takes the change.
-    fn write_draft(&self, key: &[u8], bytes: usize, change: impl FnOnce() -> Change) -> Option<()> {
-        self.with_draft(|_, draft| {
-            let is_small = !key.is_empty() && draft.has_capacity(1, key.len() + bytes);
-            let mutation = is_small.then(|| Mutation::new(Key::new(key), change()))?;
-            draft.takes(std::slice::from_ref(&mutation)).then(|| draft.write(mutation))
-        })?
     }
 
     fn with_draft<T>(&self, step: impl FnOnce(&Terms, &mut Draft) -> T) -> Option<T> {
