@@ -12,13 +12,11 @@ pub(crate) use server_txn::{ServerTxn, outcome};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage, notices};
 use pinion_capnp::Client as Connection;
+use pinion_capnp::txn::Found;
 use pinion_capnp::txn::server_txn::{Reply, Single, Source};
-use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
 use pinion_runtime::{Instant, compiled_once, now, random_u64};
 use pinion_txn::Key;
-use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseAction;
-use pinion_types::TxnRefusal;
 use std::time::Duration;
 
 /// Keys of one read at most: a store takes no more.
@@ -118,10 +116,7 @@ impl Cluster {
                 | ClientError::RightsChanged => error,
                 other => ClientError::Overloaded(other.to_string()),
             })?;
-            match host.call(call.clone()).await? {
-                Err(Refused::Refused(TxnRefusal::Store(refusal))) => Err(refusal.into()),
-                answer => Ok(answer),
-            }
+            server_txn::flatten(host.call(call.clone()).await)
         };
         self.at_gateway(is_write, retry, ask).await?.map_err(Error::from_gateway)
     }
@@ -137,26 +132,6 @@ impl Cluster {
             self.single(Single::Get(keys.to_vec(), at, Source::default()), retry).await.map(found)
         };
         in_parts(keys, get).await
-    }
-
-    pub(crate) async fn gateway_scan(
-        &self,
-        scan: ScanKeys,
-        retry: &mut Retry,
-    ) -> Result<TxnPage, Error> {
-        self.single(Single::Scan(scan, Source::default()), retry).await.map(page)
-    }
-
-    pub(crate) async fn gateway_leased_keys(&self, scan: ScanKeys) -> Result<TxnPage, Error> {
-        self.single(Single::LeasedKeys(scan), &mut self.retry()).await.map(page)
-    }
-
-    pub(crate) async fn gateway_write(
-        &self,
-        edits: Vec<Edit>,
-        timeout: Duration,
-    ) -> Result<Timestamp, Error> {
-        self.single(Single::AtomicEdit(edits), &mut Retry::new(timeout)).await.map(committed)
     }
 }
 

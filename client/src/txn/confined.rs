@@ -4,8 +4,8 @@ use super::pessimistic::unasked;
 use super::{Snapshot, Transaction, TxnRange};
 use crate::Error;
 use crate::retry::Retry;
-use crate::via_gateway::{ServerTxn, committed};
-use pinion_capnp::txn::server_txn::{Reply, Step};
+use crate::via_gateway::{ServerTxn, committed, page};
+use pinion_capnp::txn::server_txn::{Reply, Single, Source, Step};
 use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_runtime::{compiled_once, now};
 use pinion_security::{Access, Rights};
@@ -43,10 +43,10 @@ impl Snapshot {
         retry: &mut Retry,
     ) -> Result<TxnPage, Error> {
         let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
-        match &self.server_txn {
-            Some(server_txn) => server_txn.scan(scan, retry).await,
-            None => self.cluster().gateway_scan(scan, retry).await,
-        }
+        Ok(page(match &self.server_txn {
+            Some(server_txn) => server_txn.step(&Step::Scan(scan), retry).await?,
+            None => self.cluster().single(Single::Scan(scan, Source::default()), retry).await?,
+        }))
     }
 }
 

@@ -4,8 +4,10 @@
 //! keys of the range. A page thus names no key outside the range, and no lease.
 
 use super::{At, Snapshot, TxnRange};
+use crate::via_gateway::page;
 use crate::{Error, Refusal};
 use bytes::Bytes;
+use pinion_capnp::txn::server_txn::Single;
 use pinion_capnp::txn::{ScanKeys, TxnPage, TxnPair};
 use pinion_txn::lease::record::{self, Record, Since};
 use pinion_txn::lease::{LeaseId, fence};
@@ -26,7 +28,7 @@ impl Snapshot {
             return Ok(TxnPage::default());
         }
         if cluster.is_confined() {
-            return cluster.gateway_leased_keys(scan).await;
+            return cluster.single(Single::LeasedKeys(scan), &mut cluster.retry()).await.map(page);
         }
         let since = cluster.leases_since().await?;
         if since == Since::NEVER {

@@ -1,7 +1,10 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
 use super::{Caller, Read, Snapshot, Transaction, TxnOptions, WaitPolicy, value_len};
+use crate::retry::Retry;
+use crate::via_gateway::committed;
 use crate::{Cluster, Error};
+use pinion_capnp::txn::server_txn::Single;
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
@@ -172,7 +175,8 @@ impl Cluster {
         lock_wait: Duration,
     ) -> Result<Timestamp, Error> {
         if self.is_confined() && !edits.is_empty() {
-            return Box::pin(self.gateway_write(edits.to_vec(), timeout)).await;
+            let call = Single::AtomicEdit(edits.to_vec());
+            return Box::pin(self.single(call, &mut Retry::new(timeout))).await.map(committed);
         }
         let edits: Vec<LeasedEdit> = edits.iter().cloned().map(LeasedEdit::from).collect();
         self.edit_for((None, ""), &edits, timeout, lock_wait).await

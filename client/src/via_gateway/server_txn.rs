@@ -4,14 +4,14 @@
 //! them into its reads as it always does, and sends them with the commit. Until then a failure of
 //! the store has lost nothing, so it counts as a rollback and the transaction can be tried again.
 
-use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, page, time_for_store};
+use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, time_for_store};
 use crate::retry::Retry;
-use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnOptions, TxnPage, TxnRefusal};
+use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnOptions, TxnRefusal};
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Step, message_bytes};
-use pinion_capnp::txn::{Failure, Found, LeasedEdit, ScanKeys};
+use pinion_capnp::txn::{Failure, Found, LeasedEdit};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, spawn};
 use pinion_txn::Key;
@@ -97,10 +97,6 @@ impl ServerTxn {
     ) -> Result<(Vec<Found>, Timestamp), Error> {
         in_parts(keys, async |keys| self.step(&Step::Get(keys.to_vec()), retry).await.map(found))
             .await
-    }
-
-    pub(crate) async fn scan(&self, scan: ScanKeys, retry: &Retry) -> Result<TxnPage, Error> {
-        self.step(&Step::Scan(scan), retry).await.map(page)
     }
 
     /// Waits in the queues of keys, in their order. Returns where the snapshot has moved, if
@@ -219,7 +215,9 @@ pub(crate) fn outcome(
 }
 
 /// Makes a refusal of the store an error of the call.
-fn flatten(answer: Result<ServerTxnResult, ClientError>) -> Result<ServerTxnResult, ClientError> {
+pub(super) fn flatten(
+    answer: Result<ServerTxnResult, ClientError>,
+) -> Result<ServerTxnResult, ClientError> {
     match answer? {
         Err(Failure::Refused(TxnRefusal::Store(refusal))) => Err(refusal.into()),
         answer => Ok(answer),
