@@ -54,6 +54,7 @@ pub struct Cluster {
 }
 
 /// What is known of the cluster.
+#[derive(Default)]
 pub(crate) struct Known {
     id: u64,
     /// The addresses that the client was given.
@@ -85,7 +86,7 @@ pub(crate) struct Known {
     pub(crate) replicas: Replicas,
     pub(crate) key_queues: KeyQueues,
     pub(crate) renewals: Renewals,
-    pub(crate) leases_since: Cell<Since>,
+    pub(crate) leases_since: Cell<Option<Since>>,
     pub(crate) lock_queues: LockQueues,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,
@@ -190,31 +191,10 @@ impl Cluster {
             let known = Known {
                 id: info.cluster,
                 given: addresses.to_vec(),
-                given_names: RefCell::default(),
-                cache: RefCell::default(),
                 stores: StoreList::new(dialer.home.clone()).into(),
                 timer: dialer.timer.clone(),
                 dialer,
-                gateway_cursor: Cell::default(),
-                stores_asked: Cell::default(),
-                leaving: RefCell::default(),
-                silent_stores: SilentStores::default(),
-                elections: Elections::default(),
-                unlocated: UnlocatedCalls::default(),
-                failovers: Failovers::default(),
-                busy: Cell::default(),
-                waits_for_limit: Cell::default(),
-                was_limited: Cell::default(),
-                clocks: Clocks::default(),
-                cleanups: Cell::default(),
-                read_budget: ReadBudget::default(),
-                replicas: Replicas::default(),
-                key_queues: KeyQueues::default(),
-                renewals: Renewals::default(),
-                leases_since: Cell::new(Since::NEVER),
-                lock_queues: LockQueues::default(),
-                watch_pool: Rc::default(),
-                watch_slots: Slots::default(),
+                ..Known::default()
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());

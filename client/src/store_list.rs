@@ -15,6 +15,7 @@ use std::time::Duration;
 const CORES_FRESH: Duration = Duration::from_secs(10);
 
 /// The cluster's stores.
+#[derive(Default)]
 pub(crate) struct StoreList {
     known: SmallMap<StoreId, KnownStore>,
     /// The core that the client runs on, if it is [`within`](crate::within) a store.

@@ -36,9 +36,9 @@ impl Cluster {
     /// [`Since::NEVER`].
     #[compiled_once(?Send)]
     pub async fn leases_since(&self) -> Result<Since, Error> {
-        let known = &self.known.leases_since;
-        if known.get() != Since::NEVER || self.is_confined() {
-            return Ok(known.get());
+        let known = || self.known.leases_since.get().unwrap_or(Since::NEVER);
+        if known() != Since::NEVER || self.is_confined() {
+            return Ok(known());
         }
         let call = LeaseCall { action: Since::QUESTION, user: String::new() };
         let Leases(states) = self.ask_scheduler(&call).await?.map_err(Error::from_txn)?;
@@ -47,7 +47,7 @@ impl Cluster {
             return Err(Error::Failed(ClientError::Protocol(why)));
         };
         let since = Since(Timestamp(ended.id().into()));
-        known.update(|known| known.min(since));
+        self.known.leases_since.set(Some(known().min(since)));
         Ok(since)
     }
 
