@@ -1,27 +1,15 @@
 //! Lists of operations: parted by region, sent together, put together again.
 
-use super::by_core::Round;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::raw::mismatch;
-use crate::retry::{Failure, Retry};
+use crate::retry::Failure;
 use crate::{Atomicity, ColumnFamily, Error, Operations, Refusal, Results};
-use pinion_capnp::{ClientError, OperationKind, RawCall, RawReply, RawRequest};
-use pinion_runtime::{compiled_once, now};
+use pinion_capnp::{OperationKind, RawCall, RawReply, RawRequest};
+use pinion_types::RegionId;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
-use pinion_types::{Oversized, RegionId};
 use std::rc::Rc;
-use std::time::Duration;
-
-/// When an operation that was not done until the deadline may be tried again.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
-
-/// The time that a gateway needs to ask again for the parts that exceeded its budget.
-const SECOND_TRY_TIME: Duration = Duration::from_secs(1);
-
-/// That second try gets at most this part of a short timeout.
-const SECOND_TRY_PART_MAX: u32 = 4;
 
 /// Operations of one region, by their indexes in the list.
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
@@ -106,57 +94,8 @@ impl Cluster {
         }
     }
 
-    /// Runs the parts of a list side by side, those that were not done again until the deadline.
-    #[compiled_once(?Send)]
-    async fn run_parts(
-        &self,
-        operations: &Operations,
-        atomicity: Atomicity,
-        mut parts: Vec<Part>,
-        mut retry: Retry,
-    ) -> Results {
-        let mut results = Results::new(operations.len());
-        let reservation = self.known.read_budget.begin();
-        let second_try = SECOND_TRY_TIME.min(retry.timeout / SECOND_TRY_PART_MAX);
-        let early_deadline = now() + retry.timeout.saturating_sub(second_try);
-        loop {
-            let round = Round::new(self, operations, atomicity, &retry, &reservation, &mut results);
-            let failures = round.run(&parts).await;
-            let (mut rest, mut failed) = (Vec::new(), None);
-            for (indexes, failure) in failures {
-                match failure {
-                    Failure::Final(error) => {
-                        if matches!(error, Error::Failed(ClientError::NoRoom(_))) {
-                            retry.deadline = retry.deadline.min(early_deadline);
-                        }
-                        set_errors(&mut results, indexes, &wire_error(error));
-                    }
-                    again @ Failure::Again(..) => {
-                        rest.extend(indexes);
-                        failed = Some(again);
-                    }
-                }
-            }
-            parts.clear();
-            rest.sort_unstable();
-            while let Some(failure) = failed.take() {
-                if let Err(error) = retry.after(failure).await {
-                    set_errors(&mut results, &rest, &wire_error(error));
-                    return results;
-                }
-                match self.by_region(operations, rest.iter().copied()).await {
-                    Ok(found) => parts = found,
-                    Err(failure) => failed = Some(failure),
-                }
-            }
-            if parts.is_empty() {
-                return results;
-            }
-        }
-    }
-
     /// The operations with these indexes, by the region of their keys.
-    async fn by_region(
+    pub(super) async fn by_region(
         &self,
         operations: &Operations,
         indexes: impl Iterator<Item = usize> + Clone,
@@ -180,33 +119,5 @@ impl Cluster {
             parts[last].1.push(index);
         }
         Ok(parts)
-    }
-}
-
-fn set_errors(results: &mut Results, indexes: &[usize], error: &Refusal) {
-    for &index in indexes {
-        results.set_error(index, error.clone());
-    }
-}
-
-/// An error in the words of a list of results.
-fn wire_error(error: Error) -> Refusal {
-    match error {
-        Error::Refused(refused)
-        | Error::Undetermined(ClientError::Refused(refused @ Refusal::Corruption { .. })) => {
-            refused
-        }
-        Error::TimedOut { last: ClientError::Refused(refused), .. } if !refused.may_be_done() => {
-            refused
-        }
-        Error::Undetermined(_) => Refusal::Undetermined,
-        // Only a gateway sees this.
-        Error::Failed(ClientError::NoRoom(bytes)) => {
-            Refusal::TooLarge { what: Oversized::ForwardedAnswer, limit: 0, got: bytes as u64 }
-        }
-        Error::Failed(why) if why.may_be_done() => Refusal::Internal(why.to_string()),
-        Error::Failed(_) | Error::Denied(_) => Refusal::invalid(error.to_string()),
-        // Nothing was done.
-        _ => Refusal::ServerBusy { retry_after: RETRY_AFTER },
     }
 }

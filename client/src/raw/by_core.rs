@@ -1,4 +1,4 @@
-//! One try of the parts of a batch, with one call for each core.
+//! The tries of the parts of a batch, with one call for each core.
 //!
 //! Parts that only read do not share a call with parts that write: a read is sent again if its
 //! store is silent, and a write is not. A part makes its own call if it is alone on its core, if
@@ -11,13 +11,12 @@ use crate::batcher::{Departure, Destination, Kind};
 use crate::cluster::Cluster;
 use crate::read_budget::ReadReservation;
 use crate::retry::{Failure, Retry};
-use crate::{Atomicity, OperationKind, OperationResult, Operations, Results};
+use crate::{Atomicity, Error, OperationKind, OperationResult, Operations, Refusal, Results};
 use futures_util::future::join_all;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
-use pinion_capnp::{RawCall, RawReply, RawRequest};
-use pinion_runtime::compiled_once;
-use pinion_runtime::now;
-use pinion_types::{CoreId, StoreId};
+use pinion_capnp::{ClientError, RawCall, RawReply, RawRequest};
+use pinion_runtime::{compiled_once, now};
+use pinion_types::{CoreId, Oversized, StoreId};
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -25,11 +24,20 @@ use std::time::Duration;
 /// learn before its deadline which ones are done.
 const PATIENCE: Duration = Duration::from_millis(100);
 
+/// When an operation that was not done until the deadline may be tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The time that a gateway needs to ask again for the parts that exceeded its budget.
+const SECOND_TRY_TIME: Duration = Duration::from_secs(1);
+
+/// That second try gets at most this part of a short timeout.
+const SECOND_TRY_PART_MAX: u32 = 4;
+
 /// The indexes of a part's operations, and why they have no results.
 type Failed<'p> = (&'p [usize], Failure);
 
 /// One try of some parts of a batch.
-pub(super) struct Round<'a, 'p> {
+struct Round<'a, 'p> {
     cluster: &'a Cluster,
     operations: &'a Operations,
     atomicity: Atomicity,
@@ -48,25 +56,66 @@ struct Group<'p> {
     bytes: usize,
 }
 
-impl<'a, 'p> Round<'a, 'p> {
-    pub(super) fn new(
-        cluster: &'a Cluster,
-        operations: &'a Operations,
+impl Cluster {
+    /// Runs the parts of a list side by side, those that were not done again until the deadline.
+    #[compiled_once(?Send)]
+    pub(super) async fn run_parts(
+        &self,
+        operations: &Operations,
         atomicity: Atomicity,
-        retry: &'a Retry,
-        gathered: &'a ReadReservation<'a>,
-        results: &'a mut Results,
-    ) -> Self {
-        let (results, failures) = (RefCell::new(results), RefCell::default());
-        Self { cluster, operations, atomicity, retry, gathered, results, failures }
+        mut parts: Vec<Part>,
+        mut retry: Retry,
+    ) -> Results {
+        let mut results = Results::new(operations.len());
+        let reservation = self.known.read_budget.begin();
+        let second_try = SECOND_TRY_TIME.min(retry.timeout / SECOND_TRY_PART_MAX);
+        let early_deadline = now() + retry.timeout.saturating_sub(second_try);
+        loop {
+            let round = Round {
+                cluster: self,
+                operations,
+                atomicity,
+                retry: &retry,
+                gathered: &reservation,
+                results: RefCell::new(&mut results),
+                failures: RefCell::default(),
+            };
+            join_all(round.groups(&parts).iter().map(|group| round.run_group(group))).await;
+            let (mut rest, mut failed) = (Vec::new(), None);
+            for (indexes, failure) in round.failures.into_inner() {
+                match failure {
+                    Failure::Final(error) => {
+                        if matches!(error, Error::Failed(ClientError::NoRoom(_))) {
+                            retry.deadline = retry.deadline.min(early_deadline);
+                        }
+                        set_errors(&mut results, indexes, &wire_error(error));
+                    }
+                    again @ Failure::Again(..) => {
+                        rest.extend(indexes);
+                        failed = Some(again);
+                    }
+                }
+            }
+            parts.clear();
+            rest.sort_unstable();
+            while let Some(failure) = failed.take() {
+                if let Err(error) = retry.after(failure).await {
+                    set_errors(&mut results, &rest, &wire_error(error));
+                    return results;
+                }
+                match self.by_region(operations, rest.iter().copied()).await {
+                    Ok(found) => parts = found,
+                    Err(failure) => failed = Some(failure),
+                }
+            }
+            if parts.is_empty() {
+                return results;
+            }
+        }
     }
+}
 
-    /// Sets the results of the parts that succeed, and returns the others.
-    pub(super) async fn run(self, parts: &'p [Part]) -> Vec<Failed<'p>> {
-        join_all(self.groups(parts).iter().map(|group| self.run_group(group))).await;
-        self.failures.into_inner()
-    }
-
+impl<'p> Round<'_, 'p> {
     fn groups(&self, parts: &'p [Part]) -> Vec<Group<'p>> {
         let mut groups: Vec<Group<'p>> = Vec::new();
         for part @ (entry, indexes) in parts {
@@ -174,5 +223,33 @@ impl<'a, 'p> Round<'a, 'p> {
                 OperationResult::Error(error) => results.set_error(index, error.clone()),
             }
         }
+    }
+}
+
+fn set_errors(results: &mut Results, indexes: &[usize], error: &Refusal) {
+    for &index in indexes {
+        results.set_error(index, error.clone());
+    }
+}
+
+/// An error in the words of a list of results.
+fn wire_error(error: Error) -> Refusal {
+    match error {
+        Error::Refused(refused)
+        | Error::Undetermined(ClientError::Refused(refused @ Refusal::Corruption { .. })) => {
+            refused
+        }
+        Error::TimedOut { last: ClientError::Refused(refused), .. } if !refused.may_be_done() => {
+            refused
+        }
+        Error::Undetermined(_) => Refusal::Undetermined,
+        // Only a gateway sees this.
+        Error::Failed(ClientError::NoRoom(bytes)) => {
+            Refusal::TooLarge { what: Oversized::ForwardedAnswer, limit: 0, got: bytes as u64 }
+        }
+        Error::Failed(why) if why.may_be_done() => Refusal::Internal(why.to_string()),
+        Error::Failed(_) | Error::Denied(_) => Refusal::invalid(error.to_string()),
+        // Nothing was done.
+        _ => Refusal::ServerBusy { retry_after: RETRY_AFTER },
     }
 }
