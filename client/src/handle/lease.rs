@@ -1,6 +1,6 @@
 //! Held leases and locks for any executor, and for programs without one.
 
-use super::{Blocking, Client, block_on};
+use super::{Client, blocking_calls};
 use crate::{Error, Lease, Lock, LockOptions};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -78,16 +78,7 @@ impl Client {
     }
 }
 
-impl Blocking<'_> {
-    /// Grants a lease and keeps it alive; see [`Client::hold_lease`].
-    #[inline]
-    pub fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        block_on(self.0.hold_lease(ttl))
-    }
-
-    /// Waits for a lock, or to be elected; see [`Client::lock`].
-    #[inline]
-    pub fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
-        block_on(self.0.lock(name, options))
-    }
+blocking_calls! {
+    hold_lease(ttl: Duration) -> Lease;
+    lock(name: &[u8], options: LockOptions) -> Lock;
 }
