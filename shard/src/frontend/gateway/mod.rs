@@ -36,13 +36,12 @@ use crate::frontend::forwarding;
 use budget::CoreBudget;
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::Limits;
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::overload::Window;
 use pinion_capnp::watch::Next;
-use pinion_capnp::{Limits, RawAnswer, RawRequest};
 use pinion_capnp_server::AnswerBudget;
 use pinion_capnp_server::server_txn::Host;
-use pinion_client::batcher::Kind;
 use pinion_runtime::DeadlineTimer;
 use pinion_types::RegionId;
 use read::Leaders;
@@ -104,23 +103,6 @@ impl Gateway {
 
     fn core_budget(&self, frontend: &Frontend) -> &CoreBudget {
         self.budget.get_or_init(|| CoreBudget::new(forwarding::connections_bytes_max(frontend)))
-    }
-
-    /// Admits and does a raw call of the connection that has this budget.
-    pub(crate) fn raw(
-        &self,
-        frontend: Frontend,
-        request: RawRequest,
-        budget: &AnswerBudget,
-    ) -> LocalBoxFuture<'static, RawAnswer> {
-        let gateway = self.of(budget);
-        // A write must not overtake the open batches.
-        if request.call.is_write()
-            && let Some(cluster) = gateway.client.borrow(&frontend.core)
-        {
-            cluster.send_now(|to| matches!(to.kind, Kind::ForwardedGets | Kind::ForwardedWrites));
-        }
-        raw::start(gateway.clone(), frontend, request, budget.clone())
     }
 
     /// Bytes of the budget that large answers have taken.

@@ -18,6 +18,7 @@ use pinion_capnp::{
     OperationKind, OperationResult, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Results,
 };
 use pinion_capnp_server::AnswerBudget;
+use pinion_client::batcher::Kind;
 use pinion_client::{Cluster, Error};
 use pinion_runtime::{Instant, boxed, now, spawn_in_order};
 use pinion_types::key::Zone;
@@ -29,35 +30,45 @@ use std::time::Duration;
 /// their budget until the write timeout.
 const BUDGET_WAIT_MAX: Duration = Duration::from_hours(1);
 
-/// Forwards a call of the connection that has this budget. A write is sent before this returns, if
-/// its leader is known.
-pub(crate) fn start(
-    gateway: Gateway,
-    frontend: Frontend,
-    request: RawRequest,
-    budget: AnswerBudget,
-) -> LocalBoxFuture<'static, RawAnswer> {
-    let write = request.call.is_write().then(|| write_class(&request.call, &budget));
-    let stored_key = Zone::Raw.stored(request.call.first_key());
-    forwarding::note_region(&frontend.core, gateway.region_of(&frontend.core, &stored_key));
-    let wanted = Rc::new(());
-    let call = ForwardedRawCall {
-        gateway,
-        frontend,
-        budget: budget.clone(),
-        write,
-        wanted: Rc::downgrade(&wanted),
-    };
-    let task = spawn_in_order(call.run(request, stored_key));
-    Box::pin(async move {
-        let outcome = task.await;
-        drop(wanted);
-        let (reply, kept) = outcome?;
-        if let Some(kept) = kept {
-            kept.hand_over(&budget);
+impl Gateway {
+    /// Admits and forwards a raw call of the connection that has this budget. A write is sent
+    /// before this returns, if its leader is known.
+    pub(crate) fn raw(
+        &self,
+        frontend: Frontend,
+        request: RawRequest,
+        budget: &AnswerBudget,
+    ) -> LocalBoxFuture<'static, RawAnswer> {
+        let gateway = self.of(budget).clone();
+        // A write must not overtake the open batches.
+        if request.call.is_write()
+            && let Some(cluster) = gateway.client.borrow(&frontend.core)
+        {
+            cluster.send_now(|to| matches!(to.kind, Kind::ForwardedGets | Kind::ForwardedWrites));
         }
-        Ok(reply)
-    })
+        let budget = budget.clone();
+        let write = request.call.is_write().then(|| write_class(&request.call, &budget));
+        let stored_key = Zone::Raw.stored(request.call.first_key());
+        forwarding::note_region(&frontend.core, gateway.region_of(&frontend.core, &stored_key));
+        let wanted = Rc::new(());
+        let call = ForwardedRawCall {
+            gateway,
+            frontend,
+            budget: budget.clone(),
+            write,
+            wanted: Rc::downgrade(&wanted),
+        };
+        let task = spawn_in_order(call.run(request, stored_key));
+        Box::pin(async move {
+            let outcome = task.await;
+            drop(wanted);
+            let (reply, kept) = outcome?;
+            if let Some(kept) = kept {
+                kept.hand_over(&budget);
+            }
+            Ok(reply)
+        })
+    }
 }
 
 fn write_class(call: &RawCall, budget: &AnswerBudget) -> WriteClass {
