@@ -18,7 +18,6 @@ mod refresh;
 mod start;
 
 use super::batches::Commit;
-use super::mutations::condition_bytes;
 use super::region::RegionPart;
 use super::{ReadSet, Transaction};
 use crate::Error;
@@ -362,9 +361,7 @@ impl<'a> Committer<'a> {
         let mut chunks: Vec<Vec<Mutation>> = vec![Vec::new()];
         let mut bytes = 0;
         for mutation in mutations {
-            let size = mutation.key.stored().len()
-                + mutation.change.value().map_or(0, <[u8]>::len)
-                + condition_bytes(mutation.condition.as_ref())
+            let size = Commit::bytes_of(std::slice::from_ref(&mutation))
                 + self.transaction.operation_bytes(&mutation.key);
             let last = chunks.last_mut().expect("there is one");
             if !last.is_empty()
