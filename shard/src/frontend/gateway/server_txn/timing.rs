@@ -57,8 +57,7 @@ impl SessionState {
     }
 
     fn region_of_stored(&self, key: Option<&[u8]>) -> RegionId {
-        key.map(|key| self.gateway.of(&self.budget).region_of(&self.frontend.core, key))
-            .unwrap_or_default()
+        key.map_or_default(|key| self.gateway.of(&self.budget).region_of(&self.frontend.core, key))
     }
 }
 
