@@ -127,11 +127,8 @@ impl Cluster {
     ) -> Option<RefMut<'_, B>> {
         let batcher = &self.pool.batcher;
         let newest = RefMut::filter_map(batcher.queue.open.borrow_mut(), |open| {
-            open.iter_mut()
-                .rfind(|it| it.to == to)?
-                .batch
-                .downcast_mut()
-                .filter(|batch| takes(batch))
+            let newest = open.iter_mut().rfind(|it| it.to == to)?;
+            newest.batch.downcast_mut().filter(|batch| takes(batch))
         });
         if let Ok(batch) = newest {
             return Some(batch);

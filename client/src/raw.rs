@@ -137,9 +137,9 @@ impl Cluster {
             handover.as_ref().map_or_else(|| self.retry(), |it| Retry::since(timeout, it.begun));
         let stored = Zone::Raw.stored(call.first_key());
         let mut request = RawRequest::new(call);
-        retry
-            .run(async |retry| self.try_key(&stored, &mut request, retry, handover.take()).await)
-            .await
+        let make_try =
+            async |retry: &Retry| self.try_key(&stored, &mut request, retry, handover.take()).await;
+        retry.run(make_try).await
     }
 
     async fn try_key(

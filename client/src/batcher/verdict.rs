@@ -252,6 +252,7 @@ impl Cluster {
     }
 }
 
+/// Waits for pending raw writes.
 pub(crate) async fn outcome_of_operations(
     connection: &Connection,
     ticket: Ticket,
@@ -263,6 +264,7 @@ pub(crate) async fn outcome_of_operations(
     }
 }
 
+/// Waits for a pending command of a transaction.
 pub(crate) async fn outcome_of_command(
     connection: &Connection,
     ticket: Ticket,
