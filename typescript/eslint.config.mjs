@@ -1,14 +1,11 @@
 // `npm run lint` runs ESLint in the repository's root, so that it reaches the files outside of this
 // folder.
 
-import { dirname } from "node:path";
-import { fileURLToPath } from "node:url";
-
 import js from "@eslint/js";
 import { defineConfig } from "eslint/config";
 import typescript from "typescript-eslint";
 
-const tsconfigRootDir = dirname(fileURLToPath(import.meta.url));
+const tsconfigRootDir = import.meta.dirname;
 /** The test runner awaits these itself. */
 const TESTS = { from: "package", package: "node:test", name: ["test", "describe"] };
 

@@ -93,7 +93,7 @@ def typescript(source, tree):
     package = source.parent / "node_modules/pinion-kv"
     package.parent.mkdir()
     package.symlink_to(typescript_package(tree))
-    tsc = ["node", NODE_MODULES / "typescript/bin/tsc", "--strict", "--skipLibCheck"]
+    tsc = [NODE_MODULES / ".bin/tsc", "--strict", "--skipLibCheck"]
     tsc += ["--module", "node16", "--target", "es2022", "--lib", "es2022"]
     tsc += ["--types", "node", "--typeRoots", NODE_MODULES / "@types"]
     run(*tsc, source, cwd=source.parent)

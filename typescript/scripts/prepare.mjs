@@ -7,6 +7,8 @@ import { rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 
+/** TypeScript 7. The name `typescript` has version 6, whose API typescript-eslint needs. */
+const COMPILER = "@typescript/native";
 const COMPILER_FOLDER = "build/compiler";
 const COMPILED = "build/compiled";
 const MODULES = "dist/module";
@@ -26,7 +28,7 @@ function changedAt(path) {
 }
 
 function compilerIn(folder) {
-  return join(folder, "node_modules/typescript/bin/tsc");
+  return join(folder, "node_modules", COMPILER, "bin/tsc");
 }
 
 function isInstalled(folder) {
@@ -38,8 +40,8 @@ function isInstalled(folder) {
 function provideCompiler() {
   const folder = [".", COMPILER_FOLDER].find(isInstalled);
   if (folder) return folder;
-  const { typescript } = JSON.parse(readFileSync("package.json", "utf8")).devDependencies;
-  const manifest = { devDependencies: { typescript } };
+  const { devDependencies } = JSON.parse(readFileSync("package.json", "utf8"));
+  const manifest = { devDependencies: { [COMPILER]: devDependencies[COMPILER] } };
   mkdirSync(COMPILER_FOLDER, { recursive: true });
   writeFileSync(join(COMPILER_FOLDER, "package.json"), JSON.stringify(manifest));
   copyFileSync("package-lock.json", join(COMPILER_FOLDER, "package-lock.json"));

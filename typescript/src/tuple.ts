@@ -103,7 +103,7 @@ function packElement(bytes: number[], element: Element, depth: number): void {
     bytes.push(NULL);
     if (depth > 0) bytes.push(ESCAPE);
   } else if (typeof element === "string") {
-    if (/\p{Surrogate}/u.test(element)) throw invalid("has text with a lone surrogate");
+    if (!element.isWellFormed()) throw invalid("has text with a lone surrogate");
     packEscaped(bytes, TEXT, Buffer.from(element));
   } else if (typeof element === "bigint" || Number.isSafeInteger(element)) {
     packInteger(bytes, BigInt(element as bigint | number));

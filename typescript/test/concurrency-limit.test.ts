@@ -6,8 +6,7 @@ import { ConcurrencyLimit } from "#internal/transport/concurrency-limit";
 
 test("refusals lower the bound until all slots come back", async () => {
   const queue = new CallQueue(100);
-  let onCapacity = (): void => undefined;
-  const capacity = new Promise<void>((resolve) => (onCapacity = resolve));
+  const { promise: capacity, resolve: onCapacity } = Promise.withResolvers<void>();
   const limit = new ConcurrencyLimit(queue, onCapacity);
   queue.callsInFlight = 92;
   limit.note("late");

@@ -24,7 +24,6 @@ const FAKES: Record<string, string> = {
     library.install({ toFake: Object.keys(library.timers).filter((it) => it !== "nextTick") });`,
   "the mock timers of node:test": `require("node:test").mock.timers.enable();`,
 };
-const HAS_MOCK_TIMERS = "timers" in test.mock;
 
 /** It needs a turn of the loop, a deadline, and the timer that renews a lease. */
 function program(key: string): string {
@@ -57,10 +56,9 @@ function program(key: string): string {
 describe("calls and timers work", { concurrency: true }, () => {
   const load = `const kv = require("pinion-kv");`;
   for (const [name, fake] of Object.entries(FAKES)) {
-    const skip = name.includes("node:test") && !HAS_MOCK_TIMERS && "this Node has no mock timers";
     const orders = { before: fake + load, after: load + fake };
     for (const [order, head] of Object.entries(orders)) {
-      test(`with ${name} ${order} the import`, { skip }, async () => {
+      test(`with ${name} ${order} the import`, async () => {
         const source = head + program(`${name} ${order}`);
         assert.equal(await run(process.execPath, ["-e", source], PACKAGE), "value true\n");
       });

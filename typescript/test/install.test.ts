@@ -4,9 +4,6 @@ import assert from "node:assert/strict";
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { test } from "node:test";
-import { setFlagsFromString } from "node:v8";
-
-import ts from "typescript";
 
 import { PACKAGE, run, scratch } from "./support";
 
@@ -25,9 +22,6 @@ const PROGRAM = `
     console.log(error instanceof PinionError, error instanceof required.ClosedError);
   });
 `;
-
-// The compiler runs too briefly for V8's optimizer to pay.
-setFlagsFromString("--no-opt");
 
 // The options of the npm that runs the tests must not apply.
 const env = Object.fromEntries(
@@ -52,25 +46,13 @@ async function followManual(project: string, checkout: string): Promise<void> {
   }
 }
 
-/** Compiles a program, and returns the errors in it and in the package's declarations. */
-function compile(main: string): string[] {
-  const options = {
-    strict: true,
-    module: ts.ModuleKind.Node16,
-    target: ts.ScriptTarget.ES2022,
-    lib: ["lib.es2022.d.ts"],
-    typeRoots: [join(TOOLS, "@types")],
-    types: ["node"],
-  };
-  const host = ts.createCompilerHost(options);
-  host.jsDocParsingMode = ts.JSDocParsingMode.ParseNone;
-  const program = ts.createProgram([main], options, host);
-  // A check of Node's own declarations would take most of the time.
-  const files = program.getSourceFiles().filter((file) => !file.fileName.startsWith(TOOLS));
-  assert.ok(files.some((file) => file.fileName.endsWith("pinion-kv/dist/client.d.ts")));
-  const errors = files.flatMap((file) => ts.getPreEmitDiagnostics(program, file));
-  program.emit();
-  return errors.map((error) => ts.flattenDiagnosticMessageText(error.messageText, "\n"));
+/** Compiles a program. An error in it or in the package's declarations fails the test. */
+async function compile(project: string, main: string): Promise<void> {
+  // A user's project may have an older target than the package has.
+  const flags = "--strict --module node16 --target es2022 --lib es2022 --types node --listFiles";
+  const words = [...flags.split(" "), "--typeRoots", join(TOOLS, "@types"), main];
+  const files = await run(join(TOOLS, ".bin/tsc"), words, project);
+  assert.match(files, /pinion-kv\/dist\/client\.d\.ts$/m);
 }
 
 test("it installs from a checkout and from a packed file, for import and require", async () => {
@@ -92,7 +74,7 @@ test("it installs from a checkout and from a packed file, for import and require
   assert.deepEqual(installed, ["pinion-kv"]);
 
   writeFileSync(join(packed, "main.mts"), PROGRAM);
-  assert.deepEqual(compile(join(packed, "main.mts")), []);
+  await compile(packed, "main.mts");
   cpSync(join(packed, "main.mjs"), join(linked, "main.mjs"));
   for (const project of [linked, packed]) {
     assert.equal(await run(process.execPath, ["main.mjs"], project), "true true\n");

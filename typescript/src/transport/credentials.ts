@@ -82,7 +82,7 @@ export class Credentials {
     const chain = this.has("tls.crt") ? this.readCertificates("tls.crt") : [];
     const certificate = chain.at(0);
     const own = certificate && { cert: chain.join("\n"), key: this.readKey(certificate) };
-    // As at a store, an intermediate in ca.crt is trusted without its root, from Node 20.18 on.
+    // As at a store, an intermediate in ca.crt is trusted without its root.
     const options = { ca, ...own, minVersion: "TLSv1.3", allowPartialTrustChain: true } as const;
     let context: SecureContext;
     try {

@@ -8,12 +8,10 @@ const PAUSE_MS_MAX = 250;
 const RETRY_AFTER_MS_MAX = 1000;
 /** A try with less time would probably turn a definite refusal into an unknown outcome. */
 const TRY_MS_MIN = 50;
-/** In Node 18, `performance.now` calls `process.hrtime`, which fake timers stop. */
-const USES_UPTIME = parseInt(process.versions.node) < 20;
 
 /** The monotonic clock of all deadlines, in milliseconds. */
 export function now(): number {
-  return USES_UPTIME ? 1000 * process.uptime() : performance.now();
+  return performance.now();
 }
 
 /** The time, the signal and the cluster that all tries of a call or a transaction share. */

@@ -68,8 +68,7 @@ export class Search {
   private identity: Identity | PinionError | undefined;
   private winner: Connection | undefined;
   private isOver = false;
-  private onWin = (): void => undefined;
-  private readonly won = new Promise<void>((resolve) => (this.onWin = resolve));
+  private readonly won = Promise.withResolvers<void>();
 
   constructor(
     private readonly owner: SearchOwner,
@@ -105,7 +104,7 @@ export class Search {
     if (!this.purpose.needsProbe && this.cluster.learned.length > 0) {
       for (const address of this.owner.given) void this.repeat(address);
     }
-    await Promise.race([this.won, this.drain()]);
+    await Promise.race([this.won.promise, this.drain()]);
     // A walk may have added to the list since.
     return this.among(last);
   }
@@ -113,7 +112,7 @@ export class Search {
   /** Tries endpoints in their order. */
   async among(endpoints: readonly Endpoint[]): Promise<Connection | undefined> {
     await this.tryEach(endpoints);
-    await Promise.race([this.won, this.drain()]);
+    await Promise.race([this.won.promise, this.drain()]);
     return this.isNeeded ? this.winner : undefined;
   }
 
@@ -184,7 +183,7 @@ export class Search {
       const found = this.resolve(address);
       const tried = found.then((endpoints) => this.tryEach(pick(endpoints).filter(isDue)));
       this.pending.push(tried);
-      if (await within<unknown>(this.owner.headStartMs, found, this.won)) await tried;
+      if (await within<unknown>(this.owner.headStartMs, found, this.won.promise)) await tried;
     }
   }
 
@@ -216,7 +215,7 @@ export class Search {
   /** Waits until an attempt has ended or has had its head start. */
   private async start(attempt: Promise<unknown>): Promise<void> {
     this.pending.push(attempt);
-    await within(this.owner.headStartMs, attempt, this.won);
+    await within(this.owner.headStartMs, attempt, this.won.promise);
   }
 
   private async drain(): Promise<void> {
@@ -248,7 +247,7 @@ export class Search {
       if (!answer || answer.error) return { error: answer?.error ?? new UnavailableError(late) };
     }
     this.winner ??= connection;
-    this.onWin();
+    this.won.resolve();
     return undefined;
   }
 

@@ -41,13 +41,12 @@ export const clearInterval = clearTimeout;
 
 /** Only a real timer becomes an active resource of the process. */
 function areNodeTimersReal(): boolean {
-  const host = process as unknown as { getActiveResourcesInfo(): string[] };
-  const countBefore = host.getActiveResourcesInfo().length;
+  const countBefore = process.getActiveResourcesInfo().length;
   const nothing = (): void => undefined;
   const timeout = timers.setTimeout(nothing, 1);
   const interval = timers.setInterval(nothing, 1);
   const immediate = timers.setImmediate(nothing);
-  const addedCount = host.getActiveResourcesInfo().length - countBefore;
+  const addedCount = process.getActiveResourcesInfo().length - countBefore;
   timers.clearTimeout(timeout);
   timers.clearInterval(interval);
   timers.clearImmediate(immediate);

@@ -1,6 +1,6 @@
 /** Waits that do not keep the process alive. */
 
-import { clearTimeout, setTimeout, type Timer } from "./timers";
+import { clearTimeout, setTimeout } from "./timers";
 
 export function sleep(delayMs: number): Promise<undefined> {
   return new Promise((resolve) => setTimeout(() => resolve(undefined), delayMs).unref());
@@ -8,12 +8,10 @@ export function sleep(delayMs: number): Promise<undefined> {
 
 /** Returns the first of the results, or undefined if none comes in time. */
 export async function within<T>(limitMs: number, ...results: Promise<T>[]): Promise<T | undefined> {
-  let timer: Timer | undefined;
-  const late = new Promise<undefined>((resolve) => {
-    timer = setTimeout(() => resolve(undefined), limitMs).unref();
-  });
+  const late = Promise.withResolvers<undefined>();
+  const timer = setTimeout(() => late.resolve(undefined), limitMs).unref();
   try {
-    return await Promise.race([...results, late]);
+    return await Promise.race([...results, late.promise]);
   } finally {
     clearTimeout(timer);
   }
