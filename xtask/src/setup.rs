@@ -61,7 +61,7 @@ pub fn debian(packages: &[&str]) -> Result<()> {
 /// target/conda. Returns that folder, or says why it cannot be had.
 pub fn conda(package: &str) -> Option<PathBuf> {
     let install = || {
-        let prefix = std::path::absolute(workspace::target().join("conda").join(package))?;
+        let prefix = conda_prefix(package)?;
         let stamp = prefix.join("installed");
         if !stamp.exists() {
             eprintln!("installing {package} from conda-forge");
@@ -75,6 +75,11 @@ pub fn conda(package: &str) -> Option<PathBuf> {
     install()
         .inspect_err(|error| eprintln!("warning: no {package} from conda-forge: {error:#}"))
         .ok()
+}
+
+/// The folder in which [`conda`] installs a package.
+pub fn conda_prefix(package: &str) -> Result<PathBuf> {
+    Ok(std::path::absolute(workspace::target().join("conda").join(package))?)
 }
 
 /// A program of crates.io: the one on the path, or that of conda-forge, or else `version` is built.
@@ -194,7 +199,7 @@ mod tests {
             ("go version go1.19 linux/amd64", "1.19", true),
             ("Python 3.9.2", "3.10", false),
             ("Python 3.15.0rc1", "3.10", true),
-            ("v16.20.2", "18", false),
+            ("v18.20.4", "26", false),
             ("x86_64-linux-gnu-g++ (GCC) 8.5.0", "9", false),
             ("Cap'n Proto version 0.10.4", "0.9.2", true),
             ("OpenSSL 1.1.1w  11 Sep 2023", "3", false),

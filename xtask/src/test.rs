@@ -191,14 +191,14 @@ pub(crate) fn interop(tested: bool, conda_capnp: bool) -> Result<()> {
         &[&["chromium", "prometheus", "make", "libseccomp2", "openssl", "strace"], CPP_PACKAGES]
             .concat(),
     )?;
-    // Debian's npm brings Node.js. Any other npm counts too, so apt leaves its Node.js alone.
-    setup::debian(&["npm"])?;
+    clients::set_up_language("typescript")?;
     let python = setup::python("tests/interop/requirements.txt")?;
     let server = match tested {
         true => workspace::build_tested("pinion")?,
         false => workspace::build_release("pinion", "pinion")?,
     };
     let mut pytest = Command::new(python);
+    clients::add_conda_programs(&mut pytest)?;
     pytest.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", "."]);
     // One run with one configuration lets both folders share their stores.
     pytest.args(["-c", "tests/interop/pytest.ini", "python/tests", "tests/interop"]);

@@ -4,6 +4,7 @@
 
 use super::book::Book;
 use super::{Apis, go};
+use crate::test::clients;
 use crate::{setup, shell, workspace};
 use anyhow::{Context, Result};
 use std::fmt::Write as _;
@@ -13,8 +14,8 @@ use std::process::Command;
 const PAGE: &str = "docs/clients/api.md";
 /// The list of references replaces this comment of [`PAGE`].
 const MARKER: &str = "<!-- references -->";
-const TYPEDOC_PACKAGES: [&str; 3] =
-    ["typedoc@0.28.20", "typescript@5.9.3", "@types/node@18.19.130"];
+/// The generator needs the API of version 6 of the compiler, which version 7 does not have.
+const TYPEDOC_PACKAGES: [&str; 3] = ["typedoc@0.28.20", "typescript@6.0.3", "@types/node@26.6.13"];
 
 struct Generator {
     language: &'static str,
@@ -154,8 +155,10 @@ fn pdoc(python: &Path, output: &Path) -> Result<()> {
 
 /// Returns npm, which runs TypeDoc.
 fn install_typedoc() -> Result<PathBuf> {
-    let npm = install_program("npm", "nodejs", "npm")?;
+    clients::set_up_language("typescript")?;
+    let npm = PathBuf::from("npm");
     let mut install = command(&npm)?;
+    clients::add_conda_programs(&mut install)?;
     install.args(["install", "--ignore-scripts", "--prefer-offline", "--no-audit", "--no-fund"]);
     install.args(["--engine-strict", "--prefix"]).arg(cache("typescript")?);
     shell::quietly(install.args(TYPEDOC_PACKAGES))?;
@@ -175,7 +178,9 @@ fn typedoc(npm: &Path, output: &Path) -> Result<()> {
         "out": output,
     });
     std::fs::write(tools.join("typedoc.json"), settings.to_string())?;
-    shell::quietly(command(npm)?.args(["exec", "--offline", "typedoc"]).current_dir(tools))
+    let mut exec = command(npm)?;
+    clients::add_conda_programs(&mut exec)?;
+    shell::quietly(exec.args(["exec", "--offline", "typedoc"]).current_dir(tools))
 }
 
 fn doxygen(program: &Path, output: &Path) -> Result<()> {

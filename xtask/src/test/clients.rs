@@ -83,6 +83,7 @@ pub(super) fn run_allowed(
         return Ok(());
     }
     let mut pytest = python_with_store(&python, program)?;
+    add_conda_programs(&mut pytest)?;
     pytest.args(["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", FOLDER]);
     pytest.args(skipped.pytest_arguments());
     pytest.env("PINION_CLIENTS", allowed.join(" ")).env("PROFILE", workspace::TESTED_PROFILE);
@@ -94,8 +95,28 @@ pub(super) fn run_allowed(
 }
 
 /// Sets up what the language in this folder of tests/clients needs, or says why it cannot.
-pub(super) fn set_up_language(name: &str) -> Result<()> {
+pub(crate) fn set_up_language(name: &str) -> Result<()> {
     Language::read(name)?.set_up("needs", Path::new("python3"))
+}
+
+/// Puts the programs that languages have got from conda-forge first on the path of `command`.
+/// Call it after the languages are set up.
+pub(crate) fn add_conda_programs(command: &mut Command) -> Result<()> {
+    let mut folders = Vec::new();
+    for language in Language::load(&[])? {
+        let needs = list(&language.settings, "needs");
+        for package in needs.iter().filter_map(|need| need.get("conda").and_then(Value::as_str)) {
+            folders.push(setup::conda_prefix(package)?.join("bin"));
+        }
+    }
+    folders.dedup();
+    folders.retain(|folder| folder.exists());
+    if !folders.is_empty() {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        folders.extend(std::env::split_paths(&path));
+        command.env("PATH", std::env::join_paths(folders)?);
+    }
+    Ok(())
 }
 
 /// Lists the tests that conftest.py leaves out if `python` has no pycapnp.
@@ -161,7 +182,12 @@ impl Language {
                     .with_context(|| format!("{what} is too old"))
             };
             if let Err(why) = check() {
-                setup::debian(&texts(need, "debian")).with_context(|| format!("{why:#}"))?;
+                if let Ok(package) = text("conda") {
+                    let advice = format!("install {package} by hand, or install micromamba");
+                    setup::conda(package).with_context(|| format!("{why:#}; {advice}"))?;
+                } else {
+                    setup::debian(&texts(need, "debian")).with_context(|| format!("{why:#}"))?;
+                }
                 check()?;
             }
         }
@@ -187,6 +213,7 @@ impl Language {
         let mut command = shell::command("sh", ["-c", line]);
         command.current_dir(workspace::root());
         command.env("OUT", out).env("PYTHON", python).env("PROFILE", workspace::TESTED_PROFILE);
+        add_conda_programs(&mut command)?;
         Ok(command)
     }
 }

@@ -3,7 +3,7 @@
 use super::long::LongTests;
 use super::needs::Machine;
 use super::results::Results;
-use super::{cargo, output};
+use super::{cargo, clients, output};
 use crate::{setup, shell, workspace};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -135,6 +135,7 @@ fn run_with(
             pytest.args([if is_module { "--ignore" } else { "--deselect" }, tests]);
         }
     }
+    clients::add_conda_programs(&mut pytest)?;
     let failed = results.failed();
     let each = |line: &str| results.add_pytest(line, command);
     let has_passed = output::watch("released", pytest, each)?;
