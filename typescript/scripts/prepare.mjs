@@ -16,7 +16,7 @@ const SOURCES = ["src", "scripts", "tsconfig.build.json", "package-lock.json"];
 // The options of the npm that runs this script are in the environment, and must not apply.
 const INSTALL =
   "npm ci --prefix . --global=false --dry-run=false --include=dev --ignore-scripts " +
-  "--prefer-offline --no-audit --no-fund --no-update-notifier";
+  "--prefer-offline --no-audit --no-fund --no-update-notifier --loglevel=error";
 // The standard output belongs to commands such as `npm pack`.
 const options = { stdio: ["ignore", process.stderr, process.stderr] };
 
