@@ -8,11 +8,11 @@ const PAUSE_MS_MAX = 250;
 const RETRY_AFTER_MS_MAX = 1000;
 /** A try with less time would probably turn a definite refusal into an unknown outcome. */
 const TRY_MS_MIN = 50;
+/** Sinon's fake timers replace `now` in the object `performance`, but not in its prototype. */
+const REAL = Object.getPrototypeOf(performance) as typeof performance;
 
 /** The monotonic clock of all deadlines, in milliseconds. */
-export function now(): number {
-  return performance.now();
-}
+export const now: () => number = REAL.now.bind(performance);
 
 /** The time, the signal and the cluster that all tries of a call or a transaction share. */
 export class Deadline {
