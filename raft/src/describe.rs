@@ -3,6 +3,7 @@
 use std::fmt::{self, Write as _};
 
 use pinion_types::PeerId;
+use pinion_types::text::is_printable;
 
 use crate::raw_node::{Role, SoftState};
 use crate::{
@@ -153,15 +154,6 @@ fn write_letter(f: &mut fmt::Formatter<'_>, letter: char) -> fmt::Result {
         '\u{80}'..='\u{ffff}' => write!(f, "\\u{:04x}", u32::from(letter)),
         _ => write!(f, "\\U{:08x}", u32::from(letter)),
     }
-}
-
-/// Whether a letter outside of ASCII is printable. Behind another letter, Rust escapes only what is
-/// not. Marks count as letters, as in Go.
-fn is_printable(letter: char) -> bool {
-    let mut buffer = [0; 5];
-    buffer[0] = b'a';
-    let length = 1 + letter.encode_utf8(&mut buffer[1..]).len();
-    std::str::from_utf8(&buffer[..length]).is_ok_and(|text| text.escape_debug().count() == 2)
 }
 
 impl fmt::Display for Snapshot {

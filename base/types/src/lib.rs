@@ -23,6 +23,7 @@ pub mod region;
 mod region_map;
 pub mod small_map;
 mod store_record;
+pub mod text;
 mod timestamp;
 pub mod txn_refusal;
 

@@ -8,6 +8,7 @@ use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Escaped;
+use pinion_types::text::is_printable;
 use pinion_types::{CoreId, StoreId};
 use schema::clients_request::Order;
 use schema::{clients_answer, clients_request};
@@ -122,14 +123,6 @@ pub fn client_name(bytes: &[u8]) -> String {
         rest = later;
     }
     name
-}
-
-fn is_printable(character: char) -> bool {
-    if character.is_ascii() {
-        return !character.is_ascii_control();
-    }
-    // `escape_debug` keeps a combining mark only after another character.
-    String::from_iter(['a', character]).escape_debug().nth(1) == Some(character)
 }
 
 /// The same for a text of a message. Most need no change.

@@ -6,6 +6,7 @@
 
 use super::has_byte;
 use pinion_types::key::Escaped;
+use pinion_types::text::is_printable;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -145,28 +146,21 @@ fn kept_character(bytes: &[u8], follows_kept: bool) -> Option<u64> {
     let character = char::from_u32(code)?;
     // Emoji and several scripts need the zero-width joiners between their characters.
     let joins = follows_kept && matches!(character, '\u{200c}' | '\u{200d}');
-    (joins || is_printable(character)).then_some(u64::from_le_bytes(entry))
+    (joins || is_known_printable(character)).then_some(u64::from_le_bytes(entry))
 }
 
 /// Remembers the answers for the first two planes of Unicode, whose tables are slow to search.
-fn is_printable(character: char) -> bool {
+fn is_known_printable(character: char) -> bool {
     const UNKNOWN: u8 = 0;
     const PRINTABLE: u8 = 1;
     const UNPRINTABLE: u8 = 2;
     static ANSWERS: [AtomicU8; 0x2_0000] = [const { AtomicU8::new(UNKNOWN) }; 0x2_0000];
-    let Some(answer) = ANSWERS.get(character as usize) else { return is_shown_by_std(character) };
+    let Some(answer) = ANSWERS.get(character as usize) else { return is_printable(character) };
     if answer.load(Ordering::Relaxed) == UNKNOWN {
-        let found = if is_shown_by_std(character) { PRINTABLE } else { UNPRINTABLE };
+        let found = if is_printable(character) { PRINTABLE } else { UNPRINTABLE };
         answer.store(found, Ordering::Relaxed);
     }
     answer.load(Ordering::Relaxed) == PRINTABLE
-}
-
-/// The standard library offers its table of printable characters only through `escape_debug`,
-/// which keeps a combining mark only after another character.
-#[cold]
-fn is_shown_by_std(character: char) -> bool {
-    String::from_iter(['a', character]).escape_debug().nth(1) == Some(character)
 }
 
 #[cfg(test)]
@@ -206,7 +200,7 @@ pub(super) mod tests {
             for character in chunk.valid().chars() {
                 let joins = matches!(character, '\u{200c}' | '\u{200d}')
                     && text.ends_with(|last: char| !last.is_ascii());
-                if !character.is_ascii() && (joins || is_shown_by_std(character)) {
+                if !character.is_ascii() && (joins || is_printable(character)) {
                     text.push(character);
                 } else {
                     text += &Escaped(character.to_string().as_bytes()).to_string();
