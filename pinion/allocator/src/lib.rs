@@ -16,12 +16,7 @@ static ALLOCATOR: CoreCached<Allocator> = unsafe { CoreCached::new(Allocator) };
 
 #[cfg(test)]
 mod tests {
-    use libmimalloc_sys::{mi_free, mi_malloc};
-    use std::ffi::c_void;
-
-    unsafe extern "C" {
-        fn mi_usable_size(block: *const c_void) -> usize;
-    }
+    use libmimalloc_sys::{mi_free, mi_malloc, mi_usable_size};
 
     /// mimalloc can be built to keep blocks of 84 to 512 KiB in large pages, whose free parts stay
     /// resident: about 15 MiB a core under writes. This block would then have 160 KiB.

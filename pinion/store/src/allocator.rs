@@ -6,6 +6,7 @@
 //! that were freed last. Each buffer has its own page, because mimalloc returns only whole pages.
 #![expect(clippy::disallowed_types, reason = "no store takes the lock, and nobody waits for it")]
 
+use libmimalloc_sys::{mi_free, mi_usable_size};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_void;
@@ -28,8 +29,6 @@ static SPARES: Mutex<Spares> = Mutex::new(Spares::new());
 
 unsafe extern "C" {
     safe fn mi_malloc(bytes: usize) -> *mut c_void;
-    fn mi_usable_size(block: *const c_void) -> usize;
-    fn mi_free(block: *mut c_void);
 }
 
 /// Makes this command return freed pages at once, except for its spare buffers.

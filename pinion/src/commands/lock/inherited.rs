@@ -23,7 +23,7 @@ struct Inherited {
 
 /// Records the state of the process. It must run before `main`, because Rust's runtime ignores
 /// SIGPIPE and opens `/dev/null` for closed standard descriptors.
-pub extern "C" fn record_inherited() {
+pub fn record_inherited() {
     // SAFETY: the calls change nothing, and zeroes are a valid `sigaction`.
     INHERITED.get_or_init(|| unsafe {
         let huge_pages = libc::prctl(libc::PR_GET_THP_DISABLE, UNUSED, UNUSED, UNUSED, UNUSED);

@@ -8,7 +8,7 @@
 //! in the pages of the start's buffers, and keep megabytes of them resident. The same holds near
 //! the store's budget, where there is no space for what was freed in the last second.
 
-use mimalloc as _;
+use libmimalloc_sys::{mi_option_arena_purge_min_size, mi_option_purge_delay as PURGE_DELAY};
 use std::convert::Infallible;
 use std::ffi::{c_int, c_long};
 use std::io;
@@ -30,17 +30,16 @@ const MARGIN_BYTES_MIN: u64 = 32 << 20;
 const GROWTH_BYTES_MAX: u64 = 512 << 20;
 /// A store with less resident memory holds almost no data, and is left asleep.
 const IDLE_BYTES_MAX: u64 = 32 << 20;
+/// The smallest run of free memory that is returned. By default mimalloc spares huge pages, which
+/// the program does not use, and keeps all runs below 2 MiB.
+const PURGE_KIB_MIN: c_long = 64;
 
-/// `mi_option_purge_delay` of mimalloc.h.
-const PURGE_DELAY: c_int = 15;
-
-/// The value of that option for a store that serves: ours, or the environment's.
+/// The delay of purges for a store that serves: ours, or the environment's.
 static SERVING_DELAY_MS: OnceLock<c_long> = OnceLock::new();
 static SERVES: AtomicBool = AtomicBool::new(false);
 
 // SAFETY: mimalloc.h declares them so, and any thread may call them at any time: an option is one
-// aligned word, which mimalloc reads anew for each purge. The crate `mimalloc` links the library,
-// but does not export these functions.
+// aligned word, which mimalloc reads anew for each purge. libmimalloc-sys declares them unsafe.
 unsafe extern "C" {
     safe fn mi_thread_init();
     safe fn mi_collect(force: bool);
@@ -51,6 +50,7 @@ unsafe extern "C" {
 
 /// Makes a command return freed pages at once. The price is a page fault for each new page.
 pub(crate) fn purge_at_once() {
+    mi_option_set(mi_option_arena_purge_min_size, PURGE_KIB_MIN);
     mi_option_set(PURGE_DELAY, 0);
 }
 
@@ -64,7 +64,7 @@ impl Purger {
     pub(super) fn start(budget: u64) -> io::Result<Self> {
         mi_option_set_default(PURGE_DELAY, FALLBACK_DELAY_MS);
         let delay_ms = *SERVING_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
-        mi_option_set(PURGE_DELAY, 0);
+        purge_at_once();
         let (running, dropped) = mpsc::channel();
         std::thread::Builder::new().name("purger".to_owned()).spawn(move || {
             // mimalloc collects nothing for a thread that it does not know.
