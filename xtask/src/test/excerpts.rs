@@ -16,10 +16,11 @@ pub(super) struct Excerpts {
 }
 
 impl Excerpts {
-    /// Takes a line of libtest. The panic's message is at the end of a test's output.
+    /// Takes a line of libtest. The panic's message is at the end of a test's output, but for a
+    /// backtrace.
     pub(super) fn add_cargo(&mut self, line: &str) {
         let heading = line.strip_prefix("---- ").and_then(|it| it.strip_suffix(" stdout ----"));
-        if heading.is_some() || line == "failures:" {
+        if heading.is_some() || ["failures:", "stack backtrace:"].contains(&line) {
             self.current = heading.map(str::to_owned);
         } else if let Some(lines) = self.add(line)
             && lines.len() > LINES_MAX

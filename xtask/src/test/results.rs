@@ -223,6 +223,7 @@ mod tests {
         let mut cargo = crate::test::cargo::cargo_test(&["--profile=dev", "--quiet"]);
         cargo.arg("--manifest-path").arg(package.path().join("Cargo.toml"));
         cargo.arg("--target-dir").arg(package.path().join("target"));
+        cargo.env("RUST_BACKTRACE", "1");
         let (mut child, output) = shell::spawn(cargo.env("RUST_TEST_THREADS", "1")).unwrap();
         let output = std::io::read_to_string(output).unwrap();
         assert!(!child.wait().unwrap().success());
