@@ -48,10 +48,13 @@ async fn each_call_of_a_list_has_its_own_outcome_while_regions_split() {
 
 #[tokio::test]
 async fn a_put_goes_on_when_its_future_is_dropped() {
-    let (_store, client) = SplitStore::start(patient());
+    let (store, client) = SplitStore::start(patient());
+    // Else a put could end within its first poll.
+    store.server.signal(Signal::STOP);
     for number in 0..10 {
         assert!(poll!(Box::pin(client.put(FAMILY, &key(number), b"v", None))).is_pending());
     }
+    store.server.signal(Signal::CONT);
     let until_written = async |number| while client.get(FAMILY, &key(number)).await == Ok(None) {};
     tokio::time::timeout(LONG, join_all((0..10).map(until_written))).await.unwrap();
 }
