@@ -2,13 +2,17 @@
 //!
 //! mimalloc purges free pages after a delay, on a thread that frees another page. An idle store
 //! frees none, and a busy core would be held up for milliseconds. So the purge has a thread of its
-//! own, and mimalloc's delay is longer than that thread's period.
+//! own, and mimalloc's delay is longer than that thread's periods.
+//!
+//! A busy store with memory to spare purges rarely. Its next memtable takes the pages of the last
+//! one, and their page faults would be a sixth of the time of a put.
 //!
 //! While the store starts, freed pages are purged at once. Otherwise objects that stay would land
 //! in the pages of the start's buffers, and keep megabytes of them resident. The same holds near
 //! the store's budget, where there is no space for what was freed in the last second.
 
 use libmimalloc_sys::{mi_option_arena_purge_min_size, mi_option_purge_delay as PURGE_DELAY};
+use rustix::time::{ClockId, clock_gettime};
 use std::convert::Infallible;
 use std::ffi::{c_int, c_long};
 use std::io;
@@ -17,11 +21,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-/// The time between two purges. Too small: a busy store has more page faults. Too large: memory
-/// comes back later.
+/// The time between two purges. Too small: more page faults. Too large: memory comes back later.
 const PERIOD: Duration = Duration::from_secs(2);
+/// The same for a busy store with memory to spare.
+const BUSY_PERIOD: Duration = Duration::from_secs(60);
+/// A store is busy if it takes one part in so many of a processor.
+const BUSY_SHARE: u32 = 8;
 /// After so long, a core purges what the thread has not.
-const FALLBACK_DELAY_MS: c_long = 5000;
+const FALLBACK_DELAY_MS: c_long = 120_000;
 /// The time between two looks at the resident memory, if that could reach the budget soon.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// What a busy core can free between two looks.
@@ -69,19 +76,25 @@ impl Purger {
         std::thread::Builder::new().name("purger".to_owned()).spawn(move || {
             // mimalloc collects nothing for a thread that it does not know.
             mi_thread_init();
-            let (mut period, mut since_purge) = (PERIOD, Duration::ZERO);
+            let mut period = PERIOD;
+            let mut since_purge = Duration::ZERO;
+            let mut worked = processor_time();
             while dropped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
                 let resident = resident_bytes().unwrap_or(0);
                 let is_tight = resident + (budget / 8).max(MARGIN_BYTES_MIN) > budget;
+                let worked_before = std::mem::replace(&mut worked, processor_time());
+                let is_busy = worked.saturating_sub(worked_before) * BUSY_SHARE > period;
                 since_purge += period;
-                if SERVES.load(Ordering::Relaxed) && (is_tight || since_purge >= PERIOD) {
+                if SERVES.load(Ordering::Relaxed) {
                     // Without a delay, mimalloc does not look for pages that wait for their purge.
                     mi_option_set(PURGE_DELAY, delay_ms);
-                    mi_collect(true);
+                    if is_tight || since_purge >= purge_period(resident, budget, is_busy) {
+                        mi_collect(true);
+                        since_purge = Duration::ZERO;
+                    }
                     if is_tight {
                         purge_at_once();
                     }
-                    since_purge = Duration::ZERO;
                 }
                 period = next_look(resident, budget);
             }
@@ -96,6 +109,15 @@ impl Purger {
             mi_option_set(PURGE_DELAY, delay_ms);
         }
     }
+}
+
+fn purge_period(resident: u64, budget: u64, is_busy: bool) -> Duration {
+    if is_busy && resident <= budget / 2 { BUSY_PERIOD } else { PERIOD }
+}
+
+/// The processor time of all threads.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
 /// The time until the next look at the resident memory.
@@ -114,6 +136,13 @@ fn resident_bytes() -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn only_a_busy_store_with_memory_to_spare_keeps_its_freed_pages() {
+        let keeps =
+            |resident, is_busy| super::purge_period(resident, 1000, is_busy) > super::PERIOD;
+        assert!(keeps(400, true) && !keeps(400, false) && !keeps(600, true));
+    }
+
     #[test]
     fn a_store_is_watched_if_a_load_could_fill_its_budget_before_the_next_purge() {
         let is_watched = |resident: u64, budget: u64| {
