@@ -4,6 +4,7 @@ mod escape;
 mod notation;
 mod search;
 mod unescape;
+pub mod words;
 
 pub use escape::{Syntax, append_readable};
 pub use notation::{Notation, after, excerpt, is_terminal, printable};

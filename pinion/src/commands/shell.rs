@@ -7,7 +7,6 @@ mod script;
 mod session;
 mod statement;
 mod terminal;
-mod words;
 
 use crate::cli::shell::ShellArguments;
 use pinion_console::connection::block_on;

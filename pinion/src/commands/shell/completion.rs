@@ -3,9 +3,9 @@
 use super::session::Session;
 use super::statement::grammar;
 use super::terminal::EditorEvent;
-use super::words;
 use clap::Command;
 use pinion_console::text::Notation;
+use pinion_console::text::words;
 use pinion_types::ColumnFamily;
 use rustyline::completion::{Completer, Pair};
 use rustyline::{Context, Helper, highlight, hint, validate};

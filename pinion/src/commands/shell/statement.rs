@@ -1,6 +1,5 @@
 //! Parses a line of the shell. Its commands are those of `pinion txn` and `pinion raw`.
 
-use super::words;
 use crate::cli::lease::LeaseCommand;
 use crate::cli::raw::RawCommand;
 use crate::cli::shell::{BeginArguments, Line, ShellCommand};
@@ -12,6 +11,7 @@ use anyhow::{anyhow, bail, ensure};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use pinion_client::TxnRange;
+use pinion_console::text::words;
 use pinion_console::text::{Notation, excerpt};
 use pinion_types::ColumnFamily;
 

@@ -3,11 +3,11 @@
 //! A word keeps its escapes, `\\` and `\xNN`, and gets one for each byte that is not printable. So
 //! a message can quote any word, and `Notation::Escaped` gives its bytes.
 
+use super::{excerpt, printable, readable};
 use anyhow::{bail, ensure};
-use pinion_console::text::{excerpt, printable, readable};
 
 /// The words of a line, up to a comment.
-pub(super) fn split(line: &[u8]) -> anyhow::Result<Vec<String>> {
+pub fn split(line: &[u8]) -> anyhow::Result<Vec<String>> {
     let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
     if rest.starts_with(b"#") {
         return Ok(words);
@@ -32,7 +32,7 @@ pub(super) fn split(line: &[u8]) -> anyhow::Result<Vec<String>> {
 }
 
 /// Bytes as one word that [`split`] reads back, and that needs no quotes.
-pub(super) fn spell(bytes: &[u8]) -> String {
+pub fn spell(bytes: &[u8]) -> String {
     let escape = |character: char| match character {
         ' ' | '"' | '\'' | '#' | ';' | '“' | '„' | '‘' => hex_escapes(character),
         other => other.to_string(),
