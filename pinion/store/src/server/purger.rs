@@ -1,8 +1,8 @@
 //! Returns freed memory to the operating system.
 //!
-//! mimalloc purges free pages after a delay, on a thread that frees another page. An idle store
-//! frees none, and a busy core would be held up for milliseconds. So the purge has a thread of its
-//! own, and mimalloc's delay is longer than that thread's periods.
+//! mimalloc purges free pages after a delay, on a thread that allocates. An idle store allocates
+//! almost nothing, and a busy core would be held up for milliseconds. So the purge has a thread of
+//! its own, and mimalloc's delay is longer than that thread's periods.
 //!
 //! A busy store with memory to spare purges rarely. Its next memtable takes the pages of the last
 //! one, and their page faults would be a sixth of the time of a put.
@@ -27,8 +27,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 const BUSY_PERIOD: Duration = Duration::from_secs(60);
 /// A store is busy if it takes one part in so many of a processor.
 const BUSY_SHARE: u32 = 8;
-/// After so long, a core purges what the thread has not.
-const FALLBACK_DELAY_MS: c_long = 120_000;
+/// After four times as long, by mimalloc's rule, a core purges what the thread has not.
+const FALLBACK_DELAY_MS: c_long = 30_000;
 /// The time between two looks at the resident memory, if that could reach the budget soon.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// What a busy core can free between two looks.
@@ -48,7 +48,6 @@ static SERVES: AtomicBool = AtomicBool::new(false);
 // SAFETY: mimalloc.h declares them so, and any thread may call them at any time: an option is one
 // aligned word, which mimalloc reads anew for each purge. libmimalloc-sys declares them unsafe.
 unsafe extern "C" {
-    safe fn mi_thread_init();
     safe fn mi_collect(force: bool);
     safe fn mi_option_get(option: c_int) -> c_long;
     safe fn mi_option_set(option: c_int, value: c_long);
@@ -74,8 +73,6 @@ impl Purger {
         purge_at_once();
         let (running, dropped) = mpsc::channel();
         std::thread::Builder::new().name("purger".to_owned()).spawn(move || {
-            // mimalloc collects nothing for a thread that it does not know.
-            mi_thread_init();
             let mut period = PERIOD;
             let mut since_purge = Duration::ZERO;
             let mut worked = processor_time();
@@ -86,7 +83,7 @@ impl Purger {
                 let is_busy = worked.saturating_sub(worked_before) * BUSY_SHARE > period;
                 since_purge += period;
                 if SERVES.load(Ordering::Relaxed) {
-                    // Without a delay, mimalloc does not look for pages that wait for their purge.
+                    // The last look may have found the memory tight.
                     mi_option_set(PURGE_DELAY, delay_ms);
                     if is_tight || since_purge >= purge_period(resident, budget, is_busy) {
                         mi_collect(true);
@@ -112,7 +109,8 @@ impl Purger {
 }
 
 fn purge_period(resident: u64, budget: u64, is_busy: bool) -> Duration {
-    if is_busy && resident <= budget / 2 { BUSY_PERIOD } else { PERIOD }
+    // A size of 0 is unknown.
+    if is_busy && (1..=budget / 2).contains(&resident) { BUSY_PERIOD } else { PERIOD }
 }
 
 /// The processor time of all threads.
@@ -140,7 +138,7 @@ mod tests {
     fn only_a_busy_store_with_memory_to_spare_keeps_its_freed_pages() {
         let keeps =
             |resident, is_busy| super::purge_period(resident, 1000, is_busy) > super::PERIOD;
-        assert!(keeps(400, true) && !keeps(400, false) && !keeps(600, true));
+        assert!(keeps(400, true) && !keeps(400, false) && !keeps(600, true) && !keeps(0, true));
     }
 
     #[test]
