@@ -63,12 +63,16 @@ def rust_libraries(tree):
         shutil.copy(tree / "Cargo.lock", project)
         cargo += ["--manifest-path", project / "Cargo.toml", "--target-dir", project / "target"]
     libraries = {}
+    folders = set()
     for message in map(json.loads, subprocess.check_output(cargo, cwd=ROOT).splitlines()):
         for file in message.get("filenames", []):
+            if file.endswith((".rlib", ".rmeta", ".so")):
+                folders.add(Path(file).parent)
             if file.endswith(".rlib") and message["target"]["name"] in CRATES:
                 libraries[message["target"]["name"]] = Path(file)
     flags = [f"--extern={name}={file}" for name, file in libraries.items()]
-    return [*flags, f"-Ldependency={libraries['tokio'].parent}"]
+    # Cargo builds each crate in its own folder.
+    return flags + [f"-Ldependency={folder}" for folder in sorted(folders)]
 
 
 def python(source, tree):
