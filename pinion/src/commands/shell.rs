@@ -1,6 +1,7 @@
 //! `pinion shell`: raw calls and transactions, typed at a terminal or read from a script.
 //!
-//! A line is cut into [`words`], parsed into a [`statement`], and run by the [`session`].
+//! A line is cut into [words](pinion_console::text::words), parsed into a [`statement`], and run by
+//! the [`session`].
 
 mod completion;
 mod script;
