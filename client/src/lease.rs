@@ -112,7 +112,8 @@ impl Cluster {
     pub async fn leases(&self) -> Result<Vec<LeaseInfo>, Error> {
         let mut all = Vec::<LeaseInfo>::new();
         loop {
-            let (after, before) = (all.last().map_or_default(|last| last.id), all.len());
+            let after = all.last().map_or_default(|last| last.id);
+            let before = all.len();
             all.extend(self.own_leases(LeaseAction::ListAfter(after)).await?.into_iter().flatten());
             if all.len() < before + AT_ONCE_MAX {
                 return Ok(all);

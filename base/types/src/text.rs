@@ -19,7 +19,8 @@ mod tests {
 
     #[test]
     fn the_marks_of_all_scripts_are_printable_but_invisible_characters_are_not() {
-        assert!("a ~e\u{301}हिन्दीน้ำ東🦀❤\u{fe0f}".chars().all(is_printable));
+        let visible = "a ~e\u{301}हिन्दीน้ำ東🦀❤\u{fe0f}";
+        assert!(visible.chars().all(is_printable));
         let invisible = "\0\x7f\u{85}\u{a0}\u{ad}\u{200b}\u{2028}\u{202e}\u{e000}\u{10ffff}";
         assert!(!invisible.chars().any(is_printable));
     }

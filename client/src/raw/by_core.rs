@@ -81,7 +81,8 @@ impl Cluster {
                 failures: RefCell::default(),
             };
             join_all(round.groups(&parts).iter().map(|group| round.run_group(group))).await;
-            let (mut rest, mut failed) = (Vec::new(), None);
+            let mut rest = Vec::new();
+            let mut failed = None;
             for (indexes, failure) in round.failures.into_inner() {
                 match failure {
                     Failure::Final(error) => {

@@ -87,7 +87,7 @@ impl Cluster {
             let entry = self.locate(&[Zone::System.prefix()]).await?;
             self.at_leader(&entry, false, retry, ask).await
         };
-        // Who leads answers at once: the next store gets no more time than this one.
+        // A leader answers at once, so the next store gets no more time than this one.
         self.retry()
             .run(async |retry| make_try(retry).await.inspect_err(|_| retry.answered()))
             .await
