@@ -80,7 +80,8 @@ impl Cluster {
     }
 
     /// Whether the client has the right to only some prefixes, or is a user without TLS so far.
-    pub(crate) fn is_confined(&self) -> bool {
+    /// A store then runs its transactions.
+    pub fn is_confined(&self) -> bool {
         self.known.dialer.is_confined.get()
     }
 

@@ -9,7 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::admin::Info;
 use pinion_capnp::client::RemoteHost;
 use pinion_capnp::txn::LeasedEdit;
-use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Step};
+use pinion_capnp::txn::server_txn::{Begin, Reply, Single, Source, Step};
 use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
 use pinion_runtime::{DeadlineTimer, now};
 use pinion_txn::compute::{Edit, Operation};
@@ -88,6 +88,18 @@ impl ThinClient {
         outcome(Ok(self.wait(true, self.host.call(call)).await?), true).map(committed)
     }
 
+    /// The values of up to 256 keys at a timestamp, or at a new one, and that timestamp.
+    pub async fn read(
+        &self,
+        keys: &[Vec<u8>],
+        at: Option<Timestamp>,
+    ) -> Result<(Vec<Option<Bytes>>, Timestamp), Error> {
+        let call = Single::Get(keys_of(keys), at.unwrap_or(Timestamp::ZERO), Source::default());
+        let (found, read_ts) =
+            found(outcome(Ok(self.wait(false, self.host.call(call)).await?), false)?);
+        Ok((found.into_iter().map(|found| found.value).collect(), read_ts))
+    }
+
     /// Begins a transaction, without a round trip of its own.
     pub fn begin(&self) -> Result<ThinTransaction<'_>, Error> {
         self.begin_with(|_| {})
@@ -137,6 +149,16 @@ impl ThinTransaction<'_> {
         Ok(found.map(|found| found.value))
     }
 
+    /// Like [`Self::get`], for a number of keys that is not known in advance.
+    pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
+        self.step(Step::Get(keys_of(keys))).await.map(values)
+    }
+
+    /// Waits for the locks of up to 256 keys, and returns their newest values, in their order.
+    pub async fn lock(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
+        self.step(Step::Lock(keys_of(keys))).await.map(values)
+    }
+
     /// The pairs of a range, in ascending order, up to `scan.limit`. They show the transaction's
     /// writes as they are at this call.
     pub fn scan(
@@ -163,6 +185,16 @@ impl ThinTransaction<'_> {
     pub fn put(&self, key: &[u8], value: &[u8]) {
         let change = Change::Put(Bytes::copy_from_slice(value));
         self.edit(Edit::Given(Mutation::new(Key::new(key), change)));
+    }
+
+    /// Deletes a key. It fails like [`Self::put`].
+    pub fn delete(&self, key: &[u8]) {
+        self.edit(Edit::Given(Mutation::new(Key::new(key), Change::Delete)));
+    }
+
+    /// Demands that nobody else changes a key until the commit. It fails like [`Self::put`].
+    pub fn check(&self, key: &[u8]) {
+        self.edit(Edit::Given(Mutation::new(Key::new(key), Change::Check)));
     }
 
     /// Lets the store compute a key's value from its newest one. It fails like [`Self::put`].
@@ -215,4 +247,12 @@ impl ThinTransaction<'_> {
     async fn step(&self, step: Step) -> Result<Reply, Error> {
         self.server_txn.exchange(self.unsent.take(), &step, &Retry::new(self.client.timeout)).await
     }
+}
+
+fn keys_of(keys: &[Vec<u8>]) -> Vec<Key> {
+    keys.iter().map(|key| Key::new(key)).collect()
+}
+
+fn values(reply: Reply) -> Vec<Option<Bytes>> {
+    found(reply).0.into_iter().map(|found| found.value).collect()
 }
