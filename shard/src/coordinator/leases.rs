@@ -127,6 +127,11 @@ impl<R: SystemRegion> Coordinator<R> {
         self.states(&keeper, action.ids(), &user).await
     }
 
+    /// The number of the cluster's leases. It is 0 until the keeper has read them.
+    pub(crate) fn lease_count(&self) -> usize {
+        self.leases.keeper.borrow().upgrade().map_or(0, |keeper| keeper.table.borrow().count())
+    }
+
     /// Serves `TxnKv.lease` with a `line`.
     pub(crate) async fn answer_queue(&self, call: QueueCall) -> Result<Vec<LeaseState>, Refusal> {
         let keeper = self.leases.keeper.borrow().upgrade();
