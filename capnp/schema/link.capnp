@@ -96,6 +96,9 @@ interface Link {
 
   flushRegion @23 (regionId :UInt64) -> Raw.DoneAnswer;
   # The region is about to be split. Answers when the store's replica has flushed its memtables.
+
+  holdSnapshot @24 Txn.HoldRequest -> Txn.HoldAnswer;
+  # Passes a caller's hold on.
 }
 
 struct MeasureRequest {

@@ -23,7 +23,7 @@ pub use pinion_capnp::admin::{
     SettingUnit, Share, Spread, StoreClock, StoreLoad, StorePlacement, TransferLeader, UnmetRule,
 };
 pub use pinion_capnp::identity::Identity;
-pub use pinion_capnp::txn::{ClockJump, ClockReport, GcBarrier, SafePointsReport};
+pub use pinion_capnp::txn::{ClockJump, ClockReport, GcBarrier, Holder, SafePointsReport};
 pub use pinion_capnp::{PeerChange, PeerChangeKind, RegionInfo, StoreInfo, StoreRecord};
 pub use pinion_types::key::Zone;
 pub use pinion_types::{RegionId, StoreId};

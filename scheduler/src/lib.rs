@@ -12,6 +12,7 @@
 //! - `steady_clock`: the time by which it issues;
 //! - [`timekeeper`]: how far it believes the wall clocks; [`timeline`]: how old a timestamp is;
 //! - [`spans`]: which timestamps belong to the cluster's history;
+//! - [`holds`]: the barriers with which users keep their snapshots;
 //! - [`safe_points`]: which transactions are still served, and which versions may be removed;
 //! - `clean_ranges`: where no older transaction is left.
 //!
@@ -32,6 +33,7 @@
 
 mod clean_ranges;
 pub mod cluster_time;
+pub mod holds;
 pub mod load;
 pub mod merge;
 pub mod operator;

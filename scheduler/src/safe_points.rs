@@ -7,8 +7,10 @@
 //! 3. When all regions are clean, the GC safe point follows, and compaction removes versions that
 //!    ended before it.
 
+use crate::holds::{self, HOLDS_MAX, USER_HOLDS_MAX};
 use pinion_types::Timestamp;
 use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
 
 /// The longest name of a barrier's owner, in bytes.
 pub(crate) const OWNER_BYTES_MAX: usize = 256;
@@ -42,6 +44,15 @@ pub enum BarrierError {
     /// The owner's name is empty or too long.
     #[error("the owner of a barrier has a name of 1 to {OWNER_BYTES_MAX} bytes, not {0}")]
     Owner(usize),
+    /// The cluster has this many barriers, and takes no more.
+    #[error("a cluster has {0} barriers at most")]
+    Barriers(usize),
+    /// The cluster takes no more holds.
+    #[error("a cluster holds {HOLDS_MAX} snapshots at most: release some")]
+    Holds,
+    /// This user gets no more holds.
+    #[error("the user {0} may hold {USER_HOLDS_MAX} snapshots at most: release some")]
+    UserHolds(String),
 }
 
 impl SafePoints {
@@ -65,10 +76,46 @@ impl SafePoints {
         self.gc
     }
 
-    /// The barriers by the names of their owners, also those that have ended and are not removed
-    /// yet.
+    /// The barriers of administrators by the names of their owners, also those that have ended and
+    /// are not removed yet.
     pub fn barriers(&self) -> impl Iterator<Item = (&str, Barrier)> {
-        self.barriers.iter().map(|(owner, barrier)| (owner.as_str(), *barrier))
+        self.starting_with("").take_while(|(owner, _)| holds::user_of(owner).is_none())
+    }
+
+    /// The barrier or hold of this name.
+    pub fn barrier(&self, owner: &str) -> Option<Barrier> {
+        self.barriers.get(owner).copied()
+    }
+
+    /// The users with holds that have not ended, each with their number and its oldest snapshot.
+    /// The oldest snapshots come first.
+    pub fn holders(&self, now_ms: u64) -> Vec<(&str, u32, Timestamp)> {
+        holds::by_user(self.starting_with(holds::PREFIX).filter(|it| it.1.until_ms > now_ms))
+    }
+
+    fn starting_with(&self, prefix: &str) -> impl Iterator<Item = (&str, Barrier)> {
+        let rest = self.barriers.range::<str, _>((Included(prefix), Unbounded));
+        let rest = rest.map(|(owner, barrier)| (owner.as_str(), *barrier));
+        rest.take_while(move |(owner, _)| owner.starts_with(prefix))
+    }
+
+    /// Checks that a barrier or hold of this name exists, or is within the bounds. Those that have
+    /// ended count until they are removed.
+    pub fn check_room(&self, owner: &str, barriers_max: usize) -> Result<(), BarrierError> {
+        if self.barriers.contains_key(owner) {
+            return Ok(());
+        }
+        let barriers = self.barriers().count();
+        let holds_of = |user| self.starting_with(&holds::user_prefix(user)).count();
+        match holds::user_of(owner) {
+            None if barriers >= barriers_max => Err(BarrierError::Barriers(barriers_max)),
+            // In a cluster without users, all programs are administrators.
+            Some(user) if !user.is_empty() && holds_of(user) >= USER_HOLDS_MAX => {
+                Err(BarrierError::UserHolds(user.to_owned()))
+            }
+            Some(_) if self.barriers.len() - barriers >= HOLDS_MAX => Err(BarrierError::Holds),
+            _ => Ok(()),
+        }
     }
 
     /// The timestamp to which the txn safe point may rise: the start of the retention, not past a

@@ -35,7 +35,7 @@ pub const BALANCE_OFF_FOR: &str = "balance_off_for";
 pub const SPLIT_BY_LOAD: &str = "split_by_load";
 
 /// The settings that can be changed while the cluster runs.
-pub const SETTINGS: [SettingInfo; 12] = [
+pub const SETTINGS: [SettingInfo; 13] = [
     SettingInfo {
         name: "store_down_after",
         unit: Unit::Seconds,
@@ -107,6 +107,12 @@ pub const SETTINGS: [SettingInfo; 12] = [
         unit: Unit::Seconds,
         range: (1, 7 * 86_400),
         about: "how long regions that were split by load must be cold before they merge",
+    },
+    SettingInfo {
+        name: "hold_max",
+        unit: Unit::Seconds,
+        range: (0, 30 * 86_400),
+        about: "up to which age a program may hold a snapshot beyond the retention",
     },
 ];
 
@@ -181,6 +187,9 @@ pub struct Settings {
     /// short: a load that pauses has to be split again. Too long: more regions than are needed. PD:
     /// `split-merge-interval`.
     pub merge_after: Duration,
+    /// Up to which age a program may hold a snapshot. Default 1 h. Too short: long scans fail. Too
+    /// long: one forgotten hold fills the disks with old versions.
+    pub hold_max: Duration,
 }
 
 impl Default for Settings {
@@ -202,6 +211,7 @@ impl Default for Settings {
             load_tolerance_percent: 15,
             merges: true,
             merge_after: Duration::from_mins(10),
+            hold_max: Duration::from_hours(1),
         }
     }
 }
@@ -224,6 +234,7 @@ impl Settings {
             "load_tolerance" => self.load_tolerance_percent,
             "merge" => u64::from(self.merges),
             "merge_after" => self.merge_after.as_secs(),
+            "hold_max" => self.hold_max.as_secs(),
             _ => return None,
         })
     }
@@ -247,6 +258,7 @@ impl Settings {
             "load_tolerance" => self.load_tolerance_percent = value,
             "merge" => self.merges = value == 1,
             "merge_after" => self.merge_after = Duration::from_secs(value),
+            "hold_max" => self.hold_max = Duration::from_secs(value),
             _ => return Err(SettingError::Unknown(name.to_owned())),
         }
         Ok(())

@@ -13,7 +13,7 @@ use pinion_capnp::convert::region::{read_epoch, read_peer, write_epoch, write_pe
 use pinion_capnp::convert::{DecodeError, check_length, list_length};
 use pinion_capnp::interface::{Answer, Call};
 use pinion_capnp::limits::RequestLimits;
-use pinion_capnp::txn::{GcBarrier, GetTimestamps, Issued, SafePointsReport};
+use pinion_capnp::txn::{GcBarrier, GetTimestamps, HoldCall, Issued, SafePointsReport};
 use pinion_capnp::{LinkHello, Refusal, number_methods};
 use pinion_raft::Message;
 use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
@@ -119,6 +119,8 @@ link_methods! {
         @22 measure(Measure);
         /// Flushes the store's replica of a region that is about to be split.
         @23 flush_region(FlushRegion);
+        /// Takes, renews or releases a user's hold of a snapshot.
+        @24 hold_snapshot(HoldCall);
     }
 }
 

@@ -35,6 +35,7 @@ var (
 	MethodTxnOutcome           = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 6}
 	MethodTxnReserve           = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 7}
 	MethodTxnLease             = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 8}
+	MethodTxnHold              = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 11}
 	MethodTransactionGet       = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 0}
 	MethodTransactionScan      = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 1}
 	MethodTransactionWrite     = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 2}
@@ -124,6 +125,8 @@ func All() []wire.Value {
 		new(TxnLeaseRequest),
 		new(TxnLease),
 		new(TxnLeaseAnswer),
+		new(TxnHoldRequest),
+		new(TxnHoldAnswer),
 		new(TransactionGetParams),
 		new(TransactionWriteParams),
 		new(TxnDoneAnswer),
@@ -3120,6 +3123,96 @@ func (x *TxnLeaseAnswer) Decode(s wire.Struct) {
 
 func (x *TxnLeaseAnswer) Refusal() any {
 	if x.Which == TxnLeaseAnswerIsError {
+		return x.Error
+	}
+	if x.Which >= 2 {
+		return wire.UnknownMember(x.Which)
+	}
+	return nil
+}
+
+type TxnHoldRequest struct {
+	Header  *TxnHeader
+	Id      uint64
+	ReadTs  uint64
+	Release bool
+	User    wire.Text
+}
+
+func (x *TxnHoldRequest) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 3, 2))
+}
+
+func (x *TxnHoldRequest) fill(b *wire.Builder, at int) {
+	if x.Header != nil {
+		x.Header.Encode(b, at+24)
+	}
+	b.Uint64(at, x.Id)
+	b.Uint64(at+8, x.ReadTs)
+	b.Bool(at, 128, x.Release)
+	b.Text(at+32, x.User)
+}
+
+func (x *TxnHoldRequest) Decode(s wire.Struct) {
+	*x = TxnHoldRequest{}
+	if s.Has(0) {
+		x.Header = new(TxnHeader)
+		x.Header.Decode(s.Struct(0))
+	}
+	x.Id = s.Uint64(0)
+	x.ReadTs = s.Uint64(8)
+	x.Release = s.Bool(128)
+	x.User = s.Text(1)
+}
+
+type TxnHoldAnswer struct {
+	Which uint16
+	Held  TxnHoldAnswerHeldGroup
+	Error *TxnError
+}
+
+const (
+	TxnHoldAnswerIsHeld  = 0
+	TxnHoldAnswerIsError = 1
+)
+
+type TxnHoldAnswerHeldGroup struct {
+	ReadTs       uint64
+	RenewAfterMs uint32
+}
+
+func (x *TxnHoldAnswer) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 2, 1))
+}
+
+func (x *TxnHoldAnswer) fill(b *wire.Builder, at int) {
+	b.Uint16(at+12, x.Which)
+	switch x.Which {
+	case TxnHoldAnswerIsHeld:
+		b.Uint64(at, x.Held.ReadTs)
+		b.Uint32(at+8, x.Held.RenewAfterMs)
+	case TxnHoldAnswerIsError:
+		if x.Error != nil {
+			x.Error.Encode(b, at+16)
+		}
+	}
+}
+
+func (x *TxnHoldAnswer) Decode(s wire.Struct) {
+	*x = TxnHoldAnswer{}
+	x.Which = s.Uint16(12)
+	switch x.Which {
+	case TxnHoldAnswerIsHeld:
+		x.Held.ReadTs = s.Uint64(0)
+		x.Held.RenewAfterMs = s.Uint32(8)
+	case TxnHoldAnswerIsError:
+		x.Error = new(TxnError)
+		x.Error.Decode(s.Struct(0))
+	}
+}
+
+func (x *TxnHoldAnswer) Refusal() any {
+	if x.Which == TxnHoldAnswerIsError {
 		return x.Error
 	}
 	if x.Which >= 2 {

@@ -10,6 +10,7 @@ use crate::cli::txn::{TxnArguments, TxnCommand};
 use anyhow::{Context as _, ensure};
 use futures_util::{Stream, TryStreamExt as _};
 use pinion_bulk::scan::print_snapshot;
+use pinion_client::administration::Holder;
 use pinion_client::{
     Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, SafePointsReport, Timestamp,
     Transaction, TxnOptions, TxnOutcome, TxnRange, TxnRefusal, Version,
@@ -78,7 +79,8 @@ pub(crate) fn explain(
             let advice = format!(
                 "; old versions are kept for the retention (the setting txn.retention_seconds, {} \
                  by default); to keep a state for longer, run `pinion txn safe-point --hold NAME \
-                 --for TIME` before it is too old",
+                 --for TIME` before it is too old; a scan or an export holds its state \
+                 up to the age of the cluster's setting hold_max",
                 pinion_store::config::TxnSection::default().retention_seconds
             );
             (exit::ERROR, advice)
@@ -366,7 +368,11 @@ impl TxnContext {
                 self.client.set_gc_barrier(GcBarrier { owner, ts, ttl_ms }).await?
             }
         };
-        let SafePointsReport { txn, gc, barriers } = report;
+        self.print_safe_points(report).await
+    }
+
+    async fn print_safe_points(&self, report: SafePointsReport) -> anyhow::Result<ExitCode> {
+        let SafePointsReport { txn, gc, barriers, holders } = report;
         let now_ms = match self.client.timestamp().await {
             // A monitor gets no timestamps.
             Err(pinion_client::Error::Denied(_)) => {
@@ -387,12 +393,21 @@ impl TxnContext {
                     })
                 });
                 let holds: Vec<_> = holds.collect();
+                let holders = holders.iter().map(|holder| {
+                    json!({
+                        "user": holder.user,
+                        "holds": holder.holds,
+                        "timestamp": holder.oldest_ts.0,
+                        "timestamp_string": holder.oldest_ts.0.to_string(),
+                    })
+                });
                 json_line(&json!({
                     "transactions": txn.0,
                     "transactions_string": txn.0.to_string(),
                     "snapshots": gc.0,
                     "snapshots_string": gc.0.to_string(),
                     "held": holds,
+                    "holders": holders.collect::<Vec<_>>(),
                 }))?;
             }
             Output::Plain => {
@@ -412,6 +427,14 @@ impl TxnContext {
                     let left = Duration::from_secs(ttl_ms / 1000);
                     let owner = text::name(&owner);
                     line(format!("{owner} holds {ts}, for {left:?} more").as_bytes())?;
+                }
+                for Holder { user, holds, oldest_ts } in holders {
+                    let who = match user.as_str() {
+                        "" => "programs hold".to_owned(),
+                        user => format!("user {} holds", text::name(user)),
+                    };
+                    let ago = age(oldest_ts);
+                    line(format!("{who} {oldest_ts}: {ago:?} ago (holds: {holds})").as_bytes())?;
                 }
             }
         }

@@ -4517,6 +4517,119 @@ TXN_LEASE_ANSWER = Layout(
 )
 
 
+def read_txn_hold_request(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x20003:
+        d0, d1, d2, p0, p1 = _unpack_5(reader.buffer, at)
+    else:
+        d0, d1, d2, p0, p1 = reader.resized(at, sizes, 0x20003)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["header"] = reader.struct(p0, at + 8, TXN_HEADER)
+    value["id"] = d0
+    value["readTs"] = d1
+    value["release"] = bool(d2 & 0x1)
+    if p1:
+        value["user"] = reader.text(p1, at + 16)
+    return value
+
+
+def write_txn_hold_request(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 5 * len(values)
+    for value in values:
+        d0 = d1 = d2 = p0 = p1 = 0
+        if (item := value.get("header")) is not None:
+            p0, item = wire.one_struct(free - 4, item, TXN_HEADER)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("id"):
+            if item >> 64:
+                raise wire.out_of_range("id", item)
+            d0 |= item
+        if item := value.get("readTs"):
+            if item >> 64:
+                raise wire.out_of_range("readTs", item)
+            d1 |= item
+        if item := value.get("release"):
+            d2 |= bool(item)
+        if (item := value.get("user")) is not None:
+            p1, item = wire.text(free - 5, item)
+            tails.append(item)
+            free += len(item) >> 3
+        heads.append(_pack_5(d0, d1, d2, p0, p1))
+        free -= 5
+    heads += tails
+    return b"".join(heads)
+
+
+TXN_HOLD_REQUEST = Layout(
+    0x20003,
+    read_txn_hold_request,
+    write_txn_hold_request,
+)
+
+
+def read_txn_hold_answer(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10002:
+        d0, d1, p0 = _unpack_3(reader.buffer, at)
+    else:
+        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    tag = d1 >> 32 & 0xFFFF
+    if tag == 0:
+        value_held: Struct = {}
+        value_held["readTs"] = d0
+        value_held["renewAfterMs"] = d1 & 0xFFFFFFFF
+        value["held"] = value_held
+    elif tag == 1:
+        value["error"] = reader.struct(p0, at + 8, TXN_ERROR)
+    else:
+        value["unknown"] = tag
+        reader.has_unknown = True
+    return value
+
+
+def write_txn_hold_answer(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 3 * len(values)
+    for value in values:
+        d0 = d1 = p0 = 0
+        if "held" in value:
+            item = value["held"]
+            value_held = item
+            if item := value_held.get("readTs"):
+                if item >> 64:
+                    raise wire.out_of_range("readTs", item)
+                d0 |= item
+            if item := value_held.get("renewAfterMs"):
+                if item >> 32:
+                    raise wire.out_of_range("renewAfterMs", item)
+                d1 |= item
+        elif "error" in value:
+            d1 |= 0x100000000
+            item = value["error"]
+            p0, item = wire.one_struct(free - 3, item, TXN_ERROR)
+            tails.append(item)
+            free += len(item) >> 3
+        heads.append(_pack_3(d0, d1, p0))
+        free -= 3
+    heads += tails
+    return b"".join(heads)
+
+
+TXN_HOLD_ANSWER = Layout(
+    0x10002,
+    read_txn_hold_answer,
+    write_txn_hold_answer,
+)
+
+
 def read_txn_reserved_commit_request(reader: Reader, at: int, sizes: int) -> Struct:
     if sizes == 0x40001:
         d0, p0, p1, p2, p3 = _unpack_5(reader.buffer, at)
@@ -5231,6 +5344,8 @@ LAYOUTS: dict[str, Layout] = {
     "TxnLeaseRequest": TXN_LEASE_REQUEST,
     "TxnLease": TXN_LEASE,
     "TxnLeaseAnswer": TXN_LEASE_ANSWER,
+    "TxnHoldRequest": TXN_HOLD_REQUEST,
+    "TxnHoldAnswer": TXN_HOLD_ANSWER,
     "TxnReservedCommitRequest": TXN_RESERVED_COMMIT_REQUEST,
     "TransactionGetParams": TRANSACTION_GET_PARAMS,
     "TransactionWriteParams": TRANSACTION_WRITE_PARAMS,
@@ -5485,6 +5600,13 @@ METHODS: dict[str, Method] = {
         8,
         TXN_LEASE_REQUEST,
         TXN_LEASE_ANSWER,
+    ),
+    "Txn.hold": Method(
+        "Txn.hold",
+        0xF3CECBC8E09CC967,
+        11,
+        TXN_HOLD_REQUEST,
+        TXN_HOLD_ANSWER,
     ),
     "Txn.commit": Method(
         "Txn.commit",

@@ -707,8 +707,19 @@ struct SafePointsAnswer {
       # Snapshots below it are no longer served.
 
       barriers @2 :List(GcBarrier);
+
+      holders @4 :List(Holder);
+      # The users that hold snapshots with `Txn.hold`: the 100 with the oldest ones, in that order.
     }
     error @3 :Common.Error;
+  }
+
+  struct Holder {
+    user @0 :Text;
+    # Empty for administrators, and in a cluster without users.
+
+    holds @1 :UInt32;
+    oldestTs @2 :UInt64;
   }
 }
 
@@ -936,6 +947,39 @@ interface Txn {
   # Like `scan`, for the keys of the range that have been put with a lease, whoever owns it. Values
   # are empty, and `commitTs` is that of the last such put: a key with a later version has left its
   # lease. Each call reads the keys of all leases, so ask for full pages. `reverse` is refused.
+
+  hold @11 HoldRequest -> HoldAnswer;
+  # Keeps a snapshot readable beyond the retention. Send the call again, to any store, to renew the
+  # hold: it ends by itself within a minute. The answer is `tooOld` if the snapshot is gone, or is
+  # older than both the retention and the cluster's setting `hold_max`. After any other error, try
+  # the renewal again.
+}
+
+struct HoldRequest {
+  header @0 :Header;
+
+  id @1 :UInt64;
+  # A random number. With `readTs` and the caller's user, it names the hold.
+
+  readTs @2 :UInt64;
+  # The snapshot, or 0 for that of now. To renew or release, pass the answer's `readTs`.
+
+  release @3 :Bool;
+  # Ends the hold, if it exists.
+
+  user @4 :Text;
+  # Only for `Link.holdSnapshot`: the caller's user. Empty for an administrator.
+}
+
+struct HoldAnswer {
+  union {
+    held :group {
+      readTs @0 :UInt64;
+      renewAfterMs @1 :UInt32;
+      # A quarter of the time for which the hold lasts without a renewal.
+    }
+    error @2 :Error;
+  }
 }
 
 struct ReservedCommitRequest {

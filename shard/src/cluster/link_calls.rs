@@ -40,6 +40,12 @@ impl ClusterState {
             ClusterCall::SetBarrier(barrier) => {
                 link.ask(barrier).await.map(ClusterReply::SafePoints)
             }
+            ClusterCall::HoldSnapshot(call) => {
+                // A leader that hangs must not use up the time of the hold.
+                let held = timeout(ASK_TIMEOUT, link.ask(call)).await;
+                let late = || Err(ClientError::TimedOut(ASK_TIMEOUT));
+                held.unwrap_or_else(late).map(ClusterReply::Snapshot)
+            }
             ClusterCall::Heartbeat(report) => {
                 let reply = timeout(ASK_TIMEOUT, Box::pin(link.ask(&**report))).await;
                 let late = || Err(ClientError::TimedOut(ASK_TIMEOUT));
@@ -101,6 +107,7 @@ impl ClusterState {
             | ClusterCall::Timestamps(_)
             | ClusterCall::ReportClean(_)
             | ClusterCall::SetBarrier(_)
+            | ClusterCall::HoldSnapshot(_)
             | ClusterCall::Heartbeat(_)
             | ClusterCall::MarkBorders(_)
             | ClusterCall::Access(_)

@@ -10,7 +10,7 @@ use crate::coordinator::{Coordinator, RETRY_AFTER};
 use crate::core::mailbox::NoAnswer;
 use crate::records::formats::FormatSet;
 use crate::replica::stamp::wall_ms;
-use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
+use pinion_capnp::txn::{GcBarrier, GetTimestamps, Held, HoldCall, SafePointsReport};
 use pinion_capnp_server::link::{
     AccessReply, AccessRequest, CleanReport, MarkBorders, SendReport, SpansRecord,
 };
@@ -18,7 +18,7 @@ use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::HeartbeatReply;
 use pinion_types::key::Zone;
-use pinion_types::{Issued, Refusal, RegionId, StoreId, StoreRecord};
+use pinion_types::{Issued, Refusal, RegionId, StoreId, StoreRecord, TxnRefusal};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -44,6 +44,8 @@ pub(crate) enum ClusterCall {
     ReportClean(CleanReport),
     /// Sets or removes a GC barrier.
     SetBarrier(GcBarrier),
+    /// Takes, renews or releases a user's hold of a snapshot.
+    HoldSnapshot(HoldCall),
     /// Says how a store stands, and asks what it is to do.
     Heartbeat(Box<SendReport>),
     /// An administrator is about to change a region.
@@ -73,6 +75,8 @@ pub(crate) enum ClusterReply {
     Timestamps(Issued),
     /// The safe points, after what the call has changed.
     SafePoints(SafePointsReport),
+    /// The snapshot that is held, or why its timestamp cannot be.
+    Snapshot(Result<Held, TxnRefusal>),
     /// What a store is to do.
     Heartbeat(HeartbeatReply),
     /// The scheduler leaves the region alone.
@@ -107,6 +111,7 @@ impl ClusterReply {
         ids: Ids(u64),
         timestamps: Timestamps(Issued),
         safe_points: SafePoints(SafePointsReport),
+        snapshot: Snapshot(Result<Held, TxnRefusal>),
         access: Access(AccessReply),
         spans: Spans(SpansRecord),
         formats: Formats(FormatSet),
@@ -217,7 +222,10 @@ impl ClusterState {
                 Err(error @ Refusal::InvalidArgument(_))
                     if matches!(
                         call,
-                        ClusterCall::Access(AccessRequest::Spend(..)) | ClusterCall::MarkBorders(_)
+                        ClusterCall::Access(AccessRequest::Spend(..))
+                            | ClusterCall::MarkBorders(_)
+                            | ClusterCall::SetBarrier(_)
+                            | ClusterCall::HoldSnapshot(_)
                     ) =>
                 {
                     return Err(error);
@@ -254,6 +262,9 @@ async fn dispatch(it: &Coordinator<LedRegion>, call: ClusterCall) -> ClusterAnsw
         }
         ClusterCall::SetBarrier(barrier) => {
             it.set_barrier(barrier).await.map(ClusterReply::SafePoints)
+        }
+        ClusterCall::HoldSnapshot(call) => {
+            Box::pin(it.hold_snapshot(call)).await.map(ClusterReply::Snapshot)
         }
         ClusterCall::Heartbeat(report) => {
             it.take_heartbeat(report.0).await.map(ClusterReply::Heartbeat)

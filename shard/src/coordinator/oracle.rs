@@ -6,7 +6,9 @@
 //! - The lease is checked after timestamps were reserved. If another store leads by then, nobody
 //!   gets them.
 
+mod barriers;
 mod clocks;
+mod holds;
 pub(super) mod safe_points;
 
 use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms};

@@ -127,7 +127,9 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     /// The settings that are in the cluster metadata, and what follows from them.
-    async fn read_settings(&self) -> Result<((Option<Bytes>, ClusterSettings), Settings), Refusal> {
+    pub(super) async fn read_settings(
+        &self,
+    ) -> Result<((Option<Bytes>, ClusterSettings), Settings), Refusal> {
         let there = self.region.read(&metadata::settings_key()).await?;
         let kept = ClusterSettings::decode(there.as_deref()).map_err(damaged)?;
         let mut settings = self.default_settings().await?;

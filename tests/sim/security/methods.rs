@@ -38,7 +38,7 @@ const READER: &str = "Pinion.raw Pinion.txn Pinion.watch Admin.regions Admin.reg
     Raw.batch Raw.batchGet Raw.scan Raw.getTtl Raw.each Txn.begin Txn.get Txn.scan Watch.next \
     Transaction.get Transaction.scan Transaction.write Transaction.commit Transaction.rollback \
     Transaction.restart Transaction.beginScan Transaction.endScan Txn.reserve Txn.commit \
-    Txn.leasedKeys Admin.usage";
+    Txn.leasedKeys Txn.hold Admin.usage";
 const WRITER: &str = "Raw.put Raw.delete Raw.batchPut Raw.batchDelete Raw.deleteRange \
     Raw.compareAndSwap Raw.bulkLoad Raw.outcome BulkLoader.put BulkLoader.done Txn.atomicWrite \
     Txn.deleteRange Transaction.lock Transaction.lockFree Txn.outcome Txn.lease";

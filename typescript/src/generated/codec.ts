@@ -2984,6 +2984,88 @@ export const TxnLeaseAnswer: Codec<TxnLeaseAnswer> = {
   write: writeTxnLeaseAnswer,
 };
 
+export interface TxnHoldRequest {
+  header: TxnHeader;
+  id: bigint;
+  readTs: bigint;
+  release: boolean;
+  user: string;
+}
+
+function readTxnHoldRequest(r: StructReader): TxnHoldRequest {
+  return {
+    header: TxnHeader.read(r.struct(0)),
+    id: r.uint64(0),
+    readTs: r.uint64(8),
+    release: r.bool(128),
+    user: r.text(1),
+  };
+}
+
+function writeTxnHoldRequest(w: Writer, at: number, v: Init<TxnHoldRequest>): void {
+  w.struct(at + 24, TxnHeader, v.header);
+  w.uint64(at, v.id);
+  w.uint64(at + 8, v.readTs);
+  w.bool(at + 16, 0, v.release);
+  w.text(at + 32, v.user);
+}
+
+export const TxnHoldRequest: Codec<TxnHoldRequest> = {
+  dataWords: 3,
+  pointers: 2,
+  read: readTxnHoldRequest,
+  write: writeTxnHoldRequest,
+};
+
+export interface TxnHoldAnswer_held { readTs: bigint; renewAfterMs: number }
+
+function readTxnHoldAnswer_held(r: StructReader): TxnHoldAnswer_held {
+  return { readTs: r.uint64(0), renewAfterMs: r.uint32(8) };
+}
+
+function writeTxnHoldAnswer_held(w: Writer, at: number, v: Init<TxnHoldAnswer_held>): void {
+  w.uint64(at, v.readTs);
+  w.uint32(at + 8, v.renewAfterMs);
+}
+
+export type TxnHoldAnswer =
+  | { which: "held"; held: TxnHoldAnswer_held }
+  | { which: "error"; error: TxnError }
+  | { which: "unknown" };
+
+function readTxnHoldAnswer(r: StructReader): TxnHoldAnswer {
+  switch (r.uint16(12)) {
+    case 0:
+      return { which: "held", held: readTxnHoldAnswer_held(r) };
+    case 1:
+      return { which: "error", error: TxnError.read(r.struct(0)) };
+    default:
+      return { which: "unknown" };
+  }
+}
+
+function writeTxnHoldAnswer(w: Writer, at: number, v: Init<TxnHoldAnswer>): void {
+  switch (v.which) {
+    case "held":
+      w.uint16(at + 12, 0);
+      if (v.held) writeTxnHoldAnswer_held(w, at, v.held);
+      break;
+    case "error":
+      w.uint16(at + 12, 1);
+      w.struct(at + 16, TxnError, v.error);
+      break;
+    default:
+      w.uint16(at + 12, 0xffff);
+  }
+}
+
+export const TxnHoldAnswer: Codec<TxnHoldAnswer> = {
+  dataWords: 2,
+  pointers: 1,
+  read: readTxnHoldAnswer,
+  write: writeTxnHoldAnswer,
+};
+
 export interface TransactionGetParams { keys: Buffer[] }
 
 function readTransactionGetParams(r: StructReader): TransactionGetParams {
@@ -3911,6 +3993,14 @@ export const txnLease: Method<Init<TxnLeaseRequest>, TxnLeaseAnswer> = {
   number: 8,
   params: TxnLeaseRequest,
   read: readTxnLeaseAnswer,
+};
+
+export const txnHold: Method<Init<TxnHoldRequest>, TxnHoldAnswer> = {
+  interfaceName: "Txn",
+  interfaceId: 0xf3cecbc8e09cc967n,
+  number: 11,
+  params: TxnHoldRequest,
+  read: readTxnHoldAnswer,
 };
 
 export const transactionGet: Method<Init<TransactionGetParams>, TxnGetAnswer> = {

@@ -41,6 +41,7 @@ const METHODS: &[&str] = &[
     "Txn.outcome",
     "Txn.reserve",
     "Txn.lease",
+    "Txn.hold",
     "Transaction.get",
     "Transaction.scan",
     "Transaction.write",

@@ -46,6 +46,7 @@ const METHODS: &[&str] = &[
     "Txn.outcome",
     "Txn.reserve",
     "Txn.lease",
+    "Txn.hold",
     "Txn.commit",
     "Transaction.get",
     "Transaction.scan",

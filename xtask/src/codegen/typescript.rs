@@ -35,6 +35,7 @@ pub(super) const BACK_END: BackEnd = BackEnd {
         "Txn.outcome",
         "Txn.reserve",
         "Txn.lease",
+        "Txn.hold",
         "Transaction.get",
         "Transaction.scan",
         "Transaction.write",

@@ -56,6 +56,8 @@ pub mod link {
     pub type MeasureResults<> = ::capnp::capability::Results<crate::generated::admin_capnp::usage_answer::Owned>;
     pub type FlushRegionParams<> = ::capnp::capability::Params<crate::generated::link_capnp::link::flush_region_params::Owned>;
     pub type FlushRegionResults<> = ::capnp::capability::Results<crate::generated::raw_capnp::done_answer::Owned>;
+    pub type HoldSnapshotParams<> = ::capnp::capability::Params<crate::generated::txn_capnp::hold_request::Owned>;
+    pub type HoldSnapshotResults<> = ::capnp::capability::Results<crate::generated::txn_capnp::hold_answer::Owned>;
 
     pub struct Client {
         pub client: ::capnp::capability::Client,
@@ -177,6 +179,9 @@ pub mod link {
         pub fn flush_region_request(&self) -> ::capnp::capability::Request<crate::generated::link_capnp::link::flush_region_params::Owned,crate::generated::raw_capnp::done_answer::Owned> {
             self.client.new_call(_private::TYPE_ID, 23, ::core::option::Option::None)
         }
+        pub fn hold_snapshot_request(&self) -> ::capnp::capability::Request<crate::generated::txn_capnp::hold_request::Owned,crate::generated::txn_capnp::hold_answer::Owned> {
+            self.client.new_call(_private::TYPE_ID, 24, ::core::option::Option::None)
+        }
     }
     pub trait Server<> : 'static  {
         fn messages(self: ::capnp::capability::Rc<Self>, _: MessagesParams<>, _: MessagesResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method link::Server::messages not implemented".to_string()))) }
@@ -203,6 +208,7 @@ pub mod link {
         fn adopt_formats(self: ::capnp::capability::Rc<Self>, _: AdoptFormatsParams<>, _: AdoptFormatsResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method link::Server::adopt_formats not implemented".to_string()))) }
         fn measure(self: ::capnp::capability::Rc<Self>, _: MeasureParams<>, _: MeasureResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method link::Server::measure not implemented".to_string()))) }
         fn flush_region(self: ::capnp::capability::Rc<Self>, _: FlushRegionParams<>, _: FlushRegionResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method link::Server::flush_region not implemented".to_string()))) }
+        fn hold_snapshot(self: ::capnp::capability::Rc<Self>, _: HoldSnapshotParams<>, _: HoldSnapshotResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method link::Server::hold_snapshot not implemented".to_string()))) }
     }
     pub struct ServerDispatch<_T,> {
         pub server: ::capnp::capability::Rc<_T>,
@@ -256,6 +262,7 @@ pub mod link {
                 21 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::adopt_formats(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
                 22 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::measure(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
                 23 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::flush_region(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
+                24 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::hold_snapshot(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
                 _ => { ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::err(::capnp::Error::unimplemented("Method not implemented.".to_string())), false) }
             }
         }

@@ -12,6 +12,7 @@ use capnp_rpc::rpc_capnp::exception;
 use futures_util::FutureExt as _;
 use pinion_capnp::convert::DecodeError;
 use pinion_capnp::interface::Message;
+use pinion_capnp::txn::HoldCall;
 use pinion_capnp::txn::server_txn::wire::{
     COMMIT, LOCK, LOCK_FREE, ResultsKind, TRANSACTION, TXN, WRITE,
 };
@@ -68,7 +69,10 @@ pub(super) fn start(
     (mut call, timeout): (Single, Option<Duration>),
 ) -> Started {
     guard.check_keys(question, |keys| permits::single(keys, &call))?;
-    if let Single::AtomicLeased(_, user) | Single::Lease(LeaseCall { user, .. }) = &mut call {
+    if let Single::AtomicLeased(_, user)
+    | Single::Lease(LeaseCall { user, .. })
+    | Single::Hold(HoldCall { user, .. }) = &mut call
+    {
         *user = guard.user();
     } else if let Single::LockQueue(queue_call) = &mut call {
         queue_call.user = guard.user();

@@ -1,5 +1,6 @@
 //! Which versions of keys are kept, and for whom.
 
+use super::read_list;
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, list_length};
 use crate::generated::txn_capnp as schema;
@@ -9,6 +10,8 @@ use pinion_types::{Refusal, Timestamp};
 
 /// Barriers that a cluster has at most.
 pub const BARRIERS_MAX: usize = 1000;
+/// Users that a report names at most.
+pub const HOLDERS_MAX: usize = 100;
 
 /// Asks for the safe points.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,6 +76,37 @@ impl Call for GcBarrier {
     }
 }
 
+/// A user that holds snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holder {
+    /// Its name. Empty for administrators, and in a cluster without users.
+    pub user: String,
+    /// How many holds it has.
+    pub holds: u32,
+    /// The oldest of its snapshots.
+    pub oldest_ts: Timestamp,
+}
+
+impl Holder {
+    fn write_to(&self, mut builder: schema::safe_points_answer::holder::Builder<'_>) {
+        builder.set_user(self.user.as_str());
+        builder.set_holds(self.holds);
+        builder.set_oldest_ts(self.oldest_ts.0);
+    }
+
+    fn read_from(
+        reader: schema::safe_points_answer::holder::Reader<'_>,
+    ) -> Result<Self, DecodeError> {
+        let user = reader.get_user()?.to_str();
+        let user = user.map_err(|_| Refusal::invalid("the user of a hold is no text"))?;
+        Ok(Self {
+            user: user.to_owned(),
+            holds: reader.get_holds(),
+            oldest_ts: Timestamp(reader.get_oldest_ts()),
+        })
+    }
+}
+
 /// Both safe points, and what holds them back.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SafePointsReport {
@@ -82,6 +116,8 @@ pub struct SafePointsReport {
     pub gc: Timestamp,
     /// The barriers, each with the time that it has left.
     pub barriers: Vec<GcBarrier>,
+    /// The users that hold snapshots: the 100 with the oldest ones, in that order.
+    pub holders: Vec<Holder>,
 }
 
 impl Answer for SafePointsReport {
@@ -91,9 +127,13 @@ impl Answer for SafePointsReport {
         let mut points = results.init_points();
         points.set_txn(self.txn.0);
         points.set_gc(self.gc.0);
-        let mut list = points.init_barriers(list_length(self.barriers.len()));
+        let mut list = points.reborrow().init_barriers(list_length(self.barriers.len()));
         for (index, barrier) in (0..).zip(&self.barriers) {
             barrier.write_to(list.reborrow().get(index));
+        }
+        let mut list = points.init_holders(list_length(self.holders.len()));
+        for (index, holder) in (0..).zip(&self.holders) {
+            holder.write_to(list.reborrow().get(index));
         }
     }
 
@@ -112,14 +152,25 @@ impl Answer for SafePointsReport {
         let limit = u32::try_from(BARRIERS_MAX).unwrap_or(u32::MAX);
         let barriers = points.get_barriers()?;
         crate::convert::check_length("the number of barriers", barriers.len(), limit)?;
+        let holders = points.get_holders()?;
+        let what = "the number of holders";
         Ok(Ok(Self {
             txn: Timestamp(points.get_txn()),
             gc: Timestamp(points.get_gc()),
             barriers: barriers.iter().map(GcBarrier::read_from).collect::<Result<_, _>>()?,
+            holders: read_list(
+                what,
+                holders.len(),
+                HOLDERS_MAX,
+                holders.iter(),
+                Holder::read_from,
+            )?,
         }))
     }
 
     fn words(&self) -> usize {
-        self.barriers.iter().map(|barrier| barrier.owner.len() / 8 + 5).sum()
+        let owners = self.barriers.iter().map(|barrier| &barrier.owner);
+        let users = self.holders.iter().map(|holder| &holder.user);
+        owners.chain(users).map(|name| name.len() / 8 + 5).sum()
     }
 }

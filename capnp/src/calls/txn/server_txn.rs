@@ -3,7 +3,7 @@
 
 pub mod wire;
 
-use super::{Failure, FlatPage, Found, LeasedEdit, Leases, ScanKeys, TxnPage};
+use super::{Failure, FlatPage, Found, Held, HoldCall, LeasedEdit, Leases, ScanKeys, TxnPage};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseCall;
 use pinion_txn::lease::wait_queue::QueueCall;
@@ -133,6 +133,8 @@ pub enum Single {
     Commit(Box<ReservedCommit>),
     /// Reads a page of the keys that have been put with a lease.
     LeasedKeys(ScanKeys),
+    /// Keeps a snapshot beyond the retention. The connection sets its user.
+    Hold(HoldCall),
 }
 
 /// The result of a call that has succeeded.
@@ -158,6 +160,8 @@ pub enum Reply {
     FlatPage(Box<FlatPage>, Timestamp),
     /// A read whose timestamp is reserved.
     Reserving(Box<(Reservation, Self)>),
+    /// The snapshot of a hold.
+    Held(Held),
 }
 
 /// A call's reply, or why it has none.
@@ -195,7 +199,11 @@ impl Reply {
             Self::Started(_, read) => return read.size_bytes(),
             Self::Reserving(both) => return both.1.size_bytes(),
             Self::Leases(leases) => leases.words(),
-            Self::Done | Self::Committed(_) | Self::Deleted(..) | Self::Reserved(_) => 0,
+            Self::Done
+            | Self::Committed(_)
+            | Self::Deleted(..)
+            | Self::Reserved(_)
+            | Self::Held(_) => 0,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Both safe points and the GC barriers, on the core that leads the system region.
+//! Both safe points, on the core that leads the system region.
 //!
 //! The rules are in the crate `pinion-scheduler`. A safe point is durable before any store hears of
 //! it: otherwise the next leader could begin below what stores have removed already.
@@ -6,22 +6,15 @@
 use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms};
 use crate::records::metadata;
 use bytes::Bytes;
-use pinion_capnp::txn::{BARRIERS_MAX, GcBarrier, SafePointsReport};
+use futures_util::lock::Mutex;
+use pinion_capnp::txn::{GcBarrier, HOLDERS_MAX, Holder, SafePointsReport};
 use pinion_capnp_server::link::CleanReport;
-use pinion_capnp_server::system_records::{
-    self, BarrierRecord, OracleRecord, SystemRecord, TimedBarrier,
-};
-use pinion_scheduler::safe_points::Barrier;
+use pinion_capnp_server::system_records::{self, OracleRecord, SystemRecord};
 use pinion_scheduler::{CleanRanges, SafePoints};
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
-
-/// Bytes of all barriers' records at most.
-const BARRIERS_BYTES_MAX: usize = 4 << 20;
-/// Retry delay while the records change.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// The next safe points, and the record that they replace.
 struct SafePointUpdate {
@@ -36,11 +29,13 @@ pub(crate) struct SafePointKeeper {
     loaded: RefCell<Option<LoadedSafePoints>>,
     /// Whether a call is raising the safe points.
     is_raising: Cell<bool>,
+    /// Held while the records of barriers that have ended are removed.
+    pub(super) removing: Mutex<()>,
 }
 
 /// The safe points after the records are read.
-struct LoadedSafePoints {
-    points: SafePoints,
+pub(super) struct LoadedSafePoints {
+    pub(super) points: SafePoints,
     clean: CleanRanges,
     /// The stored uptime when they were read. `None` if no timestamp was issued before.
     uptime_ms: Option<u64>,
@@ -82,62 +77,11 @@ impl<R: SystemRegion> Coordinator<R> {
             // The disk may be full. What is durable still helps.
             log::debug!("the safe points stay for now: {refusal}");
         }
-        self.report_safe_points().await
-    }
-
-    /// Sets, renews or removes the barrier of an owner.
-    pub(crate) async fn set_barrier(
-        &self,
-        barrier: GcBarrier,
-    ) -> Result<SafePointsReport, Refusal> {
-        // The oracle's uptime decides when a barrier ends.
-        self.issue_timestamps(1).await?;
-        let key = metadata::barrier_key(&barrier.owner);
-        let there = self.region.read(&key).await?;
-        let now = self.oracle_ms().zip(self.uptime_ms());
-        let (now_ms, uptime_ms) = now.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
-        if barrier.ttl_ms == 0 {
-            if there.is_some() && !self.region.swap(key, there, None).await? {
-                return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
-            }
-            self.with_safe_points(|loaded| loaded.points.remove_barrier(&barrier.owner))?;
-            return self.report_safe_points().await;
+        if let Some(_alone) = self.safe_points.removing.try_lock()
+            && let Err(refusal) = self.remove_ended_barriers().await
+        {
+            log::debug!("barriers that have ended stay for now: {refusal}");
         }
-        // An oracle that has not heard the other stores' clocks yet may be far behind, and jump.
-        let is_set = self.oracle.loaded.borrow().as_ref().is_some_and(|it| it.oracle.is_set());
-        let own_ms = if is_set { 0 } else { wall_ms() };
-        let until_ms = now_ms.max(own_ms).saturating_add(barrier.ttl_ms);
-        let held = Barrier { ts: barrier.ts, until_ms: uptime_ms.saturating_add(barrier.ttl_ms) };
-        let earlier = self.with_safe_points(|loaded| {
-            let count = loaded.points.barriers().count();
-            let earlier = loaded.points.barriers().find(|(owner, _)| *owner == barrier.owner);
-            let earlier = earlier.map(|(_, barrier)| barrier);
-            if earlier.is_none() && count >= BARRIERS_MAX {
-                let text = format!("a cluster has {BARRIERS_MAX} barriers at most");
-                return Err(Refusal::invalid(text));
-            }
-            // From here on the safe points do not pass it, durable or not.
-            let set = loaded.points.set_barrier(&barrier.owner, held);
-            set.map(|()| earlier).map_err(|error| Refusal::invalid(error.to_string()))
-        })??;
-        let new = BarrierRecord { ts: held.ts, until_ms };
-        let new = TimedBarrier { barrier: new, until_uptime_ms: held.until_ms };
-        let written = match new.encode_over(there.as_deref()) {
-            Ok(new) => self.region.swap(key, there, Some(new)).await,
-            Err(error) => Err(damaged(error)),
-        };
-        if written != Ok(true) {
-            self.with_safe_points(|loaded| match earlier {
-                Some(earlier) => drop(loaded.points.set_barrier(&barrier.owner, earlier)),
-                None => drop(loaded.points.remove_barrier(&barrier.owner)),
-            })?;
-            written?;
-            return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
-        }
-        // The records may have been read anew meanwhile, without the new one.
-        self.load_safe_points().await?;
-        self.with_safe_points(|loaded| loaded.points.set_barrier(&barrier.owner, held))?
-            .map_err(|error| Refusal::invalid(error.to_string()))?;
         self.report_safe_points().await
     }
 
@@ -161,20 +105,8 @@ impl<R: SystemRegion> Coordinator<R> {
         Ok(())
     }
 
-    async fn read_barriers(&self) -> Result<Vec<(String, Barrier)>, Refusal> {
-        let scanned =
-            self.region.scan(metadata::barriers_range(), BARRIERS_MAX, BARRIERS_BYTES_MAX).await?;
-        let barrier = |(key, value): (&[u8], &[u8])| {
-            let owner = metadata::owner_of_barrier(key)
-                .ok_or_else(|| Refusal::Internal("a key of no barrier".into()))?;
-            let record = TimedBarrier::decode(Some(value)).map_err(damaged)?;
-            Ok((owner, Barrier { ts: record.barrier.ts, until_ms: record.until_uptime_ms }))
-        };
-        scanned.pairs.iter().map(barrier).collect()
-    }
-
     /// Looks at the safe points of this term.
-    fn with_safe_points<T>(
+    pub(super) fn with_safe_points<T>(
         &self,
         look: impl FnOnce(&mut LoadedSafePoints) -> T,
     ) -> Result<T, Refusal> {
@@ -209,11 +141,8 @@ impl<R: SystemRegion> Coordinator<R> {
         if !self.region.swap(metadata::safe_points_key(), record, Some(bytes.clone())).await? {
             return Err(self.region.not_leader());
         }
-        let uptime_ms = self.with_oracle(|loaded| {
-            loaded.keeper.forget_before(new.gc.physical_ms());
-            loaded.keeper.uptime_ms()
-        });
-        let ended = self.with_safe_points(|loaded| {
+        self.with_oracle(|loaded| loaded.keeper.forget_before(new.gc.physical_ms()));
+        self.with_safe_points(|loaded| {
             loaded.record = Some(bytes);
             if let Some(ts) = txn {
                 loaded.points.set_txn(ts);
@@ -221,19 +150,7 @@ impl<R: SystemRegion> Coordinator<R> {
             if let Some(ts) = gc {
                 loaded.points.set_gc(ts);
             }
-            uptime_ms.map(|now_ms| loaded.points.ended_barriers(now_ms))
-        })?;
-        for owner in ended.unwrap_or_default() {
-            let key = metadata::barrier_key(&owner);
-            let there = self.region.read(&key).await?;
-            let record = TimedBarrier::decode(there.as_deref()).map_err(damaged)?;
-            // Its owner may have renewed it.
-            let has_ended = |now_ms| record.until_uptime_ms <= now_ms;
-            if uptime_ms.is_some_and(has_ended) && self.region.swap(key, there, None).await? {
-                self.with_safe_points(|loaded| loaded.points.remove_barrier(&owner))?;
-            }
-        }
-        Ok(())
+        })
     }
 
     fn wanted_safe_points(&self) -> Result<Option<SafePointUpdate>, Refusal> {
@@ -265,7 +182,7 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     /// The safe points, if this store still leads the system region.
-    async fn report_safe_points(&self) -> Result<SafePointsReport, Refusal> {
+    pub(super) async fn report_safe_points(&self) -> Result<SafePointsReport, Refusal> {
         self.load_safe_points().await?;
         let now_ms = self.uptime_ms().unwrap_or_else(wall_ms);
         let report = self.with_safe_points(|loaded| {
@@ -274,10 +191,17 @@ impl<R: SystemRegion> Coordinator<R> {
                 ts: barrier.ts,
                 ttl_ms: barrier.until_ms.saturating_sub(now_ms),
             });
+            let holders = loaded.points.holders(now_ms).into_iter().take(HOLDERS_MAX);
+            let holder = |(user, holds, oldest_ts): (&str, _, _)| Holder {
+                user: user.to_owned(),
+                holds,
+                oldest_ts,
+            };
             SafePointsReport {
                 txn: loaded.points.txn(),
                 gc: loaded.points.gc(),
                 barriers: barriers.collect(),
+                holders: holders.map(holder).collect(),
             }
         })?;
         self.region.confirm().await?;

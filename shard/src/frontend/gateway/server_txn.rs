@@ -5,6 +5,7 @@
 //! - `transaction`: the task that runs all other steps in their order;
 //! - `gets`: its small reads; `snapshots`: those without a transaction;
 //! - `scans`: its scans that go on after a write;
+//! - `holds`: snapshots that outlast the retention;
 //! - `responder`: the way back to a call's connection;
 //! - `admission`: when it begins on an overloaded core;
 //! - `caller`: whether its caller is silent, crowded or gone;
@@ -20,6 +21,7 @@ mod caller;
 mod expiries;
 mod gets;
 mod handle;
+mod holds;
 mod large;
 mod memory;
 mod reservations;
@@ -188,6 +190,7 @@ impl TxnSession {
                 let is_keep_alive = matches!(
                     call,
                     Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. })
+                        | Single::Hold(_)
                 );
                 let traffic_class = if is_keep_alive {
                     TrafficClass::Light
@@ -283,6 +286,7 @@ impl SessionState {
                 let caller = TxnCaller::new(self.clone(), false);
                 cluster.lease_call(Some(caller), call).await.map(Leases).map(Reply::Leases)
             }
+            Single::Hold(call) => self.hold(&cluster, call).await.map(Reply::Held),
             Single::Outcome(start_ts, key) => {
                 let outcome = cluster.commit_outcome(start_ts, &key.caller_key()).await?;
                 outcome.map(Reply::Committed).ok_or(Error::Txn(TxnRefusal::RolledBack))

@@ -7,9 +7,9 @@ use crate::frontend::Frontend;
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::split_flush::flush_follower;
-use pinion_capnp::LinkHello;
 use pinion_capnp::admin::UsageReport;
-use pinion_capnp::txn::{GcBarrier, SafePointsReport};
+use pinion_capnp::txn::{GcBarrier, Held, HoldCall, SafePointsReport};
+use pinion_capnp::{LinkHello, TxnAnswer};
 use pinion_capnp_server::LinkService;
 use pinion_capnp_server::link::{
     AccessReply, AccessRequest, AdoptFormats, AllocateIds, AskFeatures, AskSpans, CleanReport,
@@ -96,6 +96,10 @@ impl LinkService for Frontend {
 
     async fn set_gc_barrier(&self, barrier: GcBarrier) -> Result<SafePointsReport, Refusal> {
         self.cluster.cluster_call(ClusterCall::SetBarrier(barrier)).await?.safe_points()
+    }
+
+    async fn hold_snapshot(&self, call: HoldCall) -> TxnAnswer<Held> {
+        self.cluster.cluster_call(ClusterCall::HoldSnapshot(call)).await?.snapshot()
     }
 
     async fn store_report(&self, report: SendReport) -> Result<ReportAnswer, Refusal> {

@@ -242,6 +242,8 @@ const TXN_METHODS: &[Row] = &[
     ("lease", rule(WRITE, Lease, Hold::Never, Cancel::Never)),
     ("commit", rule(READ, TxnCommit, Hold::Never, Cancel::Never)),
     ("leasedKeys", rule(READ, TxnScan, Hold::Never, Cancel::Never)),
+    // A scan that has reached its user's limit must not lose its snapshot.
+    ("hold", rule(READ, Free, Hold::Never, Cancel::Never)),
 ];
 
 const TRANSACTION_METHODS: &[Row] = &[

@@ -167,7 +167,7 @@ pub(in crate::serve) fn single(keys: &Prefixes, call: &Single) -> Permit {
             Err("reload leases".to_owned())
         }
         Single::LockQueue(queue_call) => txn_key(keys, Write, &Key::new(&queue_call.key)),
-        Single::Lease(_) | Single::Reserve => Ok(()),
+        Single::Lease(_) | Single::Hold(_) | Single::Reserve => Ok(()),
         Single::DeleteRange(start, end) => check_range(keys, Write, start, end),
     }
 }
@@ -227,6 +227,7 @@ pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
         | LinkCall::AllocateIds(_)
         | LinkCall::LinkTimestamps(_)
         | LinkCall::GcBarrier(_)
+        | LinkCall::HoldCall(_)
         | LinkCall::HoldRegion(_)
         | LinkCall::FlushRegion(_)
         | LinkCall::ConfirmTerms(_)

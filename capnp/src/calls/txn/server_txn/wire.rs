@@ -14,7 +14,7 @@ use crate::calls::txn::parts::{
     write_keys, write_mutations,
 };
 use crate::calls::txn::request::KEYS_AT_ONCE_MAX;
-use crate::calls::txn::{GetKeys, Header, InRegion, ScanKeys, TxnCommand};
+use crate::calls::txn::{GetKeys, Header, HoldCall, InRegion, ScanKeys, TxnCommand};
 use crate::convert::{
     DecodeError, check_length, check_range_is_set, list_length, millis32, too_large,
 };
@@ -22,8 +22,8 @@ use crate::generated::txn_capnp::transaction::{
     begin_scan_params, commit_params, end_scan_params, get_params, lock_params, write_params,
 };
 use crate::generated::txn_capnp::{
-    atomic_write_request, begin_request, delete_range_request, get_request, lease_request,
-    mutation, outcome_request, scan_request, transaction, txn,
+    atomic_write_request, begin_request, delete_range_request, get_request, hold_request,
+    lease_request, mutation, outcome_request, scan_request, transaction, txn,
 };
 use crate::interface::Call;
 use crate::limits::BOUND_BYTES_MAX;
@@ -52,6 +52,7 @@ pub(crate) const RESERVE: u16 = 7;
 pub(crate) const LEASE: u16 = 8;
 pub(crate) const TXN_COMMIT: u16 = 9;
 pub(crate) const LEASED_KEYS: u16 = 10;
+pub(crate) const HOLD: u16 = 11;
 
 /// The id of the interface `Transaction`.
 pub const TRANSACTION: u64 = transaction::Client::TYPE_ID;
@@ -301,6 +302,11 @@ impl Single {
                 let params: txn::reserve_params::Reader<'_> = params.get_as()?;
                 (Self::Reserve, Header::read(params.get_header()?)?.timeout)
             }
+            HOLD => {
+                let call: hold_request::Reader<'_> = params.get_as()?;
+                let timeout = Header::read(call.get_header()?)?.timeout;
+                (Self::Hold(HoldCall::read(call, limits)?), timeout)
+            }
             LEASE => {
                 let call: lease_request::Reader<'_> = params.get_as()?;
                 let timeout = Header::read(call.get_header()?)?.timeout;
@@ -336,6 +342,7 @@ impl Single {
             Self::AtomicLeased(edits, _) => (ATOMIC_WRITE, leased_words(edits)),
             Self::Outcome(..) => (OUTCOME, 0),
             Self::Reserve => (RESERVE, 0),
+            Self::Hold(_) => (HOLD, 0),
             Self::Lease(call) => (LEASE, call.words()),
             Self::LockQueue(call) => (LEASE, call.words()),
         }
@@ -392,6 +399,11 @@ impl Single {
             }
             Self::Reserve => {
                 header.write(params.init_as::<txn::reserve_params::Builder<'_>>().init_header());
+            }
+            Self::Hold(call) => {
+                let mut params: hold_request::Builder<'_> = params.init_as();
+                call.write(params.reborrow());
+                header.write(params.init_header());
             }
             Self::Lease(call) => write_lease(&call, &header, params.init_as()),
             Self::LockQueue(call) => write_lease(&*call, &header, params.init_as()),
@@ -504,7 +516,7 @@ mod tests {
             let offset = random.usize(8..bytes.len());
             bytes[offset] = random.u8(..);
             let damaged = capnp::serialize::read_message(&bytes[..], ReaderOptions::new()).unwrap();
-            for method in 0..=LEASED_KEYS {
+            for method in 0..=HOLD {
                 drop(Step::read(method, damaged.get_root().unwrap(), &limits));
                 drop(Single::read(method, damaged.get_root().unwrap(), &limits));
             }

@@ -1,18 +1,18 @@
 //! The answers of `Txn` and `Transaction` as messages.
 
 use super::{
-    ATOMIC_WRITE, BEGIN_SCAN, COMMIT, DELETE_RANGE, END_SCAN, GET, LEASE, LEASED_KEYS, LOCK,
+    ATOMIC_WRITE, BEGIN_SCAN, COMMIT, DELETE_RANGE, END_SCAN, GET, HOLD, LEASE, LEASED_KEYS, LOCK,
     LOCK_FREE, OUTCOME, RESERVE, RESTART, ROLLBACK, SCAN, TRANSACTION, TXN, TXN_COMMIT, TXN_GET,
     TXN_SCAN, WRITE,
 };
 use crate::calls::txn::answer::Payload;
 use crate::calls::txn::error::{read_failure, write_failure};
 use crate::calls::txn::server_txn::{Reply, Reservation, ServerTxnResult, is_retryable};
-use crate::calls::txn::{Failure, Found, Leases, TxnPage};
+use crate::calls::txn::{Failure, Found, Held, Leases, TxnPage};
 use crate::connection::rpc;
 use crate::convert::{DecodeError, sight};
 use crate::generated::txn_capnp::{
-    commit_answer, delete_range_answer, done_answer, error, get_answer, lease_answer,
+    commit_answer, delete_range_answer, done_answer, error, get_answer, hold_answer, lease_answer,
     reserve_answer, scan_answer,
 };
 use crate::interface::{MESSAGE_WORDS, Message};
@@ -34,6 +34,7 @@ pub enum ResultsKind {
     Outcome,
     Reserve,
     Lease,
+    Hold,
 }
 
 impl ResultsKind {
@@ -49,6 +50,7 @@ impl ResultsKind {
             (TXN, OUTCOME) => Some(Self::Outcome),
             (TXN, RESERVE) => Some(Self::Reserve),
             (TXN, LEASE) => Some(Self::Lease),
+            (TXN, HOLD) => Some(Self::Hold),
             _ => None,
         }
     }
@@ -64,7 +66,7 @@ impl ResultsKind {
                 let refusal = &*sight::failure(refusal);
                 let mut error = self.init_error(results);
                 // The failure of these calls does not say that nothing was committed.
-                let is_of_transaction = !matches!(self, Self::Outcome | Self::Lease);
+                let is_of_transaction = !matches!(self, Self::Outcome | Self::Lease | Self::Hold);
                 error.set_retryable(is_of_transaction && is_retryable(refusal));
                 if is_of_transaction && *refusal == Refusal::TimedOut.into() {
                     error.set_message(TIMED_OUT);
@@ -87,6 +89,7 @@ impl ResultsKind {
             Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),
             Self::Done => results.init_as::<done_answer::Builder<'_>>().init_error(),
             Self::Reserve => results.init_as::<reserve_answer::Builder<'_>>().init_error(),
+            Self::Hold => results.init_as::<hold_answer::Builder<'_>>().init_error(),
             Self::Lease => results.init_as::<lease_answer::Builder<'_>>().init_error(),
             Self::Commit | Self::Outcome => {
                 results.init_as::<commit_answer::Builder<'_>>().init_error()
@@ -117,6 +120,7 @@ impl ResultsKind {
                 TxnPage::read(results)?.map(|page| Reply::Page(page, read_ts))
             }
             Self::Done => Ok(Reply::Done),
+            Self::Hold => Held::read(results.get_as()?)?.map(Reply::Held),
             Self::Lease => Leases::read(results.get_as()?)?.map(Reply::Leases),
             Self::Reserve => match results.get_as::<reserve_answer::Reader<'_>>()?.which()? {
                 reserve_answer::StartTs(ts) => Ok(Reply::Reserved(Timestamp(ts))),
@@ -152,6 +156,7 @@ impl ResultsKind {
             Self::Done => error_of!(done_answer),
             Self::Commit | Self::Outcome => error_of!(commit_answer),
             Self::Reserve => error_of!(reserve_answer),
+            Self::Hold => error_of!(hold_answer),
             Self::Lease => error_of!(lease_answer),
             Self::DeleteRange => error_of!(delete_range_answer),
         })
@@ -192,6 +197,7 @@ fn write_reply(mut results: Builder<'_>, reply: &Reply, start_ts: Option<Timesta
             }
         }
         Reply::Reserved(ts) => results.init_as::<reserve_answer::Builder<'_>>().set_start_ts(ts.0),
+        Reply::Held(held) => held.write(results.init_as()),
         Reply::Leases(leases) => leases.write(results.init_as()),
     }
 }
