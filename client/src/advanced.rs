@@ -27,8 +27,8 @@
 pub use crate::cluster::Cluster;
 pub use crate::raw::RawCursor;
 pub use crate::txn::{
-    Footprint, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction, TxnOutcome, TxnScan,
-    Version,
+    Footprint, Relayed, Snapshot, SnapshotHold, ThinClient, ThinTransaction, Transaction,
+    TxnOutcome, TxnScan, Version,
 };
 pub use crate::watch::Watcher;
 pub use pinion_capnp::admin::RawCursorPage;

@@ -8,6 +8,7 @@ mod inner;
 mod lists;
 mod memory_budget;
 mod queue;
+mod reader;
 mod serving;
 
 // The documentation of `Client` lists its methods in the order of these groups.
@@ -31,6 +32,7 @@ mod deadline;
 pub use blocking::{BlockingSnapshot, BlockingTransaction};
 pub use builder::ClientBuilder;
 pub use load::{LoadError, LoadOptions};
+pub use reader::{BlockingReader, Reader};
 pub use scan::{ScanIter, ScanStream};
 pub use snapshot::SendSnapshot;
 pub use transaction::SendTransaction;

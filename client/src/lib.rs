@@ -41,11 +41,13 @@
 //! | write | [`Client::transact_with`] | [`Client::put`], [`Client::batch`], [`Client::bulk_load`] |
 //! | write on a condition | [`Client::atomic_write`] | [`Client::compare_and_swap`] |
 //! | scan | [`SendSnapshot::scan`], [`SendTransaction::scan`] | [`Client::scan_stream`] |
+//! | scan for a long time | [`Client::hold_snapshot`] | [`Client::scan_stream`] |
 //! | let a key expire | [`Client::hold_lease`] | [`Client::put`] with a `ttl` |
 //! | follow changes | [`Client::watch`] | [`Client::watch`] |
 //! | take a lock, elect a leader | [`Client::lock`] | |
 //!
-//! The module [`tuple`](mod@tuple) makes keys of several values.
+//! The module [`tuple`](mod@tuple) makes keys of several values. A function that takes a [`Reader`]
+//! reads a snapshot and a transaction alike.
 //!
 //! # Other clients and transactions
 //!
@@ -124,8 +126,9 @@ pub use bytes::Bytes;
 pub use error::{BatchError, Error};
 pub use error_kind::ErrorKind;
 pub use handle::{
-    Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,
-    ScanIter, ScanStream, SendSnapshot, SendTransaction, SendWatcher, Versioned,
+    Blocking, BlockingReader, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder,
+    LoadError, LoadOptions, Reader, ScanIter, ScanStream, SendSnapshot, SendTransaction,
+    SendWatcher, Versioned,
 };
 pub use lease::{Leader, Lease, Lock, LockOptions};
 pub use options::Options;

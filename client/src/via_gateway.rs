@@ -103,6 +103,7 @@ impl Cluster {
             | Single::Scan(..)
             | Single::Outcome(..)
             | Single::LockQueue(_)
+            | Single::Hold(_)
             | Single::LeasedKeys(_) => false,
             Single::Lease(call) => matches!(call.action, LeaseAction::Revoke(_)),
             _ => true,
@@ -116,7 +117,13 @@ impl Cluster {
                 | ClientError::RightsChanged => error,
                 other => ClientError::Overloaded(other.to_string()),
             })?;
-            server_txn::flatten(host.call(call.clone()).await)
+            match host.call(call.clone()).await {
+                // A long read can go on without a hold, and should not wait for an upgrade.
+                Err(ClientError::Unimplemented(_)) if matches!(call, Single::Hold(_)) => {
+                    Err(Refusal::invalid("the store is too old to hold a snapshot").into())
+                }
+                answer => server_txn::flatten(answer),
+            }
         };
         self.at_gateway(is_write, retry, ask).await?.map_err(Error::from_gateway)
     }

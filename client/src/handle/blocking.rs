@@ -45,6 +45,13 @@ impl Blocking<'_> {
         block_on(self.0.snapshot(at)).map(BlockingSnapshot)
     }
 
+    /// Takes a snapshot that stays readable beyond the retention; see
+    /// [`Client::hold_snapshot`](crate::Client::hold_snapshot).
+    #[inline]
+    pub fn hold_snapshot(&self, at: At) -> Result<BlockingSnapshot, Error> {
+        block_on(self.0.hold_snapshot(at)).map(BlockingSnapshot)
+    }
+
     /// Takes a snapshot that is at most `age` old; see
     /// [`Cluster::snapshot_within`](crate::Cluster::snapshot_within).
     #[inline]

@@ -1,13 +1,15 @@
 //! A snapshot that any thread can read. It is only a timestamp: the client's thread keeps nothing
-//! for it between reads.
+//! for it between reads, unless it renews a hold.
 
 use super::{Client, ScanStream};
-use crate::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange};
+use crate::{At, Cluster, Error, Refusal, Snapshot, SnapshotHold, Timestamp, TxnRange};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The state of all transactional keys at one timestamp, for any thread and any executor. It can be
-/// read until it is older than the cluster's retention.
+/// read until it is older than the cluster's retention, or longer if it is from
+/// [`Client::hold_snapshot`].
 #[derive(Clone)]
 pub struct SendSnapshot {
     client: Client,
@@ -15,6 +17,8 @@ pub struct SendSnapshot {
     cluster: u64,
     read_ts: Timestamp,
     from_replicas: bool,
+    /// The last clone releases it.
+    hold: Option<Arc<SnapshotHold>>,
 }
 
 /// # Snapshots
@@ -44,7 +48,46 @@ impl Client {
     pub async fn snapshot(&self, at: At) -> Result<SendSnapshot, Error> {
         let take = async move |it: Cluster| Ok((it.id(), it.snapshot(at).await?.read_ts()));
         let (cluster, read_ts) = self.run(take).await?;
-        Ok(SendSnapshot { client: self.clone(), cluster, read_ts, from_replicas: false })
+        Ok(SendSnapshot::new(self, cluster, read_ts))
+    }
+
+    /// Takes a snapshot that stays readable beyond the retention, for a long scan. The client
+    /// renews its *hold* until the snapshot, its clones and its scans are dropped. If the program
+    /// dies, the hold ends within a minute.
+    ///
+    /// The hold also ends when the snapshot is an hour old, unless an administrator has raised the
+    /// cluster's setting `hold_max`. Reads then fail with [`TooOld`](crate::ErrorKind::TooOld).
+    ///
+    /// # Errors
+    /// - [`TooOld`](crate::ErrorKind::TooOld): the snapshot is too old already.
+    /// - [`InvalidArgument`](crate::ErrorKind::InvalidArgument): the user has 1,000 holds, or the
+    ///   cluster has 10,000.
+    ///
+    /// # Examples
+    /// ```
+    /// use futures_util::TryStreamExt;
+    /// use pinion_client::{At, Changes, TxnRange};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.atomic_write(Changes::default().put(b"inode/1", b"root")).await?;
+    /// let snapshot = client.hold_snapshot(At::Now).await?;
+    /// let mut inodes = snapshot.scan(TxnRange::new(b"inode/", b"inode0"));
+    /// while let Some((_, name)) = inodes.try_next().await? {
+    ///     assert_eq!(name, "root");
+    /// }
+    /// # Ok(()) });
+    /// ```
+    pub async fn hold_snapshot(&self, at: At) -> Result<SendSnapshot, Error> {
+        let snapshot = self.snapshot(at).await?;
+        let (hold, renewer) = snapshot.clone().read(async |it| it.take_hold().await).await?;
+        let client = self.clone();
+        let renew = async move |cluster| {
+            renewer.run(cluster).await;
+            // The client's thread runs until the hold is released.
+            drop(client);
+        };
+        self.spawn(renew).await;
+        Ok(SendSnapshot { hold: Some(Arc::new(hold)), ..snapshot })
     }
 
     /// Takes a snapshot that is at most `age` old; see
@@ -52,11 +95,15 @@ impl Client {
     pub async fn snapshot_within(&self, age: Duration) -> Result<SendSnapshot, Error> {
         let take = async move |it: Cluster| Ok((it.id(), it.snapshot_within(age).await?.read_ts()));
         let (cluster, read_ts) = self.run(take).await?;
-        Ok(SendSnapshot { client: self.clone(), cluster, read_ts, from_replicas: false })
+        Ok(SendSnapshot::new(self, cluster, read_ts))
     }
 }
 
 impl SendSnapshot {
+    fn new(client: &Client, cluster: u64, read_ts: Timestamp) -> Self {
+        Self { client: client.clone(), cluster, read_ts, from_replicas: false, hold: None }
+    }
+
     /// The snapshot's timestamp.
     pub fn read_ts(&self) -> Timestamp {
         self.read_ts
@@ -116,7 +163,7 @@ impl SendSnapshot {
         self,
         read: impl AsyncFnOnce(Snapshot) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let Self { client, cluster: requested, read_ts, from_replicas } = self;
+        let Self { client, cluster: requested, read_ts, from_replicas, hold: _hold } = self;
         let answer = client.run(move |cluster| async move {
             if cluster.id() != requested {
                 return Err(Refusal::ClusterNotMatch { requested, actual: cluster.id() }.into());
