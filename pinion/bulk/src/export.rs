@@ -122,7 +122,7 @@ impl ExportPlan {
                 signals.cancel(copy).await
             }
             Source::Txn(snapshot) => {
-                let barrier = Barrier::new(client, snapshot.read_ts());
+                let barrier = Barrier::new(client, snapshot);
                 let copy = self.copy_txn(snapshot, &mut writer);
                 let ended = signals.cancel(barrier.hold(Box::pin(copy))).await;
                 barrier.release().await;
