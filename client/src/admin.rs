@@ -303,6 +303,16 @@ impl Cluster {
         self.administer(false, &admin::AskOracle).await
     }
 
+    /// Who keeps old versions from garbage collection: the oldest few, the oldest first.
+    pub async fn gc_holders(&self) -> Result<Vec<admin::GcHolder>, Error> {
+        self.administer(false, &admin::AskGcHolders).await
+    }
+
+    /// Records that the backup of a timestamp is complete, for the metric of its age.
+    pub async fn record_backup(&self, ts: crate::Timestamp) -> Result<(), Error> {
+        self.administer(true, &admin::RecordBackup(ts)).await
+    }
+
     /// What the scheduler knows of the stores, what is wrong with regions, and what it does.
     pub async fn scheduler(&self) -> Result<SchedulerState, Error> {
         self.administer(false, &admin::AskScheduler).await

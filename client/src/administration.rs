@@ -16,11 +16,12 @@
 
 pub use crate::recover::{RegionRemains, Remains, uncovered_ranges};
 pub use pinion_capnp::admin::{
-    BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
-    DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, MaintenanceState,
-    MergeRegions, MoveToCore, OperatorInfo, OracleState, Placement, ReplicaLoad, Rule, RuleCheck,
-    RuleOptions, SPLIT_BY_LOAD, Scatter, SchedulerState, ScrubState, SecurityState, SettingState,
-    SettingUnit, Share, Spread, StoreClock, StoreLoad, StorePlacement, TransferLeader, UnmetRule,
+    BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, ContendedKey,
+    CoreLoad, DefectInfo, Drain, DrainStore, Explained, GcHolder, HotKey, LabelStore, Load,
+    MaintenanceState, MergeRegions, MoveToCore, OperatorInfo, OracleState, Placement, ReplicaLoad,
+    Rule, RuleCheck, RuleOptions, SPLIT_BY_LOAD, Scatter, SchedulerState, ScrubState,
+    SecurityState, SettingState, SettingUnit, Share, Spread, StoreClock, StoreLoad, StorePlacement,
+    TransferLeader, TxnCounts, UnmetRule,
 };
 pub use pinion_capnp::identity::Identity;
 pub use pinion_capnp::txn::{ClockJump, ClockReport, GcBarrier, Holder, SafePointsReport};

@@ -18,10 +18,12 @@ pub use pinion_scheduler::{Placement, Rule};
 pub use pinion_types::{PeerChange, PeerChangeKind, StoreRecord};
 
 mod access;
+mod backups;
 mod borders;
 mod check;
 mod client;
 mod clients;
+mod gc_holders;
 mod health;
 mod load;
 mod lost_logs;
@@ -40,12 +42,15 @@ mod scheduler;
 mod settings;
 mod store_settings;
 mod stores;
+mod transactions;
 mod usage;
 pub use access::{AskSecurity, ChangeAccess, SecurityState};
+pub use backups::RecordBackup;
 pub use borders::BorderCauses;
 pub use check::CheckChange;
 pub use clients::client_name;
 pub use clients::{ClientInfo, ClientList, ClientOrder, CloseClients, ListClients};
+pub use gc_holders::{AskGcHolders, GcHolder};
 pub use health::{AskHealth, HealthReport};
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub use load::{read_load, write_load};
@@ -71,6 +76,7 @@ pub use scheduler::{
 pub use settings::{ChangeSetting, LabelStore, SettingState};
 pub use store_settings::{AskStoreSettings, Reload, SettingsReport};
 pub use stores::{Announce, JoinRequest, Joined, Stores};
+pub use transactions::{ContendedKey, TxnCounts};
 pub use usage::Usage;
 pub use usage::{AskUsage, UsageReport};
 
@@ -168,6 +174,10 @@ macro_rules! admin_methods {
             @40 reload(Reload) { need: Admin, audit: always };
             /// Estimates how much some ranges of keys hold in the whole cluster.
             @41 usage(AskUsage) { need: SomeKey(Read), counted: Usage, audit: never };
+            /// Records that a backup is complete, if the store leads the system region.
+            @42 record_backup(RecordBackup) { need: Admin, audit: always };
+            /// Who keeps old versions from garbage collection, if the store leads that region.
+            @43 gc_holders(AskGcHolders) { need: Monitor, audit: never };
         }
     };
 }

@@ -3,6 +3,7 @@
 //! - `in_region`: the header of calls for one region, and how a store finds the region;
 //! - `request` and `scan`: the calls and their parameters;
 //! - `parts`: what several calls have in common;
+//! - `report`: what a prewrite tells of its transaction, for the metrics;
 //! - `answer`: what they return;
 //! - `flat`: a scan's page in one piece of memory;
 //! - `get_each`: the gets of many transactions in one call;
@@ -30,6 +31,7 @@ mod in_region;
 mod lease;
 mod parts;
 mod pessimistic;
+mod report;
 mod request;
 mod scan;
 pub mod server_txn;
@@ -48,6 +50,7 @@ pub use hold::{Held, HoldCall};
 pub use in_region::{Header, InRegion, RegionLocator, TxnCommand};
 pub use lease::{LeasedEdit, Leases, has_line};
 pub use pessimistic::{Cycle, HeldLocks, LockOutcome};
+pub use report::TxnReport;
 pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, TIMESTAMPS_MAX};
 pub use scan::ScanKeys;
 

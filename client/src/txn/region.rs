@@ -4,7 +4,7 @@ use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use pinion_capnp::interface::{Call, Method};
-use pinion_capnp::txn::{Header, InRegion, RegionLocator, TxnKv};
+use pinion_capnp::txn::{Header, InRegion, RegionLocator, TxnKv, TxnReport};
 use pinion_runtime::now;
 use pinion_txn::read::KnownTransactions;
 use pinion_types::TxnRefusal;
@@ -29,6 +29,10 @@ impl Cluster {
             timeout: Some(retry.deadline.since(now())),
             lock_wait,
             known: KnownTransactions::default(),
+            report: TxnReport {
+                is_counted: self.known.dialer.home.is_some(),
+                ..TxnReport::default()
+            },
         }
     }
 

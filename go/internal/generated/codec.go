@@ -1879,10 +1879,11 @@ type TxnBeginRequest struct {
 	SignsOfLife  bool
 	StartTs      uint64
 	Reservation  []byte
+	AgeUs        uint32
 }
 
 func (x *TxnBeginRequest) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 2, 1))
+	x.fill(b, b.Struct(pointer, 3, 1))
 }
 
 func (x *TxnBeginRequest) fill(b *wire.Builder, at int) {
@@ -1893,7 +1894,8 @@ func (x *TxnBeginRequest) fill(b *wire.Builder, at int) {
 	b.Bool(at, 35, x.FromReplica)
 	b.Bool(at, 36, x.SignsOfLife)
 	b.Uint64(at+8, x.StartTs)
-	b.Data(at+16, x.Reservation)
+	b.Data(at+24, x.Reservation)
+	b.Uint32(at+16, x.AgeUs)
 }
 
 func (x *TxnBeginRequest) Decode(s wire.Struct) {
@@ -1906,6 +1908,7 @@ func (x *TxnBeginRequest) Decode(s wire.Struct) {
 	x.SignsOfLife = s.Bool(36)
 	x.StartTs = s.Uint64(8)
 	x.Reservation = s.Data(0)
+	x.AgeUs = s.Uint32(16)
 }
 
 type TxnBeginResults struct {

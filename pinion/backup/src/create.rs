@@ -4,7 +4,8 @@
 //!    unfinished backup whose barrier still holds, and whose command has ended.
 //! 2. Read the ranges that no part covers yet, several regions at a time. Each gets its data files
 //!    and indexes, and then the record of its part.
-//! 3. Check that all files are there, write the manifest, and release the barrier.
+//! 3. Check that all files are there, write the manifest, tell the cluster, and release the
+//!    barrier.
 //! 4. A backup that was continued lacks the writes since its start. So make another one, with that
 //!    one as its base.
 
@@ -31,7 +32,7 @@ use barrier::{Barrier, Owner, RENEW_EVERY_MS};
 use base::Base;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::{At, Cluster, Timestamp, Zone};
+use pinion_client::{At, ClientError, Cluster, Timestamp, Zone};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
@@ -235,11 +236,25 @@ impl<'a> Backup<'a> {
             Err(error) => self.finished_by_another(start.id, error).await,
             made => made,
         };
+        if outcome.is_ok() {
+            self.tell_cluster(Timestamp(start.timestamp)).await;
+        }
         let is_over = matches!(outcome, Ok(_) | Err(Error::HalfRestored(_)));
         if is_over || destination.is_stream() {
             barrier.release(observer).await;
         }
         outcome
+    }
+
+    /// Records a complete backup in the cluster, which has a metric of its age.
+    async fn tell_cluster(&self, timestamp: Timestamp) {
+        match self.cluster.record_backup(timestamp).await {
+            // A store of 0.5.0 keeps no such record.
+            Ok(()) | Err(pinion_client::Error::Failed(ClientError::Unimplemented(_))) => {}
+            Err(error) => (self.observer)(Event::Notice(format!(
+                "the backup is complete, but the cluster's metrics do not show it: {error}"
+            ))),
+        }
     }
 
     /// Two commands may continue one backup at the same time. The first that finishes removes

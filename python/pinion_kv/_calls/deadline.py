@@ -17,6 +17,7 @@ _RETRY_AFTER_SECONDS_MAX = 1.0
 # A try with less time would probably turn a definite refusal into an unknown outcome.
 TRY_SECONDS_MIN = 0.05
 _TIMEOUT_MS_MAX = 2**32 - 1
+_AGE_US_MAX = 2**32 - 1
 
 
 def positive_seconds(name: str, seconds: float) -> float:
@@ -59,6 +60,10 @@ class Deadline:
 
     def seconds_left(self) -> float:
         return self.end - time.monotonic()
+
+    def age_us(self) -> int:
+        """Returns the time since the first try began, as an `ageUs`."""
+        return min(int((time.monotonic() - self.began) * 1e6), _AGE_US_MAX)
 
     def timeout_ms(self) -> int:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""

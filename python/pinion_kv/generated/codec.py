@@ -2750,10 +2750,10 @@ TXN_PAST_TIMESTAMP_ANSWER = Layout(
 
 
 def read_txn_begin_request(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x10002:
-        d0, d1, p0 = _unpack_3(reader.buffer, at)
+    if sizes == 0x10003:
+        d0, d1, d2, p0 = _unpack_4(reader.buffer, at)
     else:
-        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
+        d0, d1, d2, p0 = reader.resized(at, sizes, 0x10003)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     value["timeoutMs"] = d0 & 0xFFFFFFFF
@@ -2765,6 +2765,7 @@ def read_txn_begin_request(reader: Reader, at: int, sizes: int) -> Struct:
     value["startTs"] = d1
     if p0:
         value["reservation"] = reader.data(p0, at + 8)
+    value["ageUs"] = d2 & 0xFFFFFFFF
     return value
 
 
@@ -2772,9 +2773,9 @@ def write_txn_begin_request(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 3 * len(values)
+    free = 4 * len(values)
     for value in values:
-        d0 = d1 = p0 = 0
+        d0 = d1 = d2 = p0 = 0
         if item := value.get("timeoutMs"):
             if item >> 32:
                 raise wire.out_of_range("timeoutMs", item)
@@ -2795,17 +2796,21 @@ def write_txn_begin_request(values: Sequence[Struct]) -> bytes:
             d1 |= item
         if (item := value.get("reservation")) is not None:
             size = len(item)
-            p0 = (free - 3) << 2 | 0x200000001 | size << 35
+            p0 = (free - 4) << 2 | 0x200000001 | size << 35
             tails += item, PADDING[size & 7]
             free += (size + 7) >> 3
-        heads.append(_pack_3(d0, d1, p0))
-        free -= 3
+        if item := value.get("ageUs"):
+            if item >> 32:
+                raise wire.out_of_range("ageUs", item)
+            d2 |= item
+        heads.append(_pack_4(d0, d1, d2, p0))
+        free -= 4
     heads += tails
     return b"".join(heads)
 
 
 TXN_BEGIN_REQUEST = Layout(
-    0x10002,
+    0x10003,
     read_txn_begin_request,
     write_txn_begin_request,
 )

@@ -157,6 +157,32 @@ interface Admin {
   usage @41 UsageRequest -> UsageAnswer;
   # Estimates how much one replica of each range holds, from the tables' indexes and the memtables.
   # Any store answers for the whole cluster. The caller needs the right to read each range.
+
+  recordBackup @42 (ts :UInt64) -> Raw.DoneAnswer;
+  # Records that the backup of this timestamp is complete, for the metric of the last backup's age.
+  # Only the store that leads the system region answers this call and the next.
+
+  gcHolders @43 () -> GcHoldersAnswer;
+  # Who keeps old versions from garbage collection.
+}
+
+struct GcHoldersAnswer {
+  union {
+    holders @0 :List(GcHolder);
+    # The oldest first: 8 at most.
+    error @1 :Common.Error;
+  }
+}
+
+struct GcHolder {
+  kind @0 :Text;
+  # `barrier`, or `snapshot` for a user's holds of snapshots.
+  owner @1 :Text;
+  # The barrier's owner, or the user.
+  ageMs @2 :UInt64;
+  # The age of the timestamp that it keeps.
+  isLong @3 :Bool;
+  # Whether that is more than twice the retention.
 }
 
 struct UsageRequest {
@@ -945,6 +971,8 @@ struct StoreLoad {
   cores @3 :List(CoreLoad);
   replicas @4 :List(Replica);
   # Those with load, the busiest first: 16,384 at most.
+  contendedKeys @5 :List(ContendedKey);
+  # The keys with the most conflicts and lock waits, in that order: 64 at most.
 
   struct CoreLoad {
     core @0 :UInt16;
@@ -954,6 +982,33 @@ struct StoreLoad {
     # It runs, or waits for a processor.
     processorUs @3 :UInt64;
     calls @4 :List(CallTimes);
+    transactions @5 :TxnCounts;
+    # Null if the core has stalled, or the store is of release 0.5.0.
+    forwarded @6 :UInt64;
+    # The calls that it has passed on to leaders since the store's start. Valid with `transactions`.
+  }
+
+  struct TxnCounts {
+    # All count from the store's start.
+
+    commits @0 :CallTimes;
+    # By the time since their transactions' first tries began.
+    aborts @1 :UInt64;
+    conflicts @2 :UInt64;
+    # The aborts that another transaction has caused.
+    retries @3 :UInt64;
+    lockWaits @4 :UInt64;
+    deadlocks @5 :UInt64;
+  }
+
+  struct ContendedKey {
+    # The counts cover the last one or two minutes. They may be too low, and are never too high.
+
+    key @0 :Data;
+    # A stored key.
+    conflicts @1 :UInt64;
+    lockWaits @2 :UInt64;
+    waitedNs @3 :UInt64;
   }
 
   struct CallTimes {

@@ -498,6 +498,16 @@ struct PrewriteRequest {
   # Only for `prewriteComputed`: keys of `mutations` that the transaction has locked, each with the
   # `readTs` that came with its lock. The answer is `refreshFailed` if another transaction has
   # committed a change or a check of one since.
+
+  isCounted @10 :Bool;
+  # A store runs the transaction, and counts it in its metrics. Clients leave this unset.
+
+  ageUs @11 :UInt32;
+  retries @12 :UInt8;
+  lockConflicts @13 :UInt8;
+  deadlocks @14 :UInt8;
+  # Optional, for the metrics: the time since the transaction's first try began, its earlier tries,
+  # and those of them that gave way to a lock or in a deadlock. Each stops at its maximum.
 }
 
 struct PrewriteAnswer {
@@ -630,6 +640,9 @@ struct RefreshRequest {
 
   keys @4 :List(Data);
   ranges @5 :List(Range);
+
+  isCounted @6 :Bool;
+  # As in `PrewriteRequest`.
 }
 
 struct Range {
@@ -1222,4 +1235,7 @@ struct BeginRequest {
   # From `Txn.get`. The transaction has that read's snapshot, and `startTs` must be its `readTs`.
   # Repeat the earlier reads, so that the store knows them. If the reservation is used, too old or
   # another store's, the transaction is `rolledBack`.
+
+  ageUs @8 :UInt32;
+  # Optional, for the metrics: the time that earlier tries of the transaction have taken.
 }

@@ -4,12 +4,13 @@
 //! - `scheduler`: where regions are kept and led, and which ones merge;
 //! - `leases`: grants, prolongs and ends leases;
 //! - `quotas`: finds the quotas that are exceeded;
-//! - `stores`, `formats`, `access`, `restores`: the other records of the cluster.
+//! - `stores`, `formats`, `access`, `restores`, `backups`: the other records of the cluster.
 //!
 //! A [`Coordinator`] serves one term on one core. A call may hold it for longer, but its
 //! [`SystemRegion`] then refuses to confirm and to write. So no service compares terms.
 
 mod access;
+mod backups;
 mod formats;
 mod leases;
 mod oracle;
@@ -25,7 +26,7 @@ pub(crate) use scheduler::{MERGE_BUSY, named};
 
 use crate::replica::stamp::{monotonic, wall_ms};
 use crate::transport::Transport;
-use futures_util::future::{join3, select};
+use futures_util::future::{join4, select};
 use pinion_capnp::txn::Cycle;
 use pinion_scheduler::WallClocks;
 use pinion_txn::deadlock::Detector;
@@ -51,6 +52,7 @@ pub(crate) struct Coordinator<R> {
     leases: leases::Leases,
     formats: formats::Adoption,
     quotas: quotas::QuotaMeter,
+    last_backup: backups::LastBackup,
     deadlocks: RefCell<Detector>,
 }
 
@@ -90,6 +92,7 @@ impl<R: SystemRegion> CoordinatorSlot<R> {
             leases: leases::Leases::default(),
             formats: formats::Adoption::default(),
             quotas: quotas::QuotaMeter::default(),
+            last_backup: backups::LastBackup::default(),
             deadlocks: RefCell::default(),
         });
         self.current.replace(Rc::downgrade(&new));
@@ -114,7 +117,12 @@ impl<R: SystemRegion> CoordinatorSlot<R> {
 impl<R: SystemRegion> Coordinator<R> {
     /// Does the background work of the services until the term ends.
     pub(crate) async fn run(&self) {
-        let work = join3(leases::keep(self), self.plan_merges(), self.watch_quotas());
+        let work = join4(
+            leases::keep(self),
+            self.plan_merges(),
+            self.watch_quotas(),
+            self.load_last_backup(),
+        );
         select(pin!(self.region.ended()), pin!(work)).await;
     }
 

@@ -8,6 +8,7 @@
 
 mod barriers;
 mod clocks;
+mod holders;
 mod holds;
 pub(super) mod safe_points;
 

@@ -10,6 +10,7 @@
 
 use crate::core::fallbacks::FallbackCounters;
 use crate::core::slow_calls::{SlowCall, SlowLog};
+use crate::core::txn_metrics::TxnMetrics;
 use crate::core::waits::{self, Waits, Watching};
 use pinion_capnp::RawCall;
 use pinion_capnp::admin::CallTimes;
@@ -48,7 +49,25 @@ impl Times {
         self.sum_ns.update(|sum| sum.saturating_add(nanos.saturating_mul(times)));
     }
 
-    fn measured(&self) -> Measured {
+    #[inline]
+    pub(super) fn add(&self, time: Duration) {
+        self.note(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX), 1);
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.counts.iter().map(Cell::get).sum()
+    }
+
+    /// The histogram as a store's load has it.
+    pub(super) fn call_times(&self, name: &str) -> CallTimes {
+        let mut times = CallTimes::default();
+        name.clone_into(&mut times.call);
+        times.sum = Duration::from_nanos(self.sum_ns.get());
+        times.buckets.extend(self.counts.iter().map(Cell::get));
+        times
+    }
+
+    pub(super) fn measured(&self) -> Measured {
         let counts = self.counts.iter().map(Cell::get).collect();
         Measured::Times { counts, sum: Duration::from_nanos(self.sum_ns.get()) }
     }
@@ -88,10 +107,14 @@ pub enum CallKind {
     TxnRead,
     /// A command of a transaction.
     TxnWrite,
+    /// A read of a transaction that the gateway runs or passes on.
+    ForwardedTxnRead,
+    /// Any other such call.
+    ForwardedTxnWrite,
 }
 
 impl CallKind {
-    const ALL: [(Self, &str); 7] = [
+    const ALL: [(Self, &str); 9] = [
         (Self::RawGet, "raw_get"),
         (Self::RawWrite, "raw_write"),
         (Self::RawScan, "raw_scan"),
@@ -99,6 +122,8 @@ impl CallKind {
         (Self::RawBatch, "raw_batch"),
         (Self::TxnRead, "txn_read"),
         (Self::TxnWrite, "txn_write"),
+        (Self::ForwardedTxnRead, "forwarded_txn_read"),
+        (Self::ForwardedTxnWrite, "forwarded_txn_write"),
     ];
 
     /// What the metrics and the log call it.
@@ -128,6 +153,7 @@ pub struct Metrics {
     /// Of all calls.
     count: Cell<u64>,
     stages: [Times; waits::Stage::ALL.len()],
+    txns: TxnMetrics,
     pub(super) watching: Watching,
     pub(super) slow_log: SlowLog,
     /// The connections of clients and of other stores, once the core accepts them.
@@ -147,13 +173,19 @@ impl Metrics {
 
     /// How long the calls of each kind have taken.
     pub(crate) fn call_times(&self) -> Vec<CallTimes> {
-        let of_kind = |(kind, name): (CallKind, &str)| {
-            let (counted, mut times) = (&self.calls[kind as usize], CallTimes::default());
-            (times.call, times.sum) = (name.to_owned(), Duration::from_nanos(counted.sum_ns.get()));
-            times.buckets.extend(counted.counts.iter().map(Cell::get));
-            times
-        };
-        CallKind::ALL.map(of_kind).into()
+        CallKind::ALL.map(|(kind, name)| self.calls[kind as usize].call_times(name)).into()
+    }
+
+    #[inline]
+    pub(crate) fn txns(&self) -> &TxnMetrics {
+        &self.txns
+    }
+
+    /// Counts a transactional call that the gateway has answered. Its stages and refusals count at
+    /// the leaders.
+    pub(super) fn count_forwarded_txn_call(&self, is_write: bool, took: Duration) {
+        let kind = if is_write { CallKind::ForwardedTxnWrite } else { CallKind::ForwardedTxnRead };
+        self.calls[kind as usize].add(took);
     }
 
     pub(crate) fn call_count(&self) -> u64 {
@@ -163,8 +195,7 @@ impl Metrics {
     /// Each stage's name, with the number and the total time of the sampled waits.
     pub(crate) fn stage_totals(&self) -> impl Iterator<Item = (&'static str, u64, Duration)> {
         waits::Stage::ALL.into_iter().zip(&self.stages).map(|((_, name), times)| {
-            let count = times.counts.iter().map(Cell::get).sum();
-            (name, count, Duration::from_nanos(times.sum_ns.get()))
+            (name, times.count(), Duration::from_nanos(times.sum_ns.get()))
         })
     }
 
@@ -335,6 +366,10 @@ impl Samples {
 
     pub(crate) fn count(&mut self, name: &'static str, help: &'static str, value: u64) {
         self.add(name, help, Measured::Count(value));
+    }
+
+    pub(crate) fn seconds(&mut self, name: &'static str, help: &'static str, time: Duration) {
+        self.add(name, help, Measured::Level(time.as_secs_f64()));
     }
 
     #[expect(clippy::cast_precision_loss, reason = "bytes and counts are far below 2^53")]

@@ -8,10 +8,12 @@
 //! - `admission`, `checks`, `quotas`: which calls may run;
 //! - `live`: the limits and rates that change while the core runs;
 //! - `metrics`, `waits`, `slow_calls`, `fallbacks`: the counters and timings of calls;
+//! - `txn_metrics`, `contention`, `recent`: those of transactions, and their contended keys;
 //! - `shutdown`, `failure`: the end of a core or a peer.
 
 pub(crate) mod admission;
 pub mod checks;
+mod contention;
 mod describe;
 mod failure;
 mod fallbacks;
@@ -20,12 +22,14 @@ pub(crate) mod mailbox;
 pub(crate) mod metrics;
 mod peers;
 pub(crate) mod quotas;
+pub(crate) mod recent;
 pub(crate) mod regions;
 pub(crate) mod router;
 pub(crate) mod shutdown;
 pub(crate) mod slow_calls;
 pub(crate) mod survey;
 mod transport_events;
+pub(crate) mod txn_metrics;
 pub(crate) mod waits;
 mod work_queue;
 

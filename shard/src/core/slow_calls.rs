@@ -52,10 +52,11 @@ pub(super) struct SlowCall {
     pub(super) waits: Waits,
 }
 
-/// Logs a forwarded call that is in no metric, if it was slow when this is dropped.
+/// Times a transactional call of the gateway until this is dropped, and logs it if it was slow.
 pub(crate) struct ForwardTimer {
     core: Core,
-    kind: CallKind,
+    is_write: bool,
+    is_counted: bool,
     begun: Instant,
     caller: CallerId,
     /// 0 if it is not known.
@@ -158,8 +159,13 @@ impl ForwardTimer {
     pub(crate) fn begin(core: &Core, is_write: bool, region: RegionId) -> Self {
         let caller = core.metrics.running();
         let begun = Self::arrival(core);
-        let kind = if is_write { CallKind::TxnWrite } else { CallKind::TxnRead };
-        Self { core: core.clone(), kind, begun, caller, region }
+        Self { core: core.clone(), is_write, is_counted: true, begun, caller, region }
+    }
+
+    /// Leaves the call out of the metrics.
+    pub(crate) fn only_logged(mut self) -> Self {
+        self.is_counted = false;
+        self
     }
 
     /// When the call came that begins now. While a connection is polled, it reads no clock.
@@ -172,9 +178,13 @@ impl ForwardTimer {
 impl Drop for ForwardTimer {
     fn drop(&mut self) {
         let (metrics, took) = (&self.core.metrics, self.begun.elapsed());
+        if self.is_counted {
+            metrics.count_forwarded_txn_call(self.is_write, took);
+        }
         if metrics.slow_log.is_slow(took) {
+            let kind = if self.is_write { CallKind::TxnWrite } else { CallKind::TxnRead };
             let waits = Waits::forwarded(self.region).by(self.caller);
-            metrics.log_slow(SlowCall { kind: self.kind, count: 1, took, refused: None, waits });
+            metrics.log_slow(SlowCall { kind, count: 1, took, refused: None, waits });
         }
     }
 }

@@ -4,7 +4,8 @@
 //! - `services`: the RPC interfaces; `counters`: the figures that a benchmark reads;
 //! - `request`: the routes of a raw request; `expected_keys`: prefetching for calls;
 //! - `gateway`, `forwarding`: the calls whose regions other cores lead, and their admission;
-//! - `recent_ranges`: the ranges of watches between their calls.
+//! - `recent_ranges`: the ranges of watches between their calls;
+//! - `txn_outcomes`: the counts of the transactions that clients run themselves.
 
 pub(crate) mod closes;
 pub(crate) mod connections;
@@ -16,6 +17,7 @@ pub(crate) mod gateway;
 mod recent_ranges;
 pub(crate) mod request;
 pub(crate) mod services;
+mod txn_outcomes;
 
 use crate::agent::ClusterAgent;
 use crate::cluster::ClusterState;
@@ -35,6 +37,7 @@ use services::admin::SettingsSource;
 use std::cell::OnceCell;
 use std::ops::Deref;
 use std::rc::Rc;
+use txn_outcomes::TxnOutcomes;
 
 /// A handle to the connections of a core, and to the calls that it serves.
 #[derive(Clone)]
@@ -55,6 +58,9 @@ pub(crate) struct Inner {
     calls_of_others: Semaphore,
     expected_keys: ExpectedKeys,
     recent_ranges: RecentRanges,
+    /// The calls of watches that run on this core.
+    watch_calls: Semaphore,
+    txn_outcomes: TxnOutcomes,
     counters: Counters,
     settings: OnceCell<Rc<dyn SettingsSource>>,
 }
@@ -94,6 +100,8 @@ impl Frontend {
             calls_of_others: Semaphore::default(),
             expected_keys: ExpectedKeys::default(),
             recent_ranges: RecentRanges::new(core.limits().admission.bytes_max / 4),
+            watch_calls: Semaphore::default(),
+            txn_outcomes: TxnOutcomes::default(),
             counters: Counters::default(),
             settings: OnceCell::default(),
         }))
@@ -109,6 +117,11 @@ impl Frontend {
 
     pub(crate) fn recent_ranges(&self) -> &RecentRanges {
         &self.recent_ranges
+    }
+
+    /// How many watches read or wait at the regions that this core leads.
+    pub(crate) fn watch_count(&self) -> usize {
+        self.watch_calls.taken()
     }
 
     pub(crate) fn counters(&self) -> &Counters {

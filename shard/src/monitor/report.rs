@@ -1,8 +1,10 @@
 //! The metrics of a core, gathered from all of its parts for the status pages.
 
+use crate::coordinator::Coordinator;
 use crate::core::metrics::{Measured, Sample, Samples};
 use crate::monitor::Monitor;
 use crate::monitor::health::CoreHealth;
+use pinion_capnp::admin::GcHolder;
 use pinion_engine::manifest::LEVELS_MAX;
 use pinion_security::QuotaUse;
 use pinion_txn::LockTable;
@@ -31,6 +33,8 @@ pub struct CoreReport {
     pub health: CoreHealth,
     /// The quotas as they were last measured, if the core runs the coordinator.
     pub quotas: Vec<QuotaUse>,
+    /// The oldest holders of the safe point, if the core runs the coordinator.
+    pub gc_holders: Vec<GcHolder>,
 }
 
 impl CoreReport {
@@ -40,6 +44,7 @@ impl CoreReport {
         self.is_stalled = true;
         self.health.set_stalled();
         self.quotas.clear();
+        self.gc_holders.clear();
         for sample in self.samples.iter_mut().filter(|sample| sample.name == "regions_led") {
             sample.value = Measured::Level(0.0);
         }
@@ -59,6 +64,7 @@ impl Monitor {
             is_stalled: false,
             samples: self.samples(),
             health: CoreHealth::of(self),
+            gc_holders: coordinator.as_ref().map_or_default(|it| it.gc_holders()),
             quotas: coordinator.map_or_default(|it| it.quota_use()),
         }
     }
@@ -76,6 +82,8 @@ impl Monitor {
         self.add_connections(&mut samples);
         self.add_regions(&mut samples);
         self.add_cluster(&mut samples);
+        self.add_coordinator(&mut samples);
+        self.core.metrics().txns().add_samples(&mut samples);
         if self.core.id() == CoreId(0) {
             self.add_scrub(&mut samples);
             let files = usize::try_from(self.core.repair().set_aside().get().files);
@@ -103,6 +111,8 @@ impl Monitor {
         samples.level("calls_in_progress", "Calls without an answer yet", in_progress);
         let forwarded = self.frontend.forwarding().forwarded();
         samples.count("calls_forwarded_total", "Calls passed on to their leaders", forwarded);
+        let help = "Watches that read or wait at the regions which the core leads";
+        samples.level("watches", help, self.frontend.watch_count());
     }
 
     fn add_connections(&self, samples: &mut Samples) {
@@ -145,6 +155,22 @@ impl Monitor {
         let (begun, ended) = self.cluster.coordinator_slot().operators();
         samples.count("operators_begun_total", "Changes of placement that were begun", begun);
         samples.count("operators_ended_total", "Operators that have ended", ended);
+    }
+
+    /// Adds the figures of the whole cluster. They are 0 unless the core runs the coordinator.
+    fn add_coordinator(&self, samples: &mut Samples) {
+        let coordinator = self.cluster.coordinator_slot().get();
+        let coordinator = coordinator.as_deref();
+        let leases = coordinator.map_or(0, Coordinator::lease_count);
+        samples.level("leases", "Leases of the cluster", leases);
+        let age = coordinator.map_or_default(Coordinator::safe_point_age);
+        let help = "Age of the GC safe point; 0 if no version is newer";
+        samples.seconds("gc_safe_point_age_seconds", help, age);
+        let help = "How long old versions are kept if nobody holds them";
+        samples.seconds("gc_retention_seconds", help, self.core.limits().retention);
+        let age = coordinator.and_then(Coordinator::backup_age).unwrap_or_default();
+        let help = "Age of the snapshot in the last complete backup; 0 if there is none";
+        samples.seconds("backup_age_seconds", help, age);
     }
 
     fn add_regions(&self, samples: &mut Samples) {

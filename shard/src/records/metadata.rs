@@ -7,6 +7,7 @@
 //! | `\0i` | the next id for regions and peers: 8 |
 //! | `\0s`, store id (8, big-endian) | the store's entry |
 //! | `\0d`, store id (8, big-endian) | what an administrator has set of it: `system.capnp` |
+//! | `\0b` | the timestamp of the last complete backup: 8 |
 //! | `\0c` | settings of the scheduler: `system.capnp` |
 //! | `\0f` | 1, if the cluster has known splits by load from its first start on; 2, zstd too: 1 |
 //! | `\0l` | 1, if the cluster has ever had a lease: 1; since which timestamp: 8 |
@@ -77,6 +78,11 @@ pub(crate) fn access_key() -> Bytes {
 /// The key of the records of unfinished restores.
 pub(crate) fn restores_key() -> Bytes {
     Zone::System.stored(b"r").into()
+}
+
+/// The key of the last complete backup's timestamp.
+pub(crate) fn last_backup_key() -> Bytes {
+    Zone::System.stored(b"b").into()
 }
 
 /// The key that a cluster lacks until its first lease.

@@ -44,7 +44,7 @@ const WRITER: &str = "Raw.put Raw.delete Raw.batchPut Raw.batchDelete Raw.delete
     Txn.deleteRange Transaction.lock Transaction.lockFree Txn.outcome Txn.lease";
 const MONITOR: &str = "Pinion.txnKv Admin.regions Admin.region Admin.statistics \
     Admin.timestampOracle Admin.scheduler Admin.explainRegion Admin.settings Admin.rules \
-    Admin.storeSettings \
+    Admin.storeSettings Admin.gcHolders \
     Admin.load Admin.ruleOptions Admin.security Admin.maintenance Admin.health \
     Admin.clients Admin.restores TxnKv.safePoints TxnKv.clockReport";
 const ONLY_STORES: &str = "Pinion.link Admin.join Admin.introduce";

@@ -1599,6 +1599,7 @@ export interface TxnBeginRequest {
   signsOfLife: boolean;
   startTs: bigint;
   reservation: Buffer;
+  ageUs: number;
 }
 
 function readTxnBeginRequest(r: StructReader): TxnBeginRequest {
@@ -1611,6 +1612,7 @@ function readTxnBeginRequest(r: StructReader): TxnBeginRequest {
     signsOfLife: r.bool(36),
     startTs: r.uint64(8),
     reservation: r.data(0),
+    ageUs: r.uint32(16),
   };
 }
 
@@ -1622,11 +1624,12 @@ function writeTxnBeginRequest(w: Writer, at: number, v: Init<TxnBeginRequest>): 
   w.bool(at + 4, 3, v.fromReplica);
   w.bool(at + 4, 4, v.signsOfLife);
   w.uint64(at + 8, v.startTs);
-  w.data(at + 16, v.reservation);
+  w.data(at + 24, v.reservation);
+  w.uint32(at + 16, v.ageUs);
 }
 
 export const TxnBeginRequest: Codec<TxnBeginRequest> = {
-  dataWords: 2,
+  dataWords: 3,
   pointers: 1,
   read: readTxnBeginRequest,
   write: writeTxnBeginRequest,

@@ -1,6 +1,6 @@
 //! The call with which a store tells what its cores and replicas do.
 
-use super::schema;
+use super::{ContendedKey, TxnCounts, schema};
 use crate::Refusal;
 use crate::convert::{DecodeError, check_length, list_length, text};
 use crate::interface::{Answer, Call};
@@ -30,6 +30,8 @@ pub struct StoreLoad {
     pub cores: Vec<CoreLoad>,
     /// The replicas with load, the busiest first.
     pub replicas: Vec<ReplicaLoad>,
+    /// The keys with the most conflicts and lock waits, in that order.
+    pub contended_keys: Vec<ContendedKey>,
 }
 
 impl StoreLoad {
@@ -51,6 +53,10 @@ pub struct CoreLoad {
     pub processor_us: u64,
     /// Its calls since the start, as in the metric `pinion_call_seconds`.
     pub calls: Vec<CallTimes>,
+    /// Its transactions. `None` if it has stalled, or its store is of release 0.5.0.
+    pub transactions: Option<TxnCounts>,
+    /// The calls that it has passed on to leaders since the start. Valid with `transactions`.
+    pub forwarded: u64,
 }
 
 /// How long the calls of one kind have taken.
@@ -116,6 +122,11 @@ impl Answer for StoreLoad {
         for (index, core) in (0..).zip(&self.cores) {
             write_core(cores.reborrow().get(index), core);
         }
+        let count = list_length(self.contended_keys.len());
+        let mut keys = results.reborrow().init_contended_keys(count);
+        for (index, key) in (0..).zip(&self.contended_keys) {
+            key.write(keys.reborrow().get(index));
+        }
         let mut replicas = results.init_replicas(list_length(self.replicas.len()));
         for (index, replica) in (0..).zip(&self.replicas) {
             let mut there = replicas.reborrow().get(index);
@@ -136,22 +147,26 @@ impl Answer for StoreLoad {
         check_length("the number of buckets", ends.len(), ENTRIES_MAX)?;
         check_length("the number of cores", cores.len(), ENTRIES_MAX)?;
         check_length("the number of replicas", replicas.len(), list_length(Self::REPLICAS_MAX))?;
+        let keys = results.get_contended_keys()?;
+        check_length("the number of contended keys", keys.len(), ENTRIES_MAX)?;
         Ok(Ok(Self {
             store: StoreId(results.get_store_id()),
             uptime: Duration::from_nanos(results.get_uptime_ns()),
             bucket_ends: ends.iter().map(Duration::from_nanos).collect(),
             cores: cores.iter().map(read_core).collect::<Result<_, _>>()?,
             replicas: replicas.iter().map(read_replica).collect::<Result<_, _>>()?,
+            contended_keys: keys.iter().map(ContendedKey::read).collect::<Result<_, _>>()?,
         }))
     }
 
     fn words(&self) -> usize {
-        let calls: usize = self.cores.iter().map(|core| core.calls.len() + 1).sum();
-        calls * (self.bucket_ends.len() + 8) + 8 * self.replicas.len()
+        let calls: usize = self.cores.iter().map(|core| core.calls.len() + 2).sum();
+        let keys: usize = self.contended_keys.iter().map(|it| it.key.len() / 8 + 5).sum();
+        calls * (self.bucket_ends.len() + 8) + 8 * self.replicas.len() + keys
     }
 }
 
-fn nanos(time: Duration) -> u64 {
+pub(super) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -160,36 +175,52 @@ fn write_core(mut there: schema::store_load::core_load::Builder<'_>, core: &Core
     there.set_is_stalled(core.is_stalled);
     there.set_busy_us(core.busy_us);
     there.set_processor_us(core.processor_us);
+    there.set_forwarded(core.forwarded);
+    if let Some(counts) = &core.transactions {
+        counts.write(there.reborrow().init_transactions());
+    }
     let mut calls = there.init_calls(list_length(core.calls.len()));
     for (index, times) in (0..).zip(&core.calls) {
-        let mut there = calls.reborrow().get(index);
-        there.set_call(times.call.as_str());
-        there.set_sum_ns(nanos(times.sum));
-        let mut buckets = there.init_buckets(list_length(times.buckets.len()));
-        for (index, count) in (0..).zip(&times.buckets) {
-            buckets.set(index, *count);
-        }
+        write_times(calls.reborrow().get(index), times);
     }
 }
 
-fn read_core(there: schema::store_load::core_load::Reader<'_>) -> Result<CoreLoad, DecodeError> {
-    let (listed, mut calls) = (there.get_calls()?, Vec::new());
-    check_length("the number of kinds of calls", listed.len(), ENTRIES_MAX)?;
-    for times in listed {
-        let buckets = times.get_buckets()?;
-        check_length("the number of buckets", buckets.len(), ENTRIES_MAX)?;
-        calls.push(CallTimes {
-            call: text(times.get_call()?),
-            buckets: buckets.iter().collect(),
-            sum: Duration::from_nanos(times.get_sum_ns()),
-        });
+pub(super) fn write_times(
+    mut there: schema::store_load::call_times::Builder<'_>,
+    times: &CallTimes,
+) {
+    there.set_call(times.call.as_str());
+    there.set_sum_ns(nanos(times.sum));
+    let mut buckets = there.init_buckets(list_length(times.buckets.len()));
+    for (index, count) in (0..).zip(&times.buckets) {
+        buckets.set(index, *count);
     }
+}
+
+pub(super) fn read_times(
+    there: schema::store_load::call_times::Reader<'_>,
+) -> Result<CallTimes, DecodeError> {
+    let buckets = there.get_buckets()?;
+    check_length("the number of buckets", buckets.len(), ENTRIES_MAX)?;
+    Ok(CallTimes {
+        call: text(there.get_call()?),
+        buckets: buckets.iter().collect(),
+        sum: Duration::from_nanos(there.get_sum_ns()),
+    })
+}
+
+fn read_core(there: schema::store_load::core_load::Reader<'_>) -> Result<CoreLoad, DecodeError> {
+    let calls = there.get_calls()?;
+    check_length("the number of kinds of calls", calls.len(), ENTRIES_MAX)?;
+    let transactions = there.has_transactions().then(|| TxnCounts::read(there.get_transactions()?));
     Ok(CoreLoad {
         core: CoreId(there.get_core()),
         is_stalled: there.get_is_stalled(),
         busy_us: there.get_busy_us(),
         processor_us: there.get_processor_us(),
-        calls,
+        calls: calls.iter().map(read_times).collect::<Result<_, _>>()?,
+        transactions: transactions.transpose()?,
+        forwarded: there.get_forwarded(),
     })
 }
 

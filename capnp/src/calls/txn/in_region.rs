@@ -1,6 +1,7 @@
 //! Calls for one region. Each carries a header; a store finds the region by the header, or by the
 //! call's first key.
 
+use super::TxnReport;
 use crate::Context;
 use crate::connection::rpc;
 use crate::convert::region::{read_context, write_context};
@@ -31,6 +32,8 @@ pub struct Header {
     pub lock_wait: Duration,
     /// What the caller knows of transactions whose locks it met.
     pub known: KnownTransactions,
+    /// What the call tells of its transaction. Only prewrites carry it, and refreshes `is_counted`.
+    pub report: TxnReport,
 }
 
 impl Header {
@@ -77,6 +80,7 @@ impl Header {
             timeout: (timeout > 0).then(|| Duration::from_millis(timeout)),
             lock_wait: Duration::from_millis(reader.get_lock_wait_ms().into()),
             known,
+            report: TxnReport::default(),
         })
     }
 }

@@ -137,6 +137,7 @@ pub(super) fn write_prewrite(
             }
         }
     }
+    header.report.write(&mut params);
     header.write(params.init_header());
 }
 
@@ -173,7 +174,9 @@ pub(super) fn read_prewrite(
         path,
     };
     check_primary(&prewrite)?;
-    InRegion::with_header(params.get_header()?, prewrite)
+    let mut call = InRegion::with_header(params.get_header()?, prewrite)?;
+    call.header.report = super::TxnReport::read(params);
+    Ok(call)
 }
 
 impl TxnCommand for Commit {
@@ -387,6 +390,7 @@ impl TxnCommand for RefreshKeys {
         params.set_start_ts(self.start_ts.0);
         params.set_from_ts(self.from_ts.0);
         params.set_to_ts(self.to_ts.0);
+        params.set_is_counted(header.report.is_counted);
         write_keys(params.reborrow().init_keys(list_length(self.keys.len())), &self.keys);
         let mut ranges = params.reborrow().init_ranges(list_length(self.ranges.len()));
         for (index, (start, end)) in (0..).zip(&self.ranges) {
@@ -421,7 +425,9 @@ impl TxnCommand for RefreshKeys {
                 read,
             )?,
         };
-        InRegion::with_header(params.get_header()?, refresh)
+        let mut call = InRegion::with_header(params.get_header()?, refresh)?;
+        call.header.report.is_counted = params.get_is_counted();
+        Ok(call)
     }
 
     fn locator(&self) -> Option<RegionLocator> {

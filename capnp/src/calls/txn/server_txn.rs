@@ -35,6 +35,8 @@ pub struct Begin {
     pub start_ts: Option<Timestamp>,
     /// The start and the snapshot of its first try, in place of `start_ts`.
     pub reservation: Option<Reservation>,
+    /// The time that its earlier tries have taken, for the metrics.
+    pub age: Duration,
 }
 
 /// A store's proof that it has issued a timestamp for one transaction. Only that store reads it.

@@ -159,6 +159,7 @@ impl Cluster {
         let retry: Retry = Retry::until(self.options.call_timeout, commit.deadline);
         let primary = primary_of(&commit.mutations);
         let ttl_ms: u64 = ttl_ms(commit.begun);
+        let age = commit.begun.elapsed();
         for (place, part) in parts.iter_mut().enumerate() {
             self.release_cleanups(part.core);
             if commit.read_ts.is_some() {
@@ -166,6 +167,7 @@ impl Cluster {
             }
             let mut header = self.txn_header(&part.entry, &retry, commit.lock_wait);
             header.observed_ts = commit.observed_ts;
+            header.report = header.report.with_age(age);
             let mutations: &[Mutation] = &commit.mutations[part.range.clone()];
             let command = command::Prewrite {
                 start_ts: commit.start_ts,

@@ -10,7 +10,7 @@
 //! - `admission`: when it begins on an overloaded core;
 //! - `caller`: whether its caller is silent, crowded or gone;
 //! - `reserved`: timestamps for the starts of later transactions; `reservations`: those of reads;
-//! - `timing`: the lines about slow calls;
+//! - `timing`: the metrics, and the lines about slow calls;
 //! - `memory`: the bound on the memory of open transactions; `large`: who gets it first.
 //!
 //! No work runs in a call's future. A connection does not poll its calls while its peer takes no
@@ -263,16 +263,15 @@ impl SessionState {
             let scope = Scope::new(commit_class(Some(&self.budget), bytes));
             let caller = TxnCaller::new(self, false);
             let writing = pin!(cluster.edit_for(
-                (Some(caller), &user),
+                (Some(caller.clone()), &user),
                 &edits,
                 deadline.since(now()),
                 TIMEOUT
             ));
             let written = scope.run(writing).await;
-            written
-                .map(Reply::Committed)
-                .map_err(refusal::of_server_txn)
-                .map_err(refusal::of_commit)
+            let answer = written.map(Reply::Committed).map_err(refusal::of_server_txn);
+            caller.count_answer(&answer);
+            answer.map_err(refusal::of_commit)
         };
         drop(spawn(write.map(|answer| responder.send(answer))));
     }

@@ -6,23 +6,24 @@ use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
 use crate::frontend::counters;
+use crate::frontend::services::txn_load::TxnLoad;
 use crate::frontend::services::{clients, maintenance, raw_cursor, tunnel};
 use crate::records::formats::FormatSet;
 use crate::region_changes::load;
 use crate::region_changes::relocate;
 use crate::repair::table_repair;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join};
 use pinion_capnp::admin::{
-    Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler, AskSecurity,
-    AskStandings, AskStoreSettings, AskUsage, BorderCauses, CancelOperator, ChangeAccess,
-    ChangePeers, ChangeRules, ChangeSetting, CheckChange, ClientList, CloseClients, Drain,
-    DrainStore, ExplainRegion, Explained, FindRegion, HealthReport, Info, Introduce, Introduced,
-    JoinRequest, Joined, LabelStore, ListClients, MaintenanceState, MergeRegions, MoveToCore,
-    OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage, ReadRawCursor, RecordRestore,
-    Recover, RegionInfo, RegionPage, Regions, Reload, RepairAnswer, RepairRequest, Rule,
-    RuleOptions, Scatter, SchedulerState, SecurityState, SettingState, SettingsReport, Split,
-    SplitCause, Spread, Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores,
-    TransferLeader, UsageReport,
+    Announce, AskGcHolders, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
+    AskSecurity, AskStandings, AskStoreSettings, AskUsage, BorderCauses, CancelOperator,
+    ChangeAccess, ChangePeers, ChangeRules, ChangeSetting, CheckChange, ClientList, CloseClients,
+    Drain, DrainStore, ExplainRegion, Explained, FindRegion, GcHolder, HealthReport, Info,
+    Introduce, Introduced, JoinRequest, Joined, LabelStore, ListClients, MaintenanceState,
+    MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage,
+    ReadRawCursor, RecordBackup, RecordRestore, Recover, RegionInfo, RegionPage, Regions, Reload,
+    RepairAnswer, RepairRequest, Rule, RuleOptions, Scatter, SchedulerState, SecurityState,
+    SettingState, SettingsReport, Split, SplitCause, Spread, Standing, StartScrub, Statistics,
+    StoreInfo, StoreLoad, Stores, TransferLeader, UsageReport,
 };
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp_server::{AdminService, AnswerBudget};
@@ -279,9 +280,11 @@ impl AdminService for StoreAdmin {
 
     async fn load(&self, _: AskLoad) -> Result<StoreLoad, Refusal> {
         let uptime = self.started.elapsed();
-        let described = self.frontend.core.call(CoreId(0), load::describe).await;
+        let described = self.frontend.core.call(CoreId(0), load::describe);
+        let (described, txns) = join(described, TxnLoad::of(&self.frontend)).await;
         let mut load = described.map_err(NoAnswer::for_read)?;
         load.uptime = uptime;
+        txns.add_to(&mut load);
         Ok(load)
     }
 
@@ -307,6 +310,14 @@ impl AdminService for StoreAdmin {
 
     async fn restores(&self, call: RecordRestore) -> Result<Vec<String>, Refusal> {
         self.frontend.cluster.at_coordinator(async move |it| it.record_restore(call).await).await
+    }
+
+    async fn record_backup(&self, RecordBackup(ts): RecordBackup) -> Result<(), Refusal> {
+        self.frontend.cluster.at_coordinator(async move |it| it.record_backup(ts).await).await
+    }
+
+    async fn gc_holders(&self, _: AskGcHolders) -> Result<Vec<GcHolder>, Refusal> {
+        self.frontend.cluster.at_coordinator(async move |it| it.list_gc_holders().await).await
     }
 
     async fn usage(&self, call: AskUsage) -> Result<UsageReport, Refusal> {

@@ -15,5 +15,6 @@ pub(crate) mod server;
 mod spread;
 mod tunnel;
 mod txn;
+mod txn_load;
 mod usage;
 mod watch;

@@ -133,7 +133,7 @@ impl TxnService for Frontend {
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
         let bytes = prewrite_bytes(&call.command)?;
         let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_prewrite);
-        anywhere(self, call, None, here).await
+        anywhere(self, call, None, |call| self.counted(call, here)).await
     }
 
     async fn prewrite_computed(
@@ -144,7 +144,7 @@ impl TxnService for Frontend {
         let bytes = change_bytes(&prewrite.mutations) + call.command.operand_bytes();
         let bytes = bytes.max(primary_copies_bytes(prewrite)?);
         let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_computed);
-        anywhere(self, call, None, here).await
+        anywhere(self, call, None, |call| self.counted(call, here)).await
     }
 
     async fn lock_keys(&self, call: LockKeys) -> TxnAnswer<LockOutcome> {
@@ -183,12 +183,16 @@ impl TxnService for Frontend {
     }
 
     async fn report_wait(&self, wait: Wait) -> Result<Cycle, Refusal> {
-        pessimistic::report_wait(&self.cluster, wait).await
+        let cycle = pessimistic::report_wait(&self.cluster, wait).await?;
+        if !cycle.0.is_empty() {
+            self.core.metrics().txns().count_deadlock();
+        }
+        Ok(cycle)
     }
 
     async fn commit(&self, call: Commit) -> TxnAnswer<()> {
         let here = |call| self.at_region(call, 0, Effect::Writes, grace::start_commit);
-        anywhere(self, call, None, here).await
+        anywhere(self, call, None, |call| self.counted(call, here)).await
     }
 
     async fn batch_rollback(&self, call: BatchRollback) -> TxnAnswer<()> {
@@ -206,7 +210,7 @@ impl TxnService for Frontend {
     }
 
     async fn resolve_lock(&self, call: ResolveLock) -> TxnAnswer<Resolved> {
-        self.at_region(call, 0, Effect::Writes, cleanup::start).await
+        self.counted(call, |call| self.at_region(call, 0, Effect::Writes, cleanup::start)).await
     }
 
     async fn each(
@@ -235,13 +239,13 @@ impl TxnService for Frontend {
                 frontend.txn_refresh(header, refresh).await.map(Started::Done)
             })
         };
-        anywhere(self, call, None, here).await
+        anywhere(self, call, None, |call| self.counted(call, here)).await
     }
 
     async fn atomic_write(&self, call: AtomicWrite) -> TxnAnswer<Timestamp> {
         let bytes = change_bytes(&call.command.mutations);
         let here = |call| self.at_region(call, bytes, Effect::Writes, atomic_write::start);
-        anywhere(self, call, None, here).await
+        anywhere(self, call, None, |call| self.counted(call, here)).await
     }
 
     async fn scan_locks(&self, call: Locks, budget: &AnswerBudget) -> TxnAnswer<LockPage> {

@@ -73,6 +73,10 @@ impl Watches {
         core: CoreId,
         call: impl AsyncFnOnce(Frontend) -> PieceResults + Send + 'static,
     ) -> Result<PieceResults, Refusal> {
+        let call = async move |frontend: Frontend| {
+            let _counted = frontend.watch_calls.enter();
+            call(frontend).await
+        };
         if core == self.0.core.id() {
             return Ok(call(self.0.clone()).await);
         }

@@ -86,6 +86,7 @@ impl Begin {
             has_signs_of_life: params.get_signs_of_life(),
             start_ts: read_start_ts(params.get_start_ts()).ok(),
             // Some codecs write an absent field as an empty one.
+            age: Duration::from_micros(params.get_age_us().into()),
             reservation: match params.get_reservation()? {
                 [] => None,
                 bytes => Some(Reservation::read(bytes)),
@@ -102,6 +103,7 @@ impl Begin {
         params.set_from_replica(self.from_replica);
         params.set_signs_of_life(self.has_signs_of_life);
         params.set_start_ts(self.start_ts.unwrap_or_default().0);
+        params.set_age_us(u32::try_from(self.age.as_micros()).unwrap_or(u32::MAX));
         if let Some(reservation) = self.reservation {
             params.set_reservation(&reservation.to_bytes());
         }

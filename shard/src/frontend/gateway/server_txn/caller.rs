@@ -2,6 +2,7 @@
 
 use super::SessionState;
 use super::admission::BeginPermit;
+use super::timing::TxnTimer;
 use crate::frontend::forwarding;
 use pinion_client::{Caller, Timestamp};
 use pinion_runtime::Instant;
@@ -21,6 +22,7 @@ pub(super) struct TxnCaller {
     pub(super) observed_ts: Cell<Timestamp>,
     /// How many callers its connection has had before.
     pub(super) age: u64,
+    pub(super) timer: TxnTimer,
 }
 
 impl TxnCaller {
@@ -28,6 +30,7 @@ impl TxnCaller {
         Rc::new(Self {
             age: session.callers.replace(session.callers.get() + 1),
             observed_ts: Cell::default(),
+            timer: TxnTimer::new(&session),
             session,
             has_signs_of_life,
             has_given_up: Cell::new(false),

@@ -33,8 +33,11 @@ impl SessionState {
         (options, rights): (Begin, Rc<Rights>),
         read_keys: Vec<Key>,
     ) -> (Handle, Promise) {
-        let (responder, begun) = Responder::new(Some(self.timer(false, RegionId(0))));
+        // A beginning is often a part of another call, so it does not count as one.
+        let timer = self.timer(false, RegionId(0)).only_logged();
+        let (responder, begun) = Responder::new(Some(timer));
         let caller = TxnCaller::new(self, options.has_signs_of_life);
+        caller.timer.add_earlier(&options);
         let deadline = now() + time_for(options.timeout);
         // With a reservation it has passed the window already.
         let timeout = options.timeout.filter(|_| options.reservation.is_none());
@@ -109,6 +112,7 @@ impl server_txn::Transaction for Handle {
                 self.is_ending.set(false);
                 self.commits.set(false);
                 caller.has_given_up.set(false);
+                caller.count_retry();
             }
             // It will be refused, and a slow commit would keep its memory beyond the connection.
             _ if self.is_ending.get() => step = Step::Write(Vec::new()),

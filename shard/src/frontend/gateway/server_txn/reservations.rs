@@ -57,6 +57,11 @@ impl SessionState {
     }
 }
 
+/// When the read of a reservation began, if the reservation is valid.
+pub(super) fn asked(Reservation([_, asked, ..]): Reservation) -> Instant {
+    Instant::from_nanos(asked)
+}
+
 /// A process may run several stores.
 fn hash(core: &Core, facts: [u64; 3]) -> u64 {
     SECRET.hash_one((core.cluster_id(), core.store().0, facts))

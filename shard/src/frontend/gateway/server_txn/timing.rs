@@ -1,12 +1,74 @@
-//! Times the calls of `Txn` for the log of slow calls. A call's region is that of its first key.
+//! Times and counts the calls of `Txn`, and the transactions that the gateway runs.
+//!
+//! In the log of slow calls, a call's region is that of its first key.
 
-use super::{SessionState, first_key};
+use super::caller::TxnCaller;
+use super::{SessionState, first_key, reservations};
 use crate::core::slow_calls::ForwardTimer;
-use pinion_capnp::txn::server_txn::{Single, Step};
+use crate::core::txn_metrics::{AbortCause, TxnMetrics};
+use pinion_capnp::txn::Failure;
+use pinion_capnp::txn::server_txn::{Begin, ServerTxnResult, Single, Step};
+use pinion_runtime::Instant;
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
-use pinion_types::RegionId;
+use pinion_types::{RegionId, TxnRefusal};
 use std::cell::Cell;
+use std::time::Duration;
+
+/// The time that a transaction has taken, with all its tries.
+pub(super) struct TxnTimer {
+    arrived: Instant,
+    /// The time that it had taken before it arrived.
+    earlier: Cell<Duration>,
+}
+
+impl TxnTimer {
+    pub(super) fn new(session: &SessionState) -> Self {
+        Self { arrived: ForwardTimer::arrival(&session.frontend.core), earlier: Cell::default() }
+    }
+
+    /// Adds the time of the reads and tries that a client has made before it began the transaction.
+    pub(super) fn add_earlier(&self, options: &Begin) {
+        let asked = options.reservation.map_or(self.arrived, reservations::asked);
+        self.earlier.set(self.arrived.since(asked).max(options.age));
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.earlier.get() + self.arrived.elapsed()
+    }
+}
+
+impl TxnCaller {
+    /// Counts the end of a try. `end` is the answer to its later steps.
+    pub(super) fn count_end(&self, end: &Failure) {
+        match end {
+            Failure::Refused(TxnRefusal::Committed(_)) => self.count_commit(),
+            // Programs end the transactions that only read in this way, so it is no abort.
+            Failure::Refused(TxnRefusal::RolledBack) if self.has_given_up.get() => {}
+            failure => self.txns().count_aborts(AbortCause::of(failure), 1),
+        }
+    }
+
+    /// Counts the answer to an atomic write.
+    pub(super) fn count_answer(&self, answer: &ServerTxnResult) {
+        match answer {
+            Ok(_) => self.count_commit(),
+            Err(failure) => self.count_end(failure),
+        }
+    }
+
+    pub(super) fn count_retry(&self) {
+        self.txns().count_retries(1);
+    }
+
+    fn count_commit(&self) {
+        self.txns().count_commit(self.timer.elapsed());
+    }
+
+    fn txns(&self) -> &TxnMetrics {
+        self.session.frontend.core.metrics().txns()
+    }
+}
 
 impl SessionState {
     pub(super) fn timer(&self, is_write: bool, region: RegionId) -> ForwardTimer {

@@ -12,10 +12,11 @@ use super::run::{KEY_BYTES_EXPECTED, TIME_AGE_MAX};
 use super::{CALL_BYTES, RETRY_AFTER, latest_named, prewrite_bytes};
 use crate::core::admission::Admitted;
 use crate::frontend::Frontend;
+use crate::frontend::txn_outcomes::{Counted as _, Step};
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Peer, ProposalResults};
 use futures_util::FutureExt as _;
-use pinion_capnp::txn::{BatchedCommand, CommandResult, Header, InRegion, ResolveLocks, Resolved};
+use pinion_capnp::txn::{BatchedCommand, CommandResult, Header, ResolveLocks, Resolved};
 use pinion_capnp_server::FallbackReason;
 use pinion_runtime::{Instant, now};
 use pinion_txn::Key;
@@ -45,6 +46,7 @@ pub(super) struct ProposedItem {
     /// Its number among the call's outcomes.
     pub(super) number: usize,
     pub(super) region: RegionId,
+    pub(super) step: Step,
     pub(super) deadline: Option<Instant>,
     pub(super) admitted: Admitted,
 }
@@ -86,22 +88,21 @@ impl<'a> Starter<'a> {
             return Err(FallbackReason::Large);
         }
         let peer = self.frontend.txn_peer(header).or(Err(FallbackReason::Leader))?;
-        let (result, admitted) = match command {
+        let (result, step, admitted) = match command {
             BatchedCommand::Prewrite(call) => {
                 let (answer, admitted) = self.propose(&peer, header, &call.command, bytes)?;
-                (CommandResult::Prewrite(Ok(answer)), admitted)
+                (CommandResult::Prewrite(Ok(answer)), call.command.step(header), admitted)
             }
-            &BatchedCommand::ResolveLock(InRegion {
-                command: ResolveLocks { start_ts, commit_ts },
-                ..
-            }) => {
+            BatchedCommand::ResolveLock(call) => {
+                let ResolveLocks { start_ts, commit_ts } = call.command;
                 self.keys.clear();
                 add_locked_keys(&peer, start_ts, KEYS_MAX + 1, &mut self.keys);
                 let cleanup =
                     ResolveLock { start_ts, commit_ts, keys: std::mem::take(&mut self.keys) };
                 let (locks, admitted) = self.propose(&peer, header, &cleanup, bytes)?;
                 self.keys = cleanup.keys;
-                (CommandResult::ResolveLock(Ok(Resolved { locks, has_more: false })), admitted)
+                let resolved = Resolved { locks, has_more: false };
+                (CommandResult::ResolveLock(Ok(resolved)), call.command.step(header), admitted)
             }
             _ => return Err(FallbackReason::Skipped),
         };
@@ -111,6 +112,7 @@ impl<'a> Starter<'a> {
             result,
             number: self.proposed - 1,
             region: peer.id(),
+            step,
             deadline,
             admitted,
         })

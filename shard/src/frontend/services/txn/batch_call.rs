@@ -5,7 +5,6 @@
 //! together. The others get a future each, as do those whose entries take long.
 
 use super::at_once::{ProposedItem, Starter};
-use crate::core::Core;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::frontend::Frontend;
@@ -18,6 +17,7 @@ use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_types::{Outcome, TxnRefusal};
+use std::cell::LazyCell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll};
@@ -128,11 +128,13 @@ impl TxnBatchCall<'_> {
     fn take_outcomes(&mut self, waits: Waits, caller: CallerId) {
         let waits = waits.by(caller);
         let (metrics, mut done) = (self.frontend.core.metrics(), 0);
+        let answered = LazyCell::new(now);
         for item in &mut self.items {
             *item = match std::mem::replace(item, ItemState::Done(CommandResult::Skipped)) {
                 ItemState::Proposed(proposed) => match proposed.outcome(&self.outcomes) {
                     Some(Ok(())) => {
                         done += 1;
+                        self.frontend.count_success(proposed.step, self.begun, || *answered);
                         ItemState::Done(proposed.result)
                     }
                     Some(Err(refusal)) => {
@@ -140,7 +142,7 @@ impl TxnBatchCall<'_> {
                         ItemState::Done(CommandResult::Refused(refusal))
                     }
                     None => ItemState::Running(finish(
-                        self.frontend.core.clone(),
+                        self.frontend.clone(),
                         (self.begun, caller),
                         proposed,
                         &self.outcomes,
@@ -182,17 +184,20 @@ fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static,
 
 /// Lets a command whose entry takes long go on like a call of its own.
 fn finish(
-    core: Core,
+    frontend: Frontend,
     (begun, caller): (Instant, CallerId),
     proposed: ProposedItem,
     outcomes: &ProposalResults,
 ) -> LocalBoxFuture<'static, CommandResult> {
-    let ProposedItem { result, number, region, deadline, admitted } = proposed;
+    let ProposedItem { result, number, region, step, deadline, admitted } = proposed;
     let counted_as = Some((CallKind::TxnWrite, region));
     let write = SlowWrite { result: outcomes.forward(number), begun, caller, deadline, counted_as };
     Box::pin(async move {
-        let outcome = write.finish(&core).await;
+        let outcome = write.finish(&frontend.core).await;
         drop(admitted);
+        if outcome.is_ok() {
+            frontend.count_success(step, begun, now);
+        }
         outcome.map_or_else(CommandResult::Refused, |()| result)
     })
 }

@@ -24,7 +24,6 @@ use super::reader::{MemoryReader, PeerReader};
 use super::run::{patience_ends, wait_for_lock};
 use crate::core::Core;
 use crate::core::checks;
-use crate::core::waits::Stage;
 use crate::error::ShardError;
 use crate::frontend::Frontend;
 use crate::frontend::request::route::serving_peer_of;
@@ -237,7 +236,8 @@ impl Frontend {
                     let peer = self.txn_peer(header)?;
                     let ends = *ends.get_or_insert_with(|| patience_ends(header));
                     let released = self.past_deferred(&peer, wait_for_lock(&peer, &lock, ends));
-                    if !Box::pin(self.core.metrics().wait(Stage::Lock, released)).await {
+                    let metrics = self.core.metrics();
+                    if !Box::pin(metrics.wait_for_key(&lock.key, Timestamp::ZERO, released)).await {
                         return Err(TxnRefusal::Locked(lock));
                     }
                 }

@@ -15,7 +15,6 @@ use super::proposal::{Attempt, Decision, NotProposedReason, Submitter};
 use super::reader::CommandWrites;
 use super::{RETRY_AFTER, pessimistic};
 use crate::core::checks;
-use crate::core::waits::Stage;
 use crate::frontend::Frontend;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Leadership, Peer, Proposal, ProposalResult};
@@ -164,7 +163,9 @@ impl Frontend {
                 Tried::Blocked(lock) => {
                     drop((facts, permit));
                     let released = wait_for_lock(&peer, &lock, patience_ends);
-                    if !Box::pin(self.core.metrics().wait(Stage::Lock, released)).await {
+                    let waiter = command.writer().map_or_default(|writer| writer.start_ts);
+                    let waiting = self.core.metrics().wait_for_key(&lock.key, waiter, released);
+                    if !Box::pin(waiting).await {
                         return Err(TxnRefusal::Locked(lock));
                     }
                 }
