@@ -84,6 +84,13 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "N")]
         limit: Option<std::num::NonZeroUsize>,
     },
+    /// Prints the keys at which transactions conflict and wait for locks most. The counts cover
+    /// the last one or two minutes. They may be too low for a key with a small share.
+    Contention {
+        /// How many to print at most. The default is all, or 20 on a terminal. A store reports 64.
+        #[arg(long, value_name = "N")]
+        limit: Option<std::num::NonZeroUsize>,
+    },
     /// Prints the connections of clients to all stores, the busiest first: who they are, and their
     /// calls and bytes a second over the last few seconds. `close` closes some.
     Clients(super::clients::ClientsArguments),

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 mod checks;
 mod clients;
+mod contention;
 mod drain;
 mod hot;
 mod labels;
@@ -188,6 +189,7 @@ impl ClusterContext {
             ClusterCommand::Stores => self.stores().await?,
             ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
             ClusterCommand::Hot { limit } => self.hot(limit).await?,
+            ClusterCommand::Contention { limit } => self.contention(limit).await?,
             ClusterCommand::Clients(ref arguments) => self.clients(arguments).await?,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
             ClusterCommand::Usage(ref usage) => return self.usage(usage, &keys).await,

@@ -2,6 +2,7 @@
 
 pub mod clocks;
 mod formats;
+pub mod gc_holders;
 mod lag;
 mod lines;
 mod maintenance;
@@ -11,6 +12,7 @@ mod seen;
 
 pub use seen::Seen;
 
+use pinion_capnp::admin::GcHolder;
 use pinion_client::{
     ClockReport, Cluster, RegionInfo, RuleCheck, SchedulerState, UnmetRule, Verdict,
 };
@@ -64,6 +66,8 @@ pub struct Health {
     pub maintenance: maintenance::Maintenance,
     /// The records of the unfinished restores.
     pub restores: Vec<String>,
+    /// Those who have held garbage collection back for long.
+    pub gc_holders: Vec<GcHolder>,
     /// What the scheduler says. `None` if it cannot be reached.
     pub scheduler: Option<SchedulerState>,
 }
@@ -73,13 +77,14 @@ impl Health {
     #[compiled_once(?Send)]
     pub async fn of(cluster: &Cluster, timeout: Duration) -> anyhow::Result<Self> {
         let timeout = timeout.max(SCHEDULER_MIN);
-        let (stores, regions, check, scheduler, clocks, restores) = futures_util::join!(
+        let (stores, regions, check, scheduler, clocks, restores, holders) = futures_util::join!(
             Seen::all(cluster),
             cluster.regions(),
             time::timeout(timeout, cluster.rule_check()),
             time::timeout(timeout, cluster.scheduler()),
             time::timeout(timeout, cluster.clock_report()),
             time::timeout(timeout, cluster.unfinished_restores()),
+            time::timeout(timeout, cluster.gc_holders()),
         );
         let (left, stores): (Vec<_>, Vec<_>) = stores?.into_iter().partition(Seen::has_left);
         let present = stores.iter().filter(|seen| seen.info.is_some());
@@ -130,6 +135,7 @@ impl Health {
             maintenance,
             clocks: clocks.and_then(Result::ok).unwrap_or_default(),
             restores: restores.and_then(Result::ok).unwrap_or_default(),
+            gc_holders: gc_holders::long(holders.and_then(Result::ok).unwrap_or_default()),
             scheduler,
             left,
             regions,

@@ -6,6 +6,7 @@
 //! - [`summary`]: the answers of a survey;
 //! - [`layout`]: stores and regions from their answers;
 //! - [`calls`]: rates and percentiles from the stores' counters;
+//! - [`transactions`]: the same for transactions, and their contended keys;
 //! - [`clients`]: the busiest connections;
 //! - [`history`], [`heat`]: the last minutes;
 //! - [`keys`]: the only way for a key into a view.
@@ -21,6 +22,7 @@ mod observer;
 mod round;
 mod summary;
 mod survey;
+mod transactions;
 
 pub use history::History;
 pub(crate) use history::WINDOW;

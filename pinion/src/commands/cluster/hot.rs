@@ -5,7 +5,7 @@ use crate::cli::cluster::ClusterOutput;
 use crate::commands::region::bound_for;
 use anyhow::ensure;
 use futures_util::future::join_all;
-use pinion_client::{ReplicaLoad, StoreId};
+use pinion_client::{ReplicaLoad, StoreId, StoreLoad};
 use pinion_console::printer::{Output, row_limit};
 use pinion_console::table::Table;
 use pinion_console::text::bound;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 /// Rows that a terminal gets without `--limit`.
-const TERMINAL_ROWS: usize = 20;
+pub(super) const TERMINAL_ROWS: usize = 20;
 
 impl ClusterContext {
     /// Prints the `limit` busiest replicas that answer calls.
@@ -68,20 +68,28 @@ impl ClusterContext {
         }
     }
 
-    /// Asks all stores, and warns of those that do not answer.
     async fn serving_replicas(&self) -> anyhow::Result<Vec<(StoreId, ReplicaLoad)>> {
+        let mut replicas = Vec::new();
+        for StoreLoad { store, replicas: of_store, .. } in self.store_loads().await? {
+            replicas.extend(of_store.into_iter().map(|replica| (store, replica)));
+        }
+        replicas.retain(|(_, replica)| replica.load.has_calls());
+        Ok(replicas)
+    }
+
+    /// Asks all stores, and warns of those that do not answer.
+    pub(super) async fn store_loads(&self) -> anyhow::Result<Vec<StoreLoad>> {
         let mut stores = self.cluster.stores().await?;
         stores.retain(|record| !record.addresses.is_empty());
         let loads = join_all(stores.iter().map(|record| self.cluster.store_load(record.id))).await;
-        let (has_answer, mut replicas) = (loads.iter().any(Result::is_ok), Vec::new());
+        let mut answers = Vec::new();
         for (record, load) in stores.iter().zip(loads) {
             match load {
-                Ok(load) => replicas.extend(load.replicas.into_iter().map(|it| (record.id, it))),
+                Ok(load) => answers.push(load),
                 Err(error) => warn(&format!("the load of store {} is missing: {error}", record.id)),
             }
         }
-        ensure!(has_answer, "no store has reported its load");
-        replicas.retain(|(_, replica)| replica.load.has_calls());
-        Ok(replicas)
+        ensure!(!answers.is_empty(), "no store has reported its load");
+        Ok(answers)
     }
 }

@@ -4,7 +4,7 @@ use super::{ClusterContext, say};
 use crate::cli::cluster::ClusterOutput;
 use crate::commands::region;
 use pinion_console::exit;
-use pinion_store::health::{Health, clocks, restores};
+use pinion_store::health::{Health, clocks, gc_holders, restores};
 use serde_json::{Value, json};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
@@ -79,6 +79,7 @@ fn json(health: &Health, is_healthy: bool) -> Value {
         "set_aside": health.maintenance.set_aside_json(),
         "files_lost": health.maintenance.lost_json(),
         "unfinished_restores": restores::json(&health.restores),
+        "long_gc_holders": gc_holders::json(&health.gc_holders),
         "operators": health.scheduler.as_ref().map_or(0, |state| state.operators.len()),
         "shortages": health
             .shortages()

@@ -60,6 +60,7 @@ fn store_line(store: &Store, is_scheduler: bool) -> Line<'static> {
         format!("store {} ", store.id).bold(),
         store.state.clone().fg(color),
         format!("  {} calls/s  ", tables::rate(store.rate)).into(),
+        format!("{} forwarded/s  ", tables::rate(store.forwarded)).into(),
         format!("{}{role}  {}", store.address, store.labels.join(",")).dim(),
     ])
 }

@@ -29,10 +29,19 @@ enum Tab {
     Calls,
     Status,
     Clients,
+    Txns,
 }
 
-const TABS: [Tab; 7] =
-    [Tab::Overview, Tab::Cores, Tab::Heat, Tab::Regions, Tab::Calls, Tab::Status, Tab::Clients];
+const TABS: [Tab; 8] = [
+    Tab::Overview,
+    Tab::Cores,
+    Tab::Heat,
+    Tab::Regions,
+    Tab::Calls,
+    Tab::Status,
+    Tab::Clients,
+    Tab::Txns,
+];
 
 pub(super) struct Screen {
     view: View,
@@ -58,7 +67,7 @@ impl Screen {
 
     pub(super) fn press(&mut self, key: Key) {
         match key {
-            Key::Char(digit @ '1'..='7') => self.open(digit as usize - '1' as usize),
+            Key::Char(digit @ '1'..='8') => self.open(digit as usize - '1' as usize),
             Key::Char('\t') | Key::Right => self.open(self.tab as usize + 1),
             Key::BackTab | Key::Left => self.open(self.tab as usize + TABS.len() - 1),
             Key::Down | Key::Char('j') => self.scroll += 1,
@@ -88,6 +97,7 @@ impl Screen {
             Tab::Heat => heat(frame, body, view),
             Tab::Regions => regions(frame, body, view, scroll),
             Tab::Clients => clients(frame, body, view, scroll),
+            Tab::Txns => transactions(frame, body, view, scroll),
             Tab::Calls => {
                 let heights = [Fill(1), Length(height(view.kinds.len() + 3))];
                 let [upper, lower] = Layout::vertical(heights).areas(body);
@@ -116,10 +126,11 @@ impl Screen {
             false => "● needs attention: see Status".yellow(),
         };
         let cluster = format!("  cluster {}", self.view.cluster).dim();
-        let figures = tables::headline(&self.view)
-            .into_iter()
-            .flat_map(|(name, value)| [format!(" {name} ").dim(), format!("{value:<8}").bold()]);
-        let mut lines = vec![vec![" Pinion  ".bold(), health, cluster].into(), figures.collect()];
+        let mut lines = vec![vec![" Pinion  ".bold(), health, cluster].into()];
+        for figures in tables::headlines(&self.view) {
+            let spans = |(name, value)| [format!(" {name} ").dim(), format!("{value:<7} ").bold()];
+            lines.push(figures.into_iter().flat_map(spans).collect());
+        }
         match &self.failure {
             Some(why) => lines.push(format!(" These figures are outdated: {why}").red().into()),
             None => {
@@ -130,11 +141,8 @@ impl Screen {
     }
 
     fn footer(&self, width: u16) -> Line<'static> {
-        let (gap, keys) = if width >= WIDE {
-            (" ", "  ↑↓  p pause  q quit")
-        } else {
-            ("", "  p pause  q quit")
-        };
+        let (gap, keys) =
+            if width >= WIDE { (" ", "  ↑↓  p pause  q quit") } else { ("", " q quit") };
         let tabs = TABS.iter().zip(1..).map(|(tab, key)| {
             let name = format!("{gap}{key} {tab:?} ");
             if *tab == self.tab { name.reversed() } else { name.into() }
@@ -197,6 +205,28 @@ fn charts(frame: &mut Frame, area: Rect, view: &View) {
     frame.render_widget(chart.magenta(), inner);
 }
 
+fn transactions(frame: &mut Frame, area: Rect, view: &View, scroll: &mut usize) {
+    let keys_height = height(view.contended_keys.len() + 3).min(area.height / 3);
+    let heights = [Length(4), Fill(1), Fill(1), Length(keys_height)];
+    let [rates, upper, middle, lower] = Layout::vertical(heights).areas(area);
+    table(frame, rates, "Transactions", &tables::transactions(view), &mut 0);
+    let [left, right] = Layout::horizontal([Fill(1); 2]).areas(upper);
+    let width = border().inner(left).width.into();
+    let (chart, max) = pictures::chart(view, width, |point| Some(point.transactions?.commits));
+    let inner = panel(frame, left, &format!("Commits a second, up to {}", tables::rate(max)));
+    frame.render_widget(chart.cyan(), inner);
+    let (chart, max) = pictures::chart(view, width, |point| Some(point.transactions?.conflicts));
+    let inner = panel(frame, right, &format!("Conflicts a second, up to {}", tables::rate(max)));
+    frame.render_widget(chart.yellow(), inner);
+    let width = border().inner(middle).width.into();
+    let (chart, max) = pictures::chart(view, width, |it| Some(it.transactions?.latency_us?.p99));
+    let title = format!("p99 of whole transactions, up to {}", tables::micros(max));
+    let inner = panel(frame, middle, &title);
+    frame.render_widget(chart.magenta(), inner);
+    let title = "Most contended keys of the last minutes";
+    table(frame, lower, title, &tables::contended_keys(view), scroll);
+}
+
 /// Draws a table whose heading does not scroll.
 fn table(frame: &mut Frame, area: Rect, title: &str, text: &str, scroll: &mut usize) {
     let [heading, rows] = Layout::vertical([Length(1), Fill(1)]).areas(panel(frame, area, title));
@@ -228,7 +258,9 @@ fn height(lines: usize) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pinion_store::view::model::{Client, Core, Heat, HeatRow, Load, Point, Region, Store};
+    use pinion_store::view::model::{
+        Client, ContendedKey, Core, Heat, HeatRow, Load, Point, Region, Store,
+    };
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
     use ratatui::buffer::Cell;
@@ -250,6 +282,10 @@ mod tests {
                 calls_per_s: 4711,
                 ..Client::default()
             }],
+            contended_keys: vec![ContendedKey {
+                key: Some("txn:dir".to_owned()),
+                ..ContendedKey::default()
+            }],
             region_busy_max: 1.0,
             span_seconds: 30.0,
             timeline: vec![Point {
@@ -258,6 +294,7 @@ mod tests {
                 reads: 0.0,
                 writes: 0.0,
                 latency_us: None,
+                transactions: None,
             }],
             heat: Heat { rows: vec![row], columns: vec![vec![Some(1.0)]], max: 1.0 },
             ..View::default()
@@ -273,9 +310,16 @@ mod tests {
     #[test]
     fn every_tab_is_drawn_at_any_size() {
         let mut screen = screen();
-        for expected in
-            ["10000 led", "core 12", "raw:", "9999 ", "p99, up to -", "not known", "nn...  4711"]
-        {
+        for expected in [
+            "10000 led",
+            "core 12",
+            "raw:",
+            "9999 ",
+            "p99, up to -",
+            "not known",
+            "nn...  4711",
+            "txn:dir",
+        ] {
             for (width, height) in [(0, 0), (1, 1), (5, 40), (130, 4), (200, 60)] {
                 drawn(&mut screen, width, height);
             }

@@ -1,7 +1,7 @@
 //! The figures of a view as text. A figure that is not known is a dash.
 
 use pinion_console::table::Table;
-use pinion_store::view::model::{Percentiles, Region, View, float};
+use pinion_store::view::model::{Percentiles, Region, Transactions, View, float};
 
 /// Regions in the output for a pipe. JSON has all of them.
 const PRINTED_REGIONS_MAX: usize = 20;
@@ -10,13 +10,30 @@ const NAME_CHARACTERS_MAX: usize = 24;
 
 /// The whole view, for a pipe.
 pub(super) fn all(view: &View) -> String {
-    let figures = headline(view).map(|(name, value)| format!("{name} {value}")).join("   ");
-    let status = [&[figures][..], &view.notices, &view.status].concat().join("\n") + "\n";
+    let figures =
+        headlines(view).map(|line| line.map(|(name, value)| format!("{name} {value}")).join("   "));
+    let status = [&figures[..], &view.notices, &view.status].concat().join("\n") + "\n";
     let regions = regions(view, PRINTED_REGIONS_MAX);
-    [status, stores(view), calls(view), regions, operators(view), clients(view)].join("\n")
+    let transactions = [transactions(view), contended_keys(view)].join("\n");
+    let tables = [stores(view), calls(view), transactions, regions, operators(view), clients(view)];
+    status + "\n" + &tables.join("\n")
 }
 
-pub(super) fn headline(view: &View) -> [(&'static str, String); 5] {
+/// The names and values of the most important figures: a line for calls, and one for transactions.
+pub(super) fn headlines(view: &View) -> [[(&'static str, String); 5]; 2] {
+    let of_transactions = |figure: fn(Transactions) -> f64| rate(view.transactions.map(figure));
+    let [p50, p99, _] = latencies(view.transactions.and_then(|it| it.latency_us));
+    let transactions = [
+        ("commits/s", of_transactions(|it| it.commits)),
+        ("p50", p50),
+        ("p99", p99),
+        ("conflicts/s", of_transactions(|it| it.conflicts)),
+        ("waits/s", of_transactions(|it| it.lock_waits)),
+    ];
+    [headline_of_calls(view), transactions]
+}
+
+fn headline_of_calls(view: &View) -> [(&'static str, String); 5] {
     let [p50, p99, p999] = latencies(view.latency_us);
     let regions = view.regions.len().to_string();
     [
@@ -29,13 +46,15 @@ pub(super) fn headline(view: &View) -> [(&'static str, String); 5] {
 }
 
 fn stores(view: &View) -> String {
-    let mut table = Table::new(&["store", "state", "calls/s", "leads", "cores", "labels"]);
+    let headings = ["store", "state", "calls/s", "forwarded/s", "leads", "cores", "labels"];
+    let mut table = Table::new(&headings);
     for store in &view.stores {
         let cores: Vec<_> = store.cores.iter().map(|core| percent(core.busy)).collect();
         table.row(vec![
             store.id.to_string(),
             store.state.clone(),
             rate(store.rate),
+            rate(store.forwarded),
             store.leads.to_string(),
             cores.join(" "),
             store.labels.join(","),
@@ -49,6 +68,30 @@ pub(super) fn calls(view: &View) -> String {
     for kind in &view.kinds {
         let [p50, p99, p999] = latencies(kind.latency_us);
         table.row(vec![kind.name.clone(), rate(kind.rate), p50, p99, p999, kind.total.to_string()]);
+    }
+    table.text()
+}
+
+pub(super) fn transactions(view: &View) -> String {
+    let headings =
+        ["commits/s", "aborts/s", "conflicts/s", "retries/s", "lock waits/s", "deadlocks/s"];
+    let mut table = Table::new(&headings);
+    let rates = view.transactions.map_or([None; 6], |it| {
+        [it.commits, it.aborts, it.conflicts, it.retries, it.lock_waits, it.deadlocks].map(Some)
+    });
+    table.row(rates.map(rate).into());
+    table.text()
+}
+
+pub(super) fn contended_keys(view: &View) -> String {
+    let mut table = Table::new(&["conflicts", "lock waits", "waited", "contended key"]);
+    for contended in &view.contended_keys {
+        table.row(vec![
+            contended.conflicts.to_string(),
+            contended.lock_waits.to_string(),
+            micros(Some(1e6 * contended.waited_seconds)),
+            known(contended.key.clone()),
+        ]);
     }
     table.text()
 }

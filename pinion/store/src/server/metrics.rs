@@ -4,6 +4,8 @@
 //! of a core have a label with its number. Format:
 //! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>.
 
+use pinion_capnp::admin::GcHolder;
+use pinion_console::text;
 use pinion_security::QuotaUse;
 use pinion_shard::{Measured, Sample, bucket_ends};
 use pinion_types::small_map::SmallMap;
@@ -101,6 +103,22 @@ pub(super) fn quota_text(quotas: &[QuotaUse]) -> String {
     text
 }
 
+/// The ages of the oldest holders of the safe point. Only the store that runs the coordinator has
+/// series of them.
+pub(super) fn gc_holder_text(holders: &[GcHolder]) -> String {
+    let name = format!("{PREFIX}gc_holder_age_seconds");
+    let help = "Age of the timestamp that a barrier or a user keeps, for the 8 oldest";
+    let mut lines = format!("# HELP {name} {help}\n# TYPE {name} gauge\n");
+    for GcHolder { kind, owner, age, .. } in holders {
+        // An owner is any text. Backslashes are doubled first, so that two owners stay different.
+        let owner = text::name(&owner.replace('\\', r"\\"));
+        let owner = owner.replace('\\', r"\\").replace('"', "\\\"");
+        let seconds = age.as_secs_f64();
+        let _ = writeln!(lines, "{name}{{kind=\"{kind}\",owner=\"{owner}\"}} {seconds}");
+    }
+    lines
+}
+
 /// The name, explanation and value of each counter of the CPU quota. Without a quota they are 0.
 fn throttling() -> [(&'static str, &'static str, String); 2] {
     static PERIODS: AtomicU64 = AtomicU64::new(0);
@@ -133,21 +151,39 @@ fn labels(core: Option<CoreId>, label: Option<(&str, &str)>) -> String {
 
 /// The lines of one histogram: each bucket counts those before it, too.
 fn histogram(name: &str, label: Option<(&str, &str)>, counts: &[u64], sum: Duration) -> String {
-    let label = label.map_or_default(|(name, value)| format!("{name}=\"{value}\""));
+    let braced = labels(None, label);
+    let label = label.map_or_default(|(name, value)| format!("{name}=\"{value}\","));
     let (mut text, mut total) = (String::new(), 0);
     let ends = bucket_ends().map(|end| end.as_secs_f64().to_string()).chain(["+Inf".to_owned()]);
     for (count, end) in counts.iter().zip(ends) {
         total += count;
-        let _ = writeln!(text, "{PREFIX}{name}_bucket{{{label},le=\"{end}\"}} {total}");
+        let _ = writeln!(text, "{PREFIX}{name}_bucket{{{label}le=\"{end}\"}} {total}");
     }
-    let _ = writeln!(text, "{PREFIX}{name}_sum{{{label}}} {}", sum.as_secs_f64());
-    let _ = writeln!(text, "{PREFIX}{name}_count{{{label}}} {total}");
+    let _ = writeln!(text, "{PREFIX}{name}_sum{braced} {}", sum.as_secs_f64());
+    let _ = writeln!(text, "{PREFIX}{name}_count{braced} {total}");
     text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_histogram_needs_no_label() {
+        let text = histogram("txn_seconds", None, &[2], Duration::from_secs(1));
+        let expected = "pinion_txn_seconds_bucket{le=\"0.000016384\"} 2\n\
+                        pinion_txn_seconds_sum 1\npinion_txn_seconds_count 2\n";
+        assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn an_owner_cannot_end_its_label_or_its_line() {
+        let mut holder = GcHolder::default();
+        holder.kind = "barrier".to_owned();
+        holder.owner = "a\"} 1\nb".to_owned();
+        let line = r#"pinion_gc_holder_age_seconds{kind="barrier",owner="a\"} 1\\x0ab"} 0"#;
+        assert_eq!(gc_holder_text(&[holder]).lines().last(), Some(line));
+    }
 
     #[test]
     fn times_of_all_cores_are_added_up_and_other_figures_are_not() {

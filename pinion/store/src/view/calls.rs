@@ -1,7 +1,7 @@
 //! Rates and percentiles, from the counters that `/metrics` has as `pinion_call_seconds`.
 
 use super::model::{Percentiles, float};
-use pinion_client::StoreLoad;
+use pinion_client::{CallTimes, StoreLoad};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -32,6 +32,26 @@ impl Calls {
         }
     }
 
+    /// Adds the calls between two readings of a histogram, which are `time` apart. Returns `None`
+    /// if a count has fallen.
+    pub(super) fn add_between(
+        &mut self,
+        [before, after]: [&CallTimes; 2],
+        bucket_ends: &[Duration],
+        time: Duration,
+    ) -> Option<()> {
+        let mut start = Duration::ZERO;
+        for (bucket, (before, after)) in before.buckets.iter().zip(&after.buckets).enumerate() {
+            let end = bucket_ends.get(bucket).copied().unwrap_or(start);
+            if let count @ 1.. = after.checked_sub(*before)? {
+                self.rate += float(count) / time.as_secs_f64();
+                *self.counts.entry((start, end)).or_default() += count;
+            }
+            start = end;
+        }
+        Some(())
+    }
+
     /// `None` without calls.
     pub(super) fn latency_us(&self) -> Option<Percentiles> {
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| self.quantile_us(quantile));
@@ -55,33 +75,30 @@ impl Calls {
 /// The calls of a store between two of its answers, without the cores that have stalled in either.
 /// `None` if the store has restarted.
 pub(super) fn between(earlier: &StoreLoad, later: &StoreLoad) -> Option<ByKind> {
-    let time = later.uptime.checked_sub(earlier.uptime).filter(|time| !time.is_zero())?;
+    let time = time_between(earlier, later)?;
     let cores = earlier.cores.iter().zip(&later.cores);
     let mut kinds = ByKind::new();
     for (before, after) in cores.flat_map(|(before, after)| before.calls.iter().zip(&after.calls)) {
         let calls = kinds.entry(after.call.clone()).or_default();
-        let mut start = Duration::ZERO;
-        for (bucket, (before, after)) in before.buckets.iter().zip(&after.buckets).enumerate() {
-            let end = later.bucket_ends.get(bucket).copied().unwrap_or(start);
-            if let count @ 1.. = after.checked_sub(*before)? {
-                calls.rate += float(count) / time.as_secs_f64();
-                *calls.counts.entry((start, end)).or_default() += count;
-            }
-            start = end;
-        }
+        calls.add_between([before, after], &later.bucket_ends, time)?;
     }
     Some(kinds)
 }
 
+/// The time between two answers of a store. `None` if it has restarted.
+pub(super) fn time_between(earlier: &StoreLoad, later: &StoreLoad) -> Option<Duration> {
+    later.uptime.checked_sub(earlier.uptime).filter(|time| !time.is_zero())
+}
+
 /// Whether calls of this kind only read.
 pub(super) fn is_read(kind: &str) -> bool {
-    matches!(kind, "raw_get" | "raw_scan" | "txn_read")
+    matches!(kind, "raw_get" | "raw_scan" | "txn_read" | "forwarded_txn_read")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pinion_client::{CallTimes, CoreLoad};
+    use pinion_client::CoreLoad;
 
     /// A core without buckets has stalled.
     fn answer(uptime_seconds: u64, cores: &[Option<[u64; 3]>]) -> StoreLoad {

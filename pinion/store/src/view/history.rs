@@ -2,7 +2,7 @@
 
 use super::calls::{ByKind, Calls, is_read};
 use super::heat::Column;
-use super::model::{Percentiles, Point};
+use super::model::{Percentiles, Point, Transactions};
 use pinion_runtime::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,6 +20,7 @@ pub(super) struct Sample {
     pub(super) began: Instant,
     pub(super) ended: Instant,
     pub(super) calls: ByKind,
+    pub(super) transactions: Option<Transactions>,
     pub(super) heat: Column,
 }
 
@@ -47,6 +48,7 @@ impl History {
                 reads: reads.rate,
                 writes: writes.rate,
                 latency_us: Calls::sum([&reads, &writes]).latency_us(),
+                transactions: sample.transactions,
             }
         };
         self.0.iter().map(point).collect()

@@ -122,6 +122,7 @@ fn store(
         replicas: regions.iter().filter(|region| region.peers.contains(&id.0)).count(),
         leads: regions.iter().filter(|region| region.store == Some(id.0)).count(),
         rate: None,
+        forwarded: None,
         cores: (0..record.addresses.len())
             .map(|core| Core { busy: round.busy(id, core) })
             .collect(),

@@ -28,6 +28,12 @@ pub struct View {
     pub latency_us: Option<Percentiles>,
     /// The calls by kind.
     pub kinds: Vec<Kind>,
+    /// The calls that stores have passed on to leaders since the previous view.
+    pub forwarded: Option<f64>,
+    /// The transactions since the previous view.
+    pub transactions: Option<Transactions>,
+    /// The keys with the most conflicts and lock waits, in that order.
+    pub contended_keys: Vec<ContendedKey>,
     /// The cluster's stores.
     pub stores: Vec<Store>,
     /// In order of their keys.
@@ -57,6 +63,39 @@ pub struct Percentiles {
     pub p99: f64,
     /// The 99.9th percentile.
     pub p999: f64,
+}
+
+/// The rates of transactions, on all stores that answer.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Transactions {
+    /// Commits.
+    pub commits: f64,
+    /// Tries that have failed.
+    pub aborts: f64,
+    /// Those of them that another transaction has made fail.
+    pub conflicts: f64,
+    /// Tries after a transaction's first.
+    pub retries: f64,
+    /// Requests that have met a lock.
+    pub lock_waits: f64,
+    /// Cycles of waiting transactions.
+    pub deadlocks: f64,
+    /// From the start of a transaction's first try to its commit, in microseconds.
+    pub latency_us: Option<Percentiles>,
+}
+
+/// A key at which transactions have met. The counts cover the last one or two minutes.
+#[derive(Debug, Default, Serialize)]
+pub struct ContendedKey {
+    /// The key, if keys are shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Requests that were refused because it had changed.
+    pub conflicts: u64,
+    /// Requests that have met its lock.
+    pub lock_waits: u64,
+    /// The time of their waits together.
+    pub waited_seconds: f64,
 }
 
 /// One kind of call, on all stores that answer.
@@ -93,6 +132,8 @@ pub struct Store {
     pub leads: usize,
     /// Calls a second.
     pub rate: Option<f64>,
+    /// Calls a second that it passes on to leaders.
+    pub forwarded: Option<f64>,
     /// Its cores, in order.
     pub cores: Vec<Core>,
 }
@@ -218,6 +259,8 @@ pub struct Point {
     pub writes: f64,
     /// The latency of the calls, in microseconds.
     pub latency_us: Option<Percentiles>,
+    /// The transactions of the interval.
+    pub transactions: Option<Transactions>,
 }
 
 /// A heat map of the load, by key range and time.

@@ -8,12 +8,14 @@ use super::layout;
 use super::model::{Kind, Region, Store, View};
 use super::round::Round;
 use super::survey::Survey;
+use super::transactions;
 use anyhow::{Result, ensure};
 use pinion_client::{Cluster, RegionInfo, StoreId, uncovered_ranges};
 use pinion_console::text;
 use pinion_runtime::{compiled_once, now, sleep};
 use pinion_types::cold_sort::ColdSort as _;
 use std::collections::BTreeMap;
+use std::ops::Add as _;
 use std::time::Duration;
 
 const VIEW_EVERY: Duration = Duration::from_secs(1);
@@ -58,11 +60,21 @@ impl Observer {
         view.rate = all.as_ref().map(|all| all.rate);
         view.latency_us = all.and_then(|all| all.latency_us());
         view.kinds = kinds(round, calls.as_ref());
+        let transactions = transactions::between(&previous, round, &mut view.stores);
+        view.transactions = transactions;
+        view.forwarded = view.stores.iter().filter_map(|store| store.forwarded).reduce(f64::add);
+        view.contended_keys = transactions::contended_keys(round, self.keys);
 
         let gaps = uncovered_ranges(&summary.regions);
         let rates = region_rates(&summary.regions, &view.regions, &gaps);
         let (began, ended) = (previous.asked, round.asked);
-        let sample = calls.map(|calls| Sample { began, ended, calls, heat: Column::of(&rates) });
+        let sample = calls.map(|calls| Sample {
+            began,
+            ended,
+            calls,
+            transactions,
+            heat: Column::of(&rates),
+        });
         history.advance(ended, sample);
         view.span_seconds = history.span_seconds(ended);
         view.timeline = history.timeline(ended);

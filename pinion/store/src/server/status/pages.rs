@@ -89,7 +89,10 @@ fn metrics_text(store: StoreId, cores: &Cores, gate: &Gate) -> String {
     samples.extend(security_samples(&SecurityState::of(gate)));
     let quotas = cores.reports().filter_map(|(_, report)| Some(report?.quotas.as_slice()));
     let quotas = quotas.max_by_key(|quotas| quotas.len()).unwrap_or_default();
-    metrics::text(store, &samples, of_cores) + &metrics::quota_text(quotas)
+    let holders = cores.reports().filter_map(|(_, report)| Some(report?.gc_holders.as_slice()));
+    let holders = holders.max_by_key(|holders| holders.len()).unwrap_or_default();
+    let text = metrics::text(store, &samples, of_cores);
+    text + &metrics::quota_text(quotas) + &metrics::gc_holder_text(holders)
 }
 
 /// A store without certificates has none.

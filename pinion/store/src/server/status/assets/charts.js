@@ -1,4 +1,4 @@
-// Calls a second and their latency over time.
+// The rates and latencies of calls and transactions over time.
 
 import { addTip, axisFont, byId, color, element, swatch } from "./elements.js";
 import * as format from "./format.js";
@@ -80,14 +80,22 @@ const rates = [
   ["reads", "blue", (point) => point.reads],
   ["writes and batches", "teal", (point) => point.writes],
 ];
-const latencies = [
-  ["p50", "blue", (point) => point.latency_us?.p50],
-  ["p99", "violet", (point) => point.latency_us?.p99],
-  ["p99.9", "orange", (point) => point.latency_us?.p999],
+const txnRates = [
+  ["commits", "teal", (point) => point.transactions?.commits],
+  ["conflicts", "orange", (point) => point.transactions?.conflicts],
 ];
+const latencies = (of) => [
+  ["p50", "blue", (point) => of(point)?.p50],
+  ["p99", "violet", (point) => of(point)?.p99],
+  ["p99.9", "orange", (point) => of(point)?.p999],
+];
+const asRates = { unit: format.brief, isLogarithmic: false };
+const asTimes = { unit: format.micros, isLogarithmic: true };
 const charts = [
-  new Chart("rates", rates, { unit: format.brief, isLogarithmic: false }),
-  new Chart("latencies", latencies, { unit: format.micros, isLogarithmic: true }),
+  new Chart("rates", rates, asRates),
+  new Chart("latencies", latencies((point) => point.latency_us), asTimes),
+  new Chart("txn-rates", txnRates, asRates),
+  new Chart("txn-latencies", latencies((point) => point.transactions?.latency_us), asTimes),
 ];
 
 export function drawCharts({ timeline }, ticks) {

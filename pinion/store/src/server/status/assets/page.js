@@ -5,7 +5,9 @@ import { byId, heatScale, refreshTip, setText } from "./elements.js";
 import * as format from "./format.js";
 import { drawHeat } from "./heat.js";
 import { drawStores } from "./stores.js";
-import { drawClients, drawHeadline, drawKinds, drawOperators, drawRegions } from "./tables.js";
+import {
+  drawClients, drawHeadline, drawKinds, drawOperators, drawRegions, drawTransactions,
+} from "./tables.js";
 
 const FETCH_EVERY_MS = 1000;
 const ANSWER_MAX_MS = 10000;
@@ -53,6 +55,7 @@ function draw() {
   const shade = heatScale(view.region_busy_max);
   const ticks = [3, 2, 1, 0].map((thirds) => (view.span_seconds * thirds) / 3);
   drawHeadline(view);
+  drawTransactions(view);
   drawRegions(wanted ? found : view.regions, view.shows_keys, shade);
   drawKinds(view);
   drawClients(view);

@@ -91,6 +91,7 @@ class Store {
     const tone = { up: "good", down: "bad" }[store.state] ?? "warning";
     const facts = [store.address];
     if (store.version) facts.push(`v${store.version}`, `up ${format.age(store.uptime_seconds)}`);
+    if (store.forwarded) facts.push(`forwards ${format.count(store.forwarded)} calls/s`);
     const share = `leads ${format.count(store.leads)} of ${format.count(store.replicas)}`;
     this.root.classList.toggle("down", store.state === "down");
     this.about.replaceChildren(

@@ -1,4 +1,4 @@
-// The headline figures, and the tables of regions, calls, clients and operators.
+// The headline figures, and the tables of transactions, regions, calls, clients and operators.
 
 import { byId, element, swatch, table } from "./elements.js";
 import * as format from "./format.js";
@@ -8,21 +8,53 @@ const CLIENTS_MAX = 8;
 
 const sum = (values) => values.reduce((total, value) => total + value, 0);
 
-export function drawHeadline({ rate, latency_us: latency, stores, regions, kinds }) {
+export function drawHeadline({ rate, forwarded, latency_us: latency, stores, regions }) {
   const cores = stores.flatMap((store) => store.cores);
   const busy = cores.map((core) => core.busy).filter((share) => share != null);
   const [most, mean] = busy.length ? [Math.max(...busy), sum(busy) / busy.length] : [];
   const up = stores.filter((store) => store.state !== "down").length;
   const total = (rows, field) => sum(rows.map((row) => row[field]));
   const figures = [
-    ["Calls a second", format.count(rate), `${format.brief(total(kinds, "total"))} in total`],
-    ["Median latency", format.micros(latency?.p50), "within the stores"],
+    ["Calls a second", format.count(rate), `${format.count(forwarded)} forwarded`],
+    ["Median latency", format.micros(latency?.p50), "of one call"],
     ["99th percentile", format.micros(latency?.p99), `p99.9 ${format.micros(latency?.p999)}`],
     ["Busiest core", format.percent(most), `mean ${format.percent(mean)}`],
     ["Regions", format.count(regions.length), format.bytes(total(regions, "bytes"))],
     ["Stores up", `${up} of ${stores.length}`, format.counted(cores.length, "core")],
   ];
-  byId("headline").replaceChildren(...figures.map(([name, value, note]) => {
+  drawFigures("headline", figures);
+}
+
+/** The card appears with the first transaction, and then stays. */
+export function drawTransactions({ transactions: rates, contended_keys: keys, shows_keys: shown }) {
+  if (rates?.commits || rates?.aborts || keys.length) byId("transactions").hidden = false;
+  const latency = rates?.latency_us;
+  const tries = rates?.commits + rates?.aborts;
+  const share = format.percent(tries ? rates.conflicts / tries : null);
+  drawFigures("txn-headline", [
+    ["Commits a second", format.count(rates?.commits), `${format.count(rates?.aborts)} aborts`],
+    ["Median transaction", format.micros(latency?.p50), "with all its tries"],
+    ["99th percentile", format.micros(latency?.p99), `p99.9 ${format.micros(latency?.p999)}`],
+    ["Conflicts a second", format.count(rates?.conflicts), `${share} of all tries`],
+    ["Retries a second", format.count(rates?.retries), "tries after the first"],
+    [
+      "Lock waits a second",
+      format.count(rates?.lock_waits),
+      `${format.count(rates?.deadlocks)} deadlocks`,
+    ],
+  ]);
+  const columns = [
+    ["key", (it) => it.key ?? "hidden", "text"],
+    ["conflicts", (it) => format.count(it.conflicts)],
+    ["lock waits", (it) => format.count(it.lock_waits)],
+    ["waited", (it) => format.micros(1e6 * it.waited_seconds)],
+  ];
+  byId("contended-note").textContent = shown ? "last minutes" : "see pinion cluster contention";
+  byId("contended").replaceChildren(table(columns, keys, "No key is contended."));
+}
+
+function drawFigures(id, figures) {
+  byId(id).replaceChildren(...figures.map(([name, value, note]) => {
     const figure = element("dd", "", element("b", "", value), element("small", "", note));
     return element("div", "", element("dt", "", name), figure);
   }));
