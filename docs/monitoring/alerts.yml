@@ -231,6 +231,65 @@ groups:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} calls a second as busy"
           description: >-
             More calls arrive than the store can do. Clients come back later by themselves.
+      - alert: PinionTransactionsConflict
+        expr: >-
+          (sum by (job) (rate(pinion_txn_aborts_total{cause=~".*_conflict|deadlock"}[5m])) > 1)
+          > 0.5 * sum by (job) (rate(pinion_txn_commits_total[5m]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "transactions lose {{ $value | humanize }} tries a second to conflicts"
+          description: >-
+            That is more than one for every two commits. `pinion cluster contention` names the
+            keys, and docs/transactions.md says what helps on busy keys.
+      - alert: PinionSlowTransactions
+        expr: >-
+          histogram_quantile(0.9, sum by (job, le) (rate(pinion_txn_seconds_bucket[5m]))) > 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "one transaction in ten takes more than a second"
+          description: >-
+            The time includes retries, lock waits and the program's own work. `pinion top` shows
+            the first two.
+      - alert: PinionGarbageCollectionHeld
+        expr: >-
+          max by (job, kind, owner) (pinion_gc_holder_age_seconds)
+          > on (job) group_left max by (job) (pinion_gc_retention_seconds) + 6 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            the {{ $labels.kind }} of {{ $labels.owner }} has held garbage collection for
+            {{ $value | humanizeDuration }}
+          description: >-
+            Old versions fill the disks meanwhile. `pinion txn safe-point` lists the holders, and
+            its option `--release` removes a barrier.
+      - alert: PinionGarbageCollectionStuck
+        expr: >-
+          max by (job) (pinion_gc_safe_point_age_seconds) > 3600 + max by (job)
+          ({__name__=~"pinion_gc_retention_seconds|pinion_gc_holder_age_seconds"})
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the GC safe point is {{ $value | humanizeDuration }} old, and nobody holds it"
+          description: >-
+            It waits until every region has resolved its old locks. Look for a region without a
+            leader in `pinion cluster status`, and at `pinion txn locks`.
+      - alert: PinionBackupOld
+        expr: max by (job) (pinion_backup_age_seconds) > 2 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the last complete backup is {{ $value | humanizeDuration }} old"
+          description: >-
+            Look at the output of the job that runs `pinion backup create`. A cluster that has
+            never had a backup does not raise this alert.
       - alert: PinionCertificateExpires
         expr: min by (instance) (pinion_certificate_expiry_seconds) < 30 * 86400
         for: 5m

@@ -352,3 +352,84 @@ tests:
         exp_samples:
           - labels: '{alertname="PinionStoreBehind", instance="a", job="pinion"}'
             value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_txn_aborts_total{job="pinion", instance="a", cause="write_conflict"}
+        values: 0+6000x20
+      - series: pinion_txn_commits_total{job="pinion", instance="a"}
+        values: 0+6000x20
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="PinionTransactionsConflict", job="pinion"}'
+            value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_txn_seconds_bucket{job="pinion", instance="a", le="1"}
+        values: 0+50x20
+      - series: pinion_txn_seconds_bucket{job="pinion", instance="a", le="2"}
+        values: 0+100x20
+      - series: pinion_txn_seconds_bucket{job="pinion", instance="a", le="+Inf"}
+        values: 0+100x20
+      - series: pinion_txn_aborts_total{job="pinion", instance="a", cause="condition"}
+        values: 0+6000x20
+      - series: pinion_txn_commits_total{job="pinion", instance="a"}
+        values: 0+100x20
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="PinionSlowTransactions", job="pinion"}'
+            value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_gc_retention_seconds{job="pinion", instance="a"}
+        values: 600x30
+      - series: pinion_gc_holder_age_seconds{job="pinion", instance="a", kind="barrier", owner="dump"}
+        values: 21200+60x30
+      - series: pinion_gc_safe_point_age_seconds{job="pinion", instance="a"}
+        values: 21200+60x30
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 21m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 22m
+        exp_samples:
+          - labels: '{alertname="PinionGarbageCollectionHeld", job="pinion"}'
+            value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_gc_retention_seconds{job="pinion", instance="a"}
+        values: 600x30
+      - series: pinion_gc_safe_point_age_seconds{job="pinion", instance="a"}
+        values: 4100+60x30
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 16m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 17m
+        exp_samples:
+          - labels: '{alertname="PinionGarbageCollectionStuck", job="pinion"}'
+            value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_backup_age_seconds{job="pinion", instance="a"}
+        values: 172700+60x10
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 6m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - labels: '{alertname="PinionBackupOld", job="pinion"}'
+            value: 1

@@ -23,6 +23,12 @@ A store serves these metrics at `/metrics`. [Monitoring](monitoring.md) explains
 """
 # The values of these labels depend on the store, so the page leaves them out.
 VARYING_LABELS = {"backend", "core", "store", "version"}
+# These gauges have no series without a quota or a holder, so the page has to know their labels.
+LABELS_WITHOUT_SERIES = {
+    "pinion_quota_size_bytes": "`quota`",
+    "pinion_quota_used_bytes": "`quota`",
+    "pinion_gc_holder_age_seconds": "`kind` (barrier, snapshot), `owner`",
+}
 
 
 def label_cell(family, label):
@@ -33,9 +39,8 @@ def label_cell(family, label):
 
 
 def row(family):
-    # Without a quota, the gauges of quotas have no series.
-    if family.name.startswith("pinion_quota_"):
-        return f"| `{family.name}` | {family.type} | `quota` | {family.documentation} |\n"
+    if labels := LABELS_WITHOUT_SERIES.get(family.name):
+        return f"| `{family.name}` | {family.type} | {labels} | {family.documentation} |\n"
     first = family.samples[0]
     # The parser removes `_total` from the name of a counter's family.
     name = first.name if family.type == "counter" else family.name
