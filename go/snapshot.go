@@ -19,8 +19,8 @@ const getKeysMax = 256
 type Timestamp uint64
 
 // A Snapshot reads transactional keys as they were at one timestamp, which its first read takes.
-// It holds nothing at the store, and works until the retention has passed. It is safe for
-// concurrent use.
+// It works until the retention has passed, or longer if it is from [Client.HoldSnapshot]. It is
+// safe for concurrent use.
 type Snapshot struct {
 	client  *Client
 	options *options
@@ -28,6 +28,7 @@ type Snapshot struct {
 	at      atomic.Uint64
 	// The cluster of the timestamp. It is set before the timestamp.
 	cluster atomic.Pointer[cluster]
+	hold    atomic.Pointer[hold]
 }
 
 // Snapshot returns a snapshot. It takes [AtTimestamp] or [WithAgeMax], and [WithReplicas].

@@ -3,7 +3,7 @@
 `Client` blocks, and `AsyncClient` has the same methods for asyncio.
 """
 
-from ._blocking import Client, Election, Lease, Lock, Transaction, Watch
+from ._blocking import Client, Election, Lease, Lock, Snapshot, Transaction, Watch
 from ._client import AsyncClient
 from ._errors import (
     BatchError,
@@ -55,6 +55,8 @@ from ._leases.lease_calls import LeaseInfo
 from ._leases.lock import AsyncLock
 from ._transport.connection import SCHEMA_DIR
 from ._txn.name import TransactionName
+from ._txn.reader import AsyncReader, Reader
+from ._txn.snapshot import AsyncSnapshot
 from ._txn.transaction import AsyncTransaction
 from ._txn.versions import Versioned
 
@@ -69,6 +71,8 @@ __all__ = [
     "AsyncElection",
     "AsyncLease",
     "AsyncLock",
+    "AsyncReader",
+    "AsyncSnapshot",
     "AsyncTransaction",
     "AsyncWatch",
     "Batch",
@@ -105,6 +109,8 @@ __all__ = [
     "PermissionDeniedError",
     "PinionError",
     "Put",
+    "Reader",
+    "Snapshot",
     "StoreError",
     "TimedOutError",
     "TlsError",

@@ -15,6 +15,7 @@ from ._leases.lock import TTL_SECONDS, AsyncLock
 from ._runtime.thread import run_blocking
 from ._transport.credentials import Folder
 from ._txn.functions import call_blocking
+from ._txn.snapshot import AsyncSnapshot
 from ._txn.transaction import AsyncTransaction
 
 if TYPE_CHECKING:
@@ -99,6 +100,31 @@ class Transaction:
     name = _blocking(AsyncTransaction.name)
     commit = _blocking(AsyncTransaction.commit)
     rollback = _plain(AsyncTransaction.rollback)
+
+
+class Snapshot:
+    """The blocking form of `AsyncSnapshot`, from `Client.snapshot` or `Client.hold_snapshot`."""
+
+    def __init__(self, inner: AsyncSnapshot) -> None:
+        self._inner = inner
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _finish(self._inner.__aexit__())
+
+    @property
+    def timestamp(self) -> int:
+        """The snapshot's timestamp."""
+        return self._inner.timestamp
+
+    get = _blocking(AsyncSnapshot.get)
+    batch_get = _blocking(AsyncSnapshot.batch_get)
+    get_versioned = _blocking(AsyncSnapshot.get_versioned)
+    scan = _iterating(AsyncSnapshot.scan)
+    scan_versioned = _iterating(AsyncSnapshot.scan_versioned)
+    release = _blocking(AsyncSnapshot.release)
 
 
 class Watch:
@@ -275,6 +301,27 @@ class Client:
             raise TypeError(f"expected an iterable of pairs, not {type(pairs).__name__}")
         items = pairs.items() if isinstance(pairs, Mapping) else pairs
         return _finish(self._inner.bulk_load(iter(items), ttl=ttl, timeout=timeout))
+
+    def snapshot(
+        self,
+        *,
+        at: int | None = None,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> Snapshot:
+        """Returns a snapshot. See `AsyncClient.snapshot`."""
+        taken = self._inner.snapshot(
+            at=at, age_max=age_max, from_replicas=from_replicas, timeout=timeout
+        )
+        return Snapshot(_finish(taken))
+
+    def hold_snapshot(
+        self, *, at: int | None = None, from_replicas: bool = False, timeout: float | None = None
+    ) -> Snapshot:
+        """Returns a snapshot that outlasts the retention. See `AsyncClient.hold_snapshot`."""
+        held = self._inner.hold_snapshot(at=at, from_replicas=from_replicas, timeout=timeout)
+        return Snapshot(_finish(held))
 
     def hold_lease(self, ttl: float, *, timeout: float | None = None) -> Lease:
         """Grants a lease, and keeps it alive in the background. Dropping the result revokes it."""

@@ -63,8 +63,10 @@ from ._runtime.thread import Runner, call_soon, run_async
 from ._transport.credentials import Credentials, Folder
 from ._txn.first_try import FirstTry
 from ._txn.functions import call_async
+from ._txn.holds import Hold
 from ._txn.name import TransactionName
 from ._txn.session import Session
+from ._txn.snapshot import AsyncSnapshot
 from ._txn.snapshots import timestamp_ago, to_snapshot
 from ._txn.transaction import AsyncTransaction
 from ._txn.versions import Versioned, to_versioned, to_versioned_pairs
@@ -108,8 +110,8 @@ class AsyncClient:
     `kind` is "failover", "move", "cluster_changed", "lease_lost" or "undetermined". Its `address`
     names the new store, or is None.
 
-    Transactions, `atomic_write`, leases, locks and the methods with `txn` in their names use
-    transactional keys, and the other methods raw keys. These are different keys, even if their
+    Transactions, snapshots, `atomic_write`, leases, locks and the methods with `txn` in their names
+    use transactional keys, and the other methods raw keys. These are different keys, even if their
     bytes are equal.
     """
 
@@ -456,6 +458,40 @@ class AsyncClient:
             return answer
 
         return read_page
+
+    async def snapshot(
+        self,
+        *,
+        at: int | None = None,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncSnapshot:
+        """Returns a snapshot, as `txn_get` chooses it. `timeout` also applies to each of its reads.
+
+        It can be read until it is older than the retention.
+        """
+        choice = to_snapshot(at, age_max, from_replicas)
+        request = {"keys": [], **choice}
+        answer = await self._call("txn", "get", request, Effect.READ, self._end(timeout))
+        choice.update(readTs=cluster_of(answer).note_issued(answer["readTs"]), ageMaxMs=0)
+        return AsyncSnapshot(self, choice, timeout)
+
+    async def hold_snapshot(
+        self, *, at: int | None = None, from_replicas: bool = False, timeout: float | None = None
+    ) -> AsyncSnapshot:
+        """Like `snapshot`, but the result stays readable beyond the retention, for a long scan.
+
+        The client renews the hold until the snapshot is released or dropped, or its block ends. If
+        the program dies, the hold ends within a minute. It also ends when the snapshot is an hour
+        old, unless the cluster's setting `hold_max` is higher. Reads then raise `TooOldError`.
+        """
+        choice = to_snapshot(at, None, from_replicas)
+        deadline = self._deadline(timeout)
+        held = Hold(self._stores, at)
+        await self._run(held.take(deadline), deadline)
+        choice["readTs"] = held.read_ts
+        return AsyncSnapshot(self, choice, timeout, held)
 
     async def timestamp(self, *, ago: float = 0, timeout: float | None = None) -> int:
         """Returns the timestamp of the transactional keys as they are, or were `ago` seconds ago.

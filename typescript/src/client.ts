@@ -20,6 +20,7 @@ import { deleteTransactional } from "./range-deletion";
 import { checkResults, checkUnconditional, type Operation } from "./raw";
 import { plans as raw, runBatch } from "./raw";
 import { Renewals } from "./renewals";
+import { holdSnapshot, type Snapshot, takeSnapshot } from "./snapshot";
 import { type SnapshotOptions, toSnapshot, plans as txn, type VersionedValue } from "./snapshots";
 import { transact, type Transaction, type TransactionOptions } from "./transaction";
 import { call } from "./transport/call";
@@ -82,7 +83,7 @@ export interface MixedBatchOptions extends PutOptions {
  * A client of a cluster. It connects at its first call, and keeps the process alive only while a
  * call is pending.
  *
- * Transactions, `atomicWrite`, leases, locks and the methods that begin with `txn` use
+ * Transactions, snapshots, `atomicWrite`, leases, locks and the methods that begin with `txn` use
  * transactional keys, and the other methods raw keys. These are different keys, even if their bytes
  * are equal.
  */
@@ -300,6 +301,23 @@ export class Client {
   begin(options: TransactionOptions = {}): ExplicitTransaction {
     checkOptions("begin", options);
     return new ExplicitTransaction(this.#context, options);
+  }
+
+  /** Returns a snapshot, which can be read until it is older than the retention. */
+  async snapshot(options: SnapshotOptions = {}): Promise<Snapshot> {
+    checkOptions("snapshot", options);
+    return takeSnapshot(this.#context, options);
+  }
+
+  /**
+   * Returns a snapshot that stays readable beyond the retention, for a long scan. The client renews
+   * the hold until the snapshot is released or the client is closed. If the program dies, the hold
+   * ends within a minute. It also ends when the snapshot is an hour old, unless the cluster's
+   * setting `hold_max` is higher. Reads then fail with the kind "tooOld".
+   */
+  async holdSnapshot(options: Omit<SnapshotOptions, "ageMaxMs"> = {}): Promise<Snapshot> {
+    checkOptions("holdSnapshot", options);
+    return holdSnapshot(this.#context, options);
   }
 
   /** Returns the timestamp of the transactional keys as they are now, for `at` and `after`. */

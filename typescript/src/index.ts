@@ -14,6 +14,7 @@ export type { Lock, LockOptions } from "./locks/lock";
 export type { Notice } from "./notices";
 export type { Pair, Range, ScanOptions, VersionedPair } from "./range";
 export type { Operation } from "./raw";
+export type { Reader, Snapshot } from "./snapshot";
 export type { SnapshotOptions, VersionedValue } from "./snapshots";
 export type { Transaction, TransactionOptions } from "./transaction";
 export * as tuple from "./tuple";

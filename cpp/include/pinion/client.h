@@ -10,6 +10,7 @@
 #include "internal/sources.h"
 #include "internal/tries.h"
 #include "internal/txn_watch.h"
+#include "snapshot.h"
 #include "transaction.h"
 #include "types.h"
 #include "usage.h"
@@ -18,13 +19,14 @@
 namespace pinion {
 
 // A client connects at its first call, and belongs to the thread of its event loop. Its copies
-// share the connection, which closes when the last copy, scan, watch or transaction has gone.
+// share the connection, which closes when the last copy, snapshot, scan, watch or transaction has
+// gone.
 //
 // Calls run concurrently while the thread waits for any promise. A failed call's exception carries
 // an `Error`, which `errorOf` returns. Dropping a promise cancels its call; a write that was
 // already sent may still take effect.
 //
-// `transact` and the calls that begin with `snapshot` or `txn` use transactional keys, and the
+// `transact` and the calls with `snapshot` or `txn` in their names use transactional keys, and the
 // other calls raw keys. These are different keys, even if their bytes are equal.
 class Client {
  public:
@@ -90,6 +92,30 @@ class Client {
     return internal::readSnapshot<Versioned>(*dispatcher, deadline(), std::move(keys));
   }
 
+  // Takes a snapshot of now, or of the timestamp `at`. It can be read until it is older than the
+  // retention.
+  [[nodiscard]] kj::Promise<Snapshot> takeSnapshot(std::optional<Timestamp> at = {}) const {
+    auto taken = kj::evalNow([&] {
+      return internal::takeSnapshot(*dispatcher, deadline(), toReadPoint(at));
+    });
+    return taken.then([dispatcher = dispatcher, timeout = timeout](internal::ReadPoint point) {
+      return Snapshot(dispatcher, timeout, point);
+    });
+  }
+
+  // Like `takeSnapshot`, but the result stays readable beyond the retention, for a long scan. The
+  // client renews the hold while the thread waits for any promise; without renewals it ends within
+  // a minute. It also ends when the snapshot is an hour old, unless the cluster's setting
+  // `hold_max` is higher. Reads then fail with the code "tooOld".
+  [[nodiscard]] kj::Promise<Snapshot> holdSnapshot(std::optional<Timestamp> at = {}) const {
+    return kj::evalNow([&] {
+      auto hold = std::make_shared<internal::Hold>(dispatcher, toReadPoint(at));
+      return hold->take(deadline()).then([dispatcher = dispatcher, timeout = timeout, hold] {
+        return Snapshot(dispatcher, timeout, hold->point(), hold);
+      });
+    });
+  }
+
   // Reads a range of transactional keys page by page. The first page takes the snapshot of all.
   TxnScan txnScan(Range range, ScanOptions options = {}) const {
     using Source = internal::SnapshotScanSource;
@@ -144,6 +170,12 @@ class Client {
       internal::fail(ErrorKind::INVALID_ARGUMENT, name + " must be at least a millisecond");
     }
     return std::min(time, internal::TIMEOUT_MAX);
+  }
+
+  internal::ReadPoint toReadPoint(std::optional<Timestamp> at) const {
+    if (!at) return {};
+    if (*at == 0) internal::fail(ErrorKind::INVALID_ARGUMENT, "0 is not a timestamp");
+    return {*at, dispatcher->generation()};
   }
 
   internal::Deadline deadline() const { return internal::Deadline(timeout); }

@@ -33,7 +33,7 @@ struct Source {
 }  // namespace internal
 
 class Client;
-class Transaction;
+class Reader;
 
 template <typename Item>
 class Cursor {
@@ -56,7 +56,7 @@ class Cursor {
 
  private:
   friend class Client;
-  friend class Transaction;
+  friend class Reader;
 
   explicit Cursor(std::shared_ptr<Source> source) : source(std::move(source)) {}
 

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "internal/txn_scans.h"
+#include "reader.h"
 
 namespace pinion {
 
@@ -12,32 +13,22 @@ class Tries;
 // The first read takes the snapshot, and reads see the transaction's own changes. The reference is
 // valid until the promise of the transaction's function has ended. A try does not commit if a read
 // has failed, was dropped, or is still pending then.
-class Transaction {
+//
+// A scan shows the changes that the transaction has made before the call of `scan`. Those may make
+// a page longer than `pagePairsMax`.
+class Transaction final : public Reader {
  public:
   Transaction(const Transaction&) = delete;
   Transaction& operator=(const Transaction&) = delete;
-  ~Transaction() { reads->hasTryEnded = true; }
+  ~Transaction() override { reads->hasTryEnded = true; }
 
-  [[nodiscard]] kj::Promise<Value> get(const std::string& key) {
-    return getMany({key}).then([](Values values) { return std::move(values.front()); });
-  }
-
-  // Reads up to 256 keys in one round trip, and returns their values in the same order.
-  [[nodiscard]] kj::Promise<Values> getMany(std::vector<std::string> keys) {
+  [[nodiscard]] kj::Promise<Values> getMany(std::vector<std::string> keys) override {
     return read<Value>(std::move(keys));
   }
 
-  // Like `getMany`, and also returns the version of each key.
-  [[nodiscard]] kj::Promise<std::vector<Versioned>> getVersioned(std::vector<std::string> keys) {
+  [[nodiscard]] kj::Promise<std::vector<Versioned>> getVersioned(
+      std::vector<std::string> keys) override {
     return read<Versioned>(std::move(keys));
-  }
-
-  // Reads a range page by page, with the changes that the transaction has made before this call.
-  // Those may make a page longer than `pagePairsMax`.
-  TxnScan scan(Range range, ScanOptions options = {}) {
-    using Source = internal::TransactionScanSource;
-    internal::PageQuery query{std::move(range), options};
-    return TxnScan(std::make_shared<Source>(session, reads, std::move(query), changes, scans));
   }
 
   // The client keeps changes until the commit. They throw once the commit has begun.
@@ -57,6 +48,13 @@ class Transaction {
   friend class internal::Tries;
 
   explicit Transaction(std::shared_ptr<internal::Session> session) : session(std::move(session)) {}
+
+  std::shared_ptr<internal::Source<VersionedPair>> beginScan(Range range,
+                                                             ScanOptions options) override {
+    using Source = internal::TransactionScanSource;
+    internal::PageQuery query{std::move(range), options};
+    return std::make_shared<Source>(session, reads, std::move(query), changes, scans);
+  }
 
   std::optional<Bytes>& entryToChange(std::string key) {
     reads->checkOpen();

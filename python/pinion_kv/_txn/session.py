@@ -39,7 +39,7 @@ from .reservation import Reservation
 
 # The store's limits for a transaction's life and for one `get`.
 _TIMEOUT_MS_MAX = 600_000
-_GET_KEYS_MAX = 256
+GET_KEYS_MAX = 256
 # A `write` ends with the mutation that reaches one of these.
 _WRITE_MUTATIONS_MAX = 1024
 _WRITE_BYTES_MAX = 512 * 1024
@@ -131,8 +131,8 @@ class Session:
         results: list[Struct] = []
         locked = keys if method == "lock" or self.is_pessimistic else []
         with await self._acquire([{"key": key} for key in locked]):
-            for first in range(0, len(keys), _GET_KEYS_MAX):
-                answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
+            for first in range(0, len(keys), GET_KEYS_MAX):
+                answer = await self.read(method, {"keys": keys[first : first + GET_KEYS_MAX]})
                 results += answer["results"]
         return results
 

@@ -47,6 +47,11 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   kj::Promise<void> sleepUntil(kj::TimePoint time) { return timer.atTime(time); }
 
+  // Lets a call go on until it ends or the client is destroyed, and ignores its error.
+  void detach(kj::Promise<void> call) {
+    tasks.add(call.catch_([](kj::Exception&& /*ignored*/) {}));
+  }
+
   const Notices& notices() const { return notifier; }
 
   // The generation of the client's cluster, for `checkGeneration`.

@@ -138,8 +138,11 @@ inline Failure failureOf(pinion_txn::Error::Reader refusal, Effect effect) {
     case Refusal::LOCK_NOT_FOUND:
     case Refusal::NOT_A_NUMBER:
     case Refusal::OUT_OF_BOUNDS:
-    case Refusal::TOO_OLD:
       return {error(refusal.getRetryable() ? ErrorKind::UNAVAILABLE : ErrorKind::FAILED)};
+    case Refusal::TOO_OLD: {
+      ErrorKind kind = refusal.getRetryable() ? ErrorKind::UNAVAILABLE : ErrorKind::FAILED;
+      return {{kind, toString(refusal.getMessage()), "tooOld"}};
+    }
     default:
       return unanswered(error(ErrorKind::FAILED), effect);
   }

@@ -48,21 +48,6 @@ inline Timestamp readCommit(pinion_txn::CommitAnswer::Reader answer) {
   return answer.getCommittedTs();
 }
 
-template <typename Item>
-kj::Promise<std::vector<Item>> readSnapshot(Dispatcher& dispatcher, Deadline deadline, Keys keys) {
-  Plan plan{TrafficClass::READS, Effect::READ, deadline, bytesOf(keys)};
-  auto read = [count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
-    return toItems<Item>(answer, count);
-  };
-  auto send = [keys = kj::mv(keys)](Connection& to, const Plan& plan) {
-    auto request = to.txn().getRequest(plan.sizeHint());
-    request.initHeader().setTimeoutMs(plan.timeoutMs());
-    setKeys(request.initKeys(keys.size()), keys);
-    return request.send().dropPipeline();
-  };
-  return dispatcher.call<std::vector<Item>>(kj::mv(plan), kj::mv(send), read);
-}
-
 // Returns the commit's timestamp. The code `ROLLED_BACK` says that there will never be one.
 inline kj::Promise<Timestamp> askOutcome(Dispatcher& dispatcher, kj::Duration timeout,
                                          uint64_t startTs, std::string key, uint64_t generation) {

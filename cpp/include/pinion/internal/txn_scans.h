@@ -2,17 +2,26 @@
 #pragma once
 
 #include "../cursor.h"
+#include "hold.h"
 #include "open_scans.h"
 #include "reads.h"
 #include "session.h"
 
 namespace pinion::internal {
 
-// The first page takes the snapshot. The later ones name it, so any store serves them.
+// The first page takes the snapshot, unless one is given. The later ones name it, so any store
+// serves them.
 class SnapshotScanSource final : public Source<VersionedPair> {
  public:
-  SnapshotScanSource(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, PageQuery query)
-      : dispatcher(kj::mv(dispatcher)), timeout(timeout), query(kj::mv(query)) {}
+  SnapshotScanSource(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, PageQuery query,
+                     ReadPoint point = {}, std::shared_ptr<Hold> hold = {})
+      : dispatcher(kj::mv(dispatcher)),
+        timeout(timeout),
+        query(kj::mv(query)),
+        readTs(point.readTs),
+        hold(kj::mv(hold)) {
+    origin.fixAt(point.generation);
+  }
 
   kj::Promise<void> fetch() override {
     return kj::evalNow([this] { return readPage(); });
@@ -45,7 +54,9 @@ class SnapshotScanSource final : public Source<VersionedPair> {
   std::shared_ptr<Dispatcher> dispatcher;
   kj::Duration timeout;
   PageQuery query;
-  Timestamp readTs = 0;
+  Timestamp readTs;
+  // A scan may outlive its `Snapshot`.
+  std::shared_ptr<Hold> hold;
   Origin origin;
 };
 
