@@ -80,23 +80,37 @@ struct OpenScan {
   std::deque<pinion::VersionedPair> pairs{};
 };
 
-// The steps of one try of `transact`.
+// The steps of `read`, or of one try of `transact`.
 struct Steps {
-  pinion::Transaction& txn;
+  pinion::Reader& reader;
+  // It is null for a snapshot.
+  pinion::Transaction* transaction;
   kj::Timer& timer;
-  const Words& words;
   std::string found{};
   std::vector<OpenScan> scans{};
 
-  Result runFrom(size_t at) {
-    if (at == words.size()) return found;
-    auto ran = run(words[at], words[at + 1], words[at + 2]);
-    return ran.then([this, at] { return runFrom(at + 3); });
+  Result runFrom(const Words& words, size_t at) {
+    if (at == words.size()) return std::exchange(found, {});
+    auto ran = run(words[at], toBytes(words[at + 1]), words[at + 2]);
+    return ran.then([this, &words, at] { return runFrom(words, at + 3); });
   }
 
-  kj::Promise<void> run(const std::string& step, const std::string& keyWord,
+  kj::Promise<void> run(const std::string& step, const std::string& key,
                         const std::string& argument) {
-    std::string key = toBytes(keyWord);
+    if (step == "get") {
+      return reader.get(key).then([this](const pinion::Value& value) { found += toWord(value); });
+    }
+    if (step == "scan") {
+      pinion::ScanOptions options{argument == "reverse", argument == "keys"};
+      scans.push_back({reader.scan(pinion::Range::prefix(key), options)});
+      return kj::READY_NOW;
+    }
+    if (step == "take") return take(std::stoul(argument), 0, " - -");
+    return runInTransaction(*transaction, step, key, argument);
+  }
+
+  kj::Promise<void> runInTransaction(pinion::Transaction& txn, const std::string& step,
+                                     const std::string& key, const std::string& argument) {
     if (step == "sleep") return timer.afterDelay(toTime(argument));
     if (step == "fail") {
       return kj::Exception(kj::Exception::Type::FAILED, __FILE__, __LINE__, kj::str(ABANDONED));
@@ -116,23 +130,13 @@ struct Steps {
       }
       return kj::READY_NOW;
     }
-    if (step == "scan") {
-      pinion::ScanOptions options{argument == "reverse", argument == "keys"};
-      scans.push_back({txn.scan(pinion::Range::prefix(key), options)});
-      return kj::READY_NOW;
-    }
     if (step == "drop") {
       auto dropped = txn.get(key);
       return kj::READY_NOW;
     }
-    if (step == "take") return take(std::stoul(argument), 0, " - -");
-    KJ_REQUIRE(step == "get" || step == "increase", "unknown step");
-    return txn.get(key).then([this, key, &step, &argument](const pinion::Value& value) {
-      if (step == "get") {
-        found += toWord(value);
-      } else {
-        txn.put(key, std::to_string(std::stoll(value.value_or("0")) + std::stoll(argument)));
-      }
+    KJ_REQUIRE(step == "increase", "unknown step");
+    return txn.get(key).then([&txn, key, &argument](const pinion::Value& value) {
+      txn.put(key, std::to_string(std::stoll(value.value_or("0")) + std::stoll(argument)));
     });
   }
 
@@ -212,6 +216,9 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     }
     if (request == "scan") return readAll(client->scan({toBytes(words[1]), toBytes(words[2])}), "");
     if (request == "transact") return transact(words);
+    if (request == "snapshot") return takeSnapshot(words[1] == "held");
+    if (request == "read") return snapshotSteps->runFrom(words, 1);
+    if (request == "release") return done(snapshot->release());
     if (request == "watch") return beginWatch(words);
     if (request == "next") return nextEvents();
     if (request == "watches") return beginWatches(words);
@@ -223,6 +230,8 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
   }
 
   Result connect(const Words& words) {
+    snapshotSteps.reset();
+    snapshot.reset();
     watch.reset();
     txnWatch.reset();
     watches.clear();
@@ -312,10 +321,18 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
 
   Result transact(const Words& words) {
     return client->transact([this, &words](pinion::Transaction& txn) {
-      auto steps = kj::heap<Steps>(Steps{txn, io.getTimer(), words});
-      auto ran = steps->runFrom(1);
+      auto steps = kj::heap<Steps>(Steps{txn, &txn, io.getTimer()});
+      auto ran = steps->runFrom(words, 1);
       return ran.attach(kj::mv(steps));
     });
+  }
+
+  Result takeSnapshot(bool isHeld) {
+    auto taken = isHeld ? client->holdSnapshot() : client->takeSnapshot();
+    return done(taken.then([this](const pinion::Snapshot& it) {
+      snapshot = it;
+      snapshotSteps.emplace(Steps{*snapshot, nullptr, io.getTimer()});
+    }));
   }
 
   Result beginWatches(const Words& words) {
@@ -373,6 +390,8 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
   std::map<pinion::Notice::Kind, size_t> notices;
   std::optional<pinion::Client> client;
   std::vector<pinion::Client> others;
+  std::optional<pinion::Snapshot> snapshot;
+  std::optional<Steps> snapshotSteps;
   std::optional<pinion::Watch> watch;
   std::optional<pinion::TxnWatch> txnWatch;
   std::vector<pinion::Watch> watches;

@@ -14,6 +14,7 @@ import (
 
 type adapter struct {
 	client   atomic.Pointer[pinion.Client]
+	snapshot atomic.Pointer[openSnapshot]
 	watcher  atomic.Pointer[pinion.Watcher]
 	lease    atomic.Pointer[pinion.Lease]
 	lock     atomic.Pointer[pinion.Lock]
@@ -47,6 +48,8 @@ func (a *adapter) serve(ctx context.Context, request string, args []string) ([]s
 		return recode(args[0], toBytes(args[1]))
 	case "transact":
 		return a.transact(ctx, args)
+	case "snapshot", "read", "release":
+		return a.useSnapshot(ctx, request, args)
 	case "flood":
 		return a.flood(ctx, must(strconv.Atoi(args[0])), args[1], args[2:]), nil
 	case "watches":
@@ -182,29 +185,12 @@ func (a *adapter) transact(ctx context.Context, steps []string) (words []string,
 	return words, err
 }
 
-// A scanStack has the open scans of a transaction, with the latest one last.
-type scanStack []*pinion.Iterator
-
-func (s *scanStack) take(count int) ([]string, error) {
-	scan := (*s)[len(*s)-1]
-	var key, value []byte
-	taken := 0
-	for ; taken < count && scan.Next(); taken++ {
-		key, value = []byte(scan.Key()), scan.Value()
-	}
-	if taken < count {
-		*s = (*s)[:len(*s)-1]
-	}
-	return toWords([]byte(strconv.Itoa(taken)), key, value), scan.Err()
-}
-
 func (a *adapter) step(
 	ctx context.Context, tx *pinion.Txn, scans *scanStack, step, key, arg string,
 ) ([]string, error) {
 	switch step {
-	case "get":
-		value, err := tx.Get(key)
-		return toWords(value), err
+	case "get", "scan", "take":
+		return readStep(tx, scans, step, key, arg)
 	case "put":
 		tx.Put(key, toBytes(arg))
 	case "delete":
@@ -213,13 +199,6 @@ func (a *adapter) step(
 		for number := 0; number < must(strconv.Atoi(arg)); number++ {
 			tx.Put(fmt.Sprintf("%s%05d", key, number), []byte("v"))
 		}
-	case "scan":
-		options := map[string][]pinion.Option{
-			"reverse": {pinion.WithReverse()}, "keys": {pinion.WithKeysOnly()},
-		}
-		*scans = append(*scans, tx.Scan(pinion.Prefix(key), options[arg]...))
-	case "take":
-		return scans.take(must(strconv.Atoi(arg)))
 	case "insert":
 		tx.Put(key, toBytes(arg), pinion.IfAbsent())
 	case "attach":

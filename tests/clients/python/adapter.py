@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import functools
 import json
 import logging
 import sys
@@ -70,6 +71,31 @@ async def take(scans, count):
     return [b"%d" % taken, *last]
 
 
+async def read_step(reader, scans, verb, key, argument):
+    """Takes one of the steps that snapshots and transactions have in common."""
+    if verb == "get":
+        return [await reader.get(data(key))]
+    if verb == "take":
+        return await take(scans, int(argument))
+    options = {"reverse": argument == "reverse", "keys_only": argument == "keys"}
+    scans.append(reader.scan(prefix=data(key), **options))
+    return []
+
+
+class BlockingSnapshot:
+    """Makes the calls of a `kv.Snapshot` on another thread."""
+
+    def __init__(self, snapshot):
+        self.get = functools.partial(asyncio.to_thread, snapshot.get)
+        self.release = functools.partial(asyncio.to_thread, snapshot.release)
+        self._scan = snapshot.scan
+
+    async def scan(self, **options):
+        pairs = self._scan(**options)
+        while pair := await asyncio.to_thread(next, pairs, None):
+            yield pair
+
+
 class Notices(logging.Handler):
     def __init__(self):
         super().__init__()
@@ -85,6 +111,8 @@ class Adapter:
     def __init__(self):
         self.tasks = {}
         self._client = self._watch = self._lease = self._lock = None
+        self._blocking = self._snapshot = None
+        self._scans = []
         self._watches = []
         self._others = []
         self._addresses = []
@@ -111,6 +139,7 @@ class Adapter:
             "follow_replaced_cluster": "follow" in named,
         }
         self._client = kv.AsyncClient(addresses, **self._options)
+        self._blocking = kv.Client(addresses, **self._options) if "blocking" in named else None
 
     async def others(self, count):
         for number in range(int(count)):
@@ -184,13 +213,8 @@ class Adapter:
         async def run(transaction):
             read, scans = [], []
             for verb, key, argument in zip(steps[::3], steps[1::3], steps[2::3]):
-                if verb == "get":
-                    read.append(await transaction.get(data(key)))
-                elif verb == "scan":
-                    options = {"reverse": argument == "reverse", "keys_only": argument == "keys"}
-                    scans.append(transaction.scan(prefix=data(key), **options))
-                elif verb == "take":
-                    read += await take(scans, int(argument))
+                if verb in ("get", "scan", "take"):
+                    read += await read_step(transaction, scans, verb, key, argument)
                 else:
                     await self._step(transaction, verb, data(key), argument)
             return read
@@ -220,6 +244,24 @@ class Adapter:
             await asyncio.sleep(seconds(argument))
         else:
             raise AbandonedError
+
+    async def snapshot(self, kind):
+        client = self._blocking or self._client
+        begin = client.hold_snapshot if kind == "held" else client.snapshot
+        if self._blocking:
+            self._snapshot = BlockingSnapshot(await asyncio.to_thread(begin))
+        else:
+            self._snapshot = await begin()
+        self._scans = []
+
+    async def read(self, *steps):
+        read = []
+        for step in zip(steps[::3], steps[1::3], steps[2::3]):
+            read += await read_step(self._snapshot, self._scans, *step)
+        return words(read)
+
+    async def release(self):
+        await self._snapshot.release()
 
     async def watch(self, keys, start, end):
         begin = self._client.watch if keys == "raw" else self._client.txn_watch

@@ -9,6 +9,7 @@ import { recode, structNames } from "./codec.mjs";
 
 type Word = Buffer | string | number | boolean | null;
 type Request = (words: string[], signal: AbortSignal) => Promise<Word[] | void> | Word[] | void;
+type Scans = AsyncGenerator<kv.Pair, void>[];
 
 class Abandoned extends Error {}
 
@@ -35,6 +36,8 @@ let client: kv.Client;
 let watch: kv.Watch | undefined;
 let lease: kv.Lease;
 let lock: kv.Lock;
+let snapshot: kv.Snapshot;
+let snapshotScans: Scans = [];
 let settings: { addresses: string[]; options: kv.ClientOptions };
 let others: kv.Client[] = [];
 let crowd: kv.Watch[] = [];
@@ -95,6 +98,18 @@ const requests: Record<string, Request> = {
   "scan-limit": ([start, end, limit]) => scan(start, end, Number(limit)),
   transact: (words, signal) =>
     client.transact((transaction) => runSteps(transaction, groups(words, 3)), { signal }),
+  async snapshot([kind]) {
+    snapshot = await (kind === "held" ? client.holdSnapshot() : client.snapshot());
+    snapshotScans = [];
+  },
+  async read(words) {
+    const values: Word[] = [];
+    for (const step of groups(words, 3)) {
+      values.push(...(await read(snapshot, snapshotScans, step)));
+    }
+    return values;
+  },
+  release: () => snapshot.release(),
   async watch([keys, start, end]) {
     watch?.close();
     const range = { start: bytes(start), end: bytes(end) };
@@ -170,7 +185,7 @@ function nest(key: Buffer, levels: number): Promise<void> {
   });
 }
 
-async function take(scans: AsyncGenerator<kv.Pair, void>[], count: number): Promise<Word[]> {
+async function take(scans: Scans, count: number): Promise<Word[]> {
   let last: kv.Pair | undefined;
   let taken = 0;
   for (; taken < count; taken++) {
@@ -182,13 +197,23 @@ async function take(scans: AsyncGenerator<kv.Pair, void>[], count: number): Prom
   return [Buffer.from(String(taken)), last?.key ?? null, last?.value ?? null];
 }
 
+/** Takes one of the steps that snapshots and transactions have in common. */
+async function read(reader: kv.Reader, scans: Scans, words: string[]): Promise<Word[]> {
+  const [step, key, argument] = words;
+  if (step === "get") return [await reader.get(bytes(key))];
+  if (step === "take") return take(scans, Number(argument));
+  const options = { reverse: argument === "reverse", keysOnly: argument === "keys" };
+  scans.push(reader.scan({ prefix: bytes(key) }, options));
+  return [];
+}
+
 async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise<Word[]> {
   const values: Word[] = [];
-  const scans: AsyncGenerator<kv.Pair, void>[] = [];
+  const scans: Scans = [];
   for (const [step, word, argument] of steps) {
     const key = bytes(word);
-    if (step === "get") {
-      values.push(await transaction.get(key));
+    if (["get", "scan", "take"].includes(step)) {
+      values.push(...(await read(transaction, scans, [step, word, argument])));
     } else if (step === "put") {
       transaction.put(key, bytes(argument));
     } else if (step === "delete") {
@@ -200,11 +225,6 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
       for (let number = 0; number < Number(argument); number++) {
         transaction.put(Buffer.concat([key, Buffer.from(String(number).padStart(5, "0"))]), "v");
       }
-    } else if (step === "scan") {
-      const options = { reverse: argument === "reverse", keysOnly: argument === "keys" };
-      scans.push(transaction.scan({ prefix: key }, options));
-    } else if (step === "take") {
-      values.push(...(await take(scans, Number(argument))));
     } else if (step === "insert") {
       transaction.put(key, bytes(argument), { if: "absent" });
     } else if (step === "attach") {
