@@ -60,7 +60,8 @@ export class Hold {
   /** Returns the milliseconds until the next renewal. */
   private async send(deadline: Deadline, release: boolean): Promise<number> {
     const request = { id: this.id, readTs: this.readTs, release };
-    const held = await new Question(this.dispatcher, HOLD, request).ask(deadline.bind(this.cluster));
+    const question = new Question(this.dispatcher, HOLD, request);
+    const held = await question.ask(deadline.bind(this.cluster));
     this.readTs = held.readTs;
     this.cluster = deadline.cluster;
     return held.renewAfterMs;

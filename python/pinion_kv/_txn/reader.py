@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from .._kv.operations import Data
 from .versions import Versioned
@@ -81,3 +81,13 @@ class Reader(Protocol):
         keys_only: bool = False,
     ) -> Iterator[tuple[bytes, bytes, int]]:
         """Like `scan`, and yields each key with its value and its version."""
+
+
+if TYPE_CHECKING:
+    from .._blocking import Snapshot, Transaction
+    from .snapshot import AsyncSnapshot
+    from .transaction import AsyncTransaction
+
+    # The type checker verifies that these classes have all the reads.
+    _ASYNC_READERS: list[type[AsyncReader]] = [AsyncSnapshot, AsyncTransaction]
+    _READERS: list[type[Reader]] = [Snapshot, Transaction]
