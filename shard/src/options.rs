@@ -11,8 +11,8 @@ pub struct ShardLimits {
     /// Calls in progress, by number and by bytes.
     pub admission: AdmissionLimits,
     /// Bytes that the locks of the core's regions take in memory; above them, new locks are
-    /// refused. Default an eighth of the core's memory. Too small: large transactions cannot
-    /// commit. Too large: the store takes more memory than it was given.
+    /// refused. Default [`Self::locks_budget`]. Too small: large transactions cannot commit. Too
+    /// large: the store takes more memory than it was given.
     pub locks_bytes_max: usize,
     /// Entries that a region's log keeps below its applied index before it is compacted. Default
     /// 16384. Too small: compaction runs often. Too large: memory for the log's index. Counterpart:
@@ -60,9 +60,27 @@ pub struct ShardLimits {
 
 impl ShardLimits {
     /// The most that a store sets `locks_bytes_max` to.
-    pub const LOCKS_BYTES_MAX: usize = 64 << 20;
+    const LOCKS_BYTES_MAX: usize = 256 << 20;
+    /// A budget with which a transaction locks 200,000 short keys, the most that it may change.
+    const MANY_LOCKS_BYTES: usize = 64 << 20;
+    /// Bytes of a transaction that a store runs, unless its messages are smaller.
+    const SERVER_TXN_BYTES_MAX: usize = 16 << 20;
     /// The default of `scan_entries_max`.
     pub const SCAN_ENTRIES_MAX: u64 = 2_000_000;
+
+    /// The `locks_bytes_max` of a core with so much memory, and with this limit on messages.
+    pub fn locks_budget(core_bytes: usize, message_bytes_max: usize) -> usize {
+        // The locks of a transaction that a store runs take up to 2.13 times its size, and one
+        // transaction gets three quarters of the budget.
+        let least = 3 * Self::server_txn_bytes_max(message_bytes_max);
+        let for_many_keys = (core_bytes / 2).min(Self::MANY_LOCKS_BYTES);
+        (core_bytes / 4).max(for_many_keys).clamp(least, Self::LOCKS_BYTES_MAX)
+    }
+
+    /// The size limit of a transaction that a store runs.
+    pub(crate) fn server_txn_bytes_max(message_bytes_max: usize) -> usize {
+        Self::SERVER_TXN_BYTES_MAX.min(message_bytes_max)
+    }
 
     /// How often garbage of transactional keys is looked for: often enough that it stays for little
     /// longer than the retention.

@@ -135,7 +135,13 @@ impl Key {
         self.caller_key_inline().to_vec()
     }
 
-    /// The same without an allocation, unless the key is long.
+    /// Bytes of the caller's key.
+    #[inline]
+    pub fn caller_len(&self) -> usize {
+        memcomparable::decoded_len(self.stored().get(1..).unwrap_or_default())
+    }
+
+    /// The caller's key without an allocation, unless it is long.
     pub fn caller_key_inline(&self) -> impl Deref<Target = [u8]> + use<> {
         let encoded = Zone::Transactional.caller_key(self.stored()).unwrap_or_default();
         let mut key = SmallVec::<u8, 64>::with_capacity(encoded.len());

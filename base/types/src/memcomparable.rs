@@ -42,6 +42,13 @@ pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
+/// Bytes of the string that was encoded. It does not check the encoding.
+#[inline]
+pub fn decoded_len(encoded: &[u8]) -> usize {
+    let filling = encoded.last().map_or(0, |marker| usize::from(FULL - marker));
+    (encoded.len() / (GROUP_LEN + 1) * GROUP_LEN).saturating_sub(filling)
+}
+
 /// The bytes of the encoded string that `bytes` begins with, as far as it is not cut off.
 pub fn decode_start(bytes: &[u8]) -> Vec<u8> {
     let mut decoded = Vec::new();

@@ -312,7 +312,7 @@ fn a_transaction_with_too_many_locks_is_refused_and_others_go_on() {
 
 #[test]
 fn transactions_with_locks_do_not_wait_for_each_others_space() {
-    with_client_of(ShardLimits { locks_bytes_max: 1 << 20, ..limits() }, async |_, client| {
+    with_client_of(ShardLimits { locks_bytes_max: 2 << 20, ..limits() }, async |_, client| {
         let keys = |first: u32| (first..first + 500).map(|it| format!("{it:0200}")).collect();
         let (one, other): (Vec<_>, Vec<_>) = (keys(0), keys(500));
         let owner = begin(client).await;

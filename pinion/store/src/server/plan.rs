@@ -157,7 +157,7 @@ pub(super) fn shard(config: &Config) -> ShardLimits {
     let limits = &config.limits;
     ShardLimits {
         admission: admission(config, message_bytes_max(config)),
-        locks_bytes_max: (part_of_core(config) / 8).min(ShardLimits::LOCKS_BYTES_MAX),
+        locks_bytes_max: ShardLimits::locks_budget(part_of_core(config), message_bytes_max(config)),
         log_entries_max: config.raft.log_entries_max,
         log_bytes_max: config.raft.log_size_max.0,
         scan_bytes_max: limits.scan_bytes_max.bytes(),

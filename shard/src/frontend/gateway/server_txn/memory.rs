@@ -2,6 +2,7 @@
 
 use super::caller::TxnCaller;
 use super::large::{MemoryQueue, SMALL_BYTES_MAX};
+use crate::options::ShardLimits;
 use pinion_capnp::txn::{LeasedEdit, ScanKeys};
 use pinion_capnp_server::AnswerPermit;
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
@@ -12,9 +13,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes of one transaction at most, and of all transactions of a connection.
-const BYTES_MAX: usize = 16 << 20;
-/// While large transactions wait, small ones may pass that bound by one part in so many.
+/// While large transactions wait, small ones may pass the bound by one part in so many.
 const PASSING_PART: usize = 16;
 /// Bytes that a key, a change or a range takes besides its own.
 const ENTRY_BYTES: usize = 128;
@@ -23,6 +22,7 @@ pub(super) const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::fr
 /// The bytes of all transactions of a connection.
 pub(super) struct SessionMemory {
     bytes: Cell<usize>,
+    /// The bound of one transaction, and of all together.
     bytes_max: usize,
     pub(super) queue: MemoryQueue,
 }
@@ -39,7 +39,7 @@ impl SessionMemory {
     pub(super) fn new(message_bytes_max: usize) -> Self {
         Self {
             bytes: Cell::new(0),
-            bytes_max: BYTES_MAX.min(message_bytes_max),
+            bytes_max: ShardLimits::server_txn_bytes_max(message_bytes_max),
             queue: MemoryQueue::default(),
         }
     }
@@ -131,7 +131,7 @@ pub(super) fn replaced_by(mutation: &Mutation, written: Option<usize>) -> usize 
 }
 
 pub(super) fn of_key(key: &Key) -> usize {
-    key.stored().len() + ENTRY_BYTES
+    key.caller_len() + ENTRY_BYTES
 }
 
 pub(super) fn of_keys(keys: &[Key]) -> usize {
@@ -162,5 +162,5 @@ pub(super) fn of_edit(LeasedEdit { edit, lease }: &LeasedEdit) -> usize {
     let compared = if let Some(Condition::Equals(value)) = condition { value.len() } else { 0 };
     // A put with a lease also has a member.
     let copies = if lease.is_some() { 2 } else { 1 };
-    copies * (key.stored().len() + ENTRY_BYTES) + operand + compared
+    copies * of_key(key) + operand + compared
 }

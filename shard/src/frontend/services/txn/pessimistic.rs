@@ -157,9 +157,10 @@ async fn acquire<'a>(
     None
 }
 
-/// Pessimistic locks get half as much memory as prewritten ones.
+/// Pessimistic locks get a quarter as much memory as prewritten ones.
 fn check_lock_budget(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
-    let (budget, roster) = (core.limits().locks_bytes_max / 2, core.regions().roster());
+    let budget = core.limits().locks_bytes_max / 4;
+    let roster = core.regions().roster();
     let wanted: usize = lock.keys.iter().map(LockQueues::bytes_of_key).sum();
     if roster.lock_queues_bytes() + wanted <= share_of(budget) {
         return Ok(());
