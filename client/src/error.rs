@@ -133,6 +133,10 @@ pub enum Error {
          await every read, lock and change"
     )]
     StepDropped,
+    /// The transaction has outlasted the retention, and has committed nothing. It may run again.
+    /// The timestamp is the oldest that is still served.
+    #[error("the transaction is too old: {}", TxnRefusal::TooOld(*.0))]
+    TxnTooOld(Timestamp),
 }
 
 /// A batch of which some operations have failed.
@@ -158,17 +162,18 @@ impl Error {
     }
 
     /// Whether nothing was committed, and the same transaction may succeed if it is run again from
-    /// its beginning. This is for errors of a transaction under way; what a snapshot or a question
-    /// for an outcome is refused says nothing about a transaction.
+    /// its beginning. A snapshot, a watch or a question for an outcome that is too old is not
+    /// retryable, because its timestamp does not come back.
     pub fn is_retryable(&self) -> bool {
-        let Self::Txn(refusal) = self else { return matches!(self, Self::Deadlock(_)) };
+        let Self::Txn(refusal) = self else {
+            return matches!(self, Self::Deadlock(_) | Self::TxnTooOld(_));
+        };
         matches!(
             refusal,
             TxnRefusal::Locked(_)
                 | TxnRefusal::Conflict { .. }
                 | TxnRefusal::RolledBack
                 | TxnRefusal::RefreshFailed(_)
-                | TxnRefusal::TooOld(_)
         ) || self.limit_pause().is_some()
     }
 
@@ -226,6 +231,15 @@ impl Error {
         match refusal {
             TxnRefusal::Store(refusal) => Self::Refused(refusal),
             refusal => Self::Txn(refusal),
+        }
+    }
+
+    /// The same error from a step of a transaction, whose next try would have a new snapshot.
+    pub(crate) fn in_transaction(self) -> Self {
+        if let Self::Txn(TxnRefusal::TooOld(oldest)) = self {
+            Self::TxnTooOld(oldest)
+        } else {
+            self
         }
     }
 

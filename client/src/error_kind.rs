@@ -18,7 +18,7 @@ pub enum ErrorKind {
     Unavailable,
     /// Another transaction was in the way, or the transaction was rolled back. Run it again.
     Conflict,
-    /// The snapshot is older than the retention. Take a new one.
+    /// The snapshot is older than the retention. Take a new one, or run the transaction again.
     TooOld,
     /// The condition on a key does not hold.
     ConditionFailed,
@@ -105,6 +105,7 @@ impl Error {
             Self::LockHeld(_) => ErrorKind::LockHeld,
             Self::Batch(batch) => batch.cause.kind(),
             Self::StepDropped => ErrorKind::Cancelled,
+            Self::TxnTooOld(_) => ErrorKind::TooOld,
         }
     }
 

@@ -120,13 +120,14 @@ fn the_kind_of_an_error_agrees_with_what_a_caller_may_do() {
     let others = [
         Error::Deadlock(Deadlock { key: key(), cycle: Vec::new() }),
         Error::TxnUndetermined { start_ts: ts, primary: key() },
+        Error::TxnTooOld(ts),
         Error::Panicked(String::new()),
         Error::TimedOut { after: Duration::ZERO, last: Refusal::Undetermined.into() },
     ];
     for error in of_transactions.map(Error::Txn).into_iter().chain(of_writes).chain(others) {
         let kind = error.kind();
         assert_eq!(kind == ErrorKind::Undetermined, error.is_undetermined(), "{error}");
-        let is_retryable = matches!(kind, ErrorKind::Conflict | ErrorKind::TooOld);
+        let is_retryable = kind == ErrorKind::Conflict || error == Error::TxnTooOld(ts);
         assert_eq!(is_retryable, error.is_retryable(), "{error}");
     }
 }

@@ -235,7 +235,9 @@ async fn change(
 
 /// Whether nothing was put, and a later try with the same lease may succeed.
 fn keeps_lease(error: &Error) -> bool {
-    error.is_retryable() || matches!(error, Error::TimedOut { .. } | Error::Unreachable { .. })
+    error.is_retryable()
+        || error.kind() == crate::ErrorKind::TooOld
+        || matches!(error, Error::TimedOut { .. } | Error::Unreachable { .. })
 }
 
 /// Whether a later try with a new lease may succeed.

@@ -146,7 +146,7 @@ impl<'a> Committer<'a> {
                 send_heartbeats(self.cluster, self.transaction, primary, self.may_have_locks);
             let Either::Left((committed, _)) =
                 select(pin!(self.run(mutations, first)), pin!(heartbeats)).await;
-            committed
+            committed.map_err(Error::in_transaction)
         })
     }
 
@@ -527,9 +527,13 @@ pub(super) fn refused_key(refusal: &TxnRefusal) -> Option<Key> {
     }
 }
 
-/// The key with the smallest value: its lock is the one that is read and renewed.
+/// The key with the smallest value: its lock is the one that is read and renewed. Every lock has a
+/// copy of it, so among many keys its own length counts too.
 pub(super) fn primary_of(mutations: &[Mutation]) -> &Key {
-    let smallest = mutations.iter().min_by_key(|there| super::value_len(&there.change));
+    let are_many = mutations.len() > KEYS_AT_ONCE_MAX;
+    let key_len = |key: &Key| if are_many { key.caller_len() } else { 0 };
+    let smallest =
+        mutations.iter().min_by_key(|it| key_len(&it.key) + super::value_len(&it.change));
     &smallest.expect("there are changes").key
 }
 

@@ -202,6 +202,7 @@ impl Transaction {
     /// Like [`Self::lock`], without the values.
     pub async fn wait_for_locks(&self, keys: Vec<Key>) -> Result<(), Error> {
         if let Err(error) = self.lock_and_move(keys.clone()).await {
+            let error = error.in_transaction();
             self.locking.end(&error);
             // The next try would otherwise ask for these keys out of order again.
             self.footprint.borrow_mut().awaited.extend(keys);
@@ -288,7 +289,7 @@ pub(super) fn unasked(locked: Result<(), Error>) -> Result<(), Error> {
         Error::Deadlock(Deadlock { key, cycle }) => {
             Error::Txn(TxnRefusal::Locked(marker(&Key::new(&key), cycle.get(1).copied())))
         }
-        other => other,
+        other => other.in_transaction(),
     })
 }
 

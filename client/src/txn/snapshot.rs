@@ -80,12 +80,13 @@ impl Cluster {
         Snapshot::new(self.clone(), read_ts, &options)
     }
 
-    /// Finishes a read that batches have handed back.
+    /// Finishes a transaction's read that batches have handed back.
     pub(crate) async fn finish_read(&self, read: Read, failures: Failures) -> Result<Read, Error> {
         let Read { timeout, lock_wait, .. } = read;
         let options = TxnOptions { timeout, lock_wait, ..TxnOptions::default() };
         let mut snapshot = Snapshot::new(self.clone(), read.at, &options);
         snapshot.deadline = read.deadline;
+        snapshot.beginning = Beginning::Transaction;
         let mut retry = snapshot.retry();
         retry.deadline = read.ends_at.unwrap_or(retry.deadline);
         if failures.0.is_empty() && pinion_runtime::now() >= retry.deadline {
@@ -434,7 +435,11 @@ impl Snapshot {
         refusal: TxnRefusal,
         retry: &mut Retry,
     ) -> Result<(), Error> {
-        let TxnRefusal::Locked(lock) = refusal else { return Err(Error::from_txn(refusal)) };
+        let TxnRefusal::Locked(lock) = refusal else {
+            let error = Error::from_txn(refusal);
+            let is_step = matches!(self.beginning, Beginning::Transaction);
+            return Err(if is_step { error.in_transaction() } else { error });
+        };
         let fate = self.cluster.get_past(&lock, Some(self.read_ts()), retry).await?;
         self.known.borrow_mut().add(lock.start_ts, fate);
         match fate {

@@ -184,7 +184,7 @@ impl ServerTxn {
             answers.unwrap_or((Vec::new(), Err(ClientError::TimedOut(retry.timeout))));
         // The step does not know why a write was denied.
         let denied = writes.into_iter().find(|it| matches!(it, Err(ClientError::Denied(_))));
-        outcome(denied.unwrap_or(answer), is_commit)
+        outcome(denied.unwrap_or(answer), is_commit).map_err(Error::in_transaction)
     }
 
     fn start_heartbeats(&self) {

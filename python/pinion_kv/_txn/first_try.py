@@ -17,7 +17,7 @@ from .._calls.drivers import Driver, Drivers, LoopDriver
 from .._calls.retry import GET_SECONDS_MAX, Effect, store_too_old
 from .._calls.stores import Stores
 from .._cluster.identity import cluster_of
-from .._errors import PinionError, TimedOutError, UndeterminedError
+from .._errors import PinionError, TimedOutError, TooOldError, UndeterminedError
 from .._rpc.wire import Struct
 from .._runtime.thread import Runner
 from .name import TransactionName
@@ -179,6 +179,10 @@ class FirstTry:
             if error.kind != "timedOut" or self._session.deadline.is_near():
                 raise
             return None
+        except TooOldError as error:
+            # The store does not know that the snapshot is a transaction's, which may run again.
+            error.retryable = True
+            raise
         if not (answer and reservation.accept(keys, answer)):
             return None
         results: list[Struct] = answer["results"]

@@ -93,7 +93,8 @@ where
         let get = may_start.then(|| call.txn_get(&self.limits.request)).flatten();
         let Some((get, rule)) = get.zip(Rule::of(method)) else { return false };
         let guard = self.admission.guard();
-        let start = |()| server_txn::start(&*host, guard, (question, ResultsKind::Get), get);
+        let results = ResultsKind::SnapshotGet;
+        let start = |()| server_txn::start(&*host, guard, (question, results), get);
         match guard.admit(question, method).and_then(start) {
             Ok(task) => self.start(question, bytes, rule, task),
             Err(answer) => {

@@ -54,6 +54,7 @@ fn is_cut_off(error: &Error) -> bool {
 pub(crate) fn of_server_txn(error: Error) -> Failure {
     match error {
         Error::Txn(refusal) => refusal.into(),
+        Error::TxnTooOld(oldest) => TxnRefusal::TooOld(oldest).into(),
         Error::Compute(error) => Failure::Compute(error),
         Error::Deadlock(deadlock) => Failure::Deadlock(deadlock),
         Error::Lease(error) => Failure::Lease(error),

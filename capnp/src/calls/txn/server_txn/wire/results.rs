@@ -17,7 +17,7 @@ use crate::generated::txn_capnp::{
 };
 use crate::interface::{MESSAGE_WORDS, Message};
 use capnp::any_pointer::{Builder, Reader};
-use pinion_types::{Refusal, Timestamp};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 
 /// In other interfaces, `timedOut` leaves the outcome of a write unknown.
 const TIMED_OUT: &str = "the time is over, and nothing was committed";
@@ -28,6 +28,9 @@ const TIMED_OUT: &str = "the time is over, and nothing was committed";
 pub enum ResultsKind {
     Get,
     Scan,
+    /// The same structs, for a read that is no step of a transaction.
+    SnapshotGet,
+    SnapshotScan,
     Done,
     Commit,
     DeleteRange,
@@ -42,8 +45,10 @@ impl ResultsKind {
     #[inline]
     pub fn of(method: (u64, u16)) -> Option<Self> {
         match method {
-            (TXN, TXN_GET) | (TRANSACTION, GET | LOCK) => Some(Self::Get),
-            (TXN, TXN_SCAN | LEASED_KEYS) | (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
+            (TRANSACTION, GET | LOCK) => Some(Self::Get),
+            (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
+            (TXN, TXN_GET) => Some(Self::SnapshotGet),
+            (TXN, TXN_SCAN | LEASED_KEYS) => Some(Self::SnapshotScan),
             (TRANSACTION, WRITE | ROLLBACK | RESTART | BEGIN_SCAN | END_SCAN) => Some(Self::Done),
             (TXN, DELETE_RANGE) => Some(Self::DeleteRange),
             (TXN, ATOMIC_WRITE | TXN_COMMIT) | (TRANSACTION, COMMIT) => Some(Self::Commit),
@@ -67,7 +72,10 @@ impl ResultsKind {
                 let mut error = self.init_error(results);
                 // The failure of these calls does not say that nothing was committed.
                 let is_of_transaction = !matches!(self, Self::Outcome | Self::Lease | Self::Hold);
-                error.set_retryable(is_of_transaction && is_retryable(refusal));
+                // A new transaction gets a new snapshot, but a repeated read would name the same.
+                let is_gone = matches!(self, Self::SnapshotGet | Self::SnapshotScan)
+                    && matches!(refusal, Failure::Refused(TxnRefusal::TooOld(_)));
+                error.set_retryable(is_of_transaction && !is_gone && is_retryable(refusal));
                 if is_of_transaction && *refusal == Refusal::TimedOut.into() {
                     error.set_message(TIMED_OUT);
                     let mut error = error.init_store();
@@ -85,8 +93,12 @@ impl ResultsKind {
     /// Begins the error of such results.
     pub fn init_error(self, results: Builder<'_>) -> error::Builder<'_> {
         match self {
-            Self::Get => results.init_as::<get_answer::Builder<'_>>().init_error(),
-            Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),
+            Self::Get | Self::SnapshotGet => {
+                results.init_as::<get_answer::Builder<'_>>().init_error()
+            }
+            Self::Scan | Self::SnapshotScan => {
+                results.init_as::<scan_answer::Builder<'_>>().init_error()
+            }
             Self::Done => results.init_as::<done_answer::Builder<'_>>().init_error(),
             Self::Reserve => results.init_as::<reserve_answer::Builder<'_>>().init_error(),
             Self::Hold => results.init_as::<hold_answer::Builder<'_>>().init_error(),
@@ -103,7 +115,7 @@ impl ResultsKind {
             return Ok(Err(read_failure(error)?));
         }
         let reply = match self {
-            Self::Get => {
+            Self::Get | Self::SnapshotGet => {
                 let results: get_answer::Reader<'_> = results.get_as()?;
                 let read_ts = Timestamp(results.get_read_ts());
                 let read = Vec::<Found>::read(results)?.map(|found| Reply::Found(found, read_ts));
@@ -114,7 +126,7 @@ impl ResultsKind {
                     }
                 }
             }
-            Self::Scan => {
+            Self::Scan | Self::SnapshotScan => {
                 let results: scan_answer::Reader<'_> = results.get_as()?;
                 let read_ts = Timestamp(results.get_read_ts());
                 TxnPage::read(results)?.map(|page| Reply::Page(page, read_ts))
@@ -151,8 +163,8 @@ impl ResultsKind {
             };
         }
         Ok(match self {
-            Self::Get => error_of!(get_answer),
-            Self::Scan => error_of!(scan_answer),
+            Self::Get | Self::SnapshotGet => error_of!(get_answer),
+            Self::Scan | Self::SnapshotScan => error_of!(scan_answer),
             Self::Done => error_of!(done_answer),
             Self::Commit | Self::Outcome => error_of!(commit_answer),
             Self::Reserve => error_of!(reserve_answer),
