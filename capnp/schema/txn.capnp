@@ -1039,7 +1039,7 @@ struct LeaseRequest {
     # Ends a lease and deletes its keys. The answer describes it as it was before.
 
     describe @4 :UInt64;
-    # A lease with its keys.
+    # A lease with up to 1,024 of its keys. If it has more, the call needs `keysFrom`.
 
     listAfter @5 :UInt64;
     # The caller's next leases after this id, 4,096 at most, without their keys.
@@ -1057,6 +1057,13 @@ struct LeaseRequest {
   line @8 :LineRequest;
   # Stands in the line for a lock. Leave the union unset. The answer has the leases of `waiting`.
   # It has none if the store has too many lines: then act as the first.
+
+  keysFrom @9 :Data;
+  # For `describe`: where the page of keys begins. The first page begins at one zero byte.
+
+  allowLarge @10 :Bool;
+  # Only for `TxnKv.lease`, with the union unset: lets leases have more than 1,024 keys. The answer
+  # has one ended lease if the cluster has adopted that format, and none if a store is too old.
 }
 
 struct LineRequest {
@@ -1106,6 +1113,9 @@ struct Lease {
       # The user who has asked for it; empty for an administrator.
 
       keys @6 :List(Data);
+
+      resumeKey @8 :Data;
+      # The `keysFrom` of the next page. Null after the last.
 
       first @7 :Bool;
       # It is first in the `line` of the request.

@@ -2954,15 +2954,17 @@ func (x *TxnLineRequest) Decode(s wire.Struct) {
 }
 
 type TxnLeaseRequest struct {
-	Which     uint16
-	Header    *TxnHeader
-	KeepAlive []uint64
-	Grant     uint32
-	Revoke    uint64
-	Describe  uint64
-	ListAfter uint64
-	User      wire.Text
-	Line      *TxnLineRequest
+	Which      uint16
+	Header     *TxnHeader
+	KeepAlive  []uint64
+	Grant      uint32
+	Revoke     uint64
+	Describe   uint64
+	ListAfter  uint64
+	User       wire.Text
+	Line       *TxnLineRequest
+	KeysFrom   []byte
+	AllowLarge bool
 }
 
 const (
@@ -2975,7 +2977,7 @@ const (
 )
 
 func (x *TxnLeaseRequest) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 2, 4))
+	x.fill(b, b.Struct(pointer, 2, 5))
 }
 
 func (x *TxnLeaseRequest) fill(b *wire.Builder, at int) {
@@ -2986,6 +2988,8 @@ func (x *TxnLeaseRequest) fill(b *wire.Builder, at int) {
 	if x.Line != nil {
 		x.Line.Encode(b, at+40)
 	}
+	b.Data(at+48, x.KeysFrom)
+	b.Bool(at, 16, x.AllowLarge)
 	b.Uint16(at, x.Which)
 	switch x.Which {
 	case TxnLeaseRequestIsKeepAlive:
@@ -3012,6 +3016,8 @@ func (x *TxnLeaseRequest) Decode(s wire.Struct) {
 		x.Line = new(TxnLineRequest)
 		x.Line.Decode(s.Struct(3))
 	}
+	x.KeysFrom = s.Data(4)
+	x.AllowLarge = s.Bool(16)
 	x.Which = s.Uint16(0)
 	switch x.Which {
 	case TxnLeaseRequestIsKeepAlive:
@@ -3040,15 +3046,16 @@ const (
 )
 
 type TxnLeaseAliveGroup struct {
-	TtlMs  uint32
-	LeftMs uint32
-	Owner  wire.Text
-	Keys   []string
-	First  bool
+	TtlMs     uint32
+	LeftMs    uint32
+	Owner     wire.Text
+	Keys      []string
+	First     bool
+	ResumeKey string
 }
 
 func (x *TxnLease) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 3, 2))
+	x.fill(b, b.Struct(pointer, 3, 3))
 }
 
 func (x *TxnLease) fill(b *wire.Builder, at int) {
@@ -3061,6 +3068,7 @@ func (x *TxnLease) fill(b *wire.Builder, at int) {
 		b.Text(at+24, x.Alive.Owner)
 		b.Keys(at+32, x.Alive.Keys)
 		b.Bool(at, 160, x.Alive.First)
+		b.Key(at+40, x.Alive.ResumeKey)
 	}
 }
 
@@ -3075,6 +3083,7 @@ func (x *TxnLease) Decode(s wire.Struct) {
 		x.Alive.Owner = s.Text(0)
 		x.Alive.Keys = s.Keys(1)
 		x.Alive.First = s.Bool(160)
+		x.Alive.ResumeKey = s.Key(2)
 	}
 }
 
@@ -3097,8 +3106,8 @@ func (x *TxnLeaseAnswer) fill(b *wire.Builder, at int) {
 	b.Uint16(at, x.Which)
 	switch x.Which {
 	case TxnLeaseAnswerIsLeases:
-		for i, first := 0, b.Structs(at+8, len(x.Leases), 3, 2); i < len(x.Leases); i++ {
-			x.Leases[i].fill(b, first+40*i)
+		for i, first := 0, b.Structs(at+8, len(x.Leases), 3, 3); i < len(x.Leases); i++ {
+			x.Leases[i].fill(b, first+48*i)
 		}
 	case TxnLeaseAnswerIsError:
 		if x.Error != nil {
@@ -3112,7 +3121,7 @@ func (x *TxnLeaseAnswer) Decode(s wire.Struct) {
 	x.Which = s.Uint16(0)
 	switch x.Which {
 	case TxnLeaseAnswerIsLeases:
-		if list := s.List(0, 5); list.Len > 0 {
+		if list := s.List(0, 6); list.Len > 0 {
 			x.Leases = make([]TxnLease, list.Len)
 			for i := range x.Leases {
 				x.Leases[i].Decode(list.At(i))

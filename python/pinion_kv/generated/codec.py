@@ -4300,10 +4300,10 @@ TXN_LINE_REQUEST = Layout(
 
 
 def read_txn_lease_request(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x40002:
-        d0, d1, p0, p1, p2, p3 = _unpack_6(reader.buffer, at)
+    if sizes == 0x50002:
+        d0, d1, p0, p1, p2, p3, p4 = _unpack_7(reader.buffer, at)
     else:
-        d0, d1, p0, p1, p2, p3 = reader.resized(at, sizes, 0x40002)
+        d0, d1, p0, p1, p2, p3, p4 = reader.resized(at, sizes, 0x50002)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     if p0:
@@ -4312,6 +4312,9 @@ def read_txn_lease_request(reader: Reader, at: int, sizes: int) -> Struct:
         value["user"] = reader.text(p2, at + 24)
     if p3:
         value["line"] = reader.struct(p3, at + 32, TXN_LINE_REQUEST)
+    if p4:
+        value["keysFrom"] = reader.data(p4, at + 40)
+    value["allowLarge"] = bool(d0 >> 16 & 0x1)
     tag = d0 & 0xFFFF
     if tag == 0:
         value["keepAlive"] = reader.number_list(p1, at + 16)
@@ -4335,9 +4338,9 @@ def write_txn_lease_request(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 6 * len(values)
+    free = 7 * len(values)
     for value in values:
-        d0 = d1 = p0 = p1 = p2 = p3 = 0
+        d0 = d1 = p0 = p1 = p2 = p3 = p4 = 0
         if (item := value.get("header")) is not None:
             p0, item = wire.one_struct(free - 3, item, TXN_HEADER)
             tails.append(item)
@@ -4350,6 +4353,13 @@ def write_txn_lease_request(values: Sequence[Struct]) -> bytes:
             p3, item = wire.one_struct(free - 6, item, TXN_LINE_REQUEST)
             tails.append(item)
             free += len(item) >> 3
+        if (item := value.get("keysFrom")) is not None:
+            size = len(item)
+            p4 = (free - 7) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        if item := value.get("allowLarge"):
+            d0 |= bool(item) << 16
         if "keepAlive" in value:
             item = value["keepAlive"]
             p1, item = wire.number_list(free - 4, item)
@@ -4381,24 +4391,24 @@ def write_txn_lease_request(values: Sequence[Struct]) -> bytes:
             d1 |= item
         elif "reload" in value:
             d0 |= 0x5
-        heads.append(_pack_6(d0, d1, p0, p1, p2, p3))
-        free -= 6
+        heads.append(_pack_7(d0, d1, p0, p1, p2, p3, p4))
+        free -= 7
     heads += tails
     return b"".join(heads)
 
 
 TXN_LEASE_REQUEST = Layout(
-    0x40002,
+    0x50002,
     read_txn_lease_request,
     write_txn_lease_request,
 )
 
 
 def read_txn_lease(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x20003:
-        d0, d1, d2, p0, p1 = _unpack_5(reader.buffer, at)
+    if sizes == 0x30003:
+        d0, d1, d2, p0, p1, p2 = _unpack_6(reader.buffer, at)
     else:
-        d0, d1, d2, p0, p1 = reader.resized(at, sizes, 0x20003)
+        d0, d1, d2, p0, p1, p2 = reader.resized(at, sizes, 0x30003)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     value["id"] = d0
@@ -4416,6 +4426,8 @@ def read_txn_lease(reader: Reader, at: int, sizes: int) -> Struct:
         if p1:
             value_alive["keys"] = reader.data_list(p1, at + 16)
         value_alive["first"] = bool(d2 >> 32 & 0x1)
+        if p2:
+            value_alive["resumeKey"] = reader.data(p2, at + 24)
         value["alive"] = value_alive
     else:
         value["unknown"] = tag
@@ -4427,9 +4439,9 @@ def write_txn_lease(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 5 * len(values)
+    free = 6 * len(values)
     for value in values:
-        d0 = d1 = d2 = p0 = p1 = 0
+        d0 = d1 = d2 = p0 = p1 = p2 = 0
         if item := value.get("id"):
             if item >> 64:
                 raise wire.out_of_range("id", item)
@@ -4460,14 +4472,19 @@ def write_txn_lease(values: Sequence[Struct]) -> bytes:
                 free += len(item) >> 3
             if item := value_alive.get("first"):
                 d2 |= bool(item) << 32
-        heads.append(_pack_5(d0, d1, d2, p0, p1))
-        free -= 5
+            if (item := value_alive.get("resumeKey")) is not None:
+                size = len(item)
+                p2 = (free - 6) << 2 | 0x200000001 | size << 35
+                tails += item, PADDING[size & 7]
+                free += (size + 7) >> 3
+        heads.append(_pack_6(d0, d1, d2, p0, p1, p2))
+        free -= 6
     heads += tails
     return b"".join(heads)
 
 
 TXN_LEASE = Layout(
-    0x20003,
+    0x30003,
     read_txn_lease,
     write_txn_lease,
 )

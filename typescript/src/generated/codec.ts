@@ -2769,7 +2769,13 @@ export const TxnLineRequest: Codec<TxnLineRequest> = {
   write: writeTxnLineRequest,
 };
 
-export type TxnLeaseRequest = { header: TxnHeader; user: string; line: TxnLineRequest } & (
+export type TxnLeaseRequest = {
+  header: TxnHeader;
+  user: string;
+  line: TxnLineRequest;
+  keysFrom: Buffer;
+  allowLarge: boolean;
+} & (
   | { which: "keepAlive"; keepAlive: bigint[] }
   | { which: "grant"; grant: number }
   | { which: "revoke"; revoke: bigint }
@@ -2788,6 +2794,8 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         header: TxnHeader.read(r.struct(0)),
         user: r.text(2),
         line: TxnLineRequest.read(r.struct(3)),
+        keysFrom: r.data(4),
+        allowLarge: r.bool(16),
       };
     case 1:
       return {
@@ -2796,6 +2804,8 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         header: TxnHeader.read(r.struct(0)),
         user: r.text(2),
         line: TxnLineRequest.read(r.struct(3)),
+        keysFrom: r.data(4),
+        allowLarge: r.bool(16),
       };
     case 2:
       return {
@@ -2804,6 +2814,8 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         header: TxnHeader.read(r.struct(0)),
         user: r.text(2),
         line: TxnLineRequest.read(r.struct(3)),
+        keysFrom: r.data(4),
+        allowLarge: r.bool(16),
       };
     case 3:
       return {
@@ -2812,6 +2824,8 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         header: TxnHeader.read(r.struct(0)),
         user: r.text(2),
         line: TxnLineRequest.read(r.struct(3)),
+        keysFrom: r.data(4),
+        allowLarge: r.bool(16),
       };
     case 4:
       return {
@@ -2820,6 +2834,8 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         header: TxnHeader.read(r.struct(0)),
         user: r.text(2),
         line: TxnLineRequest.read(r.struct(3)),
+        keysFrom: r.data(4),
+        allowLarge: r.bool(16),
       };
     case 5:
       return {
@@ -2827,6 +2843,8 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         header: TxnHeader.read(r.struct(0)),
         user: r.text(2),
         line: TxnLineRequest.read(r.struct(3)),
+        keysFrom: r.data(4),
+        allowLarge: r.bool(16),
       };
     default:
       return {
@@ -2834,6 +2852,8 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         header: TxnHeader.read(r.struct(0)),
         user: r.text(2),
         line: TxnLineRequest.read(r.struct(3)),
+        keysFrom: r.data(4),
+        allowLarge: r.bool(16),
       };
   }
 }
@@ -2842,6 +2862,8 @@ function writeTxnLeaseRequest(w: Writer, at: number, v: Init<TxnLeaseRequest>): 
   w.struct(at + 16, TxnHeader, v.header);
   w.text(at + 32, v.user);
   w.struct(at + 40, TxnLineRequest, v.line);
+  w.data(at + 48, v.keysFrom);
+  w.bool(at + 2, 0, v.allowLarge);
   switch (v.which) {
     case "keepAlive":
       w.uint16(at, 0);
@@ -2873,7 +2895,7 @@ function writeTxnLeaseRequest(w: Writer, at: number, v: Init<TxnLeaseRequest>): 
 
 export const TxnLeaseRequest: Codec<TxnLeaseRequest> = {
   dataWords: 2,
-  pointers: 4,
+  pointers: 5,
   read: readTxnLeaseRequest,
   write: writeTxnLeaseRequest,
 };
@@ -2884,6 +2906,7 @@ export interface TxnLease_alive {
   owner: string;
   keys: Buffer[];
   first: boolean;
+  resumeKey: Buffer;
 }
 
 function readTxnLease_alive(r: StructReader): TxnLease_alive {
@@ -2893,6 +2916,7 @@ function readTxnLease_alive(r: StructReader): TxnLease_alive {
     owner: r.text(0),
     keys: r.dataList(1),
     first: r.bool(160),
+    resumeKey: r.data(2),
   };
 }
 
@@ -2902,6 +2926,7 @@ function writeTxnLease_alive(w: Writer, at: number, v: Init<TxnLease_alive>): vo
   w.text(at + 24, v.owner);
   w.dataList(at + 32, v.keys);
   w.bool(at + 20, 0, v.first);
+  w.data(at + 40, v.resumeKey);
 }
 
 export type TxnLease = { id: bigint } & (
@@ -2944,7 +2969,7 @@ function writeTxnLease(w: Writer, at: number, v: Init<TxnLease>): void {
 
 export const TxnLease: Codec<TxnLease> = {
   dataWords: 3,
-  pointers: 2,
+  pointers: 3,
   read: readTxnLease,
   write: writeTxnLease,
 };
