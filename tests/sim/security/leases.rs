@@ -37,6 +37,10 @@ fn a_lease_is_its_users_and_the_administrators() {
         sleep(5 * SECOND).await;
         let seen = app.describe_lease(id).await.unwrap();
         assert_eq!((seen.owner.as_str(), seen.keys), ("app", vec![b"m/lock".to_vec()]));
+        let snapshot = app.snapshot(At::Now).await.unwrap();
+        let member = async |key| snapshot.get(&Record::Member(id, key).key()).await;
+        assert_eq!(member(b"m/lock").await, Ok(Some("".into())));
+        assert_denied(member(b"secret").await, "read the key");
         admin.revoke_lease(id).await.unwrap();
         let late = begin(&app).await;
         late.demand_lease(id);

@@ -127,11 +127,11 @@ fn txn_keys(keys: &Prefixes, access: Access, list: &[Key]) -> Permit {
     list.iter().try_for_each(|it| txn_key(keys, access, it))
 }
 
-/// A user who may read a lock's key may read its fencing number.
-fn key_or_fence(keys: &Prefixes, it: &Key) -> Permit {
-    txn_key(keys, Read, it).or_else(|denied| {
-        let lock = pinion_txn::lease::fence::lock_of(&it.caller_key_inline()).map(Key::new);
-        txn_key(keys, Read, &lock.ok_or(denied)?)
+/// A user who may read a key may read its fence record and its members, as a lock's holder does.
+fn key_or_member(keys: &Prefixes, it: &Key) -> Permit {
+    txn_key(keys, Read, it).or_else(|denied| match record::Record::parse(&it.caller_key_inline()) {
+        Some(record::Record::Member(_, key)) => txn_key(keys, Read, &Key::new(key)),
+        _ => Err(denied),
     })
 }
 
@@ -153,7 +153,7 @@ fn leased_edits(keys: &Prefixes, list: &[LeasedEdit]) -> Permit {
 
 pub(in crate::serve) fn single(keys: &Prefixes, call: &Single) -> Permit {
     match call {
-        Single::Get(list, ..) => list.iter().try_for_each(|it| key_or_fence(keys, it)),
+        Single::Get(list, ..) => list.iter().try_for_each(|it| key_or_member(keys, it)),
         Single::FirstGet(list, _) => txn_keys(keys, Read, list),
         Single::Commit(it) => txn_keys(keys, Read, &it.read_keys).and(step(keys, &it.write)),
         Single::Scan(scan, _) | Single::LeasedKeys(scan) => {
