@@ -4,10 +4,12 @@
 //! - `members`: the keys of a lease, and their deletion;
 //! - `held`: a lease that the client keeps alive; `keep_alive`: its calls;
 //! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
+//! - `claim`: whether a lock is still held; `release`: freeing one whose lease is shared;
 //! - `lock`: locks and elections;
 //! - `waiter`: how one caller takes a lock;
 //! - `lock_queues`: the order of the waiters; `failover`: their way to a new keeper.
 
+mod claim;
 mod failover;
 mod held;
 mod holder;
@@ -17,6 +19,7 @@ mod lock;
 mod lock_queues;
 pub(crate) mod members;
 pub(crate) mod records;
+mod release;
 mod waiter;
 
 pub use held::Lease;

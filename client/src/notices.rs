@@ -33,6 +33,11 @@ pub(crate) fn lost_lease(id: LeaseId) {
     log::info!("lost lease {id}");
 }
 
+/// Reports the loss of a lock whose lease may still live.
+pub(crate) fn lost_lock(id: LeaseId) {
+    log::info!("lost a lock of lease {id}");
+}
+
 /// Reports the error of a call, if its outcome is unknown.
 #[inline]
 pub(crate) fn if_undetermined(error: Option<&Error>) {

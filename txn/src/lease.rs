@@ -64,6 +64,9 @@ pub enum LeaseError {
     /// It is another user's.
     #[error("lease {0} is another user's")]
     Foreign(LeaseId),
+    /// A lock that shares it is lost. The lease itself may still live.
+    #[error("the lock is lost: its key was deleted or overwritten, or lease {0} may have ended")]
+    LockLost(LeaseId),
 }
 
 /// What an answer says of one lease.
@@ -116,7 +119,7 @@ pub fn check_ttl(ttl: Duration) -> Result<Duration, Refusal> {
 impl LeaseError {
     /// The lease.
     pub fn id(self) -> LeaseId {
-        let (Self::Ended(id) | Self::Foreign(id)) = self;
+        let (Self::Ended(id) | Self::Foreign(id) | Self::LockLost(id)) = self;
         id
     }
 }

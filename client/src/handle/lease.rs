@@ -1,6 +1,6 @@
 //! Held leases and locks for any executor, and for programs without one.
 
-use super::{Client, blocking_calls};
+use super::{BlockingTransaction, Client, SendTransaction, block_on, blocking_calls};
 use crate::{Error, Lease, Lock, LockOptions};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -40,9 +40,9 @@ impl Client {
     /// Waits for a lock, or to be elected. Waiters are served in the order of their arrival, and
     /// dropping the future ends the wait.
     ///
-    /// The lock is the transactional key `name`, with a lease that the client keeps alive. Nothing
-    /// else may change that key. A holder may be paused and lose the lock at any time, so let its
-    /// transactions demand the lease.
+    /// The lock is the transactional key `name`, with a new or [an existing](LockOptions::lease)
+    /// lease that the client keeps alive. Nothing else may change that key. A holder may be paused
+    /// and lose the lock at any time, so let its transactions demand the lock.
     ///
     /// # Errors
     /// [`Error::LockHeld`] if the time of [`LockOptions::wait`] is over. By default it has no end.
@@ -58,7 +58,7 @@ impl Client {
     /// assert_eq!(rival.unwrap_err().kind(), ErrorKind::LockHeld);
     ///
     /// let txn = client.begin(TxnOptions::default()).await?;
-    /// txn.demand_lease(lock.lease().id());
+    /// txn.demand_lock(&lock).await?;
     /// txn.put(b"report", b"done")?;
     /// txn.commit().await?;
     /// lock.release().await?;
@@ -75,6 +75,31 @@ impl Client {
         };
         self.spawn(wait).await;
         taken.await.map_err(|_| Error::Ended)?
+    }
+}
+
+/// # Locks
+impl SendTransaction {
+    /// Makes the transaction commit while the lock is held, or not at all. It reads the lock's key.
+    /// [`Client::lock`] has an example.
+    ///
+    /// # Errors
+    /// [`Error::Lease`] if the lock is lost. A later loss fails the commit.
+    pub fn demand_lock(&self, lock: &Lock) -> impl Future<Output = Result<(), Error>> {
+        self.open_steps.track(async move {
+            let claim = lock.claim.clone();
+            let is_lost = lock.lease().is_lost();
+            self.read(async move |transaction| claim.demand(transaction, is_lost).await).await
+        })
+    }
+}
+
+/// # Locks
+impl BlockingTransaction {
+    /// Like [`SendTransaction::demand_lock`], but blocks the thread.
+    #[inline]
+    pub fn demand_lock(&self, lock: &Lock) -> Result<(), Error> {
+        block_on(self.0.demand_lock(lock))
     }
 }
 

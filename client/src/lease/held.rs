@@ -1,16 +1,20 @@
 //! A lease that its client keeps alive. Each has a task, and those that are due share a call.
+//!
+//! A lock *joins* an existing lease: it gets a handle of its own, which prolongs the lease and never
+//! revokes it. That handle is also lost with the *owner*, the handle that has granted the lease.
 
 use super::holder::KeyReads;
 use super::keep_alive::{self, LastConnection};
 use crate::handle::block_on;
 use crate::{Client, Cluster, Error, notices};
 use futures_channel::oneshot;
-use futures_util::future::Shared;
+use futures_util::future::{OptionFuture, Shared};
 use futures_util::{FutureExt as _, select_biased};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep, spawn};
 use pinion_txn::lease::{LeaseId, LeaseInfo};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,6 +26,8 @@ const GATHER_FOR: Duration = Duration::from_millis(100);
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 
 type Revoked = oneshot::Sender<Result<LeaseInfo, Error>>;
+/// Ends when a lease is lost.
+pub(super) type Loss = Shared<oneshot::Receiver<()>>;
 
 /// A lease that is kept alive until it is lost, revoked or dropped. Any thread may use it.
 ///
@@ -32,8 +38,11 @@ type Revoked = oneshot::Sender<Result<LeaseInfo, Error>>;
 #[non_exhaustive]
 pub struct Lease {
     id: LeaseId,
+    ttl: Duration,
     expiry: Arc<Expiry>,
-    lost: Shared<oneshot::Receiver<()>>,
+    lost: Loss,
+    /// The loss of the owner, if this handle has joined a lease that the same client holds.
+    owner_lost: Option<Loss>,
     revoke: oneshot::Sender<Revoked>,
     /// The lease is lost when this is dropped.
     lose: Option<oneshot::Sender<()>>,
@@ -55,6 +64,15 @@ pub(crate) struct Renewals {
     pub(super) last: LastConnection,
     awake: RefCell<Weak<()>>,
     pub(super) key_reads: KeyReads,
+    owners: RefCell<BTreeMap<LeaseId, Loss>>,
+}
+
+/// How a handle gets its lease.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    /// It asks for a new one with this time to live.
+    Grant(Duration),
+    Join(LeaseId),
 }
 
 impl Cluster {
@@ -71,12 +89,20 @@ impl Lease {
         ttl: Duration,
         client: Option<Client>,
     ) -> Result<Self, Error> {
+        Self::open(cluster, Origin::Grant(ttl), client).await
+    }
+
+    pub(super) async fn open(
+        cluster: &Cluster,
+        origin: Origin,
+        client: Option<Client>,
+    ) -> Result<Self, Error> {
         let ((caller, granted), cluster) = (oneshot::channel(), cluster.clone());
         // The task also revokes a lease whose caller has gone during the grant.
         cluster.known.cleanups.update(|count| count + 1);
         drop(spawn(async move {
-            match grant(&cluster, ttl).await {
-                Ok((id, since)) => tend(&cluster, (id, ttl, since), caller).await,
+            match obtain(&cluster, origin).await {
+                Ok(lease) => tend(&cluster, lease, origin, caller).await,
                 Err(error) => drop(caller.send(Err(error))),
             }
             cluster.known.cleanups.update(|count| count - 1);
@@ -90,9 +116,14 @@ impl Lease {
         self.id
     }
 
+    /// For how long each keep-alive prolongs it.
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
     /// Whether it has ended, or may have because no keep-alive was answered in its time to live.
-    /// A lock's lease is also lost soon after the key was deleted or overwritten. It is not
-    /// prolonged after that.
+    /// That of a [`Lock`](crate::Lock) is also lost soon after the key was deleted or overwritten.
+    /// This handle does not prolong it after that.
     pub fn is_lost(&self) -> bool {
         self.time_left().is_zero()
     }
@@ -117,10 +148,12 @@ impl Lease {
     }
 
     /// Returns a future of its loss, and a value whose drop makes it lost.
-    pub(super) fn share_loss(
-        &mut self,
-    ) -> (Shared<oneshot::Receiver<()>>, Option<oneshot::Sender<()>>) {
+    pub(super) fn share_loss(&mut self) -> (Loss, Option<oneshot::Sender<()>>) {
         (self.lost.clone(), self.lose.take())
+    }
+
+    pub(super) fn owner_lost(&self) -> Option<Loss> {
+        self.owner_lost.clone()
     }
 
     pub(super) async fn end(self) -> Result<LeaseInfo, Error> {
@@ -152,32 +185,45 @@ impl Expiry {
     }
 }
 
-/// Grants a lease, and says from when on it has its time to live.
-async fn grant(cluster: &Cluster, ttl: Duration) -> Result<(LeaseId, Instant), Error> {
-    let (mut asked, id) = (now(), cluster.grant_lease(ttl).await?);
-    // The grant may have waited for an election.
+/// Returns a lease, its time to live, and from when on it has that time.
+async fn obtain(cluster: &Cluster, origin: Origin) -> Result<(LeaseId, Duration, Instant), Error> {
+    let mut asked = now();
+    let (id, ttl) = match origin {
+        Origin::Grant(ttl) => (cluster.grant_lease(ttl).await?, ttl),
+        Origin::Join(id) => (id, cluster.keep_alive(&[id]).await?.remove(0)?.ttl),
+    };
+    // The call may have waited for an election.
     if asked.elapsed() > ttl / 3 {
         asked = now();
         cluster.keep_alive(&[id]).await?.remove(0)?;
     }
     keep_alive::note_connection(cluster);
-    Ok((id, asked))
+    Ok((id, ttl, asked))
 }
 
-/// Hands a lease to its caller, keeps it alive, and revokes it. It counts as a cleanup, except
-/// while the caller has the lease.
+/// Hands a lease to its caller, keeps it alive, and revokes it unless it was joined. It counts as a
+/// cleanup, except while the caller has the lease.
 async fn tend(
     cluster: &Cluster,
     (id, ttl, since): (LeaseId, Duration, Instant),
+    origin: Origin,
     caller: oneshot::Sender<Result<Lease, Error>>,
 ) {
     let ((is_held, lost), (revoke, mut revoked)) = (oneshot::channel(), oneshot::channel());
     let expiry = Arc::new(Expiry(AtomicU64::new((since + ttl).as_nanos())));
     let ((take_away, mut key_gone), lost) = (oneshot::channel(), lost.shared());
+    let owners = &cluster.known.renewals.owners;
+    let is_owner = matches!(origin, Origin::Grant(_));
+    let owner_lost = owners.borrow().get(&id).cloned();
+    if is_owner {
+        owners.borrow_mut().insert(id, lost.clone());
+    }
     drop(caller.send(Ok(Lease {
         id,
+        ttl,
         expiry: expiry.clone(),
         lost,
+        owner_lost: owner_lost.clone(),
         revoke,
         lose: Some(take_away),
     })));
@@ -185,13 +231,19 @@ async fn tend(
     // A receiver whose sender is gone counts as terminated, and would not be polled.
     let caller = select_biased! {
         caller = (&mut revoked).fuse() => Some(caller),
+        _ = OptionFuture::from(owner_lost) => Some(Err(oneshot::Canceled)),
         _ = (&mut key_gone).fuse() => None,
         () = keep(cluster, id, ttl, since, &expiry).fuse() => None,
     };
     if caller.is_none() {
-        notices::lost_lease(id);
+        let notify = if is_owner { notices::lost_lease } else { notices::lost_lock };
+        notify(id);
     }
     drop(is_held);
+    if !is_owner {
+        return cluster.known.cleanups.update(|count| count + 1);
+    }
+    owners.borrow_mut().remove(&id);
     let caller = if let Some(caller) = caller { caller } else { revoked.await };
     cluster.known.cleanups.update(|count| count + 1);
     let done = cluster.end_lease(id).await;

@@ -1,11 +1,14 @@
-//! The task of a held lock. It notices when the key leaves the lease, and changes the value.
+//! The task of a held lock. It notices the loss of the key, changes the value, and frees a lock
+//! whose lease is shared.
 //!
 //! A client reads the keys of all its locks together, once a second. A lock joins after half a
 //! second, so a short hold costs no call.
 
 use super::Lease;
-use super::leader::Claim;
-use crate::{At, Cluster, Error, LeaseError};
+use super::claim::Claim;
+use super::held::Loss;
+use super::release::Cleanup;
+use crate::{At, Client, Cluster, Error};
 use futures_channel::{mpsc, oneshot};
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
 use pinion_capnp::txn::Found;
@@ -16,6 +19,7 @@ use pinion_txn::Key;
 use pinion_types::cold_sort::ColdSort as _;
 use std::cell::RefCell;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A lock pauses so long, and its read then waits so long for others.
@@ -25,52 +29,101 @@ const KEYS_AT_ONCE: usize = 256;
 /// How long the news of a loss waits for the revocation, which stops the holder's transactions.
 const REVOCATION_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A new value, and the caller that waits for its commit.
-pub(super) type Proclamation = (Vec<u8>, oneshot::Sender<Result<(), Error>>);
+/// A caller that waits for a commit.
+type Caller = oneshot::Sender<Result<(), Error>>;
+
+/// What a lock asks of its task.
+pub(super) enum Request {
+    Proclaim(Vec<u8>, Caller),
+    /// Only for a lock whose lease is shared.
+    Release(Caller),
+}
+
+/// Why the task stops watching the key.
+enum End {
+    /// The lock is released or dropped, or its lease is lost.
+    GivenUp(Option<Caller>),
+    /// The key is no longer this holder's.
+    TakenAway(Option<Caller>),
+}
 
 /// The reads of locks' keys that have not left yet.
 #[derive(Default)]
 pub(super) struct KeyReads(RefCell<Vec<(Key, oneshot::Sender<Found>)>>);
 
-/// Starts the task, which ends with the lease.
+/// Starts the task, which ends with the lock. The thread of `client` runs until then.
 pub(super) fn start(
     cluster: &Cluster,
-    mut claim: Claim,
+    claim: Arc<Claim>,
     lease: &mut Lease,
-) -> mpsc::UnboundedSender<Proclamation> {
-    let (cluster, (mut lost, take_away)) = (cluster.clone(), lease.share_loss());
-    let (sender, mut proclamations) = mpsc::unbounded::<Proclamation>();
+    client: Option<Client>,
+) -> mpsc::UnboundedSender<Request> {
+    let cluster = cluster.clone();
+    let (lost, take_away) = lease.share_loss();
+    let owner_lost = lease.owner_lost();
+    let (sender, mut requests) = mpsc::unbounded();
     drop(spawn(async move {
-        let caller = loop {
-            let next = select_biased! {
-                _ = lost => return,
-                next = proclamations.next() => if next.is_some() { next } else { return },
-                () = taken_away(&cluster, &mut claim).fuse() => None,
-            };
-            let Some((value, caller)) = next else { break None };
-            match claim.proclaim(&cluster, &value).await {
-                Ok(false) | Err(Error::Lease(_)) => break Some(caller),
-                done => drop(caller.send(done.map(drop))),
+        match serve(&cluster, &claim, &mut requests, lost.clone()).await {
+            End::GivenUp(caller) if claim.is_shared => {
+                drop(requests);
+                // The end of the lease deletes the key together with its others.
+                if owner_lost.and_then(Loss::now_or_never).is_some() {
+                    return;
+                }
+                let report = |deleted: Result<bool, Error>| {
+                    let result = deleted.and_then(|it| it.ok_or_else(|| claim.lost()));
+                    drop(caller.map(|caller| caller.send(result)));
+                };
+                Cleanup::new(&cluster, client).release(&claim, report).await;
             }
-        };
-        let mut revocation = pin!(cluster.revoke_lease(claim.lease));
-        let is_pending = timeout(REVOCATION_WAIT_MAX, &mut revocation).await.is_none();
-        drop((take_away, proclamations));
-        // The lease's task drops the sender.
-        let _ = lost.await;
-        drop(caller.map(|caller| caller.send(Err(LeaseError::Ended(claim.lease).into()))));
-        if is_pending {
-            drop(revocation.await);
+            End::GivenUp(_) => {}
+            End::TakenAway(caller) => {
+                let mut revocation = pin!(cluster.revoke_lease(claim.lease));
+                let is_pending = !claim.is_shared
+                    && timeout(REVOCATION_WAIT_MAX, &mut revocation).await.is_none();
+                drop((take_away, requests, client));
+                // The lease's task drops the sender.
+                let _ = lost.await;
+                drop(caller.map(|caller| caller.send(Err(claim.lost()))));
+                if is_pending {
+                    drop(revocation.await);
+                }
+            }
         }
     }));
     sender
 }
 
-async fn taken_away(cluster: &Cluster, claim: &mut Claim) {
+async fn serve(
+    cluster: &Cluster,
+    claim: &Claim,
+    requests: &mut mpsc::UnboundedReceiver<Request>,
+    mut lost: Loss,
+) -> End {
+    loop {
+        let request = select_biased! {
+            _ = lost => None,
+            request = requests.next() => request,
+            () = taken_away(cluster, claim).fuse() => return End::TakenAway(None),
+        };
+        let (value, caller) = match request {
+            Some(Request::Proclaim(value, caller)) => (value, caller),
+            Some(Request::Release(caller)) => return End::GivenUp(Some(caller)),
+            None => return End::GivenUp(None),
+        };
+        match claim.proclaim(cluster, &value).await {
+            Ok(false) | Err(Error::Lease(_)) => return End::TakenAway(Some(caller)),
+            done => drop(caller.send(done.map(drop))),
+        }
+    }
+}
+
+async fn taken_away(cluster: &Cluster, claim: &Claim) {
     loop {
         sleep(HALF_PERIOD).await;
         if let Ok(found) = read(cluster, Key::new(&claim.name)).await
-            && let Ok(false) | Err(Error::Lease(_)) = claim.holds(cluster, found).await
+            && !claim.is_unchanged(&found)
+            && let Ok(false) | Err(Error::Lease(_)) = claim.holds(cluster).await
         {
             return;
         }

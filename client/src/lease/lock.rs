@@ -1,11 +1,13 @@
-//! Locks and elections. The holder has put the key of that name with a lease of its own.
+//! Locks and elections. The holder has put the key of that name with a lease: one of its own, which
+//! a release revokes, or a shared one, which outlives the lock.
 
 use super::Lease;
-use super::holder::{self, Proclamation};
-use super::leader::Claim;
+use super::claim::Claim;
+use super::holder::{self, Request};
 use crate::handle::block_on;
-use crate::{Cluster, Error, LeaseError, Timestamp};
+use crate::{Client, Cluster, Error, Transaction};
 use futures_channel::{mpsc, oneshot};
+use std::sync::Arc;
 
 /// A lock that is held, or an election that is won. Any thread may use it.
 #[derive(Debug)]
@@ -13,19 +15,19 @@ use futures_channel::{mpsc, oneshot};
 #[non_exhaustive]
 pub struct Lock {
     lease: Lease,
-    fence: Timestamp,
-    name: Vec<u8>,
-    proclamations: mpsc::UnboundedSender<Proclamation>,
+    pub(crate) claim: Arc<Claim>,
+    requests: mpsc::UnboundedSender<Request>,
 }
 
 impl Lock {
     /// The fencing number. It is larger than that of every earlier holder, so other systems can
     /// refuse the requests of those.
     pub fn fence(&self) -> u64 {
-        self.fence.0
+        self.claim.fence.0
     }
 
-    /// The lock's lease. A transaction that demands it commits before any later holder's.
+    /// The lock's handle of its lease. It [is lost](Lease::is_lost) when the lock is, even if a
+    /// [shared lease](crate::LockOptions::lease) lives on.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
@@ -35,38 +37,74 @@ impl Lock {
     /// # Errors
     /// [`Error::Lease`] if the lock is lost. After any other error the call may be repeated.
     pub async fn proclaim(&self, value: &[u8]) -> Result<(), Error> {
-        let ((caller, done), lost) = (oneshot::channel(), LeaseError::Ended(self.lease.id()));
         if self.lease.is_lost() {
-            return Err(lost.into());
+            return Err(self.claim.lost());
         }
-        self.proclamations.unbounded_send((value.to_vec(), caller)).map_err(|_| lost)?;
-        done.await.map_err(|_| lost)?
+        let (caller, done) = oneshot::channel();
+        // A task that has ended drops the caller.
+        drop(self.requests.unbounded_send(Request::Proclaim(value.to_vec(), caller)));
+        done.await.map_err(|_| self.claim.lost())?
     }
 
-    /// The same for a lock of a [`Client`](crate::Client), blocking the thread.
+    /// The same for a lock of a [`Client`], blocking the thread.
     #[inline]
     pub fn proclaim_blocking(&self, value: &[u8]) -> Result<(), Error> {
         block_on(self.proclaim(value))
     }
 
-    /// Revokes its lease. [`Error::Lease`] says that the lock was lost before.
+    /// Revokes its lease, or only deletes its key if the lease is shared.
+    ///
+    /// # Errors
+    /// [`Error::Lease`] if the lock was lost before. If the cluster does not answer, the client goes
+    /// on trying to delete the key of a shared lease.
     pub async fn release(self) -> Result<(), Error> {
-        let ended = self.lease.end().await?;
+        let Self { lease, claim, requests } = self;
+        if claim.is_shared {
+            let (caller, done) = oneshot::channel();
+            // A task that has ended drops the caller.
+            drop(requests.unbounded_send(Request::Release(caller)));
+            let released = done.await.map_err(|_| claim.lost())?;
+            // The handle has kept the lease alive until now.
+            drop(lease);
+            return released;
+        }
+        let ended = lease.end().await?;
         // An answer with no time left lists the keys that the lease had at its end.
-        let was_lost = ended.left.is_zero() && !ended.keys.contains(&self.name);
-        if was_lost { Err(LeaseError::Ended(ended.id).into()) } else { Ok(()) }
+        let was_lost = ended.left.is_zero() && !ended.keys.contains(&claim.name);
+        if was_lost { Err(claim.lost()) } else { Ok(()) }
     }
 
-    /// The same for a lock of a [`Client`](crate::Client), blocking the thread.
+    /// The same for a lock of a [`Client`], blocking the thread.
     #[inline]
     pub fn release_blocking(self) -> Result<(), Error> {
         block_on(self.release())
     }
 
-    /// The lock whose key was put with `lease` by the commit at `fence`.
-    pub(super) fn new(cluster: &Cluster, name: &[u8], mut lease: Lease, fence: Timestamp) -> Self {
-        let claim = Claim { name: name.to_vec(), lease: lease.id(), version: fence };
-        let proclamations = holder::start(cluster, claim, &mut lease);
-        Self { lease, fence, name: name.to_vec(), proclamations }
+    pub(super) fn new(
+        cluster: &Cluster,
+        claim: Claim,
+        mut lease: Lease,
+        client: Option<Client>,
+    ) -> Self {
+        let claim = Arc::new(claim);
+        let requests = holder::start(cluster, claim.clone(), &mut lease, client);
+        Self { lease, claim, requests }
+    }
+}
+
+impl Cluster {
+    /// Reads whether the key of a lock is still this holder's. The lock itself does so once a second.
+    pub async fn holds_lock(&self, lock: &Lock) -> Result<bool, Error> {
+        lock.claim.holds(self).await
+    }
+}
+
+impl Transaction {
+    /// Makes the transaction commit while the lock is held, or not at all. It reads the lock's key.
+    ///
+    /// # Errors
+    /// [`Error::Lease`] if the lock is lost. A later loss fails the commit.
+    pub async fn demand_lock(&self, lock: &Lock) -> Result<(), Error> {
+        lock.claim.demand(self, lock.lease.is_lost()).await
     }
 }

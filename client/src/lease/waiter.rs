@@ -1,42 +1,57 @@
 //! Taking a lock. A waiter joins a queue with its lease. The first one watches the key, and puts
 //! it when it is absent. A waiter whose time is over makes a last try, which passes dead waiters.
+//!
+//! A waiter for a lock with a shared lease also queues with a new lease, and revokes that when its
+//! wait ends. So the age of the shared lease does not count, and each of its callers has a position.
 
+use super::claim::Claim;
+use super::held::Origin;
 use super::leader::version;
 use super::lock_queues::{IsFirst, LockTicket, PAUSE, is_first_for_try};
+use super::release::Cleanup;
 use super::{Lease, Lock};
 use crate::txn::WaitPolicy;
 use crate::{
-    At, Client, Cluster, Error, ErrorCode, LeaseError, LeaseId, Timestamp, Transaction, TxnOptions,
-    WatchFrom, WatchRange, Watcher,
+    At, Client, Cluster, Error, ErrorCode, LeaseError, LeaseId, Refusal, Timestamp, Transaction,
+    TxnOptions, WatchFrom, WatchRange, Watcher,
 };
-use futures_util::future::select;
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, compiled_once, now, sleep};
+use pinion_runtime::{Instant, compiled_once, now, sleep, spawn};
 use pinion_txn::lease::TTL_MAX;
+use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
+/// The default time to live of a waiter's lease.
+const TTL: Duration = Duration::from_secs(10);
+/// How long a caller waits for the revocation of a lease that was only its position in the queue.
+const REVOCATION_WAIT_MAX: Duration = Duration::from_millis(500);
+
 /// How to take a lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 #[non_exhaustive]
 pub struct LockOptions {
-    ttl: Duration,
+    ttl: Option<Duration>,
+    lease: Option<LeaseId>,
     wait: Option<Duration>,
     value: Vec<u8>,
-}
-
-impl Default for LockOptions {
-    fn default() -> Self {
-        Self { ttl: Duration::from_secs(10), wait: None, value: Vec::new() }
-    }
 }
 
 impl LockOptions {
     /// The time to live of its lease; 10 s by default. Shorter: an election among the stores may
     /// cost the lock. Longer: others wait longer for a holder that has died.
     pub fn ttl(self, ttl: Duration) -> Self {
-        Self { ttl, ..self }
+        Self { ttl: Some(ttl), ..self }
+    }
+
+    /// Puts the key with this existing lease, such as a session's, and not with a new one. The lock
+    /// keeps the lease alive while it waits or is held, and never revokes it. It also excludes the
+    /// lease's other callers. It cannot have a [`ttl`](Self::ttl) of its own.
+    pub fn lease(self, lease: LeaseId) -> Self {
+        Self { lease: Some(lease), ..self }
     }
 
     /// How long to wait for other holders; for ever by default. With zero there is one try,
@@ -66,7 +81,7 @@ pub enum LockObstacle {
 type Tried = Result<Timestamp, LockObstacle>;
 
 impl Cluster {
-    /// Waits until the transactional key `name` is absent, and puts it with a new lease. As an
+    /// Waits until the transactional key `name` is absent, and puts it with a lease. As an
     /// election, the key's value names the leader: others get or watch it. Waiters are served in
     /// the order of their arrival, and outlast times in which the cluster is away. Nothing else may
     /// change the key: to break a lock, revoke its lease.
@@ -106,21 +121,23 @@ impl Lock {
         options: LockOptions,
         client: Option<Client>,
     ) -> Result<Result<Self, LockObstacle>, Error> {
+        if options.ttl.is_some() && options.lease.is_some() {
+            let why = "a lock with an existing lease has that lease's time to live, and no other";
+            return Err(Refusal::invalid(why).into());
+        }
         let waiter = Waiter { cluster, name, options, client, begun: now() };
-        let mut lease = waiter.grant(waiter.options.wait.is_some()).await?;
-        loop {
-            match waiter.wait_in_queue(&lease).await {
-                Ok(Ok(fence)) => return Ok(Ok(Self::new(cluster, name, lease, fence))),
-                Ok(Err(obstacle)) => {
-                    drop(lease.revoke().await);
-                    return Ok(Err(obstacle));
-                }
-                // Dropping the lease takes back a put whose outcome is unknown.
-                Err(error) if is_passing(&error) && !waiter.left().is_zero() => drop(lease),
-                Err(error) => return Err(error),
+        if let Some(shared) = waiter.options.lease {
+            return Box::pin(waiter.acquire_shared(shared)).await;
+        }
+        let (lease, tried) = waiter.queue().await?;
+        match tried {
+            Ok(fence) => {
+                Ok(Ok(Self::new(cluster, Claim::new(name, lease.id(), fence), lease, None)))
             }
-            sleep(PAUSE).await;
-            lease = waiter.grant(true).await?;
+            Err(obstacle) => {
+                drop(lease.revoke().await);
+                Ok(Err(obstacle))
+            }
         }
     }
 }
@@ -139,11 +156,51 @@ impl Waiter<'_> {
         self.options.wait.unwrap_or(Duration::MAX).saturating_sub(self.begun.elapsed())
     }
 
+    fn ttl(&self) -> Duration {
+        self.options.ttl.unwrap_or(TTL)
+    }
+
+    /// Whether the wait goes on after an error. Nothing replaces a shared lease that has ended.
+    fn outlasts(&self, error: &Error) -> bool {
+        let is_final = matches!(error, Error::Lease(it) if Some(it.id()) == self.options.lease);
+        !is_final && is_passing(error) && !self.left().is_zero()
+    }
+
+    async fn acquire_shared(&self, id: LeaseId) -> Result<Result<Lock, LockObstacle>, Error> {
+        let shared = self.hold(Origin::Join(id), self.options.wait.is_some()).await?;
+        let (position, tried) = match select(pin!(self.queue()), pin!(shared.lost())).await {
+            Either::Left((queued, _)) => queued?,
+            Either::Right(_) => return Err(LeaseError::Ended(id).into()),
+        };
+        let claim = tried.map(|fence| Claim::shared(self.name, id, fence));
+        let lock = claim.map(|claim| Lock::new(self.cluster, claim, shared, self.client.clone()));
+        // The caller's next try must not find this lease in the queue.
+        drop(timeout(REVOCATION_WAIT_MAX, position.revoke()).await);
+        Ok(lock)
+    }
+
+    /// Waits with one lease after another, and returns the last one.
+    #[compiled_once(?Send)]
+    async fn queue(&self) -> Result<(Lease, Tried), Error> {
+        let mut retries = self.options.wait.is_some() || self.options.lease.is_some();
+        loop {
+            let lease = self.hold(Origin::Grant(self.ttl()), retries).await?;
+            match self.wait_in_queue(&lease).await {
+                Ok(tried) => return Ok((lease, tried)),
+                // Dropping the lease takes back its put whose outcome is unknown.
+                Err(error) if self.outlasts(&error) => drop(lease),
+                Err(error) => return Err(error),
+            }
+            sleep(PAUSE).await;
+            retries = true;
+        }
+    }
+
     /// The first try has its whole time. Later ones end with the wait.
-    async fn grant(&self, retries: bool) -> Result<Lease, Error> {
-        let hold = || Lease::hold(self.cluster, self.options.ttl, self.client.clone());
+    async fn hold(&self, origin: Origin, retries: bool) -> Result<Lease, Error> {
+        let hold = || Lease::open(self.cluster, origin, self.client.clone());
         let mut granted = hold().await;
-        while retries && granted.as_ref().is_err_and(is_passing) && !self.left().is_zero() {
+        while retries && granted.as_ref().is_err_and(|error| self.outlasts(error)) {
             let again = async {
                 sleep(PAUSE).await;
                 hold().await
@@ -169,15 +226,14 @@ impl Waiter<'_> {
                 Err(error) if self.left().is_zero() => return Err(error),
                 _ if lease.is_lost() => return Err(LeaseError::Ended(lease.id()).into()),
                 Ok(false) => continue,
-                Ok(true) => take(self.cluster, self.name, &self.options.value, lease.id()).await,
+                Ok(true) => self.take(lease.id()).await,
                 Err(error) => Err(error),
             };
             match tried {
                 _ if self.left().is_zero() => return tried,
                 Ok(Err(_)) => {
                     let changed = change(self.cluster, self.name, &mut watcher);
-                    if let Some(Err(_)) = timeout(self.left().min(self.options.ttl), changed).await
-                    {
+                    if let Some(Err(_)) = timeout(self.left().min(self.ttl()), changed).await {
                         watcher = None;
                         sleep(PAUSE).await;
                     }
@@ -196,20 +252,56 @@ impl Waiter<'_> {
         if !is_first_for_try(self.cluster, self.name, lease).await? {
             return Ok(Err(LockObstacle::Waiters));
         }
-        take(self.cluster, self.name, &self.options.value, lease).await
+        self.take(lease).await
+    }
+
+    /// Puts the key with the shared lease, or else with the waiter's own.
+    async fn take(&self, own: LeaseId) -> Result<Tried, Error> {
+        let Some(shared) = self.options.lease else {
+            return put(self.cluster, self.name, &self.options.value, own, &Cell::default()).await;
+        };
+        let cluster = self.cluster.clone();
+        let name = self.name.to_vec();
+        let value = self.options.value.clone();
+        let cleanup = Cleanup::new(&cluster, self.client.clone());
+        let (caller, answer) = oneshot::channel();
+        let (accept, accepted) = oneshot::channel();
+        // A task of its own goes on when the caller's future is dropped.
+        drop(spawn(async move {
+            let start_ts = Cell::default();
+            let tried = put(&cluster, &name, &value, shared, &start_ts).await;
+            let has_failed = tried.is_err();
+            drop(caller.send(tried));
+            if let Some(start_ts) = start_ts.get()
+                && (has_failed || accepted.await.is_err())
+            {
+                cleanup.take_back(&name, shared, start_ts).await;
+            }
+        }));
+        let tried = answer.await.map_err(|_| Error::Ended)?;
+        // The task has ended if it has put nothing.
+        let _ = accept.send(());
+        tried
     }
 }
 
-/// Puts the key if it is absent. The fencing number is the timestamp of that commit.
-async fn take(
+/// Puts the key if it is absent. The fencing number is the timestamp of that commit. `start_ts`
+/// gets the start of the last try that was about to commit.
+#[compiled_once(?Send)]
+async fn put(
     cluster: &Cluster,
     name: &[u8],
     value: &[u8],
     lease: LeaseId,
+    start_ts: &Cell<Option<Timestamp>>,
 ) -> Result<Tried, Error> {
-    let put = async |transaction: &Transaction| match transaction.get(name).await? {
-        None => transaction.put_leased(name, value, lease).map(|()| true),
-        Some(_) => Ok(false),
+    let put = async |transaction: &Transaction| {
+        if transaction.get(name).await?.is_some() {
+            return Ok(false);
+        }
+        transaction.put_leased(name, value, lease)?;
+        start_ts.set(Some(transaction.start_ts()));
+        Ok(true)
     };
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
     let (is_put, commit_ts) =
@@ -234,7 +326,7 @@ async fn change(
 }
 
 /// Whether nothing was put, and a later try with the same lease may succeed.
-fn keeps_lease(error: &Error) -> bool {
+pub(super) fn keeps_lease(error: &Error) -> bool {
     error.is_retryable()
         || error.kind() == crate::ErrorKind::TooOld
         || matches!(error, Error::TimedOut { .. } | Error::Unreachable { .. })

@@ -1,7 +1,7 @@
 //! Holders of a lock, waiters, tenants of leases, payers and guests, while everything goes wrong.
 
-use super::SECOND;
-use super::order::Order;
+use super::order::{self, Order};
+use super::{HOUR, SECOND};
 use crate::support::client::{Client, connect_with_retries};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::coverage::Coverage;
@@ -41,7 +41,9 @@ const BORDERS: [&[u8]; 4] = [b"m", b"t", lease_record::PREFIX, b"\xff\xff\xffpin
 struct Observations {
     stores: Vec<SocketAddr>,
     ends: Cell<bool>,
-    /// The fencing numbers of all holders, and the commits that have demanded their leases.
+    /// The lease that holders share. It outlasts the seed, so no expiry frees their lock.
+    session: Cell<LeaseId>,
+    /// The fencing numbers of all holders, and the commits that have demanded their locks.
     fences: RefCell<BTreeSet<u64>>,
     fenced: RefCell<Vec<(u64, Timestamp)>>,
     ended: RefCell<Vec<LeaseId>>,
@@ -69,17 +71,30 @@ impl Observations {
         assert_eq!(first, outcome, "the outcome of {start_ts} has changed");
     }
 
-    /// Takes the lock, and lets go of it while a commit that demands its lease is held up.
+    /// Takes the lock, and lets go of it while a commit that demands it is held up. Half of the
+    /// holders share one lease, and some of those give up during their wait.
     async fn hold(&self, client: &Client) -> Result<(), Error> {
-        let lock =
-            client.lock(b"lock", LockOptions::default().ttl(2 * SECOND).wait(SECOND)).await?;
+        let is_shared = random_u64().is_multiple_of(2);
+        let options = LockOptions::default().wait(SECOND);
+        let lock = if is_shared {
+            let taking = client.lock(b"lock", options.lease(self.session.get()));
+            let patience = up_to([SECOND / 20, 8 * SECOND][usize::from(random_u64() % 4 > 0)]);
+            let Some(lock) = timeout(patience, taking).await else { return Ok(()) };
+            lock.inspect(|_| self.count("holders with a shared lease"))?
+        } else {
+            client.lock(b"lock", options.ttl(2 * SECOND)).await?
+        };
         let (fence, key) = (lock.fence(), format!("work/{}", lock.fence()));
         assert!(self.fences.borrow_mut().insert(fence), "two holders have one number");
         let obstacle = client.begin(TxnOptions::default()).await?;
         obstacle.lock(&[&key]).await?;
         let work = client.begin(TxnOptions::default()).await?;
+        if is_shared {
+            work.demand_lock(&lock).await?;
+        } else {
+            work.demand_lease(lock.lease().id());
+        }
         work.set_pessimistic(true);
-        work.demand_lease(lock.lease().id());
         work.put(key.as_bytes(), b"")?;
         let later = async |it: Box<dyn std::any::Any>| {
             sleep(up_to(SECOND / 2)).await;
@@ -191,7 +206,7 @@ impl Observations {
             sleep(up_to(SECOND / 4)).await;
             match number % 5 {
                 _ if number >= WAITERS_FROM => {
-                    if let Ok(what) = Box::pin(self.order.wait(&client)).await {
+                    if let Ok(what) = Box::pin(self.order.wait(&client, self.session.get())).await {
                         self.count(what);
                     }
                 }
@@ -201,11 +216,20 @@ impl Observations {
                 _ => drop(Box::pin(self.rent(&client)).await),
             }
         }
+        // The client frees the keys that it has put with the session before it ends.
+        let name = match number {
+            WAITERS_FROM.. => order::KEY,
+            _ if number.is_multiple_of(5) => b"lock",
+            _ => return,
+        };
+        let last = Box::pin(client.lock(name, LockOptions::default().wait(120 * SECOND))).await;
+        drop(last.expect("a key of the session stays").release().await);
     }
 
     async fn judge(&self) {
         let client = connect_with_retries(&self.stores).await.with_timeout(Duration::from_mins(1));
         let turns = self.order.judge(&client).await;
+        client.revoke_lease(self.session.get()).await.expect("a lock has revoked the shared lease");
         self.reached.borrow_mut().add("turns in order", turns);
         for (fence, commit_ts) in self.fenced.take() {
             let successor = self.fences.borrow().range(fence + 1..).next().copied();
@@ -257,11 +281,9 @@ fn play(seed: u64) -> Coverage {
             (simulation.add_host("clients"), cluster.stores.iter().map(Store::address));
         let told = Rc::new(Observations { stores: stores.collect(), ..Observations::default() });
         simulation.block_on(async {
-            connect_with_retries(&told.stores)
-                .await
-                .split_in(Zone::Transactional, &[b"m".into()])
-                .await
-                .unwrap();
+            let client = connect_with_retries(&told.stores).await;
+            client.split_in(Zone::Transactional, &[b"m".into()]).await.unwrap();
+            told.session.set(client.grant_lease(HOUR).await.unwrap());
             let call = |number| clients.spawn_core(CoreId(number), told.clone().call(number));
             let mut tasks: Vec<_> = (0..CALLERS).map(call).collect();
             let (border, shared) =
@@ -293,6 +315,7 @@ fn leases_locks_and_outcomes_hold_under_all_faults() {
     for what in [
         "commits of holders",
         "commits of former holders refused",
+        "holders with a shared lease",
         "leases expired",
         "told committed",
         "told not committed",

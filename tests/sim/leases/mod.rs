@@ -6,6 +6,7 @@ mod holders;
 mod keepers;
 mod lookalikes;
 mod order;
+mod shared_locks;
 mod tries;
 mod waiters;
 

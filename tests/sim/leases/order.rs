@@ -8,14 +8,14 @@ use super::SECOND;
 use super::campaign::up_to;
 use crate::support::client::Client;
 use crate::support::leases::enter;
-use pinion_client::{At, Error, LockOptions, lease_record::Record};
+use pinion_client::{At, Error, LeaseId, LockOptions, lease_record::Record};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, random_u64, sleep};
 use pinion_txn::lease::wait_queue::{SILENCE_BEFORE_TRY_MAX, SILENCE_MAX};
 use std::cell::RefCell;
 use std::ops::Range;
 
-const KEY: &[u8] = b"line";
+pub(super) const KEY: &[u8] = b"line";
 
 /// Both lists have ranges of timestamps.
 #[derive(Default)]
@@ -28,17 +28,27 @@ pub(super) struct Order {
 
 impl Order {
     /// Plays one waiter, and says what became of it.
-    pub(super) async fn wait(&self, client: &Client) -> Result<&'static str, Error> {
+    pub(super) async fn wait(
+        &self,
+        client: &Client,
+        session: LeaseId,
+    ) -> Result<&'static str, Error> {
         if random_u64().is_multiple_of(3) {
             return self.stand(client).await;
         }
         let (begun, wait) = (now(), up_to(4 * SECOND));
-        let options = LockOptions::default().ttl(2 * SECOND).wait(wait);
+        let options = LockOptions::default().wait(wait);
+        // The session is older than all waiters, so its id says nothing about their arrival.
+        let (options, arrival) = if random_u64().is_multiple_of(2) {
+            (options.lease(session), Some(client.timestamp().await?.0))
+        } else {
+            (options.ttl(2 * SECOND), None)
+        };
         match timeout(up_to(8 * SECOND), client.lock(KEY, options)).await {
             None | Some(Err(Error::LockHeld(_))) => Ok("waiters that gave up"),
             Some(lock) => {
                 let lock = lock?;
-                let turn = lock.lease().id().into()..lock.fence();
+                let turn = arrival.unwrap_or(lock.lease().id().into())..lock.fence();
                 self.served.borrow_mut().push((turn, begun.elapsed() >= wait));
                 sleep(up_to(SECOND / 2)).await;
                 lock.release().await.map(|()| "waiters served")
@@ -71,7 +81,7 @@ impl Order {
         for (stood, is_silent) in self.stood.take() {
             let later = served.iter().filter(|(turn, _)| stood.contains(&turn.start));
             for (turn, _) in later.filter(|(_, is_try)| !(is_silent && *is_try)) {
-                assert!(turn.end >= stood.end, "lease {} has passed an earlier waiter", turn.start);
+                assert!(turn.end >= stood.end, "the waiter of {} has passed another", turn.start);
                 checked += 1;
             }
         }
