@@ -75,9 +75,9 @@ pub(crate) enum Mode {
     /// The command finds the fencing number in PINION_FENCE, and the lock's lease in PINION_LEASE.
     /// If the lock is lost, the command and its children get SIGTERM, and SIGKILL within 2 s.
     ///
-    /// Exit status: that of the command, or 128 plus its signal; 2 wrong usage, 3 an error from the
-    /// cluster or the lock was lost, 4 the lock has a holder or earlier waiters, 126 the command
-    /// cannot be run, 127 it is not found.
+    /// Exit status: that of the command, or 128 plus its signal; 1 the given lease has ended, 2
+    /// wrong usage, 3 an error from the cluster or the lock was lost, 4 the lock has a holder or
+    /// earlier waiters, 126 the command cannot be run, 127 it is not found.
     Lock(lock::LockArguments),
     /// Runs raw calls and transactions that are typed at a prompt, or read from a script.
     ///

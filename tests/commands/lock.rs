@@ -178,6 +178,37 @@ fn a_lost_lock_stops_the_command_and_its_children() {
 }
 
 #[test]
+fn a_lock_with_an_existing_lease_leaves_that_lease_alive() {
+    let scratch = scratch();
+    let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
+    let id = done(home, server, "lease grant 1h").trim().to_owned();
+    done(home, server, &format!("txn put kept v --lease {id}"));
+    let lock = format!("lock job --lease {id}");
+    let script = format!("echo $PINION_FENCE; {STUBBORN}");
+    let mut holder =
+        BackgroundCommand::start(command(home, server, &format!("{lock} -- sh -c")).arg(script));
+    let fence = holder.line();
+    assert_refused(&attempt(home, server, &format!("{lock} --wait 0 -- true")), 4, &["is held"]);
+    let demand = format!("begin\ndemand-lock job {fence}\nput a 1\ncommit\n");
+    std::fs::write(home.join("script"), demand).unwrap();
+    done(home, server, "shell script");
+
+    done(home, server, "txn delete job");
+    assert_refused(&holder.end(), 3, &["is lost"]);
+    let mut next = BackgroundCommand::start(
+        command(home, server, &format!("{lock} -- sh -c")).arg("echo $PINION_LEASE; cat"),
+    );
+    assert_eq!(next.line(), id);
+    assert_refused(&attempt(home, server, "shell script"), 1, &["job"]);
+    assert!(next.end().status.success());
+    assert_eq!(done(home, server, "txn scan"), "a\t1\nkept\tv\n");
+
+    assert_refused(&attempt(home, server, &format!("{lock} --ttl 5s -- true")), 2, &["--ttl"]);
+    done(home, server, &format!("lease revoke {id}"));
+    assert_refused(&attempt(home, server, &format!("{lock} -- true")), 1, &["has ended"]);
+}
+
+#[test]
 fn no_child_of_the_command_outlives_a_killed_holder() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));

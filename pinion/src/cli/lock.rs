@@ -1,6 +1,7 @@
 //! Options of `pinion lock`.
 
 use clap::Args;
+use pinion_client::LeaseId;
 use pinion_console::connection::ConnectArguments;
 use pinion_console::keys::Bytes;
 use pinion_console::units;
@@ -15,6 +16,10 @@ pub(crate) struct LockArguments {
     /// How long the lock outlasts a holder that has died or is cut off: 1s to 30d.
     #[arg(long, default_value = "10s", value_parser = super::lease::ttl, value_name = "TIME")]
     pub(crate) ttl: Duration,
+    /// An existing lease for the lock, in place of a new one. It is kept alive meanwhile, and is
+    /// not revoked.
+    #[arg(long, conflicts_with = "ttl", value_name = "ID")]
+    pub(crate) lease: Option<LeaseId>,
     /// How long to wait for other holders; 0 tries once. The default is for ever. A given time also
     /// covers a cluster that has not started.
     #[arg(long, value_parser = units::duration, value_name = "TIME")]

@@ -81,6 +81,13 @@ pub(crate) enum ShellCommand {
         #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
         limit: u16,
     },
+    /// Makes the commit fail unless the holder with this fencing number still has the lock.
+    DemandLock {
+        /// The lock.
+        key: Bytes,
+        /// The fencing number.
+        fence: u64,
+    },
     /// Makes the commit fail unless this lease still lives.
     DemandLease {
         /// The lease.

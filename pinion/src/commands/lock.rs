@@ -28,9 +28,7 @@ use anyhow::{Context as _, ensure};
 use channel::{Deadline, uptime};
 use futures_util::{FutureExt as _, select_biased};
 use job::{End, Job};
-use pinion_client::{
-    Cluster, Error, LeaseId, Lock, LockObstacle, LockOptions, WatchFrom, WatchRange,
-};
+use pinion_client::{Cluster, Error, Lock, LockObstacle, LockOptions, WatchFrom, WatchRange};
 use pinion_console::connection::{ConnectArguments, block_on};
 use pinion_console::exit;
 use pinion_console::failure::{Failure, warn_promptly};
@@ -50,7 +48,7 @@ const GIVE_UP_MAX: Duration = Duration::from_secs(3);
 const KILL_AHEAD_MAX: Duration = Duration::from_millis(200);
 /// How long the guard may not know of a keep-alive.
 const PROLONG_EVERY_MAX: Duration = Duration::from_secs(1);
-/// The client revokes the lease of a lock whose key was taken away, so the two look the same.
+/// The end of a lease deletes the key, so the two look the same.
 const ENDED_OR_TAKEN: &str = "its lease has ended, or its key was deleted or overwritten";
 
 /// Runs the mode.
@@ -58,7 +56,7 @@ pub(crate) fn run(arguments: LockArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
     let (name, options) = plan(&arguments, notation)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
-    let LockArguments { connection, command, ttl, wait, .. } = arguments;
+    let LockArguments { connection, command, wait, .. } = arguments;
     let job = Job::prepare(command).context("cannot start a process for the command")?;
     let end = block_on(async move {
         let connected = OnceCell::new();
@@ -68,7 +66,7 @@ pub(crate) fn run(arguments: LockArguments) -> anyhow::Result<ExitCode> {
             taken = taking.fuse() => Ok(taken),
         };
         let end = match waited {
-            Ok(Ok((client, lock))) => Box::pin(hold(client, &name, lock, ttl, &job)).await,
+            Ok(Ok((client, lock))) => Box::pin(hold(client, &name, lock, &job)).await,
             Ok(Err(error)) => Err(error),
             Err(end) => Ok(end),
         };
@@ -119,17 +117,16 @@ fn plan(arguments: &LockArguments, notation: Notation) -> anyhow::Result<(Vec<u8
             format!("{}:{}", system.nodename().to_string_lossy(), std::process::id()).into_bytes()
         }
     };
-    Ok((name, LockOptions::default().ttl(arguments.ttl).value(&value)))
+    let options = LockOptions::default().value(&value);
+    let options = match arguments.lease {
+        Some(lease) => options.lease(lease),
+        None => options.ttl(arguments.ttl),
+    };
+    Ok((name, options))
 }
 
 /// Runs the command to its end, and releases the lock.
-async fn hold(
-    client: &Cluster,
-    name: &[u8],
-    lock: Lock,
-    ttl: Duration,
-    job: &Job,
-) -> anyhow::Result<End> {
+async fn hold(client: &Cluster, name: &[u8], lock: Lock, job: &Job) -> anyhow::Result<End> {
     let shown = excerpt(name);
     ensure!(!lock.lease().is_lost(), "the lock {shown} was lost before the command began");
     let too_late = "its lease could not be renewed in time";
@@ -137,8 +134,8 @@ async fn hold(
     let ended = select_biased! {
         () = job.expiring().fuse() => Err(too_late),
         () = lock.lease().lost().fuse() => Err(any_cause.as_str()),
-        why = taken_away(client, name, lock.lease().id()).fuse() => Err(why),
-        end = work(&lock, ttl, job).fuse() => match end {
+        () = taken_away(client, name, &lock).fuse() => Err(ENDED_OR_TAKEN),
+        end = work(&lock, job).fuse() => match end {
             End::Lost => Err(too_late),
             end => Ok(end),
         },
@@ -159,14 +156,15 @@ async fn hold(
             return Ok(End::Lost);
         }
         Err(error) => {
-            warn_promptly(format_args!("the lock {shown} may stay for its time to live: {error}"));
+            warn_promptly(format_args!("the lock {shown} may stay until its lease ends: {error}"));
         }
     }
     Ok(end)
 }
 
 /// Starts the job, and moves its deadline with the lease until the job ends.
-async fn work(lock: &Lock, ttl: Duration, job: &Job) -> End {
+async fn work(lock: &Lock, job: &Job) -> End {
+    let ttl = lock.lease().ttl();
     // A keep-alive leaves after a third of the time to live, so it has almost half for its answer.
     let grace = guard::GRACE_MAX.min(ttl / 5);
     loop {
@@ -185,21 +183,20 @@ async fn work(lock: &Lock, ttl: Duration, job: &Job) -> End {
     }
 }
 
-/// Waits until the lock's key has left its lease, and says why. The lock itself reads its key
-/// only once a second, while the next holder may have begun.
-async fn taken_away(client: &Cluster, name: &[u8], lease: LeaseId) -> &'static str {
+/// Waits until the lock's key is no longer this holder's. The lock itself reads its key only once a
+/// second, while the next holder may have begun.
+async fn taken_away(client: &Cluster, name: &[u8], lock: &Lock) {
     let range = WatchRange::txn(name, &[name, &[0]].concat());
     loop {
         let watch = async {
             let mut watcher = client.watch(&range, WatchFrom::Now).await?;
-            while client.describe_lease(lease).await?.keys.iter().any(|key| key == name) {
+            while client.holds_lock(lock).await? {
                 while watcher.next().await?.events.is_empty() {}
             }
             Ok(())
         };
         match watch.await {
-            Ok(()) => return "its key was deleted or overwritten",
-            Err(Error::Lease(_)) => return ENDED_OR_TAKEN,
+            Ok(()) | Err(Error::Lease(_)) => return,
             Err(_) => sleep(AFTER_FAILURE).await,
         }
     }

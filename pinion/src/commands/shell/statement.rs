@@ -132,6 +132,9 @@ impl Parser {
                 let (start, end) = notation.range(&range)?;
                 Statement::LockFree(TxnRange::new(&start, &end).limit(limit.into()))
             }
+            ShellCommand::DemandLock { key, fence } => {
+                Statement::Within(Step::DemandLock(notation.argument(&key)?, fence))
+            }
             ShellCommand::DemandLease { id } => Statement::Within(Step::DemandLease(id)),
             ShellCommand::Lease { command: LeaseCommand::KeepAlive { ids, .. } } => {
                 Statement::Lease(LeaseCommand::KeepAlive { ids, once: true })

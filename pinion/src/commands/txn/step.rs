@@ -8,6 +8,8 @@ pub(crate) enum Step {
     Put(Vec<u8>, Vec<u8>),
     PutLeased(Vec<u8>, Vec<u8>, LeaseId),
     DemandLease(LeaseId),
+    /// The lock of this name has this fencing number.
+    DemandLock(Vec<u8>, u64),
     Delete(Vec<u8>),
     Exists(Vec<u8>),
     Absent(Vec<u8>),
@@ -37,6 +39,10 @@ impl Step {
                 transaction.demand_lease(*lease);
                 Ok(())
             }
+            Self::DemandLock(key, fence) => {
+                let leader = transaction.leader(key).await?;
+                demand(leader.is_some_and(|leader| leader.fence == *fence), key)
+            }
             Self::Delete(key) => transaction.delete(key),
             Self::Exists(key) => demand(transaction.get(key).await?.is_some(), key),
             Self::Absent(key) => demand(transaction.get(key).await?.is_none(), key),
@@ -59,7 +65,8 @@ impl Step {
             | Self::Absent(_)
             | Self::Equals(..)
             | Self::Check(_)
-            | Self::DemandLease(_) => None,
+            | Self::DemandLease(_)
+            | Self::DemandLock(..) => None,
         }
     }
 }
