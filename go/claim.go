@@ -1,6 +1,10 @@
 package pinion
 
+// A lease of the lock's own names its holder. A shared lease does not, because its other callers may
+// take the same lock, so there the fencing number does. Nothing here lists a lease's keys.
+
 import (
+	"encoding/binary"
 	"sync/atomic"
 
 	"pinion.invalid/pinion/internal/generated"
@@ -9,11 +13,21 @@ import (
 // The versions of a key that are searched for a deletion at most.
 const claimVersionsMax = 16
 
-// A claim is a lock's key, its lease, and the newest version that is known to belong to that lease.
+// A claim is a lock's key, its lease, and the newest version that is known to be this holder's.
 type claim struct {
-	name    string
-	lease   LeaseID
-	version atomic.Uint64
+	name  string
+	lease LeaseID
+	fence Timestamp
+	// The lease existed before the lock, and outlives it.
+	isShared bool
+	version  atomic.Uint64
+}
+
+// newClaim returns the claim of the holder whose commit at fence has put the key.
+func newClaim(name string, lease *Lease, fence Timestamp) *claim {
+	c := &claim{name: name, lease: lease.id, fence: fence, isShared: lease.isJoined}
+	c.advance(uint64(fence))
+	return c
 }
 
 func (c *claim) isUnchanged(found *generated.TxnFound) bool {
@@ -37,18 +51,39 @@ func (c *claim) holds(client *Client, b *budget) (bool, *Error) {
 	if c.isUnchanged(newest) {
 		return true, nil
 	}
-	if wasDeleted, err := c.wasDeleted(client, b, newest.CommitTs); wasDeleted || err != nil {
+	isOurs := c.isMember
+	if c.isShared {
+		isOurs = c.hasFence
+	}
+	holds, err := isOurs(client, b, newest.CommitTs)
+	if holds {
+		c.advance(newest.CommitTs)
+	}
+	return holds, err
+}
+
+// hasFence reports whether a version of the key has this holder's fencing number.
+func (c *claim) hasFence(client *Client, b *budget, version uint64) (bool, *Error) {
+	records, err := readClaimed(client, b, []string{fenceRecords + c.name}, 0)
+	return err == nil && fenceOf(version, records) == c.fence, err
+}
+
+// isMember reports whether the key has belonged to the lease all the time up to a version.
+func (c *claim) isMember(client *Client, b *budget, version uint64) (bool, *Error) {
+	if wasDeleted, err := c.wasDeleted(client, b, version); wasDeleted || err != nil {
 		return false, err
 	}
+	id := binary.BigEndian.AppendUint64(nil, uint64(c.lease))
+	members, err := readClaimed(client, b, []string{memberRecords + string(id) + c.name}, 0)
+	if !err.isAny(ErrPermissionDenied) {
+		return err == nil && valueOf(&members[0]) != nil && members[0].CommitTs >= version, err
+	}
+	// A store of 0.5.0 shows no member to a user with prefixes. Its leases have few keys.
 	info, err := client.describe(b, nil, c.lease)
 	if err.isAny(ErrLeaseEnded, ErrLeaseForeign) {
 		return false, nil
 	}
-	if !contains(info.Keys, c.name) {
-		return false, err
-	}
-	c.advance(newest.CommitTs)
-	return true, nil
+	return contains(info.Keys, c.name), err
 }
 
 // wasDeleted reports whether others could take the lock between the known version and a later one.

@@ -9,8 +9,10 @@ import (
 )
 
 const (
+	// A member has this before its lease's id and its key.
+	memberRecords = leaseRecords + "k"
 	// A fence record has this before the lock's name. Its value is the format 1 and the number.
-	fenceRecords     = leaseRecords + "k\x00\x00\x00\x00\x00\x00\x00\x00"
+	fenceRecords     = memberRecords + "\x00\x00\x00\x00\x00\x00\x00\x00"
 	fenceRecordBytes = 9
 )
 
@@ -139,12 +141,17 @@ func (e *Election) read(b *budget, at Timestamp) (*Leader, Timestamp, *Error) {
 	if err != nil || valueOf(&results.Results[0]) == nil {
 		return nil, Timestamp(results.ReadTs), err
 	}
-	leader := &Leader{valueOf(&results.Results[0]), Timestamp(results.Results[0].CommitTs)}
-	for _, record := range results.Results[1:] {
-		isCurrent := Timestamp(record.CommitTs) >= leader.Fence
+	fence := fenceOf(results.Results[0].CommitTs, results.Results[1:])
+	return &Leader{valueOf(&results.Results[0]), fence}, Timestamp(results.ReadTs), nil
+}
+
+// fenceOf returns the fencing number of a lock whose key has this version, and these fence records.
+func fenceOf(version uint64, records []generated.TxnFound) Timestamp {
+	for _, record := range records {
+		isCurrent := record.CommitTs >= version
 		if isCurrent && len(record.Value) == fenceRecordBytes && record.Value[0] == 1 {
-			leader.Fence = Timestamp(binary.LittleEndian.Uint64(record.Value[1:]))
+			return Timestamp(binary.LittleEndian.Uint64(record.Value[1:]))
 		}
 	}
-	return leader, Timestamp(results.ReadTs), nil
+	return Timestamp(version)
 }

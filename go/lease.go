@@ -15,6 +15,8 @@ type Lease struct {
 	ttl     time.Duration
 	done    chan struct{}
 	cluster *cluster
+	// A lock has made this handle for an existing lease, and does not revoke it.
+	isJoined bool
 
 	// The mutex of the client's renewals guards the rest.
 
@@ -23,6 +25,8 @@ type Lease struct {
 	isRenewing bool
 	// The user has revoked it by its id, so its end is no loss.
 	isRevoked bool
+	// The handle that has granted a joined lease, if this client holds that. Both are lost together.
+	owner *Lease
 	// The lock that the lease holds, or nil; when its key is next read; and whether it is now.
 	claim     *claim
 	readDue   time.Duration
@@ -38,22 +42,40 @@ func (c *Client) HoldLease(ctx context.Context, ttl time.Duration) (*Lease, erro
 }
 
 func (c *Client) hold(b *budget, ttl time.Duration) (*Lease, *Error) {
+	return c.open(b, func() (*Lease, *Error) {
+		id, err := c.grant(b, nil, ttl)
+		return &Lease{id: id, ttl: ttl}, err
+	})
+}
+
+// join returns a further handle that keeps an existing lease alive.
+func (c *Client) join(b *budget, id LeaseID) (*Lease, *Error) {
+	return c.open(b, func() (*Lease, *Error) {
+		info, err := c.askLease(b, nil, keepAliveRequest(uint64(id)))
+		return &Lease{id: id, ttl: info.TTL, isJoined: true}, err
+	})
+}
+
+// open begins to keep alive the lease that a call has given its time to live.
+func (c *Client) open(b *budget, call func() (*Lease, *Error)) (*Lease, *Error) {
 	if err := c.admission.enter(c.admission.point, b); err != nil {
 		return nil, err
 	}
 	defer b.leave()
 	since := bootTime()
-	id, err := c.grant(b, nil, ttl)
-	// The grant may have waited for an election.
-	if err == nil && bootTime()-since > ttl/dueShare {
+	lease, err := call()
+	// The call may have waited for an election.
+	if err == nil && bootTime()-since > lease.ttl/dueShare {
 		since = bootTime()
-		_, err = c.askLease(b, nil, keepAliveRequest(uint64(id)))
+		_, err = c.askLease(b, nil, keepAliveRequest(uint64(lease.id)))
 	}
 	if err != nil {
 		return nil, err
 	}
-	lease := &Lease{client: c, id: id, ttl: ttl, done: make(chan struct{}), since: since}
+	lease.client = c
 	lease.cluster = b.cluster
+	lease.done = make(chan struct{})
+	lease.since = since
 	c.renewals.add(lease)
 	return lease, nil
 }
@@ -62,7 +84,7 @@ func (c *Client) hold(b *budget, ttl time.Duration) (*Lease, *Error) {
 func (l *Lease) ID() LeaseID { return l.id }
 
 // Done returns a channel that is closed when the lease has ended, or may have because no keep-alive
-// was answered in time. A lock's lease is also lost soon after its key was deleted or overwritten.
+// was answered in time. That of a [Lock] is also closed when the lock is lost or released.
 func (l *Lease) Done() <-chan struct{} {
 	l.isLost()
 	return l.done

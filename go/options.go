@@ -115,7 +115,7 @@ func WithKeysOnly() Option {
 }
 
 // WithLease attaches a transactional key to a lease. The key is deleted when the lease ends, unless
-// it has changed since.
+// it has changed since. A lock uses this lease in place of a new one; see [Client.Lock].
 func WithLease(lease LeaseID) Option {
 	return Option{leaseOption, "WithLease", func(o *options) { o.lease = lease }}
 }

@@ -21,7 +21,7 @@ const (
 	// The keys of locks are read so often. A lock joins after half that time.
 	claimReadPeriod  = time.Second
 	claimReadTimeMax = 5 * time.Second
-	// Checks of claims, and revocations of abandoned leases, that run at once.
+	// Checks of claims, and chores, that run at once.
 	choresMax = 16
 	// How long the news of a lost lock waits for the revocation that stops its transactions, and
 	// how long Close waits for the revocations of abandoned leases.
@@ -36,30 +36,51 @@ type renewals struct {
 	// A lease that is not here is lost, and its channel is closed.
 	held      map[*Lease]struct{}
 	isRunning bool
-	// The leases to revoke, and the number of goroutines that do that.
-	abandoned []*Lease
-	revokers  int
+	// Those of the held leases that are not joined.
+	owners map[LeaseID]*Lease
+	// The chores that wait, and the number of goroutines that do them.
+	chores  []chore
+	workers int
 }
 
+// A chore is a revocation or a release in the background. It returns false to be tried again.
+type chore func() bool
+
 func newRenewals(c *Client) *renewals {
-	return &renewals{client: c, checks: make(gate, choresMax), held: map[*Lease]struct{}{}}
+	return &renewals{
+		client: c,
+		checks: make(gate, choresMax),
+		held:   map[*Lease]struct{}{},
+		owners: map[LeaseID]*Lease{},
+	}
 }
 
 func (r *renewals) add(lease *Lease) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.held[lease] = struct{}{}
+	if lease.isJoined {
+		lease.owner = r.owners[lease.id]
+	} else {
+		r.owners[lease.id] = lease
+	}
 	if !r.isRunning {
 		r.isRunning = true
 		go r.run()
 	}
 }
 
-// addClaim makes a lease lost when the key of its lock leaves it.
-func (r *renewals) addClaim(lease *Lease, claim *claim) {
+// addClaim makes a lease lost when the key of its lock leaves it. It returns false if the lease is
+// lost already.
+func (r *renewals) addClaim(lease *Lease, claim *claim) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	isLost := r.isLost(lease, bootTime())
 	lease.claim, lease.readDue = claim, bootTime()+claimReadPeriod
+	if isLost {
+		r.releaseLost(lease)
+	}
+	return !isLost
 }
 
 // drop ends the keep-alives of a lease that its holder gives up.
@@ -99,6 +120,9 @@ func (r *renewals) loseAll() {
 func (r *renewals) remove(lease *Lease) {
 	if _, isHeld := r.held[lease]; isHeld {
 		delete(r.held, lease)
+		if !lease.isJoined {
+			delete(r.owners, lease.id)
+		}
 		close(lease.done)
 	}
 }
@@ -110,16 +134,33 @@ func (r *renewals) removeLost(lease *Lease, why string) {
 	}
 	// The ledger may have forgotten a lease that was held for long.
 	r.client.stores.origins.leases.note(uint64(lease.id), lease.cluster)
+	text := "lease %d is lost: %s"
+	if lease.isJoined {
+		text = "a lock of lease %d is lost: %s"
+	}
 	if !lease.isRevoked {
-		r.client.notices.send(NoticeLeaseLost, "", "lease %d is lost: %s", lease.id, why)
+		r.client.notices.send(NoticeLeaseLost, "", text, lease.id, why)
 	}
 	r.remove(lease)
+	r.releaseLost(lease)
+}
+
+// releaseLost needs the mutex. It frees the lock of a joined lease, which others may keep alive.
+func (r *renewals) releaseLost(lease *Lease) {
+	if lease.isJoined && lease.claim != nil && !r.isOwnerLost(lease, bootTime()) {
+		r.addChore(r.client.releaseChore(lease))
+	}
+}
+
+// isOwnerLost needs the mutex. The end of the lease then deletes its keys together.
+func (r *renewals) isOwnerLost(lease *Lease, now time.Duration) bool {
+	return lease.owner != nil && r.isLost(lease.owner, now)
 }
 
 // isLost needs the mutex. Once it has returned true, a late keep-alive changes nothing.
 func (r *renewals) isLost(lease *Lease, now time.Duration) bool {
 	switch {
-	case r.client.ctx.Err() != nil:
+	case r.client.ctx.Err() != nil, r.isOwnerLost(lease, now):
 		r.remove(lease)
 	case lease.cluster.isLeft.Load():
 		r.removeLost(lease, "the client has followed another cluster")
@@ -294,7 +335,7 @@ func (r *renewals) readClaims(leases []*Lease) {
 	}
 }
 
-// check revokes a lease if its lock is lost.
+// check loses a lease if its lock is lost, and revokes it unless it is joined.
 func (r *renewals) check(lease *Lease, b *budget) *Error {
 	if err := r.client.admission.enter(r.checks, b); err != nil {
 		return err
@@ -304,9 +345,14 @@ func (r *renewals) check(lease *Lease, b *budget) *Error {
 	if err != nil || holds || lease.isLost() {
 		return err
 	}
+	const why = "the key of its lock was deleted or overwritten"
+	if lease.isJoined {
+		r.lose(lease, why)
+		return nil
+	}
 	revocation := budgetWithin(r.client.ctx, revocationWaitMax)
 	_, err = r.client.revoke(&revocation, nil, lease.id, false)
-	r.lose(lease, "the key of its lock was deleted or overwritten")
+	r.lose(lease, why)
 	if err != nil {
 		r.abandon(lease)
 	}
@@ -321,33 +367,50 @@ func (r *renewals) abandon(lease *Lease) {
 	if lease.cluster.isLeft.Load() {
 		return
 	}
-	r.abandoned = append(r.abandoned, lease)
-	if r.revokers < choresMax {
-		r.revokers++
-		go r.revokeAbandoned()
-	}
-}
-
-func (r *renewals) revokeAbandoned() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for len(r.abandoned) > 0 {
-		lease := r.abandoned[0]
-		r.abandoned = r.abandoned[1:]
-		r.mu.Unlock()
+	r.addChore(func() bool {
 		// If this fails, the lease expires.
 		b := budgetWithin(r.client.ctx, lease.ttl).in(lease.cluster)
 		r.client.revoke(&b, nil, lease.id, false)
-		r.mu.Lock()
+		return true
+	})
+}
+
+func (r *renewals) startChore(work chore) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.addChore(work)
+}
+
+// addChore needs the mutex.
+func (r *renewals) addChore(work chore) {
+	r.chores = append(r.chores, work)
+	if r.workers < choresMax {
+		r.workers++
+		go r.doChores()
 	}
-	r.revokers--
+}
+
+func (r *renewals) doChores() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.chores) > 0 {
+		work := r.chores[0]
+		r.chores = r.chores[1:]
+		r.mu.Unlock()
+		isRepeated := !work() && sleep(r.client.ctx, lockPause)
+		r.mu.Lock()
+		if isRepeated {
+			r.chores = append(r.chores, work)
+		}
+	}
+	r.workers--
 }
 
 // awaitRevocations lets a program that gives up a lock and exits leave nothing behind.
 func (r *renewals) awaitRevocations() {
 	for end := bootTime() + revocationWaitMax; bootTime() < end; time.Sleep(pauseMin) {
 		r.mu.Lock()
-		isIdle := r.revokers == 0
+		isIdle := r.workers == 0
 		r.mu.Unlock()
 		if isIdle {
 			return

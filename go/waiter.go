@@ -2,6 +2,9 @@ package pinion
 
 // Taking a lock. The first waiter in the queue watches the key, and puts it when it is absent. A
 // waiter whose time is over makes a last try, which passes dead waiters.
+//
+// A waiter for a lock with a shared lease also queues with a new lease, and revokes that when its
+// wait ends. So the age of the shared lease does not count, and each of its callers has a position.
 
 import (
 	"context"
@@ -30,6 +33,9 @@ type waiter struct {
 	watcher *Watcher
 	// The cluster of the first lease, or nil.
 	cluster *cluster
+	// The id of the existing lease with which the key is put, and its handle; or nil.
+	sharedID *LeaseID
+	shared   *Lease
 }
 
 func newWaiter(ctx context.Context, c *Client, name string, value []byte, o *options) *waiter {
@@ -66,10 +72,46 @@ func (w *waiter) ended() *Error {
 	return err
 }
 
-// acquire returns the lock's lease and its fencing number.
+// acquireShared returns a handle of the existing lease, and the fencing number.
+func (w *waiter) acquireShared(id LeaseID) (*Lease, Timestamp, *Error) {
+	w.sharedID = &id
+	shared, err := w.open(w.hasEnd, func(b *budget) (*Lease, *Error) { return w.client.join(b, id) })
+	if err != nil {
+		return nil, 0, err
+	}
+	w.shared = shared
+	w.cluster = shared.cluster
+	caller := w.ctx
+	ctx, cancel := context.WithCancel(caller)
+	defer cancel()
+	w.ctx = ctx
+	go func() {
+		select {
+		case <-shared.done:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	position, fence, err := w.acquire()
+	if err != nil {
+		if shared.isLost() && caller.Err() == nil && w.client.ctx.Err() == nil {
+			err = leaseEnded(id, "was lost while it waited for a lock")
+		}
+		w.client.renewals.drop(shared)
+		return nil, 0, err
+	}
+	// The caller's next try must not find this lease in the queue.
+	patience, stop := context.WithTimeout(ctx, revocationWaitMax)
+	defer stop()
+	position.end(patience, false)
+	return shared, fence, nil
+}
+
+// acquire returns the waiter's own lease and the fencing number.
 func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
-	for retries := w.hasEnd; ; retries = true {
-		lease, err := w.grant(retries)
+	grant := func(b *budget) (*Lease, *Error) { return w.client.hold(b, w.ttl) }
+	for retries := w.hasEnd || w.shared != nil; ; retries = true {
+		lease, err := w.open(retries, grant)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -77,7 +119,7 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 		ticket := w.client.waitQueues.enter(w.name, lease.id)
 		fence, err := w.waitInQueue(ticket, lease)
 		ticket.leave()
-		if err == nil && lease.isLost() {
+		if err == nil && w.shared == nil && lease.isLost() {
 			err = leaseEnded(lease.id, "was lost while it took a lock")
 		}
 		if err == nil {
@@ -88,7 +130,7 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 			lease.end(w.ctx, false)
 			return nil, 0, err
 		}
-		// This takes back a put whose outcome is unknown.
+		// This takes back its put whose outcome is unknown.
 		w.client.renewals.abandon(lease)
 		if w.ctx.Err() != nil {
 			return nil, 0, w.ended()
@@ -103,17 +145,20 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 }
 
 func (w *waiter) outlasts(err *Error) bool {
+	if w.sharedID != nil && err.isAny(ErrLeaseEnded) && err.Lease == *w.sharedID {
+		return false
+	}
 	// A store of 0.5.0 grants the first lease only when all stores have answered.
 	isStarting := err.Code == "leasesNotReady"
 	mayPass := isStarting || err.isTransient() || err.isAny(ErrLeaseEnded, ErrUndetermined)
 	return mayPass && w.left() > 0 && w.ctx.Err() == nil
 }
 
-// grant gives the first try its whole time. Later ones end with the wait.
-func (w *waiter) grant(retries bool) (*Lease, *Error) {
+// open gives the first try its whole time. Later ones end with the wait.
+func (w *waiter) open(retries bool, hold func(*budget) (*Lease, *Error)) (*Lease, *Error) {
 	for timeout := w.client.timeout; ; timeout = clamp(w.left(), grantTimeMin, timeout) {
 		b := budgetWithin(w.ctx, timeout).in(w.cluster)
-		lease, err := w.client.hold(&b, w.ttl)
+		lease, err := hold(&b)
 		if err == nil || !retries || !w.outlasts(err) {
 			return lease, err
 		}
@@ -195,14 +240,25 @@ func (w *waiter) lastTry(lease LeaseID) (Timestamp, *Error) {
 
 // take puts the key if it is absent, and returns the timestamp of that commit, or else 0.
 func (w *waiter) take(lease LeaseID) (Timestamp, *Error) {
+	if w.shared != nil {
+		lease = w.shared.id
+	}
 	isFree := false
+	var put TxnName
 	committed, err := w.client.transactInternally(*w.budget(), func(tx *Txn) error {
 		holder, err := tx.Get(w.name)
-		if isFree = holder == nil && err == nil; isFree {
-			tx.Put(w.name, w.value, WithLease(lease))
+		if isFree = holder == nil && err == nil; !isFree {
+			return err
+		}
+		tx.Put(w.name, w.value, WithLease(lease))
+		if w.shared != nil {
+			put, err = tx.Name()
 		}
 		return err
 	})
+	if err != nil && put.isKnown() {
+		w.client.renewals.startChore(w.client.takeBackChore(w.shared, put))
+	}
 	if !isFree {
 		return 0, err
 	}
