@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient, Key
-from ._kv.operations import Data, Family
+from ._kv.operations import Data, Family, LeaseRef
 from ._kv.watch import AsyncWatch, Batch
 from ._leases.election import AsyncElection
 from ._leases.lease import AsyncLease
-from ._leases.lock import TTL_SECONDS, AsyncLock
+from ._leases.lock import AsyncLock
 from ._runtime.thread import run_blocking
 from ._transport.credentials import Folder
 from ._txn.functions import call_blocking
@@ -100,6 +100,10 @@ class Transaction:
     name = _blocking(AsyncTransaction.name)
     commit = _blocking(AsyncTransaction.commit)
     rollback = _plain(AsyncTransaction.rollback)
+
+    def demand_lock(self, lock: Lock) -> None:
+        """Makes the transaction commit while the lock is held. See `AsyncTransaction`."""
+        _finish(self._inner.demand_lock(lock._inner))
 
 
 class Snapshot:
@@ -207,9 +211,16 @@ class Election:
     def __init__(self, inner: AsyncElection) -> None:
         self._inner = inner
 
-    def campaign(self, value: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None) -> Lock:
+    def campaign(
+        self,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        lease: LeaseRef | None = None,
+        wait: float | None = None,
+    ) -> Lock:
         """Waits until this candidate leads. The arguments are those of the client's `lock`."""
-        return Lock(_finish(self._inner.campaign(value, ttl=ttl, wait=wait)))
+        return Lock(_finish(self._inner.campaign(value, ttl=ttl, lease=lease, wait=wait)))
 
     proclaim = _blocking(AsyncElection.proclaim)
     resign = _blocking(AsyncElection.resign)
@@ -328,10 +339,16 @@ class Client:
         return Lease(_finish(self._inner.hold_lease(ttl, timeout=timeout)))
 
     def lock(
-        self, name: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None, value: Data = b""
+        self,
+        name: Data,
+        *,
+        ttl: float | None = None,
+        lease: LeaseRef | None = None,
+        wait: float | None = None,
+        value: Data = b"",
     ) -> Lock:
         """Waits for a lock. See `AsyncClient.lock`."""
-        return Lock(_finish(self._inner.lock(name, ttl=ttl, wait=wait, value=value)))
+        return Lock(_finish(self._inner.lock(name, ttl=ttl, lease=lease, wait=wait, value=value)))
 
     def election(self, name: Data) -> Election:
         """Returns the election whose leader holds the lock `name`."""

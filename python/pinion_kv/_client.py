@@ -53,7 +53,7 @@ from ._leases import lease_calls
 from ._leases.election import AsyncElection
 from ._leases.lease import AsyncLease, hold
 from ._leases.lease_calls import LeaseInfo
-from ._leases.lock import TTL_SECONDS, AsyncLock
+from ._leases.lock import AsyncLock
 from ._leases.renewals import Renewals
 from ._leases.wait_queue import WaitQueues
 from ._leases.waiter import Waiter
@@ -725,24 +725,37 @@ class AsyncClient:
 
     async def hold_lease(self, ttl: float, *, timeout: float | None = None) -> AsyncLease:
         """Grants a lease, and keeps it alive in the background. Dropping the result revokes it."""
-        if self._renewals.is_inherited():
-            self._renewals = Renewals(self._stores)
-        return await hold(self, self._renewals, ttl, timeout)
+        return await hold(self, self._own_renewals(), ttl, timeout)
 
     async def lock(
-        self, name: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None, value: Data = b""
+        self,
+        name: Data,
+        *,
+        ttl: float | None = None,
+        lease: LeaseRef | None = None,
+        wait: float | None = None,
+        value: Data = b"",
     ) -> AsyncLock:
-        """Waits until the transactional key `name` is absent, and puts it with a new held lease.
+        """Waits until the transactional key `name` is absent, and puts it with a lease.
+
+        That is a new one with `ttl`, 10 s by default, or else the existing `lease`. The lock keeps
+        that alive while it waits or is held, never revokes it, and excludes its other callers too.
 
         It raises `LockHeldError` after `wait`: 0 makes one try, and None waits for ever. Waiters
         are served in the order of their arrival, and outlast times in which the cluster is away.
         With a `wait`, the cluster may also be away at first. Dropping the result releases the lock.
         """
-        return await Waiter(self, to_bytes(name), ttl, wait).acquire(to_bytes(value))
+        shared = None if lease is None else to_lease_id(lease)
+        return await Waiter(self, to_bytes(name), ttl, shared, wait).acquire(to_bytes(value))
 
     def election(self, name: Data) -> AsyncElection:
         """Returns the election whose leader holds the lock `name`."""
         return AsyncElection(self, to_bytes(name))
+
+    def _own_renewals(self) -> Renewals:
+        if self._renewals.is_inherited():
+            self._renewals = Renewals(self._stores)
+        return self._renewals
 
     def _deadline(self, timeout: float | None) -> Deadline:
         return Deadline(self._timeout if timeout is None else timeout)

@@ -17,17 +17,14 @@ from .._errors import (
     UnavailableError,
     WatchLostError,
 )
-from .._kv.operations import Data
+from .._kv.operations import Data, LeaseRef
 from .._rpc.wire import Struct
-from .lease_calls import RECORDS
-from .lock import TTL_SECONDS, AsyncLock, pause
+from .claim import FENCES, fence_of
+from .lock import AsyncLock, pause
 
 if TYPE_CHECKING:
     from .._client import AsyncClient
 
-# A fence record has this before the lock's name. Its value is the format 1 and the number.
-_FENCES = RECORDS + b"k" + bytes(8)
-_FENCE_BYTES = 9
 # An observer reads the leader anew after these errors.
 _TRANSIENT = (
     ClusterAwayError,
@@ -56,10 +53,16 @@ class AsyncElection:
         self._won: AsyncLock | None = None
 
     async def campaign(
-        self, value: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None
+        self,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        lease: LeaseRef | None = None,
+        wait: float | None = None,
     ) -> AsyncLock:
         """Waits until this candidate leads. The arguments are those of the client's `lock`."""
-        self._won = won = await self._client.lock(self._name, ttl=ttl, wait=wait, value=value)
+        won = await self._client.lock(self._name, ttl=ttl, lease=lease, wait=wait, value=value)
+        self._won = won
         return won
 
     async def proclaim(self, value: Data, *, timeout: float | None = None) -> None:
@@ -109,16 +112,12 @@ class AsyncElection:
             return await self._client._call("txn", "get", request, Effect.READ, end)
 
         try:
-            answer = await get(self._name, _FENCES + self._name)
+            answer = await get(self._name, FENCES + self._name)
         except TooLargeError:
             # A long name has no fence record.
             answer = await get(self._name)
         found, *records = answer["results"]
-        fence = found["commitTs"]
-        for record in records:
-            value = record.get("value", b"")
-            if record["commitTs"] >= fence and len(value) == _FENCE_BYTES and value[0] == 1:
-                fence = int.from_bytes(value[1:], "little")
+        fence = fence_of(found["commitTs"], records)
         return _leader(found.get("value"), fence), cluster_of(answer).note_issued(answer["readTs"])
 
 

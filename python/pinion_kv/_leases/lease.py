@@ -11,7 +11,7 @@ from .._calls.retry import Effect
 from .._errors import ClosedError, PinionError
 from .._runtime.notices import notify_if_undetermined
 from .._runtime.thread import call_soon, spawn
-from .lease_calls import LeaseInfo, revoke
+from .lease_calls import LeaseInfo, only, revoke
 from .renewals import DUE_SHARE, SLEEP_SECONDS_MAX, Held, Renewals, clock
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ class AsyncLease:
     def is_lost(self) -> bool:
         """Returns whether it has ended, or may have because no keep-alive was answered in time.
 
-        A lock's lease is also lost soon after the key was deleted or overwritten.
+        That of a lock is also lost when the lock is lost or released.
         """
         return not self._is_ours() or self._held.is_lost()
 
@@ -76,7 +76,9 @@ class AsyncLease:
         """Ends it and deletes its keys. `LeaseEndedError` says that it had ended before."""
         await self._end(timeout)
 
-    async def _end(self, timeout: float | None, is_repeated: bool = False) -> LeaseInfo | None:
+    async def _end(
+        self, timeout: float | None, is_repeated: bool = False, *, notifies: bool = True
+    ) -> LeaseInfo | None:
         deadline = self._client._deadline(timeout)
         if self._renewals.is_inherited():
             raise ClosedError("the lease was held before a fork, and belongs to the parent")
@@ -86,11 +88,12 @@ class AsyncLease:
         try:
             return await self._client._run(call, deadline, Effect.RAW_WRITE)
         except PinionError as error:
-            notify_if_undetermined(error, f"the revocation of lease {self.id}")
+            if notifies:
+                notify_if_undetermined(error, f"the revocation of lease {self.id}")
             raise
 
     def _abandon(self) -> None:
-        """Revokes it in the background."""
+        """Revokes it in the background. For a joined lease, it only releases the lock."""
         if self._is_ours():
             self._is_given_up = True
             abandon = functools.partial(self._renewals.abandon, self._held, self._client)
@@ -104,8 +107,21 @@ async def hold(
     client: AsyncClient, renewals: Renewals, ttl: float, timeout: float | None
 ) -> AsyncLease:
     since, lease = clock(), await client.grant_lease(ttl, timeout=timeout)
-    # The grant may have waited for an election.
-    if clock() - since > ttl * DUE_SHARE:
-        since = clock()
-        await client.keep_alive([lease], timeout=timeout)
-    return AsyncLease(client, renewals, Held(lease, ttl, since))
+    return await _open(client, renewals, Held(lease, ttl, since), timeout)
+
+
+async def join(client: AsyncClient, renewals: Renewals, lease: int, timeout: float) -> AsyncLease:
+    """Returns a further handle that keeps an existing lease alive."""
+    since = clock()
+    info = only(await client.keep_alive([lease], timeout=timeout))
+    return await _open(client, renewals, Held(lease, info.ttl, since, is_joined=True), timeout)
+
+
+async def _open(
+    client: AsyncClient, renewals: Renewals, held: Held, timeout: float | None
+) -> AsyncLease:
+    # The first call may have waited for an election.
+    if clock() - held.since > held.ttl * DUE_SHARE:
+        held.since = clock()
+        await client.keep_alive([held.id], timeout=timeout)
+    return AsyncLease(client, renewals, held)

@@ -21,6 +21,7 @@ from .._runtime.thread import spawn
 from .._transport.connection import Connection
 from . import lease_calls as calls
 from .claim import Claim, read
+from .release import Releases
 
 # A lease is due after a third of its time to live. After a sixth it joins the call of others.
 DUE_SHARE = 1 / 3
@@ -49,10 +50,19 @@ def clock() -> float:
 
 
 class Held:
-    """A lease that lives for `ttl` from the time `since` of `clock`."""
+    """A lease that lives for `ttl` from the time `since` of `clock`.
 
-    def __init__(self, lease: int, ttl: float, since: float) -> None:
+    A lock *joins* an existing lease: it gets a handle of its own, which never revokes the lease.
+    That handle is also lost with the *owner*, the handle that has granted the lease.
+    """
+
+    def __init__(self, lease: int, ttl: float, since: float, *, is_joined: bool = False) -> None:
         self.id, self.ttl, self.since = lease, ttl, since
+        self.is_joined = is_joined
+        self.owner: Held | None = None
+        self.joined: set[Held] = set()
+        # The lock of a joined lease, until its release has begun.
+        self.unreleased: Claim | None = None
         # Whether the caller has revoked it by its id, so that its end is no news.
         self.is_revoked = False
         self._is_lost = False
@@ -63,9 +73,12 @@ class Held:
 
     def is_lost(self) -> bool:
         """Any thread may ask. Once the answer is True, a late keep-alive does not change it."""
-        if self.seconds_left() <= 0:
+        if self.seconds_left() <= 0 or self.is_owner_lost():
             self._is_lost = True
         return self._is_lost
+
+    def is_owner_lost(self) -> bool:
+        return self.owner is not None and self.owner.is_lost()
 
     def mark_lost(self) -> None:
         """Any thread may call this. It wakes nobody."""
@@ -97,6 +110,7 @@ class Renewals:
         self._read_timer: asyncio.TimerHandle | None = None
         self._checks = asyncio.Semaphore(_REVOCATIONS_MAX)
         self._revocations = asyncio.Semaphore(_REVOCATIONS_MAX)
+        self.releases = Releases(stores)
         stores.failover.on_follow = self._lose_all
 
     def is_inherited(self) -> bool:
@@ -105,7 +119,11 @@ class Renewals:
 
     def add(self, held: Held) -> None:
         self._held.add(held)
-        self._known[held.id] = held
+        if not held.is_joined:
+            self._known[held.id] = held
+        elif (owner := self._known.get(held.id)) and owner in self._held:
+            held.owner = owner
+            owner.joined.add(held)
         self._schedule(held)
         if held.id in self._stores.connector.cluster.lost:
             self.lose(held)
@@ -115,7 +133,14 @@ class Renewals:
             held.is_revoked = True
 
     def add_lock(self, held: Held, claim: Claim) -> None:
-        """Makes a lease lost when the key of its lock leaves it."""
+        """Makes a lease lost with its lock. The loss of a joined lease then releases the lock."""
+        if held.is_joined:
+            held.unreleased = claim
+        if held not in self._held:
+            self.remove(held)
+        self._read_later(held, claim)
+
+    def _read_later(self, held: Held, claim: Claim) -> None:
         if held in self._held:
             self._locks[held] = claim, clock()
             if not self._read_timer:
@@ -123,24 +148,45 @@ class Renewals:
                 self._read_timer = loop.call_later(_READ_EVERY_SECONDS, self._read_due)
 
     async def check(self, held: Held, claim: Claim, deadline: Deadline) -> None:
-        """Revokes the lease if its lock is lost."""
+        """Loses a lease if its lock is lost, and revokes it unless it is joined."""
         async with self._checks:
             if held not in self._held or await claim.holds(self._stores, deadline):
                 return
-        if held in self._held:
+        held.unreleased = None
+        if held in self._held and not held.is_joined:
             await asyncio.wait([spawn(self._revoke(held))], timeout=_REVOCATION_SECONDS_MAX)
-            self.lose(held)
+        self.lose(held)
+
+    async def release(self, held: Held, claim: Claim, deadline: Deadline) -> bool:
+        """Deletes the key of a joined lease's lock. Returns False if the lock is lost."""
+        is_first_try = held.unreleased is not None
+        held.unreleased = None
+        self.remove(held)
+        try:
+            return await claim.delete(self._stores, deadline)
+        except BaseException:
+            if is_first_try:
+                spawn(self.releases.release(claim))
+            raise
 
     def lose(self, held: Held) -> None:
         held.mark_lost()
         self.remove(held)
 
     def remove(self, held: Held) -> None:
-        if held in self._held and held.is_lost() and not held.is_revoked:
-            notify("lease_lost", f"lease {held.id} is lost")
+        is_news = not held.is_revoked and not held.is_owner_lost()
+        if held in self._held and held.is_lost() and is_news:
+            what = "a lock of lease" if held.is_joined else "lease"
+            notify("lease_lost", f"{what} {held.id} is lost")
         self._locks.pop(held, None)
         self._held.discard(held)
         held.lose()
+        if held.owner:
+            held.owner.joined.discard(held)
+        for joined in list(held.joined):
+            self.remove(joined)
+        if claim := _take_unreleased(held):
+            spawn(self.releases.release(claim))
 
     def close(self) -> None:
         if not self.is_inherited():
@@ -151,9 +197,16 @@ class Renewals:
                 self._timer = None
 
     async def abandon(self, held: Held, _client: object) -> None:
-        """Tries to revoke a lease. The reference keeps its client open until then."""
+        """Tries to revoke a lease, or to release the lock of a joined one.
+
+        The reference keeps its client open until then.
+        """
+        claim = _take_unreleased(held)
         self.remove(held)
-        await self._revoke(held)
+        if claim:
+            await self.releases.release(claim)
+        elif not held.is_joined:
+            await self._revoke(held)
 
     def _lose_all(self) -> None:
         """Ends the leases of the cluster that the client has left."""
@@ -237,7 +290,7 @@ class Renewals:
             if since <= latest:
                 due.append((held, claim))
             else:
-                self.add_lock(held, claim)
+                self._read_later(held, claim)
         # A region that is away delays only the reads that have a key of it.
         due.sort(key=lambda lock: lock[1].name)
         for first in range(0, len(due), _READ_KEYS_MAX):
@@ -254,4 +307,11 @@ class Renewals:
             ]
             await asyncio.gather(*checks, return_exceptions=True)
         for held, claim in locks:
-            self.add_lock(held, claim)
+            self._read_later(held, claim)
+
+
+def _take_unreleased(held: Held) -> Claim | None:
+    """Without its owner the lease ends, which deletes the lock's key together with the others."""
+    claim = held.unreleased
+    held.unreleased = None
+    return None if held.is_owner_lost() else claim

@@ -43,6 +43,8 @@ from .versions import Versioned, to_versioned, to_versioned_pairs
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+    from .._leases.lock import AsyncLock
+
 T = TypeVar("T")
 
 _LOCK_FREE_MAX = 256
@@ -203,6 +205,14 @@ class AsyncTransaction:
     def demand_lease(self, lease: LeaseRef) -> None:
         """Makes the commit fail with a `LeaseError` unless the lease lives and is the caller's."""
         self._buffer(to_mutation(DemandLease(lease)))
+
+    @opens_step
+    async def demand_lock(self, lock: AsyncLock) -> None:
+        """Makes the transaction commit while the lock is held, or not at all.
+
+        It reads the lock's key. `LeaseEndedError` says that the lock is lost.
+        """
+        await lock._demand(self)
 
     async def name(self) -> TransactionName:
         """Returns the name of this try for the client's `outcome`. Change a key first."""
