@@ -68,6 +68,10 @@ export class Attempt {
     private readonly serverTxn: ServerTxn,
   ) {}
 
+  get isOpen(): boolean {
+    return this.state === "open";
+  }
+
   buffer(mutations: readonly Mutation[]): void {
     this.checkOpen();
     for (const mutation of mutations) {

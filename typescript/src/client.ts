@@ -432,7 +432,7 @@ export class Client {
   }
 
   /**
-   * Waits until the transactional key `name` is absent, and puts it with a new lease. Waiters are
+   * Waits until the transactional key `name` is absent, and puts it with a lease. Waiters are
    * served in the order of their arrival, and outlast times in which the cluster is away. With
    * `waitMs`, the cluster may also be away at first.
    */

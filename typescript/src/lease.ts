@@ -2,9 +2,10 @@
 
 import type { CallOptions } from "./arguments";
 import type { Context } from "./context";
-import { grant, keepAlive, only, revoke } from "./lease-calls";
+import { grant, keepAlive, leaseError, only, revoke } from "./lease-calls";
 import { checkOptions } from "./options";
 import { clock, DUE_SHARE, Held, type Renewals } from "./renewals";
+import type { Cluster } from "./transport/cluster";
 import type { Deadline } from "./transport/deadline";
 
 /**
@@ -41,7 +42,34 @@ export class Lease {
     checkOptions("Lease.revoke", options);
     const deadline = this.#context.deadline(options).bind(this.#held.cluster);
     this.#renewals.giveUp(this.id);
+    this.giveUp("is revoked");
     await revoke(this.#context.dispatcher, this.id, deadline);
+  }
+
+  /** @internal */
+  get cluster(): Cluster {
+    return this.#held.cluster;
+  }
+
+  /** @internal Whether a lock has made this handle for an existing lease. */
+  get isJoined(): boolean {
+    return this.#held.isJoined;
+  }
+
+  /** @internal Whether the handle that has granted a joined lease is lost. */
+  isOwnerLost(): boolean {
+    const { owner } = this.#held;
+    return owner !== undefined && this.#renewals.check(owner, clock());
+  }
+
+  /** @internal Stops the keep-alives of this handle. */
+  giveUp(why: string): void {
+    this.#renewals.end(this.#held, leaseError(this.id, why));
+  }
+
+  /** @internal The same, against the will of its holder. */
+  forfeit(why: string): void {
+    this.#renewals.lose(this.#held, leaseError(this.id, why));
   }
 }
 
@@ -52,13 +80,35 @@ export async function hold(
   ttlMs: number,
   deadline: Deadline,
 ): Promise<Lease> {
-  let since = clock();
+  const since = clock();
   const id = await grant(context.dispatcher, ttlMs, deadline);
-  // The grant may have waited for an election.
-  if (clock() - since > ttlMs * DUE_SHARE) {
-    since = clock();
-    only((await keepAlive(context.dispatcher, [id], deadline)).states);
-  }
   const cluster = deadline.cluster ?? context.dispatcher.stores.cluster;
-  return new Lease(context, renewals, new Held(id, ttlMs, since, cluster));
+  return open(context, renewals, new Held(id, ttlMs, since, cluster, false), deadline);
+}
+
+/** @internal Returns a further handle that keeps an existing lease alive. */
+export async function join(
+  context: Context,
+  renewals: Renewals,
+  id: bigint,
+  deadline: Deadline,
+): Promise<Lease> {
+  const since = clock();
+  const { ttlMs } = only((await keepAlive(context.dispatcher, [id], deadline)).states);
+  const cluster = deadline.cluster ?? context.dispatcher.stores.cluster;
+  return open(context, renewals, new Held(id, ttlMs, since, cluster, true), deadline);
+}
+
+async function open(
+  context: Context,
+  renewals: Renewals,
+  held: Held,
+  deadline: Deadline,
+): Promise<Lease> {
+  // The first call may have waited for an election.
+  if (clock() - held.since > held.ttlMs * DUE_SHARE) {
+    held.since = clock();
+    only((await keepAlive(context.dispatcher, [held.id], deadline)).states);
+  }
+  return new Lease(context, renewals, held);
 }

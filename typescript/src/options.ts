@@ -10,7 +10,7 @@ const PUT = [...CALL, "ttlMs"];
 const SCAN = ["limit", "reverse", "keysOnly"];
 const SNAPSHOT = [...CALL, "at", "ageMaxMs", "fromReplicas"];
 const TRANSACTION = [...CALL, "serializable", "pessimistic", "strict", "fromReplicas"];
-const LOCK = ["ttlMs", "waitMs", "signal"];
+const LOCK = ["ttlMs", "lease", "waitMs", "signal"];
 const CHANGE = ["type", "key", "if"];
 const SWITCHES = new Set([
   ...["discover", "followReplacedCluster", "lowPriority", "perRegion", "returnErrors", "reverse"],
@@ -70,6 +70,7 @@ const METHODS = {
   "Transaction.batchGet": [],
   "Transaction.batchGetVersioned": [],
   "Transaction.lock": [],
+  "Transaction.demandLock": [],
   "Transaction.put": ["if", "lease"],
   "Transaction.delete": ["if"],
   "Transaction.commit": [],

@@ -36,16 +36,24 @@ export function clock(): number {
   return time + suspendedMs;
 }
 
-/** A lease that lives for `ttlMs` from the time `since` of `clock`. */
+/**
+ * A lease that lives for `ttlMs` from the time `since` of `clock`.
+ *
+ * A lock joins an existing lease: it gets a handle of its own, which never revokes the lease. That
+ * handle is also lost with the owner, the handle that has granted the lease.
+ */
 export class Held {
   readonly controller = new AbortController();
   isRenewing = false;
+  owner: Held | undefined;
+  readonly joined = new Set<Held>();
 
   constructor(
     readonly id: bigint,
     readonly ttlMs: number,
     public since: number,
     readonly cluster: Cluster,
+    readonly isJoined: boolean,
   ) {}
 
   get expiry(): number {
@@ -59,63 +67,66 @@ export class Held {
 }
 
 export class Renewals {
-  private readonly held = new Map<bigint, Held>();
+  private readonly held = new Set<Held>();
+  private readonly owners = new Map<bigint, Held>();
   private timer: Timer | undefined;
   private timerDueAt = Infinity;
   private isClosed = false;
 
   constructor(private readonly dispatcher: Dispatcher) {
     dispatcher.stores.onClusterChange = () => {
-      for (const held of this.held.values()) this.check(held, clock());
+      for (const held of this.held) this.check(held, clock());
     };
   }
 
   add(held: Held): void {
-    this.held.set(held.id, held);
+    this.held.add(held);
+    if (held.isJoined) held.owner = this.owners.get(held.id);
+    else this.owners.set(held.id, held);
+    held.owner?.joined.add(held);
     if (this.isClosed) this.close();
     else this.wakeAt(held.dueAt);
   }
 
   /** Loses a lease that is about to be revoked, if this client holds it. */
   giveUp(id: bigint): void {
-    const held = this.held.get(id);
+    const held = this.owners.get(id);
     if (held) this.end(held, leaseError(id, "is revoked"));
-  }
-
-  /** Loses a lease against the will of its holder, if this client holds it. */
-  forfeit(id: bigint, why: string): void {
-    const held = this.held.get(id);
-    if (held) this.lose(held, leaseError(id, why));
   }
 
   /** Returns whether the lease is lost, which it is when its time is over. */
   check(held: Held, time: number): boolean {
+    if (held.owner) this.check(held.owner, time);
     if (held.cluster.isLeft) this.lose(held, leaseError(held.id, OF_EARLIER_CLUSTER));
-    if (time >= held.expiry && this.held.has(held.id)) {
+    if (time >= held.expiry && this.held.has(held)) {
       this.lose(held, leaseError(held.id, "may have ended: no keep-alive was answered in time"));
     }
-    return this.held.get(held.id) !== held;
+    return !this.held.has(held);
   }
 
   close(): void {
     this.isClosed = true;
     clearTimeout(this.timer);
-    for (const held of this.held.values()) {
+    for (const held of this.held) {
       this.end(held, leaseError(held.id, "will end, because its client is closed"));
     }
   }
 
-  private lose(held: Held, reason: LeaseError): void {
-    if (this.held.get(held.id) !== held) return;
+  /** Loses a lease against the will of its holder. */
+  lose(held: Held, reason: LeaseError): void {
+    if (!this.held.has(held)) return;
     this.dispatcher.notices.send({ kind: "leaseLost", message: reason.message });
     this.end(held, reason);
   }
 
   /** The loss is final: a late keep-alive does not change it. */
-  private end(held: Held, reason: LeaseError): void {
-    this.held.delete(held.id);
+  end(held: Held, reason: LeaseError): void {
+    if (!this.held.delete(held)) return;
+    if (!held.isJoined) this.owners.delete(held.id);
+    held.owner?.joined.delete(held);
     held.cluster.remember(held.id);
     held.controller.abort(reason);
+    for (const joined of held.joined) this.end(joined, reason);
   }
 
   private wakeAt(dueAt: number): void {
@@ -137,7 +148,7 @@ export class Renewals {
     }
     const due: Held[] = [];
     let nextAt = Infinity;
-    for (const held of this.held.values()) {
+    for (const held of this.held) {
       if (this.check(held, time)) continue;
       if (!held.isRenewing && time - held.since >= held.ttlMs * JOIN_SHARE) {
         held.isRenewing = true;

@@ -7,6 +7,7 @@ import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError } from "./errors";
 import type { TxnBeginRequest, TxnFound, TxnPair } from "./generated/codec";
+import type { Lock } from "./locks/lock";
 import { checkOptions, refuseOptions } from "./options";
 import { type Page, type PageRequest, type Pair, type Range, type ScanOptions } from "./range";
 import { scanPages, toPair, toVersionedPair, type VersionedPair } from "./range";
@@ -15,6 +16,9 @@ import type { Deadline } from "./transport/deadline";
 import { ServerTxn } from "./transport/server-txn";
 import { abortError } from "./transport/schedule";
 import type { Init } from "./wire/writer";
+
+/** No lease has this id. */
+const NEVER_GRANTED = 0n;
 
 export interface TransactionOptions extends CallOptions {
   /** The commit fails if anything that was read has changed. This prevents write skew. */
@@ -113,6 +117,16 @@ export class Transaction {
     this.#attempt.buffer(toArray("changes", changes).map((change) => toMutation(change, copy)));
   }
 
+  /**
+   * Makes the transaction commit while the lock is held, or not at all. It reads the lock's key. A
+   * `LeaseError` says that the lock is lost.
+   */
+  demandLock(lock: Lock): Promise<void>;
+  demandLock(lock: Lock, misplaced?: unknown): Promise<void> {
+    refuseOptions("Transaction.demandLock", misplaced);
+    return quietly(this.#demandLock(lock));
+  }
+
   /** Returns the name of this try for the client's `outcome`. Change a key first. */
   name(): Promise<string> {
     return quietly(this.#attempt.name());
@@ -131,6 +145,15 @@ export class Transaction {
 
   async #get<T>(keys: Iterable<Data>, convert: (found: TxnFound) => T): Promise<T[]> {
     return (await this.#attempt.get(toKeys(keys), "get")).map(convert);
+  }
+
+  async #demandLock(lock: Lock): Promise<void> {
+    if (typeof lock?.verify !== "function") throw wrong("a lock", "a Lock", lock);
+    await lock.verify(this).catch((error: unknown) => {
+      // A caller that ignores the error must not commit.
+      if (this.#attempt.isOpen) this.write([{ type: "demandLease", lease: NEVER_GRANTED }]);
+      throw error;
+    });
   }
 
   async #lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {

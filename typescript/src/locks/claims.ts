@@ -1,12 +1,21 @@
-/** Notices when the key of a held lock is deleted or overwritten, and then revokes its lease. */
+/**
+ * Notices when the key of a held lock is deleted or overwritten.
+ *
+ * A lease of the lock's own names its holder. A shared lease does not, because its other callers
+ * may take the same lock, so there the fencing number does. Nothing here lists a lease's keys.
+ */
 
 import type { Context } from "../context";
-import { LeaseError, PinionError, TooLargeError } from "../errors";
+import { ConditionFailedError, LeaseError, PermissionDeniedError } from "../errors";
+import { PinionError, TooLargeError } from "../errors";
 import type { Lease } from "../lease";
 import { describe, revoke } from "../lease-calls";
-import type { Renewals } from "../renewals";
+import { askOutcome } from "../question";
 import { plans as txn, type VersionedValue } from "../snapshots";
+import { type Transaction, transact } from "../transaction";
 import { Deadline } from "../transport/deadline";
+import { fenceKey, fenceOf, memberKey } from "./records";
+import { Releases } from "./release";
 
 const READ_PERIOD_MS = 1000;
 const READ_MS_MAX = 5000;
@@ -17,15 +26,20 @@ const VERSIONS_MAX = 16;
 /** How long a caller waits for the revocation of a lease that it gives up. */
 const REVOCATION_WAIT_MS = 500;
 
-/** A lock's key, its lease, and the newest version that is known to belong to that lease. */
+/** A lock's key, its lease, and the newest version that is known to be this holder's. */
 export class Claim {
   isReading = false;
+  /** Nothing is left to do for the key of a shared lease when the lock is lost. */
+  needsNoRelease = false;
+  version: bigint;
 
   constructor(
     readonly name: Buffer,
     readonly lease: Lease,
-    public version: bigint,
-  ) {}
+    readonly fence: bigint,
+  ) {
+    this.version = fence;
+  }
 
   /** Notes a version, unless a concurrent call has noted a later one. */
   advance(version: bigint): void {
@@ -40,39 +54,73 @@ export class Claim {
 /** The claims of one client. Their keys are read in batches. */
 export class Claims {
   private readonly claims = new Set<Claim>();
+  private readonly releases: Releases;
   private isRunning = false;
 
-  constructor(
-    private readonly context: Context,
-    private readonly renewals: Renewals,
-  ) {}
+  constructor(private readonly context: Context) {
+    this.releases = new Releases(context);
+  }
 
-  /** Reads the claim's key until its lease is lost. */
+  /** Reads the claim's key until its lease is lost. The loss of a joined lease frees the lock. */
   add(claim: Claim): void {
     this.claims.add(claim);
+    const { lease } = claim;
+    const onLoss = (): void => {
+      // Without its owner the lease ends, which deletes the key together with its others.
+      if (lease.isJoined && !claim.needsNoRelease && !lease.isOwnerLost()) this.releaseLater(claim);
+    };
+    if (lease.signal.aborted) onLoss();
+    else if (lease.isJoined) lease.signal.addEventListener("abort", onLoss, { once: true });
     // The loop fails only when the client is closed, which loses all leases.
     if (!this.isRunning) this.run().catch(() => this.claims.clear());
   }
 
-  /** Revokes the claim's lease if the lock is lost. */
+  /** Loses the claim's lease if the lock is lost, and revokes it unless it is joined. */
   async check(claim: Claim, deadline: Deadline): Promise<void> {
-    if ((await this.holds(claim, deadline)) || claim.lease.isLost()) return;
+    const { lease } = claim;
+    if ((await this.holds(claim, deadline)) || lease.isLost()) return;
+    claim.needsNoRelease = true;
     // The holder's transactions must stop before it hears of the loss.
-    await this.revokeSoon(claim.lease, deadline.isBackground);
-    this.lose(claim, "is revoked, because the key of its lock was deleted or overwritten");
+    if (!lease.isJoined) await this.revokeSoon(lease, deadline.isBackground);
+    const fate = lease.isJoined ? "has lost a lock" : "is revoked";
+    lease.forfeit(`${fate}, because the key of its lock was deleted or overwritten`);
   }
 
-  lose(claim: Claim, why: string): void {
-    this.renewals.forfeit(claim.lease.id, why);
+  /** Deletes the key, and never that of a later holder. Returns false if the lock is lost. */
+  async deleteKey(claim: Claim, deadline: Deadline): Promise<boolean> {
+    const remove = (transaction: Transaction): void => {
+      transaction.delete(claim.name, { if: { unchangedSince: claim.version } });
+      transaction.write([{ type: "demandLease", lease: claim.lease }]);
+    };
+    for (;;) {
+      try {
+        await transact(this.context, remove, {}, deadline);
+        return true;
+      } catch (error) {
+        if (error instanceof LeaseError) return false;
+        if (!(error instanceof ConditionFailedError)) throw error;
+      }
+      if (!(await this.holds(claim, deadline))) return false;
+    }
   }
 
-  giveUp(claim: Claim): void {
-    this.renewals.giveUp(claim.lease.id);
+  releaseLater(claim: Claim): void {
+    this.releases.persist((deadline) => this.deleteKey(claim, deadline.bind(claim.lease.cluster)));
   }
 
-  /** Gives up the lease of a waiter. This also takes back a put whose outcome is unknown. */
+  /** Takes back the put of a lock's key by a transaction whose caller has not got the lock. */
+  takeBack(name: Buffer, lease: Lease, transactionName: string): void {
+    this.releases.persist(async (deadline) => {
+      deadline.bind(lease.cluster);
+      // The question bars a commit that is still on its way.
+      const fence = await askOutcome(this.context.dispatcher, transactionName, deadline);
+      if (fence !== null) await this.deleteKey(new Claim(name, lease, fence), deadline);
+    });
+  }
+
+  /** Gives up the own lease of a waiter. This also takes back its put whose outcome is unknown. */
   abandon(lease: Lease): Promise<void> {
-    this.renewals.giveUp(lease.id);
+    lease.giveUp("is revoked");
     return this.revokeSoon(lease, false);
   }
 
@@ -115,20 +163,39 @@ export class Claims {
   }
 
   /** Returns whether the lock is still held. Its holder may have put the key again. */
-  private async holds(claim: Claim, deadline: Deadline): Promise<boolean> {
+  async holds(claim: Claim, deadline: Deadline): Promise<boolean> {
     const [newest] = await this.read([claim.name], deadline);
     if (newest.value === null) return false;
     if (claim.isUnchanged(newest)) return true;
-    if (await this.wasDeleted(claim, newest.version, deadline)) return false;
+    const holds = claim.lease.isJoined
+      ? await this.hasFence(claim, newest.version, deadline)
+      : await this.isMember(claim, newest.version, deadline);
+    if (holds) claim.advance(newest.version);
+    return holds;
+  }
+
+  private async hasFence(claim: Claim, version: bigint, deadline: Deadline): Promise<boolean> {
+    const [record] = await this.read([fenceKey(claim.name)], deadline);
+    return fenceOf(version, record) === claim.fence;
+  }
+
+  /** Returns whether the key has belonged to the lease all the time up to a version. */
+  private async isMember(claim: Claim, version: bigint, deadline: Deadline): Promise<boolean> {
+    if (await this.wasDeleted(claim, version, deadline)) return false;
+    try {
+      const [member] = await this.read([memberKey(claim.lease.id, claim.name)], deadline);
+      return member.value !== null && member.version >= version;
+    } catch (error) {
+      if (!(error instanceof PermissionDeniedError)) throw error;
+    }
+    // A store of 0.5.0 shows no member to a user with prefixes. Its leases have few keys.
     try {
       const { keys } = await describe(this.context.dispatcher, claim.lease.id, deadline);
-      if (!keys.some((key) => key.equals(claim.name))) return false;
+      return keys.some((key) => key.equals(claim.name));
     } catch (error) {
       if (error instanceof LeaseError) return false;
       throw error;
     }
-    claim.advance(newest.version);
-    return true;
   }
 
   /** Returns whether others could take the lock between the known version and a later one. */

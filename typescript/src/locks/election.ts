@@ -10,11 +10,7 @@ import type { WatchEvent } from "../watch";
 import type { Lock, LockOptions } from "./lock";
 import { type Locks, toName } from "./locks";
 import { isTransient, pause } from "./patience";
-
-/** A fence record has this before the lock's name. Its value is the format 1 and the number. */
-const FENCE_RECORDS = Buffer.from("\xff\xff\xffpinion/lease/k\0\0\0\0\0\0\0\0", "latin1");
-const FENCE_RECORD_BYTES = 9;
-const FENCE_FORMAT = 1;
+import { fenceKey, fenceOf } from "./records";
 
 /** The leader's present value, and the fencing number of its campaign. */
 export interface Leader {
@@ -108,7 +104,7 @@ export class Election {
   async #read(at: bigint, deadline: Deadline): Promise<{ leader: Leader | null; readTs: bigint }> {
     const { context } = this.#locks;
     const name = this.#name;
-    const request = { keys: [name, Buffer.concat([FENCE_RECORDS, name])], readTs: at };
+    const request = { keys: [name, fenceKey(name)], readTs: at };
     const { found, readTs } = await context
       .call(txn.getVersioned, request, deadline)
       .catch((error: unknown) => {
@@ -118,10 +114,7 @@ export class Election {
       });
     const [{ value, version }] = found;
     if (value === null) return { leader: null, readTs };
-    const record = found.at(1);
-    const bytes = record && record.version >= version ? record.value : null;
-    const hasFence = bytes?.length === FENCE_RECORD_BYTES && bytes[0] === FENCE_FORMAT;
-    return { leader: { value, fence: hasFence ? bytes.readBigUInt64LE(1) : version }, readTs };
+    return { leader: { value, fence: fenceOf(version, found.at(1)) }, readTs };
   }
 }
 

@@ -1,17 +1,23 @@
 /** A held lock as its caller sees it. */
 
-import { type CallOptions, checkData, type Data } from "../arguments";
+import { type CallOptions, checkData, type Data, type LeaseRef } from "../arguments";
 import type { Context } from "../context";
 import { ConditionFailedError, LeaseError } from "../errors";
 import type { Lease } from "../lease";
 import { revoke } from "../lease-calls";
 import { checkOptions } from "../options";
 import { type Transaction, transact } from "../transaction";
+import type { Deadline } from "../transport/deadline";
 import type { Claim, Claims } from "./claims";
 
 export interface LockOptions {
   /** The time to live of the lock's lease: 10 s by default. */
   readonly ttlMs?: number | undefined;
+  /**
+   * An existing lease for the lock, in place of a new one with `ttlMs`. The lock keeps it alive
+   * while it waits or is held, and never revokes it. It also excludes the lease's other callers.
+   */
+  readonly lease?: LeaseRef | undefined;
   /** After this wait the call throws `LockHeldError`. It may be 0, and has no end by default. */
   readonly waitMs?: number | undefined;
   /** Cancels the wait. It does not release a lock that is held. */
@@ -20,12 +26,12 @@ export interface LockOptions {
 
 /**
  * A lock that is held, or an election that is won. Its holder has put the transactional key of that
- * name with a lease of its own, as the other clients do.
+ * name with a lease, as the other clients do.
  */
 export class Lock {
   /** The fencing number, which is larger than that of every earlier holder. */
   readonly fence: bigint;
-  /** A transaction that demands this lease commits before those of any later holder. */
+  /** The lock's handle of its lease. It is lost with the lock, even if a shared lease lives on. */
   readonly lease: Lease;
   /** It is aborted when the lock is lost or released. */
   readonly signal: AbortSignal;
@@ -37,7 +43,7 @@ export class Lock {
 
   /** @internal */
   constructor(context: Context, claims: Claims, claim: Claim) {
-    this.fence = claim.version;
+    this.fence = claim.fence;
     this.lease = claim.lease;
     this.signal = claim.lease.signal;
     this.#context = context;
@@ -67,7 +73,7 @@ export class Lock {
         return;
       } catch (error) {
         this.#context.dispatcher.notices.noteFailure(error);
-        if (error instanceof LeaseError) this.#claims.lose(claim, "has ended");
+        if (error instanceof LeaseError) claim.lease.forfeit("has ended");
         else if (error instanceof ConditionFailedError) await this.#claims.check(claim, deadline);
         else throw error;
       }
@@ -76,8 +82,9 @@ export class Lock {
   }
 
   /**
-   * Revokes the lock's lease. A `LeaseError` says that the lock was lost or released before. After
-   * other errors the key may still be there, and the call may be repeated.
+   * Revokes the lock's lease, or only deletes the key if the lease is shared. A `LeaseError` says
+   * that the lock was lost or released before. After other errors the key may still be there, and
+   * the call may be repeated. The client itself goes on trying to delete the key of a shared lease.
    */
   async release(options?: CallOptions): Promise<void> {
     checkOptions("Lock.release", options);
@@ -86,7 +93,8 @@ export class Lock {
     const isRepeated = this.#isReleasing;
     let wasHeld = isRepeated || !claim.lease.isLost();
     this.#isReleasing = wasHeld;
-    this.#claims.giveUp(claim);
+    if (claim.lease.isJoined) return this.#releaseShared(isRepeated, deadline);
+    claim.lease.giveUp("is revoked");
     try {
       const ended = await revoke(this.#context.dispatcher, claim.lease.id, deadline);
       // An answer with no time left lists the keys that the lease had at its end.
@@ -97,6 +105,36 @@ export class Lock {
     }
     this.#isReleasing = false;
     if (!wasHeld) throw this.#lostError();
+  }
+
+  /** @internal Fails unless the lock is held in the snapshot, or its key has changed since. */
+  async verify(transaction: Transaction): Promise<void> {
+    const claim = this.#claim;
+    // Unlike a condition, a check lets the transaction run again after a proclamation.
+    transaction.write([
+      { type: "demandLease", lease: claim.lease },
+      { type: "check", key: claim.name },
+    ]);
+    if (claim.lease.isLost()) throw this.#lostError();
+    const [found] = await transaction.batchGetVersioned([claim.name]);
+    if (claim.isUnchanged(found)) return;
+    const deadline = this.#context.deadline(undefined).bind(claim.lease.cluster);
+    if (!(await this.#claims.holds(claim, deadline))) throw this.#lostError();
+  }
+
+  async #releaseShared(isRepeated: boolean, deadline: Deadline): Promise<void> {
+    if (!this.#isReleasing) throw this.#lostError();
+    const claim = this.#claim;
+    claim.needsNoRelease = true;
+    claim.lease.giveUp("has released a lock");
+    const deletion = this.#claims.deleteKey(claim, deadline.bind(claim.lease.cluster));
+    const isDeleted = await deletion.catch((error: unknown) => {
+      if (!isRepeated) this.#claims.releaseLater(claim);
+      this.#context.dispatcher.notices.noteFailure(error);
+      throw error;
+    });
+    this.#isReleasing = false;
+    if (!isDeleted && !isRepeated) throw this.#lostError();
   }
 
   #lostError(): LeaseError {

@@ -19,7 +19,7 @@ export class Locks {
     readonly watches: Watches,
   ) {
     this.waitQueues = new WaitQueues(context);
-    this.claims = new Claims(context, renewals);
+    this.claims = new Claims(context);
   }
 
   async acquire(name: Data, value: Data, options: LockOptions): Promise<Lock> {

@@ -1,12 +1,16 @@
 /**
  * Taking a lock. The first waiter in the queue watches the key, and puts it when it is absent. A
  * waiter whose time is over makes a last try, which passes dead waiters.
+ *
+ * A waiter for a lock with a shared lease also queues with a new lease, and revokes that when its
+ * wait ends. So the age of the shared lease does not count, and each of its callers has a position.
  */
 
-import { checkObject, wrong } from "../arguments";
+import { checkObject, toLeaseId, wrong } from "../arguments";
 import type { Context } from "../context";
-import { LeaseError, LockHeldError, PinionError, UndeterminedError } from "../errors";
-import { hold, type Lease } from "../lease";
+import { InvalidArgumentError, LeaseError, LockHeldError } from "../errors";
+import { PinionError, UndeterminedError } from "../errors";
+import { hold, join, type Lease } from "../lease";
 import { leaseError } from "../lease-calls";
 import { plans as txn } from "../snapshots";
 import { type Transaction, transact } from "../transaction";
@@ -33,7 +37,11 @@ interface Outcome {
 export class Waiter {
   private readonly context: Context;
   private readonly ttlMs: number;
-  private readonly signal: AbortSignal | undefined;
+  /** The caller's signal, and then also that of a shared lease. */
+  private signal: AbortSignal | undefined;
+  /** The existing lease with which the key is put, and its handle. */
+  private readonly sharedId: bigint | undefined;
+  private shared: Lease | undefined;
   private readonly end: number;
   /** The cluster may be away if the caller has said how long it waits, or once it has answered. */
   private isPatient: boolean;
@@ -46,10 +54,14 @@ export class Waiter {
     private readonly value: Buffer,
     options: LockOptions,
   ) {
-    const { ttlMs = TTL_MS, waitMs = Infinity, signal } = checkObject("the options", options);
+    const { ttlMs = TTL_MS, waitMs = Infinity, lease, signal } = checkObject("the options", options);
     if (!(typeof waitMs === "number" && waitMs >= 0)) {
       throw wrong("waitMs", "a number of milliseconds that is not negative", waitMs);
     }
+    if (lease !== undefined && options.ttlMs !== undefined) {
+      throw new InvalidArgumentError("a lock with a lease has its time to live: leave ttlMs out");
+    }
+    this.sharedId = lease === undefined ? undefined : toLeaseId(lease);
     this.context = locks.context;
     this.ttlMs = ttlMs;
     this.signal = signal;
@@ -58,11 +70,31 @@ export class Waiter {
   }
 
   async acquire(): Promise<Claim> {
+    const { sharedId, signal } = this;
+    const queue = (): Promise<Claim> => this.patiently((deadline) => this.queue(deadline));
+    if (sharedId === undefined) return queue();
+    const { context, renewals } = this.locks;
+    const shared = await this.patiently((deadline) => join(context, renewals, sharedId, deadline));
+    this.shared = shared;
+    this.cluster = shared.cluster;
+    this.isPatient = true;
+    this.signal = signal ? AbortSignal.any([signal, shared.signal]) : shared.signal;
+    try {
+      return await queue();
+    } catch (error) {
+      const isLost = shared.isLost() && !signal?.aborted;
+      shared.giveUp("waits for the lock no more");
+      throw isLost ? leaseError(sharedId, "was lost while it waited for a lock") : error;
+    }
+  }
+
+  private async patiently<T>(attempt: (deadline: Deadline) => Promise<T>): Promise<T> {
     // The first grant gets its whole time. Later ones end with the wait.
     let grantMs = this.context.timeoutMs;
     for (;;) {
       try {
-        return await this.acquireWithNewLease(grantMs);
+        const deadline = this.context.deadline({ timeoutMs: grantMs, signal: this.signal });
+        return await attempt(deadline.bind(this.cluster));
       } catch (error) {
         if (!this.outlasts(error)) {
           this.context.dispatcher.notices.noteFailure(error);
@@ -74,15 +106,19 @@ export class Waiter {
     }
   }
 
-  private async acquireWithNewLease(timeoutMs: number): Promise<Claim> {
+  /** Waits with a new lease. The deadline is that of its grant. */
+  private async queue(deadline: Deadline): Promise<Claim> {
     const { context, renewals, waitQueues, claims } = this.locks;
-    const deadline = context.deadline({ timeoutMs, signal: this.signal }).bind(this.cluster);
     const lease = await hold(context, renewals, this.ttlMs, deadline);
     this.cluster = deadline.cluster;
     this.isPatient = true;
     const ticket = waitQueues.enter(this.name, lease.id);
     try {
       const fence = await this.waitInQueue(ticket, lease).finally(ticket.leave);
+      if (this.shared) {
+        await claims.abandon(lease);
+        return new Claim(this.name, this.shared, fence);
+      }
       if (lease.isLost()) throw leaseError(lease.id, "was lost while it took a lock");
       return new Claim(this.name, lease, fence);
     } catch (error) {
@@ -95,6 +131,10 @@ export class Waiter {
   private outlasts(error: unknown): boolean {
     if (!this.isPatient || this.leftMs() <= 0 || !(error instanceof PinionError)) return false;
     if (this.cluster?.isLeft) return false;
+    const { sharedId } = this;
+    if (error instanceof LeaseError && sharedId !== undefined && error.lease === sharedId) {
+      return false;
+    }
     // A store of 0.5.0 grants the first lease only when all stores have answered.
     if (error.code === "leasesNotReady") return true;
     return isTransient(error) || error instanceof LeaseError || error instanceof UndeterminedError;
@@ -139,14 +179,22 @@ export class Waiter {
 
   /** Puts the key if it is absent. */
   private async take(lease: Lease): Promise<Outcome> {
+    const { shared } = this;
     let isTaken = false;
+    let transactionName: string | undefined;
     const put = async (transaction: Transaction): Promise<Transaction> => {
       isTaken = (await transaction.get(this.name)) === null;
-      if (isTaken) transaction.put(this.name, this.value, { lease });
+      if (isTaken) transaction.put(this.name, this.value, { lease: shared ?? lease });
+      if (isTaken && shared) transactionName = await transaction.name();
       return transaction;
     };
-    const { commitTs = 0n } = await transact(this.context, put, {}, this.nextCall());
-    return { isTaken, timestamp: commitTs };
+    try {
+      const { commitTs = 0n } = await transact(this.context, put, {}, this.nextCall());
+      return { isTaken, timestamp: commitTs };
+    } catch (error) {
+      if (shared && transactionName) this.locks.claims.takeBack(this.name, shared, transactionName);
+      throw error;
+    }
   }
 
   /** Waits until the key may have changed after a timestamp. */
