@@ -42,6 +42,7 @@ mod computed;
 mod confined;
 mod delete_range;
 mod draft;
+mod earlier_tries;
 mod free;
 mod held;
 mod holds;

@@ -5,6 +5,7 @@
 //! leaves out those that were only read: all transactions may share such a key, and would run one
 //! by one.
 
+use super::earlier_tries::EarlierTries;
 use super::limits::KEYS_MAX;
 use super::pessimistic::unasked;
 use super::{Transaction, TxnOptions, TxnRange, WaitPolicy};
@@ -32,6 +33,7 @@ pub struct Footprint(Box<UsedKeys>);
 pub(super) struct UsedKeys {
     /// The start of the first try.
     first_ts: Option<Timestamp>,
+    pub(super) earlier: EarlierTries,
     keys: BTreeSet<Key>,
     /// The keys that the first try has only read, until the second has failed too.
     only_read: BTreeSet<Key>,
@@ -215,6 +217,7 @@ impl Cluster {
                 Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,
                 done => return done.map_err(|error| error.unless_late_for(cause)),
             };
+            transaction.note_failed_try(&error);
             footprint = Some(transaction.into_footprint());
             let why = ClientError::Refused(Refusal::invalid(error.to_string()));
             let pause = error.limit_pause().map_or(Pause::None, Pause::AtLeast);

@@ -307,6 +307,7 @@ impl TxnRunner {
 
     fn end(self: &Rc<Self>, end: Failure) {
         self.settings.caller.note_end();
+        self.settings.caller.count_end(&end);
         self.state.borrow_mut().stage = TxnStage::Ended(end);
         self.advance();
     }

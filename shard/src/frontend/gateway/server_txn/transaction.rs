@@ -117,6 +117,9 @@ pub(super) fn spawn_task(settings: TxnSettings, first: FirstTry) -> UnboundedSen
                 Err(ended) => ended,
             };
             caller.note_end();
+            if ended.restart.is_none() {
+                caller.count_end(&ended.end);
+            }
             let restart = ended.answer_until_restart(session, &mut steps).await;
             next =
                 restart.map(|(begun, footprint)| (FirstTry::Begin(begun, Vec::new()), footprint));
