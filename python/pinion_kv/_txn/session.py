@@ -243,7 +243,7 @@ class Session:
         """Begins a transaction that uses the keys of a failed `FirstTry`, for a restart."""
         assert self.reservation
         connection = await self._stores.connection(self.deadline)
-        self._open(connection, {})
+        self._open(connection, {"ageUs": self.deadline.age_us()})
         written = {mutation["key"]: None for mutation in self.unsent if "key" in mutation}
         for keys in self.reservation.batches(without=written):
             connection.send(self._target, "get", {"keys": keys}, Effect.READ)

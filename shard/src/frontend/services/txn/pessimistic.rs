@@ -9,7 +9,6 @@ use super::run::{Started, patience_ends};
 use crate::cluster::ClusterState;
 use crate::core::Core;
 use crate::core::checks;
-use crate::core::waits::Stage;
 use crate::frontend::Frontend;
 use crate::replica::{Leadership, Peer};
 use pinion_capnp::txn::{Claim, Cycle, Header, HeldLocks, LockOutcome};
@@ -148,7 +147,7 @@ async fn acquire<'a>(
                 // The ticks of the watch are too coarse for this wait.
                 timeout(recheck.min(*wait_ends).since(now()), granted).await
             };
-            core.metrics().wait(Stage::Lock, waiting).await;
+            core.metrics().wait_for_key(&key.caller_key_inline(), lock.start_ts, waiting).await;
         }
         if acquired != Acquired::Yes {
             return Some((key, acquired));
@@ -242,7 +241,8 @@ pub(super) async fn wait_for_ticket(
             false => Poll::Pending,
         });
         let waiting = core.timer().until(patience_ends.min(now() + LOOK_EVERY), granted);
-        let has_come = core.metrics().wait(Stage::Lock, waiting).await.is_some();
+        let waiter = writer.map_or_default(|writer| writer.start_ts);
+        let has_come = core.metrics().wait_for_key(&lock.key, waiter, waiting).await.is_some();
         if has_come || !peer.is_led_by(leadership) {
             return Ok(ticket);
         }
