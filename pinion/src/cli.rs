@@ -108,7 +108,7 @@ pub(crate) enum Mode {
     Cluster(ClusterArguments),
     /// Shows a cluster live: stores, cores, regions by load, calls and a heat map of the keys.
     ///
-    /// Keys: 1 to 6 or Tab choose a tab, the arrows scroll, p pauses, q quits. Without a terminal,
+    /// Keys: 1 to 8 or Tab choose a tab, the arrows scroll, p pauses, q quits. Without a terminal,
     /// or with `--output json`, it prints one view and ends.
     Top(TopArguments),
     /// Backs a cluster up while it serves, and lists, verifies and prunes backups.
