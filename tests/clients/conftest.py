@@ -14,7 +14,7 @@ from importlib.metadata import distributions
 import pytest
 from language import FOLDER, features_left_out, selected
 from player import play
-from world_list import HEAVY, WORLDS
+from world_list import HEAVY, PATIENT, WORLDS
 
 # `import capnp` would also find the crate's folder.
 HAS_PYCAPNP = any(distributions(name="pycapnp"))
@@ -82,7 +82,7 @@ def plays(request, builds, tmp_path_factory):
             earlier = light if name in HEAVY else []
             entries = wanted[name].values()
             played = pool.submit(_play_all, WORLDS[name], directory, entries, builds, earlier)
-            light += [] if name in HEAVY else [played]
+            light += [] if name in HEAVY | PATIENT else [played]
         yield outcomes
         for outcome in outcomes.values():
             outcome.cancel()

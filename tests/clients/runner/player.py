@@ -25,9 +25,13 @@ def play(scenario, world, languages):
     """Returns each language's failure, or None. A language that fails leaves the others playing."""
     with contextlib.ExitStack() as stack:
         stack.callback(world.reset)
-        pool = stack.enter_context(ThreadPoolExecutor(len(languages)))
         hosts = world.hosts if "names" in scenario.needs else None
-        players = [Player(it, stack.enter_context(Driver(it, hosts)), world) for it in languages]
+        variants = [(it, options) for it in languages for options in world.variants(it)]
+        pool = stack.enter_context(ThreadPoolExecutor(len(variants)))
+        players = [
+            Player(it, stack.enter_context(Driver(it, hosts)), world, options)
+            for it, options in variants
+        ]
         for is_shared, steps in itertools.groupby(scenario.steps, lambda it: it.words[0] == "all"):
             steps = list(steps)
             if is_shared:
@@ -35,18 +39,20 @@ def play(scenario, world, languages):
                     getattr(world, f"all_{step.words[1]}")(*step.words[2:])
             else:
                 list(pool.map(Player.take, players, itertools.repeat(steps)))
-        return {player.language.name: player.failure for player in players}
+        failures = {it.language.name: it.failure for it in players if it.failure}
+        return {language.name: failures.get(language.name) for language in languages}
 
 
 class Player:
     """A step is a method `step_NAME` of this class or of the world, or else a request."""
 
-    def __init__(self, language, driver, world):
+    def __init__(self, language, driver, world, options):
         self.language = language
         self.prefix = f"app/{next(_numbers)}-{language.name}/".encode()
         self.failure = None
         self.driver = driver
         self._world = world
+        self._options = options
         self._started = {}
         self._flood_calls = 0
         self._steady = None
@@ -104,7 +110,7 @@ class Player:
         addresses = self._world.addresses(chosen.get("to"))
         credentials = self._world.credentials(chosen["certs"], chosen["token"])
         times = chosen["timeout"], chosen["failover"]
-        options = [name for name in ("discover", "follow") if name in chosen]
+        options = [*self._options, *(name for name in ("discover", "follow") if name in chosen)]
         if "cluster" in chosen:
             options.append(f"cluster={self._world.cluster_id(chosen['cluster'])}")
         return self.driver.call("connect", addresses, *times, *credentials, *options)
@@ -158,6 +164,9 @@ class Player:
     def step_noticed(self):
         """Whether the client has reported a failover, a lost lease and an unknown outcome."""
         return ["ok", *("no" if it == "0" else "yes" for it in self.driver.results("notices"))]
+
+    def step_die(self):
+        self.driver.process.kill()
 
     def step_sleep(self, milliseconds):
         time.sleep(int(milliseconds) / 1000)

@@ -1,5 +1,6 @@
 """The world of each file of scenarios/."""
 
+import retention
 import routes
 import worlds
 
@@ -12,6 +13,7 @@ WORLDS = {
     "lost": worlds.LostRange,
     "overloaded": worlds.Overloaded,
     "proxied": worlds.Proxied,
+    "retention": retention.ShortRetention,
     "routes": routes.Balanced,
     "scripted": worlds.Scripted,
     "secure": worlds.Secure,
@@ -19,3 +21,5 @@ WORLDS = {
 }
 # These have thousands of calls, or hundreds of clients.
 HEAVY = {"cut", "lost", "spread"}
+# These only wait for a long time, and have no short timeouts.
+PATIENT = {"retention"}

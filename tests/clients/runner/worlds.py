@@ -48,6 +48,10 @@ class World(contextlib.ExitStack):
     def credentials(self, certs, token):
         return certs, token
 
+    def variants(self, language):
+        """The players of a language, each as the further options of its `connect`."""
+        return [[]]
+
     def check(self, player):
         """Fails if the stores have seen a fault of the player's client."""
 

@@ -3,6 +3,7 @@
 mod callers;
 mod confined;
 mod follower_terms;
+mod holds;
 mod leases;
 mod limit_records;
 mod lock_tries;

@@ -8,9 +8,10 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pinion_client::security::Secret;
 use pinion_client::{
-    Client, ClientBuilder, ColumnFamily, Commits, Condition, Credentials, Error, Event, EventKind,
-    Lease, LeaseId, Lock, LockOptions, OperationResult, Operations, Options, Scan, ScanStream,
-    SendTransaction, SendWatcher, TxnOptions, TxnRange, WatchFrom, WatchRange,
+    At, Client, ClientBuilder, ColumnFamily, Commits, Condition, Credentials, Error, Event,
+    EventKind, Lease, LeaseId, Lock, LockOptions, OperationResult, Operations, Options, Reader,
+    Scan, ScanStream, SendSnapshot, SendTransaction, SendWatcher, TxnOptions, TxnRange, WatchFrom,
+    WatchRange,
 };
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -38,6 +39,8 @@ pub(crate) struct Adapter {
     timeout: Cell<Duration>,
     /// A watch of transactional keys has `Commits`.
     watch: Cell<Option<(SendWatcher, Option<Commits>)>>,
+    /// With its open scans.
+    snapshot: Cell<Option<(SendSnapshot, Vec<ScanStream<'static>>)>>,
     watches: Cell<Vec<SendWatcher>>,
     lease: RefCell<Option<Rc<Lease>>>,
     lock: Cell<Option<Lock>>,
@@ -60,6 +63,9 @@ impl Adapter {
         let client = self.client.borrow().clone().context("no client is connected")?;
         match words[..] {
             ["transact", ref steps @ ..] => return self.transact(&client, steps).await,
+            ["snapshot", kind] => self.take_snapshot(&client, kind).await?,
+            ["read", ref steps @ ..] => return self.read(steps).await,
+            ["release"] => self.snapshot.set(None),
             ["watch", keys, start, end] => {
                 let is_txn = keys == "txn";
                 let range = if is_txn { WatchRange::txn } else { WatchRange::raw };
@@ -114,6 +120,7 @@ impl Adapter {
         certs: Option<&str>,
         token: Option<&str>,
     ) -> Result<()> {
+        self.snapshot.take();
         self.watch.take();
         self.lease.take();
         self.lock.take();
@@ -142,6 +149,30 @@ impl Adapter {
         let options = self.txn_options();
         let lease = self.lease().ok().map(|lease| lease.id());
         client.transact_with(options, async |txn| attempt(txn, steps, lease).await).await
+    }
+
+    async fn take_snapshot(&self, client: &Client, kind: &str) -> Result<()> {
+        let snapshot = match kind {
+            "held" => client.hold_snapshot(At::Now).await?,
+            _ => client.snapshot(At::Now).await?,
+        };
+        self.snapshot.set(Some((snapshot, Vec::new())));
+        Ok(())
+    }
+
+    async fn read(&self, steps: &[&str]) -> Answer {
+        let (snapshot, mut scans) = self.snapshot.take().context("no snapshot was taken")?;
+        let mut values = Vec::new();
+        for step in steps.as_chunks().0 {
+            match *step {
+                ["get", key, _] => values.push(get(&snapshot, key).await?),
+                ["scan", prefix, kind] => scans.push(snapshot.scan(range_of(prefix, kind)?)),
+                ["take", _, count] => values.extend(take(&mut scans, count.parse()?).await?),
+                [name, ..] => bail!("unknown step {name:?}"),
+            }
+        }
+        self.snapshot.set(Some((snapshot, scans)));
+        Ok(values)
     }
 
     async fn next(&self) -> Answer {
@@ -263,7 +294,9 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
     let mut scans = Vec::new();
     for step in steps.as_chunks().0 {
         match *step {
-            ["get", key, _] => values.push(word(txn.get(&bytes(key)?).await?.as_deref())),
+            ["get", key, _] => values.push(get(txn, key).await?),
+            ["scan", prefix, kind] => scans.push(txn.scan(range_of(prefix, kind)?)),
+            ["take", _, count] => values.extend(take(&mut scans, count.parse()?).await?),
             ["put", key, value] => txn.put(&bytes(key)?, &bytes(value)?)?,
             ["delete", key, _] => txn.delete(&bytes(key)?)?,
             ["increase", key, amount] => {
@@ -277,13 +310,6 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
                     txn.put(&[bytes(prefix)?, format!("{number:05}").into()].concat(), b"v")?;
                 }
             }
-            ["scan", prefix, kind] => {
-                let start = bytes(prefix)?;
-                // No key of a scenario has this byte.
-                let range = TxnRange::new(&start, &[&start[..], &[0xff]].concat());
-                scans.push(txn.scan(range.reverse(kind == "reverse").keys_only(kind == "keys")));
-            }
-            ["take", _, count] => values.extend(take(&mut scans, count.parse()?).await?),
             ["insert", key, value] => {
                 txn.put_if(Condition::Absent, &bytes(key)?, &bytes(value)?).await?;
             }
@@ -299,6 +325,17 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
         }
     }
     Ok(values)
+}
+
+async fn get(reader: &impl Reader, key: &str) -> Result<String> {
+    Ok(word(reader.get(&bytes(key)?).await?.as_deref()))
+}
+
+fn range_of(prefix: &str, kind: &str) -> Result<TxnRange> {
+    let start = bytes(prefix)?;
+    // No key of a scenario has this byte.
+    let range = TxnRange::new(&start, &[&start[..], &[0xff]].concat());
+    Ok(range.reverse(kind == "reverse").keys_only(kind == "keys"))
 }
 
 async fn take(scans: &mut Vec<ScanStream<'_>>, count: usize) -> Answer {
