@@ -51,12 +51,12 @@ pub async fn print_snapshot(
         }
         Ok(page)
     };
-    let printed = print_pages(read_page, printer, range, limit, keys_only).await;
+    let ended = print_pages(read_page, printer, range, limit, keys_only).await;
     if let Some(Ok(hold)) = hold.into_inner() {
         // After an error, it soon ends by itself.
         drop(hold.release().await);
     }
-    printed
+    ended
 }
 
 /// Prints the transactional pairs that `read_page` returns.
@@ -91,13 +91,13 @@ pub async fn print_pages(
 struct PagePrinter {
     pages: flume::Sender<TxnPage>,
     /// Each page comes back, because freeing memory of another thread is slow.
-    printed: flume::Receiver<anyhow::Result<TxnPage>>,
+    done: flume::Receiver<anyhow::Result<TxnPage>>,
 }
 
 impl PagePrinter {
     fn start(printer: Printer, keys_only: bool) -> anyhow::Result<Self> {
         let (pages, queue) = flume::bounded::<TxnPage>(1);
-        let (results, printed) = flume::bounded(1);
+        let (results, done) = flume::bounded(1);
         let print = move || {
             for page in queue {
                 let pairs = page.pairs.iter().map(|pair| (&pair.key[..], &pair.value[..]));
@@ -108,12 +108,12 @@ impl PagePrinter {
         };
         let thread = std::thread::Builder::new().name("printer".to_owned());
         thread.spawn(print).context("cannot start a thread")?;
-        Ok(Self { pages, printed })
+        Ok(Self { pages, done })
     }
 
     async fn print(&self, page: TxnPage) -> anyhow::Result<()> {
         // A thread that has ended is reported below.
         let _ = self.pages.send_async(page).await;
-        self.printed.recv_async().await.context("the printing thread has failed")?.map(drop)
+        self.done.recv_async().await.context("the printing thread has failed")?.map(drop)
     }
 }

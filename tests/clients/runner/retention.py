@@ -57,7 +57,7 @@ class ShortRetention(World):
         options = {"cwd": self._home.path, "env": env, "stdout": subprocess.PIPE, "text": True}
         self._commands = []
         for line in COMMANDS:
-            command = subprocess.Popen([self._home.program, *line.split()], **options)
+            command = subprocess.Popen([self._home.program, *line.split()], pipesize=1, **options)
             self._commands.append(self.enter_context(command))
             self.callback(command.kill)
         wait_until(lambda: self._holds("commands") == len(COMMANDS))
@@ -70,8 +70,7 @@ class ShortRetention(World):
     def all_outlast(self, retentions):
         """Waits until so many retentions have passed since `begin`, and ends the commands."""
         time.sleep(max(0, self._begun + int(retentions) * RETENTION_SECONDS - time.monotonic()))
-        points = self._safe_points()
-        assert points["snapshots"] == points["holders"][0]["timestamp"], points
+        wait_until(self._is_collected_up_to_the_holds)
         assert self._holds("commands") == len(COMMANDS)
         for command in self._commands:
             printed, _ = command.communicate(timeout=2 * PATIENCE_SECONDS)
@@ -82,6 +81,10 @@ class ShortRetention(World):
     def all_collected(self):
         """Waits until the GC safe point has passed all snapshots from before `begin`."""
         wait_until(lambda: self._safe_points(LOOK_EVERY_SECONDS)["snapshots"] > self._last_held_ts)
+
+    def _is_collected_up_to_the_holds(self):
+        points = self._safe_points()
+        return points["snapshots"] == points["holders"][0]["timestamp"]
 
     def _add_user(self, name, rights):
         self._home.run(f"user add {name} {rights}")
