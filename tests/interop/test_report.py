@@ -255,3 +255,25 @@ def test_a_comparison_shows_errors_rates_and_any_tag(run_folder, tmp_path):
     rows = {name: figures for name, *figures in changes}
     assert rows[summary["name"]][0] == "192"
     assert {"run at 500/s", "merged at 1000/s", "other.hlog"} <= set(rows)
+
+
+def test_the_page_has_a_row_for_each_kind_of_transactions(address, tmp_path):
+    workload = tmp_path / "workload.toml"
+    workload.write_text(
+        'name = "</script><b>"\n'
+        "sets.a.records = 2\n"
+        'transactions.constructor.steps = [{ read = "a" }, { put = "a" }]\n'
+    )
+    command = [os.environ["PINION_SERVER"], "bench", "txn", "--connect", address, "--through-store"]
+    command += ["--workload-file", str(workload), "--connections", "4", "--operations", "20"]
+    command += ["--reports", str(tmp_path), "--name", "run"]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    elements, said = open_page(tmp_path / "run" / "index.html", tmp_path / "profile")
+    assert said == []
+    heading, row = next(table for table in Tables(elements).tables if table[0][0] == "transaction")
+    shown = dict(zip(heading, row))
+    retries = summary_of(tmp_path / "run")["transactions"]["constructor"]["retries"]
+    assert [shown["transaction"], shown["commits"], shown["aborts"]] == ["constructor", "20", "0"]
+    assert shown["retries"] == str(retries)
+    assert "The calls went through one store" in elements
+    assert "<dd>&lt;/script&gt;&lt;b&gt;</dd>" in elements

@@ -12,7 +12,7 @@
 //!
 //! | part | modules |
 //! | --- | --- |
-//! | workload | `plan` reads flags and files; `workload` or `trace` gives requests to `call` |
+//! | workload | `plan` reads flags and files; `workload`, `script` or `trace` feeds `call` |
 //! | pacing | `worker` (closed loop); `pacer` and its parts (open loop); `search` |
 //! | recording | `meter` for latencies, `outcome`, `achieved` and `offered` for counts |
 //! | report | `report`, `bottleneck` and `tail` |
@@ -24,8 +24,10 @@ mod amounts;
 mod bottleneck;
 mod call;
 mod caller;
+mod chooser;
 mod cleanup;
 mod descriptors;
+mod housekeeper;
 mod idle;
 mod interrupt;
 mod key_order;
@@ -42,7 +44,9 @@ mod random;
 mod records;
 mod report;
 mod request;
+mod route;
 mod schedule;
+mod script;
 mod search;
 mod shape;
 mod share;
@@ -71,6 +75,7 @@ use pinion_runtime::executor::{ExecutorConfig, Io};
 use pinion_runtime::resources::raise_open_files;
 use pinion_runtime::wall_clock;
 use plan::Plan;
+use request::Request;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
@@ -110,9 +115,13 @@ fn print_operations(plan: &Plan, count: usize) -> std::io::Result<()> {
     let mut stdout = std::io::BufWriter::new(std::io::stdout().lock());
     for _ in 0..count {
         let Some(action) = generator.next() else { break };
-        writeln!(stdout, "{action}")?;
-        // A run draws a random number for each value.
-        generator.request(action);
+        // The request is made in any case, because a run draws a random number for each value.
+        match (generator.request(action), &plan.shape.script) {
+            (Request::Scripted(drawn), Some(script)) => {
+                writeln!(stdout, "{}: {drawn}", script.transactions[drawn.index].name)?;
+            }
+            _ => writeln!(stdout, "{action}")?,
+        }
         if let Some(first) = generator.end_call() {
             generator.acknowledge(first);
         }
@@ -146,6 +155,7 @@ fn prepare(
             Some(OwnCluster::start(program.unwrap_or(&this), &mut plan.options)?)
         }
     };
+    plan.run_id = pinion_runtime::random_u64();
     let arguments = &plan.options;
     // Each connection has a socket for each core. If the limit stays too low, the calls say so.
     let files = raise_open_files().unwrap_or(u64::MAX);

@@ -3,7 +3,8 @@
 
 use crate::options::bench::ReportArguments;
 use crate::reports::{
-    Attribution, Comparison, FOOTNOTE, Folder, Row, SavedRun, Verdict, has_enough, sum,
+    Attribution, Comparison, FOOTNOTE, Folder, Row, SavedRun, TransactionTable, Verdict,
+    has_enough, sum,
 };
 use pinion_console::failure::Failure;
 use pinion_console::printer::Output;
@@ -128,6 +129,14 @@ fn print(out: &mut impl Write, rows: &[Row<'_>], output: Output) -> std::io::Res
     write!(out, "\nthroughput and errors\n{}", counts.text())?;
     if let Some(changes) = changes {
         write!(out, "\nchange against {}\n{}", text::name(&rows[0].name), changes.text())?;
+    }
+    let mut transactions = TransactionTable::new(Some("run"));
+    for row in rows.iter().flat_map(Row::parts) {
+        let figures = row.figures;
+        transactions.add(&row.name, &figures.transactions, |tag| figures.attribution(Some(tag)));
+    }
+    if let Some(transactions) = transactions.text() {
+        write!(out, "\ntransactions\n{transactions}")?;
     }
     let mut searches = None;
     for row in rows.iter().filter(|row| row.search.is_object()) {

@@ -41,6 +41,7 @@ mod rounds;
 mod run;
 mod sum;
 mod timeline;
+mod transactions;
 mod verdict;
 
 pub(crate) use attribution::{Attribution, FOOTNOTE, HELD};
@@ -59,6 +60,7 @@ pub(crate) use recorder::{Feed, Latencies, Log, Recorder, add};
 pub(crate) use rounds::{Answer, Look, ROUNDS_IN_TURN, Round, Rounds};
 pub(crate) use run::{SavedRun, Step};
 pub(crate) use sum::sum;
+pub(crate) use transactions::{TRANSACTIONS, TransactionCounts, TransactionTable, Transactions};
 pub(crate) use verdict::Verdict;
 
 use hdrhistogram::Histogram;
@@ -72,7 +74,7 @@ pub(crate) const FAILED: &str = "failed";
 /// A thread, a core or a disk that is busy for this share of the time is saturated.
 pub(crate) const SATURATED: f64 = 0.85;
 /// The name of all kinds of answered calls together.
-const ALL: &str = "all";
+pub(crate) const ALL: &str = "all";
 
 /// An empty histogram of latencies in nanoseconds, exact to a thousandth.
 pub(crate) fn histogram() -> Histogram<u64> {

@@ -6,6 +6,7 @@ mod flattery;
 mod rates;
 mod saved_files;
 mod threads;
+mod transactions;
 
 use crate::process::{PINION, Server, assert_refused, run, scratch, text};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -40,6 +41,10 @@ impl ReportBed {
         let done = self.command(words).output().unwrap();
         assert!(done.status.success(), "{words}: {}", text(&done.stderr));
         first_line(&done)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.directory.path().join(name), text).unwrap();
     }
 
     fn pairs(&self, interface: &str) -> Vec<String> {

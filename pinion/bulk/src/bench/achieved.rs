@@ -3,6 +3,7 @@
 use super::amounts::Amounts;
 use super::real;
 use super::request::Request;
+use super::script::{Drawn, Step};
 use super::shape::{EXPONENT_MAX, Kind};
 use serde_json::{Value, json};
 
@@ -67,6 +68,9 @@ pub(super) struct Ranks {
 
 impl Achieved {
     pub(super) fn note(&mut self, request: &Request) {
+        if let Request::Scripted(drawn) = request {
+            return self.note_scripted(drawn);
+        }
         self.kinds[request.kind().index()] += 1;
         self.key_bytes += request.key().len() as u64;
         match request {
@@ -81,6 +85,16 @@ impl Achieved {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Counts each key of each step as one operation.
+    fn note_scripted(&mut self, drawn: &Drawn) {
+        for Step { kind, keys, values, .. } in &drawn.steps {
+            self.kinds[kind.index()] += keys.len() as u64;
+            self.key_bytes += keys.iter().map(|key| key.len() as u64).sum::<u64>();
+            self.values += values.len() as u64;
+            self.value_bytes += values.iter().map(|it| it.bytes().len() as u64).sum::<u64>();
         }
     }
 

@@ -94,9 +94,13 @@ impl Amounts {
 
     /// The number if it is fixed, or else a description.
     pub(super) fn json(&self) -> Value {
+        if self.min() == self.max() { self.min().into() } else { self.text().into() }
+    }
+
+    pub(super) fn text(&self) -> String {
         match (self.min(), self.max()) {
-            (min, max) if min == max => min.into(),
-            (min, max) => format!("{min} to {max}, mean {:.1}", self.mean()).into(),
+            (min, max) if min == max => min.to_string(),
+            (min, max) => format!("{min} to {max}, mean {:.1}", self.mean()),
         }
     }
 }

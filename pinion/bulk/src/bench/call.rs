@@ -3,12 +3,13 @@
 use super::achieved::{Achieved, Found};
 use super::plan::Plan;
 use super::request::{Key, Request, Value};
+use super::script::Drawn;
 use super::shape::Kind;
 use super::{Interface, thin, transaction};
 use crate::options::bench::BenchOptions;
 use pinion_client::{
     Atomicity, Changes, Cluster, Error, OperationResult, Operations, RawCall, RawReply, Scan,
-    Snapshot, ThinClient,
+    Snapshot, ThinClient, ThinTransaction, Timestamp,
 };
 use pinion_runtime::{Instant, boxed, now};
 use pinion_types::ColumnFamily;
@@ -31,6 +32,8 @@ pub(super) struct Mode {
     pub(super) timeout: Duration,
     pub(super) is_serializable: bool,
     pub(super) scan_end: Vec<u8>,
+    /// How long a raw call through a store is repeated. Only the load before a measurement does so.
+    repeats_for: Option<Duration>,
 }
 
 impl Mode {
@@ -43,6 +46,7 @@ impl Mode {
             timeout: plan.options.call_timeout(),
             is_serializable: plan.options.serializable,
             scan_end: plan.key_range().1,
+            repeats_for: plan.is_preload.then_some(plan.options.timeout),
         }
     }
 }
@@ -50,6 +54,8 @@ impl Mode {
 /// A request, batch or transaction. The run records one latency for it.
 pub(super) struct Call {
     pub(super) kind: Kind,
+    /// The index of its name among the tags of the workload's shape.
+    pub(super) tag: usize,
     pub(super) operations: u64,
     /// The operations that could find nothing.
     pub(super) reads: u64,
@@ -74,6 +80,18 @@ pub(super) enum Work {
     Timestamps(u32),
 }
 
+impl Work {
+    /// The transaction of a script, if it is one.
+    pub(super) fn scripted(&self) -> Option<&Drawn> {
+        match self {
+            Self::Transaction(requests) if let [Request::Scripted(drawn)] = &requests[..] => {
+                Some(drawn)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl Call {
     /// Returns `None` if there is no request.
     #[inline]
@@ -86,6 +104,7 @@ impl Call {
         let work = Work::Raw(request);
         Some(Self {
             kind,
+            tag: kind.index(),
             operations: 1,
             reads: reads_of(kind),
             inserts: None,
@@ -100,7 +119,10 @@ impl Call {
         let mut achieved = Box::<Achieved>::default();
         let requests = requests.inspect(|request| {
             operations += 1;
-            reads += reads_of(request.kind());
+            reads += match request {
+                Request::Scripted(drawn) => drawn.reads(),
+                other => reads_of(other.kind()),
+            };
             achieved.note(request);
         });
         let mut requests = requests.peekable();
@@ -122,7 +144,8 @@ impl Call {
             Kind::Add => Kind::Update,
             kind => kind,
         };
-        Some(Self { kind, operations, reads, inserts: None, achieved: Some(achieved), work })
+        let tag = work.scripted().map_or(kind.index(), |drawn| Kind::ALL.len() + drawn.index);
+        Some(Self { kind, tag, operations, reads, inserts: None, achieved: Some(achieved), work })
     }
 
     /// Adds the requests of an answered call to the counts of its run.
@@ -157,7 +180,7 @@ fn raw_calls(request: &Request, mode: &Mode) -> Vec<RawCall> {
             let (start, end, limit) = (key.to_vec(), mode.scan_end.clone(), *limit);
             vec![RawCall::Scan(Scan { family: FAMILY, start, end, limit, ..Scan::default() })]
         }
-        Request::Transfer(..) | Request::Timestamp | Request::Add(_) => {
+        Request::Transfer(..) | Request::Timestamp | Request::Add(_) | Request::Scripted(_) => {
             unreachable!("it is refused before")
         }
     }
@@ -183,13 +206,15 @@ pub(super) struct Connection {
     client: Cluster,
     thin: Option<ThinClient>,
     snapshot: RefCell<Option<(Instant, Rc<Snapshot>)>>,
+    /// When the snapshot of `thin` was taken, and its timestamp.
+    thin_snapshot: Cell<Option<(Instant, Timestamp)>>,
 }
 
 impl Connection {
     pub(super) async fn new(cluster: &Cluster, options: &BenchOptions) -> anyhow::Result<Self> {
         let client = cluster.with_own_connections().with_timeout(options.call_timeout());
         let thin = thin::connect(options).await?;
-        Ok(Self { client, thin, snapshot: RefCell::default() })
+        Ok(Self { client, thin, snapshot: RefCell::default(), thin_snapshot: Cell::default() })
     }
 
     /// Reads absent keys all over the run's range. The client opens a socket with its first call to
@@ -246,14 +271,22 @@ impl Connection {
     ) -> Result<Found, Error> {
         let client = &self.client;
         match (work, &self.thin) {
-            (Work::Raw(request), _) => self.make_raw(raw_calls(request, mode)).await,
+            (Work::Raw(request), _) => self.make_raw(raw_calls(request, mode), mode).await,
             (Work::RawBatch(operations), _) => {
                 let operations = take(operations);
-                self.make_raw([RawCall::Batch { operations, atomicity: Atomicity::PerRegion }])
-                    .await
+                self.make_raw(
+                    [RawCall::Batch { operations, atomicity: Atomicity::PerRegion }],
+                    mode,
+                )
+                .await
             }
             (Work::Transaction(steps), Some(thin)) => {
-                Box::pin(thin::run(thin, steps, mode, tries)).await
+                let work = async |attempt: &ThinTransaction<'_>| {
+                    tries.update(|tries| tries + 1);
+                    transaction::play(steps, attempt, mode).await
+                };
+                let is_serializable = transaction::is_serializable(steps, mode);
+                Box::pin(thin::transact(thin, mode.timeout, is_serializable, work)).await
             }
             (Work::Transaction(steps), None) => {
                 Box::pin(transaction::run(client, steps, mode, tries)).await
@@ -264,16 +297,29 @@ impl Connection {
             (Work::Changes(changes), None) => {
                 Box::pin(client.atomic_write(take(changes))).await.map(nothing)
             }
-            (Work::Timestamps(count), _) => client.timestamps(*count).await.map(nothing),
-            (Work::Gets(keys), _) => transaction::get(client, &self.snapshot, keys, sent).await,
+            (Work::Timestamps(_), Some(thin)) => thin.read(&[], None).await.map(nothing),
+            // A user with prefixes may ask for only one at a time.
+            (Work::Timestamps(1), None) => client.timestamp().await.map(nothing),
+            (Work::Timestamps(count), None) => client.timestamps(*count).await.map(nothing),
+            (Work::Gets(keys), Some(thin)) => {
+                thin::get(thin, &self.thin_snapshot, keys, sent).await
+            }
+            (Work::Gets(keys), None) => transaction::get(client, &self.snapshot, keys, sent).await,
         }
     }
 
-    async fn make_raw(&self, calls: impl IntoIterator<Item = RawCall>) -> Result<Found, Error> {
+    async fn make_raw(
+        &self,
+        calls: impl IntoIterator<Item = RawCall>,
+        mode: &Mode,
+    ) -> Result<Found, Error> {
         let mut found = Found::default();
         for call in calls {
             let is_write = call.is_write();
             let reply = match &self.thin {
+                Some(thin) if let Some(time) = mode.repeats_for => {
+                    Box::pin(thin::insist(thin, call, time)).await?
+                }
                 Some(thin) => thin.call(call).await?,
                 None => self.client.call(call).await?,
             };

@@ -1,18 +1,18 @@
 //! Removes what a run has written.
 
 use super::caller::Caller;
+use super::housekeeper::{Housekeeper, KEYS_IN_CALL};
 use super::plan::Plan;
 use super::records::Records;
+use super::script::is_inserted_by;
+use super::shape::Kind;
 use super::threads::Threads;
-use super::{Interface, transaction};
 use anyhow::Context as _;
 use futures_util::future::try_join_all;
-use pinion_client::{Cluster, Error, Operations, Transaction};
-use pinion_types::ColumnFamily;
+use pinion_client::{Cluster, Error};
+use pinion_console::text::after;
 use std::rc::Rc;
 
-/// Keys that are removed by one call.
-const KEYS_IN_CALL: usize = 128;
 /// Calls that are under way at a time on each thread.
 const CALLS: usize = 8;
 
@@ -32,8 +32,11 @@ pub(super) async fn remove(
     });
     let failures: Vec<_> = removed.await?.into_iter().flatten().collect();
     let left: usize = failures.iter().map(|(left, _)| left).sum();
-    let Some((_, error)) = failures.into_iter().next() else { return Ok(()) };
-    Err(error).with_context(|| format!("cannot remove the last {left} records of this run"))
+    if let Some((_, error)) = failures.into_iter().next() {
+        return Err(error).context(format!("cannot remove the last {left} records of this run"));
+    }
+    let removed = remove_inserted(threads.own.cluster(), plan).await;
+    removed.context("cannot remove the keys that this run has inserted")
 }
 
 /// Removes one thread's records. If a call fails, returns how many are left, and the error.
@@ -41,11 +44,13 @@ async fn remove_share(
     caller: Rc<Caller>,
     (plan, records): (Plan, Vec<u64>),
 ) -> anyhow::Result<Option<(usize, Error)>> {
-    let cluster = caller.cluster();
-    let remove = async |records: &[u64]| match remove_some(cluster, &plan, records).await {
-        // A deletion may be repeated.
-        Err(error) if error.is_undetermined() => remove_some(cluster, &plan, records).await,
-        done => done,
+    if records.is_empty() {
+        return Ok(None);
+    }
+    let housekeeper = Housekeeper::new(caller.cluster(), &plan).await;
+    let remove = async |records: &[u64]| {
+        let keys: Vec<_> = records.iter().map(|record| plan.keys.key(*record).to_vec()).collect();
+        housekeeper.delete(&keys).await
     };
     let mut left = records.len();
     for round in records.chunks(CALLS * KEYS_IN_CALL) {
@@ -57,16 +62,19 @@ async fn remove_share(
     Ok(None)
 }
 
-async fn remove_some(cluster: &Cluster, plan: &Plan, records: &[u64]) -> Result<(), Error> {
-    if plan.interface == Interface::Txn {
-        let delete = async |transaction: &Transaction| {
-            records.iter().try_for_each(|record| transaction.delete(&plan.keys.key(*record)))
-        };
-        return cluster.transact(transaction::options(plan.options.timeout), delete).await;
+/// Removes the keys that the transactions of a script have inserted. They lie among the records,
+/// and have the id of their run.
+async fn remove_inserted(cluster: &Cluster, plan: &Plan) -> Result<(), Error> {
+    let Some(script) = &plan.shape.script else { return Ok(()) };
+    if plan.options.keep || !plan.shape.has(&[Kind::Scripted]) {
+        return Ok(());
     }
-    let mut operations = Operations::default();
-    for record in records {
-        operations.delete(ColumnFamily::Default, &plan.keys.key(*record));
+    let housekeeper = Housekeeper::new(cluster, plan).await;
+    for set in script.growing_sets() {
+        let start = plan.keys.with_prefix(script.sets.prefix_of(set).as_bytes());
+        let end = after(&start).unwrap_or_default();
+        let is_own = |key: &[u8]| is_inserted_by(plan.run_id, &key[start.len()..]);
+        housekeeper.delete_where(start.clone(), end, is_own).await?;
     }
-    Error::check_writes(&cluster.batch(operations).await?)
+    Ok(())
 }

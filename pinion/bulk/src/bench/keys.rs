@@ -2,6 +2,7 @@
 //!
 //! | workload | key |
 //! | --- | --- |
+//! | with sets | see `script::sets` |
 //! | with deletes or times to live | `user~`, up to 10 digits of base 64, and padding |
 //! | with ordered keys, or other sizes than 20 bytes | the same after `user^` |
 //! | any other | `user` and 16 hexadecimal digits |
@@ -15,10 +16,12 @@
 use super::amounts::Amounts;
 use super::random::{mix, unmix};
 use super::request::Key;
+use super::script::Script;
 use super::shape::{Kind, Shape};
 use super::{length, real};
 use anyhow::ensure;
 use pinion_console::text::after;
+use std::sync::Arc;
 
 /// The digits of base 64, in the order of their bytes.
 pub(super) const DIGITS: &[u8; 64] =
@@ -53,6 +56,7 @@ enum Form {
         is_ordered: bool,
         salt: u64,
     },
+    Sets(Arc<Script>),
 }
 
 impl Keys {
@@ -73,30 +77,33 @@ impl Keys {
     /// The number of records that have different keys, without counters.
     pub(super) fn capacity(&self) -> u64 {
         match self.form {
-            Form::Usual => 1 << 63,
+            Form::Usual | Form::Sets(_) => 1 << 63,
             Form::Sized { digits, .. } => 1 << (6 * digits),
         }
     }
 
     /// The start and the end of the range that has all keys.
     pub(super) fn range(&self) -> (Vec<u8>, Vec<u8>) {
-        match self.form {
-            Form::Usual => (self.with_prefix(b"user0"), self.with_prefix(b"userg")),
-            Form::Sized { prefix, .. } => {
-                let start = self.with_prefix(prefix);
-                let end = after(&start).unwrap_or_default();
-                (start, end)
-            }
-        }
+        let start = match &self.form {
+            Form::Usual => return (self.with_prefix(b"user0"), self.with_prefix(b"userg")),
+            Form::Sized { prefix, .. } => self.with_prefix(prefix),
+            Form::Sets(script) => self.with_prefix(script.sets.prefix().as_bytes()),
+        };
+        let end = after(&start).unwrap_or_default();
+        (start, end)
     }
 
-    fn with_prefix(&self, key: &[u8]) -> Vec<u8> {
+    /// Puts `--key-prefix` before a key.
+    pub(super) fn with_prefix(&self, key: &[u8]) -> Vec<u8> {
         [self.prefix.as_slice(), key].concat()
     }
 }
 
 impl Form {
     fn new(shape: &Shape, records: u64) -> anyhow::Result<Self> {
+        if let Some(script) = &shape.script {
+            return Ok(Self::Sets(script.clone()));
+        }
         let removes = shape.removes();
         let (sizes, is_ordered) = (shape.key_size.clone(), shape.has_ordered_keys);
         if !removes && !is_ordered && sizes == Shape::default().key_size {
@@ -125,6 +132,9 @@ impl Form {
     }
 
     fn key(&self, record: u64) -> Key {
+        if let Self::Sets(script) = self {
+            return Key::Other(script.sets.key(record).into_bytes());
+        }
         let Self::Sized { prefix, digits, sizes, is_ordered, salt } = self else {
             let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
             let digits = mix(record).to_be_bytes().map(|byte| [digit(byte >> 4), digit(byte & 15)]);
@@ -145,6 +155,7 @@ impl Form {
 
     fn record_of(&self, key: &[u8]) -> Option<u64> {
         let record = match self {
+            Self::Sets(script) => script.sets.record_of(key)?,
             Self::Usual => {
                 let digits = str::from_utf8(key.strip_prefix(b"user")?).ok()?;
                 unmix(u64::from_str_radix(digits, 16).ok()?)

@@ -1,6 +1,5 @@
 //! Counts latencies, and hands them over interval by interval.
 
-use super::shape::Kind;
 use crate::reports::{FAILED, Feed, Interval, SERVICE, histogram};
 use hdrhistogram::Histogram;
 use pinion_runtime::Instant;
@@ -21,6 +20,8 @@ pub(super) struct Times {
 /// The latencies of one thread of a run.
 pub(super) struct Meter {
     feed: Feed,
+    /// The names of the kinds of calls.
+    tags: Vec<String>,
     begin: Instant,
     interval: Duration,
     /// The last interval goes on until the last answer; a load does not know which is the last.
@@ -44,13 +45,13 @@ struct OpenInterval {
 }
 
 impl OpenInterval {
-    fn new(number: u32) -> Self {
-        let none = || vec![None; Kind::ALL.len() + 1];
+    fn new(number: u32, tags: &[String]) -> Self {
+        let none = || vec![None; tags.len() + 1];
         Self { number, latencies: none(), service_times: none() }
     }
 
-    fn into_histograms(self) -> Vec<(String, Histogram<u64>)> {
-        let names = Kind::ALL.iter().map(|kind| kind.name()).chain([FAILED]);
+    fn into_histograms(self, tags: &[String]) -> Vec<(String, Histogram<u64>)> {
+        let names = tags.iter().map(String::as_str).chain([FAILED]);
         names
             .zip(self.latencies.into_iter().zip(self.service_times))
             .flat_map(|(name, (latency, service))| {
@@ -66,6 +67,7 @@ impl Meter {
     /// `parts` is `None` if nobody knows how long the run takes.
     pub(super) fn new(
         feed: Feed,
+        tags: Vec<String>,
         begin: Instant,
         parts: Option<(u32, Duration)>,
         is_open_loop: bool,
@@ -86,18 +88,19 @@ impl Meter {
             intervals,
             is_open_loop,
             intervals_in_part,
-            current: OpenInterval::new(0),
+            current: OpenInterval::new(0, &tags),
+            tags,
             current_end: begin + interval,
             previous: None,
         }
     }
 
-    /// Counts a call; `None` stands for one that failed.
-    pub(super) fn note(&mut self, kind: Option<Kind>, times: Times) {
+    /// Counts a call by the index of its tag; `None` stands for one that failed.
+    pub(super) fn note(&mut self, tag: Option<usize>, times: Times) {
         if times.done >= self.current_end {
             self.advance(times.done);
         }
-        let index = kind.map_or(Kind::ALL.len(), Kind::index);
+        let index = tag.unwrap_or(self.tags.len());
         let current = match &mut self.previous {
             Some((previous, end)) if times.planned < *end => previous,
             _ => &mut self.current,
@@ -122,14 +125,14 @@ impl Meter {
         }
         self.hand_over_previous();
         self.current_end = self.begin + self.interval * number.saturating_add(1);
-        let mut ended = std::mem::replace(&mut self.current, OpenInterval::new(number));
+        let mut ended = std::mem::replace(&mut self.current, OpenInterval::new(number, &self.tags));
         let first_in_part = number - number % self.intervals_in_part;
         if ended.number >= first_in_part {
             return self.hand_over(ended, self.interval);
         }
         if ended.number < first_in_part - 1 {
             self.hand_over(ended, self.interval);
-            ended = OpenInterval::new(first_in_part - 1);
+            ended = OpenInterval::new(first_in_part - 1, &self.tags);
         }
         self.previous = Some((ended, self.begin + self.interval * first_in_part));
     }
@@ -142,7 +145,7 @@ impl Meter {
 
     fn hand_over(&self, ended: OpenInterval, length: Duration) {
         let start = self.interval * ended.number;
-        let histograms = ended.into_histograms();
+        let histograms = ended.into_histograms(&self.tags);
         if !histograms.is_empty() {
             self.feed.note(Interval { start, length, histograms });
         }
@@ -152,7 +155,7 @@ impl Meter {
     pub(super) fn finish(mut self, end: Instant) {
         self.advance(end);
         self.hand_over_previous();
-        let last = std::mem::replace(&mut self.current, OpenInterval::new(0));
+        let last = std::mem::replace(&mut self.current, OpenInterval::new(0, &self.tags));
         let length = end.since(self.begin).saturating_sub(self.interval * last.number);
         self.hand_over(last, length.max(Duration::from_millis(1)));
     }
@@ -171,9 +174,15 @@ mod tests {
         let mut recorder =
             Recorder::start(Some(log), Progress::of_calls(5, ""), 1, vec![Duration::ZERO]).unwrap();
         let at = |millis| Instant::default() + Duration::from_millis(millis);
-        let mut meter = Meter::new(recorder.feed(), at(0), Some((2, Duration::from_secs(2))), true);
+        let mut meter = Meter::new(
+            recorder.feed(),
+            vec!["read".to_owned()],
+            at(0),
+            Some((2, Duration::from_secs(2))),
+            true,
+        );
         for (due, done) in [(0, 1), (2000, 2001), (500, 2100), (600, 2200), (2900, 3100)] {
-            meter.note(Some(Kind::Read), Times { planned: at(due), sent: at(due), done: at(done) });
+            meter.note(Some(0), Times { planned: at(due), sent: at(due), done: at(done) });
         }
         meter.finish(at(4000));
         recorder.finish().unwrap();

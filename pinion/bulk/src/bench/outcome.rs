@@ -5,8 +5,9 @@ use super::bottleneck::{ClientUsage, held_by_stores_us};
 use super::offered::Offered;
 use super::plan::Plan;
 use super::real;
+use super::shape::{Kind, Shape};
 use super::stores::Usage;
-use crate::reports::{Attribution, Latencies, add, histogram};
+use crate::reports::{Attribution, Latencies, TransactionCounts, Transactions, add, histogram};
 use hdrhistogram::Histogram;
 use pinion_client::{Error, Refusal};
 use pinion_runtime::Instant;
@@ -44,6 +45,8 @@ pub(super) struct Tally {
     pub(super) not_found: u64,
     /// The tries of transactions beyond their first.
     pub(super) retries: u64,
+    /// The counts of a script's transactions, by the index of their tag.
+    by_tag: Vec<TransactionCounts>,
     /// Operations that were due and were never sent.
     pub(super) missed: u64,
     /// What became of the operations, in a run with `--deadline`.
@@ -167,6 +170,35 @@ impl Tally {
         }
     }
 
+    /// Counts a transaction of a script that has ended after so many tries.
+    pub(super) fn note_transaction(&mut self, tag: usize, tries: u64, error: Option<&Error>) {
+        let counts = self.counts_of(tag);
+        counts.retries += tries.saturating_sub(1);
+        match error {
+            None => counts.commits += 1,
+            Some(error) if error.is_undetermined() => counts.unknown += 1,
+            Some(_) => counts.aborts += 1,
+        }
+    }
+
+    /// The counts of each transaction of a script, even of one that was never drawn.
+    pub(super) fn transactions(&self, shape: &Shape) -> Transactions {
+        if !shape.has(&[Kind::Scripted]) {
+            return Transactions::default();
+        }
+        let scripted = shape.tags().into_iter().enumerate().skip(Kind::ALL.len());
+        scripted
+            .map(|(tag, name)| (name, self.by_tag.get(tag).copied().unwrap_or_default()))
+            .collect()
+    }
+
+    fn counts_of(&mut self, tag: usize) -> &mut TransactionCounts {
+        if self.by_tag.len() <= tag {
+            self.by_tag.resize(tag + 1, TransactionCounts::default());
+        }
+        &mut self.by_tag[tag]
+    }
+
     /// A step lasts until its last answer, so a backlog that is worked off late lowers its rate.
     pub(super) fn length(&self) -> Duration {
         self.end.max(self.last_answer).saturating_sub(self.start)
@@ -194,6 +226,9 @@ impl Tally {
         self.reads += other.reads;
         self.not_found += other.not_found;
         self.retries += other.retries;
+        for (tag, counts) in other.by_tag.iter().enumerate() {
+            self.counts_of(tag).add(*counts);
+        }
         self.offered.add(other.offered);
         self.missed = self.missed.saturating_add(other.missed);
         self.calls_in_flight_max = self.calls_in_flight_max.max(other.calls_in_flight_max);
@@ -220,8 +255,8 @@ pub(super) fn error_kind(error: &Error) -> &'static str {
         _ if error.quota().is_some() => "quota exceeded",
         Error::Refused(_) => "refused",
         _ if error.is_undetermined() => "outcome unknown",
-        Error::Txn(_) if error.is_retryable() => "transaction conflict",
-        Error::Txn(_) => "transaction refused",
+        _ if error.is_retryable() => "transaction conflict",
+        Error::Txn(_) | Error::Compute(_) => "transaction refused",
         Error::TimedOut { .. } => "timed out",
         Error::Unreachable { .. } => "unreachable",
         _ => "other",

@@ -307,6 +307,9 @@ async fn work(run: Rc<Run>, flight: Rc<RefCell<Flight>>, workers: Rc<Workers>, m
 
 /// About the bytes of values that a drawn call carries.
 fn bytes_of(call: &Call, run: &Run, scan_pairs: u64) -> u64 {
+    if let Some(drawn) = call.work.scripted() {
+        return drawn.bytes().min(BYTES_IN_FLIGHT_MAX);
+    }
     let values = if call.kind == Kind::Scan { scan_pairs } else { call.operations };
     values.saturating_mul(run.plan.options.value_size).min(BYTES_IN_FLIGHT_MAX)
 }

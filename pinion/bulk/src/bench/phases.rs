@@ -2,13 +2,15 @@
 //! remove the records that the run created. The last phase runs however the others end.
 
 use super::caller::{Caller, Start};
+use super::housekeeper::Housekeeper;
 use super::interrupt::{self, or_signal};
 use super::meter::Meter;
 use super::neighbours::Neighbours;
 use super::outcome::Outcome;
 use super::plan::Plan;
-use super::records::{self, Records};
+use super::records::Records;
 use super::report::Report;
+use super::route::Route;
 use super::shape::Kind;
 use super::stores::{self, StoresSide};
 use super::threads::Threads;
@@ -19,6 +21,7 @@ use pinion_capnp::limits::SMALL_TXN_VALUE_BYTES_MAX;
 use pinion_client::{Cluster, Error, RawCall, Refusal};
 use pinion_console::exit;
 use pinion_console::failure::Failure;
+use pinion_console::text::readable;
 use pinion_runtime::{Instant, now, random_u64, wall_clock};
 use pinion_types::ColumnFamily;
 use serde_json::{Value, json};
@@ -114,9 +117,13 @@ impl Bench {
         if let Some(neighbours) = &self.neighbours {
             or_signal(neighbours.wait_for_cleanups()).await.context(NOT_MEASURED)??;
         }
+        if plan.shape.script.is_some() {
+            say(format!("the keys of the sets begin with {}", readable(&plan.key_range().0)));
+        }
         if needs_existing_records(plan) {
-            let found =
-                or_signal(Records::find(&self.cluster, plan)).await.context(NOT_MEASURED)?;
+            let find =
+                async { Records::find(&Housekeeper::new(&self.cluster, plan).await, plan).await };
+            let found = or_signal(Box::pin(find)).await.context(NOT_MEASURED)?;
             self.records = found.context("cannot find out which records exist")?;
         }
         if loads_records(plan) {
@@ -164,6 +171,11 @@ impl Bench {
             neighbours.leave().await;
         }
         removed
+    }
+
+    /// The way that the measured calls take.
+    pub(super) fn route(&self, plan: &Plan) -> Route {
+        Route::new(plan, &self.cluster)
     }
 
     /// The fields of a summary that describe the cluster.
@@ -226,7 +238,7 @@ impl Bench {
             step.stolen = observed.stolen(step.start, step.end);
         }
         let mut side = observed.json(&folder.map_or_default(Folder::timeline));
-        let report = Report::new(&plan, &outcome);
+        let report = Report::new(&plan, &outcome, self.route(&plan));
         let written = folder.map(|folder| {
             let mut summary = report.json();
             self.describe(&mut summary, cluster, started);
@@ -267,7 +279,12 @@ impl Bench {
         });
         let Some(sample) = self.records.existing_below(records).min() else { return Ok(()) };
         say(format!("{existing} records exist already: the run uses them, and they stay"));
-        let found = records::value_size(&self.cluster, plan, sample).await?;
+        if plan.shape.script.is_some() {
+            // Sets with other sizes have other keys.
+            return Ok(());
+        }
+        let housekeeper = Housekeeper::new(&self.cluster, plan).await;
+        let found = housekeeper.value_size(&plan.keys.key(sample)).await?;
         self.other_value_size = found.filter(|found| !(sizes.min()..=sizes.max()).contains(found));
         if let Some(found) = self.other_value_size {
             say(format!(
@@ -302,7 +319,8 @@ impl Bench {
         let has_failed = stops_at_error.then(Arc::default);
         let ended = self.threads.each(Caller::make_calls, |share| {
             let parts = step.map(|step| (count, step));
-            let meter = Meter::new(recorder.feed(), begin, parts, plan.is_open_loop());
+            let meter =
+                Meter::new(recorder.feed(), plan.shape.tags(), begin, parts, plan.is_open_loop());
             Start { plan: plan.clone(), share, time: start, meter, has_failed: has_failed.clone() }
         });
         let mut outcome = Outcome::default();
@@ -328,7 +346,7 @@ fn loads_records(plan: &Plan) -> bool {
 /// Whether the run could load over an existing record, insert over one, or remove one.
 fn needs_existing_records(plan: &Plan) -> bool {
     // A transfer writes only to accounts that it has found.
-    let creates = plan.shape.has(&[Kind::Update, Kind::ReadModifyWrite, Kind::Add]);
+    let creates = plan.shape.has(&[Kind::Update, Kind::ReadModifyWrite, Kind::Add, Kind::Scripted]);
     plan.trace.is_none()
         && !plan.is_load()
         && (loads_records(plan) || plan.shape.has(&[Kind::Insert]) || creates && !plan.options.keep)

@@ -1,11 +1,13 @@
 //! What a run will do, from its flags and files. All input is checked here, before the run.
 
 mod toml_file;
+mod toml_script;
 mod usage;
 mod ycsb;
 
 use super::amounts::Amounts;
 use super::keys::Keys;
+use super::script::Script;
 use super::shape::{Kind, Shape};
 use super::trace::Trace;
 use super::{Interface, length, whole};
@@ -53,6 +55,10 @@ pub(super) struct Plan {
     pub(super) largest: Largest,
     /// The processors that the client may use.
     pub(super) processors: usize,
+    /// Whether this plan writes the records of another.
+    pub(super) is_preload: bool,
+    /// Tells the keys that this run's script inserts from those of other runs.
+    pub(super) run_id: u64,
 }
 
 /// The largest key and value of a file, each in bytes and with the location that asks for it.
@@ -91,6 +97,7 @@ impl Largest {
 #[derive(Default)]
 struct Described {
     shape: Shape,
+    script: Option<Script>,
     largest: Largest,
     records: Option<u64>,
     operations: Option<u64>,
@@ -108,7 +115,13 @@ impl Plan {
             options.workload_file.as_deref().map(|path| read(path, interface)).transpose()?;
         let (has_file, file) = (file.is_some(), file.unwrap_or_default());
         let is_timed = file.fill_in(&mut options);
-        let Described { mut shape, mut largest, .. } = file;
+        let Described { mut shape, script, mut largest, .. } = file;
+        if let Some(mut script) = script {
+            usage::check_for_script(&options)?;
+            script.sets.follow_flags(&options);
+            options.records = script.sets.records();
+            shape.set_script(script);
+        }
         let prefix = options.key_prefix.as_deref().unwrap_or_default().as_bytes();
         // The file's own mix chooses the keys, so that `--workload load` loads them.
         let keys = Keys::new(&shape, options.records, prefix).context(largest.key.1.clone())?;
@@ -133,8 +146,18 @@ impl Plan {
         }
         options.value_size = whole(shape.value_size.mean().round());
         let processors = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
-        let mut plan =
-            Self { options, interface, shape, keys, trace: None, is_timed, largest, processors };
+        let mut plan = Self {
+            options,
+            interface,
+            shape,
+            keys,
+            trace: None,
+            is_timed,
+            largest,
+            processors,
+            is_preload: false,
+            run_id: 0,
+        };
         if let Some(wrong) = usage::wrong(&plan) {
             bail!(wrong);
         }
@@ -156,7 +179,6 @@ impl Plan {
             one_call: false,
             across: false,
             snapshot: false,
-            through_store: false,
             connections: connections.clamp(LOAD_CONNECTIONS, LOAD_CONNECTIONS * threads),
             depth: 1,
             batch: self.chosen_batch().min(LOAD_BATCH_MAX),
@@ -166,13 +188,18 @@ impl Plan {
             warmup: Duration::ZERO,
             ..self.options.clone()
         };
-        let mut load = Self { options, is_timed: false, ..self.clone() };
+        let mut load = Self { options, is_timed: false, is_preload: true, ..self.clone() };
         load.shape.set_workload(Workload::Load);
         load
     }
 
     pub(super) fn is_load(&self) -> bool {
         self.options.workload == Workload::Load
+    }
+
+    /// Whether one distribution and one size of values hold for all keys of the run.
+    pub(super) fn has_one_set(&self) -> bool {
+        self.trace.is_none() && self.shape.script.is_none()
     }
 
     /// Whether calls are due at planned times.
@@ -263,6 +290,10 @@ impl Plan {
 
     /// A batch of the usual size, which fits one call even with the largest values.
     fn chosen_batch(&self) -> usize {
+        if self.shape.script.is_some() {
+            // The generator ends a call when it has enough bytes.
+            return LOAD_BATCH_MAX;
+        }
         let usual = self.records_in(CHOSEN_BATCH_BYTES_MAX, self.options.value_size);
         usual.min(self.records_in(BATCH_BYTES_MAX, self.shape.value_size.max()))
     }
@@ -316,7 +347,8 @@ pub(super) fn draws_seed(options: &BenchOptions) -> bool {
     is_shared && !options.given.has("seed") && options.print_operations.is_none()
 }
 
-/// Reads a workload's file. It is TOML if its name says so, or if it has a mix.
+/// Reads a workload's file. It is TOML if its name says so, or if it has a mix or
+/// transactions.
 #[expect(clippy::disallowed_types, reason = "the command line reads its input; no core runs")]
 fn read(path: &Path, interface: Interface) -> anyhow::Result<Described> {
     let name = pinion_console::text::name(&path.to_string_lossy());
@@ -328,7 +360,11 @@ fn read(path: &Path, interface: Interface) -> anyhow::Result<Described> {
         ensure!(text.len() <= FILE_BYTES_MAX, "{name} is too long for a workload; see --trace");
     }
     let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"))
-        || text.lines().any(|line| line.trim_start_matches([' ', '\t', '[']).starts_with("mix"));
+        || text.lines().any(|line| {
+            let line = line.trim_start_matches([' ', '\t', '[']);
+            let word = line.split(['.', ']', ' ', '=']).next();
+            line.starts_with("mix") || matches!(word, Some("sets" | "transactions"))
+        });
     let mut described = match is_toml {
         true => toml_file::parse(&text, &name, interface)?,
         false => ycsb::parse(&text, &name)?,

@@ -1,17 +1,10 @@
 //! Tells the records that a run creates from those that the cluster had before.
 
-use super::Interface;
-use super::keys::Keys;
+use super::housekeeper::Housekeeper;
 use super::plan::Plan;
-use pinion_client::{At, Cluster, Error, Scan, TxnScan};
-use pinion_types::ColumnFamily;
+use pinion_client::Error;
 use pinion_types::map::HashMap;
 use std::sync::Arc;
-
-/// Keys in one page of a raw scan.
-const RAW_PAGE_KEYS: usize = 16_384;
-/// Pairs in one page of a transactional scan, which also returns the values.
-const TXN_PAGE_PAIRS: usize = 1024;
 
 /// The records of a run. The default knows of no existing record and notes no write.
 #[derive(Default)]
@@ -26,14 +19,15 @@ pub(super) struct Records {
 impl Records {
     /// Lists the records that the cluster has. The scan covers all of them, not only the first
     /// `--records`, because inserts go beyond that number.
-    pub(super) async fn find(cluster: &Cluster, plan: &Plan) -> Result<Self, Error> {
+    pub(super) async fn find(housekeeper: &Housekeeper, plan: &Plan) -> Result<Self, Error> {
         let mut existing = RecordSet::default();
-        let mut next = Some(plan.keys.range().0);
+        let (start, end) = plan.keys.range();
+        let mut next = Some(start);
         while let Some(start) = next {
-            next = match plan.interface {
-                Interface::Raw => scan_raw(cluster, &plan.keys, start, &mut existing).await?,
-                Interface::Txn => scan_txn(cluster, &plan.keys, start, &mut existing).await?,
-            };
+            let page = housekeeper.page(start, end.clone()).await?;
+            let records = page.keys.iter().filter_map(|key| plan.keys.record_of(key));
+            records.for_each(|record| existing.insert(record));
+            next = page.next;
         }
         Ok(Self {
             existing: Arc::new(existing),
@@ -98,49 +92,6 @@ impl Records {
         let written = self.written.iter().flat_map(RecordSet::iter);
         written.filter(|record| !self.existing.contains(*record))
     }
-}
-
-/// The bytes of a record's value, if the record exists.
-pub(super) async fn value_size(
-    cluster: &Cluster,
-    plan: &Plan,
-    record: u64,
-) -> Result<Option<u64>, Error> {
-    let value = match plan.interface {
-        Interface::Raw => cluster.get(ColumnFamily::Default, &plan.keys.key(record)).await?,
-        Interface::Txn => cluster.snapshot(At::Now).await?.get(&plan.keys.key(record)).await?,
-    };
-    Ok(value.map(|value| value.len() as u64))
-}
-
-/// Adds one page of records to `found`, and returns the start of the next page.
-async fn scan_raw(
-    cluster: &Cluster,
-    keys: &Keys,
-    start: Vec<u8>,
-    found: &mut RecordSet,
-) -> Result<Option<Vec<u8>>, Error> {
-    let end = keys.range().1;
-    let scan = Scan { start, end, limit: RAW_PAGE_KEYS, keys_only: true, ..Scan::default() };
-    let page = cluster.scan(scan).await?;
-    page.pairs
-        .iter()
-        .filter_map(|(key, _)| keys.record_of(key))
-        .for_each(|record| found.insert(record));
-    Ok(page.resume)
-}
-
-/// As [`scan_raw`]. Each page has a new snapshot, so that a long scan does not become too old.
-async fn scan_txn(
-    cluster: &Cluster,
-    keys: &Keys,
-    start: Vec<u8>,
-    found: &mut RecordSet,
-) -> Result<Option<Vec<u8>>, Error> {
-    let scan = TxnScan { start, end: keys.range().1, limit: TXN_PAGE_PAIRS };
-    let pairs = cluster.snapshot(At::Now).await?.scan(scan).await?;
-    pairs.iter().filter_map(|(key, _)| keys.record_of(key)).for_each(|record| found.insert(record));
-    Ok(pairs.get(TXN_PAGE_PAIRS - 1).map(|(last, _)| [last, &[0][..]].concat()))
 }
 
 /// A sparse bitmap of record numbers. Consecutive records take about four bits each.

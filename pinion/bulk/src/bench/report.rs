@@ -4,10 +4,11 @@ mod plain;
 
 use super::outcome::{Outcome, Tally};
 use super::plan::Plan;
+use super::route::Route;
 use super::schedule::LATE_MAX;
 use super::{bottleneck, real, say, tail};
 use crate::options::bench::Arrivals;
-use crate::reports::{Attribution, FAILED, HELD, SERVICE, Step, brief, full};
+use crate::reports::{Attribution, FAILED, HELD, SERVICE, Step, TRANSACTIONS, brief, full};
 use hdrhistogram::Histogram;
 use pinion_console::exit;
 use pinion_console::printer::Output;
@@ -23,12 +24,13 @@ const ORDER_PERCENT_MIN: f64 = 20.0;
 pub(super) struct Report<'a> {
     plan: &'a Plan,
     outcome: &'a Outcome,
+    route: Route,
     pub(super) whole: Tally,
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(plan: &'a Plan, outcome: &'a Outcome) -> Self {
-        Self { plan, outcome, whole: outcome.whole() }
+    pub(super) fn new(plan: &'a Plan, outcome: &'a Outcome, route: Route) -> Self {
+        Self { plan, outcome, route, whole: outcome.whole() }
     }
 
     pub(super) fn print(&self) -> anyhow::Result<()> {
@@ -72,7 +74,7 @@ impl<'a> Report<'a> {
             neighbours.map(|it| format!("Other benchmarks used the cluster, {it} at most."));
         let sizes = &self.plan.shape.value_size;
         let other_size = (self.outcome.achieved.found.value_size())
-            .filter(|it| self.plan.trace.is_none() && !(sizes.min()..=sizes.max()).contains(it))
+            .filter(|it| self.plan.has_one_set() && !(sizes.min()..=sizes.max()).contains(it))
             .map(|it| format!("Reads found {it} B on average, not the size that was asked for."));
         let waits = bottleneck::order_share(&self.whole) * 100.0;
         let order = (waits >= ORDER_PERCENT_MIN).then(|| {
@@ -211,6 +213,7 @@ impl<'a> Report<'a> {
             "reads": step.reads,
             "not_found": step.not_found,
             "retries": step.retries,
+            TRANSACTIONS: step.transactions(&self.plan.shape).json(),
             "calls_in_flight_max": step.calls_in_flight_max,
             "latency_us": answered.json(brief),
             "latency_us_by_kind": kinds,
@@ -224,7 +227,7 @@ impl<'a> Report<'a> {
 
     /// Settings and figures.
     pub(super) fn json(&self) -> Value {
-        let Self { plan, outcome, whole } = self;
+        let Self { plan, outcome, route, whole } = self;
         let options = &plan.options;
         let (mut latencies, mut service_times) = (Map::new(), Map::new());
         for (tag, histogram) in &whole.latencies {
@@ -233,13 +236,17 @@ impl<'a> Report<'a> {
                 None => latencies.insert(tag.clone(), self.attribution(Some(tag)).json(full)),
             };
         }
-        let is_drawn = plan.trace.is_none();
+        let distribution = match (&plan.trace, &plan.shape.script) {
+            (Some(_), _) => "trace".to_owned(),
+            (None, Some(_)) => "by set".to_owned(),
+            (None, None) => plan.shape.choice.to_string(),
+        };
         let mut summary = json!({
             "workload": plan.shape.name,
-            "distribution": if is_drawn { plan.shape.choice.to_string() } else { "trace".into() },
+            "distribution": distribution,
             "key_choice": "ycsb",
-            "records": is_drawn.then_some(options.records),
-            "value_size_bytes": is_drawn.then_some(options.value_size),
+            "records": plan.trace.is_none().then_some(options.records),
+            "value_size_bytes": plan.has_one_set().then_some(options.value_size),
             "threads": options.threads,
             "connections": options.connections,
             "depth": options.depth,
@@ -268,6 +275,9 @@ impl<'a> Report<'a> {
             "lateness_us": whole.lateness.as_ref().map(brief),
             "processor": bottleneck::json(self.telling_step(), plan),
         });
+        summary["route"] = route.name().into();
+        summary["route_text"] = route.text().into();
+        summary[TRANSACTIONS] = whole.transactions(&plan.shape).json();
         summary["outcomes"] = self.offered_json(whole).into();
         summary[HELD] = outcome.held_by_stores_us().into();
         summary["warnings"] = self.warnings().into();

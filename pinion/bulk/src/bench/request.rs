@@ -1,6 +1,7 @@
 //! An operation with its key and value, as a workload or a trace gives it.
 
 use super::random::Random;
+use super::script::Drawn;
 use super::shape::Kind;
 use super::{length, real, whole};
 use std::ops::{Deref, Range};
@@ -26,6 +27,7 @@ pub(super) enum Request {
     Transfer(Key, Key),
     Timestamp,
     Add(Key),
+    Scripted(Box<Drawn>),
 }
 
 impl Request {
@@ -40,6 +42,7 @@ impl Request {
             Self::Transfer(..) => Kind::Transfer,
             Self::Timestamp => Kind::Timestamp,
             Self::Add(_) => Kind::Add,
+            Self::Scripted(_) => Kind::Scripted,
         }
     }
 
@@ -54,7 +57,7 @@ impl Request {
             | Self::ReadModifyWrite(key, _)
             | Self::Transfer(key, _)
             | Self::Add(key) => key,
-            Self::Timestamp => &[],
+            Self::Timestamp | Self::Scripted(_) => &[],
         }
     }
 }
@@ -84,6 +87,12 @@ pub(super) struct Value {
 }
 
 impl Value {
+    /// A number that the store can add to.
+    pub(super) fn number(number: u64) -> Self {
+        let text = number.to_string();
+        Self { pool: text.as_bytes().into(), range: 0..text.len(), ttl: None }
+    }
+
     pub(super) fn bytes(&self) -> &[u8] {
         &self.pool[self.range.clone()]
     }

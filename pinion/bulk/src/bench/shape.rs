@@ -1,10 +1,12 @@
 //! The description of a workload. Built-in workloads, TOML files and YCSB's files all become one.
 
 use super::amounts::Amounts;
+use super::script::Script;
 use crate::options::bench::{Distribution, Workload};
 use pinion_types::cold_sort::ColdSort as _;
 use serde_json::{Value, json};
 use std::fmt;
+use std::sync::Arc;
 
 /// Pairs of the longest scan by default, as in YCSB's workload E.
 const SCAN_MAX: u64 = 100;
@@ -24,10 +26,14 @@ pub(super) enum Kind {
     Timestamp,
     Add,
     Batch,
+    Lock,
+    Check,
+    /// One of the transactions that a file describes.
+    Scripted,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 13] = [
         Self::Read,
         Self::Update,
         Self::Scan,
@@ -38,6 +44,9 @@ impl Kind {
         Self::Timestamp,
         Self::Add,
         Self::Batch,
+        Self::Lock,
+        Self::Check,
+        Self::Scripted,
     ];
     /// The kinds that a file may name.
     pub(super) const IN_FILES: &str = "read, update, insert, delete, scan and read-modify-write";
@@ -71,6 +80,9 @@ impl Kind {
             Self::Timestamp => "timestamp",
             Self::Add => "add",
             Self::Batch => "batch",
+            Self::Lock => "lock",
+            Self::Check => "check",
+            Self::Scripted => "transaction",
         }
     }
 
@@ -141,6 +153,8 @@ pub(super) struct Shape {
     pub(super) ttl_ms: Amounts,
     /// The share of a value that a compressor can save.
     pub(super) compressibility: f64,
+    /// The sets and transactions of a file. The sets then decide the keys and values.
+    pub(super) script: Option<Arc<Script>>,
 }
 
 impl Default for Shape {
@@ -156,6 +170,7 @@ impl Default for Shape {
             scan_length: Amounts::uniform(1, SCAN_MAX),
             ttl_ms: Amounts::fixed(0),
             compressibility: 0.0,
+            script: None,
         }
     }
 }
@@ -163,7 +178,8 @@ impl Default for Shape {
 impl Shape {
     /// Whether records disappear during a run.
     pub(super) fn removes(&self) -> bool {
-        self.has(&[Kind::Delete]) || self.ttl_ms.max() > 0
+        let script_deletes = self.script.as_ref().is_some_and(|script| script.deletes());
+        self.has(&[Kind::Delete]) || self.ttl_ms.max() > 0 || script_deletes
     }
 
     /// Takes the name and the mix of a built-in workload.
@@ -194,6 +210,22 @@ impl Shape {
         Ok(())
     }
 
+    /// Takes the sets and transactions of a file. The sizes become those of its largest set.
+    pub(super) fn set_script(&mut self, script: Script) {
+        self.mix = vec![(Kind::Scripted, 1.0)];
+        self.key_size = Amounts::fixed(script.sets.key_bytes_max());
+        self.value_size = script.sets.largest_values();
+        self.script = Some(Arc::new(script));
+    }
+
+    /// The names under which latencies are recorded: those of [`Kind::ALL`], and then those of a
+    /// script's transactions.
+    pub(super) fn tags(&self) -> Vec<String> {
+        let scripted = self.script.iter().flat_map(|script| &script.transactions);
+        let built_in = Kind::ALL.iter().map(|kind| kind.name().to_owned());
+        built_in.chain(scripted.map(|transaction| transaction.name.clone())).collect()
+    }
+
     /// Whether the mix has any of these kinds.
     pub(super) fn has(&self, kinds: &[Kind]) -> bool {
         self.mix.iter().any(|(kind, _)| kinds.contains(kind))
@@ -214,6 +246,11 @@ impl Shape {
 
     /// The description as a flat object.
     pub(super) fn json(&self) -> Value {
+        if let Some(script) = &self.script {
+            let mut all = script.json();
+            all["compressibility"] = self.compressibility.into();
+            return all;
+        }
         let mix = self.mix.iter().map(|(kind, share)| format!("{} {share:.4}", kind.name()));
         json!({
             "mix": mix.collect::<Vec<_>>().join(", "),

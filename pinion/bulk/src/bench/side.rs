@@ -7,7 +7,7 @@ use super::phases::{Bench, Recording};
 use super::plan::Plan;
 use super::report::Report;
 use super::{descriptors, interrupt, prepare, say, threads};
-use crate::reports::{HELD, Latencies, Round};
+use crate::reports::{HELD, Latencies, Round, TRANSACTIONS};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pinion_runtime::wall_clock;
 use serde_json::{Value, json};
@@ -91,7 +91,8 @@ async fn serve(
     played: flume::Sender<Round>,
 ) -> anyhow::Result<()> {
     bench.load(&plan).await?;
-    let mut summary = Report::new(&plan, &Outcome::default()).json();
+    let route = bench.route(&plan);
+    let mut summary = Report::new(&plan, &Outcome::default(), route).json();
     let cluster = bench.describe_cluster().await?;
     bench.describe(&mut summary, cluster, wall_clock());
     let mut round = Round { summary, latencies: Latencies::new() };
@@ -104,7 +105,7 @@ async fn serve(
         if let Some((_, error)) = &outcome.first_error {
             say(format!("pinion: a call failed: {error}"));
         }
-        let report = Report::new(&plan, &outcome);
+        let report = Report::new(&plan, &outcome, route);
         let (warnings, whole) = (report.warnings(), report.whole);
         if whole.lacks_descriptors {
             say(descriptors::ADVICE);
@@ -116,6 +117,7 @@ async fn serve(
             "reads": whole.reads,
             "not_found": whole.not_found,
             "retries": whole.retries,
+            TRANSACTIONS: whole.transactions(&plan.shape).json(),
             "missed": whole.missed,
             HELD: outcome.held_by_stores_us(),
             "busy": outcome.busy,

@@ -1,16 +1,23 @@
 //! `--through-store`: the calls of a client that knows no regions.
 
 use super::achieved::Found;
-use super::call::Mode;
-use super::request::Request;
-use super::transaction::{scan, with_balance};
+use super::transaction::{Attempt, SNAPSHOT_AGE_MAX};
 use crate::options::bench::BenchOptions;
 use anyhow::anyhow;
-use pinion_client::{Error, Operation, Refusal, ThinClient, ThinTransaction};
+use bytes::Bytes;
+use pinion_client::{
+    Error, ErrorKind, Operation, RawCall, RawReply, Refusal, ThinClient, ThinTransaction,
+    Timestamp, TxnScan,
+};
 use pinion_console::connection::resolve;
-use pinion_runtime::{now, sleep};
+use pinion_runtime::{Instant, now, sleep};
 use std::cell::Cell;
 use std::time::Duration;
+
+/// Keys that a store reads or locks in one call at most.
+const KEYS_IN_CALL_MAX: usize = 256;
+/// The pause before a raw call of the load or the cleanup is repeated.
+const REPEAT_AFTER: Duration = Duration::from_millis(20);
 
 /// A connection to the first store of `--connect`, if the run is to go through it.
 pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<ThinClient>> {
@@ -30,24 +37,27 @@ pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<T
     Err(failure)
 }
 
-/// Lets the store run steps as one transaction, again while others are in its way.
-pub(super) async fn run(
+/// Lets the store run `work` as one transaction, again while others are in its way.
+pub(super) async fn transact<T>(
     client: &ThinClient,
-    steps: &[Request],
-    mode: &Mode,
-    tries: &Cell<u64>,
-) -> Result<Found, Error> {
-    let deadline = now() + mode.timeout;
+    timeout: Duration,
+    is_serializable: bool,
+    work: impl AsyncFn(&ThinTransaction<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let deadline = now() + timeout;
     let begin = |timeout: Duration| {
         client.begin_with(|options| {
-            options.is_serializable = mode.is_serializable;
+            options.is_serializable = is_serializable;
             options.timeout = Some(timeout);
         })
     };
-    let mut transaction = begin(mode.timeout)?;
+    let mut transaction = begin(timeout)?;
     loop {
-        tries.update(|tries| tries + 1);
-        match try_once(&transaction, steps, mode).await {
+        let outcome = match work(&transaction).await {
+            Ok(value) => transaction.try_commit().await.map(|_| value),
+            failed => failed,
+        };
+        match outcome {
             outcome if now() >= deadline => return outcome,
             Err(error) if error.is_retryable() => transaction.restart(),
             Err(Error::Refused(
@@ -62,37 +72,98 @@ pub(super) async fn run(
     }
 }
 
-async fn try_once(
-    transaction: &ThinTransaction<'_>,
-    steps: &[Request],
-    mode: &Mode,
+/// Makes a raw call that may be repeated, again while the cluster is busy or its outcome unknown.
+/// All writes of a batch have succeeded if it returns a reply.
+pub(super) async fn insist(
+    client: &ThinClient,
+    call: RawCall,
+    timeout: Duration,
+) -> Result<RawReply, Error> {
+    let deadline = now() + timeout;
+    loop {
+        let reply = client.call(call.clone()).await.and_then(|reply| match &reply {
+            RawReply::Results(results) => Error::check_writes(results).map(|()| reply),
+            _ => Ok(reply),
+        });
+        let may_pass = |error: &Error| {
+            matches!(error, Error::Refused(_)) && error.kind() == ErrorKind::Unavailable
+                || error.is_undetermined()
+        };
+        if !reply.as_ref().is_err_and(may_pass) || now() + REPEAT_AFTER >= deadline {
+            return reply;
+        }
+        sleep(REPEAT_AFTER).await;
+    }
+}
+
+/// Reads keys from a snapshot, which is made anew when it is old.
+pub(super) async fn get(
+    client: &ThinClient,
+    snapshot: &Cell<Option<(Instant, Timestamp)>>,
+    keys: &[Vec<u8>],
+    now: Instant,
 ) -> Result<Found, Error> {
+    let fresh = snapshot.get().filter(|(made, _)| now.since(*made) < SNAPSHOT_AGE_MAX);
+    let mut at = fresh.map(|(_, read_ts)| read_ts);
     let mut found = Found::default();
-    for step in steps {
-        match step {
-            Request::Read(key) => found.note_read(transaction.get([key]).await?[0].as_deref()),
-            Request::Scan(key, limit) => {
-                found.note_scan(transaction.scan(scan(key, *limit, mode)).await?);
-            }
-            Request::Update(key, value) | Request::Insert(key, value) => {
-                transaction.put(key, value.bytes());
-            }
-            Request::ReadModifyWrite(key, value) => {
-                found.note_read(transaction.get([key]).await?[0].as_deref());
-                transaction.put(key, value.bytes());
-            }
-            Request::Add(key) => transaction.compute(key, Operation::add(1)),
-            Request::Delete(_) | Request::Timestamp => unreachable!("it is refused before"),
-            Request::Transfer(from, to) => {
-                let [Some(source), Some(target)] = transaction.get([from, to]).await? else {
-                    found.note_read(None);
-                    continue;
-                };
-                found.note_read(Some(&target));
-                transaction.put(from, &with_balance(&source, |balance| balance.wrapping_sub(1)));
-                transaction.put(to, &with_balance(&target, |balance| balance.wrapping_add(1)));
-            }
+    for part in keys.chunks(KEYS_IN_CALL_MAX) {
+        let (values, read_ts) = client.read(part, at).await?;
+        if at.replace(read_ts).is_none() {
+            snapshot.set(Some((now, read_ts)));
+        }
+        for value in values {
+            found.note_read(value.as_deref());
         }
     }
-    transaction.try_commit().await.map(|_| found)
+    Ok(found)
+}
+
+impl Attempt for ThinTransaction<'_> {
+    async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.get([key]).await.map(|[value]| value)
+    }
+
+    async fn get_both(&self, keys: [&[u8]; 2]) -> Result<[Option<Bytes>; 2], Error> {
+        self.get(keys).await
+    }
+
+    async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut values = Vec::with_capacity(keys.len());
+        for part in keys.chunks(KEYS_IN_CALL_MAX) {
+            values.extend(self.batch_get(part).await?);
+        }
+        Ok(values)
+    }
+
+    async fn lock(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut values = Vec::with_capacity(keys.len());
+        for part in keys.chunks(KEYS_IN_CALL_MAX) {
+            values.extend(self.lock(part).await?);
+        }
+        Ok(values)
+    }
+
+    async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
+        self.scan(scan).await
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.put(key, value);
+        Ok(())
+    }
+
+    fn delete(&self, key: &[u8]) -> Result<(), Error> {
+        self.delete(key);
+        Ok(())
+    }
+
+    fn check(&self, key: &[u8]) -> Result<(), Error> {
+        self.check(key);
+        Ok(())
+    }
+
+    fn add(&self, key: &[u8], amount: i64) -> Result<(), Error> {
+        self.compute(key, Operation::add(amount));
+        Ok(())
+    }
 }

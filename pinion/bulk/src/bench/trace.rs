@@ -9,6 +9,7 @@ mod layout;
 mod reader;
 mod time;
 
+use super::housekeeper::Housekeeper;
 use super::keys::DIGITS;
 use super::plan::{Largest, Plan};
 use super::random::mix;
@@ -17,11 +18,10 @@ use super::shape::Kind;
 use super::workload::Generator;
 use super::{Interface, length, real, say};
 use anyhow::{Context as _, ensure};
-use pinion_client::{At, Cluster, Scan, TxnScan};
+use pinion_client::Cluster;
 use pinion_console::text::{after, excerpt};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now};
-use pinion_types::ColumnFamily;
 use pinion_types::map::HashSet;
 use reader::TraceReader;
 use serde_json::{Value, json};
@@ -273,16 +273,8 @@ impl Trace {
             return Ok(());
         }
         let ((start, end), prefix) = (self.range(), excerpt(&self.prefix));
-        let is_unused = match plan.interface {
-            Interface::Raw => {
-                let scan = Scan { start, end, limit: 1, keys_only: true, ..Scan::default() };
-                cluster.scan(scan).await?.pairs.is_empty()
-            }
-            Interface::Txn => {
-                let scan = TxnScan { start, end, limit: 1 };
-                cluster.snapshot(At::Now).await?.scan(scan).await?.is_empty()
-            }
-        };
+        let is_unused =
+            Housekeeper::new(cluster, plan).await.page(start, end).await?.keys.is_empty();
         ensure!(is_unused, "the cluster has keys with the prefix {prefix}; run again for another");
         if !self.prefix.is_empty() {
             say(format!("the keys of the trace get the prefix {prefix}"));
@@ -296,11 +288,10 @@ impl Trace {
             return Ok(());
         }
         let (start, end) = self.range();
-        match plan.interface {
-            Interface::Raw => cluster.delete_range(ColumnFamily::Default, &start, &end).await,
-            Interface::Txn => cluster.delete_txn_range(&start, &end).await.map(drop),
-        }
-        .with_context(|| format!("cannot remove the keys with the prefix {}", excerpt(&start)))
+        let removed = Housekeeper::new(cluster, plan).await.delete_range(start, end).await;
+        removed.with_context(|| {
+            format!("cannot remove the keys with the prefix {}", excerpt(&self.prefix))
+        })
     }
 
     /// The properties that change the work, as a flat object.

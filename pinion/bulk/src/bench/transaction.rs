@@ -3,6 +3,7 @@
 use super::achieved::Found;
 use super::call::Mode;
 use super::request::Request;
+use bytes::Bytes;
 use pinion_client::{
     At, Changes, Cluster, Error, Operation, Snapshot, Transaction, TxnOptions, TxnScan,
 };
@@ -12,51 +13,107 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a snapshot is read.
-const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
+pub(super) const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
 /// Bytes of a value that are a balance.
 const BALANCE_BYTES: usize = 8;
 
-/// Does one request, and notes what it has read.
-async fn play(
-    request: &Request,
-    transaction: &Transaction,
-    mode: &Mode,
-    found: &mut Found,
-) -> Result<(), Error> {
-    match request {
-        Request::Read(key) => found.note_read(transaction.get(key).await?.as_deref()),
-        Request::Scan(key, limit) => {
-            found.note_scan(transaction.scan(scan(key, *limit, mode)).await?);
-        }
-        Request::Update(key, value) | Request::Insert(key, value) => {
-            transaction.put(key, value.bytes())?;
-        }
-        Request::ReadModifyWrite(key, value) => {
-            found.note_read(transaction.get(key).await?.as_deref());
-            transaction.put(key, value.bytes())?;
-        }
-        Request::Delete(key) => transaction.delete(key)?,
-        Request::Add(key) => transaction.compute(key, Operation::add(1))?,
-        Request::Transfer(from, to) => {
-            let (source, target) =
-                futures_util::try_join!(transaction.get(from), transaction.get(to))?;
-            found.note_read(source.as_deref().and(target.as_deref()));
-            let (Some(source), Some(target)) = (source, target) else { return Ok(()) };
-            transaction.put(from, &with_balance(&source, |balance| balance.wrapping_sub(1)))?;
-            transaction.put(to, &with_balance(&target, |balance| balance.wrapping_add(1)))?;
-        }
-        Request::Timestamp => unreachable!("it is no step of a transaction"),
-    }
-    Ok(())
+/// One try of a transaction, which the client or a store runs.
+pub(super) trait Attempt {
+    async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error>;
+    async fn get_both(&self, keys: [&[u8]; 2]) -> Result<[Option<Bytes>; 2], Error>;
+    async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error>;
+    async fn lock(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error>;
+    async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error>;
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error>;
+    fn delete(&self, key: &[u8]) -> Result<(), Error>;
+    fn check(&self, key: &[u8]) -> Result<(), Error>;
+    fn add(&self, key: &[u8], amount: i64) -> Result<(), Error>;
 }
 
-/// A scan that stays within the keys of the run.
-pub(super) fn scan(start: &[u8], limit: usize, mode: &Mode) -> TxnScan {
-    TxnScan { start: start.to_vec(), end: mode.scan_end.clone(), limit }
+impl Attempt for Transaction {
+    fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, Error>> {
+        self.get(key)
+    }
+
+    async fn get_both(&self, keys: [&[u8]; 2]) -> Result<[Option<Bytes>; 2], Error> {
+        futures_util::try_join!(self.get(keys[0]), self.get(keys[1])).map(Into::into)
+    }
+
+    async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
+        self.batch_get(keys).await
+    }
+
+    async fn lock(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
+        self.lock(keys).await
+    }
+
+    async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
+        self.scan(scan).await
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.put(key, value)
+    }
+
+    fn delete(&self, key: &[u8]) -> Result<(), Error> {
+        self.delete(key)
+    }
+
+    fn check(&self, key: &[u8]) -> Result<(), Error> {
+        self.check(key)
+    }
+
+    fn add(&self, key: &[u8], amount: i64) -> Result<(), Error> {
+        self.compute(key, Operation::add(amount))
+    }
+}
+
+/// Does the requests of a transaction, and returns what they have read.
+pub(super) async fn play(
+    requests: &[Request],
+    attempt: &impl Attempt,
+    mode: &Mode,
+) -> Result<Found, Error> {
+    let mut found = Found::default();
+    for request in requests {
+        match request {
+            Request::Read(key) => found.note_read(attempt.get(key).await?.as_deref()),
+            Request::Scan(key, limit) => {
+                let scan =
+                    TxnScan { start: key.to_vec(), end: mode.scan_end.clone(), limit: *limit };
+                found.note_scan(attempt.scan(scan).await?);
+            }
+            Request::Update(key, value) | Request::Insert(key, value) => {
+                attempt.put(key, value.bytes())?;
+            }
+            Request::ReadModifyWrite(key, value) => {
+                found.note_read(attempt.get(key).await?.as_deref());
+                attempt.put(key, value.bytes())?;
+            }
+            Request::Delete(key) => attempt.delete(key)?,
+            Request::Add(key) => attempt.add(key, 1)?,
+            Request::Transfer(from, to) => {
+                let [source, target] = attempt.get_both([from, to]).await?;
+                found.note_read(source.as_deref().and(target.as_deref()));
+                let (Some(source), Some(target)) = (source, target) else { continue };
+                attempt.put(from, &with_balance(&source, |balance| balance.wrapping_sub(1)))?;
+                attempt.put(to, &with_balance(&target, |balance| balance.wrapping_add(1)))?;
+            }
+            // The box keeps this future out of those of the other workloads.
+            Request::Scripted(drawn) => found.add(Box::pin(drawn.play(attempt)).await?),
+            Request::Timestamp => unreachable!("it is no step of a transaction"),
+        }
+    }
+    Ok(found)
+}
+
+/// Whether the flag or the script makes the transaction of these requests serializable.
+pub(super) fn is_serializable(requests: &[Request], mode: &Mode) -> bool {
+    mode.is_serializable || matches!(requests, [Request::Scripted(drawn)] if drawn.is_serializable)
 }
 
 /// The value with another balance. The sum of all balances stays, though they may wrap around.
-pub(super) fn with_balance(value: &[u8], change: impl FnOnce(u64) -> u64) -> Vec<u8> {
+fn with_balance(value: &[u8], change: impl FnOnce(u64) -> u64) -> Vec<u8> {
     let mut value = value.to_vec();
     if let Some(balance) = value.first_chunk_mut::<BALANCE_BYTES>() {
         *balance = change(u64::from_le_bytes(*balance)).to_le_bytes();
@@ -109,12 +166,8 @@ pub(super) async fn run(
 ) -> Result<Found, Error> {
     let work = async |transaction: &Transaction| {
         tries.update(|tries| tries + 1);
-        transaction.set_serializable(mode.is_serializable);
-        let mut found = Found::default();
-        for step in steps {
-            play(step, transaction, mode, &mut found).await?;
-        }
-        Ok(found)
+        transaction.set_serializable(is_serializable(steps, mode));
+        play(steps, transaction, mode).await
     };
     client.transact(options(mode.timeout), work).await
 }

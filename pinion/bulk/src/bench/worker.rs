@@ -102,7 +102,7 @@ impl Run {
         self.meter.take().context("the run has ended twice")?.finish(end);
         outcome.elapsed = end.since(self.begin);
         outcome.is_interrupted = stopped.is_some() || outcome.bad_input.is_some();
-        outcome.achieved.ranks = std::mem::take(&mut self.generator.borrow_mut().ranks);
+        outcome.achieved.ranks = std::mem::take(&mut self.generator.borrow_mut().chooser.ranks);
         // A run without a time limit gives up no call, and takes longer instead.
         if self.end.is_some() {
             let overdue = |stopped: Instant| stopped.since(self.start).saturating_sub(LATE_MAX);
@@ -171,6 +171,9 @@ impl Run {
             let step = outcome.step_at(planned.since(self.begin));
             step.note_call(in_flight, sent.since(planned), done.since(self.begin));
             step.retries += tries.get().saturating_sub(1);
+            if call.kind == Kind::Scripted {
+                step.note_transaction(call.tag, tries.get(), answer.as_ref().err());
+            }
             if let Ok(found) = &answer {
                 step.operations += call.operations;
                 step.reads += call.reads;
@@ -179,7 +182,7 @@ impl Run {
                 call.count_in(&mut outcome.achieved);
             }
             if let Some(meter) = &mut *self.meter.borrow_mut() {
-                meter.note(answer.is_ok().then_some(call.kind), Times { planned, sent, done });
+                meter.note(answer.is_ok().then_some(call.tag), Times { planned, sent, done });
             }
         }
         (
@@ -204,6 +207,8 @@ impl Run {
             Error::Refused(_)
             | Error::Undetermined(_)
             | Error::Txn(_)
+            | Error::Deadlock(_)
+            | Error::Compute(_)
             | Error::TxnUndetermined { .. }
             | Error::TimedOut { .. } => CallResult::Failed,
             _ if is_offered && Fate::of(Some(&error), false) != Fate::Failed => CallResult::Failed,

@@ -2,22 +2,20 @@
 //!
 //! Source: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (SoCC 2010).
 
-use super::achieved::Ranks;
+use super::chooser::Chooser;
 use super::keys::Keys;
-use super::plan::{Plan, SEED_END};
-use super::random::{Random, Zipf, Zipfian, mix};
+use super::length;
+use super::plan::{CHOSEN_BATCH_BYTES_MAX, Plan};
+use super::random::{Random, mix};
 use super::records::Records;
 use super::request::{Request, Value, Values};
-use super::shape::{Choice, Kind, Shape};
+use super::script::Drawer;
+use super::shape::{Kind, Shape};
 use super::share::Share;
-use super::{length, real, whole};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-/// YCSB draws a zipfian rank among so many items, whatever the number of records, and hashes it to
-/// a record. The first rank gets 3.8 % of the draws.
-const SCRAMBLED_ITEMS: u64 = 10_000_000_000;
 /// The bit that tells the records of counters from the others, whose values are no numbers.
 const COUNTERS: u64 = 1 << 63;
 
@@ -33,6 +31,8 @@ pub(super) enum Action {
     Transfer(u64, u64),
     Timestamp,
     Add(u64),
+    /// A transaction of a script. Its request draws the kind and the keys.
+    Scripted,
 }
 
 impl fmt::Display for Action {
@@ -47,6 +47,7 @@ impl fmt::Display for Action {
             Self::Transfer(from, to) => write!(f, "transfer {from} {to}"),
             Self::Timestamp => write!(f, "timestamp"),
             Self::Add(record) => write!(f, "add {}", record ^ COUNTERS),
+            Self::Scripted => write!(f, "transaction"),
         }
     }
 }
@@ -72,17 +73,13 @@ pub(super) struct Generator {
     unanswered: BTreeSet<u64>,
     /// The first insert of the call that is being put together.
     first_in_call: Option<u64>,
-    /// All inserts below this record are answered.
-    answered: u64,
+    /// The bytes that the load of a script has put into that call. Its sets differ in their sizes.
+    loaded_in_call: u64,
     known: Records,
     /// Whether an update may create its record, because the run did not load the records.
     updates_create: bool,
-    zipfian: Zipfian,
-    zipf: Zipf,
-    /// The position of `Choice::Sequential`. A small seed starts it at 0, a drawn one anywhere.
-    sequence: u64,
-    /// The ranks that `Choice::Zipf` has drawn.
-    pub(super) ranks: Ranks,
+    pub(super) chooser: Chooser,
+    drawer: Option<Drawer>,
     random: Random,
     values: Values,
 }
@@ -105,22 +102,19 @@ impl Generator {
             next_insert: to_load.map_or(records, |range| range.start),
             unanswered: BTreeSet::new(),
             first_in_call: None,
-            answered: records,
+            loaded_in_call: 0,
             updates_create: options.no_load
                 && (known.existing_below(records).count() as u64) < records,
             known,
-            zipfian: Zipfian::new(if shape.prefers_latest { records } else { SCRAMBLED_ITEMS }),
-            zipf: Zipf::new(records, if let Choice::Zipf(it) = shape.choice { it } else { 0.0 }),
-            sequence: whole(
-                real(options.seed % SEED_END) / real(SEED_END) * real(records / share.count),
-            ),
-            ranks: Ranks::default(),
+            chooser: Chooser::new(shape.choice, records, options.seed, share)
+                .of_latest(shape.prefers_latest),
+            drawer: shape.script.clone().map(|script| Drawer::new(script, plan, share)),
             values: Values::new(largest, shape.compressibility, &mut random),
             random,
         }
     }
 
-    /// The next operation; `None` when a load has no record left.
+    /// The next operation; `None` when a load has no record left, or its call is full.
     pub(super) fn next(&mut self) -> Option<Action> {
         Some(match self.shape.kind_at(self.random.fraction()) {
             Kind::Read => Action::Read(self.choose()),
@@ -134,7 +128,7 @@ impl Generator {
             Kind::Insert => {
                 if let Some(end) = self.load_end {
                     self.next_insert = self.known.next_absent(self.next_insert);
-                    if self.next_insert >= end {
+                    if self.next_insert >= end || self.loaded_in_call >= CHOSEN_BATCH_BYTES_MAX {
                         return None;
                     }
                 }
@@ -147,7 +141,8 @@ impl Generator {
                 self.known.note_write(counter);
                 Action::Add(counter)
             }
-            Kind::Batch => unreachable!("no mix has it"),
+            Kind::Scripted => Action::Scripted,
+            Kind::Batch | Kind::Lock | Kind::Check => unreachable!("no mix has it"),
         })
     }
 
@@ -157,7 +152,7 @@ impl Generator {
         match action {
             Action::Read(record) => Request::Read(key(record)),
             Action::Update(record) => Request::Update(key(record), self.drawn_value()),
-            Action::Insert(record) => Request::Insert(key(record), self.drawn_value()),
+            Action::Insert(record) => Request::Insert(key(record), self.inserted_value(record)),
             Action::Delete(record) => Request::Delete(key(record)),
             Action::Scan(record, pairs) => Request::Scan(key(record), pairs),
             Action::ReadModifyWrite(record) => {
@@ -166,12 +161,14 @@ impl Generator {
             Action::Transfer(from, to) => Request::Transfer(key(from), key(to)),
             Action::Timestamp => Request::Timestamp,
             Action::Add(record) => Request::Add(key(record)),
+            Action::Scripted => self.scripted(),
         }
     }
 
     /// Ends the operations of one call. If later reads depend on its inserts, returns the record
     /// to give to [`Self::acknowledge`] when the call is answered.
     pub(super) fn end_call(&mut self) -> Option<u64> {
+        self.loaded_in_call = 0;
         let first = self.first_in_call.take()?;
         self.unanswered.insert(first);
         Some(first)
@@ -180,8 +177,7 @@ impl Generator {
     /// Lets reads choose the records that a call has inserted, once all earlier ones are there.
     pub(super) fn acknowledge(&mut self, first: u64) {
         self.unanswered.remove(&first);
-        self.answered = self.unanswered.first().copied().unwrap_or(self.next_insert);
-        self.zipfian = Zipfian::new(self.answered);
+        self.chooser.extend_to(self.unanswered.first().copied().unwrap_or(self.next_insert));
     }
 
     /// Returns the records, with the writes of this generator noted.
@@ -198,6 +194,23 @@ impl Generator {
         let bytes = self.shape.value_size.draw(&mut self.random);
         let ttl = Duration::from_millis(self.shape.ttl_ms.draw(&mut self.random));
         self.value(bytes, ttl)
+    }
+
+    fn inserted_value(&mut self, record: u64) -> Value {
+        let Some(script) = &self.shape.script else { return self.drawn_value() };
+        let value = script.sets.of_record(record).value(&mut self.values, &mut self.random);
+        self.loaded_in_call += value.bytes().len() as u64;
+        value
+    }
+
+    fn scripted(&mut self) -> Request {
+        let drawer = self.drawer.as_mut().expect("only a script has this kind");
+        let drawn = drawer.draw(&mut self.random, &mut self.values);
+        if self.updates_create {
+            let records = drawn.written_keys().filter_map(|key| self.keys.record_of(key));
+            records.for_each(|record| self.known.note_write(record));
+        }
+        Request::Scripted(Box::new(drawn))
     }
 
     fn transfer(&mut self) -> Action {
@@ -244,30 +257,9 @@ impl Generator {
 
     /// Draws a rank, which counts from the first record or back from the latest one.
     fn choose(&mut self) -> u64 {
-        let rank = match self.shape.choice {
-            Choice::Uniform => self.random.below(self.answered),
-            Choice::Zipfian if self.shape.prefers_latest => self.zipfian.next(&mut self.random),
-            // Scattered, so that the most popular records are not neighbours.
-            Choice::Zipfian => mix(self.zipfian.next(&mut self.random)) % self.records,
-            Choice::Zipf(_) => self.ranks.note(self.zipf.next(&mut self.random)),
-            Choice::Hotspot { records, operations } => {
-                let hot = whole(real(self.records) * records).max(1);
-                match self.random.fraction() < 1.0 - operations && hot < self.records {
-                    true => hot + self.random.below(self.records - hot),
-                    false => self.random.below(hot),
-                }
-            }
-            Choice::Exponential { mean } => {
-                let share = -(1.0 - self.random.fraction()).ln() * mean;
-                whole(share * real(self.records)) % self.answered
-            }
-            Choice::Sequential => {
-                self.sequence += 1;
-                self.share.item(self.sequence - 1) % self.records
-            }
-        };
+        let rank = self.chooser.next(&mut self.random);
         match self.shape.prefers_latest {
-            true => self.record((self.answered - 1).saturating_sub(rank)),
+            true => self.record((self.chooser.end() - 1).saturating_sub(rank)),
             false => rank,
         }
     }
@@ -313,12 +305,6 @@ mod tests {
         };
         assert_eq!(actions(1), actions(1));
         assert_ne!(actions(1), actions(2));
-    }
-
-    #[test]
-    fn the_seed_chooses_where_a_sequence_starts() {
-        let start = |seed: u64| generator(&format!("--records 1000 --seed {seed}")).sequence;
-        assert_eq!([1, 777, SEED_END / 2].map(start), [0, 0, 500]);
     }
 
     #[test]

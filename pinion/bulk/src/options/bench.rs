@@ -77,7 +77,8 @@ pub(crate) struct BenchOptions {
     /// The mix of operations.
     #[arg(long, value_enum, default_value = "a")]
     pub(crate) workload: Workload,
-    /// A file that describes the workload: TOML, or the properties of YCSB. Flags override it.
+    /// A file that describes the workload: TOML with a mix of operations or with your own
+    /// transactions, or the properties of YCSB. Flags override it.
     #[arg(long, value_name = "FILE")]
     pub(crate) workload_file: Option<PathBuf>,
     /// Replays a trace, in Twitter's format or with lines `SECONDS OPERATION KEY SIZE TTL`. It may
@@ -166,8 +167,9 @@ pub(crate) struct BenchOptions {
     #[arg(long)]
     pub(crate) snapshot: bool,
     /// Sends all calls to the first store of `--connect`, which forwards them and runs the
-    /// transactions, as for a client that knows no regions.
-    #[arg(long, conflicts_with = "snapshot")]
+    /// transactions, as for the clients of Python, Go, TypeScript and C++. The load and the cleanup
+    /// take that way too.
+    #[arg(long)]
     pub(crate) through_store: bool,
     /// Makes the transactions serializable.
     #[arg(long, conflicts_with_all = ["snapshot", "one_call"])]

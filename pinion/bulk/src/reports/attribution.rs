@@ -7,6 +7,7 @@
 #![expect(clippy::cast_precision_loss, reason = "latencies are far below 2^53 ns")]
 
 use super::cells::{has_enough, latency_text, marked_text, time_text};
+use super::recorder::tag_of;
 use super::{FAILED, Latencies, NAMED, SERVICE, all, histogram};
 use hdrhistogram::Histogram;
 use serde_json::Value;
@@ -37,6 +38,7 @@ impl Attribution {
         held_us: Option<u64>,
         seconds: f64,
     ) -> Self {
+        let tag = tag.map(|tag| tag_of(latencies, tag).unwrap_or(tag));
         let mut services = histogram();
         for (other, times) in latencies {
             let kind = other.strip_suffix(SERVICE);

@@ -1,7 +1,7 @@
 //! Runs side by side. The first run is the baseline of the others.
 
 use super::figures::change_percent;
-use super::{Figures, SavedRun, all, differences};
+use super::{Figures, SavedRun, TRANSACTIONS, all, differences};
 use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::small_map::SmallSet;
 use serde_json::{Value, json};
@@ -149,6 +149,11 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// The rows of its rates, or else this row. Percentiles of several rates hold for none of them.
+    pub(crate) fn parts(&self) -> &[Self] {
+        if self.steps.is_empty() { std::slice::from_ref(self) } else { &self.steps }
+    }
+
     /// The row as `--output json` prints it.
     pub(crate) fn json(&self) -> Value {
         let figures = self.figures;
@@ -161,6 +166,7 @@ impl<'a> Row<'a> {
             "errors": figures.errors,
             "missed": figures.missed,
             "not_found": self.not_found,
+            TRANSACTIONS: figures.transactions.json(),
             "search": self.search,
             "change_percent": self.changes,
             "compared_calls": self.compared_calls,

@@ -4,7 +4,7 @@
 use super::differences::{OBJECTS, SETTINGS};
 use super::recorder::add;
 use super::{ALL, Attribution, FAILED, Folder, HELD, Interval, Latencies, SERVICE};
-use super::{brief, full, interval_log};
+use super::{TRANSACTIONS, TransactionTable, Transactions, brief, full, interval_log};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer as _, V2Serializer};
 use pinion_types::cold_sort::ColdCollect as _;
@@ -15,8 +15,16 @@ use std::time::Duration;
 const COUNTS: [&str; 8] =
     ["operations", "reads", "not_found", "retries", "busy", "errors", "missed", HELD];
 /// The fields of a description that hold for the whole, beside the settings.
-const DESCRIBED: [&str; 7] =
-    ["command", "environment", "started", "stores", "seed", "key_choice", "other_value_size_bytes"];
+const DESCRIBED: [&str; 8] = [
+    "command",
+    "environment",
+    "started",
+    "stores",
+    "seed",
+    "route_text",
+    "key_choice",
+    "other_value_size_bytes",
+];
 
 pub(super) struct Composed {
     /// The description and the counts.
@@ -61,6 +69,7 @@ impl Composed {
     /// Adds the counts of a piece's summary to those of the whole.
     pub(super) fn add_counts(&mut self, summary: &Value) {
         add_counts(&mut self.fields, summary, COUNTS);
+        add_transactions(&mut self.fields, summary);
         let errors = &summary["errors_by_kind"];
         let kinds = errors.as_object().into_iter().flatten().map(|(kind, _)| kind.as_str());
         add_counts(&mut self.fields["errors_by_kind"], errors, kinds);
@@ -74,6 +83,7 @@ impl Composed {
     /// Adds those counts of a rate that the log does not have.
     pub(super) fn add_step_counts(&mut self, step: usize, counts: &Value) {
         add_counts(&mut self.steps[step].fields, counts, ["missed", "not_found", HELD]);
+        add_transactions(&mut self.steps[step].fields, counts);
     }
 
     pub(super) fn add_interval(
@@ -94,6 +104,15 @@ impl Composed {
         Ok(())
     }
 
+    /// Adds the transactions of one rate to a table.
+    pub(super) fn add_rows(&self, step: usize, label: &str, table: &mut TransactionTable) {
+        let StepPieces { fields, intervals, latencies } = &self.steps[step];
+        let seconds = intervals.iter().map(|it| it.length.as_secs_f64()).sum();
+        let times =
+            |tag: &str| Attribution::new(latencies, Some(tag), fields[HELD].as_u64(), seconds);
+        table.add(label, &Transactions::of(fields), times);
+    }
+
     /// The settings, counts and latencies, under the names that they have for any run.
     pub(super) fn summary(&self) -> Value {
         let (mut summary, mut steps, mut seconds) = (self.fields.clone(), Vec::new(), 0.0);
@@ -105,6 +124,13 @@ impl Composed {
             fields["end_seconds"] = seconds.into();
             let answered = Attribution::new(&step.latencies, None, fields[HELD].as_u64(), length);
             fields["latency_us"] = answered.json(brief);
+            let by_kind = |tag: &String| {
+                let times =
+                    Attribution::new(&step.latencies, Some(tag), fields[HELD].as_u64(), length);
+                (tag.clone(), times.json(brief))
+            };
+            let kinds: Value = step.latencies.keys().map(by_kind).collect();
+            fields["latency_us_by_kind"] = kinds;
             let calls = fields["latency_us"]["calls"].as_f64();
             fields["calls_per_second"] = calls.map(|calls| calls / length).into();
             fields["errors"] = step.latencies.get(FAILED).map_or(0, Histogram::len).into();
@@ -148,6 +174,12 @@ impl Composed {
         folder.write_hgrms(&self.latencies)?;
         folder.write_summary(&mut summary)
     }
+}
+
+fn add_transactions(sums: &mut Value, part: &Value) {
+    let mut all = Transactions::of(sums);
+    all.add(&Transactions::of(part));
+    sums[TRANSACTIONS] = all.json();
 }
 
 fn add_counts<'a>(sums: &mut Value, part: &Value, names: impl IntoIterator<Item = &'a str>) {

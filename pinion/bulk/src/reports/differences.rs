@@ -6,8 +6,9 @@ use pinion_types::small_map::{SmallMap, SmallSet};
 use serde_json::Value;
 
 /// The fields that describe the load in the summaries of all versions.
-pub(super) const SETTINGS: [&str; 11] = [
+pub(super) const SETTINGS: [&str; 12] = [
     "interface",
+    "route",
     "workload",
     "distribution",
     "records",

@@ -1,7 +1,7 @@
 //! The figures of a run, of one of its rates, or of several runs together.
 
 use super::recorder::add;
-use super::{ALL, Attribution, Latencies, NAMED, all, brief, full};
+use super::{ALL, Attribution, Latencies, NAMED, Transactions, all, brief, full};
 use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Value, json};
 
@@ -21,6 +21,7 @@ pub(crate) struct Figures {
     pub(super) held_us: Option<u64>,
     /// The histograms by tag.
     pub(crate) latencies: Latencies,
+    pub(crate) transactions: Transactions,
 }
 
 impl Figures {
@@ -29,6 +30,10 @@ impl Figures {
         let mut latencies = Latencies::new();
         for (tag, part) in parts.iter().flat_map(|part| &part.latencies) {
             add(&mut latencies, tag, part);
+        }
+        let mut transactions = Transactions::default();
+        for part in parts {
+            transactions.add(&part.transactions);
         }
         let sum = |count: fn(&Self) -> Option<u64>| {
             parts.iter().try_fold(0, |sum, part| Some(count(part)?.saturating_add(sum)))
@@ -41,6 +46,7 @@ impl Figures {
             missed: sum(|part| part.missed),
             held_us: sum(|part| part.held_us),
             latencies,
+            transactions,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The limit of `pinion bench --find-rate`: `[KIND.]FIGURE<TIME`, or several with commas.
 
 use super::condition::{Condition, Latency, Test};
+use super::recorder::tag_of;
 use super::{Attribution, Latencies, all, micros};
 use hdrhistogram::Histogram;
 use std::str::FromStr;
@@ -20,7 +21,10 @@ impl Limit {
         let all = all(latencies);
         self.breaches.iter().try_fold(true, |is_kept, breach| {
             let Test::Latency(latency) = &breach.test else { return None };
-            let calls = latency.kind.as_ref().map_or(Some(&all), |kind| latencies.get(kind))?;
+            let calls = match &latency.kind {
+                Some(kind) => latencies.get(tag_of(latencies, kind)?)?,
+                None => &all,
+            };
             (!calls.is_empty()).then_some(is_kept && nanos(latency, calls) <= breach.limit)
         })
     }

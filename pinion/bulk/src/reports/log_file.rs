@@ -79,7 +79,7 @@ impl LogFile {
         }
         let tags: BTreeSet<_> = entries.iter().map(|entry| entry.tag.clone()).cold_collect();
         ensure!(tags.len() <= TAGS_MAX, "{name} has more than {TAGS_MAX} tags");
-        let tool = Tool::of_tags(&tags).unwrap_or(tool);
+        let tool = Tool::of_tags(&tags).filter(|_| tool != Tool::Pinion).unwrap_or(tool);
         let rename =
             |entry: LogEntry| Some(LogEntry { tag: tool.kind(&entry.tag, &tags)?, ..entry });
         let mut entries: Vec<_> = entries.into_iter().filter_map(rename).collect();

@@ -19,6 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("assets/settings.js"),
     include_str!("assets/rates.js"),
     include_str!("assets/stores.js"),
+    include_str!("assets/transactions.js"),
     include_str!("assets/run.js"),
     include_str!("assets/comparison.js"),
     include_str!("assets/rounds.js"),

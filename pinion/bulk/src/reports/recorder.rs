@@ -31,6 +31,12 @@ pub(crate) fn add(latencies: &mut Latencies, tag: &str, part: &Histogram<u64>) {
     total.add(part).expect("it holds all that the parts hold");
 }
 
+/// The tag with this name, which may be in lower case as in a condition.
+pub(super) fn tag_of<'a>(latencies: &'a Latencies, kind: &str) -> Option<&'a str> {
+    let exact = latencies.get_key_value(kind).map(|(tag, _)| tag);
+    exact.or_else(|| latencies.keys().find(|tag| tag.to_lowercase() == kind)).map(String::as_str)
+}
+
 /// A run's log, of which the heading is written.
 pub(crate) struct Log(pub(super) File);
 

@@ -4,7 +4,7 @@ use super::folder::{LOG, SUMMARY};
 use super::log_file::{LogFile, Unit};
 use super::recorder::add;
 use super::timeline::Timeline;
-use super::{ALL, FAILED, Figures, HELD, all, full, shown};
+use super::{ALL, FAILED, Figures, HELD, Transactions, all, full, shown};
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
 use serde::Deserialize;
@@ -93,6 +93,7 @@ impl SavedRun {
             errors: Some(counts.errors),
             missed: Some(counts.missed),
             held_us: run.summary[HELD].as_u64(),
+            transactions: Transactions::of(&run.summary),
             ..run.whole
         };
         run.summary["latency_us"][ALL] = run.whole.attribution(None).json(full);
@@ -110,6 +111,7 @@ impl SavedRun {
             figures.errors = Some(figures.latencies.get(FAILED).map_or(0, Histogram::len));
             figures.missed = Some(step.missed);
             figures.held_us = told[HELD].as_u64();
+            figures.transactions = Transactions::of(told);
         }
         Ok(run)
     }

@@ -7,6 +7,7 @@
 
 use super::condition::{Latency, Test};
 use super::figures::change_percent;
+use super::recorder::tag_of;
 use super::{Condition, Figures, SavedRun, all};
 use serde::Serialize;
 use std::time::Duration;
@@ -124,9 +125,9 @@ fn nanos(latency: &Latency, part: &Figures) -> Result<f64, String> {
     let calls = match &latency.kind {
         None => &answered,
         Some(kind) => {
-            let found = part.latencies.iter().find(|(tag, _)| tag.to_lowercase() == *kind);
+            let found = tag_of(&part.latencies, kind).map(|tag| &part.latencies[tag]);
             let kinds: Vec<_> = part.latencies.keys().map(String::as_str).collect();
-            found.ok_or_else(|| format!("the kinds of calls are {}", kinds.join(", ")))?.1
+            found.ok_or_else(|| format!("the kinds of calls are {}", kinds.join(", ")))?
         }
     };
     Ok(latency.percentile.map_or_else(|| calls.mean(), |at| calls.value_at_percentile(at) as f64))

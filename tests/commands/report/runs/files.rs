@@ -5,12 +5,6 @@ use crate::process::{Server, assert_refused, text};
 use std::io::Write as _;
 use std::process::Stdio;
 
-impl ReportBed {
-    fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.directory.path().join(name), text).unwrap();
-    }
-}
-
 #[test]
 #[ignore = "needs workloads"]
 fn the_files_of_ycsb_run_as_they_are() {
@@ -40,10 +34,13 @@ fn deletes_and_times_to_live_leave_other_keys_alone() {
         bed.json(&format!("bench {interface} --workload load --records 20"));
         assert_refused(&bed.command(&format!("{interface} put mine 1")).output().unwrap(), 0, &[]);
         let before = bed.pairs(interface);
-        let words = format!("bench {interface} --operations 200 --workload-file {interface}.toml");
-        assert!(bed.json(&words)["latency_us"]["delete"]["calls"].as_u64() > Some(0));
-        assert_eq!(bed.json(&format!("bench {interface} --trace trace"))["operations"], 3);
-        assert_eq!(bed.pairs(interface), before);
+        for route in ["", " --through-store"] {
+            let bench = |more: &str| bed.json(&format!("bench {interface}{route} {more}"));
+            let mixed = bench(&format!("--operations 200 --workload-file {interface}.toml"));
+            assert!(mixed["latency_us"]["delete"]["calls"].as_u64() > Some(0));
+            assert_eq!(bench("--trace trace")["operations"], 3);
+            assert_eq!(bed.pairs(interface), before);
+        }
     }
 }
 
@@ -64,20 +61,35 @@ fn a_user_of_one_prefix_runs_each_kind_of_workload_within_it() {
     let scan = |kind: &str| bed.command(&format!("{kind} scan --prefix app/ {app}")).output();
     super::wait(|| scan("raw").unwrap().status.success());
     bed.write("w.toml", "key_size = 30\nmix = { read = 40, delete = 20, scan = 20, insert = 20 }");
-    for (kind, own) in [("raw", "--workload f"), ("txn", "--workload add")] {
-        let bench = |more: &str| {
-            let words = format!("bench {kind} {app} --key-prefix app/ --connections 2 {more}");
-            let printed = bed.json(&words);
-            // It is null if the store has refused the key by which runs see each other.
-            assert!(printed["errors"] == 0 && printed["neighbours"] == 0, "{words}: {printed}");
-            text(&scan(kind).unwrap().stdout).lines().count()
-        };
-        assert_eq!(bench("--workload load --records 5"), 5);
-        for workload in ["--workload d", "--workload e", "--workload-file w.toml", own] {
-            assert_eq!(bench(&format!("{workload} --records 20 --operations 50")), 5, "{workload}");
+    bed.write("ycsb", "readproportion=0.5\ninsertproportion=0.5\nupdateproportion=0");
+    bed.write(
+        "own.toml",
+        "sets.a.records = 5\n\
+         [transactions.t]\n\
+         steps = [{ lock = 'a' }, { scan = 'a' }, { insert = 'a.new' }, { add = 'a' }]",
+    );
+    bed.write("trace", "0.0 put mine 5\n0.0 scan a 5\n0.0 delete mine\n");
+    let bench = |kind: &str, more: &str, route: &str| {
+        let words = format!("bench {kind} {app} --key-prefix app/ --connections 2 {more}");
+        let printed = bed.json(&words);
+        // It is null if the store has refused the key by which runs see each other.
+        assert!(printed["errors"] == 0 && printed["neighbours"] == 0, "{words}: {printed}");
+        assert_eq!(printed["route"], route, "{words}");
+        assert_eq!(text(&scan(kind).unwrap().stdout).lines().count(), 5, "{words}");
+    };
+    for (kind, own, route) in [("raw", "f", "direct"), ("txn", "add", "prefix-user")] {
+        bench(kind, "--workload load --records 5", route);
+        for workload in [" d", " e", &format!(" {own}"), "-file w.toml"] {
+            bench(kind, &format!("--workload{workload} --records 20 --operations 50"), route);
         }
-        bed.write("trace", "0.0 put mine 5\n0.0 scan a 5\n");
-        assert_eq!(bench("--trace trace"), 6);
+        bench(kind, "--trace trace", route);
+        let thin = "--through-store --workload-file ycsb --records 20 --operations 20";
+        bench(kind, thin, "through-store");
+    }
+    for (flag, route) in [("", "prefix-user"), (" --through-store", "through-store")] {
+        for workload in ["-file own.toml", " timestamp", " get --snapshot --records 5"] {
+            bench("txn", &format!("--workload{workload} --operations 10{flag}"), route);
+        }
     }
 }
 

@@ -76,7 +76,7 @@ fn assert_achieves(plan: &Plan, expected: &[(&str, f64)]) {
             achieved.found.note_scan(vec![((), ""); pairs]);
         }
     }
-    achieved.ranks = generator.ranks;
+    achieved.ranks = generator.chooser.ranks;
     let achieved = achieved.json(plan.options.records);
     for (pointer, expected) in expected {
         let found = achieved.pointer(pointer).and_then(Value::as_f64).unwrap();

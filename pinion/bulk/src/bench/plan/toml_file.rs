@@ -3,7 +3,7 @@
 use super::super::amounts::{Amounts, fractions};
 use super::super::shape::{Choice, EXPONENT_MAX, Kind};
 use super::super::{Interface, real, whole};
-use super::Described;
+use super::{Described, toml_script};
 use crate::options::bench::Distribution;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pinion_console::size::Size;
@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 use toml::{Spanned, Table, Value};
 
 const PROPERTIES: &str = "name, records, key_size, value_size, compressibility, ttl, scan_length, \
-                          distribution, zipf, hot_records, hot_operations, ordered_keys and mix";
+                          distribution, zipf, hot_records, hot_operations, ordered_keys, and \
+                          either mix or sets and transactions";
 /// The 99th percentile of the standard normal distribution.
 const NORMAL_P99: f64 = 2.326;
 /// A log-normal distribution without `max` ends so many deviations above its median.
@@ -28,16 +29,34 @@ struct Mix {
     mix: TomlProperties,
 }
 
-pub(super) fn parse(text: &str, name: &str, interface: Interface) -> anyhow::Result<Described> {
-    let location = |offset: usize| {
-        let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-        format!("line {line} of {name}")
-    };
-    let malformed = |error: toml::de::Error| {
-        let location = location(error.span().unwrap_or_default().start);
+/// The text of a file, and its name for messages.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub(super) text: &'a str,
+    pub(super) name: &'a str,
+}
+
+impl Source<'_> {
+    /// Names the line that has this byte.
+    pub(super) fn location(self, offset: usize) -> String {
+        let line = 1 + self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        format!("line {line} of {}", self.name)
+    }
+
+    pub(super) fn malformed(self, error: &toml::de::Error) -> anyhow::Error {
+        let location = self.location(error.span().unwrap_or_default().start);
         anyhow!("{location}: {}", printable(error.message().as_bytes()))
-    };
+    }
+}
+
+pub(super) fn parse(text: &str, name: &str, interface: Interface) -> anyhow::Result<Described> {
+    let source = Source { text, name };
+    let location = |offset| source.location(offset);
+    let malformed = |error| source.malformed(&error);
     let properties: TomlProperties = toml::from_str(text).map_err(malformed)?;
+    if properties.keys().any(|key| ["sets", "transactions"].contains(&key.get_ref().as_str())) {
+        return toml_script::parse(source, interface);
+    }
     let (mut file, mut mix_location) = (Described::default(), None);
     // They come in the order of their names, so `distribution` precedes its parameters.
     for (key, value) in &properties {
@@ -53,8 +72,8 @@ pub(super) fn parse(text: &str, name: &str, interface: Interface) -> anyhow::Res
             "{location}: only raw keys have a time to live; use `pinion bench raw`"
         );
     }
-    let mix_location =
-        mix_location.with_context(|| format!("{name} has no [mix] of operations"))?;
+    let mix_location = mix_location
+        .with_context(|| format!("{name} has no [mix] of operations, and no [transactions]"))?;
     let mut shares = Vec::new();
     for (key, value) in toml::from_str::<Mix>(text).map_err(malformed)?.mix {
         let (location, key) = (location(key.span().start), key.get_ref().as_bytes());
@@ -70,7 +89,12 @@ pub(super) fn parse(text: &str, name: &str, interface: Interface) -> anyhow::Res
     Ok(file)
 }
 
-fn set(file: &mut Described, key: &str, value: &Value, location: &str) -> anyhow::Result<()> {
+pub(super) fn set(
+    file: &mut Described,
+    key: &str,
+    value: &Value,
+    location: &str,
+) -> anyhow::Result<()> {
     let shape = &mut file.shape;
     match (key, &mut shape.choice) {
         ("name", _) => {
@@ -113,7 +137,7 @@ fn set(file: &mut Described, key: &str, value: &Value, location: &str) -> anyhow
     Ok(())
 }
 
-fn amounts(value: &Value, unit: UnitParser) -> anyhow::Result<Amounts> {
+pub(super) fn amounts(value: &Value, unit: UnitParser) -> anyhow::Result<Amounts> {
     match value {
         Value::Array(list) => {
             let weigh = |entry: &Value| {
@@ -174,7 +198,7 @@ fn fields<const N: usize>(
 }
 
 /// A number from 0 to `max`. `"20%"` is 0.2.
-fn number(value: &Value, max: f64) -> anyhow::Result<f64> {
+pub(super) fn number(value: &Value, max: f64) -> anyhow::Result<f64> {
     let text = spelled(value);
     let (digits, divisor) = text.strip_suffix('%').map_or((&*text, 1.0), |digits| (digits, 100.0));
     (digits.trim().parse().ok().map(|number: f64| number / divisor))
@@ -182,7 +206,7 @@ fn number(value: &Value, max: f64) -> anyhow::Result<f64> {
         .with_context(|| format!("{} is no number from 0 to {max}", excerpt(text.as_bytes())))
 }
 
-fn count(value: &Value) -> anyhow::Result<u64> {
+pub(super) fn count(value: &Value) -> anyhow::Result<u64> {
     let count = pinion_console::units::count(&spelled(value)).ok();
     count.filter(|count| *count > 0).context("write a whole number from 1 on")
 }
@@ -197,6 +221,6 @@ fn milliseconds(value: &Value) -> anyhow::Result<u64> {
     Ok(time.as_micros().div_ceil(1000).try_into()?)
 }
 
-fn spelled(value: &Value) -> String {
+pub(super) fn spelled(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -35,7 +35,22 @@ const OF_A_RUN: [&str; 18] = [
 
 /// The reason why the plan cannot run, if there is one.
 pub(super) fn wrong(plan: &Plan) -> Option<&'static str> {
-    wrong_options(&plan.options, plan.interface).or_else(|| wrong_for_workload(plan))
+    wrong_options(plan).or_else(|| wrong_for_workload(plan))
+}
+
+/// Refuses the flags that do not go with the transactions of a file.
+pub(super) fn check_for_script(options: &BenchOptions) -> Result<(), Failure> {
+    let given = &options.given;
+    given.refuse(&["records"], "is not for a file with sets: give `records` in each set")?;
+    if options.workload == Workload::Load {
+        return Ok(());
+    }
+    given.refuse(&["workload"], "can only be `load` for a file with transactions")?;
+    let why = "is not for a file with transactions, which says what each of them does";
+    if options.batch > 1 {
+        given.refuse(&["batch"], why)?;
+    }
+    given.refuse(&["one_call", "snapshot", "across"], why)
 }
 
 /// Refuses the flags that the run would not use.
@@ -85,8 +100,11 @@ pub(super) fn check_unused(plan: &Plan) -> Result<(), Failure> {
     }
 }
 
-fn wrong_options(arguments: &BenchOptions, interface: Interface) -> Option<&'static str> {
-    if arguments.records == 0
+fn wrong_options(plan: &Plan) -> Option<&'static str> {
+    let arguments = &plan.options;
+    let interface = plan.interface;
+    // A script may insert all of its keys.
+    if arguments.records == 0 && plan.shape.script.is_none()
         || arguments.connections == 0
         || arguments.depth == 0
         || arguments.batch == 0
@@ -105,8 +123,8 @@ fn wrong_options(arguments: &BenchOptions, interface: Interface) -> Option<&'sta
     if arguments.workload == Workload::Timestamp && interface == Interface::Raw {
         return Some("timestamps are for transactions: use `pinion bench txn`");
     }
-    if arguments.workload == Workload::Timestamp && arguments.through_store {
-        return Some("--through-store is not for --workload timestamp");
+    if arguments.workload == Workload::Timestamp && arguments.through_store && arguments.batch > 1 {
+        return Some("a thin client asks for one timestamp at a time: drop --batch");
     }
     let is_too_many = arguments.batch > pinion_capnp::txn::TIMESTAMPS_MAX as usize;
     if arguments.workload == Workload::Timestamp && is_too_many {
@@ -152,9 +170,6 @@ fn wrong_for_workload(plan: &Plan) -> Option<&'static str> {
     }
     if is_raw && options.batch > 1 && shape.has(&[Kind::Scan, Kind::ReadModifyWrite]) {
         return Some("scans and read-modify-writes do not go in batches");
-    }
-    if !is_raw && options.through_store && (options.trace.is_some() || shape.has(&[Kind::Delete])) {
-        return Some("`pinion bench txn --through-store` takes neither deletes nor a trace");
     }
     if options.workload_file.is_some() && shape.has(&[Kind::Transfer, Kind::Add, Kind::Timestamp]) {
         return Some("--workload transfer, add and timestamp take no --workload-file");

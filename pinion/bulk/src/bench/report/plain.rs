@@ -4,7 +4,7 @@ use super::Report;
 use crate::bench::offered::Fate;
 use crate::bench::outcome::{Outcome, Tally};
 use crate::bench::{Interface, bottleneck, real};
-use crate::reports::{FAILED, FOOTNOTE, latency_text, short_count};
+use crate::reports::{FAILED, FOOTNOTE, TransactionTable, latency_text, short_count};
 use hdrhistogram::Histogram;
 use pinion_console::table::Table;
 use pinion_types::cold_sort::ColdSort as _;
@@ -27,12 +27,16 @@ impl Report<'_> {
             writeln!(out, "{FOOTNOTE}")?;
         }
         writeln!(out)?;
+        if let Some(transactions) = self.transactions().text() {
+            writeln!(out, "{transactions}")?;
+        }
         if options.deadline.is_some() {
             writeln!(out, "{}", self.outcomes().text())?;
         }
         if options.workload_file.is_some() || options.trace.is_some() {
             writeln!(out, "achieved: {}", listed(&self.outcome.achieved.json(options.records)))?;
         }
+        writeln!(out, "route: {}", self.route.text())?;
         let step = self.telling_step();
         let (limit, advice) = bottleneck::limit(step, self.plan);
         let at = step.rate.map_or_default(|rate| format!(" at {rate}/s"));
@@ -86,6 +90,21 @@ impl Report<'_> {
         }
         if let Some(lateness) = &self.whole.lateness {
             add("lateness", lateness.len(), OF_KIND.map(|name| latency_text(lateness, name)));
+        }
+        table
+    }
+
+    /// The transactions of a script at each rate. Of a search, only the last rate is shown.
+    fn transactions(&self) -> TransactionTable {
+        let options = &self.plan.options;
+        let steps = &self.outcome.steps;
+        let skipped = if options.find_rate.is_some() { steps.len().saturating_sub(1) } else { 0 };
+        let mut table = TransactionTable::new((options.rate.len() > 1).then_some("rate"));
+        for step in &steps[skipped..] {
+            let rate = short_count(real(step.rate.unwrap_or(0)));
+            table.add(&rate, &step.transactions(&self.plan.shape), |tag| {
+                step.attribution(Some(tag))
+            });
         }
         table
     }

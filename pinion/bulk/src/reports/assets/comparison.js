@@ -66,6 +66,11 @@ function showComparison({ name, runs, rows, warnings, verdict }) {
   notices("Warnings", warnings);
   if (runs.some(hasRates)) sectionComparedRates(runs, rows);
   sectionChanges(rows);
+  sectionTransactions("run", rows.flatMap(partsOf).map((row) => ({
+    name: row.run,
+    transactions: row.transactions,
+    latencies: row.latency_us,
+  })));
   noticeSlowSpans(runs);
   sectionCurves(runs, rows);
   sectionLimits(runs);

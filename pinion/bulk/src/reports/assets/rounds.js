@@ -104,6 +104,8 @@ function showRounds(report) {
   );
   notices("Warnings", report.warnings);
   report.rounds.forEach((rate) => sectionRounds(report, names, rate));
+  const parts = runs.flatMap((run, at) => transactionParts(run, names[at]));
+  sectionTransactions("side", parts);
   const described = runs.map((run) => new Map([...settings(run), ...machine(run)]));
   const columns = described.map((entries, at) => definitions([["side", names[at]], ...entries]));
   section("What was run").append(element("div", { class: "columns" }, ...columns));

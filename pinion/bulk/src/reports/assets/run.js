@@ -103,9 +103,10 @@ function sectionErrors(run) {
 }
 
 function showRun(run) {
+  const started = run.started.replace("T", " ").replace("Z", " UTC");
   main.replaceChildren(
     element("h1", {}, run.name),
-    element("p", {}, run.started.replace("T", " ").replace("Z", " UTC")),
+    element("p", {}, `${started}. The calls went ${run.route_text}.`),
     element("code", {}, commandOf(run)),
   );
   if (hasRates(run)) rateTiles(run);
@@ -120,6 +121,7 @@ function showRun(run) {
   ];
   if (hasRates(run)) sectionRates(run);
   notices("Warnings", warnings.filter(Boolean));
+  sectionTransactions("rate", transactionParts(run));
   noticeSlowSpans([run]);
   if (kindsOf(run).length > 0) {
     if (!hasRates(run)) sectionPercentiles(run);

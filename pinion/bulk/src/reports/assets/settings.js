@@ -6,6 +6,7 @@ function settings(run) {
   return [
     ["interface", run.interface],
     ["workload", run.workload],
+    ["route", run.route_text],
     ["records", count(run.records)],
     ["value", run.value_size_bytes == null ? null : run.value_size_bytes + " bytes"],
     ["distribution", run.distribution],

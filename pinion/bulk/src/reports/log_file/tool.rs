@@ -86,6 +86,8 @@ impl Tool {
             Self::ScyllaBench => scylla_bench_kind(tag, tags),
             // Reports use this name for the sum of all tags.
             _ if tag == ALL => Some(format!("{ALL}-{UNTAGGED}")),
+            // A transaction may have a name that means something to another tool.
+            Self::Pinion => Some(tag.to_owned()),
             // Other tools follow the tags of cassandra-stress without its comment.
             _ => cassandra_stress_kind(tag, tags),
         }

@@ -3,7 +3,8 @@
 use super::estimate::Estimate;
 use super::{Answer, Figure, JUDGED, Look, Rounds, SIDES, Series};
 use crate::reports::{
-    Folder, SATURATED, brief, differences, has_enough, latency_text, short_count, time_text,
+    Folder, SATURATED, TransactionTable, brief, differences, has_enough, latency_text, short_count,
+    time_text,
 };
 use pinion_console::table::Table;
 use serde_json::{Value, json};
@@ -87,6 +88,9 @@ impl Rounds {
     /// Writes a table for each rate, and last the verdict.
     pub(crate) fn write_plain(&self, out: &mut impl Write, look: Look) -> std::io::Result<()> {
         let confidence = look.confidence_percent();
+        let routes = self.sides.iter().filter_map(|side| side.run.fields["route_text"].as_str());
+        let mut routes: Vec<_> = routes.collect();
+        routes.dedup();
         for (step, rate) in self.rates.iter().enumerate() {
             let load = rate.map_or("closed loop".to_owned(), |rate| format!("at {rate}/s"));
             let count = self.at(step)[0].samples.len();
@@ -98,7 +102,17 @@ impl Rounds {
                 }
                 judgement.reasons.iter().try_for_each(|reason| writeln!(out, "- {reason}"))?;
             }
+            let mut transactions = TransactionTable::new((self.sides.len() > 1).then_some("side"));
+            for (name, side) in self.side_names().iter().zip(&self.sides) {
+                side.run.add_rows(step, name, &mut transactions);
+            }
+            if let Some(transactions) = transactions.text() {
+                write!(out, "\n{transactions}")?;
+            }
             writeln!(out)?;
+        }
+        if !routes.is_empty() {
+            writeln!(out, "route: {}", routes.join("; "))?;
         }
         let Some(answer) = self.answer(look) else { return Ok(()) };
         writeln!(out, "verdict: {} (margin {}%)", answer.words(), self.margin_percent)
