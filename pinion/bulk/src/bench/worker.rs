@@ -208,6 +208,7 @@ impl Run {
             | Error::Undetermined(_)
             | Error::Txn(_)
             | Error::Deadlock(_)
+            | Error::TxnTooOld(_)
             | Error::Compute(_)
             | Error::TxnUndetermined { .. }
             | Error::TimedOut { .. } => CallResult::Failed,
