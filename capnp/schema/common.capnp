@@ -215,4 +215,7 @@ struct Error {
 
   quota @28 :Text;
   # With `diskFull`: the name of the exceeded quota. It is null if a disk is full.
+
+  quotaPrefix @29 :Data;
+  # The prefix of that quota. It is null from a store of 0.5.0.
 }

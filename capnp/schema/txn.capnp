@@ -235,7 +235,8 @@ struct Error {
     # This key was changed since it was read.
 
     tooOld @11 :UInt64;
-    # Timestamps below this one are no longer served.
+    # Timestamps below this one are no longer served. It is `retryable` only for a transaction,
+    # whose next try has a new snapshot.
 
     fromFuture @12 :UInt64;
     # The timestamp was never issued. This is the latest one.
@@ -508,6 +509,12 @@ struct PrewriteRequest {
   deadlocks @14 :UInt8;
   # Optional, for the metrics: the time since the transaction's first try began, its earlier tries,
   # and those of them that gave way to a lock or in a deadlock. Each stops at its maximum.
+
+  shrunkPrefixes @15 :List(Data);
+  # The quotas with these prefixes do not refuse the call. Name the `quotaPrefix` of a refusal if
+  # the keys and values that the whole transaction writes below it have fewer bytes than the values
+  # that it deletes there, as they are at `readTs`. The store believes that. `Txn` and
+  # `Transaction` measure it themselves.
 }
 
 struct PrewriteAnswer {
@@ -1168,12 +1175,17 @@ interface Transaction {
   #
   # A transaction may hold 16 MiB, or `Pinion.limits` if that is less, and is `tooLarge` beyond.
   # The transactions of a connection may hold as much together, and are `serverBusy` beyond. Each
-  # change counts with its bytes and 128 more, less those of the change that it replaces. Each key
-  # or range that is read counts likewise. How changes are packed into calls makes no difference.
+  # change counts with its bytes and 128 more, less those of the change that it replaces. How
+  # changes are packed into calls makes no difference. A key counts three times if it is locked.
+  #
+  # Each key or range that is read counts likewise, but only if `begin` has `serializable`. Other
+  # transactions may read any amount. Once that is too much to track, whatever would move their
+  # snapshot is a `conflict`: a `lock` of a changed key, or a write of one that was not read.
 
   commit @3 (serializable :Bool, observedTs :UInt64) -> CommitAnswer;
   # Commits. A transaction without writes gets the timestamp of its snapshot. `serializable` has the
-  # effect of that option of `begin`; a store that lacks `Pinion.identity` ignores it.
+  # effect of that option of `begin`; a store that lacks `Pinion.identity` ignores it. If the reads
+  # were too many to track, a change of a key between them may fail the commit too.
   #
   # The commits of a connection are in order. A client with several connections passes its latest
   # commit as `observedTs`, and this one follows it. A store that lacks `Txn.commit` ignores that.
@@ -1193,7 +1205,8 @@ interface Transaction {
   restart @6 () -> DoneAnswer;
   # Begins the next try of a transaction that has ended with a `retryable` error. It first waits in
   # line for the keys that earlier tries have written, checked or locked, so it does not lose them
-  # again. From the third try on, or if it is serializable, it also does for those that were read.
+  # again. From the third try on, or if it is serializable, it also does for those that were read,
+  # under snapshot isolation only up to 1 MiB of them.
   # All tries share one `timeoutMs`. Each has its own `startTs`.
 
   lockFree @7 ScanRequest -> ScanAnswer;

@@ -41,7 +41,7 @@ fn refusals() -> [Refusal; 22] {
         Refusal::NoRegionForKey,
         Refusal::CutOff,
         Refusal::RateLimited { retry_after: Duration::ZERO },
-        Refusal::QuotaExceeded { quota: text() },
+        Refusal::QuotaExceeded { quota: text(), prefix: None },
         Refusal::LeasesNotReady(text()),
     ]
 }

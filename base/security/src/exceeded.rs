@@ -80,10 +80,13 @@ impl ExceededQuotas {
         self.has_any.load(Ordering::Relaxed)
     }
 
-    /// The name of the exceeded quota with the longest prefix of this key, if there is one.
-    pub fn name_for(&self, key: &[u8]) -> Option<String> {
+    /// The prefix and the name of the exceeded quota with the longest prefix of this key, if there
+    /// is one. The quotas of the prefixes `waived` do not count.
+    pub fn find(&self, key: &[u8], waived: &[Vec<u8>]) -> Option<(Vec<u8>, String)> {
         let list = self.list.load();
-        list.iter().rfind(|(prefix, _)| key.starts_with(prefix)).map(|(_, name)| name.clone())
+        list.iter()
+            .rfind(|(prefix, _)| key.starts_with(prefix) && !waived.contains(prefix))
+            .cloned()
     }
 
     /// The prefixes of the exceeded quotas, in their order.
@@ -143,7 +146,8 @@ mod tests {
         }
         let exceeded = ExceededQuotas::default();
         exceeded.set(&table);
-        let name = |key: &str| exceeded.name_for(key.as_bytes()).unwrap_or_default();
+        let name = |key: &str| exceeded.find(key.as_bytes(), &[]).unwrap_or_default().1;
         assert_eq!(["a", "a/", "a/b/1", "a/c/1", "b"].map(name), ["", "x", "m", "x", ""]);
+        assert_eq!(exceeded.find(b"a/b/1", &["a/b/".into()]), Some(("a/".into(), "x".into())));
     }
 }

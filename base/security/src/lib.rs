@@ -46,7 +46,7 @@ pub use error::Error;
 pub use exceeded::{ExceededQuotas, QuotaUse};
 pub use folder::Folder;
 pub use gate::{Barred, CONFIRMED_MAX, Gate, Proof};
-pub use limits::{Quota, UserLimit};
+pub use limits::{QUOTAS_MAX, Quota, UserLimit};
 pub use rights::{Access, Prefixes, Rights};
 pub use secret::{JoinToken, Secret};
 pub use session::Session;

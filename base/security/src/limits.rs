@@ -6,7 +6,7 @@ use crate::table::{ADMIN, invalid, unknown};
 use crate::{Error, Table};
 
 /// Quotas of a cluster at most. The stores measure each of them again and again.
-pub(crate) const QUOTAS_MAX: usize = 256;
+pub const QUOTAS_MAX: usize = 256;
 /// Bytes of a quota's prefix at most. It is the default limit of a key.
 const PREFIX_BYTES_MAX: usize = 4 << 10;
 /// A rate or a size at most. Every reader of JSON represents such a number exactly.

@@ -91,6 +91,8 @@ pub enum Refusal {
     QuotaExceeded {
         /// The quota's name.
         quota: String,
+        /// Its prefix. A store of 0.5.0 names none.
+        prefix: Option<Box<[u8]>>,
     },
     /// The call makes no sense.
     #[error("{0}")]
@@ -170,7 +172,12 @@ impl Refusal {
 
     /// The name of the exceeded quota, if one has refused the write.
     pub fn quota(&self) -> Option<&str> {
-        if let Self::QuotaExceeded { quota } = self { Some(quota) } else { None }
+        if let Self::QuotaExceeded { quota, .. } = self { Some(quota) } else { None }
+    }
+
+    /// The prefix of that quota, if the store has named it.
+    pub fn quota_prefix(&self) -> Option<&[u8]> {
+        if let Self::QuotaExceeded { prefix, .. } = self { prefix.as_deref() } else { None }
     }
 
     /// The pause that the store asks for, if it is busy or the user is over its limit.

@@ -77,8 +77,11 @@ fn write_kind(mut builder: Builder<'_>, error: &Refusal) {
             builder.init_server_busy().set_retry_after_ms(millis32(*retry_after));
         }
         Refusal::DiskFull => builder.set_disk_full(()),
-        Refusal::QuotaExceeded { quota } => {
+        Refusal::QuotaExceeded { quota, prefix } => {
             builder.set_quota(quota.as_str());
+            if let Some(prefix) = prefix {
+                builder.set_quota_prefix(prefix);
+            }
             builder.set_disk_full(());
         }
         Refusal::InvalidArgument(_) | Refusal::LeasesNotReady(_) => {
@@ -156,7 +159,10 @@ pub fn read_error(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
         }
         WhichReader::DiskFull(()) => match text(reader.get_quota()?) {
             quota if quota.is_empty() => Refusal::DiskFull,
-            quota => Refusal::QuotaExceeded { quota },
+            quota => {
+                let prefix = reader.has_quota_prefix().then(|| reader.get_quota_prefix());
+                Refusal::QuotaExceeded { quota, prefix: prefix.transpose()?.map(Box::from) }
+            }
         },
         WhichReader::InvalidArgument(()) if code == ErrorCode::LeasesNotReady.name() => {
             Refusal::LeasesNotReady(message)

@@ -189,7 +189,7 @@ mod tests {
         operations.delete(ColumnFamily::Default, b"z");
         let contents = Contents::of(&operations);
         let mut results = Results::new(4);
-        results.set_error(0, Refusal::QuotaExceeded { quota: "a".into() });
+        results.set_error(0, Refusal::QuotaExceeded { quota: "a".into(), prefix: None });
         results.set_error(2, Refusal::TimedOut);
         results.set_done(3);
 

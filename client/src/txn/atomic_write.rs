@@ -3,6 +3,7 @@
 use super::{TxnOptions, is_alive, leased, value_len};
 use crate::Error;
 use crate::cluster::Cluster;
+use crate::retry::Failure;
 use crate::windows::Beginning;
 use bytes::Bytes;
 use pinion_capnp::Client as Connection;
@@ -134,8 +135,7 @@ impl Cluster {
                     self.known.clocks.observe(commit_ts);
                     return Ok(commit_ts);
                 }
-                // A transaction keeps its position in the queue for the key.
-                Ok(Err(TxnRefusal::Locked(lock))) if lock.ttl_ms == PESSIMISTIC_TTL_MS => {
+                _ if needs_transaction(&outcome, &mutations) => {
                     let left = retry.deadline.since(pinion_runtime::now());
                     let written = Box::pin(self.write_all(&mutations, left, timeout)).await;
                     return written.map_err(|error| without_transaction(error, timeout));
@@ -150,6 +150,22 @@ impl Cluster {
                 Err(failure) => retry.after(failure).await?,
             }
         }
+    }
+}
+
+/// Whether a transaction may succeed where an atomic write was refused.
+fn needs_transaction(
+    outcome: &Result<Result<Timestamp, TxnRefusal>, Failure>,
+    mutations: &[Mutation],
+) -> bool {
+    match outcome {
+        // A transaction keeps its position in the queue for the key.
+        Ok(Err(TxnRefusal::Locked(lock))) => lock.ttl_ms == PESSIMISTIC_TTL_MS,
+        // It passes a quota if it deletes more than it writes.
+        Err(Failure::Final(error)) => {
+            error.quota().is_some() && mutations.iter().any(|it| it.change == Change::Delete)
+        }
+        _ => false,
     }
 }
 

@@ -14,6 +14,7 @@
 //! stands on one of its keys, or every prewrite of one of them was refused.
 
 mod blocked;
+mod quota;
 mod refresh;
 mod start;
 
@@ -76,8 +77,10 @@ struct Committer<'a> {
     /// Whether a prewrite that locks keys was sent.
     may_have_locks: &'a Cell<bool>,
     reads_to_validate: Option<Box<ReadSet>>,
-    /// A key whose prewrite a quota has refused.
+    /// A key that a quota has kept it from locking.
     over_quota: Option<Box<Key>>,
+    /// The refusals of the quotas whose prefixes it shrinks.
+    waived: Vec<Refusal>,
     /// The last lock that was in its way.
     waited_for: Option<Box<LockInfo>>,
 }
@@ -95,6 +98,8 @@ enum PrewriteRound {
     Left(Vec<Mutation>, Option<Failure>),
     /// Others have changed a key since the snapshot.
     Conflict(Vec<Mutation>, TxnRefusal),
+    /// A quota has refused some of these, which are not locked yet.
+    OverQuota(Vec<Mutation>, Refusal),
     /// The transaction cannot commit any more.
     Refused(TxnRefusal),
 }
@@ -116,6 +121,7 @@ impl<'a> Committer<'a> {
             may_have_locks,
             reads_to_validate: None,
             over_quota: None,
+            waived: Vec::new(),
             waited_for: None,
         }
     }
@@ -156,6 +162,7 @@ impl<'a> Committer<'a> {
         mut first: Vec<Answered>,
     ) -> Result<Timestamp, Error> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
+        let effects: Vec<_> = mutations.iter().map(quota::Effect::of).collect();
         let mut left = mutations;
         let start = self.cluster.held_cleanups.begin_commit();
         while !left.is_empty() {
@@ -189,6 +196,15 @@ impl<'a> Committer<'a> {
                     left = rest;
                     if !Box::pin(self.refresh(&refusal)).await.unwrap_or(false) {
                         return self.give_up(&keys, refusal).await;
+                    }
+                    if let Err(error) = self.waive_again((&keys, &effects)).await {
+                        return self.end_over_quota(&keys, &left[0].key, error).await;
+                    }
+                }
+                PrewriteRound::OverQuota(rest, refusal) => {
+                    left = rest;
+                    if let Err(error) = self.waive(refusal, (&keys, &effects)).await {
+                        return self.end_over_quota(&keys, &left[0].key, error).await;
                     }
                 }
             }
@@ -237,6 +253,17 @@ impl<'a> Committer<'a> {
             Err(error) if !error.is_undetermined() => Err(late),
             outcome => outcome,
         }
+    }
+
+    /// Gives up, because a quota has kept it from locking a key.
+    async fn end_over_quota(
+        &mut self,
+        keys: &[Key],
+        unlocked: &Key,
+        error: Error,
+    ) -> Result<Timestamp, Error> {
+        self.over_quota = Some(Box::new(unlocked.clone()));
+        Box::pin(self.end_late(keys, error)).await
     }
 
     fn choose_path(&self, regions: usize, keys: &[Key]) -> CommitPath {
@@ -300,6 +327,7 @@ impl<'a> Committer<'a> {
         let lock_wait = self.transaction.options.lock_wait;
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;
+        header.shrunk_prefixes = self.shrunk_prefixes();
         let call = InRegion { header, command };
         // Each call judges by itself how long its answer takes.
         let retry = self.retry.clone();
@@ -405,7 +433,7 @@ impl<'a> Committer<'a> {
                 }
                 Ok(Err(refusal)) => return PrewriteRound::Refused(refusal),
                 Err(Failure::Final(Error::Refused(refusal))) if refusal.quota().is_some() => {
-                    self.over_quota = mutations.into_iter().next().map(|it| Box::new(it.key));
+                    left.extend(mutations);
                     by_quota = Some(refusal);
                 }
                 Err(why) => {
@@ -415,8 +443,9 @@ impl<'a> Committer<'a> {
                 }
             }
         }
-        if let Some(refusal) = by_quota {
-            return PrewriteRound::Refused(refusal.into());
+        // After a conflict, the commit would delete other values than those of its snapshot.
+        if let Some(refusal) = by_quota.filter(|_| conflict.is_none()) {
+            return PrewriteRound::OverQuota(left, refusal);
         }
         for lock in blocked {
             if let Err(refusal) = Box::pin(self.get_past(lock)).await {

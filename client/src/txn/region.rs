@@ -29,6 +29,7 @@ impl Cluster {
             timeout: Some(retry.deadline.since(now())),
             lock_wait,
             known: KnownTransactions::default(),
+            shrunk_prefixes: Vec::new(),
             report: TxnReport {
                 is_counted: self.known.dialer.home.is_some(),
                 ..TxnReport::default()

@@ -326,6 +326,11 @@ impl Snapshot {
         }
     }
 
+    /// Lets its reads ignore the locks of a transaction that reads while it commits.
+    pub(super) fn pass_locks_of(&self, start_ts: Timestamp) {
+        self.known.borrow_mut().add(start_ts, Fate::NotUntil(Timestamp::MAX));
+    }
+
     /// The header of a read in a region.
     pub(super) fn header(&self, entry: &Entry, retry: &Retry) -> Header {
         let mut header = self.cluster.txn_header(entry, retry, self.lock_wait);

@@ -654,6 +654,7 @@ type CommonError struct {
 	ClusterNotMatch CommonErrorClusterNotMatchGroup
 	Code            wire.Text
 	Quota           wire.Text
+	QuotaPrefix     []byte
 }
 
 const (
@@ -722,13 +723,14 @@ type CommonErrorClusterNotMatchGroup struct {
 }
 
 func (x *CommonError) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 3, 6))
+	x.fill(b, b.Struct(pointer, 3, 7))
 }
 
 func (x *CommonError) fill(b *wire.Builder, at int) {
 	b.Text(at+24, x.Message)
 	b.Text(at+56, x.Code)
 	b.Text(at+64, x.Quota)
+	b.Data(at+72, x.QuotaPrefix)
 	b.Uint16(at, x.Which)
 	switch x.Which {
 	case CommonErrorIsNotLeader:
@@ -770,6 +772,7 @@ func (x *CommonError) Decode(s wire.Struct) {
 	x.Message = s.Text(0)
 	x.Code = s.Text(4)
 	x.Quota = s.Text(5)
+	x.QuotaPrefix = s.Data(6)
 	x.Which = s.Uint16(0)
 	switch x.Which {
 	case CommonErrorIsNotLeader:

@@ -23,8 +23,8 @@ _pack_6 = struct.Struct("<6Q").pack
 _unpack_6 = struct.Struct("<6Q").unpack_from
 _pack_7 = struct.Struct("<7Q").pack
 _unpack_7 = struct.Struct("<7Q").unpack_from
-_pack_9 = struct.Struct("<9Q").pack
-_unpack_9 = struct.Struct("<9Q").unpack_from
+_pack_10 = struct.Struct("<10Q").pack
+_unpack_10 = struct.Struct("<10Q").unpack_from
 _COMMON_PEER_ROLE: dict[int, str] = {
     0: "voter",
     1: "learner",
@@ -849,10 +849,10 @@ COMMON_REGION = Layout(
 
 
 def read_common_error(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x60003:
-        d0, d1, d2, p0, p1, p2, p3, p4, p5 = _unpack_9(reader.buffer, at)
+    if sizes == 0x70003:
+        d0, d1, d2, p0, p1, p2, p3, p4, p5, p6 = _unpack_10(reader.buffer, at)
     else:
-        d0, d1, d2, p0, p1, p2, p3, p4, p5 = reader.resized(at, sizes, 0x60003)
+        d0, d1, d2, p0, p1, p2, p3, p4, p5, p6 = reader.resized(at, sizes, 0x70003)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     if p0:
@@ -861,6 +861,8 @@ def read_common_error(reader: Reader, at: int, sizes: int) -> Struct:
         value["code"] = reader.text(p4, at + 40)
     if p5:
         value["quota"] = reader.text(p5, at + 48)
+    if p6:
+        value["quotaPrefix"] = reader.data(p6, at + 56)
     tag = d0 & 0xFFFF
     if tag == 0:
         value["internal"] = None
@@ -939,9 +941,9 @@ def write_common_error(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 9 * len(values)
+    free = 10 * len(values)
     for value in values:
-        d0 = d1 = d2 = p0 = p1 = p2 = p3 = p4 = p5 = 0
+        d0 = d1 = d2 = p0 = p1 = p2 = p3 = p4 = p5 = p6 = 0
         if (item := value.get("message")) is not None:
             p0, item = wire.text(free - 4, item)
             tails.append(item)
@@ -954,6 +956,11 @@ def write_common_error(values: Sequence[Struct]) -> bytes:
             p5, item = wire.text(free - 9, item)
             tails.append(item)
             free += len(item) >> 3
+        if (item := value.get("quotaPrefix")) is not None:
+            size = len(item)
+            p6 = (free - 10) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
         if "internal" in value:
             pass
         elif "notLeader" in value:
@@ -1081,14 +1088,14 @@ def write_common_error(values: Sequence[Struct]) -> bytes:
                 if item >> 64:
                     raise wire.out_of_range("actualClusterId", item)
                 d2 |= item
-        heads.append(_pack_9(d0, d1, d2, p0, p1, p2, p3, p4, p5))
-        free -= 9
+        heads.append(_pack_10(d0, d1, d2, p0, p1, p2, p3, p4, p5, p6))
+        free -= 10
     heads += tails
     return b"".join(heads)
 
 
 COMMON_ERROR = Layout(
-    0x60003,
+    0x70003,
     read_common_error,
     write_common_error,
 )

@@ -31,7 +31,7 @@ impl<'a> QuotaCheck<'a> {
     #[cold]
     pub(crate) fn call(self, call: &RawCall) -> Result<(), Refusal> {
         match call {
-            RawCall::Put { key, .. } | RawCall::CompareAndSwap { key, .. } => self.key(key),
+            RawCall::Put { key, .. } | RawCall::CompareAndSwap { key, .. } => self.key(key, &[]),
             RawCall::Batch { operations, .. } => self.operations(&mut operations.iter()),
             RawCall::Get { .. }
             | RawCall::TimeToLive { .. }
@@ -48,22 +48,24 @@ impl<'a> QuotaCheck<'a> {
         operations: &mut dyn Iterator<Item = Operation<'_>>,
     ) -> Result<(), Refusal> {
         let mut puts = operations.filter(|it| matches!(it.kind, OperationKind::Put { .. }));
-        puts.try_for_each(|put| self.key(put.key))
+        puts.try_for_each(|put| self.key(put.key, &[]))
     }
 
     /// The records of leases are exempt, or a quota of all keys would keep leases from ending.
+    /// The committer vouches that its whole transaction shrinks the prefixes `shrunk`.
     #[cold]
-    pub(crate) fn changes(self, changes: &[Mutation]) -> Result<(), Refusal> {
+    pub(crate) fn changes(self, changes: &[Mutation], shrunk: &[Vec<u8>]) -> Result<(), Refusal> {
         for put in changes.iter().filter(|it| it.change.value().is_some()) {
             let key = put.key.caller_key_inline();
             if !record::is_reserved(&key) {
-                self.key(&key)?;
+                self.key(&key, shrunk)?;
             }
         }
         Ok(())
     }
 
-    fn key(self, key: &[u8]) -> Result<(), Refusal> {
-        self.0.name_for(key).map_or(Ok(()), |quota| Err(Refusal::QuotaExceeded { quota }))
+    fn key(self, key: &[u8], waived: &[Vec<u8>]) -> Result<(), Refusal> {
+        let Some((prefix, quota)) = self.0.find(key, waived) else { return Ok(()) };
+        Err(Refusal::QuotaExceeded { quota, prefix: Some(prefix.into()) })
     }
 }

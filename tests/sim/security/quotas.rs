@@ -78,10 +78,11 @@ fn assert_refused<T: Debug>(outcome: Result<T, Error>) {
 
 #[track_caller]
 fn assert_refused_by_store<T: Debug>(outcome: Result<T, ClientError>) {
-    assert_eq!(
-        outcome.unwrap_err(),
-        ClientError::Refused(Refusal::QuotaExceeded { quota: "shop".into() })
-    );
+    assert_eq!(outcome.unwrap_err(), ClientError::Refused(refusal_of_shop()));
+}
+
+fn refusal_of_shop() -> Refusal {
+    Refusal::QuotaExceeded { quota: "shop".into(), prefix: Some(b"shop/"[..].into()) }
 }
 
 fn puts(keys: &[&str]) -> Operations {
@@ -115,7 +116,8 @@ async fn check_raw(client: &Client) {
     assert_refused(client.compare_and_swap(FAMILY, b"shop/1", None, b"", None).await);
     assert_refused(client.batch_put(puts(&["shop/1", "shop/2"])).await);
     let results = client.batch(puts(&["a", "shop/1", "z"])).await.unwrap();
-    let refused = OperationResult::Error(&Refusal::QuotaExceeded { quota: "shop".into() });
+    let refusal = refusal_of_shop();
+    let refused = OperationResult::Error(&refusal);
     assert!(results.iter().eq([OperationResult::Done, refused, OperationResult::Done]));
     // These share their calls.
     let keys = ["a", "shop/1", "shop", "shop/2", "shop0", "z"];

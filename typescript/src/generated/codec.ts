@@ -649,7 +649,7 @@ function writeCommonError_clusterNotMatch(
   w.uint64(at + 16, v.actualClusterId);
 }
 
-export type CommonError = { message: string; code: string; quota: string } & (
+export type CommonError = { message: string; code: string; quota: string; quotaPrefix: Buffer } & (
   | { which: "internal" }
   | { which: "notLeader"; notLeader: CommonError_notLeader }
   | { which: "regionNotFound"; regionNotFound: CommonError_regionNotFound }
@@ -673,7 +673,13 @@ export type CommonError = { message: string; code: string; quota: string } & (
 function readCommonError(r: StructReader): CommonError {
   switch (r.uint16(0)) {
     case 0:
-      return { which: "internal", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "internal",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 1:
       return {
         which: "notLeader",
@@ -681,6 +687,7 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 2:
       return {
@@ -689,6 +696,7 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 3:
       return {
@@ -697,6 +705,7 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 4:
       return {
@@ -705,9 +714,16 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 5:
-      return { which: "staleCommand", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "staleCommand",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 6:
       return {
         which: "storeNotMatch",
@@ -715,6 +731,7 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 7:
       return {
@@ -723,11 +740,24 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 8:
-      return { which: "diskFull", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "diskFull",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 9:
-      return { which: "invalidArgument", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "invalidArgument",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 10:
       return {
         which: "tooLarge",
@@ -735,6 +765,7 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 11:
       return {
@@ -743,15 +774,40 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     case 12:
-      return { which: "batchSpansRegions", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "batchSpansRegions",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 13:
-      return { which: "timedOut", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "timedOut",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 14:
-      return { which: "shuttingDown", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "shuttingDown",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 15:
-      return { which: "undetermined", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "undetermined",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
     case 16:
       return {
         which: "clusterNotMatch",
@@ -759,9 +815,16 @@ function readCommonError(r: StructReader): CommonError {
         message: r.text(0),
         code: r.text(4),
         quota: r.text(5),
+        quotaPrefix: r.data(6),
       };
     default:
-      return { which: "unknown", message: r.text(0), code: r.text(4), quota: r.text(5) };
+      return {
+        which: "unknown",
+        message: r.text(0),
+        code: r.text(4),
+        quota: r.text(5),
+        quotaPrefix: r.data(6),
+      };
   }
 }
 
@@ -769,6 +832,7 @@ function writeCommonError(w: Writer, at: number, v: Init<CommonError>): void {
   w.text(at + 24, v.message);
   w.text(at + 56, v.code);
   w.text(at + 64, v.quota);
+  w.data(at + 72, v.quotaPrefix);
   switch (v.which) {
     case "internal":
       w.uint16(at, 0);
@@ -837,7 +901,7 @@ function writeCommonError(w: Writer, at: number, v: Init<CommonError>): void {
 
 export const CommonError: Codec<CommonError> = {
   dataWords: 3,
-  pointers: 6,
+  pointers: 7,
   read: readCommonError,
   write: writeCommonError,
 };

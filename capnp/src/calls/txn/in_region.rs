@@ -32,6 +32,9 @@ pub struct Header {
     pub lock_wait: Duration,
     /// What the caller knows of transactions whose locks it met.
     pub known: KnownTransactions,
+    /// The prefixes of quotas below which its transaction deletes more than it writes. Only a
+    /// prewrite carries them.
+    pub shrunk_prefixes: Vec<Vec<u8>>,
     /// What the call tells of its transaction. Only prewrites carry it, and refreshes `is_counted`.
     pub report: TxnReport,
 }
@@ -80,6 +83,7 @@ impl Header {
             timeout: (timeout > 0).then(|| Duration::from_millis(timeout)),
             lock_wait: Duration::from_millis(reader.get_lock_wait_ms().into()),
             known,
+            shrunk_prefixes: Vec::new(),
             report: TxnReport::default(),
         })
     }

@@ -13,6 +13,7 @@ use crate::generated::txn_capnp as schema;
 use crate::interface::Call;
 use crate::limits::RequestLimits;
 use bytes::Bytes;
+use pinion_security::QUOTAS_MAX;
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, CommitPath, Heartbeat,
     Prewrite, Prewritten, SecondaryLocks, TxnStatus,
@@ -138,6 +139,13 @@ pub(super) fn write_prewrite(
         }
     }
     header.report.write(&mut params);
+    if !header.shrunk_prefixes.is_empty() {
+        let count = list_length(header.shrunk_prefixes.len());
+        let mut list = params.reborrow().init_shrunk_prefixes(count);
+        for (index, prefix) in (0..).zip(&header.shrunk_prefixes) {
+            list.set(index, prefix);
+        }
+    }
     header.write(params.init_header());
 }
 
@@ -176,7 +184,16 @@ pub(super) fn read_prewrite(
     check_primary(&prewrite)?;
     let mut call = InRegion::with_header(params.get_header()?, prewrite)?;
     call.header.report = super::TxnReport::read(params);
+    if params.has_shrunk_prefixes() {
+        call.header.shrunk_prefixes = read_shrunk_prefixes(params.get_shrunk_prefixes()?)?;
+    }
     Ok(call)
+}
+
+#[cold]
+fn read_shrunk_prefixes(list: capnp::data_list::Reader<'_>) -> Result<Vec<Vec<u8>>, DecodeError> {
+    let read = |prefix: capnp::Result<&[u8]>| Ok(prefix?.to_vec());
+    read_list("the number of shrunk prefixes", list.len(), QUOTAS_MAX, list.iter(), read)
 }
 
 impl TxnCommand for Commit {

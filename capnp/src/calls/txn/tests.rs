@@ -24,6 +24,7 @@ fn header() -> Header {
         timeout: Some(Duration::from_secs(1)),
         lock_wait: Duration::from_millis(10),
         known,
+        shrunk_prefixes: Vec::new(),
         report: super::TxnReport::default(),
     }
 }

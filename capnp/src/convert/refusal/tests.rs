@@ -74,9 +74,11 @@ fn a_rate_limit_travels_as_a_busy_server_with_a_code() {
 
 #[test]
 fn a_quota_travels_as_a_full_disk_with_a_name() {
-    let exceeded = Refusal::QuotaExceeded { quota: "a.b@c".into() };
-    for (refusal, code, name) in [(exceeded, "quotaExceeded", "a.b@c"), (Refusal::DiskFull, "", "")]
-    {
+    let exceeded = [None, Some(&b""[..]), Some(b"a/")].map(|prefix| {
+        let prefix = prefix.map(Box::from);
+        (Refusal::QuotaExceeded { quota: "a.b@c".into(), prefix }, "quotaExceeded", "a.b@c")
+    });
+    for (refusal, code, name) in exceeded.into_iter().chain([(Refusal::DiskFull, "", "")]) {
         assert_eq!(refusal.quota().unwrap_or_default(), name);
         round_trip(&refusal, code, |kind, error| {
             assert!(matches!(kind, WhichReader::DiskFull(())));

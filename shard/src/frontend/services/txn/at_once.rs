@@ -151,7 +151,8 @@ impl<'a> Starter<'a> {
         }
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
-        let attempt = Attempt { frontend, peer, leadership: &leadership, command, facts: &facts };
+        let attempt =
+            Attempt { frontend, peer, leadership: &leadership, header, command, facts: &facts };
         let submitter = BatchSubmitter { frontend, batch, outcomes: self.outcomes, bytes };
         let (answer, admitted) = match attempt.propose(latches, None, submitter) {
             Decision::Proposed(answer, admitted) => (answer, admitted),

@@ -12,6 +12,7 @@ use crate::core::quotas::QuotaCheck;
 use crate::error::ShardError;
 use crate::frontend::Frontend;
 use crate::replica::{Leadership, Peer};
+use pinion_capnp::txn::Header;
 use pinion_txn::LockTable;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
@@ -29,6 +30,7 @@ pub(super) struct Attempt<'a, C, V> {
     pub(super) frontend: &'a Frontend,
     pub(super) peer: &'a Rc<Peer>,
     pub(super) leadership: &'a Leadership,
+    pub(super) header: &'a Header,
     pub(super) command: &'a C,
     pub(super) facts: &'a [Facts<V>],
 }
@@ -80,7 +82,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         ticket: Option<&WriterTicket>,
         mut submitter: P,
     ) -> Decision<C::Answer, P::Receipt> {
-        let Self { frontend, peer, leadership, command, facts } = self;
+        let Self { frontend, peer, leadership, command, facts, .. } = self;
         let batch = submitter.batch();
         let decided = match command.decide(facts, &mut leadership.clock.borrow_mut(), batch) {
             Ok(decided) => decided,
@@ -127,8 +129,9 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     /// the disk's reserve.
     fn check_disk(&self) -> Result<(), TxnRefusal> {
         if !self.command.only_deletes() {
-            QuotaCheck::of(&self.frontend.core)
-                .map_or(Ok(()), |it| it.changes(self.command.changes()))?;
+            QuotaCheck::of(&self.frontend.core).map_or(Ok(()), |it| {
+                it.changes(self.command.changes(), &self.header.shrunk_prefixes)
+            })?;
             return Ok(self.frontend.core.check_writes()?);
         }
         // The commit writes the deleted values again, unless they have records of their own.

@@ -24,7 +24,7 @@ use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_txn::Key;
-use pinion_txn::command::{Command, Facts, Undecided};
+use pinion_txn::command::{Command, Undecided};
 use pinion_txn::latches::LatchGuard;
 use pinion_txn::lock_queue::WriterTicket;
 use pinion_types::{LockInfo, Outcome, Refusal, TxnRefusal};
@@ -147,7 +147,15 @@ impl Frontend {
             let latches = self.past_deferred(&peer, leadership.latches.acquire(command)).await;
             let (mut facts, permit) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
-            match self.decide(&peer, &leadership, latches, command, &facts, ticket.take()).await? {
+            let attempt = Attempt {
+                frontend: self,
+                peer: &peer,
+                leadership: &leadership,
+                header,
+                command,
+                facts: &facts,
+            };
+            match self.decide(attempt, latches, ticket.take()).await? {
                 Tried::Queued(lock) => {
                     drop((facts, permit));
                     let (at, writer) = ((&*peer, &*leadership), command.writer());
@@ -176,11 +184,8 @@ impl Frontend {
     /// Decides a command whose facts are known, and proposes its writes.
     async fn decide<C: Command, V: Deref<Target = [u8]>>(
         &self,
-        peer: &Rc<Peer>,
-        leadership: &Rc<Leadership>,
+        Attempt { peer, leadership, header, command, facts, .. }: Attempt<'_, C, V>,
         mut latches: LatchGuard,
-        command: &C,
-        facts: &[Facts<V>],
         ticket: Option<WriterTicket>,
     ) -> Result<Tried<C::Answer>, TxnRefusal> {
         let mut questions = 0;
@@ -188,7 +193,7 @@ impl Frontend {
             if !peer.is_led_by(leadership) || latches.is_outdated() {
                 return Ok(Tried::Changed);
             }
-            let attempt = Attempt { frontend: self, peer, leadership, command, facts };
+            let attempt = Attempt { frontend: self, peer, leadership, header, command, facts };
             let submitter =
                 OrdinarySubmitter(CommandWrites::new(&self.core, facts.len() * KEY_BYTES_EXPECTED));
             let reason = match attempt.propose(latches, ticket.as_ref(), submitter) {
