@@ -27,7 +27,7 @@
 //! - `outcome`: whether a transaction is committed, by its name;
 //! - `tries`: running a transaction until it commits;
 //! - `computed`: changes that the store computes;
-//! - `refresh`: whether what was read is still the same later;
+//! - `reads`: what was read; `refresh`: whether that is still the same later;
 //! - `delete_range`: deleting a range, a page at a time;
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
@@ -59,6 +59,7 @@ mod open_steps;
 mod outcome;
 mod pessimistic;
 mod range;
+mod reads;
 mod refresh;
 mod region;
 mod relay;
@@ -104,9 +105,10 @@ use pinion_txn::compute::Operation;
 use pinion_txn::read::Fate;
 use pinion_txn::{Change, Condition, Key, ValueBuffer};
 use pinion_types::Timestamp;
+use reads::ReadSet;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How transactions run.
@@ -324,7 +326,7 @@ pub struct Transaction {
     values: RefCell<ValueBuffer>,
     size: Cell<Size>,
     /// What it has read, to find out whether others have changed it.
-    seen: RefCell<ReadSet>,
+    seen: RefCell<reads::TrackedReads>,
     /// What the store is to compute. Each of these keys has a check in `writes`.
     computed: RefCell<BTreeMap<Key, Vec<Operation>>>,
     is_serializable: Cell<bool>,
@@ -338,25 +340,6 @@ pub struct Transaction {
     /// The commit that a batch has begun for its draft.
     unfinished: RefCell<Option<Box<batches::Unfinished>>>,
     open_steps: OpenSteps,
-}
-
-/// Keys and ranges that a transaction has read.
-#[derive(Clone, Default)]
-struct ReadSet {
-    keys: BTreeSet<Key>,
-    ranges: Vec<(Vec<u8>, Vec<u8>)>,
-}
-
-impl ReadSet {
-    /// Whether the transaction has read anything.
-    fn has_any(&self) -> bool {
-        self.count() > 0
-    }
-
-    /// How many keys and ranges there are. It only grows.
-    fn count(&self) -> usize {
-        self.keys.len() + self.ranges.len()
-    }
 }
 
 impl Transaction {
@@ -396,7 +379,11 @@ impl Transaction {
 
     /// Whether the commit fails if others have changed a key or a range that the transaction has
     /// read. By default only changes of the keys that it writes make it fail.
+    ///
+    /// Call it before the first read. If the reads were too many to track by then, a change of a
+    /// key between them can fail the commit too.
     pub fn set_serializable(&self, is_serializable: bool) {
+        self.seen.borrow_mut().set_keeps_all(is_serializable);
         self.is_serializable.set(is_serializable);
     }
 
@@ -422,7 +409,7 @@ impl Transaction {
             if self.read_ts() != read_ts {
                 return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
             }
-            self.seen.borrow_mut().keys.insert(key);
+            self.seen.borrow_mut().add_key(key);
             Ok(value)
         })
     }
@@ -534,7 +521,7 @@ impl Transaction {
         if let Some(server_txn) = &self.snapshot.server_txn {
             server_txn.checked.borrow_mut().insert(key.clone());
         }
-        self.seen.borrow_mut().keys.insert(key);
+        self.seen.borrow_mut().add_key(key);
     }
 
     /// Gives the transaction up. Its pessimistic locks end in the background.

@@ -63,12 +63,12 @@ impl Transaction {
         Ok(())
     }
 
-    /// The keys with computed changes that the transaction has read before.
+    /// The keys with computed changes that the transaction may have read before.
     pub(super) fn computed_and_seen(&self) -> Vec<Key> {
         let (computed, seen) = (self.computed.borrow(), self.seen.borrow());
         let mut keys: Vec<Key> =
-            computed.keys().filter(|key| seen.keys.contains(*key)).cloned().collect();
-        keys.extend(seen.ranges.iter().flat_map(|(start, end)| within(&computed, start, end)));
+            computed.keys().filter(|key| seen.keys().contains(*key)).cloned().collect();
+        keys.extend(seen.ranges().iter().flat_map(|(start, end)| within(&computed, start, end)));
         keys
     }
 

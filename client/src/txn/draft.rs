@@ -177,7 +177,7 @@ impl Cluster {
         transaction.snapshot.deadline = draft.deadline;
         transaction.snapshot.has_begun.set(draft.has_begun);
         transaction.set_serializable(draft.is_serializable);
-        transaction.seen.get_mut().keys.extend(draft.seen);
+        transaction.seen.get_mut().add_keys(draft.seen);
         transaction.take_over(draft.writes.into_iter().map(|it| (it.key, it.change)).collect());
         Box::new(transaction)
     }
@@ -264,7 +264,7 @@ impl Transaction {
 
     /// Counts keys as read that its caller has read from the same snapshot.
     pub fn note_read(&self, keys: Vec<Key>) {
-        self.seen.borrow_mut().keys.extend(keys);
+        self.seen.borrow_mut().add_keys(keys);
     }
 
     /// Lets its commit follow one that its caller names.

@@ -13,9 +13,9 @@ const KEY_BYTES_MAX: usize = 16 << 10;
 const VALUE_BYTES_MAX: usize = pinion_capnp::TXN_VALUE_BYTES_MAX;
 
 /// The keys that a transaction writes, and their bytes with those of the values.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Size {
-    keys: usize,
+    pub(super) keys: usize,
     pub(super) bytes: usize,
 }
 

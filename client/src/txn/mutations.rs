@@ -57,7 +57,7 @@ impl Transaction {
                 break found;
             }
         };
-        self.seen.borrow_mut().keys.extend(keys);
+        self.seen.borrow_mut().add_keys(keys);
         Ok(filled(own, found))
     }
 

@@ -156,6 +156,19 @@ impl PessimisticLocks {
         self.promised.borrow_mut().extend(keys.into_iter().filter_map(since));
     }
 
+    /// The error of a transaction that has locked a changed key, and cannot move its snapshot.
+    fn conflict_after(&self, read_ts: Timestamp) -> Error {
+        let state = self.state.borrow();
+        let later = state.iter().flat_map(|state| &state.locked).filter(|(_, it)| it.1 > read_ts);
+        let is_changed = |found: &Found| found.commit_ts > read_ts;
+        let changed = later.min_by_key(|(_, (found, _))| !found.as_ref().is_some_and(is_changed));
+        Error::Txn(changed.map_or(TxnRefusal::RolledBack, |(key, (found, since))| {
+            let commit_ts = found.as_ref().filter(|it| is_changed(it)).map(|it| it.commit_ts);
+            let commit_ts = commit_ts.unwrap_or(*since);
+            TxnRefusal::Conflict { key: key.caller_key(), start_ts: Timestamp::ZERO, commit_ts }
+        }))
+    }
+
     /// Whether `is_so` holds for the keys that it has got.
     fn has(&self, is_so: impl FnOnce(&BTreeMap<Key, (Option<Found>, Timestamp)>) -> bool) -> bool {
         self.state.borrow().as_ref().is_some_and(|state| is_so(&state.locked))
@@ -182,6 +195,7 @@ impl Transaction {
     /// # Errors
     /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in a queue, and
     /// [`TxnRefusal::RefreshFailed`] if a key that the transaction has read before has changed.
+    /// After more reads than it tracks, [`TxnRefusal::Conflict`] if one of these keys has changed.
     /// Each error ends the transaction and its locks.
     pub fn lock(
         &self,
@@ -236,7 +250,7 @@ impl Transaction {
         match self
             .seen
             .borrow()
-            .keys
+            .keys()
             .iter()
             .find(|key| key_queues.has(key) && writes.contains_key(*key))
         {
@@ -266,8 +280,9 @@ impl Transaction {
         let mut validated = 0;
         // Reads that end meanwhile are of the old snapshot.
         while to_ts > from_ts && self.seen.borrow().count() > validated {
-            let seen = self.seen.borrow().clone();
-            validated = seen.count();
+            validated = self.seen.borrow().count();
+            let seen = self.seen.borrow().exact().cloned();
+            let seen = seen.ok_or_else(|| self.locking.conflict_after(from_ts))?;
             let refresh = Refresh::new(self, from_ts..to_ts, AtLock::Pass);
             refresh.run(seen, &mut waiting.retry).await?.map_err(Error::from_txn)?;
         }

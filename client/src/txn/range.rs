@@ -373,21 +373,23 @@ impl Transaction {
         if shown == RecordVisibility::Ordinary {
             // A refresh of the range may pass these keys together with the records around them.
             let among = page.iter().filter(|pair| record::is_reserved(pair.key));
-            self.seen.borrow_mut().keys.extend(among.map(|pair| Key::new(pair.key)));
+            self.seen.borrow_mut().add_keys(among.map(|pair| Key::new(pair.key)));
         }
-        let TxnRange(seen, _) = range.seen_by(&page);
-        let (ScanKeys { mut start, end, .. }, ranges) = (seen, &mut self.seen.borrow_mut().ranges);
+        let TxnRange(ScanKeys { mut start, end, .. }, _) = range.seen_by(&page);
+        let mut seen = self.seen.borrow_mut();
         // A user with prefixes has read nothing under the prefix of the leases.
         if shown == RecordVisibility::Nothing
             && start.as_slice() <= record::PREFIX
             && (end.is_empty() || record::END <= end.as_slice())
         {
-            ranges.push((
+            seen.add_range((
                 std::mem::replace(&mut start, record::END.to_vec()),
                 record::PREFIX.to_vec(),
             ));
         }
-        ranges.extend((start != end || end.is_empty()).then_some((start, end)));
+        if start != end || end.is_empty() {
+            seen.add_range((start, end));
+        }
         Ok(page)
     }
 

@@ -2,6 +2,7 @@
 //! nobody changes it at or below that timestamp any more.
 
 use super::commit::{KEYS_AT_ONCE_MAX, refused_key};
+use super::reads::Bounds;
 use super::{ReadSet, Transaction, is_alive};
 use crate::Error;
 use crate::cache::Entry;
@@ -42,8 +43,6 @@ pub(super) struct Refresh<'a> {
 
 /// One call refreshes keys of one region, or a range that begins in one.
 type Piece = (Rc<Entry>, Vec<Key>, Option<Bounds>);
-/// The start and the end of a range.
-type Bounds = (Vec<u8>, Vec<u8>);
 
 impl<'a> Refresh<'a> {
     /// A refresh from the start of `span` to its end, which is included.
@@ -149,7 +148,9 @@ impl<'a> Refresh<'a> {
         let Some(record) = Record::parse(key).filter(|_| cluster.may_hide(key)) else {
             return Ok(None);
         };
-        if cluster.hides_from(retry).await? > self.span.end {
+        // Only exact reads name the ordinary keys among the records.
+        let is_exact = self.transaction.seen.borrow().exact().is_some();
+        if !is_exact || cluster.hides_from(retry).await? > self.span.end {
             return Ok(None);
         }
         let (first, after) = record.neighbours();

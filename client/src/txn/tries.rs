@@ -3,12 +3,13 @@
 //! The first try is optimistic. Each later one first waits in the queues of the keys that the
 //! earlier ones have used, in their order, so it cannot lose them to others again. The second try
 //! leaves out those that were only read: all transactions may share such a key, and would run one
-//! by one.
+//! by one. Unless the transaction is serializable, all tries leave them out if they are many.
 
+use super::commit::{KEYS_AT_ONCE_MAX, refused_key};
 use super::earlier_tries::EarlierTries;
-use super::limits::KEYS_MAX;
+use super::limits::{KEYS_MAX, Size};
 use super::pessimistic::unasked;
-use super::{Transaction, TxnOptions, TxnRange, WaitPolicy};
+use super::{ReadSet, Transaction, TxnOptions, TxnRange, WaitPolicy};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error};
 use pinion_runtime::now;
@@ -23,6 +24,15 @@ const RANGE_KEY_BYTES_MAX: usize = 2 << 20;
 
 /// Bytes of earlier tries' keys beyond which a try that has used keys replaces them.
 const EARLIER_BYTES_MAX: usize = 16 << 20;
+
+/// Bytes of a try's reads beyond which no later try locks them, under snapshot isolation.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// A store counts the locks of a client with prefixes towards its transaction's size. If that would
+/// be above so many bytes, which the smallest store allows, a try locks only the keys in its way.
+const GATEWAY_BYTES_MAX: usize = 8 << 20;
+/// Bytes that such a store adds to each change, and to each of the three copies of a locked key.
+const GATEWAY_ENTRY_BYTES: usize = 128;
 
 /// What the failed tries of a transaction have read and written.
 #[derive(Debug, Default)]
@@ -45,6 +55,10 @@ pub(super) struct UsedKeys {
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
     /// Bytes of the keys that the present try has taken from those ranges.
     pub(super) range_key_bytes: usize,
+    /// The size of the last try's writes.
+    size: Size,
+    /// The keys for which a store that runs the tries has refused them.
+    refused: Vec<Key>,
 }
 
 impl Footprint {
@@ -70,6 +84,22 @@ impl UsedKeys {
         self.keys.extend(used.take(KEYS_MAX.saturating_sub(self.keys.len())));
     }
 
+    /// Notes the error of a try that a store has run.
+    fn note_refusal(&mut self, error: &Error) {
+        if let Error::Txn(refusal) = error
+            && self.refused.len() < KEYS_AT_ONCE_MAX
+        {
+            self.refused.extend(refused_key(refusal));
+        }
+    }
+
+    /// Whether a store that runs the next try has room for the locks of all keys.
+    fn fits_gateway(&self) -> bool {
+        let locks = self.keys.iter().map(|key| 3 * (key.caller_len() + GATEWAY_ENTRY_BYTES));
+        let writes = self.size.bytes + self.size.keys * GATEWAY_ENTRY_BYTES;
+        writes + locks.sum::<usize>() <= GATEWAY_BYTES_MAX
+    }
+
     pub(super) fn first_ts(&self) -> Option<Timestamp> {
         self.first_ts
     }
@@ -78,7 +108,11 @@ impl UsedKeys {
 impl Transaction {
     /// Gives the transaction up, and returns what [`Self::follow`] needs for the next try.
     pub fn into_footprint(self) -> Footprint {
-        let (mut footprint, seen) = (self.footprint.take(), self.seen.take());
+        let mut footprint = self.footprint.take();
+        footprint.size = self.size.get();
+        let seen = self.seen.take();
+        let locks_reads = self.is_serializable.get() || seen.byte_len() <= READ_BYTES_MAX;
+        let seen = if locks_reads { seen.into_tracked() } else { ReadSet::default() };
         let is_first = footprint.first_ts.is_none();
         footprint.first_ts.get_or_insert(self.start_ts);
         let mut used = take(&mut footprint.of_commit);
@@ -126,6 +160,9 @@ impl Transaction {
         }
         self.footprint.borrow_mut().range_key_bytes = bytes;
         let mut keys: Vec<Key> = self.footprint.borrow().keys.iter().cloned().collect();
+        if self.snapshot.server_txn.is_some() && !self.footprint.borrow().fits_gateway() {
+            keys.retain(|key| self.footprint.borrow().refused.contains(key));
+        }
         // The lock of a lease's record would keep the lease from ending while the try runs.
         keys.retain(|key| !has_form(&key.caller_key_inline()));
         unasked(self.lock_and_move(self.writable(keys)).await)
@@ -218,6 +255,9 @@ impl Cluster {
                 done => return done.map_err(|error| error.unless_late_for(cause)),
             };
             transaction.note_failed_try(&error);
+            if transaction.snapshot.server_txn.is_some() {
+                transaction.footprint.borrow_mut().note_refusal(&error);
+            }
             footprint = Some(transaction.into_footprint());
             let why = ClientError::Refused(Refusal::invalid(error.to_string()));
             let pause = error.limit_pause().map_or(Pause::None, Pause::AtLeast);

@@ -22,7 +22,7 @@ impl Transaction {
             self.writes.borrow().keys().filter(|key| key_queues.has(key)).cloned().collect();
         // The commit locks the other keys in their order.
         keys.truncate(1);
-        keys.retain(|key| !self.seen.borrow().keys.contains(key));
+        keys.retain(|key| !self.seen.borrow().may_have(key));
         if keys.is_empty() { Ok(()) } else { self.lock_for_writing(keys).await }
     }
 
@@ -84,7 +84,7 @@ impl Committer<'_> {
     fn may_wait_in_queue(&self, key: &Key) -> bool {
         !(self.has_locks()
             || self.transaction.locking.is_in_use()
-            || self.transaction.seen.borrow().keys.contains(key)
+            || self.transaction.seen.borrow().may_have(key)
             || self.transaction.wait_policy.is_over())
     }
 

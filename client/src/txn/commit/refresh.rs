@@ -17,8 +17,9 @@ impl Transaction {
         }
         let (seen, writes) = (self.seen.borrow(), self.writes.borrow());
         let is_only_read = |key: &&Key| matches!(writes.get(*key), None | Some(Change::Check));
-        let keys = seen.keys.iter().filter(is_only_read).cloned().collect();
-        Some(ReadSet { keys, ranges: seen.ranges.clone() }).filter(ReadSet::has_any).map(Box::new)
+        let keys = seen.keys().iter().filter(is_only_read).cloned().collect();
+        let ranges = seen.ranges().to_vec();
+        Some(ReadSet { keys, ranges }).filter(ReadSet::has_any).map(Box::new)
     }
 }
 
@@ -27,11 +28,11 @@ impl Committer<'_> {
     /// says which key has changed.
     pub(super) async fn refresh(&mut self, conflict: &TxnRefusal) -> Result<bool, Error> {
         if let TxnRefusal::Conflict { key, .. } = conflict
-            && self.transaction.seen.borrow().keys.contains(&Key::new(key))
+            && self.transaction.seen.borrow().may_have(&Key::new(key))
         {
             return Ok(false);
         }
-        let seen = self.transaction.seen.borrow().clone();
+        let Some(seen) = self.transaction.seen.borrow().exact().cloned() else { return Ok(false) };
         let to_ts = self.cluster.timestamp_until(self.retry.deadline).await?;
         let from_ts = self.read_ts.unwrap_or(self.transaction.start_ts);
         let refresh = Refresh::new(self.transaction, from_ts..to_ts, AtLock::Fail);

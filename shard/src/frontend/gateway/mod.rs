@@ -45,7 +45,7 @@ use pinion_capnp_server::server_txn::Host;
 use pinion_runtime::DeadlineTimer;
 use pinion_types::RegionId;
 use read::Leaders;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 /// One core's way to the leaders of all regions. The core owns it, so it must not keep the core
@@ -59,6 +59,8 @@ pub(crate) struct Gateway {
     /// Decides when server-side transactions begin.
     begin_window: Rc<Window>,
     reservations: Rc<server_txn::Reservations>,
+    /// Bytes of the budget in which server-side transactions track their reads.
+    tracked_read_bytes: Rc<Cell<usize>>,
     timer: DeadlineTimer,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -75,6 +77,7 @@ impl Gateway {
             budget: Rc::default(),
             begin_window: Rc::default(),
             reservations: Rc::default(),
+            tracked_read_bytes: Rc::default(),
             timer: DeadlineTimer::default(),
             message_bytes_max: limits.message_bytes_max,
             low: None,

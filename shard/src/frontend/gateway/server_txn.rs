@@ -11,7 +11,8 @@
 //! - `caller`: whether its caller is silent, crowded or gone;
 //! - `reserved`: timestamps for the starts of later transactions; `reservations`: those of reads;
 //! - `timing`: the metrics, and the lines about slow calls;
-//! - `memory`: the bound on the memory of open transactions; `large`: who gets it first.
+//! - `memory`: the bound on the memory of open transactions; `large`: who gets it first;
+//! - `reads`: the memory in which they track their reads.
 //!
 //! No work runs in a call's future. A connection does not poll its calls while its peer takes no
 //! answers, and a commit must neither pause with its locks nor end with its connection.
@@ -24,6 +25,7 @@ mod handle;
 mod holds;
 mod large;
 mod memory;
+mod reads;
 mod reservations;
 mod reserved;
 mod responder;

@@ -151,7 +151,7 @@ impl TxnMemory {
     /// Whether a write of so many bytes has to [wait for memory](Self::wait_for_memory).
     pub(super) fn must_wait(&self, bytes: usize) -> bool {
         self.bytes() + bytes > SMALL_BYTES_MAX
-            && self.all().check_size(self.bytes() + bytes).is_ok()
+            && self.all().check_size(self.size() + bytes).is_ok()
             && (!self.has_budget(bytes) || self.all().queue.has_waiters())
     }
 

@@ -31,7 +31,11 @@ pub(super) struct SessionMemory {
 pub(super) struct TxnMemory {
     pub(super) caller: Rc<TxnCaller>,
     bytes: Cell<usize>,
-    /// The connection is charged for them, so the core's bound on its connections includes them.
+    /// Those of them that its caller has not chosen, and that are no part of its size.
+    kept_bytes: Cell<usize>,
+    /// Further bytes, for [its reads](super::reads) under snapshot isolation.
+    pub(super) read_bytes: Cell<usize>,
+    /// The connection is charged for all, so the core's bound on its connections includes them.
     charge: Cell<Option<AnswerPermit>>,
 }
 
@@ -56,7 +60,13 @@ impl SessionMemory {
 
 impl TxnMemory {
     pub(super) fn new(caller: &Rc<TxnCaller>) -> Self {
-        Self { caller: caller.clone(), bytes: Cell::new(0), charge: Cell::new(None) }
+        Self {
+            caller: caller.clone(),
+            bytes: Cell::new(0),
+            kept_bytes: Cell::new(0),
+            read_bytes: Cell::new(0),
+            charge: Cell::new(None),
+        }
     }
 
     pub(super) fn all(&self) -> &SessionMemory {
@@ -67,10 +77,16 @@ impl TxnMemory {
         self.bytes.get()
     }
 
+    /// The bytes that count towards its limit.
+    pub(super) fn size(&self) -> usize {
+        self.bytes().saturating_sub(self.kept_bytes.get())
+    }
+
     /// Whether the connection has budget for so many more bytes of this transaction.
     pub(super) fn has_budget(&self, bytes: usize) -> bool {
         let all = self.all();
-        let excess = (all.bytes.get() + bytes).saturating_sub(all.bytes_max);
+        let excess =
+            (all.bytes.get() + bytes).saturating_sub(all.bytes_max + self.kept_bytes.get());
         excess == 0
             || (self.bytes() + bytes <= SMALL_BYTES_MAX.min(all.bytes_max)
                 && excess <= all.bytes_max / PASSING_PART
@@ -78,11 +94,24 @@ impl TxnMemory {
     }
 
     pub(super) fn add(&self, bytes: usize) -> Result<(), TxnRefusal> {
-        self.all().check_size(self.bytes() + bytes)?;
+        self.all().check_size(self.size() + bytes)?;
         if !self.has_budget(bytes) {
             return Err(BUSY.into());
         }
         self.count(bytes);
+        Ok(())
+    }
+
+    /// Counts what the store [keeps](Transaction::kept_bytes) for a transaction. A try that has the
+    /// largest size must fit again after a conflict, so one may exceed the bound by these bytes.
+    pub(super) fn follow_kept(&self, transaction: &Transaction) -> Result<(), TxnRefusal> {
+        let bytes = transaction.kept_bytes();
+        let more = bytes.saturating_sub(self.kept_bytes.get());
+        if more > 0 && !self.has_budget(0) {
+            return Err(BUSY.into());
+        }
+        self.kept_bytes.set(bytes);
+        self.count(more);
         Ok(())
     }
 
@@ -102,7 +131,8 @@ impl TxnMemory {
     pub(super) fn count(&self, bytes: usize) {
         self.bytes.update(|own| own + bytes);
         self.all().bytes.update(|all| all + bytes);
-        self.charge.set(Some(self.caller.session.budget.charge(self.bytes())));
+        let charged = self.bytes() + self.read_bytes.get();
+        self.charge.set(Some(self.caller.session.budget.charge(charged)));
         if self.bytes() > SMALL_BYTES_MAX {
             self.all().queue.note_progress(self.caller.age);
         }
@@ -119,6 +149,7 @@ impl TxnMemory {
 impl Drop for TxnMemory {
     fn drop(&mut self) {
         self.release(self.bytes());
+        self.set_read_bytes(0);
         self.all().queue.leave(self.caller.age);
     }
 }

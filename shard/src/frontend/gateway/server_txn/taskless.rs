@@ -167,7 +167,12 @@ impl TxnRunner {
         draft.set_serializable(options.is_serializable);
         let memory = TxnMemory::new(caller);
         if !read_keys.is_empty() {
-            memory.count(memory::of_keys(&read_keys));
+            let bytes = memory::of_keys(&read_keys);
+            if options.is_serializable {
+                memory.count(bytes);
+            } else {
+                memory.count_reads(bytes);
+            }
             for key in &read_keys {
                 draft.note_read(key);
             }
@@ -237,7 +242,7 @@ impl TxnRunner {
             let next = state.steps.pop_front_if(|next| open.reads == 0 || is_read(next))?;
             let left = match next {
                 late if now() >= self.settings.deadline => late,
-                Ok((Step::Get(keys), responder)) => match open.begin_read(session, &keys) {
+                Ok((Step::Get(keys), responder)) => match open.begin_read(&self.settings, &keys) {
                     Some(read) => {
                         return Some(NextStep::Read(open.cluster.clone(), read, responder));
                     }
@@ -278,7 +283,9 @@ impl TxnRunner {
                     open.needs_task = true;
                     open.was_skipped |= read.was_batched();
                     let keys = read.into_keys();
-                    open.memory.release(memory::of_keys(&keys));
+                    if runner.settings.options.is_serializable {
+                        open.memory.release(memory::of_keys(&keys));
+                    }
                     steps.push_front(Ok((Step::Get(keys), responder)));
                 }
             }
@@ -346,11 +353,21 @@ impl TxnStage {
 }
 
 impl TasklessTxn {
-    fn begin_read(&mut self, session: &SessionState, keys: &[Key]) -> Option<Read> {
+    fn begin_read(&mut self, settings: &TxnSettings, keys: &[Key]) -> Option<Read> {
         let bytes = memory::of_keys(keys);
-        let may_batch = self.memory.has_budget(bytes) && session.expects_small_answer(keys.len());
+        let is_serializable = settings.options.is_serializable;
+        let fits = if is_serializable {
+            self.memory.has_budget(bytes)
+        } else {
+            self.memory.takes_reads(bytes)
+        };
+        let may_batch = fits && settings.caller.session.expects_small_answer(keys.len());
         let read = may_batch.then(|| self.draft.read(keys.iter().cloned()))??;
-        self.memory.count(bytes);
+        if is_serializable {
+            self.memory.count(bytes);
+        } else {
+            self.memory.count_reads(bytes);
+        }
         self.reads += 1;
         Some(read)
     }

@@ -70,6 +70,8 @@ struct TaskTxn<'a> {
     scans: Scans,
     deadline: Instant,
     is_pessimistic: bool,
+    /// Whether it was serializable from its beginning. Only then its reads count towards its size.
+    counts_reads: bool,
 }
 
 /// How a try has ended.
@@ -159,14 +161,23 @@ impl<'a> TaskTxn<'a> {
         let TxnSettings { caller, options, rights, deadline } = settings;
         transaction.serve(caller.clone(), None);
         transaction.act_for(rights.clone());
-        let is_pessimistic = options.is_pessimistic;
-        Self {
+        let txn = Self {
             session: &caller.session,
             transaction,
             memory,
             scans: Scans::default(),
             deadline: *deadline,
-            is_pessimistic,
+            is_pessimistic: options.is_pessimistic,
+            counts_reads: options.is_serializable,
+        };
+        txn.follow_reads();
+        txn
+    }
+
+    /// Accounts for the reads that are no part of its size.
+    fn follow_reads(&self) {
+        if !self.counts_reads {
+            self.memory.follow_reads(&self.transaction);
         }
     }
 
@@ -209,13 +220,15 @@ impl<'a> TaskTxn<'a> {
                 new.set_pessimistic(options.is_pessimistic);
                 new.act_for(rights.clone());
                 new.set_from_replicas(options.from_replica);
-                memory.add(memory::of_keys(&read_keys)).map_err(Error::Txn)?;
+                if options.is_serializable {
+                    memory.add(memory::of_keys(&read_keys)).map_err(Error::Txn)?;
+                }
                 new.note_read(read_keys);
                 let Some(footprint) = footprint else { return Ok(()) };
                 // Like any wait for a lock, this one counts only against its own connection.
                 drop(permit);
                 boxed(|| new.follow(footprint)).await?;
-                memory.add(new.kept_bytes()).map_err(Error::Txn)
+                memory.follow_kept(new).map_err(Error::Txn)
             });
             match now() < deadline {
                 true => session.while_wanted(&mut begun, deadline, opening).await,
@@ -347,24 +360,28 @@ impl<'a> TaskTxn<'a> {
             Step::ContinueScan(id, scan) => (Step::Scan(*scan), Some(id)),
             step => (step, None),
         };
-        let bytes = match &step {
-            Step::Get(keys) if !self.is_pessimistic => memory::of_keys(keys),
-            // The transaction keeps a lock and a check for each key.
-            Step::Get(keys) | Step::Lock(keys) => 3 * memory::of_keys(keys),
+        let to_lock = self.keys_to_lock(&step);
+        let locked_bytes = to_lock.as_deref().map_or(0, memory::of_keys);
+        let read_bytes = match &step {
+            _ if !self.counts_reads => locked_bytes,
+            Step::Get(keys) | Step::Lock(keys) => memory::of_keys(keys),
             Step::Scan(scan) => memory::of_range(scan),
             _ => unreachable!("the step is a read"),
         };
+        // The transaction keeps a lock and a check for each key that it locks.
+        let bytes = read_bytes + 2 * locked_bytes;
         self.scans.count(&self.transaction, &self.memory, bytes);
-        if let Err(refusal) = self.memory.add(bytes) {
+        if bytes > 0
+            && let Err(refusal) = self.memory.add(bytes)
+        {
             responder.send(Err(refusal.clone().into()));
             return Some(refusal.into());
         }
         // Lock before reserving the answer's memory: the key's owner may need it to go on.
-        if let Some(keys) = self.keys_to_lock(&step) {
+        if let Some(keys) = to_lock {
             let mut locking = boxed(|| async {
-                let before = self.transaction.kept_bytes();
                 self.transaction.wait_for_locks(keys).await?;
-                self.memory.add(self.transaction.kept_bytes() - before).map_err(Error::Txn)
+                self.memory.follow_kept(&self.transaction).map_err(Error::Txn)
             });
             let locking = pin!(self.session.lock_scope(bytes).run(locking.as_mut()));
             let locked = self.session.while_wanted(&mut responder, self.deadline, locking).await;
@@ -390,6 +407,7 @@ impl<'a> TaskTxn<'a> {
                 Step::Scan(scan) => return boxed(|| self.page(scan, scan_id)).await,
                 _ => unreachable!("the step is a read"),
             };
+            self.follow_reads();
             Ok(self.reply(|read_ts| Reply::Found(found, read_ts)))
         };
         self.session.read(responder, shape, self.limit(), make_try).await
@@ -398,8 +416,11 @@ impl<'a> TaskTxn<'a> {
     async fn page(&self, scan: &ScanKeys, scan_id: Option<u32>) -> Result<Reply, Error> {
         let begun = scan_id.map(|id| self.scans.get(id)).transpose()?;
         let page = self.transaction.scan_flat(&range_of(scan), begun.as_ref()).await?;
-        // The transaction remembers where the page has ended.
-        self.memory.count(page.resume.as_ref().map_or(0, Vec::len));
+        if self.counts_reads {
+            // The transaction remembers where the page has ended.
+            self.memory.count(page.resume.as_ref().map_or(0, Vec::len));
+        }
+        self.follow_reads();
         Ok(self.reply(|read_ts| Reply::FlatPage(Box::new(page), read_ts)))
     }
 
@@ -411,10 +432,9 @@ impl<'a> TaskTxn<'a> {
     async fn lock_free(&self, scan: &ScanKeys, mut responder: Responder) -> Option<Failure> {
         let mut locking = boxed(|| async {
             let _permit = forwarding::admit(&self.session.frontend, memory::of_range(scan))?;
-            let before = self.transaction.kept_bytes();
             let keys = self.transaction.lock_free_keys(&range_of(scan)).await?;
-            let kept = 3 * memory::of_keys(&keys) + self.transaction.kept_bytes() - before;
-            self.memory.add(kept).map_err(Error::Txn)?;
+            self.memory.add(3 * memory::of_keys(&keys)).map_err(Error::Txn)?;
+            self.memory.follow_kept(&self.transaction).map_err(Error::Txn)?;
             Ok(keys)
         });
         let locking = pin!(self.session.lock_scope(0).run(locking.as_mut()));
