@@ -169,6 +169,11 @@ struct ClusterContext {
     dry_run: bool,
 }
 
+/// The zone that the option `--txn` chooses.
+fn zone_of(is_txn: bool) -> Zone {
+    if is_txn { Zone::Transactional } else { Zone::Raw }
+}
+
 impl ClusterContext {
     async fn run(&self, command: &ClusterCommand, keys: Vec<Vec<u8>>) -> anyhow::Result<ExitCode> {
         self.check(command).await?;
@@ -230,13 +235,11 @@ impl ClusterContext {
                 self.label(StoreId(store), labels).await?;
             }
             ClusterCommand::Scatter { txn, no_wait, .. } => {
-                let zone = if txn { Zone::Transactional } else { Zone::Raw };
-                let (start, end) = rules::between(zone, &keys[0], &keys[1]);
+                let (start, end) = rules::between(zone_of(txn), &keys[0], &keys[1]);
                 self.scatter(Scatter { start, end, dry_run: self.dry_run }, !no_wait).await?;
             }
             ClusterCommand::Split { txn, .. } => {
-                let zone = if txn { Zone::Transactional } else { Zone::Raw };
-                self.print(&self.cluster.split_in(zone, &keys).await?)?;
+                self.print(&self.cluster.split_in(zone_of(txn), &keys).await?)?;
             }
         }
         Ok(ExitCode::SUCCESS)

@@ -210,9 +210,9 @@ impl Metrics {
         let done = done.await;
         if let Some(begun) = begun {
             let ended = now();
-            let waited = ended.since(begun);
-            txns.lock_wait_times.add(waited);
-            txns.contention.borrow_mut().note(key, Event::Waited(waited), ended);
+            let time = ended.since(begun);
+            txns.lock_wait_times.add(time);
+            txns.contention.borrow_mut().note(key, Event::Waited(time), ended);
         }
         done
     }
