@@ -327,6 +327,7 @@ impl<'a> Committer<'a> {
         let lock_wait = self.transaction.options.lock_wait;
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;
+        self.transaction.complete_report(&mut header.report);
         header.shrunk_prefixes = self.shrunk_prefixes();
         let call = InRegion { header, command };
         // Each call judges by itself how long its answer takes.
