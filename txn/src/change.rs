@@ -75,7 +75,8 @@ pub enum Change {
     Put(Bytes),
     /// It has no value any more.
     Delete,
-    /// It stays as it is, and nobody else changes it before the transaction commits.
+    /// It stays as it is, and nobody else changes it before the transaction commits. If that
+    /// changes other keys, writers of this one with an older snapshot get a conflict.
     Check,
 }
 

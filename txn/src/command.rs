@@ -275,6 +275,7 @@ fn commit_lock<V: Deref<Target = [u8]>>(
     let start_ts = lock.summary.start_ts;
     to.delete(ColumnFamily::Lock, key.stored());
     if lock.summary.kind == LockKind::Check {
+        guard(key, commit_ts, to);
         return commit_check(key, start_ts, commit_ts, clock, to);
     }
     replace_by_stored(key, newest, (start_ts, commit_ts), lock.stored(), to);
@@ -288,11 +289,20 @@ fn commit_check(
     clock: &mut Clock,
     to: &mut impl WriteSink,
 ) {
-    for name in [start_ts, OutcomeRecord::LAST_CHECK] {
-        put_outcome(key, name, OutcomeRecord::Committed(commit_ts), to);
-    }
+    put_outcome(key, start_ts, OutcomeRecord::Committed(commit_ts), to);
     // The key was as it is at `commit_ts`, and must not change below it.
     clock.raise_read(commit_ts);
+}
+
+/// Records that changes rest on a check of the key. Its writers with an older snapshot have not
+/// seen these changes, and get a conflict.
+fn guard(key: &Key, commit_ts: Timestamp, to: &mut impl WriteSink) {
+    put_outcome(key, OutcomeRecord::LAST_CHECK, OutcomeRecord::Committed(commit_ts), to);
+}
+
+/// Whether any key is put or deleted.
+fn has_change(mutations: &[Mutation]) -> bool {
+    mutations.iter().any(|mutation| mutation.change != Change::Check)
 }
 
 /// Leaves a rollback record on a key, in the place of the transaction's lock if there is one.

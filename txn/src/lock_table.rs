@@ -29,6 +29,8 @@ pub struct LockTable {
     bytes: usize,
     /// The starts of the latest transactions that have or had an outcome record, oldest first.
     latest_outcomes: [Timestamp; OUTCOMES_KEPT],
+    /// When a check of any key was last committed.
+    latest_check: Timestamp,
     /// Covers all end records. Those that were deleted count until this peer completes a sweep.
     replaced: ReplacedValues,
     /// The end records that were written since the last sweep began.
@@ -164,6 +166,12 @@ impl LockTable {
         start_ts <= self.latest_outcomes[0] || self.latest_outcomes.contains(&start_ts)
     }
 
+    /// Whether a check of any key may have been committed after `ts`. If not, writers with that
+    /// snapshot need no lookup.
+    pub(crate) fn may_have_check_after(&self, ts: Timestamp) -> bool {
+        self.latest_check > ts
+    }
+
     /// Follows a put in the family `lock`, where outcome records are too. A leader keeps small
     /// locks of async commits whole.
     ///
@@ -186,6 +194,15 @@ impl LockTable {
                     true => self.insert(key, KeptLock::Whole(Arc::new(lock.into_owned()))),
                     false => self.insert(key, KeptLock::Summary(lock.summary)),
                 }
+            }
+            Some((_, Some(OutcomeRecord::LAST_CHECK))) => {
+                // The writer of that key reports a damaged record, so all writers must look.
+                let commit_ts = match OutcomeRecord::decode(value) {
+                    Ok(OutcomeRecord::Committed(commit_ts)) => commit_ts,
+                    Ok(OutcomeRecord::RolledBack) => Timestamp::ZERO,
+                    Err(_) => Timestamp::MAX,
+                };
+                self.latest_check = self.latest_check.max(commit_ts);
             }
             // No transaction commits at its own start, so such a record can stand for a loss.
             Some((_, Some(at))) if *value == OutcomeRecord::Committed(at).encode() => {
@@ -244,8 +261,9 @@ impl LockTable {
     pub fn split_off(&mut self, at: &[u8]) -> Self {
         // Only a sweep can tell which end records each part has.
         self.replaced.due_from = self.replaced.due_from.and(Some(Timestamp::ZERO));
-        let Self { latest_outcomes, replaced, lost_at, .. } = *self;
-        let mut right = Self { latest_outcomes, replaced, lost_at, ..Self::default() };
+        let Self { latest_outcomes, latest_check, replaced, lost_at, .. } = *self;
+        let mut right =
+            Self { latest_outcomes, latest_check, replaced, lost_at, ..Self::default() };
         let from = (Bound::Included(at), Bound::Unbounded);
         let first = self.by_key.range::<[u8], _>(from).next().map(|(key, _)| key.clone());
         for (key, lock) in first.map_or_default(|first| self.by_key.split_off(&first)) {

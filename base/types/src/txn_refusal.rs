@@ -15,12 +15,17 @@ pub enum TxnRefusal {
     /// Another transaction has locked the key.
     #[error("{0}")]
     Locked(LockInfo),
-    /// Another transaction has committed a change of the key since the snapshot was taken.
-    #[error("key {:?} was changed by another transaction, committed at {commit_ts}", Escaped(.key))]
+    /// Another transaction has committed a change of the key since the snapshot was taken, or a
+    /// lock or check of a key that this one changes.
+    #[error(
+        "key {:?} was {} by another transaction, committed at {commit_ts}",
+        Escaped(.key),
+        if *.start_ts == Timestamp::ZERO { "changed, checked or locked" } else { "changed" }
+    )]
     Conflict {
         /// The key.
         key: Vec<u8>,
-        /// Which transaction changed it; 0 for a change outside of transactions.
+        /// Which transaction changed it; 0 for a change outside of transactions, and for a check.
         start_ts: Timestamp,
         /// When it was committed.
         commit_ts: Timestamp,

@@ -6,6 +6,7 @@ mod computed_changes;
 mod contention;
 mod follower_reads;
 mod gc;
+mod guards;
 mod hot_keys;
 mod interleavings;
 mod isolation;

@@ -1,6 +1,8 @@
 //! Changes without a transaction, on conditions: all or nothing, in one round trip.
 
-use super::{Command, Decided, Facts, OnePhase, Undecided, Writer, replace_version};
+use super::{
+    Command, Decided, Facts, OnePhase, Undecided, Writer, guard, has_change, replace_version,
+};
 use crate::record::NewVersion;
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use pinion_types::{Timestamp, TxnRefusal};
@@ -85,8 +87,12 @@ impl Command for AtomicWrite {
         let newest = facts.iter().filter_map(|there| there.newest.as_ref());
         let last = newest.map(|newest| newest.commit_ts).max().unwrap_or_default();
         let commit_ts = clock.min_commit_ts(last.max(self.observed_ts))?;
+        let guards = has_change(&self.mutations);
         for (mutation, facts) in pairs() {
             if mutation.change == Change::Check {
+                if guards {
+                    guard(&mutation.key, commit_ts, to);
+                }
                 // The condition holds at `commit_ts`, and the key must not change below it.
                 clock.raise_read(commit_ts);
                 continue;

@@ -22,7 +22,7 @@ pub struct Facts<V> {
     /// What became of the command's own transaction on the key.
     pub(super) outcome: Option<OutcomeRecord>,
     /// When the last check of the key was committed, if the command needs that.
-    checked_ts: Timestamp,
+    pub(super) checked_ts: Timestamp,
 }
 
 /// Which facts a command needs of a key that its own transaction has locked. Of other keys it needs

@@ -2,8 +2,8 @@
 
 use super::facts::Needs;
 use super::{
-    Command, Decided, Facts, OnePhase, Undecided, Writer, commit_check, ended, inline,
-    replace_version,
+    Command, Decided, Facts, OnePhase, Undecided, Writer, commit_check, ended, guard, has_change,
+    inline, replace_version,
 };
 use crate::record::{LockSummary, NewLock, NewVersion, OutcomeRecord};
 use crate::value::{Stored, ValueRef};
@@ -34,8 +34,8 @@ pub enum CommitPath {
 pub struct Prewrite {
     /// The transaction.
     pub start_ts: Timestamp,
-    /// The timestamp of its snapshot: nobody else may have changed the keys after it. `None` if it
-    /// has read nothing: then no change of others is a conflict.
+    /// The timestamp of its snapshot. After it, nobody else may have changed the keys, or have
+    /// checked those that it changes. `None` if it has read nothing: then it has no conflicts.
     pub read_ts: Option<Timestamp>,
     /// The largest timestamp that the client was told. The transaction commits above it.
     pub observed_ts: Timestamp,
@@ -101,10 +101,15 @@ impl Command for Prewrite {
         // A transaction commits all its keys or none. One key without a trace of it saves the
         // search among the past versions of the others, which are mostly on disk.
         let mut needs = Needs::Lock;
+        let may_be_guarded =
+            self.read_ts.is_some_and(|ts| region.locks(|locks| locks.may_have_check_after(ts)));
         for Mutation { key, change, condition } in &self.mutations {
             let mut found = Facts::read(region, key, self.start_ts, needs).await?;
             if found.lacks_value_for(condition.as_ref()) {
                 Box::pin(found.read_value(region, key)).await?;
+            }
+            if may_be_guarded && *change != Change::Check {
+                Box::pin(found.read_last_check(region, key)).await?;
             }
             // A check leaves only an outcome record, which may be removed before the versions.
             let leaves_version = self.path == CommitPath::OnePhase && *change != Change::Check;
@@ -211,11 +216,9 @@ impl Prewrite {
                 continue;
             }
             let newest = facts.newest.as_ref();
-            let is_later = |commit_ts| self.read_ts.is_some_and(|read_ts| commit_ts > read_ts);
-            if let Some(newest) = newest.filter(|newest| is_later(newest.commit_ts))
+            if let Some((start_ts, commit_ts)) = self.conflict(mutation, facts)
                 && !is_computed(index)
             {
-                let (start_ts, commit_ts) = (newest.start_ts, newest.commit_ts);
                 let key = mutation.key.caller_key();
                 return Err(TxnRefusal::Conflict { key, start_ts, commit_ts }.into());
             }
@@ -225,6 +228,21 @@ impl Prewrite {
             }
         }
         Ok(())
+    }
+
+    /// The start and the commit of what others have done to a key since the snapshot. The start of
+    /// a check is not recorded. Two checks of a key do not conflict.
+    fn conflict<V: Deref<Target = [u8]>>(
+        &self,
+        mutation: &Mutation,
+        facts: &Facts<V>,
+    ) -> Option<(Timestamp, Timestamp)> {
+        let read_ts = self.read_ts?;
+        if let Some(newest) = facts.newest.as_ref().filter(|newest| newest.commit_ts > read_ts) {
+            return Some((newest.start_ts, newest.commit_ts));
+        }
+        let is_guarded = facts.checked_ts > read_ts && mutation.change != Change::Check;
+        is_guarded.then_some((OutcomeRecord::LAST_CHECK, facts.checked_ts))
     }
 
     fn lock(&self, mutation: &Mutation, min_commit_ts: Timestamp, to: &mut impl WriteSink) {
@@ -260,9 +278,13 @@ impl Prewrite {
         clock: &mut Clock,
         to: &mut impl WriteSink,
     ) {
+        let guards = has_change(&self.mutations);
         for (mutation, facts) in self.mutations.iter().zip(facts) {
             let key = &mutation.key;
             if mutation.change == Change::Check {
+                if guards {
+                    guard(key, commit_ts, to);
+                }
                 commit_check(key, self.start_ts, commit_ts, clock, to);
                 continue;
             }

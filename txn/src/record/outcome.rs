@@ -19,7 +19,7 @@ pub enum OutcomeRecord {
 
 impl OutcomeRecord {
     /// A key's last committed check has a second record under this start, which no transaction has.
-    /// It tells the owners of a lock of each other, even if they do not change the key.
+    /// It fails writers with an older snapshot, and tells the owners of a lock of each other.
     pub(crate) const LAST_CHECK: Timestamp = Timestamp::ZERO;
 
     /// Decodes an outcome record.

@@ -153,6 +153,10 @@ impl Model {
             if has_snapshot && changes.any(|(_, other)| other.truth.is_some_and(is_between)) {
                 return Some("another's commit lies between its snapshot and its commit");
             }
+            let is_change = program.changes >> key & 1 == 1;
+            if has_snapshot && is_change && self.guards(s, key).any(is_between) {
+                return Some("another's check lies between a writer's snapshot and its commit");
+            }
             if !self.holds(s, id, key, commit_ts) {
                 return Some("a condition is false at the timestamp of its commit");
             }
@@ -170,6 +174,14 @@ impl Model {
             }
             _ => None,
         }
+    }
+
+    /// The commits that have checked a key, and changed another.
+    fn guards(&self, s: &State, key: usize) -> impl Iterator<Item = Timestamp> {
+        s.txns.iter().enumerate().filter_map(move |(id, txn)| {
+            let program = self.program(id);
+            txn.truth.filter(|_| program.checks >> key & 1 == 1 && program.changes != 0)
+        })
     }
 
     /// Whether the version of a committed addition, if it is there, has the sum of all up to it.

@@ -12,6 +12,8 @@ pub(crate) const TWO: &[&str] = &[
     "split changes=1 loses doubles expires refreshes one,r01,w01 write,w0,c1",
     "changes=1 loses expires async,w0,c1 one,w1 ",
     "regions=1 changes=1 loses expires two,w0,c1,p1 write,w1",
+    "changes=1 loses expires refreshes async,w0,c1 one,r1,d1",
+    "split changes=1 loses refreshes one,w0,c1 one,r0,w1",
     "recent changes=1 loses expires refreshes async,r0,w01 one,r1,w1",
     "regions=1 parts changes=1 loses expires async,w01 read,r01",
 ];
