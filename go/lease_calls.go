@@ -57,7 +57,7 @@ func (c *Client) Revoke(ctx context.Context, id LeaseID) error {
 	return c.notices.noteResult(err).public()
 }
 
-// DescribeLease returns a lease with its keys.
+// DescribeLease returns a lease with its keys. Beyond 1,024 keys, they are not those of one moment.
 func (c *Client) DescribeLease(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	b := newBudget(ctx, c.timeout)
 	info, err := c.describe(&b, c.admission.point, id)
@@ -106,7 +106,28 @@ func keepAliveRequest(ids ...uint64) *generated.TxnLeaseRequest {
 func (c *Client) describe(b *budget, g gate, id LeaseID) (LeaseInfo, *Error) {
 	params := &generated.TxnLeaseRequest{Which: generated.TxnLeaseRequestIsDescribe}
 	params.Describe = uint64(id)
-	return c.askLease(b, g, params)
+	// This is the lowest of all keys.
+	params.KeysFrom = []byte{0}
+	var keys []string
+	for {
+		leases, _, err := c.askLeases(b, g, params)
+		if err == nil {
+			err = wrongCount(len(leases), 1, reads)
+		}
+		if err != nil {
+			return LeaseInfo{}, err
+		}
+		info, err := infoOf(&leases[0])
+		if err != nil {
+			return LeaseInfo{}, err
+		}
+		keys = append(keys, info.Keys...)
+		params.KeysFrom = []byte(leases[0].Alive.ResumeKey)
+		if len(params.KeysFrom) == 0 {
+			info.Keys = keys
+			return info, nil
+		}
+	}
 }
 
 // revoke returns the store's answer, or nil if a try without an answer may have ended the lease.

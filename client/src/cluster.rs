@@ -87,6 +87,7 @@ pub(crate) struct Known {
     pub(crate) key_queues: KeyQueues,
     pub(crate) renewals: Renewals,
     pub(crate) leases_since: Cell<Option<Since>>,
+    pub(crate) lease_capacity: crate::lease::capacity::Capacity,
     pub(crate) lock_queues: LockQueues,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,

@@ -1,7 +1,7 @@
 //! Leases. The lease keeper, on the store that leads the system region, grants and ends them.
 //!
 //! - `records`: which keys are the records of leases;
-//! - `members`: the keys of a lease, and their deletion;
+//! - `members`: the keys of a lease; `capacity`: their number; `deletion`: their end;
 //! - `held`: a lease that the client keeps alive; `keep_alive`: its calls;
 //! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
 //! - `claim`: whether a lock is still held; `release`: freeing one whose lease is shared;
@@ -9,7 +9,9 @@
 //! - `waiter`: how one caller takes a lock;
 //! - `lock_queues`: the order of the waiters; `failover`: their way to a new keeper.
 
+pub(crate) mod capacity;
 mod claim;
+pub(crate) mod deletion;
 mod failover;
 mod held;
 mod holder;
@@ -96,8 +98,13 @@ impl Cluster {
     /// The lease to which a key belongs, among those that the client may use. It searches them all.
     pub async fn lease_of(&self, key: &[u8]) -> Result<Option<LeaseInfo>, Error> {
         for id in members::candidates(self, key).await? {
-            match self.describe_lease(id).await {
-                Ok(lease) if lease.keys.iter().any(|it| it == key) => return Ok(Some(lease)),
+            match self.one_lease(LeaseAction::DescribeFrom(id, key.into())).await {
+                Ok(page) if page.keys.iter().any(|it| it == key) => {
+                    return match self.describe_lease(id).await {
+                        Err(Error::Lease(_)) => Ok(None),
+                        described => described.map(Some),
+                    };
+                }
                 Ok(_) | Err(Error::Lease(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -105,9 +112,16 @@ impl Cluster {
         Ok(None)
     }
 
-    /// A lease with its keys.
+    /// A lease with its keys. Beyond 1,024 keys, they are not those of one moment.
     pub async fn describe_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
-        self.one_lease(LeaseAction::Describe(id)).await
+        let mut lease = self.one_lease(LeaseAction::DescribeFrom(id, [0].into())).await?;
+        while let Some(from) = lease.resume_key.take() {
+            let mut page = self.one_lease(LeaseAction::DescribeFrom(id, from.into())).await?;
+            lease.keys.append(&mut page.keys);
+            page.keys = lease.keys;
+            lease = page;
+        }
+        Ok(lease)
     }
 
     /// The leases that the client may use, without their keys: a user's own, and all for an
@@ -130,6 +144,11 @@ impl Cluster {
         if self.is_confined() { ended.map_err(in_doubt) } else { ended }
     }
 
+    /// Returns `false` if a store is too old for large leases.
+    async fn adopt_large_leases(&self) -> Result<bool, Error> {
+        Ok(!self.own_leases(LeaseAction::AllowLarge).await?.is_empty())
+    }
+
     async fn one_lease(&self, action: LeaseAction) -> Result<LeaseInfo, Error> {
         Ok(self.own_leases(action).await?.remove(0)?)
     }
@@ -148,7 +167,7 @@ impl Cluster {
         let states = self.lease_states(call, Single::Lease).await?;
         let wanted = match &call.action {
             LeaseAction::Grant(_) => 1,
-            LeaseAction::ListAfter(_) => states.len(),
+            LeaseAction::ListAfter(_) | LeaseAction::AllowLarge => states.len(),
             action => action.ids().len(),
         };
         check_count(states, wanted)
@@ -193,19 +212,29 @@ impl Cluster {
         caller: Option<Rc<dyn Caller>>,
         call: LeaseCall,
     ) -> Result<Vec<LeaseState>, Error> {
-        let (LeaseAction::Revoke(id) | LeaseAction::Describe(id), false) =
-            (&call.action, self.is_confined())
-        else {
-            return self.ask_keeper(&call).await;
+        let (id, from) = match &call.action {
+            _ if self.is_confined() => return self.ask_keeper(&call).await,
+            LeaseAction::Revoke(id) | LeaseAction::Describe(id) => (id, None),
+            LeaseAction::DescribeFrom(id, from) => (id, Some(&**from)),
+            _ => return self.ask_keeper(&call).await,
         };
+        let is_revocation = matches!(call.action, LeaseAction::Revoke(_));
         // A revocation that is sent twice would find the lease ended.
         let look = LeaseCall { action: LeaseAction::Describe(*id), user: call.user.clone() };
         let mut state = self.ask_keeper(&look).await?.remove(0);
         match &mut state {
-            Ok(info) if call == look => info.keys = members::keys(self, *id).await?,
+            Ok(info) if !is_revocation => {
+                (info.keys, info.resume_key) =
+                    members::keys(self, *id, from.unwrap_or_default()).await?;
+                // Such a caller would take the first page for all keys.
+                if from.is_none() && info.resume_key.is_some() {
+                    let why = format!("lease {id} has too many keys for a call without `keysFrom`");
+                    return Err(Refusal::invalid(format!("{why}: upgrade the client")).into());
+                }
+            }
             Ok(info) => {
                 self.ask_keeper(&call).await.map_err(in_doubt)?;
-                let keys = members::delete_for(self, *id, caller)
+                let keys = deletion::delete_for(self, *id, caller)
                     .await
                     .map_err(|it| keys_left(*id, &it))?;
                 if let Some(keys) = keys.filter(|keys| keys.len() <= REVOKED_KEYS_MAX) {
@@ -213,8 +242,8 @@ impl Cluster {
                 }
             }
             // The caller may repeat a revocation that has not deleted the keys in time.
-            Err(LeaseError::Ended(_)) if call != look => {
-                members::wait_until_deleted(self, *id, caller)
+            Err(LeaseError::Ended(_)) if is_revocation => {
+                deletion::wait_until_deleted(self, *id, caller)
                     .await
                     .map_err(|it| keys_left(*id, &it))?;
             }

@@ -152,7 +152,8 @@ pub use {
     lease::LockObstacle,
     pinion_capnp::admin::{SplitCause, UsageReport},
     pinion_txn::lease::{
-        check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
+        KEYS_AT_ONCE_MAX as LEASE_KEYS_AT_ONCE_MAX, check_ttl as check_lease_ttl,
+        fence as lease_fence, record as lease_record,
     },
     txn::{Caller, Draft, Failures, OpenScan, Read},
 };

@@ -22,8 +22,11 @@ use std::time::Duration;
 const TTL_MIN: Duration = Duration::from_secs(1);
 /// The longest time to live.
 pub const TTL_MAX: Duration = Duration::from_hours(30 * 24);
-/// Keys of one lease at most. One transaction deletes them all.
-pub const KEYS_MAX: usize = 1024;
+/// Keys of one lease at most, once the cluster has adopted large leases.
+pub const KEYS_MAX: usize = 100_000;
+/// Keys of a lease that one transaction deletes, and that one answer lists. Until that adoption, a
+/// lease has no more.
+pub const KEYS_AT_ONCE_MAX: usize = 1024;
 /// Bytes of such a key at most, so that a small core has memory for that transaction's locks.
 pub const KEY_BYTES_MAX: usize = 512;
 /// Leases of a cluster at most. The keeper has them all in memory.
@@ -50,6 +53,8 @@ pub struct LeaseInfo {
     pub owner: String,
     /// Its keys, if the call lists them.
     pub keys: Vec<Vec<u8>>,
+    /// Where the next page of its keys begins, in the answer to a call for one page.
+    pub resume_key: Option<Vec<u8>>,
     /// Whether it is first in the queue that the call names.
     pub is_first: bool,
 }
@@ -92,10 +97,14 @@ pub enum LeaseAction {
     Revoke(LeaseId),
     /// Describes a lease.
     Describe(LeaseId),
+    /// Describes a lease, with a page of its keys from this one on.
+    DescribeFrom(LeaseId, Box<[u8]>),
     /// Lists the leases after this one.
     ListAfter(LeaseId),
     /// Reads the records anew.
     Reload,
+    /// Makes the cluster adopt large leases. The answer has one state if it has, and else none.
+    AllowLarge,
 }
 
 impl LeaseAction {
@@ -103,8 +112,10 @@ impl LeaseAction {
     pub fn ids(&self) -> &[LeaseId] {
         match self {
             Self::KeepAlive(ids) => ids,
-            Self::Revoke(id) | Self::Describe(id) => std::slice::from_ref(id),
-            Self::Grant(_) | Self::ListAfter(_) | Self::Reload => &[],
+            Self::Revoke(id) | Self::Describe(id) | Self::DescribeFrom(id, _) => {
+                std::slice::from_ref(id)
+            }
+            Self::Grant(_) | Self::ListAfter(_) | Self::Reload | Self::AllowLarge => &[],
         }
     }
 }

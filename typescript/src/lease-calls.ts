@@ -13,6 +13,7 @@ import type { Init } from "./wire/writer";
 
 /** The store's limits. */
 export const KEEP_ALIVE_IDS_MAX = 4096;
+const FIRST_KEY = Buffer.of(0);
 const TTL_MS_MIN = 1000;
 const TTL_MS_MAX = 30 * 24 * 3600 * 1000;
 
@@ -37,6 +38,12 @@ export interface Renewal {
   readonly sentAt: number;
 }
 
+/** A lease with a page of its keys, and the key of the next page if there is one. */
+interface KeyPage {
+  readonly states: (LeaseInfo | LeaseError)[];
+  readonly resumeKey: Buffer | null | undefined;
+}
+
 type Request = Init<codec.TxnLeaseRequest>;
 
 const LEASE: Plan<Request, codec.TxnLeaseAnswer, (LeaseInfo | LeaseError)[]> = {
@@ -48,6 +55,15 @@ const KEEP_ALIVE: Plan<Request, codec.TxnLeaseAnswer, Renewal> = {
   ...LEASE,
   convert: (answer, request, { sentAt }) => ({ states: toStates(answer, request), sentAt }),
   isPatient: true,
+};
+
+const PAGE: Plan<Request, codec.TxnLeaseAnswer, KeyPage> = {
+  ...LEASE,
+  convert: (answer, request) => {
+    const states = toStates(answer, request);
+    const [lease] = answer.leases;
+    return { states, resumeKey: lease.which === "alive" ? lease.alive.resumeKey : undefined };
+  },
 };
 
 /** @internal */
@@ -83,8 +99,16 @@ export async function describe(
   id: bigint,
   deadline: Deadline,
 ): Promise<LeaseInfo> {
-  const question = new Question(dispatcher, LEASE, { which: "describe", describe: id });
-  return only(await question.ask(deadline));
+  const keys: Buffer[] = [];
+  let keysFrom: Buffer = FIRST_KEY;
+  for (;;) {
+    const request = { which: "describe", describe: id, keysFrom } as const;
+    const { states, resumeKey } = await new Question(dispatcher, PAGE, request).ask(deadline);
+    const lease = only(states);
+    keys.push(...lease.keys);
+    if (!resumeKey?.length) return { ...lease, keys };
+    keysFrom = resumeKey;
+  }
 }
 
 /** @internal Returns the lease as it was, unless a try without an answer may have ended it. */

@@ -49,6 +49,16 @@ pub(crate) fn is_visible(key: &[u8]) -> bool {
     LENT.with_borrow(|rights| rights.as_ref().is_none_or(|it| it.prefixes().is_some_and(may_read)))
 }
 
+/// The first key from this one on that an answer may name.
+pub(crate) fn first_visible(key: &[u8]) -> Option<Vec<u8>> {
+    if is_visible(key) {
+        return Some(key.to_vec());
+    }
+    let rights = LENT.with_borrow(Clone::clone)?;
+    let prefixes = rights.prefixes()?.list(Access::Read).iter();
+    prefixes.filter(|prefix| prefix.as_slice() > key).min().cloned()
+}
+
 pub(crate) fn refusal(error: &Refusal) -> Cow<'_, Refusal> {
     seen(error, hide_in_refusal)
 }

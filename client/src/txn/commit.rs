@@ -5,7 +5,7 @@
 //! | one-phase commit | all keys are in one region, and few or of a load | 1 |
 //! | async commit | up to 256 keys, whose bytes fit a lock | 1 |
 //! | two-phase commit | more | 2 |
-//! | the same, with validation | serializable, and it has read what it does not write | 3 |
+//! | the same, with validation | serializable, with reads that it does not write; leases | 3 |
 //!
 //! The path is chosen before the first prewrite, and stays, with one exception: a one-phase commit
 //! whose region was split has written nothing, and goes on by another path.
@@ -83,6 +83,8 @@ struct Committer<'a> {
     waived: Vec<Refusal>,
     /// The last lock that was in its way.
     waited_for: Option<Box<LockInfo>>,
+    /// How often a conflict has moved its snapshot.
+    refreshes: u8,
 }
 
 /// The answer to a prewrite.
@@ -123,6 +125,7 @@ impl<'a> Committer<'a> {
             over_quota: None,
             waived: Vec::new(),
             waited_for: None,
+            refreshes: 0,
         }
     }
 
@@ -136,7 +139,7 @@ impl<'a> Committer<'a> {
     fn fits_one_phase(&self, keys: usize) -> bool {
         keys <= KEYS_AT_ONCE_MAX
             && self.transaction.size.get().bytes <= ONE_PHASE_BYTES_MAX
-            && self.reads_to_validate.is_none()
+            && !self.validates()
     }
 
     /// Commits all changes of the transaction. `first` has the answers to a round of prewrites, if
@@ -267,11 +270,11 @@ impl<'a> Committer<'a> {
     }
 
     fn choose_path(&self, regions: usize, keys: &[Key]) -> CommitPath {
-        let is_bulk = self.transaction.is_bulk.get() && self.reads_to_validate.is_none();
+        let is_bulk = self.transaction.is_bulk.get() && !self.validates();
         if regions == 1 && (is_bulk || self.fits_one_phase(keys.len())) {
             return CommitPath::OnePhase;
         }
-        let is_few = keys.len() <= KEYS_AT_ONCE_MAX && self.reads_to_validate.is_none();
+        let is_few = keys.len() <= KEYS_AT_ONCE_MAX && !self.validates();
         is_few
             .then(|| async_path(keys.iter(), &self.primary))
             .flatten()

@@ -1,20 +1,27 @@
-//! A transaction's part in leases. Its commit checks the grant of each lease that it names, and
-//! writes a member for each key that it puts with one.
+//! A transaction's part in leases. Its commit writes a member for each key that it puts with one,
+//! and makes sure that the grant of each lease that it names is there.
+//!
+//! It *validates* a grant, as a serializable transaction does with its reads: when all its keys are
+//! locked, it finds the grant unchanged up to its timestamp. So the commits of a lease neither wait
+//! for each other nor delay its end. A commit that gives a lease its first keys has to create the
+//! count, and checks the grant with it. That saves a lock's owner the second phase.
 
 use super::commit::CALLS_MAX;
-use super::{At, Transaction, check_size};
+use super::refresh::{AtLock, Refresh};
+use super::{At, ReadSet, Snapshot, Transaction, check_size};
 use crate::Error;
-use crate::lease::members;
+use crate::lease::capacity::Growth;
 use crate::lease::records::RecordVisibility;
 use crate::retry::Retry;
 use bytes::Bytes;
-use futures_util::future::try_join;
+use futures_channel::oneshot;
+use futures_util::future::join;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_capnp::txn::LeasedEdit;
-use pinion_runtime::compiled_once;
-use pinion_txn::compute::{ComputeError, Edit, Operation};
+use pinion_runtime::{compiled_once, now};
+use pinion_txn::compute::{ComputeError, Edit};
 use pinion_txn::lease::record::{self, Grant, Record, Since};
-use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseError, LeaseId, fence};
+use pinion_txn::lease::{KEY_BYTES_MAX, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::key::Escaped;
 use pinion_types::{Oversized, Refusal, Timestamp, TxnRefusal};
@@ -23,7 +30,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The leases that a transaction names. Most name none.
 #[derive(Default)]
-pub(super) struct NamedLeases(RefCell<Option<Box<Named>>>);
+pub(super) struct NamedLeases {
+    named: RefCell<Option<Box<Named>>>,
+    /// Set when the commit begins.
+    validation: RefCell<Option<Box<Validation>>>,
+}
+
+/// What must hold of leases before a commit is decided.
+struct Validation {
+    /// The keys of the grants, and the timestamp at which they were there.
+    grants: BTreeSet<Key>,
+    read_ts: Timestamp,
+    /// Says whether the new members are counted, unless that is known.
+    counted: Option<oneshot::Receiver<Result<(), Error>>>,
+}
 
 #[derive(Default)]
 pub(super) struct Named {
@@ -35,22 +55,27 @@ pub(super) struct Named {
 
 impl NamedLeases {
     pub(super) fn is_in_use(&self) -> bool {
-        self.0.borrow().is_some()
+        self.named.borrow().is_some()
+    }
+
+    /// Whether the commit needs [`Transaction::validate_leases`], and so two phases.
+    pub(super) fn needs_validation(&self) -> bool {
+        self.validation.borrow().is_some()
     }
 
     /// Notes that a key has a later change than its put with a lease.
     pub(super) fn detach(&self, key: &Key) {
-        if let Some(named) = &mut *self.0.borrow_mut() {
+        if let Some(named) = &mut *self.named.borrow_mut() {
             named.attached.remove(key);
         }
     }
 
     pub(super) fn take(&self) -> Named {
-        self.0.take().map_or_default(|named| *named)
+        self.named.take().map_or_default(|named| *named)
     }
 
     fn name(&self, lease: LeaseId, key: Option<Key>, user: &str) {
-        let mut named = self.0.borrow_mut();
+        let mut named = self.named.borrow_mut();
         let named = named.get_or_insert_default();
         named.demanded.insert(lease);
         named.attached.extend(key.map(|key| (key, lease)));
@@ -65,7 +90,7 @@ impl Transaction {
     }
 
     /// Gives a key a value until a lease ends, and demands that lease. Any later change of the key
-    /// takes it from the lease. The commit fails beyond 1,024 keys of 512 bytes for one lease.
+    /// takes it from the lease. The commit fails beyond 100,000 keys of 512 bytes for a lease.
     ///
     /// # Errors
     /// As [`Self::put`].
@@ -128,47 +153,92 @@ impl Transaction {
     pub(super) async fn commit_with_leases(&self) -> Result<Timestamp, Error> {
         let Retry { deadline, timeout, .. } = self.snapshot.retry();
         let names_leases = self.leasing.is_in_use();
-        let prepared = self.snapshot.cluster().known.timer.until(deadline, self.write_records());
-        let pruned = prepared.await.unwrap_or(Err(Error::timed_out(timeout)))?;
-        let committed = self.try_commit().await;
-        committed.map_err(|error| if names_leases { about_leases(error, &pruned) } else { error })
+        let cluster = self.snapshot.cluster();
+        let (counted, is_counted) = oneshot::channel();
+        let prepared = cluster.known.timer.until(deadline, self.write_records(is_counted)).await;
+        let growths = prepared.unwrap_or(Err(Error::timed_out(timeout)))?;
+        // The counts grow while the keys are being locked.
+        let count = async {
+            let counts = growths.into_iter().map(|it| it.count(cluster, deadline.since(now())));
+            let counts = stream::iter(counts).buffer_unordered(CALLS_MAX);
+            drop(counted.send(counts.try_collect().await));
+        };
+        let ((), committed) = join(count, self.try_commit()).await;
+        committed.map_err(|error| if names_leases { about_leases(error) } else { error })
     }
 
-    /// Returns the leases whose stale members it has removed.
-    async fn write_records(&self) -> Result<Vec<LeaseId>, Error> {
-        let Named { demanded, attached, user } = self.leasing.take();
-        let is_alone = self.writes.borrow().len() == 1;
+    /// Makes sure that the leases do not end at or below `commit_ts`. All keys must be locked, so
+    /// that the deletion of a lease's keys meets the new members.
+    #[compiled_once(?Send)]
+    pub(super) async fn validate_leases(
+        &self,
+        commit_ts: Timestamp,
+        retry: &mut Retry,
+    ) -> Result<Result<(), TxnRefusal>, Error> {
+        let (grants, read_ts, counted) = match &mut *self.leasing.validation.borrow_mut() {
+            Some(it) => (it.grants.clone(), it.read_ts, it.counted.take()),
+            None => return Ok(Ok(())),
+        };
+        if let Some(counted) = counted {
+            counted.await.map_err(|_| Error::Ended)??;
+        }
+        let grants = ReadSet { keys: grants, ranges: Vec::new() };
+        Refresh::new(self, read_ts..commit_ts, AtLock::Pass).run(grants, retry).await
+    }
+
+    /// Returns the new members that the commit does not count by itself.
+    async fn write_records(
+        &self,
+        counted: oneshot::Receiver<Result<(), Error>>,
+    ) -> Result<Vec<Growth>, Error> {
+        let Named { mut demanded, attached, user } = self.leasing.take();
         self.check_records(demanded.first().copied()).await?;
         self.has_lease_records.set(true);
         if demanded.is_empty() {
             return Ok(Vec::new());
         }
         // A lease may be younger than the transaction.
-        let present = self.snapshot.cluster().snapshot(At::Now).await?.for_begun_work();
-        let grants: Vec<Vec<u8>> = demanded.iter().map(|id| Record::Grant(*id).key()).collect();
-        for ((id, key), value) in
-            demanded.iter().zip(&grants).zip(present.batch_get(&grants).await?)
-        {
-            let grant = Grant::decode(&value.ok_or(LeaseError::Ended(*id))?);
-            grant
-                .map_err(|error| Refusal::invalid(format!("lease {id}: {error}")))?
-                .check_user(*id, &user)?;
-            let (key, condition) = (Key::new(key), Some(Condition::Exists));
+        let cluster = self.snapshot.cluster();
+        let present = cluster.snapshot(At::Now).await?.for_begun_work();
+        cluster.known.clocks.observe(present.read_ts());
+        check_grants(&present, &demanded, &user).await?;
+        let mut growths = self.write_members(&present, attached).await?;
+        for first in growths.extract_if(.., |growth| growth.counted.is_none()) {
+            self.edit(first.edit(cluster))?;
+            let key = Key::new(&Record::Grant(first.id).key());
+            let condition = Some(Condition::Exists);
             self.mutate_blindly(Mutation { key, change: Change::Check, condition })?;
+            demanded.remove(&first.id);
         }
+        if !demanded.is_empty() {
+            let grants = demanded.iter().map(|id| Key::new(&Record::Grant(*id).key())).collect();
+            let validation =
+                Validation { grants, read_ts: present.read_ts(), counted: Some(counted) };
+            self.leasing.validation.replace(Some(Box::new(validation)));
+        }
+        growths.retain(|growth| growth.new > 0);
+        Ok(growths)
+    }
+
+    async fn write_members(
+        &self,
+        present: &Snapshot,
+        attached: BTreeMap<Key, LeaseId>,
+    ) -> Result<Vec<Growth>, Error> {
+        let is_alone = self.writes.borrow().len() == 1;
         let mut by_lease = BTreeMap::<LeaseId, Vec<Key>>::new();
         for (key, id) in attached {
             check_size(Oversized::LeasedKey, KEY_BYTES_MAX, key.caller_key_inline().len())?;
             if is_alone {
                 self.keep_fence(&key, id).await?;
             }
-            by_lease
-                .entry(id)
-                .or_default()
-                .push(Key::new(&Record::Member(id, &key.caller_key()).key()));
+            let member = Key::new(&Record::Member(id, &key.caller_key()).key());
+            self.mutate(Mutation::new(member.clone(), Change::Put(Bytes::new())))?;
+            by_lease.entry(id).or_default().push(member);
         }
-        let attachments = by_lease.into_iter().map(|(id, members)| self.attach(id, members));
-        stream::iter(attachments).buffer_unordered(CALLS_MAX).try_concat().await
+        let cluster = self.snapshot.cluster();
+        let plans = by_lease.iter().map(|(id, it)| Growth::plan(cluster, present, *id, it));
+        stream::iter(plans).buffer_unordered(CALLS_MAX).try_collect().await
     }
 
     /// Writes the key's fence record if the transaction's only put is a proclamation: the key
@@ -186,26 +256,21 @@ impl Transaction {
         let value = fence::encode(self.snapshot.fence(&name, version).await?);
         self.mutate(Mutation::new(Key::new(&fence::key(&name)), Change::Put(value.into())))
     }
+}
 
-    async fn attach(&self, id: LeaseId, members: Vec<Key>) -> Result<Vec<LeaseId>, Error> {
-        let count = Record::Count(id).key();
-        let (found, counted) =
-            try_join(self.own_or_read(members.clone()), self.snapshot.get(&count)).await?;
-        let new = found.iter().filter(|found| found.value.is_none()).count();
-        let counted = counted.and_then(|text| str::from_utf8(&text).ok()?.parse::<usize>().ok());
-        let is_full = counted.unwrap_or(0).saturating_add(new) > KEYS_MAX;
-        if is_full {
-            members::prune(self.snapshot.cluster(), id, &members).await?;
-        }
-        for member in members {
-            self.mutate(Mutation::new(member, Change::Put(Bytes::new())))?;
-        }
-        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        if new > 0 {
-            self.compute(&count, Operation::add_within(number(new), 0..=number(KEYS_MAX)))?;
-        }
-        Ok(Vec::from_iter(is_full.then_some(id)))
+/// Fails unless the leases live, and the user may use them.
+async fn check_grants(
+    present: &Snapshot,
+    leases: &BTreeSet<LeaseId>,
+    user: &str,
+) -> Result<(), Error> {
+    let keys: Vec<Vec<u8>> = leases.iter().map(|id| Record::Grant(*id).key()).collect();
+    for (id, value) in leases.iter().zip(present.batch_get(&keys).await?) {
+        let grant = Grant::decode(&value.ok_or(LeaseError::Ended(*id))?);
+        let grant = grant.map_err(|error| Refusal::invalid(format!("lease {id}: {error}")))?;
+        grant.check_user(*id, user)?;
     }
+    Ok(())
 }
 
 /// Those of the ascending keys that have the form of a record. Mostly it looks only at the last.
@@ -217,21 +282,19 @@ pub(super) fn of_record_form<'a>(
 }
 
 /// Says what an error about a lease's record means for the lease.
-fn about_leases(error: Error, pruned: &[LeaseId]) -> Error {
+fn about_leases(error: Error) -> Error {
     match &error {
-        Error::Txn(TxnRefusal::ConditionFailed(key)) => match Record::parse(key) {
-            Some(Record::Grant(id)) => LeaseError::Ended(id).into(),
-            _ => error,
-        },
-        Error::Compute(ComputeError::OutOfBounds { key, value, amount }) => {
-            let Some(Record::Count(id)) = Record::parse(key) else { return error };
-            // Others have added members since the snapshot. The next try removes the stale ones.
-            if !pruned.contains(&id) {
-                return Error::Txn(TxnRefusal::RolledBack);
+        Error::Txn(TxnRefusal::ConditionFailed(key) | TxnRefusal::RefreshFailed(key)) => {
+            match Record::parse(key) {
+                Some(Record::Grant(id) | Record::Count(id)) => LeaseError::Ended(id).into(),
+                _ => error,
             }
-            let what = Oversized::other(format!("the number of lease {id}'s keys"));
-            let got = value.saturating_add(*amount);
-            Refusal::TooLarge { what, limit: KEYS_MAX as u64, got: got.unsigned_abs() }.into()
+        }
+        // Others have added members meanwhile. The next try makes space, or names the limit.
+        Error::Compute(ComputeError::OutOfBounds { key, .. })
+            if matches!(Record::parse(key), Some(Record::Count(_))) =>
+        {
+            Error::Txn(TxnRefusal::RolledBack)
         }
         _ => error,
     }

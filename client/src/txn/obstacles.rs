@@ -1,7 +1,8 @@
 //! The lease keeper's tries, which name what is in their way instead of waiting for it.
 
 use super::{Transaction, TxnOptions, TxnOutcome, WaitPolicy};
-use crate::lease::members::{self, LOOKUPS_MAX};
+use crate::lease::deletion;
+use crate::lease::members::{self, LOOKUPS_MAX, Source};
 use crate::retry::Retry;
 use crate::{Cluster, Error};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -9,8 +10,7 @@ use pinion_capnp::txn::ScanLocks;
 use pinion_runtime::{compiled_once, now};
 use pinion_txn::Key;
 use pinion_txn::lease::LeaseId;
-use pinion_txn::lease::backlog::{Attempt, AttemptClass, Obstacle};
-use pinion_txn::lease::record::Record;
+use pinion_txn::lease::backlog::{Attempt, AttemptClass, Obstacle, Progress};
 use pinion_types::{LockInfo, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::time::Duration;
@@ -57,27 +57,28 @@ impl Cluster {
         }
     }
 
-    /// Deletes the keys and the remaining records of a lease that has ended, in one transaction.
+    /// Deletes keys and remaining records of a lease that has ended, in one transaction.
     /// Only a try in [`AttemptClass::Queued`] waits for locks.
     pub async fn try_delete_lease_keys(
         &self,
         attempt: Attempt,
         is_known: &dyn Fn(Obstacle) -> bool,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<Progress, Obstacle> {
         let (id, timeout, met) = (attempt.id, self.options.call_timeout, Cell::new(None));
         let work = async |transaction: &Transaction| {
-            let records = self.answer(attempt, members::records(transaction, id)).await;
-            let records = records.ok_or(Error::timed_out(timeout))?;
-            let checks = records.iter().filter_map(|record| match Record::parse(&record.key) {
-                Some(Record::Member(_, key)) => Some(self.check_way(key, attempt, is_known)),
-                _ => None,
-            });
+            let source = Source::Transaction(transaction);
+            let page = self.answer(attempt, source.page(id, b"")).await;
+            let page = page.ok_or(Error::timed_out(timeout))?;
+            // Large leases are too few to need their obstacles named, and that takes a call a key.
+            let named = if page.is_full() { &[] } else { &page.records[..] };
+            let keys = named.iter().filter_map(members::key_of);
+            let checks = keys.map(|key| self.check_way(key, attempt, is_known));
             let checks = stream::iter(checks).buffer_unordered(LOOKUPS_MAX);
             if let Err(obstacle) = checks.try_collect::<()>().await {
                 met.set(Some(obstacle));
                 return Err(Error::timed_out(timeout));
             }
-            members::delete(transaction, id, records).await
+            deletion::step(transaction, id, page).await
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let (options, wait_policy) = match attempt.class {
@@ -89,7 +90,8 @@ impl Cluster {
         };
         let deleted =
             self.with_lease_records().run_until_committed(options, wait_policy, work).await;
-        deleted.map(drop).map_err(|error| met.get().unwrap_or_else(|| obstacle_of(&error, id)))
+        let deleted = deleted.map(|(progress, _)| progress);
+        deleted.map_err(|error| met.get().unwrap_or_else(|| obstacle_of(&error, id)))
     }
 
     async fn answer<T, E>(

@@ -75,6 +75,10 @@ pub enum Error {
     LimitRefused { kind: &'static str, name: String, why: String },
     #[error("some keys belong to leases, which only an administrator may restore")]
     LeaseRights,
+    #[error(
+        "a lease has more than 1,024 keys, but a store is too old for that or has never answered"
+    )]
+    LargeLease,
     #[error("cannot restore the users, limits or quotas: {0}")]
     UserRights(Box<pinion_client::Error>),
     #[error("the unfinished restore has left out users, roles or limits of the backup")]

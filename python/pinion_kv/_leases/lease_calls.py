@@ -27,6 +27,7 @@ from .._rpc.wire import Struct
 AT_ONCE_MAX = 4096
 _TTL_SECONDS_MAX = 30 * 24 * 3600
 # The records of leases begin with this; see docs/formats.md.
+_KEY_BYTES_MAX = 512
 RECORDS = b"\xff\xff\xffpinion/lease/"
 
 
@@ -102,7 +103,20 @@ async def revoke(
 
 
 async def describe(stores: Stores, lease: int, deadline: Deadline) -> LeaseInfo:
-    return only(await _ask(stores, {"describe": lease}, deadline))
+    info, resume_key = await _describe_from(stores, lease, b"\0", deadline)
+    while resume_key:
+        page, resume_key = await _describe_from(stores, lease, resume_key, deadline)
+        info.keys.extend(page.keys)
+    return info
+
+
+async def _describe_from(
+    stores: Stores, lease: int, first_key: bytes, deadline: Deadline
+) -> tuple[LeaseInfo, bytes]:
+    """Returns the lease with a page of its keys, and the key of the next page if there is one."""
+    request = {"describe": lease, "keysFrom": first_key}
+    answer = await Question(stores, "lease", request).ask(deadline)
+    return only(_states(answer)), answer["leases"][0]["alive"].get("resumeKey", b"")
 
 
 async def list_all(stores: Stores, deadline: Deadline) -> list[LeaseInfo]:
@@ -117,8 +131,9 @@ async def list_all(stores: Stores, deadline: Deadline) -> list[LeaseInfo]:
 async def find(stores: Stores, key: bytes, deadline: Deadline) -> LeaseInfo | None:
     for listed in reversed(await list_all(stores, deadline)):
         with contextlib.suppress(LeaseError):
-            if key in (lease := await describe(stores, listed.id, deadline)).keys:
-                return lease
+            page, _ = await _describe_from(stores, listed.id, key[:_KEY_BYTES_MAX], deadline)
+            if key in page.keys:
+                return await describe(stores, listed.id, deadline)
     return None
 
 

@@ -18,6 +18,7 @@ mod writer;
 pub(crate) use keeper::keep;
 
 use crate::coordinator::{Coordinator, SystemRegion, monotonic};
+use crate::records::formats::FormatSet;
 use crate::records::metadata;
 use pinion_client::Cluster;
 use pinion_runtime::Notify;
@@ -89,6 +90,14 @@ impl<R: SystemRegion> Coordinator<R> {
             let Since(timestamp) = first::since(self).await?;
             return Ok(vec![Err(LeaseError::Ended(timestamp.0.into()))]);
         }
+        if action == LeaseAction::AllowLarge {
+            return match Box::pin(self.adopt_formats(FormatSet::LARGE_LEASES)).await {
+                Ok(_) => Ok(vec![Err(LeaseError::Ended(LeaseId::default()))]),
+                // A store is too old.
+                Err(Refusal::InvalidArgument(_)) => Ok(Vec::new()),
+                Err(refusal) => Err(refusal),
+            };
+        }
         let keeper = self.leases.keeper.borrow().upgrade();
         let Some(keeper) = keeper.filter(|_| action != LeaseAction::Reload) else {
             return self.without_keeper(&action, user).await;
@@ -122,7 +131,10 @@ impl<R: SystemRegion> Coordinator<R> {
                 self.confirm_keeper(keeper.generation).await?;
                 return Ok(keeper.table.borrow().list(id, &user, monotonic()));
             }
-            LeaseAction::Describe(_) | LeaseAction::Reload => {}
+            LeaseAction::Describe(_)
+            | LeaseAction::DescribeFrom(..)
+            | LeaseAction::Reload
+            | LeaseAction::AllowLarge => {}
         }
         self.states(&keeper, action.ids(), &user).await
     }

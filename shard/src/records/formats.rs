@@ -14,14 +14,18 @@ use pinion_engine::formats::Format;
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
-/// The formats and their names, from bit 1 on. Bit 0 is no format, and bit 5 is
-/// [`FormatSet::LIMITS`].
+/// The formats and their names, from bit 1 on. Bit 0 is no format, and the later bits are those
+/// of [`CLUSTER_NAMES`].
 const NAMES: [(Format, &str); Format::ALL.len()] = [
     (Format::ValueFrames, "value_frames"),
     (Format::Zstd, "zstd"),
     (Format::ValueRecords, "value_records"),
     (Format::ArchiveChecksums, "archive_checksums"),
 ];
+
+/// The formats that are not the engine's, which a cluster adopts when it needs them.
+const CLUSTER_NAMES: [(FormatSet, &str); 2] =
+    [(FormatSet::LIMITS, "limits"), (FormatSet::LARGE_LEASES, "large_leases")];
 
 /// A set of formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,7 +44,9 @@ impl FormatSet {
     pub(crate) const OLDEST_PEER: Self = Self(0b11_1111);
     /// Limits and quotas in the record of users. A cluster adopts it only with the first of them.
     pub(crate) const LIMITS: Self = Self(1 << 5);
-    pub(crate) const KNOWN: Self = Self(Self::AT_START.0 | Self::LIMITS.0);
+    /// Leases with more keys than one transaction deletes.
+    pub(crate) const LARGE_LEASES: Self = Self(1 << 6);
+    pub(crate) const KNOWN: Self = Self(Self::AT_START.0 | Self::LIMITS.0 | Self::LARGE_LEASES.0);
     /// The kind of the record.
     pub(crate) const KIND: u32 = 3;
 
@@ -123,8 +129,9 @@ impl Sub for FormatSet {
 impl fmt::Display for FormatSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members = NAMES.into_iter().filter(|(format, _)| self.contains((*format).into()));
-        let limits = self.contains(Self::LIMITS).then_some("limits");
-        f.write_str(&members.map(|(_, name)| name).chain(limits).collect::<Vec<_>>().join(","))
+        let later = CLUSTER_NAMES.into_iter().filter(|(format, _)| self.contains(*format));
+        let names = members.map(|(_, name)| name).chain(later.map(|(_, name)| name));
+        f.write_str(&names.collect::<Vec<_>>().join(","))
     }
 }
 

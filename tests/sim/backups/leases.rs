@@ -80,6 +80,22 @@ impl SavedLease {
     }
 }
 
+#[test]
+fn a_large_lease_is_restored_into_a_new_cluster_with_all_its_keys() {
+    let (id, files) = with_cluster(1, (&[1], limits()), async |_, client| {
+        let (id, files) = (client.grant_lease(TTL).await.unwrap(), MemoryDestination::default());
+        put_leased(client, &(0..1500).map(key).collect::<Vec<_>>(), id).await.unwrap();
+        let destination = Destination::new(files.clone());
+        create(client, &destination, CreateOptions::default(), &drop).await.unwrap();
+        (id, files.0.take())
+    });
+    with_cluster(2, (&[1], limits()), async |_, client| {
+        let (keys, destination) = ((0..1500).map(key).collect(), MemoryDestination::of(&files));
+        restore(client, &destination, &RestoreOptions::default(), &drop).await.unwrap();
+        SavedLease { id, keys, destination }.assert_is_back(client).await;
+    });
+}
+
 /// Plays a scenario for each seed, with a saved lease of one key or of many.
 fn play(name: &str, scenario: impl AsyncFn(&Client, &Client, &SavedLease) + Sync) {
     let _: u64 = seeds::play(name, 4, 200, |seed| {

@@ -148,7 +148,18 @@ impl Observations {
                 }
             }
         };
-        join!(prolong, look);
+        // These commits race with the end. None of their keys may outlast it.
+        let attach = async {
+            while is_over.get().is_none() && !self.ends.get() {
+                sleep(up_to(ttl / 4)).await;
+                match put_leased(client, &[format!("a/{id}/{}", random_u64() % 8)], id).await {
+                    Ok(()) => self.count("later keys of leases"),
+                    Err(Error::Lease(_)) => end(),
+                    Err(_) => {}
+                }
+            }
+        };
+        join!(prolong, look, attach);
         if is_over.get().is_some() {
             end();
             self.ended.borrow_mut().push(id);
@@ -317,6 +328,7 @@ fn leases_locks_and_outcomes_hold_under_all_faults() {
         "commits of former holders refused",
         "holders with a shared lease",
         "leases expired",
+        "later keys of leases",
         "told committed",
         "told not committed",
         "seats booked",

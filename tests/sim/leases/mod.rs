@@ -6,6 +6,7 @@ mod holders;
 mod keepers;
 mod lookalikes;
 mod order;
+mod sessions;
 mod shared_locks;
 mod tries;
 mod waiters;
@@ -16,6 +17,7 @@ use crate::support::regions::move_leader;
 use crate::support::store::limits;
 use futures_util::future::join_all;
 use futures_util::join;
+use pinion_capnp::JoinRequest;
 use pinion_client::{
     At, Error, EventKind, LeaseError, LockOptions, Refusal, Timestamp, TxnRange, TxnRefusal,
     WatchFrom, WatchRange, Zone, lease_record,
@@ -83,8 +85,11 @@ fn scans_and_range_deletions_pass_the_records_of_leases() {
 }
 
 #[test]
-fn a_lease_has_a_bounded_number_of_keys_and_those_that_have_left_make_space() {
-    with_two_regions(async |_, client| {
+fn beside_an_old_store_a_lease_stays_small_and_keys_that_have_left_make_space() {
+    with_two_regions(async |cluster, client| {
+        let request = JoinRequest::new(7, vec!["10.9.9.9:1".to_owned()]);
+        let old = JoinRequest { known_formats: 0b11_1111, ..request };
+        cluster.client(0).await.ask(&old).await.unwrap();
         let id = client.grant_lease(HOUR).await.unwrap();
         let keys: Vec<String> = (0..1024).map(|number| format!("k{number}")).collect();
         for keys in [&keys[..], &keys[..3]] {

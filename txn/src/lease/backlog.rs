@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// Tries under way in each class at most.
 const SLOTS_MAX: usize = 64;
+/// The same for [`AttemptClass::Large`]. More would take a small core's memory for locks.
+const LARGE_SLOTS_MAX: usize = 2;
 /// A group's first pause, and its longest one while there are few groups.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -50,6 +52,17 @@ pub enum AttemptClass {
     Queued,
     /// It has got no answer, and now waits longer for one.
     Slow,
+    /// Its last try has deleted a part of its members. Such leases take turns.
+    Large,
+}
+
+/// What a try has achieved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// Members are left for another try.
+    Partial,
+    /// Nothing is left to do.
+    Complete,
 }
 
 /// A try to finish a lease.
@@ -69,7 +82,7 @@ pub struct Attempt {
 #[derive(Default)]
 pub struct Backlog {
     leases: BTreeSet<LeaseId>,
-    classes: [Slots; 4],
+    classes: [Slots; 5],
     groups: BTreeMap<Obstacle, Group>,
     pauses: BTreeSet<(Duration, Obstacle)>,
 }
@@ -94,8 +107,7 @@ impl Backlog {
     /// Adds a lease, unless it is there.
     pub fn add(&mut self, id: LeaseId) {
         if self.leases.insert(id) {
-            let attempt = Attempt { id, class: AttemptClass::First, behind: None, failures: 0 };
-            self.classes[AttemptClass::First as usize].ready.push_back(attempt);
+            self.enqueue(id, AttemptClass::First);
         }
     }
 
@@ -110,23 +122,28 @@ impl Backlog {
             self.pauses.pop_first();
             self.release(obstacle, 1);
         }
-        let class =
-            self.classes.iter_mut().find(|it| it.taken < SLOTS_MAX && !it.ready.is_empty())?;
+        let [others @ .., large] = &mut self.classes;
+        let is_ready = |class: &Slots, slots| class.taken < slots && !class.ready.is_empty();
+        let Some(class) = others.iter_mut().find(|class| is_ready(class, SLOTS_MAX)) else {
+            is_ready(large, LARGE_SLOTS_MAX).then(|| large.taken += 1)?;
+            return large.ready.pop_front();
+        };
         class.taken += 1;
         // Both ends take turns, so a lease that ends after thousands does not wait for them.
         class.is_newest_next = !class.is_newest_next;
         if class.is_newest_next { class.ready.pop_back() } else { class.ready.pop_front() }
     }
 
-    /// Frees the slot of a try. Its lease leaves the backlog, unless it has `met` an obstacle.
-    pub fn finish(&mut self, attempt: Attempt, met: Option<Obstacle>, now: Duration) {
+    /// Frees the slot of a try. Its lease leaves the backlog if it is complete.
+    pub fn finish(&mut self, attempt: Attempt, outcome: Result<Progress, Obstacle>, now: Duration) {
         self.classes[attempt.class as usize].taken -= 1;
-        match met {
-            Some(obstacle) => self.park(attempt, obstacle, now),
-            None => drop(self.leases.remove(&attempt.id)),
+        match outcome {
+            Err(obstacle) => self.park(attempt, obstacle, now),
+            Ok(Progress::Partial) => self.enqueue(attempt.id, AttemptClass::Large),
+            Ok(Progress::Complete) => drop(self.leases.remove(&attempt.id)),
         }
         let Some(behind) = attempt.behind else { return };
-        if met != attempt.behind {
+        if outcome != Err(behind) {
             self.group(behind).pause = Duration::ZERO;
             self.release(behind, 2);
         }
@@ -137,6 +154,11 @@ impl Backlog {
             (0, _) => self.pause(behind, now),
             _ => {}
         }
+    }
+
+    fn enqueue(&mut self, id: LeaseId, class: AttemptClass) {
+        let attempt = Attempt { id, class, behind: None, failures: 0 };
+        self.classes[class as usize].ready.push_back(attempt);
     }
 
     fn park(&mut self, attempt: Attempt, obstacle: Obstacle, now: Duration) {
@@ -201,7 +223,7 @@ mod tests {
         let mut count = 0;
         for now in seconds.map(Duration::from_secs) {
             while let Some(attempt) = backlog.start(now) {
-                backlog.finish(attempt, met(attempt.id), now);
+                backlog.finish(attempt, met(attempt.id).map_or(Ok(Progress::Complete), Err), now);
                 count += 1;
             }
         }
@@ -216,6 +238,23 @@ mod tests {
         assert!(
             backlog.leases.is_empty() && backlog.groups.is_empty() && backlog.pauses.is_empty()
         );
+    }
+
+    #[test]
+    fn large_leases_take_turns_in_few_slots_and_hold_up_no_other_lease() {
+        let mut backlog = backlog_of(3);
+        let start_all = |backlog: &mut Backlog| -> Vec<Attempt> {
+            std::iter::from_fn(|| backlog.start(Duration::ZERO)).collect()
+        };
+        let ids = |tries: &[Attempt]| tries.iter().map(|it| it.id.0).collect::<Vec<_>>();
+        for attempt in start_all(&mut backlog) {
+            backlog.finish(attempt, Ok(Progress::Partial), Duration::ZERO);
+        }
+        let large = start_all(&mut backlog);
+        assert_eq!(ids(&large), [2, 0]);
+        backlog.add(LeaseId(7));
+        backlog.finish(large[0], Ok(Progress::Partial), Duration::ZERO);
+        assert_eq!(ids(&start_all(&mut backlog)), [7, 1]);
     }
 
     #[test]

@@ -14,8 +14,8 @@ use capnp::{any_pointer, primitive_list, struct_list};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::wait_queue::{NAMED_MAX, QueueCall, WAIT_MAX};
 use pinion_txn::lease::{
-    AT_ONCE_MAX, KEY_BYTES_MAX, KEYS_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo,
-    LeaseState, check_ttl,
+    AT_ONCE_MAX, KEY_BYTES_MAX, KEYS_AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId,
+    LeaseInfo, LeaseState, check_ttl,
 };
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::{Oversized, Refusal, TxnRefusal};
@@ -57,17 +57,32 @@ impl Call for LeaseCall {
             LeaseAction::Grant(ttl) => params.set_grant(millis32(ttl)),
             LeaseAction::Revoke(id) => params.set_revoke(id.into()),
             LeaseAction::Describe(id) => params.set_describe(id.into()),
+            LeaseAction::DescribeFrom(id, ref from) => {
+                params.set_describe(id.into());
+                params.set_keys_from(from);
+            }
+            LeaseAction::AllowLarge => params.set_allow_large(true),
             LeaseAction::ListAfter(id) => params.set_list_after(id.into()),
             LeaseAction::Reload => params.set_reload(()),
         }
     }
 
-    fn read(params: lease_request::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+    fn read(
+        params: lease_request::Reader<'_>,
+        limits: &RequestLimits,
+    ) -> Result<Self, DecodeError> {
         let action = match params.which()? {
+            lease_request::KeepAlive(_) if params.get_allow_large() => LeaseAction::AllowLarge,
             lease_request::KeepAlive(ids) => LeaseAction::KeepAlive(read_ids(ids?, AT_ONCE_MAX)?),
             lease_request::Grant(ttl_ms) => LeaseAction::Grant(check_ttl(duration(ttl_ms))?),
             lease_request::Revoke(id) => LeaseAction::Revoke(id.into()),
-            lease_request::Describe(id) => LeaseAction::Describe(id.into()),
+            lease_request::Describe(id) => match params.get_keys_from()? {
+                [] => LeaseAction::Describe(id.into()),
+                from => LeaseAction::DescribeFrom(
+                    id.into(),
+                    key_within(from, limits.key_bytes_max)?.into(),
+                ),
+            },
             lease_request::ListAfter(id) => LeaseAction::ListAfter(id.into()),
             lease_request::Reload(()) => LeaseAction::Reload,
         };
@@ -75,7 +90,10 @@ impl Call for LeaseCall {
     }
 
     fn words(&self) -> usize {
-        self.action.ids().len()
+        match &self.action {
+            LeaseAction::DescribeFrom(_, from) => from.len().div_ceil(8),
+            action => action.ids().len(),
+        }
     }
 }
 
@@ -156,7 +174,8 @@ impl Payload for Leases {
     }
 
     fn words(&self) -> usize {
-        let keys = self.0.iter().flatten().flat_map(|info| &info.keys);
+        let keys =
+            self.0.iter().flatten().flat_map(|info| info.keys.iter().chain(&info.resume_key));
         self.0.len() * LEASE_WORDS + keys.map(|key| key.len() / 8 + 2).sum::<usize>()
     }
 }
@@ -173,6 +192,9 @@ fn write_state(mut builder: lease::Builder<'_>, state: &LeaseState) {
     alive.set_left_ms(millis32(info.left));
     alive.set_first(info.is_first);
     alive.set_owner(info.owner.as_str());
+    if let Some(key) = info.resume_key.as_deref().and_then(sight::first_visible) {
+        alive.set_resume_key(&key);
+    }
     let keys: Vec<&Vec<u8>> = info.keys.iter().filter(|key| sight::is_visible(key)).collect();
     let mut list = alive.init_keys(list_length(keys.len()));
     (0..).zip(keys).for_each(|(index, key)| list.set(index, key));
@@ -190,7 +212,8 @@ fn read_state(reader: lease::Reader<'_>) -> Result<LeaseState, DecodeError> {
     info.is_first = alive.get_first();
     (info.ttl, info.left) = (duration(alive.get_ttl_ms()), duration(alive.get_left_ms()));
     let read = |key: capnp::Result<&[u8]>| Ok(key?.to_vec());
-    info.keys = read_list("the number of keys", keys.len(), KEYS_MAX, keys.iter(), read)?;
+    info.keys = read_list("the number of keys", keys.len(), KEYS_AT_ONCE_MAX, keys.iter(), read)?;
+    info.resume_key = Some(alive.get_resume_key()?.to_vec()).filter(|key| !key.is_empty());
     Ok(Ok(info))
 }
 

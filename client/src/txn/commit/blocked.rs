@@ -88,6 +88,15 @@ impl Committer<'_> {
             || self.transaction.wait_policy.is_over())
     }
 
+    /// Locks a key that others keep changing or checking. Returns `false` if the commit should give
+    /// way, and leave that to its next try.
+    pub(super) async fn leave_race(&self, key: Key) -> bool {
+        match self.may_wait_in_queue(&key) {
+            true => self.transaction.lock_for_writing(vec![key]).await.is_ok(),
+            false => !self.transaction.has_next_try,
+        }
+    }
+
     /// Waits in the queue for the key of a lock, or gives way.
     async fn wait_in_queue(&self, lock: LockInfo) -> Result<(), TxnRefusal> {
         let key = Key::new(&lock.key);

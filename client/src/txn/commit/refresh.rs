@@ -1,5 +1,5 @@
 //! The refreshes of a commit: after a conflict on a key that was not read, and to validate the
-//! reads of a serializable transaction.
+//! reads of a serializable transaction and the grants of leases.
 
 use super::Committer;
 use crate::Error;
@@ -7,6 +7,10 @@ use crate::txn::refresh::{AtLock, Refresh};
 use crate::txn::{ReadSet, Transaction};
 use pinion_txn::{Change, Key};
 use pinion_types::TxnRefusal;
+
+/// Refreshes after which a commit locks the key of its conflict. The key's other users would
+/// otherwise win every further race too.
+const RACES_MAX: u8 = 3;
 
 impl Transaction {
     /// What a serializable transaction has read and does not overwrite. Its prewrites check the
@@ -33,6 +37,13 @@ impl Committer<'_> {
             return Ok(false);
         }
         let Some(seen) = self.transaction.seen.borrow().exact().cloned() else { return Ok(false) };
+        self.refreshes = self.refreshes.saturating_add(1);
+        if let TxnRefusal::Conflict { key, .. } = conflict
+            && self.refreshes > RACES_MAX
+            && !self.leave_race(Key::new(key)).await
+        {
+            return Ok(false);
+        }
         let to_ts = self.cluster.timestamp_until(self.retry.deadline).await?;
         let from_ts = self.read_ts.unwrap_or(self.transaction.start_ts);
         let refresh = Refresh::new(self.transaction, from_ts..to_ts, AtLock::Fail);
@@ -43,20 +54,28 @@ impl Committer<'_> {
         Ok(is_unchanged)
     }
 
-    /// Makes sure that the reads of a serializable transaction hold at the timestamp of its commit.
-    /// All its keys must be locked.
+    /// Whether the commit needs [`Self::validate`] between its two phases.
+    pub(super) fn validates(&self) -> bool {
+        self.reads_to_validate.is_some() || self.transaction.leasing.needs_validation()
+    }
+
+    /// Makes sure that the reads of a serializable transaction, and the leases that it demands,
+    /// hold at the timestamp of its commit. All its keys must be locked.
     pub(super) async fn validate(&mut self) -> Result<(), TxnRefusal> {
+        let refusal_of = |error| match error {
+            Error::Txn(refusal) => refusal,
+            Error::Refused(refusal) => refusal.into(),
+            _ => TxnRefusal::RolledBack,
+        };
+        if self.transaction.leasing.needs_validation() {
+            let leases = self.transaction.validate_leases(self.min_commit_ts, &mut self.retry);
+            leases.await.map_err(refusal_of)??;
+        }
         let (Some(reads), Some(from_ts)) = (&self.reads_to_validate, self.read_ts) else {
             return Ok(());
         };
         let span = from_ts..self.min_commit_ts;
         let refresh = Refresh::new(self.transaction, span, AtLock::PassYounger);
-        refresh.run(ReadSet::clone(reads), &mut self.retry).await.unwrap_or_else(|error| {
-            Err(match error {
-                Error::Txn(refusal) => refusal,
-                Error::Refused(refusal) => refusal.into(),
-                _ => TxnRefusal::RolledBack,
-            })
-        })
+        refresh.run(ReadSet::clone(reads), &mut self.retry).await.map_err(refusal_of)?
     }
 }

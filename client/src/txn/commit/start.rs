@@ -72,7 +72,7 @@ impl Transaction {
             lock_wait: self.options.lock_wait,
             mutations: self.take_mutations(),
         };
-        if reads_to_validate.is_some() || self.reads_slowly() {
+        if reads_to_validate.is_some() || self.reads_slowly() || self.leasing.needs_validation() {
             let commit_ts = self.commit_alone(commit, reads_to_validate, admitted).await?;
             self.locking.forget(&locked);
             return Ok(commit_ts);

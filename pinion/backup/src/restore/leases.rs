@@ -2,7 +2,8 @@
 //!
 //! The restore works out in memory which keys belong to which lease, and writes the records after
 //! all keys. So each member is later than its key, however the replay has merged transactions. A
-//! lease is one transaction that may be repeated: a keeper never finds a part of one.
+//! lease of up to 1,024 keys is one transaction, so a keeper never finds a part of it. A larger one
+//! takes several, as its end does. Each may be repeated.
 //!
 //! The leases of an interrupted restore go on running. One may end after the continued restore has
 //! found its keys, so that restore looks for them again when it writes the lease.
@@ -19,6 +20,7 @@ use crate::reader::{Reader, windows};
 use crate::retry::patiently;
 use crate::{Error, Event};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_client::LEASE_KEYS_AT_ONCE_MAX as KEYS_AT_ONCE_MAX;
 use pinion_client::lease_record::{END, PREFIX, Record, has_form};
 use pinion_client::{
     Cluster, Error as ClientError, LeaseId, Operation, Timestamp, Transaction, TxnOptions, Zone,
@@ -222,6 +224,11 @@ impl Leases {
             // From here on, nobody takes the records for keys of a user.
             patiently(async || cluster.reload_leases().await).await?;
         }
+        if all.values().any(|keys| keys.len() > KEYS_AT_ONCE_MAX)
+            && !patiently(async || cluster.ask_for_large_leases().await).await?
+        {
+            return Err(Error::LargeLease);
+        }
         let cluster = &cluster.with_lease_records();
         let writes =
             stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys, options.continues));
@@ -283,7 +290,7 @@ impl Leases {
             true => patiently(async || cluster.timestamp().await).await?.0.into(),
             false => old,
         };
-        let work = async |transaction: &Transaction| {
+        let work = async |transaction: &Transaction, keys: &[&[u8]]| {
             let mut id = old;
             if let Some(grant) = self.grants.get(&old)
                 && transaction.get(&Record::Grant(old).key()).await?.is_none()
@@ -312,7 +319,16 @@ impl Leases {
             }
             Ok(Written { old, id, gone: gone.into_iter().map(<[u8]>::to_vec).collect() })
         };
-        patiently(async || cluster.transact(TxnOptions::default(), &work).await).await
+        let write = async |keys: &[&[u8]]| {
+            let work = async |transaction: &Transaction| work(transaction, keys).await;
+            patiently(async || cluster.transact(TxnOptions::default(), &work).await).await
+        };
+        let mut parts = keys.chunks(KEYS_AT_ONCE_MAX);
+        let mut written = write(parts.next().unwrap_or_default()).await?;
+        for part in parts {
+            written.gone.extend(write(part).await?.gone);
+        }
+        Ok(written)
     }
 }
 

@@ -172,6 +172,7 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
              last backup"
         }
         Error::LeaseRights => "nothing was written",
+        Error::LargeLease => "upgrade all stores, and then run the restore again with --continue",
         Error::UserRights(_) => {
             "restore as an administrator, or pass --no-users, and --no-settings for the quotas"
         }

@@ -9,7 +9,7 @@ use futures_util::{FutureExt as _, StreamExt as _, select_biased};
 use pinion_client::Error;
 use pinion_runtime::Notify;
 use pinion_runtime::{should_yield, yield_now};
-use pinion_txn::lease::backlog::{Attempt, Backlog, Obstacle};
+use pinion_txn::lease::backlog::{Attempt, Backlog, Obstacle, Progress};
 use pinion_txn::lease::record::Record;
 use pinion_types::TxnRefusal;
 use std::cell::RefCell;
@@ -60,14 +60,14 @@ impl<'a> Cleaner<'a> {
     }
 
     async fn attempt(&self, attempt: Attempt) {
-        let met = Box::pin(self.finish_lease(attempt)).await.err();
-        if let Some(obstacle) = met.filter(|_| attempt.failures == SLOWER_MAX) {
+        let outcome = Box::pin(self.finish_lease(attempt)).await;
+        if let Some(obstacle) = outcome.err().filter(|_| attempt.failures == SLOWER_MAX) {
             log::warn!("the keys of lease {} cannot be deleted yet: {obstacle}", attempt.id);
         }
-        self.backlog.borrow_mut().finish(attempt, met, monotonic());
+        self.backlog.borrow_mut().finish(attempt, outcome, monotonic());
     }
 
-    async fn finish_lease(&self, attempt: Attempt) -> Result<(), Obstacle> {
+    async fn finish_lease(&self, attempt: Attempt) -> Result<Progress, Obstacle> {
         let (id, Keeper { cluster, table, .. }) = (attempt.id, self.keeper);
         let is_known = |it| Some(it) != attempt.behind && self.backlog.borrow().is_in_the_way(it);
         if table.borrow().is_due(id) {
@@ -78,7 +78,7 @@ impl<'a> Cleaner<'a> {
         }
         // It was kept alive, or is back in the writer's queue.
         if table.borrow().contains(id) {
-            return Ok(());
+            return Ok(Progress::Complete);
         }
         let cluster = cluster.with_timeout(WRITE_MAX * (1 + attempt.failures.min(SLOWER_MAX)));
         cluster.try_delete_lease_keys(attempt, &is_known).await

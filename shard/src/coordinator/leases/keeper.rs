@@ -1,7 +1,7 @@
 //! The lease keeper's task: it reads the leases, counts their time, and ends them.
 //!
-//! A lease ends in two transactions. The first deletes the grants of many leases. The second
-//! deletes the keys of one, so a key that is locked or unavailable holds up no other lease.
+//! A lease ends in two steps. One transaction deletes the grants of many leases. Then others
+//! delete the keys of one, so a key that is locked or unavailable holds up no other lease.
 
 use super::cleaner::Cleaner;
 use super::writer::{self, AT_ONCE, LeaseWriter};

@@ -1,7 +1,8 @@
 //! Writes and deletes the grants of leases, many at a time, on the condition of the keeper's epoch.
 //!
-//! A commit that demands a lease locks its grant, and may be stuck. The writer postpones the end of
-//! such a lease and leaves it to the cleaner, so that other grants, ends and keep-alives go on.
+//! A commit that gives a lease its first keys locks the grant, and may be stuck. The writer
+//! postpones the end of such a lease and leaves it to the cleaner, so that other grants, ends and
+//! keep-alives go on.
 
 use super::{BUSY, Keeper, WRITE_MAX};
 use crate::coordinator::monotonic;
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 /// Grants that one transaction changes at most. With the epoch they fit a one-phase commit.
 pub(super) const AT_ONCE: usize = 255;
-/// How long a write waits for a commit that demands one of its leases, and pauses after a failure.
+/// How long a write waits for a commit that has locked a grant, and pauses after a failure.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// How long the writer tries to resolve a lock on a grant before it leaves that to the cleaner.
 const RESOLVE_MAX: Duration = Duration::from_millis(20);

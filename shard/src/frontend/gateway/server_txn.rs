@@ -177,7 +177,10 @@ impl TxnSession {
             })),
             Single::Lease(
                 call @ LeaseCall {
-                    action: LeaseAction::Describe(_) | LeaseAction::ListAfter(_),
+                    action:
+                        LeaseAction::Describe(_)
+                        | LeaseAction::DescribeFrom(..)
+                        | LeaseAction::ListAfter(_),
                     ..
                 },
             ) => drop(spawn(async move {

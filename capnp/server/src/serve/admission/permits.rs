@@ -166,6 +166,9 @@ pub(in crate::serve) fn single(keys: &Prefixes, call: &Single) -> Permit {
         Single::Lease(call) if call.action == LeaseAction::Reload => {
             Err("reload leases".to_owned())
         }
+        Single::Lease(call) if call.action == LeaseAction::AllowLarge => {
+            Err("adopt a format".to_owned())
+        }
         Single::LockQueue(queue_call) => txn_key(keys, Write, &Key::new(&queue_call.key)),
         Single::Lease(_) | Single::Hold(_) | Single::Reserve => Ok(()),
         Single::DeleteRange(start, end) => check_range(keys, Write, start, end),

@@ -1,0 +1,164 @@
+//! Deletes the keys of a lease that has ended, in steps of one transaction each.
+//!
+//! The last step deletes up to [`KEYS_AT_ONCE_MAX`] members with their keys, and the count. Earlier
+//! steps delete keys only if the lease has more than that, and otherwise only stale members. So the
+//! keys of a small lease go together, however many have come and gone.
+//!
+//! A restore may bring a lease back between its end and the deletion of its keys. So each step
+//! reads the grant, and does nothing if there is one. It need not check the grant: a restore of
+//! keys that commits meanwhile writes a member or the count, which conflicts.
+
+use super::capacity::parse_count;
+use super::members::{Member, MemberPage, Source};
+use crate::retry::{Failure, Pause};
+use crate::txn::WaitPolicy;
+use crate::{At, Caller, Cluster, Error, Refusal, Timestamp, Transaction, TxnOptions};
+use futures_util::future::try_join;
+use pinion_runtime::compiled_once;
+use pinion_txn::Key;
+use pinion_txn::lease::backlog::Progress;
+use pinion_txn::lease::record::{Record, Since};
+use pinion_txn::lease::{KEYS_AT_ONCE_MAX, LeaseId};
+use std::rc::Rc;
+
+/// Fence records that one step deletes at most, so that a small core has memory for its locks.
+/// Those that stay are stale.
+const FENCES_MAX: usize = 64;
+
+/// Does the next step for a lease whose members begin with the page `first`.
+#[compiled_once(?Send)]
+pub(crate) async fn step(
+    transaction: &Transaction,
+    id: LeaseId,
+    first: MemberPage,
+) -> Result<Progress, Error> {
+    let source = Source::Transaction(transaction);
+    let (members, progress) = match first.is_full() {
+        true => (choose_part(&source, id, first).await?, Progress::Partial),
+        false => (source.look_up(&first).await?, Progress::Complete),
+    };
+    let counted = remove(transaction, id, &members, progress).await?;
+    Ok(counted.map_or(Progress::Complete, |_| progress))
+}
+
+/// Deletes the keys of a lease that has just ended, or waits for the keeper if they take several
+/// steps. Returns the keys, unless it had no members, they are not known, or it is restored.
+#[compiled_once(?Send)]
+pub(super) async fn delete_for(
+    cluster: &Cluster,
+    id: LeaseId,
+    caller: Option<Rc<dyn Caller>>,
+) -> Result<Option<Vec<Vec<u8>>>, Error> {
+    if cluster.leases_since().await? == Since::NEVER {
+        return Ok(None);
+    }
+    let work = async |transaction: &Transaction| {
+        let source = Source::Transaction(transaction);
+        let page = source.page(id, b"").await?;
+        if page.is_full() {
+            return Ok(None);
+        }
+        let members = source.look_up(&page).await?;
+        let counted = remove(transaction, id, &members, Progress::Complete).await?;
+        Ok(Some(counted.map_or_default(|counted| (members, counted))))
+    };
+    let records = cluster.with_lease_records();
+    let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
+    let wait_policy = caller.clone().map_or_default(WaitPolicy::of);
+    let (deleted, _) = records.run_until_committed(options, wait_policy, work).await?;
+    let Some((mut members, counted)) = deleted else {
+        return wait_until_deleted(cluster, id, caller).await.map(|()| None);
+    };
+    // The keeper was faster.
+    if members.is_empty() && counted > Timestamp::ZERO {
+        members = members_at(&records, id, Timestamp(counted.0 - 1)).await.unwrap_or_default();
+    }
+    Ok((!members.is_empty()).then(|| members.into_iter().filter_map(|it| it.key).collect()))
+}
+
+/// Waits until the keeper has deleted the keys of a lease. The caller must not delete those of a
+/// lease that the keeper does not know: they may belong to one that is being restored.
+pub(super) async fn wait_until_deleted(
+    cluster: &Cluster,
+    id: LeaseId,
+    caller: Option<Rc<dyn Caller>>,
+) -> Result<(), Error> {
+    let mut retry = cluster.retry();
+    let keys = [Record::Epoch, Record::Grant(id), Record::Count(id)].map(Record::key);
+    while let [Some(_), None, Some(_)] =
+        cluster.snapshot(At::Now).await?.for_begun_work().batch_get(&keys).await?[..]
+    {
+        // Before the first lease, these keys are a user's.
+        if cluster.leases_since().await? == Since::NEVER {
+            break;
+        }
+        if caller.as_ref().is_some_and(|caller| caller.is_crowded()) {
+            return Err(Error::timed_out(cluster.options.call_timeout));
+        }
+        let why = Refusal::invalid("they may be many or locked, or their region unavailable");
+        retry.after(Failure::Again(why.into(), Pause::Growing)).await?;
+    }
+    Ok(())
+}
+
+async fn members_at(records: &Cluster, id: LeaseId, at: Timestamp) -> Result<Vec<Member>, Error> {
+    let past = records.snapshot(At::Timestamp(at)).await?.for_begun_work();
+    let source = Source::Past(&past);
+    source.look_up(&source.page(id, b"").await?).await
+}
+
+/// The members for a step that is not the last.
+async fn choose_part(
+    source: &Source<'_>,
+    id: LeaseId,
+    mut page: MemberPage,
+) -> Result<Vec<Member>, Error> {
+    let mut live = Vec::new();
+    let mut stale = Vec::new();
+    loop {
+        for member in source.look_up(&page).await? {
+            if member.key.is_some() { &mut live } else { &mut stale }.push(member);
+        }
+        let has_enough = live.len() > KEYS_AT_ONCE_MAX || stale.len() >= KEYS_AT_ONCE_MAX;
+        match page.next.filter(|_| !has_enough) {
+            Some(from) => page = source.page(id, &from).await?,
+            None => break,
+        }
+    }
+    if live.len() > KEYS_AT_ONCE_MAX {
+        stale.append(&mut live);
+    }
+    stale.truncate(KEYS_AT_ONCE_MAX);
+    Ok(stale)
+}
+
+/// Deletes members with their keys and fence records, and counts them off. Returns the version that
+/// the count had, or `None` if it has left a restored lease alone.
+#[compiled_once(?Send)]
+async fn remove(
+    transaction: &Transaction,
+    id: LeaseId,
+    members: &[Member],
+    progress: Progress,
+) -> Result<Option<Timestamp>, Error> {
+    let count = Record::Count(id).key();
+    let records = vec![Key::new(&count), Key::new(&Record::Grant(id).key())];
+    let source = Source::Transaction(transaction);
+    let (found, fences) = try_join(transaction.versions(records), source.fences(members)).await?;
+    let counted = &found[0];
+    if found[1].value.is_some() {
+        return Ok(None);
+    }
+    let all = members.iter().flat_map(|member| member.key.iter().chain([&member.record]));
+    let fences = fences.iter().take(FENCES_MAX).map(|(key, _)| key);
+    all.chain(fences).try_for_each(|key| transaction.delete(key))?;
+    match (progress, &counted.value) {
+        (Progress::Partial, value) => {
+            let left = value.as_deref().map_or(0, parse_count).saturating_sub(members.len());
+            transaction.put(&count, left.to_string().as_bytes())?;
+        }
+        (Progress::Complete, Some(_)) => transaction.delete(&count)?,
+        (Progress::Complete, None) => {}
+    }
+    Ok(Some(counted.commit_ts))
+}
