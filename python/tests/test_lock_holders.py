@@ -116,3 +116,13 @@ def test_a_range_deletion_says_whether_it_has_removed_a_part(client, keys):
         is_partial = client.txn_get(names[:1]) == [None]
         assert ("removed in part" in str(raised.value)) == is_partial
         assert not (is_partial and raised.value.retryable)
+
+
+def test_a_user_with_a_prefix_learns_whether_a_put_has_kept_its_lock(secure):
+    with kv.Client(secure.addresses, certs=secure / "app", **PATIENT) as app:
+        lock = app.lock("app/kept", ttl=LONG)
+        app.atomic_write([kv.Put("app/kept", "a", lease=lock.lease)])
+        lock.proclaim("b")
+        app.atomic_write([kv.Put("app/kept", "c")])
+        with pytest.raises(kv.LeaseEndedError):
+            lock.proclaim("d")
