@@ -1,7 +1,7 @@
 package pinion
 
-// A lease of the lock's own names its holder. A shared lease does not, because its other callers may
-// take the same lock, so there the fencing number does. Nothing here lists a lease's keys.
+// A lease of the lock's own names its holder. A shared lease does not, because its other callers
+// may take the same lock, so there the fencing number does. Nothing here lists a lease's keys.
 
 import (
 	"encoding/binary"

@@ -25,7 +25,7 @@ type Lease struct {
 	isRenewing bool
 	// The user has revoked it by its id, so its end is no loss.
 	isRevoked bool
-	// The handle that has granted a joined lease, if this client holds that. Both are lost together.
+	// The handle that has granted a joined lease, if this client holds it. Its loss counts too.
 	owner *Lease
 	// The lock that the lease holds, or nil; when its key is next read; and whether it is now.
 	claim     *claim

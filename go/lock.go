@@ -23,9 +23,9 @@ type Lock struct {
 // are served in the order of their arrival, and outlast times in which the cluster is away. With
 // [WithWait] or a deadline, the cluster may also be away at first.
 //
-// The context bounds only the wait. It takes [WithWait], and either [WithTTL], whose default is 10 s,
-// or [WithLease]. With that, the lock shares an existing lease: it keeps the lease alive while it
-// waits or is held, and never revokes it. It also excludes the lease's other callers.
+// The context bounds only the wait. It takes [WithWait], and either [WithTTL], whose default is
+// 10 s, or [WithLease]. With that, the lock shares an existing lease: it keeps the lease alive
+// while it waits or is held, and never revokes it. It also excludes the lease's other callers.
 func (c *Client) Lock(ctx context.Context, name string, opts ...Option) (*Lock, error) {
 	return c.lock(ctx, "Lock", name, nil, opts)
 }
@@ -50,7 +50,7 @@ func (c *Client) lock(
 		return nil, invalid("the name of a lock must not be empty")
 	}
 	if o.has(ttlOption) && o.has(leaseOption) {
-		return nil, invalid("a lock with WithLease has that lease's time to live: leave WithTTL out")
+		return nil, invalid("a lock with a lease has its time to live: leave WithTTL out")
 	}
 	w := newWaiter(ctx, c, name, value, o)
 	acquire := w.acquire
@@ -71,15 +71,15 @@ func (c *Client) lock(
 // Fence returns the fencing number, which is larger than that of every earlier holder.
 func (l *Lock) Fence() Timestamp { return l.claim.fence }
 
-// Lease returns the lock's handle of its lease. That is done when the lock is, even if a shared lease
-// lives on.
+// Lease returns the lock's handle of its lease. That is done when the lock is, even if a shared
+// lease lives on.
 func (l *Lock) Lease() *Lease { return l.lease }
 
 // Done returns a channel that is closed when the lock is lost or released.
 func (l *Lock) Done() <-chan struct{} { return l.lease.Done() }
 
-// DemandLock makes the transaction commit while the lock is held, or not at all. It reads the lock's
-// key. [ErrLeaseEnded] says that the lock is lost. The commit repeats any error.
+// DemandLock makes the transaction commit while the lock is held, or not at all. It reads the
+// lock's key. [ErrLeaseEnded] says that the lock is lost. The commit repeats any error.
 func (tx *Txn) DemandLock(l *Lock) error {
 	// Unlike a condition, a check lets the transaction run again after a proclamation.
 	tx.Write(OpDemandLease(l.lease.id), OpCheck(l.claim.name))
@@ -138,8 +138,8 @@ func (l *Lock) Proclaim(ctx context.Context, value []byte) error {
 }
 
 // Unlock revokes the lock's lease, or only deletes the key if the lease is shared. [ErrLeaseEnded]
-// says that the lock was lost or released before. After other errors the key may still be there, and
-// the call may be repeated. The client itself goes on trying to delete the key of a shared lease.
+// says that the lock was lost or released before. After other errors the key may still be there,
+// and the call may be repeated. The client itself goes on trying to delete a shared lease's key.
 func (l *Lock) Unlock(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,7 +1,7 @@
 package pinion
 
 // Frees a lock whose lease is shared. No expiry would do that, so each step is repeated in the
-// background until a store answers it or the client is closed.
+// background until it succeeds or the client is closed.
 
 // deleteKey deletes the lock's key, and never that of a later holder. It returns false if the lock
 // is lost.
@@ -49,5 +49,8 @@ func (c *Client) takeBackChore(lease *Lease, put TxnName) chore {
 
 // isSettled reports whether another try of a chore would be useless.
 func (c *Client) isSettled(err *Error) bool {
-	return c.ctx.Err() != nil || !err.isTransient() && !err.isAny(ErrUndetermined)
+	// A failure of a store, such as a full disk, may pass too.
+	isFailure := err.isAny(ErrStore) && !err.Is(ErrTooOld) && err.Code != clusterNotMatch
+	mayPass := isFailure || err.isTransient() || err.isAny(ErrUndetermined)
+	return !mayPass || c.ctx.Err() != nil
 }

@@ -75,7 +75,8 @@ func (w *waiter) ended() *Error {
 // acquireShared returns a handle of the existing lease, and the fencing number.
 func (w *waiter) acquireShared(id LeaseID) (*Lease, Timestamp, *Error) {
 	w.sharedID = &id
-	shared, err := w.open(w.hasEnd, func(b *budget) (*Lease, *Error) { return w.client.join(b, id) })
+	join := func(b *budget) (*Lease, *Error) { return w.client.join(b, id) }
+	shared, err := w.open(w.hasEnd, join)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -1,7 +1,7 @@
 //! A lease that its client keeps alive. Each has a task, and those that are due share a call.
 //!
-//! A lock *joins* an existing lease: it gets a handle of its own, which prolongs the lease and never
-//! revokes it. That handle is also lost with the *owner*, the handle that has granted the lease.
+//! A lock *joins* an existing lease: it gets a handle of its own, which never revokes the lease.
+//! That handle is also lost with the *owner*, the handle that has granted the lease.
 
 use super::holder::KeyReads;
 use super::keep_alive::{self, LastConnection};

@@ -55,8 +55,8 @@ impl Lock {
     /// Revokes its lease, or only deletes its key if the lease is shared.
     ///
     /// # Errors
-    /// [`Error::Lease`] if the lock was lost before. If the cluster does not answer, the client goes
-    /// on trying to delete the key of a shared lease.
+    /// [`Error::Lease`] if the lock was lost before. If the cluster does not answer, the client
+    /// goes on trying to delete the key of a shared lease.
     pub async fn release(self) -> Result<(), Error> {
         let Self { lease, claim, requests } = self;
         if claim.is_shared {
@@ -93,7 +93,7 @@ impl Lock {
 }
 
 impl Cluster {
-    /// Reads whether the key of a lock is still this holder's. The lock itself does so once a second.
+    /// Reads whether the key of a lock is still this holder's, as the lock does once a second.
     pub async fn holds_lock(&self, lock: &Lock) -> Result<bool, Error> {
         lock.claim.holds(self).await
     }

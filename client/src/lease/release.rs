@@ -1,9 +1,8 @@
 //! Frees a lock whose lease is shared. No expiry would do that, so each step is repeated in the
-//! background until the cluster answers it or the client ends.
+//! background until it succeeds or the client ends.
 
 use super::claim::Claim;
 use super::lock_queues::PAUSE;
-use super::waiter::keeps_lease;
 use crate::{Client, Cluster, Error, ErrorKind, LeaseId, Timestamp};
 use pinion_runtime::sleep;
 
@@ -52,9 +51,14 @@ impl Cleanup {
     }
 }
 
-/// After the retention, nobody knows the outcome of a transaction.
+/// Whether a later try may succeed, also after a failure of a store such as a full disk.
 fn may_pass(error: &Error) -> bool {
-    error.kind() != ErrorKind::TooOld && (keeps_lease(error) || error.is_undetermined())
+    use ErrorKind::{Conflict, Corruption, DiskFull, Other, TimedOut, Unavailable, Undetermined};
+    error.is_retryable()
+        || matches!(
+            error.kind(),
+            Conflict | Corruption | DiskFull | Other | TimedOut | Unavailable | Undetermined
+        )
 }
 
 impl Drop for Cleanup {

@@ -2,7 +2,7 @@
 //! it when it is absent. A waiter whose time is over makes a last try, which passes dead waiters.
 //!
 //! A waiter for a lock with a shared lease also queues with a new lease, and revokes that when its
-//! wait ends. So the age of the shared lease does not count, and each of its callers has a position.
+//! wait ends. So the age of the shared lease does not count, and each caller has a position.
 
 use super::claim::Claim;
 use super::held::Origin;
@@ -326,7 +326,7 @@ async fn change(
 }
 
 /// Whether nothing was put, and a later try with the same lease may succeed.
-pub(super) fn keeps_lease(error: &Error) -> bool {
+fn keeps_lease(error: &Error) -> bool {
     error.is_retryable()
         || error.kind() == crate::ErrorKind::TooOld
         || matches!(error, Error::TimedOut { .. } | Error::Unreachable { .. })

@@ -1,6 +1,6 @@
 """Frees a lock whose lease is shared. This runs on the I/O thread.
 
-No expiry would free it, so each step is repeated until a store answers it or the client is closed.
+No expiry would free it, so each step is repeated until it succeeds or the client is closed.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from collections.abc import Awaitable, Callable
 from .._calls.deadline import Deadline
 from .._calls.idempotent import ask_outcome
 from .._calls.stores import Stores
-from .._errors import PinionError, UndeterminedError
+from .._cluster.identity import NOT_MATCH
+from .._errors import PinionError, StoreError, UndeterminedError
 from .._runtime.thread import spawn
 from .._txn.name import TransactionName
 from .claim import Claim
@@ -62,5 +63,11 @@ class Releases:
             try:
                 await step(Deadline(_TRY_SECONDS))
             except PinionError as error:
-                return not isinstance(error, (*KEEPS_LEASE, UndeterminedError))
+                return not _may_pass(error)
         return True
+
+
+def _may_pass(error: PinionError) -> bool:
+    # A failure of a store, such as a full disk, may pass too.
+    is_failure = isinstance(error, StoreError) and error.kind not in ("tooOld", NOT_MATCH)
+    return is_failure or isinstance(error, (*KEEPS_LEASE, UndeterminedError))

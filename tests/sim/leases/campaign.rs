@@ -233,8 +233,14 @@ impl Observations {
             _ if number.is_multiple_of(5) => b"lock",
             _ => return,
         };
-        let last = Box::pin(client.lock(name, LockOptions::default().wait(120 * SECOND))).await;
-        drop(last.expect("a key of the session stays").release().await);
+        let begun = now();
+        while let Err(error) =
+            Box::pin(client.lock(name, LockOptions::default().wait(10 * SECOND))).await
+        {
+            assert!(begun.elapsed() < 120 * SECOND, "a key of the session stays: {error}");
+            sleep(SECOND).await;
+        }
+        drop(client.finish_cleanups().await);
     }
 
     async fn judge(&self) {

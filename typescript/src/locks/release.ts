@@ -1,10 +1,10 @@
 /**
  * Frees a lock whose lease is shared. No expiry would do that, so each step is repeated in the
- * background until a store answers it or the client is closed.
+ * background until it succeeds or the client is closed.
  */
 
 import type { Context } from "../context";
-import { UndeterminedError } from "../errors";
+import { StoreError, UndeterminedError } from "../errors";
 import { Deadline } from "../transport/deadline";
 import { isTransient } from "./patience";
 
@@ -49,7 +49,13 @@ export class Releases {
       await step(new Deadline(this.context.timeoutMs, undefined, true));
       return true;
     } catch (error) {
-      return !isTransient(error) && !(error instanceof UndeterminedError);
+      return !mayPass(error);
     }
   }
+}
+
+function mayPass(error: unknown): boolean {
+  if (isTransient(error) || error instanceof UndeterminedError) return true;
+  // A failure of a store, such as a full disk, may pass too.
+  return error instanceof StoreError && error.kind !== "tooOld" && error.kind !== "clusterNotMatch";
 }

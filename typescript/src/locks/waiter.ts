@@ -54,7 +54,8 @@ export class Waiter {
     private readonly value: Buffer,
     options: LockOptions,
   ) {
-    const { ttlMs = TTL_MS, waitMs = Infinity, lease, signal } = checkObject("the options", options);
+    const { ttlMs = TTL_MS, waitMs = Infinity, signal } = checkObject("the options", options);
+    const { lease } = options;
     if (!(typeof waitMs === "number" && waitMs >= 0)) {
       throw wrong("waitMs", "a number of milliseconds that is not negative", waitMs);
     }
