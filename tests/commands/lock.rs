@@ -188,12 +188,14 @@ fn a_lock_with_an_existing_lease_leaves_that_lease_alive() {
     let mut holder =
         BackgroundCommand::start(command(home, server, &format!("{lock} -- sh -c")).arg(script));
     let fence = holder.line();
+    let sleeper = holder.line();
     assert_refused(&attempt(home, server, &format!("{lock} --wait 0 -- true")), 4, &["is held"]);
     let demand = format!("begin\ndemand-lock job {fence}\nput a 1\ncommit\n");
     std::fs::write(home.join("script"), demand).unwrap();
     done(home, server, "shell script");
 
     done(home, server, "txn delete job");
+    wait_for_end_of(&sleeper);
     assert_refused(&holder.end(), 3, &["is lost"]);
     let mut next = BackgroundCommand::start(
         command(home, server, &format!("{lock} -- sh -c")).arg("echo $PINION_LEASE; cat"),

@@ -23,6 +23,8 @@ type adapter struct {
 	connected atomic.Pointer[[]string]
 	notices   atomic.Pointer[noticeCounts]
 	others    atomic.Pointer[[]*pinion.Client]
+	// The locks of `session-lock`, by their labels.
+	sessionLocks sync.Map
 	// The function that cancels each request, by its id.
 	cancels sync.Map
 }
@@ -58,6 +60,10 @@ func (a *adapter) serve(ctx context.Context, request string, args []string) ([]s
 		return a.watch(ctx, request, args)
 	case "lease", "lease-lost", "revoke", "lock", "unlock":
 		return a.coordinate(ctx, request, args)
+	case "session-lock":
+		return a.lockInSession(ctx, toKey(args[0]), toKey(args[1]), toTime(args[2]))
+	case "session-proclaim", "session-lost", "session-unlock":
+		return nil, a.useSessionLock(ctx, request, toKey(args[0]), args[1:])
 	}
 	return a.raw(ctx, request, args)
 }
@@ -203,6 +209,8 @@ func (a *adapter) step(
 		tx.Put(key, toBytes(arg), pinion.IfAbsent())
 	case "attach":
 		tx.Put(key, toBytes(arg), pinion.WithLease(a.lease.Load().ID()))
+	case "demand":
+		return nil, tx.DemandLock(a.sessionLock(key))
 	case "increase":
 		value, err := tx.Get(key)
 		if err != nil {

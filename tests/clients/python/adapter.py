@@ -111,6 +111,7 @@ class Adapter:
     def __init__(self):
         self.tasks = {}
         self._client = self._watch = self._lease = self._lock = None
+        self._session_locks = {}
         self._blocking = self._snapshot = None
         self._scans = []
         self._watches = []
@@ -236,6 +237,8 @@ class Adapter:
             transaction.put(key, data(argument), kv.Absent())
         elif verb == "attach":
             transaction.put(key, data(argument), lease=self._lease)
+        elif verb == "demand":
+            await transaction.demand_lock(self._session_locks[key])
         elif verb == "drop":
             read = asyncio.create_task(transaction.get(key))
             read.cancel()
@@ -291,6 +294,24 @@ class Adapter:
 
     async def unlock(self):
         await self._lock.release()
+
+    async def session_lock(self, label, name, wait):
+        try:
+            lock = await self._client.lock(data(name), lease=self._lease, wait=seconds(wait))
+        except kv.LockHeldError:
+            return ["held"]
+        self._session_locks[data(label)] = lock
+        return [str(lock.fence)]
+
+    async def session_proclaim(self, label, value):
+        await self._session_locks[data(label)].proclaim(data(value))
+
+    async def session_lost(self, label):
+        await self._session_locks[data(label)].lease.wait_lost()
+
+    async def session_unlock(self, label):
+        if lock := self._session_locks.pop(data(label), None):
+            await lock.release()
 
     async def cancel(self, request):
         if task := self.tasks.get(request):

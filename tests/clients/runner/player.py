@@ -148,12 +148,13 @@ class Player:
     def step_witness(self, *request):
         return self._world.witness.call(*map(self.encode, request))
 
-    def step_hold(self, name):
+    def step_hold(self, name, session=None):
         """Takes a lock, keeps it for a moment, and tells the world, which checks all holders."""
-        (fence,) = self.driver.results("lock", self.encode(name), 50_000)
+        prefix, label = ("session-", [word(b"hold")]) if session else ("", [])
+        (fence,) = self.driver.results(f"{prefix}lock", *label, self.encode(name), 50_000)
         with self._world.holders.holding(self.language.name, int(fence)):
             time.sleep(0.02)
-        return self.driver.call("unlock")
+        return self.driver.call(f"{prefix}unlock", *label)
 
     def step_steady(self, what):
         if what == "begin":

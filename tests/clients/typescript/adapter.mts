@@ -36,6 +36,8 @@ let client: kv.Client;
 let watch: kv.Watch | undefined;
 let lease: kv.Lease;
 let lock: kv.Lock;
+/** The locks of `session-lock`, by their labels. */
+const sessionLocks: Record<string, kv.Lock> = {};
 let snapshot: kv.Snapshot;
 let snapshotScans: Scans = [];
 let settings: { addresses: string[]; options: kv.ClientOptions };
@@ -132,6 +134,25 @@ const requests: Record<string, Request> = {
     return [String(lock.fence)];
   },
   unlock: () => lock.release(),
+  async "session-lock"([label, name, wait], signal) {
+    try {
+      sessionLocks[label] = await client.lock(bytes(name), { lease, waitMs: Number(wait), signal });
+      return [String(sessionLocks[label].fence)];
+    } catch (error) {
+      if (error instanceof kv.LockHeldError) return ["held"];
+      throw error;
+    }
+  },
+  "session-proclaim": ([label, value]) => sessionLocks[label].proclaim(bytes(value)),
+  async "session-lost"([label]) {
+    const { signal } = sessionLocks[label];
+    if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
+  },
+  async "session-unlock"([label]) {
+    const held = sessionLocks[label];
+    delete sessionLocks[label];
+    await held?.release();
+  },
   cancel: ([id]) => running.get(id)?.abort(),
   flood,
   structs: structNames,
@@ -229,6 +250,8 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
       transaction.put(key, bytes(argument), { if: "absent" });
     } else if (step === "attach") {
       transaction.put(key, bytes(argument), { lease });
+    } else if (step === "demand") {
+      await transaction.demandLock(sessionLocks[word]);
     } else if (step === "drop") {
       // Nothing cancels a promise, so the read is still pending if no later step waits.
       await Promise.race([transaction.get(key), Promise.resolve()]);

@@ -78,7 +78,8 @@ impl Observations {
         let options = LockOptions::default().wait(SECOND);
         let lock = if is_shared {
             let taking = client.lock(b"lock", options.lease(self.session.get()));
-            let patience = up_to([SECOND / 20, 8 * SECOND][usize::from(random_u64() % 4 > 0)]);
+            let is_hasty = random_u64().is_multiple_of(4);
+            let patience = up_to(if is_hasty { SECOND / 20 } else { 8 * SECOND });
             let Some(lock) = timeout(patience, taking).await else { return Ok(()) };
             lock.inspect(|_| self.count("holders with a shared lease"))?
         } else {

@@ -70,7 +70,7 @@ fn one_lease_waits_for_several_locks_and_its_end_frees_them_and_ends_the_waits()
         };
         let ended = Error::from(LeaseError::Ended(id));
         assert_eq!(join!(client.lock(b"a", with(id)), revoke).0.unwrap_err(), ended);
-        assert!(all_keys(client, false).await.is_empty());
+        assert_eq!(all_keys(client, false).await, Vec::<Vec<u8>>::new());
         for lock in locks {
             assert!(lock.lease().is_lost());
             assert_eq!(lock.release().await, Err(LeaseError::LockLost(id).into()));

@@ -2,6 +2,7 @@
 
 mod notices;
 mod requests;
+mod session_locks;
 mod words;
 
 use futures_channel::mpsc;

@@ -1,6 +1,7 @@
 //! Turns each request into calls of the client.
 
 use crate::notices;
+use crate::session_locks::SessionLocks;
 use crate::words::{bytes, present, time, word};
 use anyhow::{Context as _, Result, bail};
 use futures_util::future::{LocalBoxFuture, try_join_all};
@@ -44,6 +45,7 @@ pub(crate) struct Adapter {
     watches: Cell<Vec<SendWatcher>>,
     lease: RefCell<Option<Rc<Lease>>>,
     lock: Cell<Option<Lock>>,
+    session_locks: SessionLocks,
 }
 
 impl Adapter {
@@ -89,6 +91,9 @@ impl Adapter {
                 return Ok(vec![fence.to_string()]);
             }
             ["unlock"] => self.lock.take().context("no lock is held")?.release().await?,
+            [request, ..] if request.starts_with("session-") => {
+                return self.session_locks.play(&client, self.lease()?.id(), &words).await;
+            }
             ["notices"] => return Ok(notices::counts()),
             ["watches", count, key] => {
                 let key = bytes(key)?;
@@ -124,6 +129,7 @@ impl Adapter {
         self.watch.take();
         self.lease.take();
         self.lock.take();
+        self.session_locks.clear();
         self.client.take();
         self.watches.take();
         self.timeout.set(options.call_timeout);
@@ -148,7 +154,8 @@ impl Adapter {
     async fn transact(&self, client: &Client, steps: &[&str]) -> Answer {
         let options = self.txn_options();
         let lease = self.lease().ok().map(|lease| lease.id());
-        client.transact_with(options, async |txn| attempt(txn, steps, lease).await).await
+        let locks = &self.session_locks;
+        client.transact_with(options, async |txn| attempt(txn, steps, lease, locks).await).await
     }
 
     async fn take_snapshot(&self, client: &Client, kind: &str) -> Result<()> {
@@ -289,7 +296,12 @@ fn result_word(result: OperationResult<'_>) -> String {
     }
 }
 
-async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) -> Answer {
+async fn attempt(
+    txn: &SendTransaction,
+    steps: &[&str],
+    lease: Option<LeaseId>,
+    locks: &SessionLocks,
+) -> Answer {
     let mut values = Vec::new();
     let mut scans = Vec::new();
     for step in steps.as_chunks().0 {
@@ -317,6 +329,7 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
                 let lease = lease.context("no lease was granted")?;
                 txn.put_leased(&bytes(key)?, &bytes(value)?, lease).await?;
             }
+            ["demand", label, _] => txn.demand_lock(&*locks.get(label)?).await?,
             // The answer could come before a first poll returns.
             ["drop", key, _] => drop(txn.get(&bytes(key)?)),
             ["sleep", _, pause] => tokio::time::sleep(time(pause)?).await,
