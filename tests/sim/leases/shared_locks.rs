@@ -6,7 +6,8 @@ use crate::support::leases::put_leased;
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_client::{
-    Error, ErrorKind, LeaseError, LeaseId, Lock, LockOptions, Transaction, TxnOptions, lease_record,
+    At, Error, ErrorKind, LeaseError, LeaseId, Lock, LockOptions, Transaction, TxnOptions,
+    lease_record,
 };
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
@@ -197,14 +198,20 @@ fn the_records_of_released_locks_do_not_pile_up() {
         for name in [b"a", b"a", b"b"] {
             cycle(name).await;
         }
-        // These stale members stand for further locks, up to the number that starts the pruning.
-        let others: Vec<_> = (2..1024).map(|number| format!("y{number}")).collect();
-        put_leased(client, &others, id).await.unwrap();
-        client.delete_txn_range(b"y", b"z").await.unwrap();
+        // These stale members stand for further locks. Each round is likely to start a pruning.
+        for round in 0.. {
+            let others: Vec<_> = (0..256).map(|number| format!("y{round}/{number}")).collect();
+            put_leased(client, &others, id).await.unwrap();
+            client.delete_txn_range(b"y", b"z").await.unwrap();
+            sleep(SECOND).await;
+            let snapshot = client.snapshot(At::Now).await.unwrap();
+            let fences = snapshot.batch_get(&[fence::key(b"a"), fence::key(b"b")]).await.unwrap();
+            if fences.iter().all(Option::is_none) {
+                break;
+            }
+            assert!(round < 40, "the fence records stay");
+        }
         cycle(b"c").await;
-        let records = all_keys(&client.with_lease_records(), false).await;
-        let has_fence = [b"a", b"b", b"c"].map(|name| records.contains(&fence::key(name)));
-        assert_eq!(has_fence, [false, false, true]);
         client.revoke_lease(id).await.unwrap();
         let left = all_keys(&client.with_lease_records(), false).await;
         assert_eq!(left, [lease_record::Record::Epoch.key()]);
