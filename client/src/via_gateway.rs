@@ -7,7 +7,7 @@
 
 mod server_txn;
 
-pub(crate) use server_txn::{ServerTxn, outcome};
+pub(crate) use server_txn::{LockStep, ServerTxn, outcome};
 
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage, notices};

@@ -4,7 +4,7 @@ use super::pessimistic::unasked;
 use super::{Snapshot, Transaction, TxnRange};
 use crate::Error;
 use crate::retry::Retry;
-use crate::via_gateway::{ServerTxn, committed, page};
+use crate::via_gateway::{LockStep, ServerTxn, committed, page};
 use pinion_capnp::txn::server_txn::{Reply, Single, Source, Step};
 use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_runtime::{compiled_once, now};
@@ -56,8 +56,9 @@ impl Transaction {
         &self,
         server_txn: &ServerTxn,
         keys: Vec<Key>,
+        step: LockStep,
     ) -> Result<(), Error> {
-        let moved = server_txn.lock(keys, &self.snapshot.retry()).await?;
+        let moved = server_txn.lock(keys, step, &self.snapshot.retry()).await?;
         self.snapshot.read_ts.update(|known| known.max(moved.unwrap_or_default()));
         Ok(())
     }
@@ -89,7 +90,8 @@ impl Transaction {
         // The footprint needs the keys after a failure.
         let written: Vec<Key> = self.writes.borrow().keys().cloned().collect();
         if self.locking.is_pessimistic() {
-            unasked(self.lock_at_gateway(server_txn, self.writable(written.clone())).await)?;
+            let keys = self.writable(written.clone());
+            unasked(self.lock_at_gateway(server_txn, keys, Step::Lock).await)?;
         }
         self.footprint.borrow_mut().of_commit = written;
         let step = if self.is_serializable.get() { Step::CommitSerializable } else { Step::Commit };

@@ -12,9 +12,11 @@ use super::refresh::{AtLock, Refresh};
 use super::reported_wait::ReportedWait;
 use super::{Transaction, is_alive};
 use crate::retry::{Failure, Pause, Retry};
+use crate::via_gateway::LockStep;
 use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
+use pinion_capnp::txn::server_txn::Step;
 use pinion_capnp::txn::{Found, LockOutcome};
 use pinion_runtime::{Instant, SemaphorePermit, compiled_once, now};
 use pinion_security::Rights;
@@ -215,7 +217,7 @@ impl Transaction {
 
     /// Like [`Self::lock`], without the values.
     pub async fn wait_for_locks(&self, keys: Vec<Key>) -> Result<(), Error> {
-        if let Err(error) = self.lock_and_move(keys.clone()).await {
+        if let Err(error) = self.lock_and_move(keys.clone(), Step::Lock).await {
             let error = error.in_transaction();
             self.locking.end(&error);
             // The next try would otherwise ask for these keys out of order again.
@@ -224,6 +226,12 @@ impl Transaction {
         }
         self.locking.promise(keys);
         Ok(())
+    }
+
+    /// Like [`Self::wait_for_locks`], for keys that an earlier try has lost to others. The program
+    /// has not asked for these locks, so the commit does not check them, and they guard nothing.
+    pub async fn lock_for_retry(&self, keys: Vec<Key>) -> Result<(), Error> {
+        unasked(self.lock_and_move(keys, Step::LockForRetry).await)
     }
 
     /// Whether it has got a pessimistic lock.
@@ -265,12 +273,13 @@ impl Transaction {
         self.locking.promised.borrow().keys().cloned().try_for_each(check)
     }
 
-    /// Locks keys, and moves the snapshot to where it has their newest versions.
+    /// Locks keys, and moves the snapshot to where it has their newest versions. `step` asks a
+    /// store that runs the transaction for them.
     #[compiled_once(?Send)]
-    pub(super) async fn lock_and_move(&self, keys: Vec<Key>) -> Result<(), Error> {
+    async fn lock_and_move(&self, keys: Vec<Key>, step: LockStep) -> Result<(), Error> {
         let _guard = self.locking.one_at_a_time.lock().await;
         if let Some(server_txn) = &self.snapshot.server_txn {
-            return self.lock_at_gateway(server_txn, keys).await;
+            return self.lock_at_gateway(server_txn, keys, step).await;
         }
         let mut waiting = LockWait::new(self, false);
         let locked = waiting.lock(keys).await;

@@ -8,7 +8,6 @@
 use super::commit::{KEYS_AT_ONCE_MAX, refused_key};
 use super::earlier_tries::EarlierTries;
 use super::limits::{KEYS_MAX, Size};
-use super::pessimistic::unasked;
 use super::{ReadSet, Transaction, TxnOptions, TxnRange, WaitPolicy};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error};
@@ -165,7 +164,7 @@ impl Transaction {
         }
         // The lock of a lease's record would keep the lease from ending while the try runs.
         keys.retain(|key| !has_form(&key.caller_key_inline()));
-        unasked(self.lock_and_move(self.writable(keys)).await)
+        self.lock_for_retry(self.writable(keys)).await
     }
 }
 

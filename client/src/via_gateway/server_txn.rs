@@ -29,6 +29,9 @@ const LEASE_BYTES: usize = 64;
 /// How often the store hears from a transaction that may have locks.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 
+/// Makes the step that locks keys.
+pub(crate) type LockStep = fn(Vec<Key>) -> Step;
+
 pub(crate) struct ServerTxn {
     remote: RemoteTransaction,
     connection: Connection,
@@ -104,12 +107,13 @@ impl ServerTxn {
     pub(crate) async fn lock(
         &self,
         mut keys: Vec<Key>,
+        step: LockStep,
         retry: &Retry,
     ) -> Result<Option<Timestamp>, Error> {
         keys.sort_unstable();
         let mut read_ts = None;
         for part in keys.chunks(KEYS_AT_ONCE) {
-            read_ts = Some(found(self.step(&Step::Lock(part.to_vec()), retry).await?).1);
+            read_ts = Some(found(self.step(&step(part.to_vec()), retry).await?).1);
         }
         Ok(read_ts)
     }
@@ -165,7 +169,7 @@ impl ServerTxn {
         if self.remote.is_closed() {
             return Err(Error::Failed(ClientError::Closed("the call was not sent".to_owned())));
         }
-        if matches!(step, Step::Lock(_) | Step::LockFree(_)) {
+        if matches!(step, Step::Lock(_) | Step::LockForRetry(_) | Step::LockFree(_)) {
             self.start_heartbeats();
         }
         let is_commit = matches!(step, Step::Commit | Step::CommitSerializable);

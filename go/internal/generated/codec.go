@@ -3356,20 +3356,23 @@ func (x *TransactionRollbackParams) Decode(s wire.Struct) {
 }
 
 type TransactionLockParams struct {
-	Keys []string
+	Keys       []string
+	IsForRetry bool
 }
 
 func (x *TransactionLockParams) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 0, 1))
+	x.fill(b, b.Struct(pointer, 1, 1))
 }
 
 func (x *TransactionLockParams) fill(b *wire.Builder, at int) {
-	b.Keys(at, x.Keys)
+	b.Keys(at+8, x.Keys)
+	b.Bool(at, 0, x.IsForRetry)
 }
 
 func (x *TransactionLockParams) Decode(s wire.Struct) {
 	*x = TransactionLockParams{}
 	x.Keys = s.Keys(0)
+	x.IsForRetry = s.Bool(0)
 }
 
 type TransactionRestartParams struct {

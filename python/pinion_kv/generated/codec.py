@@ -4888,14 +4888,15 @@ TRANSACTION_ROLLBACK_PARAMS = Layout(
 
 
 def read_transaction_lock_params(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x10000:
-        (p0,) = _unpack_1(reader.buffer, at)
+    if sizes == 0x10001:
+        d0, p0 = _unpack_2(reader.buffer, at)
     else:
-        (p0,) = reader.resized(at, sizes, 0x10000)
+        d0, p0 = reader.resized(at, sizes, 0x10001)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     if p0:
         value["keys"] = reader.data_list(p0, at + 8)
+    value["isForRetry"] = bool(d0 & 0x1)
     return value
 
 
@@ -4903,21 +4904,23 @@ def write_transaction_lock_params(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 1 * len(values)
+    free = 2 * len(values)
     for value in values:
-        p0 = 0
+        d0 = p0 = 0
         if (item := value.get("keys")) is not None:
-            p0, item = wire.data_list(free - 1, item)
+            p0, item = wire.data_list(free - 2, item)
             tails.append(item)
             free += len(item) >> 3
-        heads.append(_pack_1(p0))
-        free -= 1
+        if item := value.get("isForRetry"):
+            d0 |= bool(item)
+        heads.append(_pack_2(d0, p0))
+        free -= 2
     heads += tails
     return b"".join(heads)
 
 
 TRANSACTION_LOCK_PARAMS = Layout(
-    0x10000,
+    0x10001,
     read_transaction_lock_params,
     write_transaction_lock_params,
 )

@@ -1193,12 +1193,15 @@ interface Transaction {
   rollback @4 () -> DoneAnswer;
   # Gives the transaction up. Refused if it is committed, or may be.
 
-  lock @5 (keys :List(Data)) -> GetAnswer;
+  lock @5 (keys :List(Data), isForRetry :Bool) -> GetAnswer;
   # Waits in line for up to 256 keys, and reads their newest values. Nobody else changes them before
   # the commit, or else it fails; a commit without writes checks no locks. The snapshot moves
   # forward if it must; the answer is `refreshFailed` if what was read before has changed by then.
   # It then has all that earlier owners have committed. An owner that has lost a lock cannot commit
   # writes once a later owner has. An error ends the transaction.
+  #
+  # A commit with writes fails the writers of its locked keys that have an older snapshot. A client
+  # that takes locks by itself, to win its next try, sets `isForRetry`: these promise nothing.
   #
   # While a connection has as many calls in flight as it may, those that wait in line get `locked`.
 

@@ -197,3 +197,39 @@ fn a_reader_learns_the_leased_keys_of_its_prefix_and_no_others() {
         assert!(last.pairs.iter().map(|pair| &pair.key).eq([b"z"]), "{last:?}");
     });
 }
+
+#[test]
+fn the_pages_of_a_large_lease_pass_the_keys_that_its_user_cannot_read() {
+    with_secure(1, async |cluster, admin| {
+        let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        let id = app.grant_lease(60 * SECOND).await.unwrap();
+        let keys = |prefix: &str| -> Vec<Vec<u8>> {
+            (0..1100).map(|number| format!("{prefix}{number:04}").into()).collect()
+        };
+        put_leased(&app, &keys("m/"), id).await.unwrap();
+        put_leased(admin, &keys("a/"), id).await.unwrap();
+        assert_eq!(app.describe_lease(id).await.unwrap().keys, keys("m/"));
+    });
+}
+
+#[test]
+fn the_locks_of_a_users_retry_guard_no_key() {
+    with_secure(1, async |cluster, admin| {
+        let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        let writer = begin(admin).await;
+        writer.get(b"m/read").await.unwrap();
+        let tries = Cell::new(0);
+        let work = async |it: &Transaction| {
+            it.batch_get(&[b"m/read".to_vec(), b"m/written".to_vec()]).await?;
+            if tries.replace(tries.get() + 1) == 0 {
+                admin.atomic_write(Changes::default().put(b"m/written", b"")).await?;
+            }
+            it.put(b"m/written", b"")
+        };
+        // With a bound on the tries, the second one locks all that the first has read.
+        app.transact(TxnOptions { tries_max: 2, ..TxnOptions::default() }, work).await.unwrap();
+        assert_eq!(tries.get(), 2);
+        writer.delete(b"m/read").unwrap();
+        writer.commit().await.unwrap();
+    });
+}

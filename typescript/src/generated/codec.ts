@@ -3268,18 +3268,19 @@ export const TransactionRollbackParams: Codec<TransactionRollbackParams> = {
   write: writeTransactionRollbackParams,
 };
 
-export interface TransactionLockParams { keys: Buffer[] }
+export interface TransactionLockParams { keys: Buffer[]; isForRetry: boolean }
 
 function readTransactionLockParams(r: StructReader): TransactionLockParams {
-  return { keys: r.dataList(0) };
+  return { keys: r.dataList(0), isForRetry: r.bool(0) };
 }
 
 function writeTransactionLockParams(w: Writer, at: number, v: Init<TransactionLockParams>): void {
-  w.dataList(at, v.keys);
+  w.dataList(at + 8, v.keys);
+  w.bool(at, 0, v.isForRetry);
 }
 
 export const TransactionLockParams: Codec<TransactionLockParams> = {
-  dataWords: 0,
+  dataWords: 1,
   pointers: 1,
   read: readTransactionLockParams,
   write: writeTransactionLockParams,

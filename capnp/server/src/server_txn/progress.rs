@@ -59,7 +59,9 @@ impl Progress {
     pub fn note(&self, step: &Step) {
         // A further try locks the keys of earlier ones.
         let is_further_try = matches!(step, Step::Restart) && self.stage.get() != Stage::New;
-        if is_further_try || matches!(step, Step::Lock(_) | Step::LockFree(_)) {
+        if is_further_try
+            || matches!(step, Step::Lock(_) | Step::LockForRetry(_) | Step::LockFree(_))
+        {
             self.has_asked_for_locks.set(true);
         }
         self.stage.set(match (step, self.stage.get()) {

@@ -86,6 +86,8 @@ pub enum Step {
     Edit(Vec<Edit>),
     /// Locks keys and reads their newest values.
     Lock(Vec<Key>),
+    /// The same for keys that the program has not asked for. The commit does not check them.
+    LockForRetry(Vec<Key>),
     /// Begins the next try.
     Restart,
     /// Commits.

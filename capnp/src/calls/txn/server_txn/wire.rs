@@ -131,8 +131,9 @@ impl Step {
                 Self::Get(read_some_keys(keys, limits)?)
             }
             LOCK => {
-                let keys = params.get_as::<lock_params::Reader<'_>>()?.get_keys()?;
-                Self::Lock(read_some_keys(keys, limits)?)
+                let params = params.get_as::<lock_params::Reader<'_>>()?;
+                let keys = read_some_keys(params.get_keys()?, limits)?;
+                if params.get_is_for_retry() { Self::LockForRetry(keys) } else { Self::Lock(keys) }
             }
             SCAN => match params.get_as::<scan_request::Reader<'_>>()?.get_scan_id() {
                 0 => Self::Scan(read_scan(params, limits)?.command),
@@ -194,7 +195,7 @@ impl Step {
             Self::EndScan(_) => (END_SCAN, 0),
             Self::Write(mutations) => (WRITE, mutation_words(mutations)),
             Self::Edit(edits) => (WRITE, edit_words(edits)),
-            Self::Lock(keys) => (LOCK, key_words(keys)),
+            Self::Lock(keys) | Self::LockForRetry(keys) => (LOCK, key_words(keys)),
             Self::EditLeased(edits, _) => (WRITE, leased_words(edits)),
             Self::LockFree(_) => (LOCK_FREE, 0),
             Self::Restart => (RESTART, 0),
@@ -236,8 +237,9 @@ impl Step {
                 let params: write_params::Builder<'_> = params.init_as();
                 write_edits(params.init_mutations(list_length(edits.len())), edits);
             }
-            Self::Lock(keys) => {
-                let params: lock_params::Builder<'_> = params.init_as();
+            Self::Lock(keys) | Self::LockForRetry(keys) => {
+                let mut params: lock_params::Builder<'_> = params.init_as();
+                params.set_is_for_retry(matches!(self, Self::LockForRetry(_)));
                 write_keys(params.init_keys(list_length(keys.len())), keys);
             }
             Self::CommitSerializable => {
@@ -474,6 +476,7 @@ mod tests {
                     condition: random.bool().then(|| Condition::Equals(bytes.clone().into())),
                     change: Change::Put(bytes.into()),
                 }]),
+                2 if random.bool() => Step::LockForRetry(vec![Key::new(&bytes)]),
                 2 => Step::Lock(vec![Key::new(&bytes); random.usize(..4)]),
                 3 => {
                     let (number, key) = (random.i64(..), Key::new(&bytes));

@@ -264,10 +264,12 @@ impl<'a> TaskTxn<'a> {
                     Some(end) => return self.end(end),
                     None => continue,
                 },
-                Step::Get(_) | Step::Lock(_) => match boxed(|| self.read(step, responder)).await {
-                    Some(end) => return self.end(end),
-                    None => continue,
-                },
+                Step::Get(_) | Step::Lock(_) | Step::LockForRetry(_) => {
+                    match boxed(|| self.read(step, responder)).await {
+                        Some(end) => return self.end(end),
+                        None => continue,
+                    }
+                }
                 Step::BeginScan(id, ref start, ref end) => {
                     let range = (&start[..], &end[..]);
                     let begun = self.scans.begin(&self.transaction, &self.memory, id, range);
@@ -348,7 +350,7 @@ impl<'a> TaskTxn<'a> {
 
     fn keys_to_lock(&self, step: &Step) -> Option<Vec<Key>> {
         match step {
-            Step::Lock(keys) => Some(keys.clone()),
+            Step::Lock(keys) | Step::LockForRetry(keys) => Some(keys.clone()),
             Step::Get(keys) if self.is_pessimistic => Some(self.transaction.writable(keys.clone())),
             _ => None,
         }
@@ -364,7 +366,7 @@ impl<'a> TaskTxn<'a> {
         let locked_bytes = to_lock.as_deref().map_or(0, memory::of_keys);
         let read_bytes = match &step {
             _ if !self.counts_reads => locked_bytes,
-            Step::Get(keys) | Step::Lock(keys) => memory::of_keys(keys),
+            Step::Get(keys) | Step::Lock(keys) | Step::LockForRetry(keys) => memory::of_keys(keys),
             Step::Scan(scan) => memory::of_range(scan),
             _ => unreachable!("the step is a read"),
         };
@@ -380,7 +382,10 @@ impl<'a> TaskTxn<'a> {
         // Lock before reserving the answer's memory: the key's owner may need it to go on.
         if let Some(keys) = to_lock {
             let mut locking = boxed(|| async {
-                self.transaction.wait_for_locks(keys).await?;
+                match step {
+                    Step::LockForRetry(_) => self.transaction.lock_for_retry(keys).await?,
+                    _ => self.transaction.wait_for_locks(keys).await?,
+                }
                 self.memory.follow_kept(&self.transaction).map_err(Error::Txn)
             });
             let locking = pin!(self.session.lock_scope(bytes).run(locking.as_mut()));
@@ -392,7 +397,7 @@ impl<'a> TaskTxn<'a> {
         }
         let start;
         let shape = match &step {
-            Step::Get(keys) | Step::Lock(keys) => shape_of_keys(keys),
+            Step::Get(keys) | Step::Lock(keys) | Step::LockForRetry(keys) => shape_of_keys(keys),
             Step::Scan(scan) => {
                 start = Key::new(&scan.start);
                 shape_of_scan(&start, scan)
@@ -403,7 +408,9 @@ impl<'a> TaskTxn<'a> {
         let make_try = async |_| {
             let transaction = &self.transaction;
             let found = match &step {
-                Step::Get(keys) | Step::Lock(keys) => transaction.versions(keys.clone()).await?,
+                Step::Get(keys) | Step::Lock(keys) | Step::LockForRetry(keys) => {
+                    transaction.versions(keys.clone()).await?
+                }
                 Step::Scan(scan) => return boxed(|| self.page(scan, scan_id)).await,
                 _ => unreachable!("the step is a read"),
             };
