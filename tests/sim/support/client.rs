@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, Store};
 use super::regions::until_leaders_stay;
 use super::seeds;
-use super::store::{QUORUM_READS, REPLICAS, limits};
+use super::store::{QUORUM_READS, REPLICAS, WITH_GATEWAYS, limits};
 use pinion_client::{At, Changes, Options, Transaction, TxnOptions, Zone};
 use pinion_runtime::sim::{Config, Simulation, run};
 use pinion_runtime::sleep;
@@ -39,6 +39,11 @@ pub(crate) fn with_client_by(
 /// The same with stores that answer reads by their leases.
 pub(crate) fn with_lease_reads(test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send) {
     with_client_after(|| QUORUM_READS.set(false), 1, limits(), test);
+}
+
+/// The same with stores that run transactions for thin clients.
+pub(crate) fn with_gateways(test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send) {
+    with_client_after(|| WITH_GATEWAYS.set(true), 1, limits(), test);
 }
 
 fn with_client_after(
