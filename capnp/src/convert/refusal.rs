@@ -11,7 +11,7 @@ use crate::Refusal;
 use crate::generated::common_capnp::error::{
     Builder, Reader, WhichReader, epoch_not_match, not_leader,
 };
-use pinion_types::{ErrorCode, RegionId, StoreId};
+use pinion_types::{ErrorCode, Peer, RegionId, StoreId};
 use std::time::Duration;
 
 /// Most regions that `epochNotMatch` may carry.
@@ -36,17 +36,21 @@ pub fn write_rate_limited(mut builder: Builder<'_>, message: &str, retry_after: 
     write_kind(builder, &Refusal::RateLimited { retry_after });
 }
 
+fn write_not_leader(builder: Builder<'_>, region: RegionId, leader: Option<Peer>) {
+    let mut group = builder.init_not_leader();
+    group.set_region_id(region.0);
+    if let Some(leader) = leader {
+        if let Some(address) = super::addresses::of(leader.store) {
+            group.set_leader_address(address);
+        }
+        write_peer(group.init_leader(), leader);
+    }
+}
+
 fn write_kind(mut builder: Builder<'_>, error: &Refusal) {
     match error {
         Refusal::NotLeader { region, leader } => {
-            let mut group = builder.init_not_leader();
-            group.set_region_id(region.0);
-            if let Some(leader) = leader {
-                if let Some(address) = super::addresses::of(leader.store) {
-                    group.set_leader_address(address);
-                }
-                write_peer(group.init_leader(), *leader);
-            }
+            write_not_leader(builder, *region, *leader);
         }
         Refusal::RegionNotFound(region) => {
             builder.init_region_not_found().set_region_id(region.0);

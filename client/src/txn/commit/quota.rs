@@ -36,7 +36,7 @@ impl Effect {
         match &mutation.change {
             Change::Put(value) => Self::Put(value.len()),
             Change::Delete => Self::Delete,
-            _ => Self::Check,
+            Change::Check => Self::Check,
         }
     }
 }
@@ -61,7 +61,7 @@ impl Committer<'_> {
         let prefix = refusal.quota_prefix().filter(|_| !self.waived.contains(&refusal));
         match prefix {
             Some(prefix) if Box::pin(self.shrinks(prefix, changes)).await? => {
-                self.waived.push(refusal)
+                self.waived.push(refusal);
             }
             _ => return Err(refusal.into()),
         }

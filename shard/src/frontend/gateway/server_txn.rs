@@ -140,6 +140,12 @@ impl Host for TxnSession {
     }
 }
 
+/// Whether a call lists keys or leases, and so needs a budget for its answer.
+fn has_long_answer(call: &LeaseCall) -> bool {
+    use LeaseAction::{Describe, DescribeFrom, ListAfter};
+    matches!(call.action, Describe(_) | DescribeFrom(..) | ListAfter(_))
+}
+
 impl TxnSession {
     /// Starts a call that is no part of a transaction.
     fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
@@ -175,15 +181,7 @@ impl TxnSession {
             Single::DeleteRange(start, end) => drop(spawn(async move {
                 responder.send(session.delete_page(&start, &end, has_all_keys, deadline).await);
             })),
-            Single::Lease(
-                call @ LeaseCall {
-                    action:
-                        LeaseAction::Describe(_)
-                        | LeaseAction::DescribeFrom(..)
-                        | LeaseAction::ListAfter(_),
-                    ..
-                },
-            ) => drop(spawn(async move {
+            Single::Lease(call) if has_long_answer(&call) => drop(spawn(async move {
                 let ask = async |deadline| session.ask(Single::Lease(call.clone()), deadline).await;
                 session.read(responder, Shape::of_scan(&[], 0, QUESTION_BYTES), limit, ask).await;
             })),
