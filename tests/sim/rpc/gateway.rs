@@ -12,6 +12,7 @@ mod priority;
 mod real_time;
 mod routes;
 mod scans;
+mod sizes;
 mod transactions;
 mod waits;
 

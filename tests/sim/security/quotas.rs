@@ -1,5 +1,6 @@
 //! What an exceeded quota refuses, and how soon it begins and ends.
 
+mod cleaning;
 mod lifting;
 mod overwriting;
 

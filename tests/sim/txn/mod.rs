@@ -12,6 +12,7 @@ mod interleavings;
 mod isolation;
 mod large_values;
 mod lock_owners;
+mod long_reads;
 mod metrics;
 mod min_commit_ts;
 mod serializable;
