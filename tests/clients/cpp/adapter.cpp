@@ -105,6 +105,7 @@ struct Steps {
       scans.push_back({reader.scan(pinion::Range::prefix(key), options)});
       return kj::READY_NOW;
     }
+    if (step == "get-many") return read(key, 0, std::stoi(argument));
     if (step == "take") return take(std::stoul(argument), 0, " - -");
     return runInTransaction(*transaction, step, key, argument);
   }
@@ -138,6 +139,16 @@ struct Steps {
     return txn.get(key).then([&txn, key, &argument](const pinion::Value& value) {
       txn.put(key, std::to_string(std::stoll(value.value_or("0")) + std::stoll(argument)));
     });
+  }
+
+  kj::Promise<void> read(const std::string& prefix, int number, int count) {
+    if (number == count) return kj::READY_NOW;
+    Words keys;
+    for (; number < count && keys.size() < 256; number++) {
+      keys.push_back(prefix + std::to_string(100000 + number).substr(1));
+    }
+    auto values = transaction->getMany(std::move(keys)).ignoreResult();
+    return values.then([this, prefix, number, count] { return read(prefix, number, count); });
   }
 
   kj::Promise<void> take(size_t count, size_t taken, std::string last) {
@@ -220,6 +231,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     if (request == "read") return snapshotSteps->runFrom(words, 1);
     if (request == "release") return done(snapshot->release());
     if (request == "watch") return beginWatch(words);
+    if (request == "read-past") return judgePast(readPast(words));
     if (request == "next") return nextEvents();
     if (request == "watches") return beginWatches(words);
     if (request == "others") return makeOthers(std::stoul(words[1]));
@@ -299,6 +311,29 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     }
     auto begun = client->txnWatch(range);
     return done(begun.then([this](const pinion::TxnWatch& it) { txnWatch = it; }));
+  }
+
+  kj::Promise<void> readPast(const Words& words) {
+    std::string key = toBytes(words[2]);
+    pinion::Timestamp at = std::stoull(words[3]);
+    if (words[1] == "watch") {
+      auto begun = client->txnWatch(pinion::Range::prefix(key), at);
+      return begun.then([](pinion::TxnWatch it) { return it.next().ignoreResult(); });
+    }
+    bool isGet = words[1] == "get";
+    return client->takeSnapshot(at).then([key, isGet](pinion::Snapshot it) {
+      if (isGet) return it.get(key).ignoreResult();
+      return it.scan(pinion::Range::prefix(key)).next().ignoreResult();
+    });
+  }
+
+  static Result judgePast(kj::Promise<void> read) {
+    return read.then(
+        [] { return std::string(" served"); },
+        [](kj::Exception&& exception) {
+          bool mayPass = pinion::errorOf(exception).value().kind == ErrorKind::UNAVAILABLE;
+          return std::string(mayPass ? " retryable" : " final");
+        });
   }
 
   Result nextEvents() {

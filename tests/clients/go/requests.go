@@ -52,6 +52,9 @@ func (a *adapter) serve(ctx context.Context, request string, args []string) ([]s
 		return a.transact(ctx, args)
 	case "snapshot", "read", "release":
 		return a.useSnapshot(ctx, request, args)
+	case "read-past":
+		at := pinion.Timestamp(must(strconv.ParseUint(args[2], 10, 64)))
+		return pastOutcome(readPast(ctx, a.client.Load(), args[0], toKey(args[1]), at))
 	case "flood":
 		return a.flood(ctx, must(strconv.Atoi(args[0])), args[1], args[2:]), nil
 	case "watches":
@@ -205,6 +208,12 @@ func (a *adapter) step(
 		for number := 0; number < must(strconv.Atoi(arg)); number++ {
 			tx.Put(fmt.Sprintf("%s%05d", key, number), []byte("v"))
 		}
+	case "get-many":
+		keys := make([]string, must(strconv.Atoi(arg)))
+		for number := range keys {
+			keys[number] = fmt.Sprintf("%s%05d", key, number)
+		}
+		return nil, errorOf(tx.BatchGet(keys...))
 	case "insert":
 		tx.Put(key, toBytes(arg), pinion.IfAbsent())
 	case "attach":
@@ -233,6 +242,35 @@ func (a *adapter) step(
 		return nil, fmt.Errorf("there is no step %q", step)
 	}
 	return nil, nil
+}
+
+func readPast(
+	ctx context.Context, client *pinion.Client, kind, key string, at pinion.Timestamp,
+) error {
+	switch kind {
+	case "get":
+		return errorOf(client.Snapshot(pinion.AtTimestamp(at)).Get(ctx, key))
+	case "scan":
+		pairs := client.Snapshot(pinion.AtTimestamp(at)).Scan(ctx, pinion.Prefix(key))
+		pairs.Next()
+		return pairs.Err()
+	}
+	watcher, err := client.TxnWatch(ctx, pinion.Prefix(key), pinion.AfterTimestamp(at))
+	if err != nil {
+		return err
+	}
+	return errorOf(watcher.Next(ctx))
+}
+
+func pastOutcome(err error) ([]string, error) {
+	var failure *pinion.Error
+	switch {
+	case !errors.As(err, &failure):
+		return []string{"served"}, err
+	case failure.Retryable:
+		return []string{"retryable"}, nil
+	}
+	return []string{"final"}, nil
 }
 
 func (a *adapter) watch(ctx context.Context, request string, args []string) ([]string, error) {

@@ -233,6 +233,8 @@ class Adapter:
         elif verb == "fill":
             for number in range(int(argument)):
                 transaction.put(b"%s%05d" % (key, number), "v")
+        elif verb == "get-many":
+            await transaction.batch_get(b"%s%05d" % (key, n) for n in range(int(argument)))
         elif verb == "insert":
             transaction.put(key, data(argument), kv.Absent())
         elif verb == "attach":
@@ -265,6 +267,20 @@ class Adapter:
 
     async def release(self):
         await self._snapshot.release()
+
+    async def read_past(self, kind, word, timestamp):
+        key = data(word)
+        at = int(timestamp)
+        try:
+            if kind == "get":
+                await self._client.txn_get([key], at=at)
+            elif kind == "scan":
+                await anext(self._client.txn_scan(prefix=key, at=at), None)
+            else:
+                await self.next(await self._client.txn_watch(key, after=at))
+        except kv.PinionError as error:
+            return ["retryable" if error.retryable else "final"]
+        return ["served"]
 
     async def watch(self, keys, start, end):
         begin = self._client.watch if keys == "raw" else self._client.txn_watch

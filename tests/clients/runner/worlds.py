@@ -108,6 +108,13 @@ class Forwarding(World):
         kind = ["--txn"] if keys == "txn" else []
         self._cluster.command("split", *kind, data_of(player.encode(key)).decode())
 
+    def step_quota(self, player, prefix):
+        """Sets a quota that any key of the prefix exceeds."""
+        text = data_of(player.encode(prefix)).decode()
+        quota = ["quota", "set", text.replace("/", "-").strip("-"), "--prefix", text, "--size", "1"]
+        connect = ["--connect", self.stores[0], "--timeout", PATIENCE_SECONDS]
+        output(self._cluster.program, *quota, *connect)
+
 
 class Alone(World):
     """One store, in which a player may delete all keys. Those of `full/` have a quota."""

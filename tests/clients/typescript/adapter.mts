@@ -117,6 +117,7 @@ const requests: Record<string, Request> = {
     const range = { start: bytes(start), end: bytes(end) };
     watch = await (keys === "raw" ? client.watch(range) : client.txnWatch(range));
   },
+  "read-past": readPast,
   async watches([count, key]) {
     crowd = await Promise.all(times(count, () => client.watch({ key: bytes(key) })));
   },
@@ -178,6 +179,20 @@ async function scan(start: string, end: string, limit?: number): Promise<Word[]>
   const range = { start: bytes(start), end: bytes(end) };
   for await (const { key, value } of client.scan(range, { limit })) words.push(key, value);
   return words;
+}
+
+async function readPast([kind, word, timestamp]: string[]): Promise<Word[]> {
+  const key = bytes(word);
+  const at = BigInt(timestamp);
+  try {
+    if (kind === "get") await client.txnGet([key], { at });
+    else if (kind === "scan") await client.txnScan({ prefix: key }, { at }).next();
+    else await next(await client.txnWatch({ key }, { after: at }));
+    return ["served"];
+  } catch (error) {
+    if (!(error instanceof kv.PinionError)) throw error;
+    return [error.retryable ? "retryable" : "final"];
+  }
 }
 
 async function batch([mode, ...words]: string[]): Promise<Word[]> {
@@ -246,6 +261,9 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
       for (let number = 0; number < Number(argument); number++) {
         transaction.put(Buffer.concat([key, Buffer.from(String(number).padStart(5, "0"))]), "v");
       }
+    } else if (step === "get-many") {
+      const suffixes = times(argument, (number) => Buffer.from(String(number).padStart(5, "0")));
+      await transaction.batchGet(suffixes.map((suffix) => Buffer.concat([key, suffix])));
     } else if (step === "insert") {
       transaction.put(key, bytes(argument), { if: "absent" });
     } else if (step === "attach") {

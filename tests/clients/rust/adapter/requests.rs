@@ -11,8 +11,8 @@ use pinion_client::security::Secret;
 use pinion_client::{
     At, Client, ClientBuilder, ColumnFamily, Commits, Condition, Credentials, Error, Event,
     EventKind, Lease, LeaseId, Lock, LockOptions, OperationResult, Operations, Options, Reader,
-    Scan, ScanStream, SendSnapshot, SendTransaction, SendWatcher, TxnOptions, TxnRange, WatchFrom,
-    WatchRange,
+    Scan, ScanStream, SendSnapshot, SendTransaction, SendWatcher, Timestamp, TxnOptions, TxnRange,
+    WatchFrom, WatchRange,
 };
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -74,6 +74,15 @@ impl Adapter {
                 let range = range(&bytes(start)?, &bytes(end)?);
                 let watcher = client.watch(&range, WatchFrom::Now).await?;
                 self.watch.set(Some((watcher, is_txn.then(Commits::default))));
+            }
+            ["read-past", kind, key, at] => {
+                let end = match read_past(&client, kind, &bytes(key)?, Timestamp(at.parse()?)).await
+                {
+                    Ok(()) => "served",
+                    Err(error) if error.is_retryable() => "retryable",
+                    Err(_) => "final",
+                };
+                return Ok(vec![end.to_owned()]);
             }
             ["next"] => return self.next().await,
             ["lease", ttl] => {
@@ -194,6 +203,20 @@ impl Adapter {
         }
         Ok(words)
     }
+}
+
+async fn read_past(client: &Client, kind: &str, key: &[u8], at: Timestamp) -> Result<(), Error> {
+    let end = [key, &[0xff]].concat();
+    if kind == "watch" {
+        let mut watcher = client.watch(&WatchRange::txn(key, &end), WatchFrom::After(at)).await?;
+        while watcher.next().await?.events.is_empty() {}
+        return Ok(());
+    }
+    let snapshot = client.snapshot(At::Timestamp(at)).await?;
+    if kind == "get" {
+        return snapshot.get(key).await.map(drop);
+    }
+    snapshot.scan(TxnRange::new(key, &end)).try_next().await.map(drop)
 }
 
 async fn next_events(
@@ -321,6 +344,11 @@ async fn attempt(
                 for number in 0..count.parse::<u32>()? {
                     txn.put(&[bytes(prefix)?, format!("{number:05}").into()].concat(), b"v")?;
                 }
+            }
+            ["get-many", prefix, count] => {
+                let prefix = bytes(prefix)?;
+                let key = |number: u32| [&prefix, format!("{number:05}").as_bytes()].concat();
+                txn.batch_get(&Vec::from_iter((0..count.parse()?).map(key))).await?;
             }
             ["insert", key, value] => {
                 txn.put_if(Condition::Absent, &bytes(key)?, &bytes(value)?).await?;
