@@ -116,6 +116,10 @@ struct Steps {
     if (step == "fail") {
       return kj::Exception(kj::Exception::Type::FAILED, __FILE__, __LINE__, kj::str(ABANDONED));
     }
+    if (step == "check") {
+      txn.check(key, pinion::Condition::exists());
+      return kj::READY_NOW;
+    }
     if (step == "insert") txn.check(key, pinion::Condition::absent());
     if (step == "put" || step == "insert") {
       txn.put(key, toBytes(argument));

@@ -61,7 +61,7 @@ func (a *adapter) serve(ctx context.Context, request string, args []string) ([]s
 		return nil, a.beginWatches(ctx, must(strconv.Atoi(args[0])), toKey(args[1]))
 	case "watch", "next":
 		return a.watch(ctx, request, args)
-	case "lease", "lease-lost", "revoke", "lock", "unlock":
+	case "lease", "lease-keys", "lease-lost", "revoke", "lock", "unlock":
 		return a.coordinate(ctx, request, args)
 	case "session-lock":
 		return a.lockInSession(ctx, toKey(args[0]), toKey(args[1]), toTime(args[2]))
@@ -216,6 +216,13 @@ func (a *adapter) step(
 		return nil, errorOf(tx.BatchGet(keys...))
 	case "insert":
 		tx.Put(key, toBytes(arg), pinion.IfAbsent())
+	case "check":
+		tx.Write(pinion.OpCheck(key, pinion.IfExists()))
+	case "attach-many":
+		lease := pinion.WithLease(a.lease.Load().ID())
+		for number := 0; number < must(strconv.Atoi(arg)); number++ {
+			tx.Put(fmt.Sprintf("%s%05d", key, number), []byte("v"), lease)
+		}
 	case "attach":
 		tx.Put(key, toBytes(arg), pinion.WithLease(a.lease.Load().ID()))
 	case "demand":
@@ -297,6 +304,13 @@ func (a *adapter) coordinate(ctx context.Context, request string, args []string)
 		lease, err := a.client.Load().HoldLease(ctx, toTime(args[0]))
 		a.lease.Store(lease)
 		return nil, err
+	case "lease-keys":
+		info, err := a.client.Load().DescribeLease(ctx, a.lease.Load().ID())
+		if err != nil {
+			return nil, err
+		}
+		count := len(info.Keys)
+		return []string{strconv.Itoa(count), fmt.Sprintf("x%x", info.Keys[count-1])}, nil
 	case "lease-lost":
 		<-a.lease.Load().Done()
 		return nil, nil

@@ -237,6 +237,11 @@ class Adapter:
             await transaction.batch_get(b"%s%05d" % (key, n) for n in range(int(argument)))
         elif verb == "insert":
             transaction.put(key, data(argument), kv.Absent())
+        elif verb == "check":
+            transaction.check(key, kv.Exists())
+        elif verb == "attach-many":
+            for number in range(int(argument)):
+                transaction.put(b"%s%05d" % (key, number), "v", lease=self._lease)
         elif verb == "attach":
             transaction.put(key, data(argument), lease=self._lease)
         elif verb == "demand":
@@ -297,6 +302,10 @@ class Adapter:
 
     async def lease(self, ttl):
         self._lease = await self._client.hold_lease(seconds(ttl))
+
+    async def lease_keys(self):
+        keys = (await self._client.describe_lease(self._lease)).keys
+        return [str(len(keys)), *words(keys[-1:])]
 
     async def lease_lost(self):
         await self._lease.wait_lost()

@@ -125,6 +125,10 @@ const requests: Record<string, Request> = {
   async lease([ttl]) {
     lease = await client.lease(Number(ttl));
   },
+  async "lease-keys"() {
+    const { keys } = await client.describeLease(lease);
+    return [String(keys.length), ...keys.slice(-1)];
+  },
   async "lease-lost"() {
     const { signal } = lease;
     if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
@@ -266,6 +270,12 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
       await transaction.batchGet(suffixes.map((suffix) => Buffer.concat([key, suffix])));
     } else if (step === "insert") {
       transaction.put(key, bytes(argument), { if: "absent" });
+    } else if (step === "check") {
+      transaction.write([{ type: "check", key, if: "exists" }]);
+    } else if (step === "attach-many") {
+      for (const suffix of times(argument, (number) => String(number).padStart(5, "0"))) {
+        transaction.put(Buffer.concat([key, Buffer.from(suffix)]), "v", { lease });
+      }
     } else if (step === "attach") {
       transaction.put(key, bytes(argument), { lease });
     } else if (step === "demand") {

@@ -89,6 +89,7 @@ impl Adapter {
                 let lease = client.hold_lease(time(ttl)?).await?;
                 self.lease.replace(Some(Rc::new(lease)));
             }
+            ["lease-keys"] => return lease_keys(&client, self.lease()?.id()).await,
             ["lease-lost"] => self.lease()?.lost().await,
             // `Lease::revoke` would consume the lease, which other requests still use.
             ["revoke"] => client.revoke_lease(self.lease()?.id()).await?,
@@ -203,6 +204,11 @@ impl Adapter {
         }
         Ok(words)
     }
+}
+
+async fn lease_keys(client: &Client, id: LeaseId) -> Result<Vec<String>> {
+    let keys = client.describe_lease(id).await?.keys;
+    Ok(vec![keys.len().to_string(), word(keys.last().map(Vec::as_slice))])
 }
 
 async fn read_past(client: &Client, kind: &str, key: &[u8], at: Timestamp) -> Result<(), Error> {
@@ -352,6 +358,14 @@ async fn attempt(
             }
             ["insert", key, value] => {
                 txn.put_if(Condition::Absent, &bytes(key)?, &bytes(value)?).await?;
+            }
+            ["check", key, _] => txn.check_if(Condition::Exists, &bytes(key)?).await?,
+            ["attach-many", prefix, count] => {
+                let lease = lease.context("no lease was granted")?;
+                for number in 0..count.parse::<u32>()? {
+                    let key = [bytes(prefix)?, format!("{number:05}").into()].concat();
+                    txn.put_leased(&key, b"v", lease).await?;
+                }
             }
             ["attach", key, value] => {
                 let lease = lease.context("no lease was granted")?;

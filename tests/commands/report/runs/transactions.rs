@@ -51,9 +51,9 @@ fn the_commits_of_each_kind_are_those_that_the_store_has() {
         let retries = count(&summary, "Pay-rt", "retries") + count(&summary, "co-fixed", "retries");
         assert!(retries > 0 && summary["retries"] == retries, "{summary}");
         let pairs = bed.pairs("txn");
-        let own = pairs.iter().filter(|pair| pair.starts_with(route));
+        let mut own = pairs.iter().filter(|pair| pair.starts_with(route));
         assert_eq!(own.clone().filter(|pair| pair.contains("/ledger/n")).count() as u64, paid);
-        let total = own.filter_map(|pair| pair.split_once("/total/0\t")).next().unwrap().1;
+        let total = own.find_map(|pair| pair.split_once("/total/0\t")).unwrap().1;
         assert_eq!(total.parse::<u64>().unwrap() / 1_000_000, paid);
     }
 }
