@@ -280,7 +280,7 @@ class Adapter:
             if kind == "get":
                 await self._client.txn_get([key], at=at)
             elif kind == "scan":
-                await anext(self._client.txn_scan(prefix=key, at=at), None)
+                _ = [pair async for pair in self._client.txn_scan(prefix=key, at=at)]
             else:
                 await self.next(await self._client.txn_watch(key, after=at))
         except kv.PinionError as error:
