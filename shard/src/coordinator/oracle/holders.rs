@@ -1,4 +1,4 @@
-//! How far garbage collection is behind, and who holds it: for the metrics and the cluster's status.
+//! How far garbage collection is behind, and who holds it, for metrics and `cluster status`.
 
 use crate::coordinator::{Coordinator, SystemRegion, wall_ms};
 use pinion_capnp::admin::GcHolder;
