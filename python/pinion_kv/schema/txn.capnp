@@ -433,7 +433,7 @@ struct Mutation {
 
     putLeased @9 :LeasedValue;
     # The key gets this value, and is deleted when the lease ends. Any later change of the key takes
-    # it from the lease. A lease may have 1,024 keys of 512 bytes, and is `tooLarge` beyond.
+    # it from the lease. A lease may have 100,000 keys of 512 bytes, and is `tooLarge` beyond.
 
     demandLease @10 :UInt64;
     # Changes nothing. `key` and `condition` must not be set.
