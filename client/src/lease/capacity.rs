@@ -30,6 +30,10 @@ const PRUNINGS_MAX: usize = 4;
 /// Records that one commit deletes. With the count they fit a one-phase commit.
 const DELETES_MAX: usize = 255;
 
+/// How long an addition to the count waits for a lock. Its commit has locks meanwhile, for which
+/// the owner may wait, and no deadlock detector sees that.
+const COUNT_WAIT_MAX: Duration = Duration::from_millis(200);
+
 /// The end of a pruning.
 type Pruning = Shared<oneshot::Receiver<Result<(), Error>>>;
 
@@ -117,7 +121,8 @@ impl Growth {
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let records = cluster.with_lease_records();
-        records.run_until_committed(options, WaitPolicy::default(), add).await.map(drop)
+        let wait_policy = WaitPolicy::until(now() + COUNT_WAIT_MAX, None);
+        records.run_until_committed(options, wait_policy, add).await.map(drop)
     }
 
     async fn read(snapshot: &Snapshot, id: LeaseId, members: &[Key]) -> Result<Self, Error> {

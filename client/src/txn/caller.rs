@@ -43,7 +43,7 @@ impl WaitPolicy {
         Self { until: Cell::new(None), caller: Some(caller) }
     }
 
-    pub(super) fn until(end: Instant, caller: Option<Rc<dyn Caller>>) -> Self {
+    pub(crate) fn until(end: Instant, caller: Option<Rc<dyn Caller>>) -> Self {
         Self { until: Cell::new(Some(end)), caller }
     }
 

@@ -74,6 +74,30 @@ impl NamedLeases {
         self.named.take().map_or_default(|named| *named)
     }
 
+    /// Says what an error about a lease's record means for the lease.
+    fn explain(&self, error: Error) -> Error {
+        let ended = |key: &[u8]| match Record::parse(key)? {
+            Record::Grant(id) | Record::Count(id) => Some(LeaseError::Ended(id).into()),
+            _ => None,
+        };
+        // A serializable transaction may also validate a range with the records of other leases.
+        let is_validated = |key: &[u8]| {
+            self.validation.borrow().as_ref().is_some_and(|it| it.grants.contains(&Key::new(key)))
+        };
+        let meaning = match &error {
+            Error::Txn(TxnRefusal::ConditionFailed(key)) => ended(key),
+            Error::Txn(TxnRefusal::RefreshFailed(key)) if is_validated(key) => ended(key),
+            // Others have added members meanwhile. The next try makes space, or names the limit.
+            Error::Compute(ComputeError::OutOfBounds { key, .. })
+                if matches!(Record::parse(key), Some(Record::Count(_))) =>
+            {
+                Some(Error::Txn(TxnRefusal::RolledBack))
+            }
+            _ => None,
+        };
+        meaning.unwrap_or(error)
+    }
+
     fn name(&self, lease: LeaseId, key: Option<Key>, user: &str) {
         let mut named = self.named.borrow_mut();
         let named = named.get_or_insert_default();
@@ -164,7 +188,7 @@ impl Transaction {
             drop(counted.send(counts.try_collect().await));
         };
         let ((), committed) = join(count, self.try_commit()).await;
-        committed.map_err(|error| if names_leases { about_leases(error) } else { error })
+        committed.map_err(|error| if names_leases { self.leasing.explain(error) } else { error })
     }
 
     /// Makes sure that the leases do not end at or below `commit_ts`. All keys must be locked, so
@@ -279,23 +303,4 @@ pub(super) fn of_record_form<'a>(
 ) -> impl Iterator<Item = &'a Key> {
     let near = keys.rev().take_while(|key| record::is_near(key));
     near.filter(|key| record::has_form(&key.caller_key_inline()))
-}
-
-/// Says what an error about a lease's record means for the lease.
-fn about_leases(error: Error) -> Error {
-    match &error {
-        Error::Txn(TxnRefusal::ConditionFailed(key) | TxnRefusal::RefreshFailed(key)) => {
-            match Record::parse(key) {
-                Some(Record::Grant(id) | Record::Count(id)) => LeaseError::Ended(id).into(),
-                _ => error,
-            }
-        }
-        // Others have added members meanwhile. The next try makes space, or names the limit.
-        Error::Compute(ComputeError::OutOfBounds { key, .. })
-            if matches!(Record::parse(key), Some(Record::Count(_))) =>
-        {
-            Error::Txn(TxnRefusal::RolledBack)
-        }
-        _ => error,
-    }
 }

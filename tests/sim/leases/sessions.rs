@@ -108,6 +108,27 @@ fn a_commit_that_waits_holds_up_neither_the_lease_nor_its_end() {
 }
 
 #[test]
+fn a_commit_gives_way_if_the_owner_of_the_count_waits_for_its_keys() {
+    with_two_regions(async |_, client| {
+        let id = client.grant_lease(HOUR).await.unwrap();
+        put_leased(client, &["first"], id).await.unwrap();
+        let owner = begin(&client.with_lease_records()).await;
+        owner.lock(&[lease_record::Record::Count(id).key()]).await.unwrap();
+        let younger = begin(client).await;
+        younger.put_leased(b"a", b"", id).unwrap();
+        let older = async {
+            sleep(SECOND / 20).await;
+            owner.put(b"a", b"").unwrap();
+            owner.commit().await
+        };
+        let begun = now();
+        let (younger, older) = join!(younger.commit(), older);
+        assert!(younger.as_ref().is_err_and(Error::is_retryable), "{younger:?}");
+        assert!(older.is_ok() && begun.elapsed() < SECOND, "{older:?}, {:?}", begun.elapsed());
+    });
+}
+
+#[test]
 fn few_keys_go_together_however_many_have_left() {
     with_two_regions(async |_, client| {
         let id = client.grant_lease(HOUR).await.unwrap();

@@ -16,7 +16,7 @@ use pinion_capnp::txn::GetKeys;
 use pinion_txn::compute;
 use pinion_txn::lease::record;
 use pinion_txn::{Change, Key, Mutation};
-use pinion_types::{Refusal, Timestamp};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 
 /// Bytes of the longest number as text.
 const NUMBER_BYTES_MAX: usize = 20;
@@ -101,6 +101,10 @@ impl Committer<'_> {
         }
         if deleted.is_empty() {
             return Ok(false);
+        }
+        // A late copy of a prewrite without a snapshot could delete what others have counted.
+        if self.is_doubtful && self.read_ts.is_none() {
+            return Err(Error::Txn(TxnRefusal::RolledBack));
         }
         let now_ts = self.cluster.timestamp_until(self.retry.deadline).await?;
         // A commit that has read nothing gets its snapshot now. The keys that it has locked before

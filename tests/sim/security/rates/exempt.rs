@@ -96,6 +96,7 @@ fn each_method_is_refused_in_its_own_form_and_changes_nothing() {
             Single::Scan(scan.clone(), source),
             Single::AtomicWrite(put(b"m/a")),
             lease(LeaseAction::Grant(SECOND)),
+            Single::Hold(pinion_capnp::txn::HoldCall::default()),
         ] {
             assert_busy(host.call(call).await);
         }

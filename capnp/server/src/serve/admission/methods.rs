@@ -6,8 +6,8 @@
 //! with the schemas.
 
 use self::Counted::{
-    AtomicWrite, Chunk, CommitOrRestart, Each, Free, Lease, LoadDone, Raw, Rollback, StepKeys,
-    StepScan, StepWrite, TxnCommit, TxnDeleteRange, TxnGet, TxnScan,
+    AtomicWrite, Chunk, CommitOrRestart, Each, Free, Lease, LoadDone, Raw, Rollback, SnapshotHold,
+    StepKeys, StepScan, StepWrite, TxnCommit, TxnDeleteRange, TxnGet, TxnScan,
 };
 use crate::link::{Link, LinkCall};
 use crate::serve::work::Task;
@@ -66,6 +66,7 @@ pub(super) enum Counted {
     TxnCommit,
     TxnDeleteRange,
     Lease,
+    SnapshotHold,
     /// The steps of a transaction.
     StepKeys,
     StepScan,
@@ -242,8 +243,7 @@ const TXN_METHODS: &[Row] = &[
     ("lease", rule(WRITE, Lease, Hold::Never, Cancel::Never)),
     ("commit", rule(READ, TxnCommit, Hold::Never, Cancel::Never)),
     ("leasedKeys", rule(READ, TxnScan, Hold::Never, Cancel::Never)),
-    // A scan that has reached its user's limit must not lose its snapshot.
-    ("hold", rule(READ, Free, Hold::Never, Cancel::Never)),
+    ("hold", rule(READ, SnapshotHold, Hold::Never, Cancel::Never)),
 ];
 
 const TRANSACTION_METHODS: &[Row] = &[

@@ -94,6 +94,9 @@ pub(super) fn of(
         Counted::TxnDeleteRange => (single(), read!(txn::delete_range_request)),
         Counted::Lease if keeps_or_ends_leases(params.get_as()?) => return Ok(None),
         Counted::Lease => (single(), read!(txn::lease_request)),
+        // A scan that has reached its user's limit must not lose its snapshot.
+        Counted::SnapshotHold if names_snapshot(params.get_as()?) => return Ok(None),
+        Counted::SnapshotHold => (single(), read!(txn::hold_request)),
         // `lock` has the parameters of `get`.
         Counted::StepKeys => (
             Kind::Read(ResultsKind::Get),
@@ -118,6 +121,11 @@ pub(super) fn of(
         Counted::Usage => (Kind::Usage, (1, 0)),
     };
     Ok(Some(Cost { kind, calls: keys.max(1) as usize, timeout_ms }))
+}
+
+/// Whether the call may renew or release a hold. One for the snapshot of now is always new.
+fn names_snapshot(request: txn::hold_request::Reader<'_>) -> bool {
+    request.get_read_ts() != 0
 }
 
 /// Whether the call keeps a lease or a position in a lock's queue, or releases them.
