@@ -157,7 +157,7 @@ mod tests {
         }
         for bit in 0..64 {
             let read = Structures::decode(&[FormatSet(1 << bit).to_record().into()]);
-            assert_eq!(read.is_ok(), bit <= 5, "bit {bit}");
+            assert_eq!(read.is_ok(), bit <= 6, "bit {bit}");
         }
     }
 }
