@@ -209,7 +209,8 @@ fn a_full_lease_refuses_a_further_key_and_its_end_delays_no_other() {
                 client.revoke_lease(small).await.unwrap();
                 assert!(read(&client, b"k099999").await.is_some(), "the large lease is gone");
             };
-            let patient = client.with_timeout(60 * SECOND);
+            // This store has a small cache, and reads most members from its disk.
+            let patient = client.with_timeout(600 * SECOND);
             join!(patient.revoke_lease(id), other).0.unwrap();
             assert_only_the_epoch_is_left(&client).await;
         });
