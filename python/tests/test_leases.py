@@ -99,11 +99,11 @@ def test_bad_input(client, keys):
     with client.hold_lease(LONG) as lease:
         with pytest.raises(kv.InvalidArgumentError, match="raw key"):
             client.batch([kv.Put(keys[0], "v", lease=lease)])
-        client.atomic_write(kv.Put(b"%s/%d" % (keys[0], n), "", lease=lease) for n in range(1024))
+        client.atomic_write(kv.Put(b"%s/%d" % (keys[0], n), "", lease=lease) for n in range(1025))
         with pytest.raises(kv.TooLargeError):
-            client.atomic_write([kv.Put(keys[1], "v", lease=lease), kv.Put(keys[2], "v")])
+            client.atomic_write([kv.Put("k" * 513, "v", lease=lease), kv.Put(keys[2], "v")])
         assert client.txn_get(keys) == [None] * 4
-        assert len(client.describe_lease(lease).keys) == 1024
+        assert len(client.describe_lease(lease).keys) == 1025
 
 
 @pytest.fixture(scope="module")

@@ -439,7 +439,7 @@ async def test_bad_uses_of_a_lease_are_refused(cluster, keys):
     assert not (await txn.lease(listAfter=2**64 - 1)).leases
     for bad, error in [
         (leased([b""], lease), "invalidArgument"),
-        (leased([keys[0] + b"%d" % number for number in range(1025)], lease), "tooLarge"),
+        (leased([b"k" * 513], lease), "tooLarge"),
         ([{"demandLease": lease, "key": b"k"}], "invalidArgument"),
         ([{"demandLease": lease, "condition": {"exists": None}}], "invalidArgument"),
     ]:
@@ -448,6 +448,19 @@ async def test_bad_uses_of_a_lease_are_refused(cluster, keys):
         assert kind(await write_and_commit(begin(txn), mutations)) == error
     assert values(await txn.get(keys=keys)) == [None] * 4
     assert not (await txn.lease(describe=lease)).leases[0].alive.keys
+    await txn.lease(revoke=lease)
+
+
+@with_capnp
+async def test_the_keys_of_a_large_lease_come_only_in_pages(cluster, keys):
+    txn = await txn_of(cluster)
+    lease = await grant(txn)
+    many = [keys[0] + b"%04d" % number for number in range(1025)]
+    assert kind(await txn.atomicWrite(mutations=leased(many, lease))) == "committedTs"
+    assert kind(await txn.lease(describe=lease)) == "invalidArgument"
+    first = (await txn.lease(describe=lease, keysFrom=b"\0")).leases[0].alive
+    last = (await txn.lease(describe=lease, keysFrom=first.resumeKey)).leases[0].alive
+    assert [*first.keys, *last.keys] == many and not last.resumeKey
     await txn.lease(revoke=lease)
 
 

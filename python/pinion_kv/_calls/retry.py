@@ -28,7 +28,7 @@ _WITHOUT_DOUBT = {
     "stoppedDuringCall": "the store stopped during this call",
 }
 # The fields of an `Error` beside its union.
-_FIELDS = ("message", "retryable", "code", "quota")
+_FIELDS = ("message", "retryable", "code", "quota", "quotaPrefix")
 
 _CLASSES: dict[str, type[errors.PinionError]] = {
     "batchSpansRegions": errors.BatchSpansRegionsError,
