@@ -28,6 +28,9 @@ pub(super) fn lines(holders: &[GcHolder]) -> impl Iterator<Item = String> {
 
 /// The holders as JSON.
 pub fn json(holders: &[GcHolder]) -> Value {
-    let one = |it: &GcHolder| json!({ "kind": it.kind, "owner": it.owner, "age_seconds": it.age.as_secs() });
+    let one = |GcHolder { kind, owner, age, .. }: &GcHolder| {
+        let seconds = age.as_secs();
+        json!({ "kind": kind, "owner": owner, "age_seconds": seconds })
+    };
     holders.iter().map(one).collect()
 }
