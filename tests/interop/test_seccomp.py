@@ -221,6 +221,7 @@ def administer_cluster(tour):
 
     cluster("split m")
     cluster("split --txn m", "status --wait", "stores", "regions", "operators", "tso", "hot")
+    cluster("contention")
     left, right = (tour.field(f"cluster region {key}", "id") for key in "az")
     cluster(f"merge {left} {right}", f"explain {left}", "scatter --dry-run", "scrub 1", "recover")
     cluster(f"transfer-leader {left} 1", f"move-core {left} 1 0 --dry-run")

@@ -85,22 +85,9 @@ impl Adapter {
                 return Ok(vec![end.to_owned()]);
             }
             ["next"] => return self.next().await,
-            ["lease", ttl] => {
-                let lease = client.hold_lease(time(ttl)?).await?;
-                self.lease.replace(Some(Rc::new(lease)));
+            ["lease" | "lease-keys" | "lease-lost" | "revoke" | "lock" | "unlock", ..] => {
+                return self.coordinate(&client, &words).await;
             }
-            ["lease-keys"] => return lease_keys(&client, self.lease()?.id()).await,
-            ["lease-lost"] => self.lease()?.lost().await,
-            // `Lease::revoke` would consume the lease, which other requests still use.
-            ["revoke"] => client.revoke_lease(self.lease()?.id()).await?,
-            ["lock", name, ttl] => {
-                let options = LockOptions::default().ttl(time(ttl)?);
-                let lock = client.lock(&bytes(name)?, options).await?;
-                let fence = lock.fence();
-                self.lock.set(Some(lock));
-                return Ok(vec![fence.to_string()]);
-            }
-            ["unlock"] => self.lock.take().context("no lock is held")?.release().await?,
             [request, ..] if request.starts_with("session-") => {
                 return self.session_locks.play(&client, self.lease()?.id(), &words).await;
             }
@@ -124,6 +111,30 @@ impl Adapter {
             }
             ["flood", count, ref call @ ..] => return flood(&client, count.parse()?, call).await,
             _ => return raw(&client, &words).await,
+        }
+        Ok(Vec::new())
+    }
+
+    /// Plays a request about the lease or the lock.
+    async fn coordinate(&self, client: &Client, words: &[&str]) -> Answer {
+        match *words {
+            ["lease", ttl] => {
+                let lease = client.hold_lease(time(ttl)?).await?;
+                self.lease.replace(Some(Rc::new(lease)));
+            }
+            ["lease-keys"] => return lease_keys(client, self.lease()?.id()).await,
+            ["lease-lost"] => self.lease()?.lost().await,
+            // `Lease::revoke` would consume the lease, which other requests still use.
+            ["revoke"] => client.revoke_lease(self.lease()?.id()).await?,
+            ["lock", name, ttl] => {
+                let options = LockOptions::default().ttl(time(ttl)?);
+                let lock = client.lock(&bytes(name)?, options).await?;
+                let fence = lock.fence();
+                self.lock.set(Some(lock));
+                return Ok(vec![fence.to_string()]);
+            }
+            ["unlock"] => self.lock.take().context("no lock is held")?.release().await?,
+            _ => bail!("unknown request {words:?}"),
         }
         Ok(Vec::new())
     }
