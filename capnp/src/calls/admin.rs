@@ -176,7 +176,7 @@ macro_rules! admin_methods {
             @41 usage(AskUsage) { need: SomeKey(Read), counted: Usage, audit: never };
             /// Records that a backup is complete, if the store leads the system region.
             @42 record_backup(RecordBackup) { need: Admin, audit: always };
-            /// Who keeps old versions from garbage collection, if the store leads that region.
+            /// Lists the holders that keep old versions, if the store leads the system region.
             @43 gc_holders(AskGcHolders) { need: Monitor, audit: never };
         }
     };

@@ -32,7 +32,7 @@ const REVOCATION_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A caller that waits for a commit.
 type Caller = oneshot::Sender<Result<(), Error>>;
 
-/// What a lock asks of its task.
+/// A lock sends these requests to its task.
 pub(super) enum Request {
     Proclaim(Vec<u8>, Caller),
     /// Only for a lock whose lease is shared.

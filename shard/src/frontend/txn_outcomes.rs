@@ -30,7 +30,7 @@ const PREWRITTEN_MAX: usize = 16_384;
 /// Refused transactions that a core remembers at least.
 const REFUSED_MAX: usize = 1024;
 
-/// What a core remembers of transactions between their requests, by their start timestamps.
+/// A core remembers transactions here between their requests, by their start timestamps.
 #[derive(Default)]
 pub(super) struct TxnOutcomes {
     prewritten: RefCell<Recent<LockedPrimary, PREWRITTEN_MAX>>,

@@ -83,7 +83,8 @@ impl SavedLease {
 #[test]
 fn a_large_lease_is_restored_into_a_new_cluster_with_all_its_keys() {
     let (id, files) = with_cluster(1, (&[1], limits()), async |_, client| {
-        let (id, files) = (client.grant_lease(TTL).await.unwrap(), MemoryDestination::default());
+        let id = client.grant_lease(TTL).await.unwrap();
+        let files = MemoryDestination::default();
         put_leased(client, &(0..1500).map(key).collect::<Vec<_>>(), id).await.unwrap();
         let destination = Destination::new(files.clone());
         create(client, &destination, CreateOptions::default(), &drop).await.unwrap();
