@@ -60,7 +60,7 @@ from ._txn.snapshot import AsyncSnapshot
 from ._txn.transaction import AsyncTransaction
 from ._txn.versions import Versioned
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = [
     "SCHEMA_DIR",
