@@ -75,15 +75,7 @@ func (c *claim) isMember(client *Client, b *budget, version uint64) (bool, *Erro
 	}
 	id := binary.BigEndian.AppendUint64(nil, uint64(c.lease))
 	members, err := readClaimed(client, b, []string{memberRecords + string(id) + c.name}, 0)
-	if !err.isAny(ErrPermissionDenied) {
-		return err == nil && valueOf(&members[0]) != nil && members[0].CommitTs >= version, err
-	}
-	// A store of 0.5.0 shows no member to a user with prefixes. Its leases have few keys.
-	info, err := client.describe(b, nil, c.lease)
-	if err.isAny(ErrLeaseEnded, ErrLeaseForeign) {
-		return false, nil
-	}
-	return contains(info.Keys, c.name), err
+	return err == nil && valueOf(&members[0]) != nil && members[0].CommitTs >= version, err
 }
 
 // wasDeleted reports whether others could take the lock between the known version and a later one.

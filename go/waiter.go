@@ -153,9 +153,7 @@ func (w *waiter) outlasts(err *Error) bool {
 	if w.sharedID != nil && err.isAny(ErrLeaseEnded) && err.Lease == *w.sharedID {
 		return false
 	}
-	// A store of 0.5.0 grants the first lease only when all stores have answered.
-	isStarting := err.Code == "leasesNotReady"
-	mayPass := isStarting || err.isTransient() || err.isAny(ErrLeaseEnded, ErrUndetermined)
+	mayPass := err.isTransient() || err.isAny(ErrLeaseEnded, ErrUndetermined)
 	return mayPass && w.left() > 0 && w.ctx.Err() == nil
 }
 

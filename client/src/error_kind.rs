@@ -147,7 +147,6 @@ fn of_refusal(refusal: &Refusal) -> ErrorKind {
         | Refusal::StoreNotMatch { .. }
         | Refusal::ServerBusy { .. }
         | Refusal::RateLimited { .. }
-        | Refusal::LeasesNotReady(_)
         | Refusal::ShuttingDown => ErrorKind::Unavailable,
         Refusal::DiskFull | Refusal::QuotaExceeded { .. } => ErrorKind::DiskFull,
         Refusal::InvalidArgument(_) => ErrorKind::InvalidArgument,

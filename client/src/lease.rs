@@ -214,8 +214,8 @@ impl Cluster {
     ) -> Result<Vec<LeaseState>, Error> {
         let (id, from) = match &call.action {
             _ if self.is_confined() => return self.ask_keeper(&call).await,
-            LeaseAction::Revoke(id) | LeaseAction::Describe(id) => (id, None),
-            LeaseAction::DescribeFrom(id, from) => (id, Some(&**from)),
+            LeaseAction::Revoke(id) | LeaseAction::Describe(id) => (id, &[][..]),
+            LeaseAction::DescribeFrom(id, from) => (id, &**from),
             _ => return self.ask_keeper(&call).await,
         };
         let is_revocation = matches!(call.action, LeaseAction::Revoke(_));
@@ -224,13 +224,7 @@ impl Cluster {
         let mut state = self.ask_keeper(&look).await?.remove(0);
         match &mut state {
             Ok(info) if !is_revocation => {
-                (info.keys, info.resume_key) =
-                    members::keys(self, *id, from.unwrap_or_default()).await?;
-                // Such a caller would take the first page for all keys.
-                if from.is_none() && info.resume_key.is_some() {
-                    let why = format!("lease {id} has too many keys for a call without `keysFrom`");
-                    return Err(Refusal::invalid(format!("{why}: upgrade the client")).into());
-                }
+                (info.keys, info.resume_key) = members::keys(self, *id, from).await?;
             }
             Ok(info) => {
                 self.ask_keeper(&call).await.map_err(in_doubt)?;

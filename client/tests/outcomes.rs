@@ -18,7 +18,7 @@ fn is_done(kind: &str) -> Option<&'static str> {
     })
 }
 
-fn refusals() -> [Refusal; 22] {
+fn refusals() -> [Refusal; 21] {
     let (region, store, text) = (RegionId(1), StoreId(1), String::new);
     [
         Refusal::NotLeader { region, leader: None },
@@ -42,7 +42,6 @@ fn refusals() -> [Refusal; 22] {
         Refusal::CutOff,
         Refusal::RateLimited { retry_after: Duration::ZERO },
         Refusal::QuotaExceeded { quota: text(), prefix: None },
-        Refusal::LeasesNotReady(text()),
     ]
 }
 
@@ -62,7 +61,6 @@ fn the_manual_says_what_the_code_decides() {
             Refusal::CutOff => "notLeader".to_owned(),
             Refusal::RateLimited { .. } => "serverBusy".to_owned(),
             Refusal::QuotaExceeded { .. } => "diskFull".to_owned(),
-            Refusal::LeasesNotReady(_) => "invalidArgument".to_owned(),
             _ => format!("{refusal:?}").chars().take_while(char::is_ascii_alphabetic).collect(),
         };
         (kind, refusal.into())

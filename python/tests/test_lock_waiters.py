@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import PATIENCE_SECONDS, PATIENT, wait_until
-from pinion_kv._calls.retry import Effect, from_error
 from pinion_kv._runtime.thread import run_async
 from proxy import Proxy
 
@@ -106,31 +105,6 @@ def test_a_given_wait_covers_a_store_that_does_not_answer_yet(address):
             assert time.monotonic() - begun >= (wait or 0)
         proxy.calling.set()
         standby.result().release(timeout=PATIENCE_SECONDS)
-
-
-def test_a_given_wait_covers_the_time_in_which_leases_are_not_ready(address, monkeypatch):
-    # Only a store of 0.5.0 sends this refusal.
-    refusal = {"code": "leasesNotReady", "invalidArgument": None, "message": "store 2 is silent"}
-    grant = kv.AsyncClient.grant_lease
-    refusals_left = 3
-
-    async def grant_later(client, ttl, *, timeout=None):
-        nonlocal refusals_left
-        if refusals_left:
-            refusals_left -= 1
-            raise from_error(refusal, Effect.READ)
-        return await grant(client, ttl, timeout=timeout)
-
-    async def test():
-        async with kv.AsyncClient(address, **PATIENT) as client:
-            with pytest.raises(kv.InvalidArgumentError) as raised:
-                await client.lock("line/first", ttl=LONG)
-            assert (raised.value.code, refusals_left) == ("leasesNotReady", 2)
-            async with await client.lock("line/first", ttl=LONG, wait=PATIENCE_SECONDS):
-                assert refusals_left == 0
-
-    monkeypatch.setattr(kv.AsyncClient, "grant_lease", grant_later)
-    asyncio.run(test())
 
 
 def test_endless_waits_outlast_an_outage_once_the_client_has_connected(address):

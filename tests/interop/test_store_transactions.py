@@ -457,8 +457,8 @@ async def test_the_keys_of_a_large_lease_come_only_in_pages(cluster, keys):
     lease = await grant(txn)
     many = [keys[0] + b"%04d" % number for number in range(1025)]
     assert kind(await txn.atomicWrite(mutations=leased(many, lease))) == "committedTs"
-    assert kind(await txn.lease(describe=lease)) == "invalidArgument"
-    first = (await txn.lease(describe=lease, keysFrom=b"\0")).leases[0].alive
+    first = (await txn.lease(describe=lease)).leases[0].alive
+    assert first.resumeKey == many[1024]
     last = (await txn.lease(describe=lease, keysFrom=first.resumeKey)).leases[0].alive
     assert [*first.keys, *last.keys] == many and not last.resumeKey
     await txn.lease(revoke=lease)

@@ -12,9 +12,6 @@ pub enum ErrorCode {
     ValueTooLarge,
     /// The values that a write's keys have now are too large together. Change fewer keys at once.
     PresentValuesTooLarge,
-    /// A cluster's first lease needs all stores, and one is too old or does not answer. A later try
-    /// may succeed.
-    LeasesNotReady,
     /// The store cannot sign the certificate of a new store. Another store may be able to.
     NoAuthorityKey,
     /// The connection takes no more calls, because its rights have changed. Nothing was done.
@@ -38,7 +35,6 @@ impl ErrorCode {
             Self::KeyTooLarge => "keyTooLarge",
             Self::ValueTooLarge => "valueTooLarge",
             Self::PresentValuesTooLarge => "presentValuesTooLarge",
-            Self::LeasesNotReady => "leasesNotReady",
             Self::NoAuthorityKey => "noAuthorityKey",
             Self::RightsChanged => "rightsChanged",
             Self::StoppedDuringCall => "stoppedDuringCall",

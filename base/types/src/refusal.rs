@@ -97,10 +97,6 @@ pub enum Refusal {
     /// The call makes no sense.
     #[error("{0}")]
     InvalidArgument(String),
-    /// A store of 0.5.0 grants a cluster's first lease only when all stores have answered it. A
-    /// later try may succeed.
-    #[error("{0}")]
-    LeasesNotReady(String),
     /// A key, a value or a list is over its limit.
     #[error("{}", .what.message(*.got, *.limit))]
     TooLarge {
@@ -164,7 +160,6 @@ impl Refusal {
             Self::CutOff => Some(ErrorCode::CutOff),
             Self::RateLimited { .. } => Some(ErrorCode::RateLimited),
             Self::QuotaExceeded { .. } => Some(ErrorCode::QuotaExceeded),
-            Self::LeasesNotReady(_) => Some(ErrorCode::LeasesNotReady),
             Self::TooLarge { what, .. } => what.code(),
             _ => None,
         }
@@ -212,7 +207,6 @@ impl Refusal {
             | Self::DiskFull
             | Self::QuotaExceeded { .. }
             | Self::InvalidArgument(_)
-            | Self::LeasesNotReady(_)
             | Self::TooLarge { .. }
             | Self::BatchSpansRegions
             | Self::ShuttingDown

@@ -111,9 +111,7 @@ fn write_kind(mut builder: Builder<'_>, error: &Refusal) {
             }
             builder.set_disk_full(());
         }
-        Refusal::InvalidArgument(_) | Refusal::LeasesNotReady(_) => {
-            builder.set_invalid_argument(());
-        }
+        Refusal::InvalidArgument(_) => builder.set_invalid_argument(()),
         Refusal::TooLarge { limit, got, .. } => {
             let mut group = builder.init_too_large();
             group.set_limit(*limit);
@@ -142,7 +140,6 @@ fn write_message(mut builder: Builder<'_>, error: &Refusal, text: &str) {
     match error {
         Refusal::InvalidArgument(message)
         | Refusal::Internal(message)
-        | Refusal::LeasesNotReady(message)
         | Refusal::Corruption { message, .. } => builder.set_message(message.as_str()),
         Refusal::TooLarge { what, .. } => builder.set_message(phrase(what)),
         Refusal::NoRegionForKey => {
@@ -193,9 +190,6 @@ pub fn read_error(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
                 Refusal::QuotaExceeded { quota, prefix: prefix.transpose()?.map(Box::from) }
             }
         },
-        WhichReader::InvalidArgument(()) if code == ErrorCode::LeasesNotReady.name() => {
-            Refusal::LeasesNotReady(message)
-        }
         WhichReader::InvalidArgument(()) => Refusal::InvalidArgument(message),
         WhichReader::TooLarge(group) => {
             let what = read_oversized(message, &code);

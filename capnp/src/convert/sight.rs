@@ -126,7 +126,6 @@ fn hide_in_refusal(keys: &Prefixes, error: &mut Refusal) {
         | Refusal::DiskFull
         | Refusal::QuotaExceeded { .. }
         | Refusal::InvalidArgument(_)
-        | Refusal::LeasesNotReady(_)
         | Refusal::TooLarge { .. }
         | Refusal::BatchSpansRegions
         | Refusal::TimedOut

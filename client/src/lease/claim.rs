@@ -161,13 +161,9 @@ impl Claim {
         if self.name.len() > KEY_BYTES_MAX {
             return Ok(false);
         }
-        match version(cluster, &Record::Member(self.lease, &self.name).key(), At::Now).await {
-            // A store of 0.5.0 shows no member to a user with prefixes. Its leases have few keys.
-            Err(Error::Denied(_)) => {
-                Ok(cluster.describe_lease(self.lease).await?.keys.contains(&self.name))
-            }
-            member => member.map(|it| it.value.is_some() && it.commit_ts >= put),
-        }
+        let member =
+            version(cluster, &Record::Member(self.lease, &self.name).key(), At::Now).await?;
+        Ok(member.value.is_some() && member.commit_ts >= put)
     }
 
     fn version(&self) -> Timestamp {

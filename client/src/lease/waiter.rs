@@ -12,8 +12,8 @@ use super::release::Cleanup;
 use super::{Lease, Lock};
 use crate::txn::WaitPolicy;
 use crate::{
-    At, Client, Cluster, Error, ErrorCode, LeaseError, LeaseId, Refusal, Timestamp, Transaction,
-    TxnOptions, WatchFrom, WatchRange, Watcher,
+    At, Client, Cluster, Error, LeaseError, LeaseId, Refusal, Timestamp, Transaction, TxnOptions,
+    WatchFrom, WatchRange, Watcher,
 };
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -332,26 +332,5 @@ fn keeps_lease(error: &Error) -> bool {
 
 /// Whether a later try with a new lease may succeed.
 fn is_passing(error: &Error) -> bool {
-    match error {
-        Error::Lease(_) => true,
-        // A store of 0.5.0 grants the first lease only when all stores have answered.
-        _ if error.code() == Some(ErrorCode::LeasesNotReady) => true,
-        _ => keeps_lease(error) || error.is_undetermined(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Error, is_passing, keeps_lease};
-    use pinion_types::Refusal;
-
-    #[test]
-    fn a_waiter_asks_for_a_new_lease_while_leases_are_not_ready() {
-        let why = "the first lease needs all stores";
-        let not_ready = Error::Refused(Refusal::LeasesNotReady(why.to_owned()));
-        assert!(is_passing(&not_ready));
-        assert!(!keeps_lease(&not_ready));
-        // On the wire, only the code tells the two refusals apart.
-        assert!(!is_passing(&Error::Refused(Refusal::invalid(why))));
-    }
+    matches!(error, Error::Lease(_)) || keeps_lease(error) || error.is_undetermined()
 }

@@ -32,7 +32,7 @@ use barrier::{Barrier, Owner, RENEW_EVERY_MS};
 use base::Base;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::{At, ClientError, Cluster, Timestamp, Zone};
+use pinion_client::{At, Cluster, Timestamp, Zone};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
@@ -250,12 +250,10 @@ impl<'a> Backup<'a> {
 
     /// Records a complete backup in the cluster, which has a metric of its age.
     async fn tell_cluster(&self, timestamp: Timestamp) {
-        match self.cluster.record_backup(timestamp).await {
-            // A store of 0.5.0 keeps no such record.
-            Ok(()) | Err(pinion_client::Error::Failed(ClientError::Unimplemented(_))) => {}
-            Err(error) => (self.observer)(Event::Notice(format!(
+        if let Err(error) = self.cluster.record_backup(timestamp).await {
+            (self.observer)(Event::Notice(format!(
                 "the backup is complete, but the cluster's metrics do not show it: {error}"
-            ))),
+            )));
         }
     }
 

@@ -45,7 +45,6 @@ pub(crate) fn is_passing(error: &Error) -> bool {
             Refusal::DiskFull
                 | Refusal::InvalidArgument(_)
                 | Refusal::QuotaExceeded { .. }
-                | Refusal::LeasesNotReady(_)
                 | Refusal::TooLarge { .. }
                 | Refusal::ClusterNotMatch { .. }
         ),

@@ -160,7 +160,7 @@ impl ExportPlan {
                 .await?;
             rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
             // A page may wait long for the writer, and its times to live count from now.
-            Ok(Some(TimedPairs::read(client, family, page.pairs, self.encoder.lifetime).await?))
+            Ok(Some(TimedPairs::read(client, page.pairs, self.encoder.lifetime).await?))
         };
         pipeline(read, async |pairs| writer.write(pairs).await).await?;
         writer.finish().await

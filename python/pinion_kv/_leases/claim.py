@@ -14,8 +14,6 @@ from .._calls.stores import Stores
 from .._errors import (
     ConditionFailedError,
     LeaseEndedError,
-    LeaseError,
-    PermissionDeniedError,
     PinionError,
     TooLargeError,
     TooOldError,
@@ -96,14 +94,9 @@ class Claim:
         """Returns whether the key has belonged to the lease all the time up to `found`."""
         if await self._was_deleted(stores, found, deadline):
             return False
-        with contextlib.suppress(PermissionDeniedError):
-            key = _MEMBERS + self.lease.to_bytes(8, "big") + self.name
-            [member] = await read(stores, [key], deadline)
-            return "value" in member and bool(member["commitTs"] >= found["commitTs"])
-        # A store of 0.5.0 shows no member to a user with prefixes. Its leases have few keys.
-        with contextlib.suppress(LeaseError):
-            return self.name in (await calls.describe(stores, self.lease, deadline)).keys
-        return False
+        key = _MEMBERS + self.lease.to_bytes(8, "big") + self.name
+        [member] = await read(stores, [key], deadline)
+        return "value" in member and bool(member["commitTs"] >= found["commitTs"])
 
     async def _was_deleted(self, stores: Stores, found: Struct, deadline: Deadline) -> bool:
         """Returns whether others could take the lock between the known version and `found`."""

@@ -142,10 +142,7 @@ class Waiter:
         ended = error.lease if isinstance(error, LeaseEndedError) else None
         if ended is not None and ended == self._shared_id:
             return False
-        # A store of 0.5.0 grants the first lease only when all stores have answered.
-        is_starting = isinstance(error, PinionError) and error.code == "leasesNotReady"
-        is_transient = isinstance(error, _TRANSIENT) or is_starting
-        return is_transient and self._seconds_left() > 0
+        return isinstance(error, _TRANSIENT) and self._seconds_left() > 0
 
     def _is_shared_lost(self) -> bool:
         return self._shared is not None and self._shared.is_lost()

@@ -204,7 +204,6 @@ impl ClusterState {
                 Err(
                     error @ (Refusal::InvalidArgument(_)
                     | Refusal::QuotaExceeded { .. }
-                    | Refusal::LeasesNotReady(_)
                     | Refusal::TooLarge { .. }),
                 ) => {
                     return Err(error);

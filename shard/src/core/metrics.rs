@@ -319,9 +319,7 @@ fn reason(refusal: &Refusal) -> &'static str {
         Refusal::Undetermined => "undetermined",
         Refusal::ShuttingDown => "shutting_down",
         Refusal::Corruption { .. } => "corruption",
-        Refusal::InvalidArgument(_) | Refusal::LeasesNotReady(_) | Refusal::TooLarge { .. } => {
-            "invalid"
-        }
+        Refusal::InvalidArgument(_) | Refusal::TooLarge { .. } => "invalid",
         _ => "other",
     }
 }

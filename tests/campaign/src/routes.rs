@@ -154,7 +154,6 @@ pub(crate) fn defect(error: &ClientError) -> Option<String> {
                 | Refusal::Internal(_)
                 | Refusal::InvalidArgument(_)
                 | Refusal::QuotaExceeded { .. }
-                | Refusal::LeasesNotReady(_)
                 | Refusal::TooLarge { .. }
                 | Refusal::DiskFull
                 | Refusal::ClusterNotMatch { .. }

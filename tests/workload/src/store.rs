@@ -48,7 +48,6 @@ fn conclude_error(error: Refusal) -> Answer {
         | Refusal::DiskFull
         | Refusal::InvalidArgument(_)
         | Refusal::QuotaExceeded { .. }
-        | Refusal::LeasesNotReady(_)
         | Refusal::TooLarge { .. }
         | Refusal::BatchSpansRegions => Answer::Refused(error),
         error => Answer::Unknown(error.to_string()),

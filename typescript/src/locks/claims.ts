@@ -6,10 +6,9 @@
  */
 
 import type { Context } from "../context";
-import { ConditionFailedError, LeaseError, PermissionDeniedError } from "../errors";
-import { PinionError, TooLargeError } from "../errors";
+import { ConditionFailedError, LeaseError, PinionError, TooLargeError } from "../errors";
 import type { Lease } from "../lease";
-import { describe, revoke } from "../lease-calls";
+import { revoke } from "../lease-calls";
 import { askOutcome } from "../question";
 import { plans as txn, type VersionedValue } from "../snapshots";
 import { type Transaction, transact } from "../transaction";
@@ -183,20 +182,8 @@ export class Claims {
   /** Returns whether the key has belonged to the lease all the time up to a version. */
   private async isMember(claim: Claim, version: bigint, deadline: Deadline): Promise<boolean> {
     if (await this.wasDeleted(claim, version, deadline)) return false;
-    try {
-      const [member] = await this.read([memberKey(claim.lease.id, claim.name)], deadline);
-      return member.value !== null && member.version >= version;
-    } catch (error) {
-      if (!(error instanceof PermissionDeniedError)) throw error;
-    }
-    // A store of 0.5.0 shows no member to a user with prefixes. Its leases have few keys.
-    try {
-      const { keys } = await describe(this.context.dispatcher, claim.lease.id, deadline);
-      return keys.some((key) => key.equals(claim.name));
-    } catch (error) {
-      if (error instanceof LeaseError) return false;
-      throw error;
-    }
+    const [member] = await this.read([memberKey(claim.lease.id, claim.name)], deadline);
+    return member.value !== null && member.version >= version;
   }
 
   /** Returns whether others could take the lock between the known version and a later one. */

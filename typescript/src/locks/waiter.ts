@@ -138,8 +138,6 @@ export class Waiter {
     if (error instanceof LeaseError && sharedId !== undefined && error.lease === sharedId) {
       return false;
     }
-    // A store of 0.5.0 grants the first lease only when all stores have answered.
-    if (error.code === "leasesNotReady") return true;
     return isTransient(error) || error instanceof LeaseError || error instanceof UndeterminedError;
   }
 

@@ -1,4 +1,4 @@
-//! Refusals on the wire. The expected fields are written out as 0.5.0 sends them.
+//! Refusals on the wire. The expected fields are written out as released stores send them.
 
 use super::{read_error, write_error, write_worded_error};
 use crate::calls::txn::error::{read_txn_error, write_txn_error};
@@ -131,16 +131,12 @@ fn a_key_without_a_region_travels_as_a_missing_region_0() {
 }
 
 #[test]
-fn only_the_code_tells_that_leases_are_not_ready() {
-    let why = "the first lease needs all stores, and store 2 does not answer";
-    for (refusal, code) in
-        [(Refusal::LeasesNotReady(why.into()), "leasesNotReady"), (Refusal::invalid(why), "")]
-    {
-        round_trip(&refusal, code, |kind, error| {
-            assert!(matches!(kind, WhichReader::InvalidArgument(())));
-            assert_eq!(error.get_message().unwrap(), why);
-        });
-    }
+fn an_invalid_argument_travels_with_its_reason() {
+    let why = "the range ends before it starts";
+    round_trip(&Refusal::invalid(why), "", |kind, error| {
+        assert!(matches!(kind, WhichReader::InvalidArgument(())));
+        assert_eq!(error.get_message().unwrap(), why);
+    });
 }
 
 #[test]
@@ -189,7 +185,7 @@ fn the_field_decides_and_is_passed_on_whatever_the_text_says() {
 #[test]
 fn a_code_that_is_unknown_or_of_another_kind_counts_as_none() {
     let what = "the number of a transaction's keys";
-    for code in ["ofALaterRelease", "leasesNotReady", ""] {
+    for code in ["ofALaterRelease", "cutOff", ""] {
         assert_eq!(received(what, Some(code)), received(what, None));
     }
     assert_eq!(received(what, None).each_ref().map(sent_code), [None, None]);

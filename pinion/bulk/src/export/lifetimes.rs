@@ -2,12 +2,7 @@
 
 use super::Lifetime;
 use crate::cluster_clock;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::{Cluster, Error, Pairs, Remaining};
-use pinion_types::ColumnFamily;
-
-/// Calls for times to live that are in flight at most.
-const CALLS_MAX: usize = 128;
+use pinion_client::{ClientError, Cluster, Error, Pairs};
 
 /// The pairs of a page, with their lifetimes.
 pub(super) struct TimedPairs {
@@ -25,12 +20,12 @@ impl TimedPairs {
     /// Finds the lifetimes of pairs that have just been read.
     pub(super) async fn read(
         client: &Cluster,
-        family: ColumnFamily,
-        mut pairs: Pairs,
+        pairs: Pairs,
         lifetime: Lifetime,
     ) -> Result<Self, Error> {
-        if pairs.ttls_ms().is_none() {
-            pairs = ask_for_each_key(client, family, &pairs).await?;
+        if pairs.ttls_ms().is_none() && !pairs.is_empty() {
+            let why = "a page of keys lacks its times to live";
+            return Err(ClientError::Protocol(why.to_owned()).into());
         }
         let has_ttls = pairs.ttls_ms().is_some_and(|ttls| ttls.iter().any(|ms| *ms > 0));
         let mut base_ms = 0;
@@ -53,26 +48,4 @@ impl TimedPairs {
             (key, value, ttl.map(|ms| self.base_ms.saturating_add(*ms)))
         })
     }
-}
-
-/// Stores up to 0.5.0 send no times to live with a page. A key that has gone since is left out.
-async fn ask_for_each_key(
-    client: &Cluster,
-    family: ColumnFamily,
-    pairs: &Pairs,
-) -> Result<Pairs, Error> {
-    let ask = async |pair: (&[u8], &[u8])| client.time_to_live(family, pair.0).await;
-    let answers: Vec<_> =
-        stream::iter(pairs.iter()).map(ask).buffered(CALLS_MAX).try_collect().await?;
-    let mut living = Pairs::with_capacity(pairs.len(), pairs.size_bytes());
-    for ((key, value), answer) in pairs.iter().zip(answers) {
-        let ttl_ms = match answer {
-            Remaining::NotFound => continue,
-            Remaining::Forever => 0,
-            Remaining::For(time) => u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1),
-        };
-        living.push(key, value);
-        living.push_ttl(ttl_ms);
-    }
-    Ok(living)
 }
