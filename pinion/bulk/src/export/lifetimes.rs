@@ -25,7 +25,7 @@ impl TimedPairs {
     ) -> Result<Self, Error> {
         if pairs.ttls_ms().is_none() && !pairs.is_empty() {
             let why = "a page of keys lacks its times to live";
-            return Err(ClientError::Protocol(why.to_owned()).into());
+            return Err(Error::Failed(ClientError::Protocol(why.to_owned())));
         }
         let has_ttls = pairs.ttls_ms().is_some_and(|ttls| ttls.iter().any(|ms| *ms > 0));
         let mut base_ms = 0;
