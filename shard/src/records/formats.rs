@@ -24,10 +24,11 @@ const NAMES: [(Format, &str); Format::ALL.len()] = [
 ];
 
 /// The formats that are not the engine's, which a cluster adopts when it needs them.
-const CLUSTER_NAMES: [(FormatSet, &str); 3] = [
+const CLUSTER_NAMES: [(FormatSet, &str); 4] = [
     (FormatSet::LIMITS, "limits"),
     (FormatSet::LARGE_LEASES, "large_leases"),
     (FormatSet::BACKUP_ROLE, "backup_role"),
+    (FormatSet::USER_GENERATIONS, "user_generations"),
 ];
 
 /// A set of formats.
@@ -51,8 +52,10 @@ impl FormatSet {
     pub(crate) const LARGE_LEASES: Self = Self(1 << 6);
     /// Users with the built-in role for backups.
     pub(crate) const BACKUP_ROLE: Self = Self(1 << 7);
-    pub(crate) const KNOWN: Self =
-        Self(Self::AT_START.0 | Self::LIMITS.0 | Self::LARGE_LEASES.0 | Self::BACKUP_ROLE.0);
+    /// Users who have the name of a removed user, and own their leases by name and generation.
+    pub(crate) const USER_GENERATIONS: Self = Self(1 << 8);
+    /// All formats of this release. Their bits have no gap.
+    pub(crate) const KNOWN: Self = Self((1 << (1 + NAMES.len() + CLUSTER_NAMES.len())) - 1);
     /// The kind of the record.
     pub(crate) const KIND: u32 = 3;
 
@@ -163,7 +166,7 @@ mod tests {
         }
         for bit in 0..64 {
             let read = Structures::decode(&[FormatSet(1 << bit).to_record().into()]);
-            assert_eq!(read.is_ok(), bit <= 7, "bit {bit}");
+            assert_eq!(read.is_ok(), bit <= 8, "bit {bit}");
         }
     }
 }
