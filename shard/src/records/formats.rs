@@ -28,6 +28,8 @@ const CLUSTER_NAMES: [(FormatSet, &str); 4] = [
     (FormatSet::LIMITS, "limits"),
     (FormatSet::LARGE_LEASES, "large_leases"),
     (FormatSet::BACKUP_ROLE, "backup_role"),
+    (FormatSet::LEASE_CHECKPOINTS, "lease_checkpoints"),
+    (FormatSet::LOCK_MARKS, "lock_marks"),
     (FormatSet::USER_GENERATIONS, "user_generations"),
 ];
 
