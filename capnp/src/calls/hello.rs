@@ -6,7 +6,7 @@ use crate::generated::pinion_capnp::pinion::link_hello;
 use pinion_types::{CoreId, StoreId};
 
 /// The formats that this release reads. Every hello and every request to join names them.
-pub const KNOWN_FORMATS: u64 = 0b1_1111_1111;
+pub const KNOWN_FORMATS: u64 = 0b111_1111_1111;
 
 /// Who opens a link, and to whom.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

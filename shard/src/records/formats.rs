@@ -24,13 +24,13 @@ const NAMES: [(Format, &str); Format::ALL.len()] = [
 ];
 
 /// The formats that are not the engine's, which a cluster adopts when it needs them.
-const CLUSTER_NAMES: [(FormatSet, &str); 4] = [
+const CLUSTER_NAMES: [(FormatSet, &str); 6] = [
     (FormatSet::LIMITS, "limits"),
     (FormatSet::LARGE_LEASES, "large_leases"),
     (FormatSet::BACKUP_ROLE, "backup_role"),
+    (FormatSet::USER_GENERATIONS, "user_generations"),
     (FormatSet::LEASE_CHECKPOINTS, "lease_checkpoints"),
     (FormatSet::LOCK_MARKS, "lock_marks"),
-    (FormatSet::USER_GENERATIONS, "user_generations"),
 ];
 
 /// A set of formats.
@@ -56,6 +56,10 @@ impl FormatSet {
     pub(crate) const BACKUP_ROLE: Self = Self(1 << 7);
     /// Users who have the name of a removed user, and own their leases by name and generation.
     pub(crate) const USER_GENERATIONS: Self = Self(1 << 8);
+    /// The saved ends of leases that have gone unrenewed.
+    pub(crate) const LEASE_CHECKPOINTS: Self = Self(1 << 9);
+    /// Members of leases that are marked as locks.
+    pub(crate) const LOCK_MARKS: Self = Self(1 << 10);
     /// All formats of this release. Their bits have no gap.
     pub(crate) const KNOWN: Self = Self((1 << (1 + NAMES.len() + CLUSTER_NAMES.len())) - 1);
     /// The kind of the record.
@@ -168,7 +172,7 @@ mod tests {
         }
         for bit in 0..64 {
             let read = Structures::decode(&[FormatSet(1 << bit).to_record().into()]);
-            assert_eq!(read.is_ok(), bit <= 8, "bit {bit}");
+            assert_eq!(read.is_ok(), bit <= 10, "bit {bit}");
         }
     }
 }
