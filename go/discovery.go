@@ -16,7 +16,7 @@ const (
 	discoveryWait = 5 * time.Second
 	// The pause between two calls. It doubles, up to the wait, while no store serves for long.
 	discoveryPauseMin = 50 * time.Millisecond
-	// How often a store is asked that does not wait, or that denies the call.
+	// How often a store is asked that denies the call.
 	discoveryPollPeriod = 20 * time.Second
 )
 
@@ -62,9 +62,7 @@ func (s *stores) discover(l *link) {
 			pause = discoveryWait
 		default:
 			s.learn(l, results.Stores)
-			if version = results.Version; version == 0 {
-				pause = discoveryPollPeriod
-			}
+			version = results.Version
 		}
 		if !sleep(s.ctx, about(pause)) {
 			return

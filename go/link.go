@@ -149,6 +149,9 @@ func (l *link) identify(ctx context.Context) *rpc.Failure {
 	if isDenied(failure) {
 		return nil
 	}
+	if err := checkVersion(string(info.Version)); err != nil {
+		return &rpc.Failure{Cause: err, IsSent: true}
+	}
 	l.storeID = info.StoreId
 	l.clusterID = info.ClusterId
 	return failure

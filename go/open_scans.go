@@ -5,8 +5,6 @@ package pinion
 // further call.
 
 import (
-	"sync/atomic"
-
 	"pinion.invalid/pinion/internal/generated"
 	"pinion.invalid/pinion/internal/rpc"
 	"pinion.invalid/pinion/internal/wire"
@@ -19,11 +17,8 @@ type openScan struct {
 	// The range of its latest page, with all that follows.
 	rest Range
 	// It is 0 until the store knows the scan.
-	id        uint32
-	isRefused atomic.Bool
-	// How many of the later keys cannot be in the rest of its range.
-	passedKeys int
-	hasEnded   bool
+	id       uint32
+	hasEnded bool
 }
 
 // openScans are the scans of one attempt.
@@ -32,15 +27,13 @@ type openScans struct {
 	unannounced   []*openScan
 	endedIDs      []uint32
 	latestID      uint32
-	// The keys that were changed since the first beginScan.
-	laterKeys []string
 }
 
 // A sender sends a call of the transaction, and does not wait for its answer.
 type sender func(wire.Method, wire.Value, func(*rpc.Exception)) *Error
 
-var errScanOvertaken = newError(ErrStore,
-	"the transaction has changed a key ahead of its scan: the store is too old for that")
+// A refused beginScan ends the transaction, so the next call gets its error.
+func ignoreException(*rpc.Exception) {}
 
 func (o *openScans) begin(keys Range, unsentMutations int) *openScan {
 	scan := &openScan{position: o.sentMutations + unsentMutations, rest: keys}
@@ -59,8 +52,7 @@ func (o *openScans) end(scan *openScan) {
 func (o *openScans) announce(send sender, wanted int) (int, *Error) {
 	for ; len(o.endedIDs) > 0; o.endedIDs = o.endedIDs[1:] {
 		params := &generated.TransactionEndScanParams{Id: o.endedIDs[0]}
-		ignore := func(*rpc.Exception) {}
-		if err := send(generated.MethodTransactionEndScan, params, ignore); err != nil {
+		if err := send(generated.MethodTransactionEndScan, params, ignoreException); err != nil {
 			return 0, err
 		}
 	}
@@ -73,40 +65,17 @@ func (o *openScans) announce(send sender, wanted int) (int, *Error) {
 			return clamp(scan.position-o.sentMutations, 1, wanted), nil
 		}
 		o.latestID++
-		scan.id, scan.passedKeys = o.latestID, len(o.laterKeys)
+		scan.id = o.latestID
 		params := &generated.TransactionBeginScanParams{
 			Id: scan.id, Start: scan.rest.Start, End: scan.rest.End,
 		}
-		noteRefusal := func(*rpc.Exception) { scan.isRefused.Store(true) }
-		if err := send(generated.MethodTransactionBeginScan, params, noteRefusal); err != nil {
+		if err := send(generated.MethodTransactionBeginScan, params, ignoreException); err != nil {
 			return 0, err
 		}
 	}
 	return wanted, nil
 }
 
-func (o *openScans) noteSent(mutations []generated.TxnMutation) {
-	o.sentMutations += len(mutations)
-	if o.latestID == 0 {
-		return
-	}
-	for i := range mutations {
-		if m := &mutations[i]; m.Key != "" && m.Which != generated.TxnMutationIsCheck {
-			o.laterKeys = append(o.laterKeys, m.Key)
-		}
-	}
-}
-
-// checkPage fails if the page may show a later write, because a store of 0.5.0 lacks beginScan.
-func (o *openScans) checkPage(scan *openScan) *Error {
-	if !scan.isRefused.Load() {
-		return nil
-	}
-	for _, key := range o.laterKeys[scan.passedKeys:] {
-		if scan.rest.Start <= key && (scan.rest.End == "" || key < scan.rest.End) {
-			return errScanOvertaken
-		}
-	}
-	scan.passedKeys = len(o.laterKeys)
-	return nil
+func (o *openScans) noteSent(count int) {
+	o.sentMutations += count
 }

@@ -247,7 +247,8 @@ func fromException(exception *rpc.Exception, address string) (err *Error, isUndo
 		}
 		return err, true
 	case isAnswer && exception.Type == rpc.Unimplemented:
-		return newError(ErrStore, "the store at %s is too old for this call", address), true
+		const text = "the store is too old for this call (%s: %s): %s"
+		return newError(ErrStore, text, address, reason, upgradeFirst), true
 	case isAnswer && exception.Type != rpc.Disconnected:
 		err = newError(ErrStore, "%s: %s", address, reason)
 	}

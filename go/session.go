@@ -284,7 +284,6 @@ func (a *attemptState) page(scan *openScan, q pageQuery, results *generated.TxnS
 	}
 	if err == nil {
 		a.readTs, a.name.Start = results.ReadTs, Timestamp(results.StartTs)
-		err = a.scans.checkPage(scan)
 	}
 	if err != nil || results.Page.ResumeKey == "" || len(results.Page.Pairs) >= q.left {
 		a.scans.end(scan)
@@ -399,7 +398,7 @@ func (a *attemptState) write() *Error {
 	if err := a.send(generated.MethodTransactionWrite, params, a.noteDenial); err != nil {
 		return err
 	}
-	a.scans.noteSent(params.Mutations)
+	a.scans.noteSent(count)
 	a.unsent, a.hasWritten = a.unsent[count:], true
 	a.session.client.admission.memoryBudget.noteWrite(&a.session.holding)
 	return nil

@@ -184,10 +184,6 @@ func (tx *Txn) Name() (name TxnName, err error) {
 		}
 		return err
 	}).public()
-	if err == nil && !name.isKnown() {
-		err = newError(ErrStore, "the store is too old for this call: it names no transaction")
-		return TxnName{}, err
-	}
 	return name, err
 }
 

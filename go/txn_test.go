@@ -7,10 +7,6 @@ import (
 	"strconv"
 	"testing"
 	"time"
-
-	"pinion.invalid/pinion/internal/generated"
-	"pinion.invalid/pinion/internal/rpc"
-	"pinion.invalid/pinion/internal/wire"
 )
 
 func TestASnapshotKeepsItsTimestamp(t *testing.T) {
@@ -223,20 +219,4 @@ func TestAScanEndsAtTheStoreWithItsLimit(t *testing.T) {
 		}
 		return nil
 	}))
-}
-
-func TestWithAnOlderStoreOnlyAWriteAheadOfAScanFails(t *testing.T) {
-	f := newFixture(t)
-	var scans openScans
-	scan := scans.begin(Range{"b", "y"}, 0)
-	refuse := func(_ wire.Method, _ wire.Value, onException func(*rpc.Exception)) *Error {
-		onException(&rpc.Exception{Type: rpc.Unimplemented})
-		return nil
-	}
-	scans.announce(refuse, 1)
-	check := generated.TxnMutation{Key: "c", Which: generated.TxnMutationIsCheck}
-	scans.noteSent([]generated.TxnMutation{{Key: "a"}, {Key: "y"}, check})
-	f.equal(scans.checkPage(scan) == nil, true)
-	scans.noteSent([]generated.TxnMutation{{Key: "b"}})
-	f.equal(scans.checkPage(scan), errScanOvertaken)
 }

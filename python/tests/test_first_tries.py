@@ -510,17 +510,6 @@ def test_a_refused_first_read_lowers_the_bound_and_keeps_the_store(address, keys
     asyncio.run(test())
 
 
-def test_a_store_that_reserves_no_timestamp_is_too_old(client, keys, monkeypatch):
-    ask = Questions.ask
-
-    def ignore_reserve(questions, call, target, name, request):
-        return ask(questions, call, target, name, {**request, "reserve": False})
-
-    monkeypatch.setattr(Questions, "ask", ignore_reserve)
-    with pytest.raises(kv.StoreError, match="the store is too old for this call"):
-        client.transact(lambda transaction: transaction.get(keys[0]))
-
-
 @pytest.mark.parametrize("end", ["commit", "scan"])
 def test_a_try_runs_again_if_the_client_has_changed_its_store(client, keys, end):
     runs = []

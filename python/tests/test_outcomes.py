@@ -55,6 +55,9 @@ OLD_SCHEMA = """
 interface Pinion @{pinion:#x} {{
   raw @0 ();
   admin @1 () -> (admin :Admin);
+  link @2 ();
+  txnKv @3 ();
+  limits @4 () -> (messageBytesMax :UInt64);
 }}
 interface Admin @{admin:#x} {{
   regions @0 ();
@@ -74,11 +77,14 @@ def old_store(folder):
 
     class Admin(old.Admin.Server):
         async def info(self, _context):
-            _context.results.storeId, _context.results.version = 7, "0.0.7"
+            _context.results.storeId, _context.results.version = 7, "0.6.7"
 
     class Store(old.Pinion.Server):
         async def admin(self, _context):
             _context.results.admin = Admin()
+
+        async def limits(self, _context):
+            _context.results.messageBytesMax = 1 << 20
 
     return Store()
 
@@ -89,15 +95,19 @@ def test_a_store_that_does_not_know_a_call_is_named_with_its_version(tmp_path):
     async def serve(stream):
         await capnp.TwoPartyServer(stream, bootstrap=store).on_disconnect()
 
-    async def connect(port):
+    async def list_stores(port):
         [endpoint] = await resolve("127.0.0.1", port)
-        await Connection(endpoint, PATIENCE_SECONDS, Credentials("", ""), Cluster()).open()
+        connection = Connection(endpoint, PATIENCE_SECONDS, Credentials("", ""), Cluster())
+        await connection.open()
+        answer = await connection.send("admin", "stores", {}, Effect.READ)
+        connection.close()
+        return answer
 
     async def test():
         async with await capnp.AsyncIoStream.create_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            with pytest.raises(kv.UnavailableError) as raised:
-                await run_async(connect(port))
-            assert f"store 7 at 127.0.0.1:{port} has version 0.0.7" in str(raised.value)
+            error = await run_async(list_stores(port))
+            assert isinstance(error, kv.StoreError)
+            assert f"store 7 at 127.0.0.1:{port} has version 0.6.7" in str(error)
 
     asyncio.run(capnp.run(test()))

@@ -9,7 +9,6 @@ import pinion_kv as kv
 import pytest
 from cluster import PATIENT, Cluster
 from pinion_kv._kv import scan as scan_module
-from pinion_kv._rpc.questions import Questions
 
 
 @pytest.fixture
@@ -95,27 +94,3 @@ def test_a_dropped_scan_leaves_no_replaced_value_at_the_store(
 
     client.transact(replace)
     assert client.txn_get([keys[0] + b"/z"]) == [bytes(1 << 20)]
-
-
-def test_with_an_older_store_a_write_ahead_of_the_scan_fails(
-    client: kv.Client, keys: list[bytes], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    ask = Questions.ask
-
-    def as_older_store(questions, call, target, name, request):
-        # The store refuses to begin the scan 0, and shows all writes in its pages.
-        return ask(questions, call, target, name, {**request, "id": 0, "scanId": 0})
-
-    def append(suffix: bytes) -> None:
-        with client.begin() as transaction:
-            for key, value in transaction.scan(prefix=keys[0]):
-                transaction.put(key, value + suffix)
-                if suffix == b"ahead":
-                    transaction.put(keys[0] + b"/z", "")
-
-    client.atomic_write([kv.Put(keys[0] + b"/%d" % number, "") for number in range(5)])
-    monkeypatch.setattr(Questions, "ask", as_older_store)
-    append(b"behind")
-    with pytest.raises(kv.StoreError, match="ahead of its scan"):
-        append(b"ahead")
-    assert [value for _, value in client.txn_scan(prefix=keys[0])] == [b"behind"] * 5

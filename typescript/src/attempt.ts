@@ -101,9 +101,7 @@ export class Attempt {
     scan.rest = { start: request.start, end: request.end };
     // The writes may give the scan its id.
     this.flush();
-    const scanId = scan.id;
-    const { page } = await this.read(SCAN, { ...request, scanId });
-    if (scanId !== 0) this.scans.checkPage(scan);
+    const { page } = await this.read(SCAN, { ...request, scanId: scan.id });
     return page;
   }
 
@@ -117,12 +115,9 @@ export class Attempt {
       throw new errors.InvalidArgumentError("a transaction has no name before it changes a key");
     }
     if (this.startTs === undefined) await this.read(GET, { keys: [] });
-    const name = this.knownName();
-    if (!name) {
-      throw new errors.StoreError("the store is too old for this call: it names no transaction");
-    }
-    this.serverTxn.deadline.cluster?.remember(this.startTs ?? 0n);
-    return name;
+    const startTs = this.startTs ?? 0n;
+    this.serverTxn.deadline.cluster?.remember(startTs);
+    return transactionName(startTs, this.changedKey);
   }
 
   async commit(): Promise<bigint | undefined> {
@@ -256,13 +251,13 @@ export class Attempt {
   private flush(): void {
     this.serverTxn.begin();
     if (this.unsent.length === 0) return;
-    for (const id of this.scans.takeEnded()) this.send(END_SCAN, { id }, () => undefined);
+    for (const id of this.scans.takeEnded()) this.send(END_SCAN, { id });
     let mutations: Mutation[] = [];
     let size = 0;
     let heldBytes = 0;
     let index = 0;
     for (const mutation of this.unsent) {
-      const scans = this.scans.announceBefore(mutation, index++);
+      const scans = this.scans.announceBefore(index++);
       const isFull = mutations.length === WRITE_MUTATIONS_MAX || size >= WRITE_BYTES_MAX;
       if (isFull || (scans && mutations.length > 0)) {
         this.write(mutations);
@@ -281,18 +276,19 @@ export class Attempt {
     this.serverTxn.reserve(heldBytes);
   }
 
+  /** A refusal ends the transaction, so the next call gets its error. */
   private announce(scan: OpenScan): void {
-    this.send(BEGIN_SCAN, { id: scan.id, ...scan.rest }, (error) => (scan.refusal = error));
+    this.send(BEGIN_SCAN, { id: scan.id, ...scan.rest });
   }
 
   /** Sends a call whose answer nobody waits for. */
   private send<Params extends object, Results extends Answer>(
     plan: Plan<Params, Results, undefined>,
     params: NoInfer<Params>,
-    onError: (error: PinionError) => void,
   ): void {
     const { queue, deadline } = this.serverTxn;
-    new Call(this.dispatcher, queue, plan, params, deadline, () => undefined, onError).start();
+    const ignore = (): void => undefined;
+    new Call(this.dispatcher, queue, plan, params, deadline, ignore, ignore).start();
   }
 
   /** If the store refuses the write, it also refuses the commit. */

@@ -5,9 +5,6 @@
  * keep the earlier state for that scan's pages. A scan that ends before then takes no further call.
  */
 
-import { type Data, toBuffer } from "./arguments";
-import type { Mutation } from "./changes";
-import { type PinionError, StoreError } from "./errors";
 import type { Bounds } from "./range";
 
 /** One scan, from the call that creates it. */
@@ -16,10 +13,6 @@ export class OpenScan {
   rest: Bounds = { start: Buffer.alloc(0), end: Buffer.alloc(0) };
   /** It is 0 until the store knows the scan. */
   id = 0;
-  /** The error of its `beginScan`. */
-  refusal: PinionError | undefined;
-  /** How many of the later keys cannot be in the rest of its range. */
-  passedKeys = 0;
   hasEnded = false;
 }
 
@@ -29,8 +22,6 @@ export class OpenScans {
   private readonly unannounced = new Map<number, OpenScan[]>();
   private endedIds: number[] = [];
   private latestId = 0;
-  /** The keys that were changed since the first `beginScan`. */
-  private readonly laterKeys: Data[] = [];
 
   begin(unsentMutations: number): OpenScan {
     const scan = new OpenScan();
@@ -50,18 +41,12 @@ export class OpenScans {
     return ids;
   }
 
-  /** Notes the unsent mutation at `index`, and returns the scans that must begin before it. */
-  announceBefore(mutation: Mutation, index: number): OpenScan[] | undefined {
+  /** Returns the scans that must begin before the unsent mutation at `index`. */
+  announceBefore(index: number): OpenScan[] | undefined {
     const scans = this.unannounced.get(index)?.filter((scan) => !scan.hasEnded);
     if (scans) {
       this.unannounced.delete(index);
-      for (const scan of scans) {
-        scan.id = ++this.latestId;
-        scan.passedKeys = this.laterKeys.length;
-      }
-    }
-    if (this.latestId > 0 && mutation.which !== "check" && mutation.key !== undefined) {
-      this.laterKeys.push(mutation.key);
+      for (const scan of scans) scan.id = ++this.latestId;
     }
     return scans?.length ? scans : undefined;
   }
@@ -70,19 +55,6 @@ export class OpenScans {
   noteSent(count: number): void {
     for (const scan of this.unannounced.get(count) ?? []) this.add(scan, 0);
     this.unannounced.delete(count);
-  }
-
-  /** Fails if the page may show a later write, because a store of 0.5.0 lacks `beginScan`. */
-  checkPage(scan: OpenScan): void {
-    if (!scan.refusal) return;
-    const { start, end } = scan.rest;
-    const isAhead = (key: Buffer): boolean =>
-      start.compare(key) <= 0 && (end.length === 0 || key.compare(end) < 0);
-    if (this.laterKeys.slice(scan.passedKeys).some((key) => isAhead(toBuffer("a key", key)))) {
-      const why = scan.refusal.message;
-      throw new StoreError(`the transaction has changed a key ahead of its scan: ${why}`);
-    }
-    scan.passedKeys = this.laterKeys.length;
   }
 
   private add(scan: OpenScan, position: number): void {

@@ -117,16 +117,16 @@ def _classify(kind: str, reason: str, message: str, effect: Effect) -> errors.Pi
     if kind == "DISCONNECTED" and reason.startswith(codes.REMOTE):
         message += f": {reason.removeprefix(codes.REMOTE)}"
     if kind == "UNIMPLEMENTED":
-        return store_too_old(message)
+        return errors.StoreError(too_old(message))
     if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(codes.REMOTE)):
         return errors.UnavailableError(message)
     cause = errors.StoreError if kind == "FAILED" else errors.UnavailableError
     return unanswered(cause(message), effect)
 
 
-def store_too_old(why: str) -> errors.StoreError:
-    """Returns the exception for a call that the store does not know, or knows only in part."""
-    return errors.StoreError(f"the store is too old for this call: {why}")
+def too_old(why: str) -> str:
+    """Returns the message for a store that lacks what the client needs."""
+    return f"the store is too old for this call ({why}): upgrade the stores before their clients"
 
 
 def unanswered(cause: errors.PinionError, effect: Effect) -> errors.PinionError:

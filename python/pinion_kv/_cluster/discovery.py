@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _WAIT_SECONDS = 5
 # The pause between two calls. It doubles, up to the wait, while no store serves for long.
 _PAUSE_SECONDS_MIN = 0.05
-# How often a store is asked that does not wait, or that denies the call.
+# How often a store is asked that denies the call.
 _POLL_SECONDS = 20.0
 # Clients that have failed over together should not act together.
 _JITTER_SHARE = 0.2

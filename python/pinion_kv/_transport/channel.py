@@ -72,7 +72,8 @@ class Channel:
         self._tick_seconds = failover_after * TICK_SHARE
         self._failover_after = failover_after
         self._next_tick = time.monotonic() + self._tick_seconds
-        self._version = _Version(name)
+        # The name of the store with its version, once the handshake has told that.
+        self.versioned_name = name
         _channels.add(self)
 
     def is_usable(self) -> bool:
@@ -221,9 +222,8 @@ class Channel:
     def _complete(self, call: Call, answer: Struct | Failure) -> None:
         result: Struct | PinionError
         if isinstance(answer, Failure):
-            if answer.kind == "UNIMPLEMENTED" and self._version.explain(self, call, answer):
-                return
-            result = self._explain(answer, call.effect, self.name)
+            name = self.versioned_name if answer.kind == "UNIMPLEMENTED" else self.name
+            result = self._explain(answer, call.effect, name)
             self._judge(call, result)
         elif "error" in answer:
             result = from_error(answer["error"], call.effect)
@@ -290,44 +290,3 @@ def _disown_channels() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_disown_channels)
-
-
-class _Version:
-    """Names a store that does not know a call. It is asked for its version once."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-        self._is_asked = False
-        self._is_known = False
-        self._calls: list[tuple[Call, Failure]] = []
-
-    def explain(self, channel: Channel, call: Call, failure: Failure) -> bool:
-        """Fails the call once the store has answered. Returns False for the question itself."""
-        if call.waiter is self:
-            return False
-        self._calls.append((call, failure))
-        if not self._is_asked:
-            self._is_asked = True
-            question = Call(self, Effect.READ, time.monotonic(), call.end)
-            self._is_known = channel.start(question, "admin", "info", {}) is not None
-        if self._is_known:
-            self._fail_calls()
-        return True
-
-    def done(self) -> bool:
-        return self._is_known
-
-    def set_result(self, info: Struct | PinionError, /) -> None:
-        if isinstance(info, dict):
-            version = info.get("version")
-            self._name = f"store {info['storeId']} at {self._name} has version {version}"
-        self._is_known = True
-        self._fail_calls()
-
-    def _fail_calls(self) -> None:
-        while self._calls:
-            call, failure = self._calls.pop()
-            if call.waiter and not call.waiter.done():
-                reason = REMOTE + failure.reason
-                message = f"{self._name}: {reason}"
-                call.waiter.set_result(from_exception(failure.kind, reason, message, call.effect))

@@ -29,6 +29,7 @@ from .credentials import Credentials
 from .network import Endpoint
 from .pump import Pump
 from .tls import Dialer
+from .version import refuse_old_store
 
 SCHEMA_DIR = Path(__file__).parents[1] / "schema"
 """The folder of Pinion's schemas. Their import path is its subfolder `include`."""
@@ -269,6 +270,12 @@ class Connection:
 
     def _check_cluster(self, info: Struct | PinionError) -> None:
         if isinstance(info, dict):
+            version = info.get("version", "")
+            name = f"store {info['storeId']} at {self._name} has version {version}"
+            if refusal := refuse_old_store(name, version):
+                self.close()
+                raise refusal
+            self.channel.versioned_name = name
             self.store_id = info["storeId"]
             self.cluster_id = info["clusterId"]
         elif not isinstance(info, PermissionDeniedError):

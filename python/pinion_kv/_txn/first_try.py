@@ -14,7 +14,7 @@ import os
 
 from .._backpressure.concurrency_limit import Welcome
 from .._calls.drivers import Driver, Drivers, LoopDriver
-from .._calls.retry import GET_SECONDS_MAX, Effect, store_too_old
+from .._calls.retry import GET_SECONDS_MAX, Effect
 from .._calls.stores import Stores
 from .._cluster.identity import cluster_of
 from .._errors import PinionError, TimedOutError, TooOldError, UndeterminedError
@@ -216,8 +216,6 @@ class FirstTry:
                 return None
             self._note_welcome(request, error)
             raise
-        if not answer.get("reservation"):
-            raise store_too_old("it reserves no timestamp for a read")
         self._session.origin = self._session.origin or cluster_of(answer).id
         self._note_welcome(request, None)
         return answer

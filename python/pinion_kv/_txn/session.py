@@ -16,7 +16,7 @@ from .._backpressure.concurrency_limit import Welcome
 from .._backpressure.memory_budget import Share
 from .._calls.deadline import Deadline, set_timeout
 from .._calls.idempotent import ask_outcome
-from .._calls.retry import Effect, store_too_old
+from .._calls.retry import Effect
 from .._calls.stores import Stores
 from .._cluster.identity import cluster_of
 from .._errors import (
@@ -104,9 +104,7 @@ class Session:
             raise InvalidArgumentError("a transaction has no name before it changes a key")
         await self._learn_start()
         self._stay_in_cluster()
-        if not (name := self.known_name()):
-            raise store_too_old("it names no transaction")
-        return name
+        return TransactionName._of_cluster(self.start_ts, self.changed_key, self.origin)
 
     async def read(self, method: str, request: Struct, scan: OpenScan | None = None) -> Struct:
         answer = await self._call(method, request, Effect.READ, scan)
@@ -117,8 +115,6 @@ class Session:
     async def page(self, scan: OpenScan, request: Struct) -> Struct:
         scan.bounds = {"start": request["start"], "end": request["end"]}
         answer = await self.read("scan", request, scan)
-        if request["scanId"]:
-            await self.scans.check_page(scan)
         if not answer["page"].get("resumeKey"):
             scan.end()
         return answer
@@ -335,11 +331,7 @@ class Session:
         try:
             for keys in reservation.batches() or [[]]:
                 request = {"keys": keys}
-                answer = await connection.call(
-                    self._target, "get", request, Effect.READ, self.deadline
-                )
-                if answer["readTs"] != reservation.start_ts():
-                    return store_too_old("it ignores the reservation")
+                await connection.call(self._target, "get", request, Effect.READ, self.deadline)
         except PinionError as error:
             return error
         return None
@@ -413,7 +405,7 @@ class Session:
             self.unsent.extendleft(reversed(mutations))
             raise
         sent.add_done_callback(self._note_written)
-        self.scans.note_sent(mutations)
+        self.scans.note_sent(len(mutations))
         self._has_written = True
 
     def _note_written(self, write: Reply) -> None:

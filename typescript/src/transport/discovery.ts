@@ -18,7 +18,7 @@ import { jittered, sleep, within } from "./waiting";
 const WAIT_MS = 5000;
 /** The pause between two calls. It doubles, up to `WAIT_MS`, while no store serves for long. */
 const PAUSE_MS_MIN = 50;
-/** How often a store is asked that does not wait, or that denies the call. */
+/** How often a store is asked that denies the call. */
 const POLL_PERIOD_MS = 20_000;
 
 export class Discovery {
@@ -77,7 +77,7 @@ export class Discovery {
     return hasServed;
   }
 
-  /** Returns the list's version, 0 if the store names none, or undefined after a failure. */
+  /** Returns the list's version, 0 if the store denies the call, or undefined after a failure. */
   private async ask(
     connection: Connection,
     knownVersion: bigint,

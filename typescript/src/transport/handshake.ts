@@ -15,6 +15,8 @@ import { clearTimeout, setTimeout } from "./timers";
 const HANDSHAKE_MS_MAX = 30_000;
 /** The client's own messages are smaller, so a lower limit cannot be meant. */
 const MESSAGE_BYTES_MIN = 1024;
+/** The last release is 0.6.0. An older store ignores fields on which the client relies. */
+const OLDEST_STORE_MINOR = 6;
 
 const GRANTS = { Raw: codec.pinionRaw, Txn: codec.pinionTxn, Watch: codec.pinionWatch };
 
@@ -77,6 +79,10 @@ async function identify(connection: Connection): Promise<Exception | undefined> 
     const error = fromException(connection.name, info, "read");
     if (error instanceof PermissionDeniedError) connection.denial = error;
     return connection.denial ? undefined : info;
+  }
+  if (Number(/^0\.(\d+)\./.exec(info.version)?.[1]) < OLDEST_STORE_MINOR) {
+    const needs = `this client needs 0.${OLDEST_STORE_MINOR}.0 or later`;
+    return { type: "unimplemented", reason: `it has version ${info.version}, and ${needs}` };
   }
   connection.clusterId = info.clusterId || undefined;
   connection.storeId = info.storeId || undefined;

@@ -96,7 +96,9 @@ export function fromException(name: string, exception: Exception, effect: Effect
   if (reason.startsWith(DENIED)) return new errors.PermissionDeniedError(message);
   switch (type) {
     case "unimplemented":
-      return new errors.StoreError(`the store is too old for this call: ${message}`);
+      return new errors.StoreError(
+        `the store is too old for this call (${message}): upgrade the stores before their clients`,
+      );
     case "overloaded": {
       const error = new errors.UnavailableError(message);
       if (reason.endsWith(RIGHTS_CHANGED)) error.code = "rightsChanged";

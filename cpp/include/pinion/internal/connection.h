@@ -8,6 +8,7 @@
 #include "health_check.h"
 #include "pinion.capnp.h"
 #include "retry.h"
+#include "version.h"
 
 #include <capnp/rpc-twoparty.h>
 
@@ -84,6 +85,7 @@ class Connection {
   kj::Promise<void> askInfo() {
     return admin().infoRequest().send().then(
         [this](auto info) {
+          checkVersion(name(), info.getVersion().cStr());
           knownStoreId = info.getStoreId();
           knownClusterId = info.getClusterId();
         },

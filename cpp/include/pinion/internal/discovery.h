@@ -31,7 +31,7 @@ class Discovery {
           isAsking = false;
           version = answered;
           if (now() - askedSince >= WAIT) pause = PAUSE_MIN;
-          next = now() + about(version == 0 ? POLL_PERIOD : PAUSE_MIN);
+          next = now() + about(PAUSE_MIN);
           return Opened();
         },
         [this, used](kj::Exception&& exception) {
@@ -58,7 +58,7 @@ class Discovery {
   // How long a store holds the call. A store that falls silent is noticed after this time.
   static constexpr kj::Duration WAIT = 5 * kj::SECONDS;
   static constexpr kj::Duration PAUSE_MIN = 50 * kj::MILLISECONDS;
-  // How often a store is asked that does not wait, or that denies the call.
+  // How often a store is asked that denies the call.
   static constexpr kj::Duration POLL_PERIOD = 20 * kj::SECONDS;
 
   Stores& stores;

@@ -4,6 +4,7 @@
 
 #include "../error.h"
 #include "pinion.capnp.h"
+#include "version.h"
 
 #include <kj/time.h>
 
@@ -183,7 +184,7 @@ inline Failure failureOf(const kj::Exception& exception, Effect effect, const st
       return {{ErrorKind::UNAVAILABLE, message}, true, endsWith(reason, "connect again")};
     case kj::Exception::Type::UNIMPLEMENTED:
       if (!isRemote) break;
-      return {{ErrorKind::FAILED, "the store is too old for this call: " + message}};
+      return {{ErrorKind::FAILED, tooOld(message)}};
     default:
       break;
   }
