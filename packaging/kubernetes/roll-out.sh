@@ -51,7 +51,7 @@ END
         IFS=, read -r name uid ready <<END
 $pod
 END
-        # The budget learns late of a failed node, and never of a fault in a store of 0.3.0.
+        # The budget learns late of a failed node.
         if [ "$ready" = True ]; then
             [ -z "$unready" ] || continue
             if ! status=$(kubectl "$@" exec "$name" --container store -- pinion cluster status 2>&1)

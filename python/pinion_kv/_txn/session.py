@@ -104,7 +104,7 @@ class Session:
             raise InvalidArgumentError("a transaction has no name before it changes a key")
         await self._learn_start()
         self._stay_in_cluster()
-        return TransactionName._of_cluster(self.start_ts, self.changed_key, self.origin)
+        return TransactionName._of_cluster(self.start_ts or 0, self.changed_key, self.origin)
 
     async def read(self, method: str, request: Struct, scan: OpenScan | None = None) -> Struct:
         answer = await self._call(method, request, Effect.READ, scan)
