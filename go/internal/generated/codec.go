@@ -2577,23 +2577,26 @@ func (x *TxnAddition) Decode(s wire.Struct) {
 }
 
 type TxnLeasedValue struct {
-	Value []byte
-	Lease uint64
+	Value  []byte
+	Lease  uint64
+	IsLock bool
 }
 
 func (x *TxnLeasedValue) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 1, 1))
+	x.fill(b, b.Struct(pointer, 2, 1))
 }
 
 func (x *TxnLeasedValue) fill(b *wire.Builder, at int) {
-	b.Data(at+8, x.Value)
+	b.Data(at+16, x.Value)
 	b.Uint64(at, x.Lease)
+	b.Bool(at, 64, x.IsLock)
 }
 
 func (x *TxnLeasedValue) Decode(s wire.Struct) {
 	*x = TxnLeasedValue{}
 	x.Value = s.Data(0)
 	x.Lease = s.Uint64(0)
+	x.IsLock = s.Bool(64)
 }
 
 type TxnMutation struct {
@@ -2972,17 +2975,18 @@ func (x *TxnLineRequest) Decode(s wire.Struct) {
 }
 
 type TxnLeaseRequest struct {
-	Which      uint16
-	Header     *TxnHeader
-	KeepAlive  []uint64
-	Grant      uint32
-	Revoke     uint64
-	Describe   uint64
-	ListAfter  uint64
-	User       wire.Text
-	Line       *TxnLineRequest
-	KeysFrom   []byte
-	AllowLarge bool
+	Which          uint16
+	Header         *TxnHeader
+	KeepAlive      []uint64
+	Grant          uint32
+	Revoke         uint64
+	Describe       uint64
+	ListAfter      uint64
+	User           wire.Text
+	Line           *TxnLineRequest
+	KeysFrom       []byte
+	AllowLarge     bool
+	AllowLockMarks bool
 }
 
 const (
@@ -3008,6 +3012,7 @@ func (x *TxnLeaseRequest) fill(b *wire.Builder, at int) {
 	}
 	b.Data(at+48, x.KeysFrom)
 	b.Bool(at, 16, x.AllowLarge)
+	b.Bool(at, 17, x.AllowLockMarks)
 	b.Uint16(at, x.Which)
 	switch x.Which {
 	case TxnLeaseRequestIsKeepAlive:
@@ -3036,6 +3041,7 @@ func (x *TxnLeaseRequest) Decode(s wire.Struct) {
 	}
 	x.KeysFrom = s.Data(4)
 	x.AllowLarge = s.Bool(16)
+	x.AllowLockMarks = s.Bool(17)
 	x.Which = s.Uint16(0)
 	switch x.Which {
 	case TxnLeaseRequestIsKeepAlive:

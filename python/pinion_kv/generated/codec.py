@@ -3793,15 +3793,16 @@ TXN_ADDITION = Layout(
 
 
 def read_txn_leased_value(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x10001:
-        d0, p0 = _unpack_2(reader.buffer, at)
+    if sizes == 0x10002:
+        d0, d1, p0 = _unpack_3(reader.buffer, at)
     else:
-        d0, p0 = reader.resized(at, sizes, 0x10001)
+        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     if p0:
         value["value"] = reader.data(p0, at + 8)
     value["lease"] = d0
+    value["isLock"] = bool(d1 & 0x1)
     return value
 
 
@@ -3809,26 +3810,28 @@ def write_txn_leased_value(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 2 * len(values)
+    free = 3 * len(values)
     for value in values:
-        d0 = p0 = 0
+        d0 = d1 = p0 = 0
         if (item := value.get("value")) is not None:
             size = len(item)
-            p0 = (free - 2) << 2 | 0x200000001 | size << 35
+            p0 = (free - 3) << 2 | 0x200000001 | size << 35
             tails += item, PADDING[size & 7]
             free += (size + 7) >> 3
         if item := value.get("lease"):
             if item >> 64:
                 raise wire.out_of_range("lease", item)
             d0 |= item
-        heads.append(_pack_2(d0, p0))
-        free -= 2
+        if item := value.get("isLock"):
+            d1 |= bool(item)
+        heads.append(_pack_3(d0, d1, p0))
+        free -= 3
     heads += tails
     return b"".join(heads)
 
 
 TXN_LEASED_VALUE = Layout(
-    0x10001,
+    0x10002,
     read_txn_leased_value,
     write_txn_leased_value,
 )
@@ -4352,6 +4355,7 @@ def read_txn_lease_request(reader: Reader, at: int, sizes: int) -> Struct:
     if p4:
         value["keysFrom"] = reader.data(p4, at + 40)
     value["allowLarge"] = bool(d0 >> 16 & 0x1)
+    value["allowLockMarks"] = bool(d0 >> 17 & 0x1)
     tag = d0 & 0xFFFF
     if tag == 0:
         value["keepAlive"] = reader.number_list(p1, at + 16)
@@ -4397,6 +4401,8 @@ def write_txn_lease_request(values: Sequence[Struct]) -> bytes:
             free += (size + 7) >> 3
         if item := value.get("allowLarge"):
             d0 |= bool(item) << 16
+        if item := value.get("allowLockMarks"):
+            d0 |= bool(item) << 17
         if "keepAlive" in value:
             item = value["keepAlive"]
             p1, item = wire.number_list(free - 4, item)

@@ -448,6 +448,10 @@ struct Mutation {
 struct LeasedValue {
   value @0 :Data;
   lease @1 :UInt64;
+
+  isLock @2 :Bool;
+  # The put takes a lock. The end of the lease then deletes this key after all that are no locks.
+  # Later puts with the same lease need not repeat it.
 }
 
 struct Addition {
@@ -1075,6 +1079,9 @@ struct LeaseRequest {
   allowLarge @10 :Bool;
   # Only for `TxnKv.lease`, with the union unset: lets leases have more than 1,024 keys. The answer
   # has one ended lease if the cluster has adopted that format, and none if a store is too old.
+
+  allowLockMarks @11 :Bool;
+  # Like `allowLarge`, for the mark that `LeasedValue.isLock` sets.
 }
 
 struct LineRequest {

@@ -2476,19 +2476,20 @@ export const TxnAddition: Codec<TxnAddition> = {
   write: writeTxnAddition,
 };
 
-export interface TxnLeasedValue { value: Buffer; lease: bigint }
+export interface TxnLeasedValue { value: Buffer; lease: bigint; isLock: boolean }
 
 function readTxnLeasedValue(r: StructReader): TxnLeasedValue {
-  return { value: r.data(0), lease: r.uint64(0) };
+  return { value: r.data(0), lease: r.uint64(0), isLock: r.bool(64) };
 }
 
 function writeTxnLeasedValue(w: Writer, at: number, v: Init<TxnLeasedValue>): void {
-  w.data(at + 8, v.value);
+  w.data(at + 16, v.value);
   w.uint64(at, v.lease);
+  w.bool(at + 8, 0, v.isLock);
 }
 
 export const TxnLeasedValue: Codec<TxnLeasedValue> = {
-  dataWords: 1,
+  dataWords: 2,
   pointers: 1,
   read: readTxnLeasedValue,
   write: writeTxnLeasedValue,
@@ -2853,6 +2854,7 @@ export type TxnLeaseRequest = {
   line: TxnLineRequest;
   keysFrom: Buffer;
   allowLarge: boolean;
+  allowLockMarks: boolean;
 } & (
   | { which: "keepAlive"; keepAlive: bigint[] }
   | { which: "grant"; grant: number }
@@ -2874,6 +2876,7 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         line: TxnLineRequest.read(r.struct(3)),
         keysFrom: r.data(4),
         allowLarge: r.bool(16),
+        allowLockMarks: r.bool(17),
       };
     case 1:
       return {
@@ -2884,6 +2887,7 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         line: TxnLineRequest.read(r.struct(3)),
         keysFrom: r.data(4),
         allowLarge: r.bool(16),
+        allowLockMarks: r.bool(17),
       };
     case 2:
       return {
@@ -2894,6 +2898,7 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         line: TxnLineRequest.read(r.struct(3)),
         keysFrom: r.data(4),
         allowLarge: r.bool(16),
+        allowLockMarks: r.bool(17),
       };
     case 3:
       return {
@@ -2904,6 +2909,7 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         line: TxnLineRequest.read(r.struct(3)),
         keysFrom: r.data(4),
         allowLarge: r.bool(16),
+        allowLockMarks: r.bool(17),
       };
     case 4:
       return {
@@ -2914,6 +2920,7 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         line: TxnLineRequest.read(r.struct(3)),
         keysFrom: r.data(4),
         allowLarge: r.bool(16),
+        allowLockMarks: r.bool(17),
       };
     case 5:
       return {
@@ -2923,6 +2930,7 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         line: TxnLineRequest.read(r.struct(3)),
         keysFrom: r.data(4),
         allowLarge: r.bool(16),
+        allowLockMarks: r.bool(17),
       };
     default:
       return {
@@ -2932,6 +2940,7 @@ function readTxnLeaseRequest(r: StructReader): TxnLeaseRequest {
         line: TxnLineRequest.read(r.struct(3)),
         keysFrom: r.data(4),
         allowLarge: r.bool(16),
+        allowLockMarks: r.bool(17),
       };
   }
 }
@@ -2942,6 +2951,7 @@ function writeTxnLeaseRequest(w: Writer, at: number, v: Init<TxnLeaseRequest>): 
   w.struct(at + 40, TxnLineRequest, v.line);
   w.data(at + 48, v.keysFrom);
   w.bool(at + 2, 0, v.allowLarge);
+  w.bool(at + 2, 1, v.allowLockMarks);
   switch (v.which) {
     case "keepAlive":
       w.uint16(at, 0);
