@@ -19,6 +19,7 @@ from kubelet import Kubelet
 
 ROOT = Path(__file__).resolve().parents[2]
 MANIFEST = "packaging/kubernetes/pinion.yaml"
+RELEASED_OVERLAY = "released/packaging/kubernetes-insecure"
 PODS = ["pinion-0", "pinion-1", "pinion-2"]
 STORES = ",".join(f"{pod}.pinion-stores:20160" for pod in PODS)
 BUDGET = "/apis/policy/v1/namespaces/default/poddisruptionbudgets/pinion"
@@ -67,12 +68,13 @@ class Cluster:
         self.environment["PINION_CERTS"] = str(self.home / "admin")
 
     def start_released(self) -> None:
-        """Starts the last release with its own manifest, which has no TLS."""
-        manifest = os.environ["PINION_RELEASED_MANIFEST"]
-        (self.home / "released.yaml").write_text(manifest)
+        """Starts the last release with its own overlay, which has no TLS."""
+        archive = f"git -C {ROOT} archive --prefix released/ {os.environ['PINION_RELEASED_COMMIT']}"
+        self.run(f"sh -ec {shlex.quote(f'{archive} packaging | tar --extract --no-same-owner')}")
         self.kubelet.set_image("pinion:latest", os.environ["PINION_RELEASED"])
-        self.run("kubectl apply --filename released.yaml")
+        self.run(f"kubectl apply --kustomize {RELEASED_OVERLAY}")
         wait_for("the first pod", (self.home / "exec-pinion-0-find-cluster").exists)
+        manifest = (self.home / "released" / MANIFEST).read_text()
         self.run(re.search(r"kubectl exec .*", manifest)[0])
         self.wait_until_healthy()
 

@@ -12,7 +12,7 @@ from kubelet import NODES, Kubelet, make_network, make_nodes
 @pytest.fixture(scope="session")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
     # The tests mount over files in /etc, and use fixed addresses.
-    if os.getpid() != 1 or "PINION_RELEASED_MANIFEST" not in os.environ:
+    if os.getpid() != 1 or "PINION_RELEASED_COMMIT" not in os.environ:
         pytest.exit("these tests need namespaces of their own: run `cargo xtask kubernetes`")
     home = tmp_path_factory.mktemp("control-plane")
     make_network(home)

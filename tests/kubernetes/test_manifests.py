@@ -6,7 +6,7 @@ import subprocess
 import time
 
 import pytest
-from cluster import MANIFEST, PODS, STORES, Cluster
+from cluster import MANIFEST, PODS, RELEASED_OVERLAY, STORES, Cluster
 from control_plane import run, wait_for
 from kubelet import VOLUME_SIZE
 
@@ -67,6 +67,8 @@ def test_the_overlay_takes_over_the_released_cluster_which_then_gets_tls(cluster
     before = cluster.uids()
     cluster.kubelet.set_image("pinion:latest", os.environ["PINION_SERVER"])
     with cluster.always_serving():
+        # The image has kept its name.
+        cluster.run("kubectl rollout restart statefulset/pinion")
         cluster.follow_manual("Without TLS")
     assert all(cluster.uids()[pod] != before[pod] for pod in PODS)
     cluster.wait_until_healthy()
@@ -85,7 +87,8 @@ def test_the_overlay_takes_over_the_released_cluster_which_then_gets_tls(cluster
 
     # Tools that deploy from a repository apply on the server. No pod runs in this namespace.
     cluster.run("kubectl create namespace other")
-    for source in ["--filename released.yaml", f"--kustomize {OVERLAY}", f"--filename {MANIFEST}"]:
+    overlays = [f"--kustomize {overlay}" for overlay in (RELEASED_OVERLAY, OVERLAY)]
+    for source in [*overlays, f"--filename {MANIFEST}"]:
         cluster.run(f"kubectl apply --namespace other --server-side {source}")
     cluster.run(f"kubectl delete --namespace other --filename {MANIFEST}")
 

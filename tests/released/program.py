@@ -11,7 +11,7 @@ from launcher import Server
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 PINION = Path(os.environ["PINION_SERVER"]).resolve()
-# The program of an earlier commit, if `cargo xtask upgrade` or `released --old-stores` names one.
+# The program of an earlier commit, if `cargo xtask upgrade` names one.
 EARLIER = Path(os.environ["PINION_EARLIER"]).resolve() if "PINION_EARLIER" in os.environ else None
 ENVIRONMENT = {name: text for name, text in os.environ.items() if not name.startswith("PINION_")}
 ENVIRONMENT |= {"PINION_LISTEN": "127.0.0.1:0", "PINION_STATUS": "127.0.0.1:0"}
@@ -42,8 +42,8 @@ def serve(directory, config, *flags, program=PINION):
     return Server(program, directory, log, "--config", config, *flags, env=ENVIRONMENT)
 
 
-def new_store(home, program=PINION):
+def new_store(home):
     config = home / "pinion.toml"
     config.write_text(SMALL_STORE)
-    run(program, "init", "--data-dir", home / "store", "--config", config)
-    return serve(home / "store", config, program=program)
+    run(PINION, "init", "--data-dir", home / "store", "--config", config)
+    return serve(home / "store", config)

@@ -1,4 +1,4 @@
-"""The examples of the last release run with each pairing of client and store."""
+"""The examples of the last release run against today's store, with today's and its clients."""
 
 import contextlib
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from pathlib import Path
 import builds
 import pytest
 import release
-from program import EARLIER, PINION, ROOT, new_store, run
+from program import ROOT, new_store, run
 from release import judged
 
 RUST = release.files("client/examples", ".rs")
@@ -36,25 +36,23 @@ PRINTS = {
 
 @dataclass
 class Pairing:
-    """The tree that has the clients, and the program of the store."""
+    """The tree that has the clients."""
 
     tree: Path
-    program: Path
 
     def judged(self, file):
         """A listed break does not excuse a client of the release."""
         return judged(file) if self.tree == ROOT else contextlib.nullcontext()
 
     def play(self, file, command, home, *arguments):
-        with new_store(home, self.program) as store:
+        with new_store(home) as store:
             printed = run(*command, store.address, *arguments, cwd=home)
         assert PRINTS.get(Path(file).stem, "") in printed
 
 
-@pytest.fixture(params=["today", "old_client"] + (["old_store"] if EARLIER else []))
+@pytest.fixture(params=["today", "old_client"])
 def pairing(request):
-    tree = release.tree() if request.param == "old_client" else ROOT
-    return Pairing(tree, EARLIER if request.param == "old_store" else PINION)
+    return Pairing(release.tree() if request.param == "old_client" else ROOT)
 
 
 @pytest.mark.parametrize("file", RUST)

@@ -18,6 +18,7 @@ PATIENCE_SECONDS = 60
 COMMANDS = [
     "backup list backups",
     "cluster balance",
+    "cluster clients",
     "cluster config",
     "cluster region a",
     "cluster regions",

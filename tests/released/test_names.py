@@ -42,7 +42,7 @@ def metrics(page):
 
 
 PAGES = {"docs/commands.md": commands, "docs/settings.md": settings, "docs/metrics.md": metrics}
-TEMPLATE = "store/src/config/template.toml"
+TEMPLATE = "pinion/store/src/config/template.toml"
 # The commands of such a page are judged under its plain name.
 NAMES = "the names in {}"
 FILES = [*map(NAMES.format, PAGES), PYTHON_PACKAGE, GO_MODULE, TEMPLATE]

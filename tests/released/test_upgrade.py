@@ -1,7 +1,7 @@
 """Leases, users, large values and Raft snapshots work in a cluster of two versions.
 
 Three secure stores begin with the program in PINION_EARLIER, and are upgraded in the order of their
-ids. Without that variable, they begin with the program under test.
+ids. The command line follows the last store. Without that variable, all are the program under test.
 """
 
 import contextlib
@@ -9,6 +9,7 @@ import json
 import random
 import re
 import ssl
+import subprocess
 import time
 import urllib.request
 from dataclasses import dataclass
@@ -46,6 +47,7 @@ class Cluster(contextlib.ExitStack):
         self.config = home / "pinion.toml"
         self.config.write_text(SMALL_STORE)
         self.stores = {}
+        self.command_line = EARLIER or PINION
 
     def bootstrap(self, program):
         init = ["init", "--secure", "--data-dir", "1", "--certs", "admin"]
@@ -72,7 +74,9 @@ class Cluster(contextlib.ExitStack):
     def pinion(self, line, certs="admin", **options):
         addresses = ",".join(server.address for server in self.stores.values())
         env = {"PINION_CONNECT": addresses, "PINION_CERTS": certs, "PINION_TIMEOUT": "120s"}
-        return run(PINION, *line.split(), cwd=self.home, env=ENVIRONMENT | env, **options)
+        return run(
+            self.command_line, *line.split(), cwd=self.home, env=ENVIRONMENT | env, **options
+        )
 
     def json(self, line):
         return [json.loads(row) for row in self.pinion(f"{line} --output json").splitlines()]
@@ -162,9 +166,26 @@ def test_a_mixed_cluster_works_whichever_version_leads(leader, follower, tmp_pat
             for tenant in tenants:
                 tenant.check(cluster)
         cluster.upgrade(OLD)
+        for tenant in tenants:
+            tenant.check(cluster)
+        cluster.command_line = PINION
         for store in STORES:
             cluster.lead_from(store)
             for tenant in tenants:
                 tenant.check(cluster)
         for tenant in tenants:
             tenant.revoke(cluster)
+
+
+# Other suites compare the program with itself.
+if EARLIER:
+
+    @pytest.mark.parametrize("route", [[], ["--through-store"]], ids=["direct", "through_store"])
+    @pytest.mark.parametrize("kind", ["raw", "txn"])
+    def test_the_benchmark_measures_the_earlier_program(kind, route, tmp_path):
+        command = [PINION, "bench", kind, "--against-program", EARLIER, *route, "--cores", "1"]
+        command += ["--memory", "256M", "--records", "1000", "--duration", "2s", "--rounds", "4"]
+        options = {"cwd": tmp_path, "env": ENVIRONMENT, "timeout": PATIENCE_SECONDS}
+        result = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+        # Any verdict will do: not slower, slower, or too noisy to tell.
+        assert result.returncode in (0, 1, 4), result.stdout + result.stderr

@@ -38,12 +38,10 @@ pub(crate) fn run(arguments: KubernetesArguments) -> Result<()> {
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let python = setup::python("tests/interop/requirements.txt")?;
     let program = arguments.program.map_or_else(|| workspace::build_tested("pinion"), Ok)?;
-    // The tests upgrade the manifest and the program of the last release.
+    // The tests upgrade the manifests and the program of the last release.
     let release = test::last_release()?;
     let build = || workspace::Tree::at(&release)?.build_release("pinion", "pinion");
     let released = arguments.released.map_or_else(build, Ok)?;
-    let mut show = shell::command("git", ["show"]);
-    let manifest = shell::output(show.arg(format!("{release}:packaging/kubernetes/pinion.yaml")))?;
 
     let mut pytest = isolated();
     pytest.arg(python).args(["-m", "pytest", "-v", "-p", "no:cacheprovider", "tests/kubernetes"]);
@@ -52,7 +50,7 @@ pub(crate) fn run(arguments: KubernetesArguments) -> Result<()> {
     pytest.current_dir(workspace::root()).env_clear().env("PATH", std::env::join_paths(path)?);
     pytest.env("PINION_SERVER", program.canonicalize()?);
     pytest.env("PINION_RELEASED", released.canonicalize()?);
-    pytest.env("PINION_RELEASED_MANIFEST", manifest).env("PYTHONDONTWRITEBYTECODE", "1");
+    pytest.env("PINION_RELEASED_COMMIT", &release).env("PYTHONDONTWRITEBYTECODE", "1");
     shell::run(&mut pytest)
 }
 

@@ -25,16 +25,12 @@ const NEEDS: [(&str, &str); 6] = [
     ("tests/released/test_examples.py::test_typescript", "needs TypeScript"),
 ];
 
-/// The programs that `cargo xtask released` examines.
+/// The program that `cargo xtask released` examines.
 #[derive(Args)]
 pub(crate) struct ReleasedArguments {
     /// Use this program, and not the one that the tests build
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// Only run today's five clients with stores of the last release. That release is built,
-    /// unless the variable `PINION_EARLIER` names its program
-    #[arg(long)]
-    old_stores: bool,
 }
 
 /// `cargo xtask released`: the tests of tests/released, as far as the machine allows.
@@ -43,9 +39,8 @@ pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
         Some(program) => std::path::absolute(program)?,
         None => workspace::build_tested("pinion")?,
     };
-    let old_store = arguments.old_stores.then(|| earlier_program(&last_release()?)).transpose()?;
     let mut results = Results::default();
-    run_with(&program, old_store.as_deref(), &LongTests::default(), &[], &mut results)?;
+    run_allowed(&program, &LongTests::default(), &[], &mut results)?;
     println!("{results}");
     ensure!(results.failed() == 0, "tests failed");
     ensure!(results.passed > 0, "no test ran");
@@ -98,17 +93,6 @@ pub(super) fn run_allowed(
     optional: &[String],
     results: &mut Results,
 ) -> Result<()> {
-    run_with(program, None, skipped, optional, results)
-}
-
-/// With `old_store`, it runs only the tests of today's clients with stores of that program.
-fn run_with(
-    program: &Path,
-    old_store: Option<&Path>,
-    skipped: &LongTests,
-    optional: &[String],
-    results: &mut Results,
-) -> Result<()> {
     let mut machine = Machine::default();
     let reason = "needs history and Python";
     if let Some(why) = machine.lacks(reason) {
@@ -120,11 +104,7 @@ fn run_with(
     let mut pytest = python_with_store(&setup::python(REQUIREMENTS)?, program)?;
     pytest.env("PROFILE", workspace::TESTED_PROFILE);
     pytest.args(PYTEST).arg("tests/released").args(skipped.pytest_arguments());
-    let mut command = "cargo xtask released";
-    if let Some(old_store) = old_store {
-        pytest.env(EARLIER, old_store).args(["-k", "old_store"]);
-        command = "cargo xtask released --old-stores";
-    }
+    let command = "cargo xtask released";
     for (tests, reason) in NEEDS {
         // A module without its needs may fail as soon as it is collected.
         let is_module = !tests.contains("::");
