@@ -14,8 +14,6 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(5);
 /// The pause between two calls. It doubles, up to [`WAIT`], while no store serves for long.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// How often a store of 0.5.0 is asked, which does not wait.
-const POLL_PERIOD: Duration = Duration::from_secs(20);
 /// The list is fresh after connecting, and a short-lived client needs no further connection.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -65,7 +63,7 @@ impl Cluster {
                 self.known.stores.borrow_mut().note(record);
             }
             call.known_version = update.version;
-            sleep(if update.version == 0 { POLL_PERIOD } else { PAUSE_MIN }).await;
+            sleep(PAUSE_MIN).await;
         }
     }
 }

@@ -187,7 +187,7 @@ pub(crate) async fn connect(
         };
         let info = credentials.step(1, connection.ask(&admin::Info)).await??;
         connection.check_is_store(info.store)?;
-        connection.name_store(&info);
+        connection.accept_store(&info)?;
         dialer.note(connection.identity());
         Ok((connection, info))
     };

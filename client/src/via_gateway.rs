@@ -82,6 +82,7 @@ impl Cluster {
                 Failure::Final(Error::Undetermined(error))
             }
             ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
+            ClientError::Unimplemented(_) => Failure::Final(Error::Failed(error)),
             // A late `serverBusy` may mean that the store reaches no leader.
             ClientError::Refused(Refusal::ServerBusy { retry_after }) if is_prompt => {
                 Failure::Again(error, self.pause_for_busy(retry_after, false))
@@ -117,13 +118,7 @@ impl Cluster {
                 | ClientError::RightsChanged => error,
                 other => ClientError::Overloaded(other.to_string()),
             })?;
-            match host.call(call.clone()).await {
-                // A long read can go on without a hold, and should not wait for an upgrade.
-                Err(ClientError::Unimplemented(_)) if matches!(call, Single::Hold(_)) => {
-                    Err(Refusal::invalid("the store is too old to hold a snapshot").into())
-                }
-                answer => server_txn::flatten(answer),
-            }
+            server_txn::flatten(host.call(call.clone()).await)
         };
         self.at_gateway(is_write, retry, ask).await?.map_err(Error::from_gateway)
     }

@@ -60,6 +60,7 @@ struct State {
     store: Cell<u64>,
     /// It does not know the interface `Txn`.
     is_old: Cell<bool>,
+    version: Cell<Option<&'static str>>,
     address: RefCell<String>,
     others: RefCell<Vec<StoreRecord>>,
 }
@@ -265,7 +266,7 @@ impl AdminService for Fake {
         std::future::ready(Ok(StoreInfo {
             store: StoreId(self.0.store.get()),
             cluster: CLUSTER,
-            version: "0.0.7".to_owned(),
+            version: self.0.version.get().unwrap_or("0.6.7").to_owned(),
             cores: 1,
             addresses: vec![self.0.address.borrow().clone()],
             // A client takes a store with a short uptime to have restarted.
@@ -433,7 +434,34 @@ fn a_store_that_does_not_know_a_call_is_named_with_its_version() {
         let written = store.user().await.atomic_write(Changes::default().put(b"key", b"")).await;
         for error in [written.unwrap_err(), store.thin().await.err().unwrap()] {
             let text = error.to_string();
-            assert!(text.contains("store 1 at ") && text.contains("version 0.0.7"), "{text}");
+            assert!(text.contains("store 1 at ") && text.contains("version 0.6.7"), "{text}");
+            assert!(text.ends_with("upgrade the stores before their clients"), "{text}");
+        }
+    });
+}
+
+#[test]
+fn a_call_that_the_store_lacks_is_not_tried_again() {
+    with_store(async |store: Fake, _: Cluster| {
+        store.0.is_old.set(true);
+        let written = store.user().await.atomic_write(Changes::default().put(b"key", b"")).await;
+        assert_eq!(written.unwrap_err().kind(), pinion_client::ErrorKind::Unsupported);
+    });
+}
+
+#[test]
+fn a_store_from_before_the_last_release_is_refused() {
+    with_store(async |store: Fake, _: Cluster| {
+        let address = store.0.address.borrow().parse().unwrap();
+        let connect = async || Cluster::connect(&[address], Options::default()).await;
+        store.0.version.set(Some("0.5.0"));
+        for error in [connect().await.err().unwrap(), store.thin().await.err().unwrap()] {
+            let text = error.to_string();
+            assert!(text.contains("version 0.5.0, and this client needs 0.6.0"), "{text}");
+        }
+        for version in ["0.6.0", "0.10.0", "1.0.0"] {
+            store.0.version.set(Some(version));
+            connect().await.unwrap();
         }
     });
 }

@@ -178,7 +178,7 @@ fn the_stores_show_where_they_differ_and_reload_without_a_quorum() {
     assert_eq!(first.settings()["differing"], json!(["scrub.rate"]));
     assert_refused(&cluster(&first.server, "reload 7"), 3, &["no store 7"]);
     let status = objects(&cluster(&first.server, "status --output json")).remove(0);
-    assert_eq!(status["formats"]["can_go_back_to"], "0.5.0");
+    assert_eq!(status["formats"]["can_go_back_to"], "0.6.0");
 
     // Of two stores, the first has the only vote.
     drop(first);

@@ -91,7 +91,7 @@ pub enum Refusal {
     QuotaExceeded {
         /// The quota's name.
         quota: String,
-        /// Its prefix. A store of 0.5.0 names none.
+        /// Its prefix.
         prefix: Option<Box<[u8]>>,
     },
     /// The call makes no sense.
@@ -170,7 +170,7 @@ impl Refusal {
         if let Self::QuotaExceeded { quota, .. } = self { Some(quota) } else { None }
     }
 
-    /// The prefix of that quota, if the store has named it.
+    /// The prefix of that quota.
     pub fn quota_prefix(&self) -> Option<&[u8]> {
         if let Self::QuotaExceeded { prefix, .. } = self { prefix.as_deref() } else { None }
     }

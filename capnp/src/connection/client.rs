@@ -12,6 +12,7 @@ mod load;
 pub mod scope;
 mod server_txn;
 mod size;
+mod version;
 mod watch;
 
 pub use connection::Pending;
@@ -19,7 +20,7 @@ pub use link::LinkConnection;
 pub use load::BulkLoad;
 pub use server_txn::{RemoteHost, RemoteTransaction};
 
-use crate::calls::admin::{Admin, StoreInfo};
+use crate::calls::admin::Admin;
 use crate::calls::raw::answer::read_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{method_of, request_words, write_request};
@@ -57,7 +58,7 @@ pub enum ClientError {
     #[error("the server failed: {0}")]
     Exception(String),
     /// The store has no such method: it is older than this client.
-    #[error("the server does not know this call: {0}")]
+    #[error("the store is too old for this call ({0}): upgrade the stores before their clients")]
     Unimplemented(String),
     /// The connection has too much in flight.
     #[error("the server is overloaded: {0}")]
@@ -239,9 +240,10 @@ impl Client {
         let raw = interface(PINION_RAW, rights.has_any(Access::Read))?;
         let admin = interface(PINION_ADMIN, rights != Rights::Anonymous)?;
         let limits = shared.call(self.pinion, size::LIMITS, MESSAGE_WORDS, |_| {})?;
-        let message_bytes_max = limits.await.and_then(answer);
-        self.batch_bytes_max = batches::bytes_max(&message_bytes_max)?;
-        shared.limit_messages(message_bytes_max.ok());
+        // After an error, the next call meets the same one, and its caller knows what to do.
+        let message_bytes_max = limits.await.and_then(answer).ok();
+        self.batch_bytes_max = message_bytes_max.map_or(0, batches::bytes_max);
+        shared.limit_messages(message_bytes_max);
         shared.allow_bounds(self.pinion);
         for (slot, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
             if let Some(pending) = pending {
@@ -260,13 +262,6 @@ impl Client {
     /// Whether the connection has ended: a call would fail without having been sent.
     pub fn is_closed(&self) -> bool {
         self.handle.0.is_closed()
-    }
-
-    /// Lets the errors of calls that the store does not know name the store and its version.
-    pub fn name_store(&self, info: &StoreInfo) {
-        let at_address = info.addresses.first().map_or_default(|it| format!(" at {it}"));
-        let name = format!("store {}{at_address} has version {}", info.store, info.version);
-        self.handle.0.name_store(name);
     }
 
     /// The calls without an answer.

@@ -5,7 +5,6 @@ use crate::retry::Retry;
 use crate::via_gateway::{ServerTxn, committed, found, outcome, page};
 use crate::{ClientError, Credentials, Error, TxnPage};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::admin::Info;
 use pinion_capnp::client::RemoteHost;
 use pinion_capnp::txn::LeasedEdit;
@@ -47,8 +46,6 @@ struct Scan {
     end: Vec<u8>,
     /// Its id, once the store has to know it.
     id: Cell<Option<u32>>,
-    /// The store's answer to its beginning, until a page has checked it.
-    begun: Cell<Option<LocalBoxFuture<'static, Result<Reply, Error>>>>,
 }
 
 impl ThinClient {
@@ -66,9 +63,9 @@ impl ThinClient {
         let timer = DeadlineTimer::default();
         let connect = async {
             let connection = Connection::connect_with(address, credentials).await?;
-            // Only error messages need the answer.
+            // A store may deny the question. The next call then says why.
             if let Ok(info) = connection.ask(&Info).await {
-                connection.name_store(&info);
+                connection.accept_store(&info)?;
             }
             Ok(Self { host: connection.host().await?, connection, timer: timer.clone(), timeout })
         };
@@ -166,7 +163,7 @@ impl ThinTransaction<'_> {
         scan: TxnScan,
     ) -> impl Future<Output = Result<Vec<(Vec<u8>, Bytes)>, Error>> {
         let (start, end) = (scan.start.clone(), scan.end.clone());
-        let open = Rc::new(Scan { start, end, id: Cell::new(None), begun: Cell::new(None) });
+        let open = Rc::new(Scan { start, end, id: Cell::new(None) });
         self.new_scans.borrow_mut().push(Rc::downgrade(&open));
         async move {
             if scan.limit == 0 {
@@ -175,7 +172,7 @@ impl ThinTransaction<'_> {
             let read = async |range: &TxnRange| self.page_of(&open, range).await;
             let pairs = TxnRange::from(scan).collect(read).await;
             if let Some(id) = open.id.get() {
-                drop(self.server_txn.send(Vec::new(), &Step::EndScan(id)));
+                self.server_txn.send(Vec::new(), &Step::EndScan(id));
             }
             pairs
         }
@@ -227,21 +224,17 @@ impl ThinTransaction<'_> {
             let id = self.latest_scan_id.get();
             let begin = Step::BeginScan(id, scan.start.clone(), scan.end.clone());
             scan.id.set(Some(id));
-            scan.begun.set(Some(self.server_txn.send(self.unsent.take(), &begin)));
+            self.server_txn.send(self.unsent.take(), &begin);
         }
         self.unsent.borrow_mut().push(edit.into());
     }
 
     async fn page_of(&self, scan: &Scan, range: &TxnRange) -> Result<TxnPage, Error> {
-        let Some(id) = scan.id.get() else {
-            return self.step(Step::Scan(range.0.clone())).await.map(page);
+        let step = match scan.id.get() {
+            Some(id) => Step::ContinueScan(id, Box::new(range.0.clone())),
+            None => Step::Scan(range.0.clone()),
         };
-        let reply = self.step(Step::ContinueScan(id, Box::new(range.0.clone()))).await?;
-        // A store of 0.5.0 refuses the beginning, and shows all writes.
-        if let Some(begun) = scan.begun.take() {
-            begun.await?;
-        }
-        Ok(page(reply))
+        self.step(step).await.map(page)
     }
 
     async fn step(&self, step: Step) -> Result<Reply, Error> {

@@ -7,7 +7,7 @@
 use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, time_for_store};
 use crate::retry::Retry;
 use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnOptions, TxnRefusal};
-use futures_util::future::{LocalBoxFuture, join, join_all};
+use futures_util::future::{join, join_all};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Step, message_bytes};
@@ -146,16 +146,11 @@ impl ServerTxn {
     }
 
     /// Sends changes and a step at once. If a change fails, later steps do.
-    pub(crate) fn send(
-        &self,
-        edits: Vec<LeasedEdit>,
-        step: &Step,
-    ) -> LocalBoxFuture<'static, Result<Reply, Error>> {
+    pub(crate) fn send(&self, edits: Vec<LeasedEdit>, step: &Step) {
         for part in parts(edits) {
             drop(self.remote.call(&Step::EditLeased(part, String::new())));
         }
-        let answer = self.remote.call(step);
-        Box::pin(async move { outcome(answer.await, false) })
+        drop(self.remote.call(step));
     }
 
     /// Sends changes and a step, in one round trip.

@@ -46,8 +46,8 @@ impl FormatSet {
     const ZSTD_BY_DEFAULT: Self = Self(1);
     /// Every store records these at its start.
     pub(crate) const AT_START: Self = Self(Self::ALL.0 | Self::ZSTD_BY_DEFAULT.0);
-    /// A store that lacks one of these gets no link and cannot join. Release 0.4.0 has them all.
-    pub(crate) const OLDEST_PEER: Self = Self(0b11_1111);
+    /// A store that lacks one of these gets no link and cannot join. Release 0.6.0 has them all.
+    pub(crate) const OLDEST_PEER: Self = Self(0b1111_1111);
     /// Limits and quotas in the record of users. A cluster adopts it only with the first of them.
     pub(crate) const LIMITS: Self = Self(1 << 5);
     /// Leases with more keys than one transaction deletes.

@@ -1,6 +1,7 @@
 """The world of each file of scenarios/."""
 
 import names
+import old
 import retention
 import routes
 import worlds
@@ -14,6 +15,7 @@ WORLDS = {
     "lost": worlds.LostRange,
     "names": names.Named,
     "moving": routes.Moving,
+    "old": old.OldStore,
     "overloaded": worlds.Overloaded,
     "proxied": worlds.Proxied,
     "retention": retention.ShortRetention,

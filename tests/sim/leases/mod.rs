@@ -85,11 +85,10 @@ fn scans_and_range_deletions_pass_the_records_of_leases() {
 }
 
 #[test]
-fn beside_an_old_store_a_lease_stays_small_and_keys_that_have_left_make_space() {
+fn beside_a_store_that_has_never_answered_a_lease_stays_small_and_keys_that_have_left_make_space() {
     with_two_regions(async |cluster, client| {
         let request = JoinRequest::new(7, vec!["10.9.9.9:1".to_owned()]);
-        let old = JoinRequest { known_formats: 0b11_1111, ..request };
-        cluster.client(0).await.ask(&old).await.unwrap();
+        cluster.client(0).await.ask(&request).await.unwrap();
         let id = client.grant_lease(HOUR).await.unwrap();
         let keys: Vec<String> = (0..1024).map(|number| format!("k{number}")).collect();
         for keys in [&keys[..], &keys[..3]] {

@@ -178,11 +178,9 @@ fn keys_that_come_and_go_leave_few_members_and_need_no_format() {
             client.atomic_write(deletes).await.unwrap();
         }
         assert!(members(client, id).await <= 1024);
-        // A store that has never answered would prevent an adoption, and an old one could not join.
-        let request = pinion_capnp::JoinRequest::new(7, vec!["10.9.9.9:1".to_owned()]);
-        let old = pinion_capnp::JoinRequest { known_formats: 0b11_1111, ..request };
-        let connection = cluster.client(0).await;
-        connection.ask(&old).await.unwrap();
+        let state = cluster.client(0).await.ask(&pinion_capnp::admin::AskMaintenance).await;
+        let formats = state.unwrap().formats.unwrap();
+        assert!(formats.contains("zstd") && !formats.contains("large_leases"), "{formats}");
     });
 }
 

@@ -240,6 +240,10 @@ fn each_identity_is_refused_each_method_that_is_not_its_due() {
                 let refusal = wire.call(*id, *export, *number).await.unwrap_or_default();
                 assert!(refusal.starts_with("permission denied: "), "{who}, {name}: {refusal}");
             }
+            // A client of a later release learns that the store is too old, whatever its rights.
+            let (_, id, export, _) = find("Admin.info");
+            let unknown = wire.call(*id, *export, 999).await.unwrap();
+            assert_eq!(unknown.contains("no such method"), who != "anonymous", "{who}: {unknown}");
         }
         assert_eq!(state(admin).await, before);
     });

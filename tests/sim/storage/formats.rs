@@ -14,8 +14,11 @@ use pinion_shard::records::formats::FormatSet;
 use pinion_types::CoreId;
 use std::time::Duration;
 
-/// The formats that releases 0.2.0 and 0.3.0 know, and the end of the list of those that they lack.
-const TOO_OLD: [(u64, &str); 2] = [(0, "archive_checksums,limits)"), (0b1_1111, "(limits)")];
+/// The formats that releases 0.2.0 and 0.5.0 know, and the end of the list of those that they lack.
+const TOO_OLD: [(u64, &str); 2] =
+    [(0, "limits,large_leases,backup_role)"), (0b11_1111, "(large_leases,backup_role)")];
+/// The formats that release 0.6.0 knows.
+const OF_LAST_RELEASE: u64 = 0b1111_1111;
 
 /// The bit of the format of limits.
 const LIMITS: u64 = 1 << 5;
@@ -76,7 +79,7 @@ fn a_store_that_lacks_a_format_cannot_join() {
             let said = client.ask(&old).await.unwrap_err().to_string();
             assert!(said.contains("the new store is too old") && said.contains(lacking), "{said}");
         }
-        client.ask(&request).await.unwrap();
+        client.ask(&JoinRequest { known_formats: OF_LAST_RELEASE, ..request }).await.unwrap();
     });
 }
 
@@ -99,8 +102,7 @@ fn a_store_that_lacks_a_format_gets_no_link() {
             let said = open(known).await.err().unwrap().to_string();
             assert!(said.contains("store 2 is too old") && said.contains(lacking), "{said}");
         }
-        // A store of 0.5.0 begins each connection with an empty frame.
-        open(KNOWN_FORMATS).await.unwrap().ask(&Frame::default()).await.unwrap();
+        open(OF_LAST_RELEASE).await.unwrap().ask(&Frame::default()).await.unwrap();
     });
 }
 

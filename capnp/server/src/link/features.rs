@@ -6,9 +6,6 @@ use pinion_capnp::convert::DecodeError;
 use pinion_capnp::interface::{Answer, Call};
 use pinion_capnp::limits::RequestLimits;
 
-/// The five features that every supported release has. A store of 0.5.0 refuses leases, users and
-/// large values until it hears that all stores know them.
-const COMMON_FEATURES: u64 = 0b1_1111;
 /// From this bit on, a store's features are the formats that it accepts.
 const FORMATS_SHIFT: u32 = 32;
 
@@ -27,9 +24,7 @@ impl Call for AskFeatures {
     type Params = features_params::Owned;
     type Answer = Features;
 
-    fn write(&self, mut params: features_params::Builder<'_>) {
-        params.set_agreed(COMMON_FEATURES);
-    }
+    fn write(&self, _: features_params::Builder<'_>) {}
 
     fn read(_: features_params::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
         Ok(Self)
@@ -40,8 +35,7 @@ impl Answer for Features {
     type Results = features_results::Owned;
 
     fn write(&self, mut results: features_results::Builder<'_>) {
-        results.set_known(COMMON_FEATURES | (self.formats << FORMATS_SHIFT));
-        results.set_agreed(COMMON_FEATURES);
+        results.set_known(self.formats << FORMATS_SHIFT);
     }
 
     fn read(results: features_results::Reader<'_>) -> Result<Result<Self, Refusal>, DecodeError> {

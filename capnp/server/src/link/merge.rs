@@ -39,8 +39,6 @@ impl Merge {
 /// What a store is to do for a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeStepKind {
-    /// Nothing. An answer shows that the store knows merges.
-    Probe,
     /// Coordinate the merge, as the source's leader.
     Begin,
     /// Confirm that both replicas are here, in these epochs.
@@ -97,7 +95,6 @@ impl Call for MergeStep {
     fn write(&self, mut params: schema::merge_step::Builder<'_>) {
         use schema::merge_step::Kind;
         params.set_kind(match self.kind {
-            MergeStepKind::Probe => Kind::Probe,
             MergeStepKind::Begin => Kind::Begin,
             MergeStepKind::Check => Kind::Check,
             MergeStepKind::Stage => Kind::Stage,
@@ -117,7 +114,7 @@ impl Call for MergeStep {
     ) -> Result<Self, DecodeError> {
         use schema::merge_step::Kind;
         let kind = match params.get_kind()? {
-            Kind::Probe => MergeStepKind::Probe,
+            Kind::Probe => return Err(Refusal::invalid("the merge step `probe` is retired").into()),
             Kind::Begin => MergeStepKind::Begin,
             Kind::Check => MergeStepKind::Check,
             Kind::Stage => MergeStepKind::Stage,

@@ -179,27 +179,3 @@ fn a_method_that_is_not_there_is_unimplemented() {
     })
     .unwrap();
 }
-
-/// A store of a release that lacks the call `limits`.
-struct TooOld;
-
-impl pinion::Server for TooOld {}
-
-#[test]
-fn a_client_refuses_a_store_that_is_too_old() {
-    block_on(async {
-        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let address = listener.local_addr();
-        spawn(async move {
-            let (reader, writer) = listener.accept().await.unwrap().split();
-            let options = capnp::message::ReaderOptions::new();
-            let network = twoparty::VatNetwork::new(reader, writer, Side::Server, options);
-            let store: pinion::Client = capnp_rpc::new_client(TooOld);
-            drop(RpcSystem::new(Box::new(network), Some(store.client)).await);
-        });
-        let error = pinion_capnp::Client::connect(address).await.err().unwrap();
-        assert!(!error.may_be_done());
-        assert!(error.to_string().contains("the store is too old for a client"), "{error}");
-    })
-    .unwrap();
-}

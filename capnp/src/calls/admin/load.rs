@@ -53,7 +53,7 @@ pub struct CoreLoad {
     pub processor_us: u64,
     /// Its calls since the start, as in the metric `pinion_call_seconds`.
     pub calls: Vec<CallTimes>,
-    /// Its transactions. `None` if it has stalled, or its store is of release 0.5.0.
+    /// Its transactions. `None` if it has stalled.
     pub transactions: Option<TxnCounts>,
     /// The calls that it has passed on to leaders since the start. Valid with `transactions`.
     pub forwarded: u64,

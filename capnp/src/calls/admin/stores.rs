@@ -91,7 +91,7 @@ impl Call for AwaitStores {
 /// The answer to an [`AwaitStores`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoresUpdate {
-    /// The version of the list. It is 0 from a store of 0.5.0, which does not wait.
+    /// The version of the list.
     pub version: u64,
     /// All stores, or none if the caller knows this version.
     pub stores: Vec<StoreRecord>,

@@ -114,7 +114,7 @@ impl Pairs {
     }
 
     /// How long each pair had still to live when it was read; 0 is for ever. `None` unless that is
-    /// known of all pairs: stores up to 0.5.0 do not tell it.
+    /// known of all pairs.
     #[doc(hidden)]
     pub fn ttls_ms(&self) -> Option<&[u64]> {
         self.ttls.as_ref().map(|ttls| ttls.0.as_slice()).filter(|ttls| ttls.len() == self.len())

@@ -15,19 +15,10 @@ const EACH: Target =
     Target { interface: RAW, method: RAW_EACH, read: read_results::<OperationBatchAnswer> };
 const OUTCOME: Target = Target { interface: RAW, method: RAW_OUTCOME, read: read_outcome };
 
-/// How many bytes the parts of a batch may have, by a store's answer to `limits`. Refuses a store
-/// before release 0.4.0.
-pub(super) fn bytes_max(limit: &Result<usize, ClientError>) -> Result<usize, ClientError> {
-    match limit {
-        // The sizes of parts are estimates, so they get half of a message.
-        Ok(message_bytes_max) => Ok((message_bytes_max / 2).min(OperationBatch::BYTES_MAX)),
-        Err(ClientError::Unimplemented(_)) => Err(ClientError::Unimplemented(format!(
-            "the store is too old for a client of version {}: upgrade it",
-            env!("CARGO_PKG_VERSION")
-        ))),
-        // The next call meets the same error, and its caller knows what to do.
-        Err(_) => Ok(0),
-    }
+/// How many bytes the parts of a batch may have, at a store with this limit on messages.
+pub(super) fn bytes_max(message_bytes_max: usize) -> usize {
+    // The sizes of parts are estimates, so they get half of a message.
+    (message_bytes_max / 2).min(OperationBatch::BYTES_MAX)
 }
 
 impl Client {

@@ -302,7 +302,7 @@ fn read_return(
         return_::Results(payload) => (target.read)(target.method, payload?),
         return_::Exception(exception) => Err(match (read_exception(exception?)?, store) {
             (ClientError::Unimplemented(why), Some(store)) => {
-                ClientError::Unimplemented(format!("{store} and needs an upgrade ({why})"))
+                ClientError::Unimplemented(format!("{store}: {why}"))
             }
             (error, _) => error,
         }),

@@ -32,12 +32,9 @@ pub(super) fn check(message: &Message, limit: usize) -> Result<(), ClientError> 
     }
 }
 
-/// Reads how large a message may be. A store before release 0.4.0 cannot bound its answers.
+/// Reads how large a message may be.
 fn read_limit(_: u16, payload: payload::Reader<'_>) -> Result<Response, ClientError> {
     let limits: limits_results::Reader<'_> = payload.get_content().get_as()?;
-    if !limits.get_bounds_answers() {
-        return Err(ClientError::Unimplemented("boundAnswers".to_owned()));
-    }
     let bytes = usize::try_from(limits.get_message_bytes_max()).unwrap_or(usize::MAX);
     Ok(Response::Answer(Box::new(bytes)))
 }

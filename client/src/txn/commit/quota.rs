@@ -57,7 +57,6 @@ impl Committer<'_> {
         refusal: Refusal,
         changes: Changes<'_>,
     ) -> Result<(), Error> {
-        // A store of 0.5.0 names no prefix, and would refuse again.
         let prefix = refusal.quota_prefix().filter(|_| !self.waived.contains(&refusal));
         match prefix {
             Some(prefix) if Box::pin(self.shrinks(prefix, changes)).await? => {

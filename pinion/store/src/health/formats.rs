@@ -4,9 +4,16 @@ use pinion_console::text;
 use serde_json::{Value, json};
 
 /// The last release, and the formats that it reads.
-const LAST_RELEASE: &str = "0.5.0";
-const READ_BY_LAST_RELEASE: [&str; 5] =
-    ["value_frames", "zstd", "value_records", "archive_checksums", "limits"];
+const LAST_RELEASE: &str = "0.6.0";
+const READ_BY_LAST_RELEASE: [&str; 7] = [
+    "value_frames",
+    "zstd",
+    "value_records",
+    "archive_checksums",
+    "limits",
+    "large_leases",
+    "backup_role",
+];
 
 /// The names of the formats. `None` if no store has answered.
 pub struct Formats(Option<Vec<String>>);
@@ -58,8 +65,8 @@ mod tests {
     fn the_newest_format_of_any_store_decides_the_way_back() {
         let of = |lists: &[&str]| Formats::of(lists.iter().copied());
         assert_eq!(of(&[]).json(), json!({ "adopted": null, "can_go_back_to": null }));
-        assert_eq!(of(&[""]).json(), json!({ "adopted": [], "can_go_back_to": "0.5.0" }));
-        let one = json!({ "adopted": ["zstd"], "can_go_back_to": "0.5.0" });
+        assert_eq!(of(&[""]).json(), json!({ "adopted": [], "can_go_back_to": "0.6.0" }));
+        let one = json!({ "adopted": ["zstd"], "can_go_back_to": "0.6.0" });
         assert_eq!(of(&["", "zstd", "zstd"]).json(), one);
         let later = of(&["zstd", "zstd,later"]).lines();
         assert!(later[0].ends_with("zstd, later") && later[1].contains("cannot go back"));

@@ -46,8 +46,6 @@ impl Merger {
             let MergeStep { kind, merge, .. } = step;
             let (source, target) = (merge.source.id, merge.target);
             match kind {
-                // A scheduler of 0.5.0 asks every store before its first merge.
-                MergeStepKind::Probe => {}
                 MergeStepKind::Begin => {
                     return self.at(source, &merge, async |it, merge| it.begin(&merge).await).await;
                 }

@@ -51,15 +51,13 @@ pub(super) fn method(rights: &Rights, method: (u64, u16)) -> Permit {
     }
 }
 
-/// A later release may have further methods. Only who could call most of them learns that this one
-/// has not.
+/// A later release may have further methods. Each user learns that this one lacks them.
 #[inline]
 fn need(method: (u64, u16)) -> Need {
     match (Rule::of(method), method.0) {
         (Some(rule), _) => rule.need,
         (None, Link::ID) => Need::Store,
-        (None, Admin::ID) => Need::Admin,
-        (None, _) => Need::AllKeys,
+        (None, _) => Need::Login,
     }
 }
 
