@@ -51,8 +51,7 @@ interface Link {
 
   frame @11 Frame -> ();
   # Delivers messages, in their order. The answer says that they were taken, not that they were
-  # acted on: it is the sender's flow control. Any message may be lost. An empty frame succeeds: a
-  # store of 0.5.0 begins each connection with one.
+  # acted on: it is the sender's flow control. Any message may be lost.
 
   confirmTerms @12 (peers :List(PeerTerm)) -> (confirmed :List(Bool));
   # Says for each peer whether it is on this store, remembers its votes, and is still in that term.
@@ -69,9 +68,8 @@ interface Link {
   # Tells the scheduler whether it may merge regions into their left neighbours by itself.
 
   features @16 (agreed :UInt64) -> (known :UInt64, agreed :UInt64);
-  # From bit 32 on, `known` has the `FormatSet` that the store lets its cluster adopt. Bits 0 to 4
-  # of `known` and `agreed` are always set: without them, a store of 0.5.0 refuses leases, users and
-  # large values.
+  # From bit 32 on, `known` has the `FormatSet` that the store lets its cluster adopt. `agreed` is
+  # retired.
 
   readIndexAt @17 ReadIndexAt -> ReadIndexAnswer;
   # Asks a region's leader on this store what a replica must apply before it answers reads of
@@ -162,7 +160,7 @@ struct MergeStep {
 
   enum Kind {
     probe @0;
-    # Nothing. A scheduler of 0.5.0 sends it to every store before its first merge.
+    # Retired: stores refuse it.
     begin @1;
     # Coordinate the merge, as the source's leader.
     check @2;

@@ -31,8 +31,7 @@ interface Pinion {
   # Transactions, for clients that know where regions are.
 
   limits @4 () -> (messageBytesMax :UInt64, boundsAnswers :Bool);
-  # A larger message ends the connection. `boundsAnswers` is true from release 0.4.0 on. A client
-  # may refuse an older store by it.
+  # A larger message ends the connection. `boundsAnswers` is always true.
 
   txn @5 () -> (txn :Txn);
   # Transactions that the store runs.
@@ -123,7 +122,7 @@ interface Pinion {
 
     knownFormats @5 :UInt64;
     # The formats that the sender reads, as in `FormatSet`. It must know those of the cluster, and
-    # those of release 0.4.0.
+    # those of the last release.
   }
 
   struct LinkAnswer @0xe5ef754489104091 {

@@ -276,7 +276,7 @@ struct Error {
   # if it is run again from its beginning, after a short pause.
 
   message @17 :Text;
-  # For people. A store of 0.5.0 may leave it out, except in `Txn` and `Transaction`.
+  # For people.
 
   code @26 :Text;
   # As in `Common.Error`. With the kind `store`, it repeats the code of that error.
@@ -1054,7 +1054,7 @@ struct LeaseRequest {
     # Ends a lease and deletes its keys. The answer describes it as it was before.
 
     describe @4 :UInt64;
-    # A lease with up to 1,024 of its keys. If it has more, the call needs `keysFrom`.
+    # A lease with a page of up to 1,024 of its keys.
 
     listAfter @5 :UInt64;
     # The caller's next leases after this id, 4,096 at most, without their keys.
@@ -1074,7 +1074,7 @@ struct LeaseRequest {
   # It has none if the store has too many lines: then act as the first.
 
   keysFrom @9 :Data;
-  # For `describe`: where the page of keys begins. The first page begins at one zero byte.
+  # For `describe`: where the page of keys begins. It is null for the first page.
 
   allowLarge @10 :Bool;
   # Only for `TxnKv.lease`, with the union unset: lets leases have more than 1,024 keys. The answer

@@ -205,8 +205,6 @@ struct Error {
   # - "keyTooLarge", "valueTooLarge" (`tooLarge`): one key or value has `got` bytes.
   # - "presentValuesTooLarge" (`tooLarge`): the values that a write's keys have now are too large
   #   together. Change fewer keys at once.
-  # - "leasesNotReady" (`invalidArgument`): a store of 0.5.0 needs all stores for the first lease,
-  #   and one does not answer. A later try may succeed.
   # - "rateLimited" (`serverBusy`): the user is over its limit of calls or bytes a second. No part
   #   of the call was done, and the store is healthy.
   # - "cutOff" (`notLeader`): the store has reached no majority of the stores for some seconds.
@@ -217,5 +215,5 @@ struct Error {
   # With `diskFull`: the name of the exceeded quota. It is null if a disk is full.
 
   quotaPrefix @29 :Data;
-  # The prefix of that quota. It is null from a store of 0.5.0.
+  # The prefix of that quota.
 }

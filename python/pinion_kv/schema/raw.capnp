@@ -229,7 +229,7 @@ struct ScanRequest {
   end @1 :Data;
   # First key after the range, backwards too. Empty is no end.
   limit @2 :UInt32;
-  # Pairs at most; 0 is the server's bound, a full page. Stores up to 0.5.0 take 0 for no pairs.
+  # Pairs at most; 0 is the server's bound, a full page.
   bytesMax @3 :UInt32;
   # Bytes of keys and values at most; 0 is the server's bound, which a larger number does not lift.
   # One pair always fits.
@@ -256,8 +256,7 @@ struct ScanAnswer {
       # region's part begins.
 
       ttlsMs @3 :List(UInt64);
-      # For `withTtls`: how long each pair had still to live when it was read; 0 is for ever. The
-      # list is empty if a store of 0.5.0 or earlier has read or forwarded a part of the page.
+      # For `withTtls`: how long each pair had still to live when it was read; 0 is for ever.
     }
     error @2 :Common.Error;
   }
