@@ -253,7 +253,9 @@ func (w *waiter) take(lease LeaseID) (Timestamp, *Error) {
 		if isFree = holder == nil && err == nil; !isFree {
 			return err
 		}
-		tx.Put(w.name, w.value, WithLease(lease))
+		op := OpPut(w.name, w.value, WithLease(lease))
+		op.mutation.PutLeased.IsLock = true
+		tx.Write(op)
 		if w.shared != nil {
 			put, err = tx.Name()
 		}

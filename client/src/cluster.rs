@@ -88,6 +88,8 @@ pub(crate) struct Known {
     pub(crate) renewals: Renewals,
     pub(crate) leases_since: Cell<Option<Since>>,
     pub(crate) lease_capacity: crate::lease::capacity::Capacity,
+    /// Whether the cluster is known to have adopted the marks of locks.
+    pub(crate) has_lock_marks: Cell<bool>,
     pub(crate) lock_queues: LockQueues,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,

@@ -167,7 +167,9 @@ impl Cluster {
         let states = self.lease_states(call, Single::Lease).await?;
         let wanted = match &call.action {
             LeaseAction::Grant(_) => 1,
-            LeaseAction::ListAfter(_) | LeaseAction::AllowLarge => states.len(),
+            LeaseAction::ListAfter(_) | LeaseAction::AllowLarge | LeaseAction::AllowLockMarks => {
+                states.len()
+            }
             action => action.ids().len(),
         };
         check_count(states, wanted)
@@ -197,6 +199,15 @@ impl Cluster {
     /// Makes the keeper read the records of leases anew, after a restore has written some.
     pub async fn reload_leases(&self) -> Result<(), Error> {
         self.own_leases(LeaseAction::Reload).await.map(drop)
+    }
+
+    /// Lets members be marked as locks from now on. Returns `false` if a store is too old.
+    pub async fn ask_for_lock_marks(&self) -> Result<bool, Error> {
+        let is_adopted = &self.known.has_lock_marks;
+        if !is_adopted.get() && !self.own_leases(LeaseAction::AllowLockMarks).await?.is_empty() {
+            is_adopted.set(true);
+        }
+        Ok(is_adopted.get())
     }
 
     /// The same client, which sees the records of leases and may write them.

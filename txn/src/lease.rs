@@ -1,12 +1,14 @@
 //! Leases: what callers ask about them, and what they are told.
 //!
 //! - `backlog`: the leases whose grants or keys the lease keeper has yet to delete;
+//! - [`checkpoints`]: the time that unrenewed leases have left, for the next keeper;
 //! - `fence`: the record of a lock's fencing number;
 //! - [`wait_queue`]: the order of the waiters for locks;
 //! - [`record`]: the transactional keys in which leases are stored;
 //! - [`table`]: the time that each lease has left, in the memory of the lease keeper.
 
 pub mod backlog;
+pub mod checkpoints;
 pub mod fence;
 pub mod record;
 pub mod table;
@@ -105,6 +107,8 @@ pub enum LeaseAction {
     Reload,
     /// Makes the cluster adopt large leases. The answer has one state if it has, and else none.
     AllowLarge,
+    /// The same for the marks of locks.
+    AllowLockMarks,
 }
 
 impl LeaseAction {
@@ -115,7 +119,11 @@ impl LeaseAction {
             Self::Revoke(id) | Self::Describe(id) | Self::DescribeFrom(id, _) => {
                 std::slice::from_ref(id)
             }
-            Self::Grant(_) | Self::ListAfter(_) | Self::Reload | Self::AllowLarge => &[],
+            Self::Grant(_)
+            | Self::ListAfter(_)
+            | Self::Reload
+            | Self::AllowLarge
+            | Self::AllowLockMarks => &[],
         }
     }
 }

@@ -1,7 +1,7 @@
 /** A transaction as its caller sees it, and the loop that runs it again. */
 
 import type { CallOptions, Data, LeaseRef } from "./arguments";
-import { toArray, toBuffer, toKeys, wrong } from "./arguments";
+import { toArray, toBuffer, toKeys, toLeaseId, wrong } from "./arguments";
 import { Attempt } from "./attempt";
 import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
@@ -102,6 +102,12 @@ export class Transaction {
   put(key: Data, value: Data, options: { if?: Condition; lease?: LeaseRef } = {}): void {
     checkOptions("Transaction.put", options);
     this.write([{ ...options, type: "put", key, value }]);
+  }
+
+  /** @internal Writes the key of a lock, which the end of its lease deletes last. */
+  putLock(key: Data, value: Data, lease: LeaseRef): void {
+    const putLeased = { value, lease: toLeaseId(lease), isLock: true };
+    this.#attempt.buffer([{ which: "putLeased", key, putLeased }]);
   }
 
   delete(key: Data, options: { if?: Condition } = {}): void {

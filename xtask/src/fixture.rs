@@ -229,6 +229,12 @@ impl FixtureCluster {
             init.arg("init").arg("--data-dir").arg(self.home.join("1"));
             shell::output(init.arg("--config").arg(config))?;
         }
+        self.restart(number)
+    }
+
+    /// Starts a store whose directory needs no `init`.
+    fn restart(&self, number: u32) -> Result<Server> {
+        let config = &self.config;
         let mut command = Command::new(&self.program);
         command.arg("server").arg("--data-dir").arg(self.home.join(number.to_string()));
         command.arg("--config").arg(config);

@@ -14,7 +14,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use pinion_runtime::{compiled_once, now, random_u64, spawn};
 use pinion_txn::compute::{Edit, Operation};
-use pinion_txn::lease::record::Record;
+use pinion_txn::lease::record::{LOCK_MARK, Record};
 use pinion_txn::lease::{KEYS_AT_ONCE_MAX, KEYS_MAX, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Oversized, Refusal, TxnRefusal};
@@ -68,15 +68,16 @@ impl Capacity {
 }
 
 impl Growth {
-    /// Finds out which of these records of members are new, and makes sure that they fit.
+    /// Finds out which of these records of members are new, and makes sure that they fit. It also
+    /// returns those that are marked as locks.
     #[compiled_once(?Send)]
     pub(crate) async fn plan(
         cluster: &Cluster,
         present: &Snapshot,
         id: LeaseId,
         members: &[Key],
-    ) -> Result<Self, Error> {
-        let mut growth = Self::read(present, id, members).await?;
+    ) -> Result<(Self, Vec<Key>), Error> {
+        let (mut growth, marked) = Self::read(present, id, members).await?;
         // Stale members alone must not make the cluster adopt a format.
         if !growth.fits(cluster) && growth.new.max(growth.before()) > KEYS_AT_ONCE_MAX {
             cluster.ask_for_large_leases().await?;
@@ -88,7 +89,7 @@ impl Growth {
             (pruning, is_pruned) = start_pruning(cluster, id, Reason::Full);
             pruning.await.map_err(|_| Error::Ended)??;
             let present = cluster.snapshot(At::Now).await?.for_begun_work();
-            growth = Self::read(&present, id, members).await?;
+            growth = Self::read(&present, id, members).await?.0;
         }
         if !growth.fits(cluster) {
             cluster.ask_for_large_leases().await?;
@@ -99,7 +100,7 @@ impl Growth {
         if !is_pruned && growth.is_pruning_due(cluster) {
             drop(start_pruning(cluster, id, Reason::Routine));
         }
-        Ok(growth)
+        Ok((growth, marked))
     }
 
     /// The change of the count. It fails if other commits have filled the lease meanwhile.
@@ -125,11 +126,18 @@ impl Growth {
         records.run_until_committed(options, wait_policy, add).await.map(drop)
     }
 
-    async fn read(snapshot: &Snapshot, id: LeaseId, members: &[Key]) -> Result<Self, Error> {
+    async fn read(
+        snapshot: &Snapshot,
+        id: LeaseId,
+        members: &[Key],
+    ) -> Result<(Self, Vec<Key>), Error> {
         let keys = [members, &[Key::new(&Record::Count(id).key())]].concat();
         let mut found = snapshot.versions(&keys).await?;
         let counted = found.pop().and_then(|count| count.value.as_deref().map(parse_count));
-        Ok(Self { id, counted, new: found.iter().filter(|it| it.value.is_none()).count() })
+        let new = found.iter().filter(|it| it.value.is_none()).count();
+        let marked =
+            found.iter().zip(members).filter(|it| it.0.value.as_deref() == Some(LOCK_MARK));
+        Ok((Self { id, counted, new }, marked.map(|(_, member)| member.clone()).collect()))
     }
 
     fn before(self) -> usize {
@@ -206,7 +214,7 @@ fn start_pruning(cluster: &Cluster, id: LeaseId, reason: Reason) -> (Pruning, bo
 async fn prune(records: &Cluster, id: LeaseId, reason: Reason) -> Result<(), Error> {
     let snapshot = records.snapshot(At::Now).await?.for_begun_work();
     let source = Source::Past(&snapshot);
-    let before = Growth::read(&snapshot, id, &[]).await?.before();
+    let before = Growth::read(&snapshot, id, &[]).await?.0.before();
     let mut found = 0;
     let mut deleted = 0;
     let mut next = Some(Vec::new());
@@ -227,7 +235,8 @@ async fn prune(records: &Cluster, id: LeaseId, reason: Reason) -> Result<(), Err
         return Ok(());
     }
     let present = records.snapshot(At::Now).await?.for_begun_work();
-    let added = (Growth::read(&present, id, &[]).await?.before() + deleted).saturating_sub(before);
+    let after = Growth::read(&present, id, &[]).await?.0.before();
+    let added = (after + deleted).saturating_sub(before);
     // With a subtraction, two clients would make the same correction twice.
     let put = Mutation {
         key: Key::new(&Record::Count(id).key()),

@@ -121,7 +121,7 @@ impl Claim {
                     condition: Some(Condition::UnchangedSince(self.version())),
                 }));
                 transaction.demand_lease(self.lease);
-                transaction.edit_leased(LeasedEdit { edit, lease: attached }, "")
+                transaction.edit_leased(LeasedEdit { edit, lease: attached, is_lock: false }, "")
             };
             let timeout = retry.deadline.since(now());
             let options = TxnOptions { timeout, ..TxnOptions::default() };

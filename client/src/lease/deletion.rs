@@ -4,6 +4,9 @@
 //! steps delete keys only if the lease has more than that, and otherwise only stale members. So the
 //! keys of a small lease go together, however many have come and gone.
 //!
+//! The keys of locks go last, so that the next holder finds none of the lease's other keys. Steps
+//! pass over them, and begin again for them only if they are too many for the last step.
+//!
 //! A restore may bring a lease back between its end and the deletion of its keys. So each step
 //! reads the grant, and does nothing if there is one. It need not check the grant: a restore of
 //! keys that commits meanwhile writes a member or the count, which conflicts.
@@ -16,7 +19,7 @@ use crate::{At, Caller, Cluster, Error, Refusal, Timestamp, Transaction, TxnOpti
 use futures_util::future::try_join;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
-use pinion_txn::lease::backlog::Progress;
+use pinion_txn::lease::backlog::{Cursor, Progress};
 use pinion_txn::lease::record::{Record, Since};
 use pinion_txn::lease::{KEYS_AT_ONCE_MAX, LeaseId};
 use std::rc::Rc;
@@ -25,31 +28,48 @@ use std::rc::Rc;
 /// Those that stay are stale.
 const FENCES_MAX: usize = 64;
 
-/// The first members for a step. It begins at `cursor`, so as not to pass again over those that
-/// earlier steps have deleted. The last step reads all, since a restore may have added some.
-pub(crate) async fn first_page(
-    transaction: &Transaction,
-    id: LeaseId,
-    cursor: &[u8],
-) -> Result<MemberPage, Error> {
-    let source = Source::Transaction(transaction);
-    let page = source.page(id, cursor).await?;
-    if page.is_full() || cursor.is_empty() { Ok(page) } else { source.page(id, b"").await }
+/// The beginning of a step.
+pub(crate) struct Step {
+    pub(crate) page: MemberPage,
+    /// Whether the page has all members of the lease.
+    pub(crate) is_last: bool,
+    are_locks_due: bool,
 }
 
-/// Does the step that begins with the page `first`. Returns the next one's cursor, if one follows.
-#[compiled_once(?Send)]
-pub(crate) async fn step(
+/// Reads the first members for a step. It begins at `cursor`, so as not to pass again over those
+/// that earlier steps have deleted. The last step reads all: it takes the locks, and a restore may
+/// have added members.
+pub(crate) async fn begin(
     transaction: &Transaction,
     id: LeaseId,
-    first: MemberPage,
-) -> Result<Option<Vec<u8>>, Error> {
+    cursor: &Cursor,
+) -> Result<Step, Error> {
     let source = Source::Transaction(transaction);
-    if !first.is_full() {
-        remove(transaction, id, &source.look_up(&first).await?, Progress::Complete).await?;
+    let mut page = source.page(id, &cursor.from).await?;
+    let mut is_last = !page.is_full();
+    if is_last && !cursor.from.is_empty() {
+        let all = source.page(id, b"").await?;
+        is_last = !all.is_full();
+        if is_last {
+            page = all;
+        }
+    }
+    Ok(Step { page, is_last, are_locks_due: cursor.are_locks_due })
+}
+
+/// Does a step. Returns the next one's cursor, if one follows.
+#[compiled_once(?Send)]
+pub(crate) async fn finish(
+    transaction: &Transaction,
+    id: LeaseId,
+    step: Step,
+) -> Result<Option<Cursor>, Error> {
+    let source = Source::Transaction(transaction);
+    if step.is_last {
+        remove(transaction, id, &source.look_up(&step.page).await?, Progress::Complete).await?;
         return Ok(None);
     }
-    let (members, cursor) = choose_part(&source, id, first).await?;
+    let (members, cursor) = choose_part(&source, id, step).await?;
     Ok(remove(transaction, id, &members, Progress::Partial).await?.map(|_| cursor))
 }
 
@@ -119,12 +139,14 @@ async fn members_at(records: &Cluster, id: LeaseId, at: Timestamp) -> Result<Vec
     source.look_up(&source.page(id, b"").await?).await
 }
 
-/// The members for a step that is not the last, and the key of the first member that it leaves.
+/// The members for a step that is not the last, and where the next one begins.
 async fn choose_part(
     source: &Source<'_>,
     id: LeaseId,
-    mut page: MemberPage,
-) -> Result<(Vec<Member>, Vec<u8>), Error> {
+    Step { mut page, are_locks_due, .. }: Step,
+) -> Result<(Vec<Member>, Cursor), Error> {
+    // The members before such a page are locks that earlier steps have passed over.
+    let is_rest_of_large = !page.is_full();
     let mut live = Vec::new();
     let mut stale = Vec::new();
     loop {
@@ -132,17 +154,22 @@ async fn choose_part(
             if member.key.is_some() { &mut live } else { &mut stale }.push(member);
         }
         let has_enough = live.len() > KEYS_AT_ONCE_MAX || stale.len() >= KEYS_AT_ONCE_MAX;
-        match page.next.filter(|_| !has_enough) {
-            Some(from) => page = source.page(id, &from).await?,
+        match page.next.as_ref().filter(|_| !has_enough) {
+            Some(from) => page = source.page(id, from).await?,
             None => break,
         }
     }
-    if live.len() > KEYS_AT_ONCE_MAX {
+    if live.len() > KEYS_AT_ONCE_MAX || is_rest_of_large {
+        live.retain(|member| are_locks_due || !member.is_lock);
         stale.append(&mut live);
     }
     let left = stale.split_off(KEYS_AT_ONCE_MAX.min(stale.len()));
-    let cursor = left.iter().chain(&live).filter_map(Member::name).min().unwrap_or_default();
-    Ok((stale, cursor.to_vec()))
+    let first_left = left.iter().chain(&live).filter_map(Member::name).min();
+    let cursor = match first_left.map(<[u8]>::to_vec).or(page.next) {
+        Some(from) => Cursor { from, are_locks_due },
+        None => Cursor { from: Vec::new(), are_locks_due: true },
+    };
+    Ok((stale, cursor))
 }
 
 /// Deletes members with their keys and fence records, and counts them off. Returns the version that

@@ -22,6 +22,8 @@ pub(super) struct Member {
     pub(super) commit_ts: Timestamp,
     /// The caller's key, unless the member is stale.
     pub(super) key: Option<Vec<u8>>,
+    /// Whether the key was put as a lock.
+    pub(super) is_lock: bool,
     /// The version of the caller's key if that has a value and has left the lease.
     later: Option<Timestamp>,
 }
@@ -78,7 +80,7 @@ impl Source<'_> {
             let newest = match near.get(index / NEIGHBOURS).filter(is_covered) {
                 Some(page) => page.pairs.iter().find(|it| it.key == key).map(|it| it.commit_ts),
                 None => {
-                    let found = self.scan(TxnRange::new(key, &successor(key))).await?;
+                    let found = self.scan(versions_of(key, key)).await?;
                     found.first().map(|it| it.commit_ts)
                 }
             };
@@ -87,6 +89,7 @@ impl Source<'_> {
                 record: member.key.clone(),
                 commit_ts: member.commit_ts,
                 key: (newest.is_some() && later.is_none()).then(|| key.to_vec()),
+                is_lock: member.value == record::LOCK_MARK,
                 later,
             }))
         });
@@ -120,7 +123,7 @@ impl Source<'_> {
     async fn neighbours(&self, records: &[TxnPair]) -> Result<TxnPage, Error> {
         let first = records.first().and_then(key_of).unwrap_or_default();
         let last = records.last().and_then(key_of).unwrap_or_default();
-        self.scan_page(&TxnRange::new(first, &successor(last)).limit(2 * NEIGHBOURS)).await
+        self.scan_page(&versions_of(first, last).limit(2 * NEIGHBOURS)).await
     }
 
     async fn scan(&self, range: TxnRange) -> Result<Vec<TxnPair>, Error> {
@@ -134,13 +137,11 @@ impl Source<'_> {
         Ok(pairs)
     }
 
-    /// Keys with their timestamps. Unlike a get, this leaves large values at the store.
     #[compiled_once(?Send)]
     async fn scan_page(&self, range: &TxnRange) -> Result<TxnPage, Error> {
-        let range = range.clone().keys_only(true);
         match self {
-            Self::Transaction(transaction) => transaction.scan_page(&range).await,
-            Self::Past(snapshot) => snapshot.scan_page(&range).await,
+            Self::Transaction(transaction) => transaction.scan_page(range).await,
+            Self::Past(snapshot) => snapshot.scan_page(range).await,
         }
     }
 }
@@ -152,6 +153,11 @@ pub(crate) fn key_of(record: &TxnPair) -> Option<&[u8]> {
 
 fn named_key(record: &[u8]) -> Option<&[u8]> {
     if let Record::Member(_, key) = Record::parse(record)? { Some(key) } else { None }
+}
+
+/// A scan for keys with their timestamps. Unlike a get, it leaves large values at the store.
+fn versions_of(first: &[u8], last: &[u8]) -> TxnRange {
+    TxnRange::new(first, &successor(last)).keys_only(true)
 }
 
 fn successor(key: &[u8]) -> Vec<u8> {

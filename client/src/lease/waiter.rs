@@ -297,7 +297,7 @@ async fn put(
         if transaction.get(name).await?.is_some() {
             return Ok(false);
         }
-        transaction.put_leased(name, value, lease)?;
+        transaction.put_lock(name, value, lease)?;
         start_ts.set(Some(transaction.start_ts()));
         Ok(true)
     };

@@ -117,7 +117,7 @@ impl Transaction {
     fn take_edits(&self, server_txn: &ServerTxn) -> Vec<LeasedEdit> {
         let (mut computed, leases, checked) =
             (self.computed.take(), self.leasing.take(), server_txn.checked.take());
-        let demand = |lease: &_| LeasedEdit { edit: None, lease: Some(*lease) };
+        let demand = |lease: &_| LeasedEdit { edit: None, lease: Some(*lease), is_lock: false };
         let mut edits: Vec<LeasedEdit> = leases.demanded.iter().map(demand).collect();
         for mut mutation in self.take_mutations() {
             let key = mutation.key.clone();
@@ -127,7 +127,8 @@ impl Transaction {
             }
             let Some(operations) = computed.remove(&key) else {
                 let lease = leases.attached.get(&key).copied();
-                edits.push(LeasedEdit { edit: Some(Edit::Given(mutation)), lease });
+                let is_lock = leases.locks.contains(&key);
+                edits.push(LeasedEdit { edit: Some(Edit::Given(mutation)), lease, is_lock });
                 continue;
             };
             let edit =

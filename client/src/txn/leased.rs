@@ -49,6 +49,8 @@ struct Validation {
 pub(super) struct Named {
     pub(super) demanded: BTreeSet<LeaseId>,
     pub(super) attached: BTreeMap<Key, LeaseId>,
+    /// The attached keys that take locks.
+    pub(super) locks: BTreeSet<Key>,
     /// For whom a store runs the transaction; empty for an administrator.
     user: String,
 }
@@ -67,6 +69,7 @@ impl NamedLeases {
     pub(super) fn detach(&self, key: &Key) {
         if let Some(named) = &mut *self.named.borrow_mut() {
             named.attached.remove(key);
+            named.locks.remove(key);
         }
     }
 
@@ -105,6 +108,10 @@ impl NamedLeases {
         named.attached.extend(key.map(|key| (key, lease)));
         user.clone_into(&mut named.user);
     }
+
+    fn mark_lock(&self, key: Key) {
+        self.named.borrow_mut().get_or_insert_default().locks.insert(key);
+    }
 }
 
 impl Transaction {
@@ -122,11 +129,16 @@ impl Transaction {
         self.put(key, value).map(|()| self.leasing.name(lease, Some(Key::new(key)), ""))
     }
 
+    /// Like [`Self::put_leased`], for a key that the end of the lease must delete last.
+    pub(crate) fn put_lock(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Result<(), Error> {
+        self.put_leased(key, value, lease).map(|()| self.leasing.mark_lock(Key::new(key)))
+    }
+
     /// Like [`Self::edit`], for a user whose lease the change may name.
     #[doc(hidden)]
     pub fn edit_leased(
         &self,
-        LeasedEdit { edit, lease }: LeasedEdit,
+        LeasedEdit { edit, lease, is_lock }: LeasedEdit,
         user: &str,
     ) -> Result<(), Error> {
         let key = match (&edit, lease) {
@@ -134,6 +146,9 @@ impl Transaction {
             _ => None,
         };
         edit.map_or(Ok(()), |edit| self.edit(edit))?;
+        if let Some(key) = key.as_ref().filter(|_| is_lock) {
+            self.leasing.mark_lock(key.clone());
+        }
         if let Some(lease) = lease {
             self.leasing.name(lease, key, user);
         }
@@ -215,7 +230,7 @@ impl Transaction {
         &self,
         counted: oneshot::Receiver<Result<(), Error>>,
     ) -> Result<Vec<Growth>, Error> {
-        let Named { mut demanded, attached, user } = self.leasing.take();
+        let Named { mut demanded, attached, mut locks, user } = self.leasing.take();
         self.check_records(demanded.first().copied()).await?;
         self.has_lease_records.set(true);
         if demanded.is_empty() {
@@ -226,7 +241,10 @@ impl Transaction {
         let present = cluster.snapshot(At::Now).await?.for_begun_work();
         cluster.known.clocks.observe(present.read_ts());
         check_grants(&present, &demanded, &user).await?;
-        let mut growths = self.write_members(&present, attached).await?;
+        if !locks.is_empty() && !cluster.ask_for_lock_marks().await? {
+            locks.clear();
+        }
+        let mut growths = self.write_members(&present, attached, &locks).await?;
         for first in growths.extract_if(.., |growth| growth.counted.is_none()) {
             self.edit(first.edit(cluster))?;
             let key = Key::new(&Record::Grant(first.id).key());
@@ -248,6 +266,7 @@ impl Transaction {
         &self,
         present: &Snapshot,
         attached: BTreeMap<Key, LeaseId>,
+        locks: &BTreeSet<Key>,
     ) -> Result<Vec<Growth>, Error> {
         let is_alone = self.writes.borrow().len() == 1;
         let mut by_lease = BTreeMap::<LeaseId, Vec<Key>>::new();
@@ -257,12 +276,22 @@ impl Transaction {
                 self.keep_fence(&key, id).await?;
             }
             let member = Key::new(&Record::Member(id, &key.caller_key()).key());
-            self.mutate(Mutation::new(member.clone(), Change::Put(Bytes::new())))?;
+            self.put_member(member.clone(), locks.contains(&key))?;
             by_lease.entry(id).or_default().push(member);
         }
         let cluster = self.snapshot.cluster();
-        let plans = by_lease.iter().map(|(id, it)| Growth::plan(cluster, present, *id, it));
+        let plans = by_lease.iter().map(async |(id, members)| {
+            let (growth, marked) = Growth::plan(cluster, present, *id, members).await?;
+            // A lock stays one when its holder changes the value.
+            marked.into_iter().try_for_each(|member| self.put_member(member, true))?;
+            Ok(growth)
+        });
         stream::iter(plans).buffer_unordered(CALLS_MAX).try_collect().await
+    }
+
+    fn put_member(&self, member: Key, is_lock: bool) -> Result<(), Error> {
+        let value = if is_lock { Bytes::from_static(record::LOCK_MARK) } else { Bytes::new() };
+        self.mutate(Mutation::new(member, Change::Put(value)))
     }
 
     /// Writes the key's fence record if the transaction's only put is a proclamation: the key

@@ -197,7 +197,7 @@ impl Cluster {
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let write = async |transaction: &Transaction| {
             edits.iter().try_for_each(|edit| match edit.clone() {
-                LeasedEdit { edit: Some(Edit::Given(mutation)), lease: None } => {
+                LeasedEdit { edit: Some(Edit::Given(mutation)), lease: None, .. } => {
                     transaction.mutate_blindly(mutation)
                 }
                 other => transaction.edit_leased(other, user),

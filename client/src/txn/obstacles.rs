@@ -10,7 +10,7 @@ use pinion_capnp::txn::ScanLocks;
 use pinion_runtime::{compiled_once, now};
 use pinion_txn::Key;
 use pinion_txn::lease::LeaseId;
-use pinion_txn::lease::backlog::{Attempt, AttemptClass, Obstacle};
+use pinion_txn::lease::backlog::{Attempt, AttemptClass, Cursor, Obstacle};
 use pinion_types::{LockInfo, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::time::Duration;
@@ -59,19 +59,19 @@ impl Cluster {
 
     /// Deletes keys and remaining records of a lease that has ended, in one transaction.
     /// Only a try in [`AttemptClass::Queued`] waits for locks. If members are left, it returns the
-    /// `cursor` for the next try; the first one's is empty.
+    /// `cursor` for the next try.
     pub async fn try_delete_lease_keys(
         &self,
         attempt: Attempt,
-        cursor: &[u8],
+        cursor: &Cursor,
         is_known: &dyn Fn(Obstacle) -> bool,
-    ) -> Result<Option<Vec<u8>>, Obstacle> {
+    ) -> Result<Option<Cursor>, Obstacle> {
         let (id, timeout, met) = (attempt.id, self.options.call_timeout, Cell::new(None));
         let work = async |transaction: &Transaction| {
-            let page = self.answer(attempt, deletion::first_page(transaction, id, cursor)).await;
-            let page = page.ok_or(Error::timed_out(timeout))?;
+            let step = self.answer(attempt, deletion::begin(transaction, id, cursor)).await;
+            let step = step.ok_or(Error::timed_out(timeout))?;
             // Large leases are too few to need their obstacles named, and that takes a call a key.
-            let named = if page.is_full() { &[] } else { &page.records[..] };
+            let named = if step.is_last { &step.page.records[..] } else { &[] };
             let keys = named.iter().filter_map(members::key_of);
             let checks = keys.map(|key| self.check_way(key, attempt, is_known));
             let checks = stream::iter(checks).buffer_unordered(LOOKUPS_MAX);
@@ -79,7 +79,7 @@ impl Cluster {
                 met.set(Some(obstacle));
                 return Err(Error::timed_out(timeout));
             }
-            deletion::step(transaction, id, page).await
+            deletion::finish(transaction, id, step).await
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let (options, wait_policy) = match attempt.class {

@@ -24,6 +24,7 @@ from .._errors import (
     PinionError,
     UndeterminedError,
 )
+from .._kv.operations import Put, to_mutation
 from .._kv.watch import AsyncWatch
 from .._runtime.notices import notify_if_undetermined
 from .._runtime.thread import call_soon, spawn
@@ -204,7 +205,9 @@ class Waiter:
             transaction._notifies = False
             if await transaction.get(self._name) is not None:
                 return None
-            transaction.put(self._name, value, lease=self._shared or lease)
+            mutation = to_mutation(Put(self._name, value, lease=self._shared or lease))
+            mutation["putLeased"]["isLock"] = True
+            transaction._buffer(mutation)
             if self._shared:
                 self._put = await transaction.name()
             return await transaction.commit()

@@ -2,21 +2,27 @@
 //! same leader lets stores join, so either an older store is on the list and prevents the adoption,
 //! or it is refused.
 
-use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion};
+use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion, monotonic};
 use crate::records::formats::FormatSet;
 use crate::records::metadata;
 use crate::transport::too_old;
 use bytes::Bytes;
 use futures_util::lock::{Mutex, MutexGuard};
 use pinion_types::Refusal;
+use std::cell::Cell;
+use std::time::Duration;
 
 /// The value of the founding key. With a lower one, stores of 0.5.0 do not use zstd by default.
 const FOUNDED_WITH_ZSTD: u8 = 2;
+/// For how long [`Coordinator::adopt_if_known`] goes by the stores' last reports after a refusal.
+const REFUSAL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Adoption {
     /// Held while formats are adopted, or an older store joins.
     deciding: Mutex<()>,
+    /// When a store has last prevented [`Coordinator::adopt_if_known`].
+    refused_at: Cell<Option<Duration>>,
 }
 
 impl<R: SystemRegion> Coordinator<R> {
@@ -33,6 +39,29 @@ impl<R: SystemRegion> Coordinator<R> {
             }
         }
         self.region.record_formats(adopted).await.map(|()| adopted)
+    }
+
+    /// Adopts a format that the caller can do without. Returns `false` if a store prevents that.
+    /// Callers ask often meanwhile, so most calls do not wait for a store that is down.
+    pub(super) async fn adopt_if_known(&self, format: FormatSet) -> Result<bool, Refusal> {
+        let refused_at = &self.formats.refused_at;
+        if refused_at.get().is_some_and(|at| monotonic() < at + REFUSAL_MAX)
+            && !self.transport().have_all_reported(format)
+        {
+            return self.has_adopted(format).await;
+        }
+        match self.adopt_formats(format).await {
+            Ok(_) => Ok(true),
+            Err(Refusal::InvalidArgument(_)) => {
+                refused_at.set(Some(monotonic()));
+                Ok(false)
+            }
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    pub(super) async fn has_adopted(&self, format: FormatSet) -> Result<bool, Refusal> {
+        Ok(self.read_formats().await?.1.contains(format))
     }
 
     /// Refuses a new store that is too old. No format that it lacks is adopted until the result is

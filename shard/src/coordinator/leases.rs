@@ -1,7 +1,8 @@
 //! The lease keeper's answers. `keeper` is its task, and `writer` changes the records.
 //!
-//! Keep-alives are only in memory. No lease ends early, because:
-//! - A new keeper gives every lease its whole time to live.
+//! Punctual keep-alives are only in memory. No lease ends early, because:
+//! - A new keeper gives every lease its whole time to live, unless the lease has a checkpoint. A
+//!   keep-alive is answered only when `checkpointer` has deleted that.
 //! - An answer is given only if the store still leads after the call has come. So the next keeper
 //!   begins to count after the call was sent.
 //! - A keeper writes its epoch before it answers, and each grant and each end checks the epoch. So
@@ -9,6 +10,7 @@
 //!
 //! Nobody is told that a lease has ended before that is durable.
 
+mod checkpointer;
 mod cleaner;
 mod first;
 mod keeper;
@@ -38,8 +40,8 @@ use std::time::Duration;
 const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(10) };
 /// How long the keeper tries one write.
 const WRITE_MAX: Duration = Duration::from_secs(5);
-/// How long a call waits for the end of a lease. A client asks other stores after a second.
-const END_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long a call waits for the keeper's writes. A client asks other stores after a second.
+const SETTLE_MAX: Duration = Duration::from_millis(500);
 
 /// A grant that is not written yet, and its caller.
 type PendingGrant = (LeaseId, Grant, oneshot::Sender<Result<(), Refusal>>);
@@ -76,8 +78,9 @@ struct Keeper {
     ending: RefCell<VecDeque<LeaseId>>,
     granting: RefCell<VecDeque<PendingGrant>>,
     more_to_write: Notify,
-    /// An end was written or postponed, or the keeper has stopped.
-    end_settled: Notify,
+    more_to_save: Notify,
+    /// An end was written or postponed, checkpoints were deleted, or the keeper has stopped.
+    settled: Notify,
 }
 
 impl<R: SystemRegion> Coordinator<R> {
@@ -91,12 +94,10 @@ impl<R: SystemRegion> Coordinator<R> {
             return Ok(vec![Err(LeaseError::Ended(timestamp.0.into()))]);
         }
         if action == LeaseAction::AllowLarge {
-            return match Box::pin(self.adopt_formats(FormatSet::LARGE_LEASES)).await {
-                Ok(_) => Ok(vec![Err(LeaseError::Ended(LeaseId::default()))]),
-                // A store is too old.
-                Err(Refusal::InvalidArgument(_)) => Ok(Vec::new()),
-                Err(refusal) => Err(refusal),
-            };
+            return self.allow(FormatSet::LARGE_LEASES).await;
+        }
+        if action == LeaseAction::AllowLockMarks {
+            return self.allow(FormatSet::LOCK_MARKS).await;
         }
         let keeper = self.leases.keeper.borrow().upgrade();
         let Some(keeper) = keeper.filter(|_| action != LeaseAction::Reload) else {
@@ -106,9 +107,11 @@ impl<R: SystemRegion> Coordinator<R> {
         match action {
             LeaseAction::KeepAlive(ref ids) => {
                 ids.iter().for_each(prolong);
-                self.wait_for_ends(&keeper, ids).await?;
+                self.confirm_keeper(keeper.generation).await?;
+                keeper.settle(ids).await?;
                 // A lease that was ending has not been prolonged, and its end may now be postponed.
                 ids.iter().filter(|id| keeper.table.borrow().is_due(**id)).for_each(prolong);
+                keeper.settle(ids).await?;
                 return Ok(present_states(&keeper, ids, &user));
             }
             LeaseAction::Grant(ttl) => {
@@ -134,7 +137,8 @@ impl<R: SystemRegion> Coordinator<R> {
             LeaseAction::Describe(_)
             | LeaseAction::DescribeFrom(..)
             | LeaseAction::Reload
-            | LeaseAction::AllowLarge => {}
+            | LeaseAction::AllowLarge
+            | LeaseAction::AllowLockMarks => {}
         }
         self.states(&keeper, action.ids(), &user).await
     }
@@ -151,6 +155,12 @@ impl<R: SystemRegion> Coordinator<R> {
             Some(keeper) => wait_queue::answer(self, keeper, &call).await,
             None => self.without_keeper(&LeaseAction::KeepAlive(call.waiting), call.user).await,
         }
+    }
+
+    /// Answers with one state if the cluster has adopted the format, and else with none.
+    async fn allow(&self, format: FormatSet) -> Result<Vec<LeaseState>, Refusal> {
+        let is_adopted = Box::pin(self.adopt_if_known(format)).await?;
+        Ok(is_adopted.then(|| Err(LeaseError::Ended(LeaseId::default()))).into_iter().collect())
     }
 
     /// A cluster has no keeper until its first lease, so that it costs others nothing.
@@ -201,29 +211,32 @@ impl<R: SystemRegion> Coordinator<R> {
         ids: &[LeaseId],
         user: &str,
     ) -> Result<Vec<LeaseState>, Refusal> {
-        self.wait_for_ends(keeper, ids).await?;
-        Ok(present_states(keeper, ids, user))
-    }
-
-    /// Confirms the keeper, and waits until each decided end is durable or postponed.
-    async fn wait_for_ends(&self, keeper: &Keeper, ids: &[LeaseId]) -> Result<(), Refusal> {
         self.confirm_keeper(keeper.generation).await?;
-        let is_ending = || ids.iter().any(|id| keeper.table.borrow().is_ending(*id));
-        let settled = async {
-            while keeper.is_running.get() && is_ending() {
-                keeper.end_settled.notified().await;
-            }
-        };
-        if timeout(END_WAIT_MAX, settled).await.is_none() || !keeper.is_running.get() {
-            return Err(BUSY);
-        }
-        Ok(())
+        keeper.settle(ids).await?;
+        Ok(present_states(keeper, ids, user))
     }
 
     /// Makes sure that no later keeper had begun when this was called.
     async fn confirm_keeper(&self, generation: u64) -> Result<(), Refusal> {
         self.region.confirm().await?;
         if self.leases.generation.get() == generation { Ok(()) } else { Err(BUSY) }
+    }
+}
+
+impl Keeper {
+    /// Waits until each decided end is durable or postponed, and no renewed lease has a checkpoint.
+    async fn settle(&self, ids: &[LeaseId]) -> Result<(), Refusal> {
+        let is_settled = || ids.iter().all(|id| self.table.borrow().is_settled(*id));
+        let settled = async {
+            while self.is_running.get() && !is_settled() {
+                self.more_to_save.notify();
+                self.settled.notified().await;
+            }
+        };
+        if timeout(SETTLE_MAX, settled).await.is_none() || !self.is_running.get() {
+            return Err(BUSY);
+        }
+        Ok(())
     }
 }
 

@@ -9,7 +9,9 @@
 //! | `\0d`, store id (8, big-endian) | what an administrator has set of it: `system.capnp` |
 //! | `\0b` | the timestamp of the last complete backup: 8 |
 //! | `\0c` | settings of the scheduler: `system.capnp` |
+//! | `\0e`, lease id (8, big-endian) | a [checkpoint](pinion_txn::lease::checkpoints) |
 //! | `\0f` | 1, if the cluster has known splits by load from its first start on; 2, zstd too: 1 |
+//! | `\0k` | the clock of those checkpoints |
 //! | `\0l` | 1, if the cluster has ever had a lease: 1; since which timestamp: 8 |
 //! | `\0m`, region id (8, big-endian) | a store has split it off by size (1) or by load (2): 1 |
 //! | `\0p` | the scheduler's rules for ranges of keys: `system.capnp` |
@@ -26,6 +28,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use pinion_scheduler::merge::SplitCause;
+use pinion_txn::lease::LeaseId;
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, RegionId, StoreId, StoreRecord};
 
@@ -88,6 +91,26 @@ pub(crate) fn last_backup_key() -> Bytes {
 /// The key that a cluster lacks until its first lease.
 pub(crate) fn leases_key() -> Bytes {
     Zone::System.stored(b"l").into()
+}
+
+/// The key of the time that the lease keepers have counted.
+pub(crate) fn lease_clock_key() -> Bytes {
+    Zone::System.stored(b"k").into()
+}
+
+/// The key of a lease's checkpoint.
+pub(crate) fn checkpoint_key(lease: LeaseId) -> Vec<u8> {
+    Zone::System.stored(&[b"e".as_slice(), &u64::from(lease).to_be_bytes()].concat())
+}
+
+/// The range of all checkpoints.
+pub(crate) fn checkpoints_range() -> (Vec<u8>, Vec<u8>) {
+    (Zone::System.stored(b"e"), Zone::System.stored(b"f"))
+}
+
+/// The lease whose checkpoint has this key.
+pub(crate) fn lease_of_checkpoint(key: &[u8]) -> Option<LeaseId> {
+    id_after(b"e", key).map(|id| id.0.into())
 }
 
 /// The key of the adopted formats.

@@ -27,12 +27,20 @@ pub(super) struct KnownFeatures {
 impl Transport {
     /// The formats that each other store accepts. A silent store counts with its last answer.
     pub(crate) async fn accepted_formats(&self) -> Vec<(StoreId, FormatSet)> {
-        let stores = self.stores.others().into_iter().filter(|store| !self.stores.has_left(*store));
         let ask = async |store| {
             let answer = self.ask(store).await;
             (store, answer.unwrap_or_else(|| self.last_answer(store)))
         };
-        stores.map(ask).collect::<FuturesUnordered<_>>().collect().await
+        self.other_members().map(ask).collect::<FuturesUnordered<_>>().collect().await
+    }
+
+    /// Whether the last answer of each other store has these formats.
+    pub(crate) fn have_all_reported(&self, formats: FormatSet) -> bool {
+        self.other_members().all(|store| self.last_answer(store).contains(formats))
+    }
+
+    fn other_members(&self) -> impl Iterator<Item = StoreId> {
+        self.stores.others().into_iter().filter(|store| !self.stores.has_left(*store))
     }
 
     /// Asks a store that has opened a link. One link of each start is enough: that of core 0.

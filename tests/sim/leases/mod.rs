@@ -1,6 +1,7 @@
 //! Leases and the outcomes of commits, step by step. `campaign` plays them amid all faults.
 
 mod campaign;
+mod checkpoints;
 mod first;
 mod holders;
 mod keepers;
@@ -8,6 +9,7 @@ mod lookalikes;
 mod order;
 mod sessions;
 mod shared_locks;
+mod successors;
 mod tries;
 mod waiters;
 

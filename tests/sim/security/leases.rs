@@ -6,7 +6,7 @@ use crate::support::leases::{enter, put_leased};
 use crate::support::security::{add_user, connect, of};
 use futures_util::future::join_all;
 use futures_util::join;
-use pinion_client::lease_record::{PREFIX, Record};
+use pinion_client::lease_record::{LOCK_MARK, PREFIX, Record};
 use pinion_client::{
     At, Changes, LeaseError, LockOptions, Operation, Transaction, TxnOptions, TxnRange, WatchFrom,
     WatchRange,
@@ -39,7 +39,7 @@ fn a_lease_is_its_users_and_the_administrators() {
         assert_eq!((seen.owner.as_str(), seen.keys), ("app", vec![b"m/lock".to_vec()]));
         let snapshot = app.snapshot(At::Now).await.unwrap();
         let member = async |key| snapshot.get(&Record::Member(id, key).key()).await;
-        assert_eq!(member(b"m/lock").await, Ok(Some("".into())));
+        assert_eq!(member(b"m/lock").await, Ok(Some(LOCK_MARK.into())));
         assert_denied(member(b"secret").await, "read the key");
         admin.revoke_lease(id).await.unwrap();
         let late = begin(&app).await;

@@ -67,6 +67,15 @@ pub enum Progress {
     Complete,
 }
 
+/// Where the next try for a lease begins. The default is for the first one.
+#[derive(Clone, Debug, Default)]
+pub struct Cursor {
+    /// The key of its first member.
+    pub from: Vec<u8>,
+    /// Whether earlier tries have deleted all keys that are no locks.
+    pub are_locks_due: bool,
+}
+
 /// A try to finish a lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {

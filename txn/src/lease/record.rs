@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `e` | epoch | a number that only the present keeper knows: 8 |
 //! | `g`, id | grant | format 1 (1), time to live in ms (4, little-endian), owner |
-//! | `k`, id, key | member | empty |
+//! | `k`, id, key | member | empty, or [`LOCK_MARK`] |
 //! | `n`, id | count of the members | decimal text |
 //!
 //! A lease lives while it has a grant. A count without a grant says that keys are left to delete.
@@ -17,8 +17,8 @@
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::expect_used))]
 
 use super::{LeaseAction, LeaseError, LeaseId, fence};
-use crate::Key;
 use crate::record::RecordError;
+use crate::{Key, Mutation};
 use pinion_types::Timestamp;
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ use std::time::Duration;
 pub const PREFIX: &[u8] = b"\xff\xff\xffpinion/lease/";
 /// The first key after the records.
 pub const END: &[u8] = b"\xff\xff\xffpinion/lease0";
+/// The value of a member whose key was put as a lock. The end of a lease deletes such keys last.
+pub const LOCK_MARK: &[u8] = &[1];
 
 const FORMAT: u8 = 1;
 const GRANT: &str = "grant of a lease";
@@ -95,6 +97,13 @@ pub fn is_near(key: &Key) -> bool {
     matches!(key.stored(), [_, 0xff, 0xff, 0xff, ..])
 }
 
+/// Whether a command changes the epoch and nothing else.
+#[inline]
+pub fn is_only_epoch(changes: &[Mutation]) -> bool {
+    let is_epoch = |key: &Key| Record::parse(&key.caller_key()) == Some(Record::Epoch);
+    matches!(changes, [only] if is_near(&only.key) && is_epoch(&only.key))
+}
+
 /// Whether a caller's key is under the prefix of the records, where users with prefixes have no
 /// rights.
 pub fn is_reserved(key: &[u8]) -> bool {
@@ -132,7 +141,7 @@ impl<'a> Record<'a> {
             Self::Epoch => value.len() == size_of::<u64>(),
             Self::Grant(_) => Grant::decode(value).is_ok(),
             Self::Member(fence::LEASE, _) => fence::decode(value).is_some(),
-            Self::Member(..) => value.is_empty(),
+            Self::Member(..) => value.is_empty() || value == LOCK_MARK,
             Self::Count(_) => str::from_utf8(value).is_ok_and(|it| it.parse::<i64>().is_ok()),
         }
     }

@@ -1,11 +1,13 @@
-//! When each lease is due to end. Times are those of the keeper's monotonic clock.
+//! When each lease is due to end. `now` is a time of the keeper's monotonic clock.
 //!
 //! The table counts only the time in which it gets its ticks. So a keeper that was paused or cut
 //! off does not end the leases whose keep-alives it could not answer.
 
+use super::checkpoints::{Changes, Checkpoint, Checkpoints, Clock};
 use super::record::Grant;
 use super::wait_queue::{QueueCall, WAIT_MAX, WaitQueues};
 use super::{AT_ONCE_MAX, LeaseError, LeaseId, LeaseInfo, LeaseState};
+use pinion_types::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::task::Waker;
@@ -13,6 +15,8 @@ use std::time::Duration;
 
 /// How much of the time after a tick counts at most.
 const TICK_MAX: Duration = Duration::from_millis(500);
+/// What a new keeper adds to each lease, for holders that have yet to find a living store.
+const TAKEOVER_GRACE: Duration = Duration::from_secs(3);
 /// How long the waiters of a former keeper have to ask again. Shorter: more of them are passed.
 /// Longer: free locks wait longer after each change of the keeper.
 const REJOIN_MAX: Duration = WAIT_MAX.saturating_mul(2);
@@ -22,9 +26,11 @@ const REJOIN_MAX: Duration = WAIT_MAX.saturating_mul(2);
 pub struct LeaseTable {
     leases: BTreeMap<LeaseId, LeaseEntry>,
     by_end: BTreeSet<(Duration, LeaseId)>,
-    /// The time that has counted up to the last tick, and when that was.
+    /// The time that this keeper and former ones have counted up to the last tick, and when that
+    /// was.
     counted: Duration,
     ticked: Duration,
+    checkpoints: Checkpoints,
     queues: WaitQueues,
     /// The youngest lease of former keepers, and until when their waiters are expected.
     expected: Option<(LeaseId, Duration)>,
@@ -32,29 +38,61 @@ pub struct LeaseTable {
 
 struct LeaseEntry {
     grant: Grant,
-    /// In counted time. `None` once its end is decided.
+    /// The `commit_ts` of the grant.
+    granted: Timestamp,
+    /// When its time to live and the drift are over, in counted time.
+    expiry: Duration,
+    /// The same with a new keeper's grace. `None` once its end is decided.
     end: Option<Duration>,
 }
 
 impl LeaseTable {
+    /// An empty table that goes on counting where the former keeper's clock has stopped.
+    pub fn resume(clock: Clock, now: Duration) -> Self {
+        let checkpoints = Checkpoints::resume(clock);
+        Self { counted: clock.time, ticked: now, checkpoints, ..Self::default() }
+    }
+
     /// How many leases there are.
     pub fn count(&self) -> usize {
         self.leases.len()
     }
 
-    /// Adds a lease that lives for its time to live and `grace`.
-    pub fn insert(&mut self, id: LeaseId, grant: Grant, now: Duration, grace: Duration) {
-        let end = self.time(now) + with_drift(grant.ttl) + grace;
-        self.leases.entry(id).or_insert(LeaseEntry { grant, end: None });
-        self.set_end(id, Some(end));
+    /// Adds a lease whose grant has just been committed at `granted`.
+    pub fn insert(&mut self, id: LeaseId, grant: Grant, granted: Timestamp, now: Duration) {
+        self.leases.insert(id, LeaseEntry { grant, granted, expiry: Duration::ZERO, end: None });
+        self.renew(id, now);
+    }
+
+    /// Adds a former keeper's lease. It has the time that its checkpoint leaves it, or else its
+    /// whole time to live.
+    pub fn inherit(
+        &mut self,
+        id: LeaseId,
+        grant: Grant,
+        granted: Timestamp,
+        saved: Option<Checkpoint>,
+        now: Duration,
+    ) {
+        let time = self.time(now);
+        let mut expiry = time + with_drift(grant.ttl);
+        if let Some(saved) = saved {
+            expiry = expiry.min(saved.expiry);
+            self.checkpoints.inherit_saved(id);
+        } else {
+            self.checkpoints.inherit(id, Checkpoint { granted, expiry }, grant.ttl, time);
+        }
+        self.leases.insert(id, LeaseEntry { grant, granted, expiry, end: None });
+        // The grace is no part of a checkpoint, so the graces of many keepers do not add up.
+        self.set_end(id, Some(if expiry > time { expiry + TAKEOVER_GRACE } else { expiry }));
     }
 
     /// Prolongs a lease of this user, unless its end is decided.
     pub fn keep_alive(&mut self, id: LeaseId, user: &str, now: Duration) {
-        if let Some(LeaseEntry { grant, end: Some(_) }) = self.leases.get(&id)
+        if let Some(LeaseEntry { grant, end: Some(_), .. }) = self.leases.get(&id)
             && grant.check_user(id, user).is_ok()
         {
-            self.set_end(id, Some(self.time(now) + with_drift(grant.ttl)));
+            self.renew(id, now);
         }
     }
 
@@ -71,7 +109,7 @@ impl LeaseTable {
         }
     }
 
-    /// Whether a lease [is ending](Self::is_ending), or its end is [postponed](Self::postpone).
+    /// Whether the end of a lease is decided and not durable, or is [postponed](Self::postpone).
     pub fn is_due(&self, id: LeaseId) -> bool {
         self.leases.get(&id).is_some_and(|entry| entry.end.is_none_or(|end| end.is_zero()))
     }
@@ -85,22 +123,44 @@ impl LeaseTable {
     pub fn remove(&mut self, id: LeaseId) {
         self.end(id);
         self.leases.remove(&id);
+        self.checkpoints.remove(id);
         self.queues.leave(id);
     }
 
-    /// Whether a lease's end is decided and not durable. Nobody may be told of it yet.
-    pub fn is_ending(&self, id: LeaseId) -> bool {
-        self.leases.get(&id).is_some_and(|entry| entry.end.is_none())
+    /// Whether a new keeper would find what [`Self::state`] says of a lease, or give it more time.
+    pub fn is_settled(&self, id: LeaseId) -> bool {
+        let entry = self.leases.get(&id);
+        entry.is_none_or(|entry| entry.end.is_some() && !self.checkpoints.is_outdated(id))
     }
 
-    /// What a user is told of a lease that [is not ending](Self::is_ending).
+    /// Has a stored checkpoint deleted that holds for no lease of the table.
+    pub fn discard_checkpoint(&mut self, id: LeaseId) {
+        self.checkpoints.discard(id);
+    }
+
+    /// Whether it is time to write checkpoints. Without `may_save`, only their deletions count.
+    pub fn has_changes(&self, now: Duration, may_save: bool) -> bool {
+        self.checkpoints.has_changes(self.time(now), may_save)
+    }
+
+    /// The next write of checkpoints. It must be finished before another one begins.
+    pub fn begin_changes(&mut self, now: Duration, may_save: bool) -> Changes {
+        self.checkpoints.begin(self.time(now), may_save)
+    }
+
+    /// Notes that a write of checkpoints is durable.
+    pub fn finish_changes(&mut self, changes: &Changes) {
+        self.checkpoints.finish(changes);
+    }
+
+    /// What a user is told of a lease that [is settled](Self::is_settled).
     pub fn state(&self, id: LeaseId, user: &str, now: Duration) -> LeaseState {
         let entry = self.leases.get(&id).filter(|entry| entry.end.is_some());
         self.describe(id, entry.ok_or(LeaseError::Ended(id))?, user, now)
     }
 
     fn describe(&self, id: LeaseId, entry: &LeaseEntry, user: &str, now: Duration) -> LeaseState {
-        let (grant, end) = (&entry.grant, entry.end.unwrap_or_default());
+        let (grant, end) = (&entry.grant, entry.end.unwrap_or_default().min(entry.expiry));
         grant.check_user(id, user)?;
         let left = end.saturating_sub(self.time(now) + drift(grant.ttl)).min(grant.ttl);
         let owner = grant.owner.clone();
@@ -170,6 +230,15 @@ impl LeaseTable {
         self.counted + now.saturating_sub(self.ticked).min(TICK_MAX)
     }
 
+    fn renew(&mut self, id: LeaseId, now: Duration) {
+        let time = self.time(now);
+        let Some(entry) = self.leases.get_mut(&id) else { return };
+        let (granted, expiry) = (entry.granted, time + with_drift(entry.grant.ttl));
+        entry.expiry = expiry;
+        self.checkpoints.renew(id, Checkpoint { granted, expiry }, entry.grant.ttl, time);
+        self.set_end(id, Some(expiry));
+    }
+
     fn set_end(&mut self, id: LeaseId, end: Option<Duration>) {
         let Some(entry) = self.leases.get_mut(&id) else { return };
         if let Some(before) = std::mem::replace(&mut entry.end, end) {
@@ -197,7 +266,7 @@ mod tests {
     fn table() -> LeaseTable {
         let mut table = LeaseTable::default();
         let grant = Grant { ttl: Duration::from_secs(9), owner: "ann".into() };
-        table.insert(ID, grant, Duration::ZERO, Duration::ZERO);
+        table.insert(ID, grant, Timestamp(8), Duration::ZERO);
         table
     }
 
@@ -214,7 +283,7 @@ mod tests {
         table.keep_alive(ID, "ben", Duration::from_secs(8));
         assert_eq!(end_within(&mut table, 8000..30_000), Some(15_000));
         table.keep_alive(ID, "ann", Duration::from_secs(15));
-        assert!(table.is_ending(ID));
+        assert!(table.is_due(ID) && !table.is_settled(ID));
     }
 
     #[test]
@@ -237,7 +306,7 @@ mod tests {
         let call = |id| QueueCall { key: b"a".to_vec(), waiting: vec![id], ..QueueCall::default() };
         assert!(table.enqueue(&call(ID), Duration::ZERO));
         let (grant, later) = (Grant { ttl: late, owner: String::new() }, LeaseId(8));
-        table.insert(later, grant, late, Duration::ZERO);
+        table.insert(later, grant, Timestamp(9), late);
         assert!(table.enqueue(&call(later), late));
         assert_eq!(table.first_in_queue(&call(later), late), Some(ID));
     }

@@ -185,7 +185,7 @@ export class Waiter {
     let transactionName: string | undefined;
     const put = async (transaction: Transaction): Promise<Transaction> => {
       isTaken = (await transaction.get(this.name)) === null;
-      if (isTaken) transaction.put(this.name, this.value, { lease: shared ?? lease });
+      if (isTaken) transaction.putLock(this.name, this.value, shared ?? lease);
       if (isTaken && shared) transactionName = await transaction.name();
       return transaction;
     };

@@ -36,11 +36,13 @@ pub struct LeasedEdit {
     pub edit: Option<Edit>,
     /// `None` for an ordinary change.
     pub lease: Option<LeaseId>,
+    /// Whether a put with a lease takes a lock.
+    pub is_lock: bool,
 }
 
 impl From<Edit> for LeasedEdit {
     fn from(edit: Edit) -> Self {
-        Self { edit: Some(edit), lease: None }
+        Self { edit: Some(edit), lease: None, is_lock: false }
     }
 }
 
@@ -62,6 +64,7 @@ impl Call for LeaseCall {
                 params.set_keys_from(from);
             }
             LeaseAction::AllowLarge => params.set_allow_large(true),
+            LeaseAction::AllowLockMarks => params.set_allow_lock_marks(true),
             LeaseAction::ListAfter(id) => params.set_list_after(id.into()),
             LeaseAction::Reload => params.set_reload(()),
         }
@@ -73,6 +76,9 @@ impl Call for LeaseCall {
     ) -> Result<Self, DecodeError> {
         let action = match params.which()? {
             lease_request::KeepAlive(_) if params.get_allow_large() => LeaseAction::AllowLarge,
+            lease_request::KeepAlive(_) if params.get_allow_lock_marks() => {
+                LeaseAction::AllowLockMarks
+            }
             lease_request::KeepAlive(ids) => LeaseAction::KeepAlive(read_ids(ids?, AT_ONCE_MAX)?),
             lease_request::Grant(ttl_ms) => LeaseAction::Grant(check_ttl(duration(ttl_ms))?),
             lease_request::Revoke(id) => LeaseAction::Revoke(id.into()),
@@ -235,7 +241,7 @@ pub(super) fn write_leased(
     mut list: struct_list::Builder<'_, mutation::Owned>,
     edits: &[LeasedEdit],
 ) {
-    for (index, LeasedEdit { edit, lease }) in (0..).zip(edits) {
+    for (index, LeasedEdit { edit, lease, is_lock }) in (0..).zip(edits) {
         let mut builder = list.reborrow().get(index);
         match (edit, *lease) {
             (
@@ -246,6 +252,7 @@ pub(super) fn write_leased(
                 let mut leased = builder.reborrow().init_put_leased();
                 leased.set_value(value);
                 leased.set_lease(id.into());
+                leased.set_is_lock(*is_lock);
                 write_condition(builder, condition.as_ref());
             }
             (Some(edit), None) => write_edit(builder, edit),
@@ -269,13 +276,14 @@ pub(super) fn read_leased(
                 change: Change::Put(value),
                 condition: read_condition(reader, limits)?,
             };
-            Ok(LeasedEdit { edit: Some(Edit::Given(put)), lease: Some(leased.get_lease().into()) })
+            let lease = Some(leased.get_lease().into());
+            Ok(LeasedEdit { edit: Some(Edit::Given(put)), lease, is_lock: leased.get_is_lock() })
         }
         mutation::DemandLease(id) => {
             if !reader.get_key()?.is_empty() || read_condition(reader, limits)?.is_some() {
                 return Err(Refusal::invalid("demandLease takes no key and no condition").into());
             }
-            Ok(LeasedEdit { edit: None, lease: Some(id.into()) })
+            Ok(LeasedEdit { edit: None, lease: Some(id.into()), is_lock: false })
         }
         _ => read_edit(reader, limits).map(LeasedEdit::from),
     };

@@ -21,13 +21,13 @@ use crate::retry::patiently;
 use crate::{Error, Event};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::LEASE_KEYS_AT_ONCE_MAX as KEYS_AT_ONCE_MAX;
-use pinion_client::lease_record::{END, PREFIX, Record, has_form};
+use pinion_client::lease_record::{END, LOCK_MARK, PREFIX, Record, has_form};
 use pinion_client::{
     Cluster, Error as ClientError, LeaseId, Operation, Timestamp, Transaction, TxnOptions, Zone,
     lease_fence,
 };
 use pinion_runtime::cold::ColdBuffer as _;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Leases that are written at the same time.
 const WRITES_MAX: usize = 32;
@@ -43,6 +43,8 @@ pub(super) struct Leases {
     grants: BTreeMap<LeaseId, Vec<u8>>,
     /// The keys of the range that belong to a lease, and since when.
     members: BTreeMap<Vec<u8>, (LeaseId, Timestamp)>,
+    /// Those of them that were put as locks.
+    locks: BTreeSet<Vec<u8>>,
     /// The fence records by their locks' keys, and when they were written.
     fences: BTreeMap<Vec<u8>, (Vec<u8>, Timestamp)>,
     found: RecordsFound,
@@ -172,11 +174,17 @@ impl Leases {
                 self.fences.insert(key.to_vec(), (fence.to_vec(), commit_ts));
             }
             (Some(Record::Member(lease_fence::LEASE, key)), None) => drop(self.fences.remove(key)),
-            (Some(Record::Member(id, key)), Some(_)) if self.range.contains(key) => {
+            (Some(Record::Member(id, key)), Some(mark)) if self.range.contains(key) => {
                 self.members.insert(key.to_vec(), (id, commit_ts));
+                if mark == LOCK_MARK {
+                    self.locks.insert(key.to_vec());
+                } else {
+                    self.locks.remove(key);
+                }
             }
             (None, _) if self.members.get(key).is_some_and(|(_, since)| *since < commit_ts) => {
                 self.members.remove(key);
+                self.locks.remove(key);
             }
             // A member is deleted only with its key, or after the key has left.
             _ => {}
@@ -229,9 +237,11 @@ impl Leases {
         {
             return Err(Error::LargeLease);
         }
+        let may_mark = !self.locks.is_empty()
+            && patiently(async || cluster.ask_for_lock_marks().await).await?;
         let cluster = &cluster.with_lease_records();
-        let writes =
-            stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys, options.continues));
+        let writes = stream::iter(&all)
+            .map(|(id, keys)| self.write(cluster, *id, keys, options.continues, may_mark));
         let mut leases: Vec<Written> =
             writes.cold_buffer_unordered(WRITES_MAX).try_collect().await?;
         if let count @ 1.. = leases.iter().filter(|it| it.id != it.old).count() {
@@ -284,6 +294,7 @@ impl Leases {
         old: LeaseId,
         keys: &[&[u8]],
         is_continued: bool,
+        may_mark: bool,
     ) -> Result<Written, ClientError> {
         // The end of a lease is final in a cluster that serves: its lock may have a new holder.
         let revived = match !self.has_all_keys() && self.old_cluster == cluster.id() {
@@ -305,9 +316,10 @@ impl Leases {
             };
             let members: Vec<_> = keys.iter().map(|key| Record::Member(id, key).key()).collect();
             let found = transaction.batch_get(&members).await?;
-            // A member that is there may be earlier than its restored key.
-            members.iter().try_for_each(|member| transaction.put(member, b""))?;
-            for key in &keys {
+            for (key, member) in keys.iter().zip(&members) {
+                // A member that is there may be earlier than its restored key.
+                let is_lock = may_mark && self.locks.contains(*key);
+                transaction.put(member, if is_lock { LOCK_MARK } else { b"" })?;
                 if let Some((fence, written)) = self.fences.get(*key)
                     && self.members.get(*key).is_some_and(|(_, since)| since <= written)
                 {

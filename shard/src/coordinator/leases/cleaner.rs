@@ -10,7 +10,7 @@ use pinion_client::Error;
 use pinion_runtime::Notify;
 use pinion_runtime::{should_yield, yield_now};
 use pinion_txn::lease::LeaseId;
-use pinion_txn::lease::backlog::{Attempt, Backlog, Obstacle, Progress};
+use pinion_txn::lease::backlog::{Attempt, Backlog, Cursor, Obstacle, Progress};
 use pinion_txn::lease::record::Record;
 use pinion_types::TxnRefusal;
 use std::cell::RefCell;
@@ -24,7 +24,7 @@ pub(super) struct Cleaner<'a> {
     writer: &'a LeaseWriter<'a>,
     backlog: RefCell<Backlog>,
     /// Where the next try begins, for each lease whose members take several.
-    cursors: RefCell<BTreeMap<LeaseId, Vec<u8>>>,
+    cursors: RefCell<BTreeMap<LeaseId, Cursor>>,
     ticked: Notify,
 }
 

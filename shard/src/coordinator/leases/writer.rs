@@ -14,7 +14,7 @@ use pinion_runtime::time::timeout;
 use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::Record;
 use pinion_txn::{Change, Condition, Key, Mutation};
-use pinion_types::TxnRefusal;
+use pinion_types::{Timestamp, TxnRefusal};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -100,7 +100,7 @@ impl<'a> LeaseWriter<'a> {
         if self.in_doubt.borrow().get(&id).is_none_or(|writes| *writes == 0) {
             self.in_doubt.borrow_mut().remove(&id);
             self.keeper.table.borrow_mut().postpone(id);
-            self.keeper.end_settled.notify();
+            self.keeper.settled.notify();
         }
         self.unfinished.borrow_mut().push(id);
     }
@@ -112,15 +112,15 @@ impl<'a> LeaseWriter<'a> {
         let written = self.write(puts.collect()).await;
         for (id, grant, caller) in grants {
             drop(caller.send(match &written {
-                Ok(()) => {
-                    self.keeper.table.borrow_mut().insert(id, grant, monotonic(), PATIENCE);
+                Ok(granted) => {
+                    self.keeper.table.borrow_mut().insert(id, grant, *granted, monotonic());
                     Ok(())
                 }
                 Err(Error::Refused(refusal)) => Err(refusal.clone()),
                 Err(_) => Err(BUSY),
             }));
         }
-        written
+        written.map(drop)
     }
 
     /// Deletes the grants of those leases that are still due. A lock postpones them, and any other
@@ -131,12 +131,13 @@ impl<'a> LeaseWriter<'a> {
             self.keeper.table.borrow_mut().end(*id);
             *self.in_doubt.borrow_mut().entry(*id).or_default() += 1;
         }
-        let written = self.write(ids.iter().map(|id| (*id, Change::Delete)).collect()).await;
+        let deletions = ids.iter().map(|id| (*id, Change::Delete)).collect();
+        let written = self.write(deletions).await.map(drop);
         for id in ids {
             match written {
                 Ok(()) => {
                     self.keeper.table.borrow_mut().remove(id);
-                    self.keeper.end_settled.notify();
+                    self.keeper.settled.notify();
                     self.in_doubt.borrow_mut().remove(&id);
                     self.unfinished.borrow_mut().push(id);
                 }
@@ -153,14 +154,15 @@ impl<'a> LeaseWriter<'a> {
         written
     }
 
-    async fn write(&self, changes: Vec<(LeaseId, Change)>) -> Result<(), Error> {
+    /// Returns the timestamp of the commit, or zero if there is nothing to change.
+    async fn write(&self, changes: Vec<(LeaseId, Change)>) -> Result<Timestamp, Error> {
         if changes.is_empty() {
-            return Ok(());
+            return Ok(Timestamp::ZERO);
         }
         let of_grant = |(id, change)| Mutation::new(Key::new(&Record::Grant(id).key()), change);
         let all: Vec<Mutation> =
             changes.into_iter().map(of_grant).chain([self.fence.clone()]).collect();
-        self.keeper.cluster.write_all(&all, WRITE_MAX, PATIENCE).await.map(drop)
+        self.keeper.cluster.write_all(&all, WRITE_MAX, PATIENCE).await
     }
 }
 

@@ -167,7 +167,9 @@ pub(in crate::serve) fn single(keys: &Prefixes, call: &Single) -> Permit {
         Single::Lease(call) if call.action == LeaseAction::Reload => {
             Err("reload leases".to_owned())
         }
-        Single::Lease(call) if call.action == LeaseAction::AllowLarge => {
+        Single::Lease(call)
+            if matches!(call.action, LeaseAction::AllowLarge | LeaseAction::AllowLockMarks) =>
+        {
             Err("adopt a format".to_owned())
         }
         Single::LockQueue(queue_call) => txn_key(keys, Write, &Key::new(&queue_call.key)),

@@ -503,7 +503,11 @@ mod tests {
                     let put =
                         Edit::Given(Mutation::new(Key::new(&bytes), Change::Put(bytes.into())));
                     let lease = Some(random.u64(..).into());
-                    let leased = [Some(put.clone()), None].map(|edit| LeasedEdit { edit, lease });
+                    let leased = [Some(put.clone()), None].map(|edit| LeasedEdit {
+                        is_lock: edit.is_some() && random.bool(),
+                        edit,
+                        lease,
+                    });
                     Step::EditLeased(
                         leased.into_iter().chain([put.into()]).collect(),
                         String::new(),

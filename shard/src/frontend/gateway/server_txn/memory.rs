@@ -182,7 +182,7 @@ pub(super) fn of_bounds(start: &[u8], end: &[u8]) -> usize {
     start.len() + end.len() + ENTRY_BYTES
 }
 
-pub(super) fn of_edit(LeasedEdit { edit, lease }: &LeasedEdit) -> usize {
+pub(super) fn of_edit(LeasedEdit { edit, lease, .. }: &LeasedEdit) -> usize {
     let (key, operand, condition) = match edit {
         Some(Edit::Given(Mutation { key, change, condition })) => {
             (key, change.value().map_or(0, <[u8]>::len), condition)

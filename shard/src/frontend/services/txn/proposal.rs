@@ -16,6 +16,7 @@ use pinion_capnp::txn::Header;
 use pinion_txn::LockTable;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
+use pinion_txn::lease::record::is_only_epoch;
 use pinion_txn::lock_queue::WriterTicket;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::ops::Deref;
@@ -126,9 +127,10 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     }
 
     /// Refuses the command if a quota is exceeded, or the disk is nearly full. Deletions may use
-    /// the disk's reserve.
+    /// the disk's reserve. So may a new lease keeper's epoch, without which leases are neither
+    /// renewed nor ended.
     fn check_disk(&self) -> Result<(), TxnRefusal> {
-        if !self.command.only_deletes() {
+        if !self.command.only_deletes() && !is_only_epoch(self.command.changes()) {
             QuotaCheck::of(&self.frontend.core).map_or(Ok(()), |it| {
                 it.changes(self.command.changes(), &self.header.shrunk_prefixes)
             })?;
