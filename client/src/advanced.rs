@@ -5,8 +5,8 @@
 //!
 //! - [`Cluster`] does the work of a `Client`, on that client's thread. It caches which store and
 //!   core lead each region, and sends each call straight there. Stores and the simulator use it
-//!   directly, and [`Client::run`](crate::Client::run) lends it to a closure. Its raw calls are
-//!   those of the wire: a batch has errors as results, and a time to live is rounded up to 1 ms.
+//!   directly, and [`Client::run`](crate::Client::run) lends it to a closure. As on the wire,
+//!   `batch_get` and `send_batch` have errors as results, and a time to live is rounded up to 1 ms.
 //! - [`Transaction`], [`Snapshot`] and [`Watcher`] belong to a `Cluster`.
 //!   [`Client::transact`](crate::Client::transact) and [`Client::read`](crate::Client::read) lend
 //!   the first two to a closure. That saves a thread switch for each read, but the closure must own

@@ -5,6 +5,7 @@ mod batch;
 pub(crate) mod batched;
 mod by_core;
 mod cursor;
+pub(crate) mod outcome;
 mod range;
 
 pub use cursor::RawCursor;
@@ -83,7 +84,7 @@ impl Cluster {
     pub async fn call(&self, call: RawCall) -> Result<RawReply, Error> {
         match call {
             RawCall::Batch { operations, atomicity } => {
-                self.run_batch(operations, atomicity).await.map(RawReply::Results)
+                self.send_batch(operations, atomicity).await.map(RawReply::Results)
             }
             RawCall::Scan(scan) => self.scan(scan).await.map(RawReply::Page),
             RawCall::ScanWithTtls(scan) => self.scan_with_ttls(scan).await.map(RawReply::Page),

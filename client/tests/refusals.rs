@@ -522,7 +522,8 @@ fn a_split_is_learned_of_from_the_refusal() {
         assert_eq!(whole, Err(Error::Refused(Refusal::BatchSpansRegions)));
         assert_eq!(store.came(), 0);
         store.refuse([Refusal::StaleCommand, Refusal::DiskFull]);
-        let results = cluster.batch(operations).await.unwrap();
+        let Err(Error::Batch(error)) = cluster.batch(operations).await else { panic!("no error") };
+        let results = error.results;
         let failed: Vec<_> = (0..4)
             .filter(|&index| {
                 matches!(

@@ -3,6 +3,7 @@
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::raw::mismatch;
+use crate::raw::outcome::Contents;
 use crate::retry::Failure;
 use crate::{Atomicity, ColumnFamily, Error, Operations, Refusal, Results};
 use pinion_capnp::{OperationKind, RawCall, RawReply, RawRequest};
@@ -15,9 +16,8 @@ use std::rc::Rc;
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
 
 impl Cluster {
-    /// Runs a mixed list of operations; each region's part is all or nothing, and a part that was
-    /// not done has the reason in its operations' results. As on the wire, gets do not see the
-    /// list's writes. Programs want [`Client::batch`](crate::Client::batch).
+    /// Runs gets, puts and deletes of any raw keys, as [`Client::batch`](crate::Client::batch)
+    /// does. It fails with [`Error::Batch`] if some of them have failed.
     pub async fn batch(&self, operations: Operations) -> Result<Results, Error> {
         self.run_batch(operations, Atomicity::PerRegion).await
     }
@@ -32,7 +32,7 @@ impl Cluster {
         for key in keys {
             operations.get(family, key);
         }
-        self.run_batch(operations, Atomicity::Whole).await
+        self.send_batch(operations, Atomicity::Whole).await
     }
 
     /// Writes several keys of one region, all or nothing. `operations` are puts of one family and
@@ -50,9 +50,20 @@ impl Cluster {
         self.run_batch(operations, Atomicity::Whole).await.map(drop)
     }
 
-    /// Runs a list of operations. Writes that are to be one whole are of one region, or refused
-    /// with `BatchSpansRegions`.
+    /// Like [`batch`](Self::batch), with a choice of what is atomic. Writes that are to be one
+    /// whole are of one region, or refused with `BatchSpansRegions`.
     pub async fn run_batch(
+        &self,
+        operations: Operations,
+        atomicity: Atomicity,
+    ) -> Result<Results, Error> {
+        let contents = Contents::of(&operations);
+        contents.finish(self.send_batch(operations, atomicity).await?)
+    }
+
+    /// Like [`run_batch`](Self::run_batch), with the results of the wire. A part that was not done
+    /// has the reason in its operations' results, so check each. Gets do not see the list's writes.
+    pub async fn send_batch(
         &self,
         operations: Operations,
         atomicity: Atomicity,

@@ -88,7 +88,7 @@ async fn put_in_all_families(client: &Client, number: u64) -> Result<(), Error> 
     for family in ColumnFamily::ALL {
         puts.put(family, &key(number), &value, None);
     }
-    let results = client.batch(puts).await?;
+    let results = client.send_batch(puts, pinion_client::Atomicity::PerRegion).await?;
     results.first_error().map_or(Ok(()), |refusal| Err(refusal.clone().into()))
 }
 

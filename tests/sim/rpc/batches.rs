@@ -260,7 +260,10 @@ fn a_stuck_region_delays_no_other_and_each_put_keeps_its_deadline() {
 #[test]
 fn only_the_stuck_part_of_a_batch_is_undetermined() {
     with_stuck_region(async |_, client| {
-        let results = client.with_timeout(10 * SHORT).batch(puts(&keys())).await.unwrap();
+        let error = client.with_timeout(10 * SHORT).batch(puts(&keys())).await.unwrap_err();
+        assert!(error.is_undetermined());
+        let Error::Batch(error) = error else { panic!("{error}") };
+        let results = error.results;
         assert_eq!(results.at(0), OperationResult::Error(&Refusal::Undetermined));
         assert!(results.iter().skip(1).all(|result| result == OperationResult::Done));
     });

@@ -116,7 +116,12 @@ async fn check_raw(client: &Client) {
     assert_refused(client.put(ColumnFamily::Lock, b"shop/", b"", Some(SECOND)).await);
     assert_refused(client.compare_and_swap(FAMILY, b"shop/1", None, b"", None).await);
     assert_refused(client.batch_put(puts(&["shop/1", "shop/2"])).await);
-    let results = client.batch(puts(&["a", "shop/1", "z"])).await.unwrap();
+    let in_part = client.batch(puts(&["a", "shop/1", "z"])).await;
+    let Err(Error::Batch(error)) = in_part else { panic!("{in_part:?}") };
+    let results = error.results;
+    let mut mixed = puts(&["new"]);
+    mixed.get(FAMILY, b"new");
+    assert!(matches!(client.batch(mixed).await.unwrap().at(1), OperationResult::Value(_)));
     let refusal = refusal_of_shop();
     let refused = OperationResult::Error(&refusal);
     assert!(results.iter().eq([OperationResult::Done, refused, OperationResult::Done]));

@@ -7,8 +7,8 @@ use crate::pace::Pace;
 use crate::retry::patiently;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{
-    Changes, Cluster, ColumnFamily, Condition, Error as ClientError, ErrorCode, ErrorKind,
-    Operations, Refusal, Transaction, TxnOptions, TxnRefusal,
+    Atomicity, Changes, Cluster, ColumnFamily, Condition, Error as ClientError, ErrorCode,
+    ErrorKind, Operations, Refusal, Transaction, TxnOptions, TxnRefusal,
 };
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::{Instant, now};
@@ -157,7 +157,7 @@ impl<'a> Target<'a> {
         for pair in batch {
             puts.put(family, pair.key, pair.value, ttl_until(pair.expiry_ms, now_ms));
         }
-        let results = self.cluster.batch(puts).await?;
+        let results = self.cluster.send_batch(puts, Atomicity::PerRegion).await?;
         ClientError::check_writes(&results)
     }
 

@@ -86,7 +86,7 @@ impl BatchSession {
                 None => operations.get(FAMILY, key),
             }
         }
-        let results = client.batch(operations).await;
+        let results = client.send_batch(operations, pinion_client::Atomicity::PerRegion).await;
         for (index, invoked) in all.iter().enumerate() {
             let result = match results.as_ref().map(|results| results.at(index)) {
                 Ok(OperationResult::Done) => Ok(Outcome::Written),

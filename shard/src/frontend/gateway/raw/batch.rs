@@ -45,7 +45,7 @@ impl<'a> BatchTries<'a> {
         cluster: &Cluster,
         attempt: ReadAttempt,
     ) -> Result<Results, Error> {
-        let mut results = cluster.run_batch(self.rest(), self.atomicity).await?;
+        let mut results = cluster.send_batch(self.rest(), self.atomicity).await?;
         let missed = results.iter().find_map(missed_bytes);
         if missed.is_none() && self.finished.borrow().is_none() {
             return Ok(results);
