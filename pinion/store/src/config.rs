@@ -224,6 +224,10 @@ pub(crate) enum Reads {
     Quorum,
 }
 
+/// The end of each warning about [`Reads::Lease`].
+pub(crate) const LEASE_READS_RISK: &str = "lease reads (raft.reads = \"lease\"), so a paused \
+    machine can return stale values; remove that setting unless the machines are never paused";
+
 /// Settings of the regions; to be the same on all stores of a cluster, since a region's leader goes
 /// by its own.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ pub mod clocks;
 mod formats;
 pub mod gc_holders;
 mod lag;
+mod lease_reads;
 mod lines;
 mod maintenance;
 pub mod restores;
@@ -64,6 +65,8 @@ pub struct Health {
     pub security: security::Security,
     /// The state of the stores' maintenance.
     pub maintenance: maintenance::Maintenance,
+    /// The stores that answer reads without asking a quorum.
+    pub lease_reads: Vec<u64>,
     /// The records of the unfinished restores.
     pub restores: Vec<String>,
     /// Those who have held garbage collection back for long.
@@ -112,10 +115,11 @@ impl Health {
                 check.rules.iter().filter(|rule| rule.replicas.is_some() || rule.voters.is_some());
             counted.any(|rule| rule.covers(&region.start, &region.end))
         };
-        let (verdict, security, maintenance) = futures_util::join!(
+        let (verdict, security, maintenance, lease_reads) = futures_util::join!(
             cluster.judge_health(&present, &regions),
             security::Security::of(cluster, &stores),
             maintenance::Maintenance::of(cluster, &stores),
+            lease_reads::stores(cluster, &stores),
         );
         Ok(Self {
             cluster: cluster.id(),
@@ -133,6 +137,7 @@ impl Health {
             verdict,
             security,
             maintenance,
+            lease_reads,
             clocks: clocks.and_then(Result::ok).unwrap_or_default(),
             restores: restores.and_then(Result::ok).unwrap_or_default(),
             gc_holders: gc_holders::long(holders.and_then(Result::ok).unwrap_or_default()),

@@ -71,6 +71,7 @@ fn json(health: &Health, is_healthy: bool) -> Value {
         "formats": health.maintenance.formats().json(),
         "quotas_exceeded": health.security.exceeded_quotas(),
         "scrub": health.maintenance.scrub_json(),
+        "stores_with_lease_reads": health.lease_reads,
         "slow_stores": health.slow_stores(),
         "writers_slowed": health.maintenance.slowed_json(),
         "set_aside": health.maintenance.set_aside_json(),

@@ -12,6 +12,8 @@ use std::path::Path;
 const TEMPLATE: &str = include_str!("template.toml");
 /// Settings that `config print` of 0.5.0 has written into users' files, and that no longer exist.
 const REMOVED: [&str; 3] = ["archive_checksums", "value_frames", "value_records"];
+/// The line that it has written for the default of its reads.
+const OLD_READS: &str = "reads = \"lease\"";
 
 impl Config {
     /// Reads a configuration file.
@@ -21,7 +23,7 @@ impl Config {
         Self::from_toml(&text)
             .map_err(|error| match is_at_name(&error, &text) {
                 true => anyhow::Error::new(UnresolvedName(error.into())),
-                false => explain(error, path),
+                false => explain(error, path, &text),
             })
             .with_context(|| format!("{}", path.display()))
     }
@@ -82,14 +84,22 @@ fn value_of<'a>(all: &'a toml::Table, section: Option<&str>, key: &str) -> Optio
     }
 }
 
-/// Replaces the error for a removed setting with the command that deletes all of them.
-fn explain(error: toml::de::Error, path: &Path) -> anyhow::Error {
+/// Replaces the error for a removed setting with the command that deletes all of them. Such a file
+/// is from 0.5.0, so the command also deletes that release's default for reads.
+fn explain(error: toml::de::Error, path: &Path, text: &str) -> anyhow::Error {
     let is_named = |name: &&str| error.message().starts_with(&format!("unknown field `{name}`"));
     let Some(name) = REMOVED.into_iter().find(is_named) else { return error.into() };
+    let mut names = REMOVED.join(", ");
+    let mut pattern = format!(r"^\s*(\w+\.)?({}) *=", REMOVED.join("|"));
+    if text.lines().any(|line| line.starts_with(OLD_READS)) {
+        names = format!(
+            "{names}, and {OLD_READS}, with which a paused machine can return stale values"
+        );
+        pattern = format!("^{OLD_READS}|{pattern}");
+    }
     anyhow!(
-        "the setting {name} no longer exists, because stores always use that format. Delete it \
-         with: sed -i --follow-symlinks -E '/^[^#]*({}) *=/d' {}",
-        REMOVED.join("|"),
+        "the setting {name} no longer exists, because stores always use that format. This command \
+         deletes the lines of {names}: sed -i --follow-symlinks -E '/{pattern}/d' {}",
         path.display()
     )
 }

@@ -1,6 +1,6 @@
 //! The health of a cluster in words.
 
-use super::{Health, clocks, gc_holders, restores};
+use super::{Health, clocks, gc_holders, lease_reads, restores};
 use pinion_client::{RegionInfo, StorePlacement};
 use pinion_console::text;
 use pinion_console::text::named;
@@ -42,6 +42,7 @@ impl Health {
         }
         lines.extend(clocks::lines(&self.clocks));
         lines.extend(self.security.lines());
+        lines.extend(lease_reads::line(&self.lease_reads));
         lines.extend(restores::lines(&self.restores));
         lines.extend(gc_holders::lines(&self.gc_holders));
         advise(self, &mut lines);

@@ -2,7 +2,7 @@
 
 use super::reserve::RESERVE_BYTES;
 use super::{overrides, plan};
-use crate::config::{Config, Io};
+use crate::config::{Config, Io, LEASE_READS_RISK, Reads};
 use anyhow::{Result, ensure};
 use pinion_runtime::executor::{self, Choice, ExecutorConfig};
 use pinion_runtime::resources;
@@ -25,6 +25,9 @@ impl Preflight {
     pub(super) fn of(config: &Config) -> Result<Self> {
         for warning in overrides::warnings(config) {
             log::warn!("{warning}");
+        }
+        if config.raft.reads == Reads::Lease {
+            log::warn!("this store uses {LEASE_READS_RISK}");
         }
         if let Some(why) = unreachable(config) {
             log::warn!("{why}. No other store can join until then");
