@@ -37,7 +37,7 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
                 );
                 failure(&error, &advice)
             }
-            _ => failure(&error, advice(&error, has_begun)),
+            _ => failure(&error, &with_omissions(advice(&error, has_begun))),
         })
     })?;
     let Restored { backup, keys, expired, timestamp, changes, until, left_out, .. } = restored;
@@ -137,6 +137,18 @@ fn range(arguments: &RestoreArguments) -> Result<(Vec<u8>, Vec<u8>), Failure> {
         return Err(Failure::new(exit::USAGE, "--start must be before --end"));
     }
     Ok((start, end))
+}
+
+/// Adds all that the advised options leave out, which is more than the error is about.
+fn with_omissions(advice: &str) -> String {
+    let omissions = [
+        ("--no-users", "all users, roles and limits"),
+        ("--no-settings", "all rules and settings, and without --users all quotas"),
+    ];
+    let advised = omissions.into_iter().filter(|(option, _)| advice.contains(option));
+    advised.fold(advice.to_owned(), |text, (option, what)| {
+        format!("{text}; {option} leaves out {what}")
+    })
 }
 
 fn advice(error: &Error, has_begun: bool) -> &'static str {
