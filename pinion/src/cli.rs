@@ -103,13 +103,13 @@ pub(crate) enum Mode {
     Import(ImportArguments),
     /// Shows a cluster's stores and regions, and changes who keeps and who leads them.
     ///
-    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
-    /// the change was made.
+    /// Exit status: 0 done, 1 a list is printed but lacks the part of a store, 2 wrong usage, 3 an
+    /// error from the cluster, 5 it is not known whether the change was made.
     Cluster(ClusterArguments),
     /// Shows a cluster live: stores, cores, regions by load, calls and a heat map of the keys.
     ///
     /// Keys: 1 to 8 or Tab choose a tab, the arrows scroll, p pauses, q quits. Without a terminal,
-    /// or with `--output json`, it prints one view and ends.
+    /// or with `--output json`, it prints one view and ends, with status 1 if a store is down.
     Top(TopArguments),
     /// Backs a cluster up while it serves, and lists, verifies and prunes backups.
     ///
@@ -142,8 +142,8 @@ pub(crate) enum Mode {
     ///
     /// Above a quota, writes that add data are refused, while reads and deletes go on.
     ///
-    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
-    /// the change was made.
+    /// Exit status: 0 done, 1 the list lacks some of the used space, 2 wrong usage, 3 an error from
+    /// the cluster, 5 it is not known whether the change was made.
     Quota(AccessArguments<limits::QuotaCommand>),
     /// Measures a store or cluster, and writes a report of its latencies.
     Bench(Box<BenchArguments>),

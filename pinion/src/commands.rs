@@ -9,6 +9,7 @@ pub(crate) mod demo;
 pub(crate) mod init;
 pub(crate) mod inspect;
 pub(crate) mod lease;
+mod listing;
 pub(crate) mod lock;
 pub(crate) mod manual;
 pub(crate) mod raw;

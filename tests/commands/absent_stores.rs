@@ -35,6 +35,32 @@ fn status_waits_for_the_number_of_stores_that_it_is_given() {
 }
 
 #[test]
+fn a_list_that_lacks_the_part_of_a_store_is_printed_and_exits_with_1() {
+    let home = scratch();
+    let first = Server::start(&home.path().join("1"), &[]);
+    let second = Server::start(&home.path().join("2"), &["--join", &first.address]);
+    let list = |line: &str| {
+        let words: Vec<_> = line.split(' ').chain(["--connect", &first.address]).collect();
+        run(&words)
+    };
+    let lines =
+        ["cluster hot", "cluster contention", "cluster clients", "cluster settings", "top --once"];
+    for line in lines {
+        wait_for(line, || list(line).status.success());
+    }
+    drop(second);
+    for line in lines {
+        let listed = list(line);
+        assert_refused(&listed, 1, &["store 2"]);
+        assert!(!listed.stdout.is_empty(), "{line}");
+    }
+    // The first store knows all of these.
+    for line in ["cluster regions", "cluster stores", "cluster clients --store 1"] {
+        assert_refused(&list(line), 0, &[]);
+    }
+}
+
+#[test]
 fn a_voter_on_a_lost_disk_does_not_count() {
     let home = scratch();
     let mut servers = three(home.path());

@@ -4,6 +4,8 @@
 pub const NOT_FOUND: u8 = 1;
 /// A salvage is done, and has met a loss, a doubt or a guess.
 pub const LOSS: u8 = 1;
+/// A list is printed, but lacks a part.
+pub const INCOMPLETE: u8 = 1;
 /// Wrong usage.
 pub const USAGE: u8 = 2;
 /// An error from the server, or of this process.

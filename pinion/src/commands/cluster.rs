@@ -1,7 +1,7 @@
 //! `pinion cluster`: shows a cluster's stores and regions, and changes who keeps and who leads
 //! them.
 
-use super::region;
+use super::{listing, region};
 use crate::cli::cluster::{ClusterArguments, ClusterCommand, ClusterOutput};
 use anyhow::Context as _;
 use futures_util::future::join_all;
@@ -193,10 +193,10 @@ impl ClusterContext {
             | ClusterCommand::MovePeer { .. } => {}
             ClusterCommand::Status(arguments) => return self.status(arguments).await,
             ClusterCommand::Stores => self.stores().await?,
-            ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
-            ClusterCommand::Hot { limit } => self.hot(limit).await?,
-            ClusterCommand::Contention { limit } => self.contention(limit).await?,
-            ClusterCommand::Clients(ref arguments) => self.clients(arguments).await?,
+            ClusterCommand::Regions => return self.regions().await,
+            ClusterCommand::Hot { limit } => return self.hot(limit).await,
+            ClusterCommand::Contention { limit } => return self.contention(limit).await,
+            ClusterCommand::Clients(ref arguments) => return self.clients(arguments).await,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
             ClusterCommand::Usage(ref usage) => return self.usage(usage, &keys).await,
             ClusterCommand::Scrub { store } => self.scrub(store).await?,
@@ -227,7 +227,9 @@ impl ClusterContext {
             }
             ClusterCommand::Explain { region } => self.explain(RegionId(region)).await?,
             ClusterCommand::Config { ref change } => return self.config(change.as_ref()).await,
-            ClusterCommand::Settings { ref stores, all } => self.settings(stores, all).await?,
+            ClusterCommand::Settings { ref stores, all } => {
+                return self.settings(stores, all).await;
+            }
             ClusterCommand::Reload { ref stores } => self.reload(stores).await?,
             ClusterCommand::Recover { ref lost, yes, .. } => return self.recover(lost, yes).await,
             ClusterCommand::Rules { ref change } => self.rules(change.as_ref()).await?,
@@ -259,6 +261,12 @@ impl ClusterContext {
         let end = pinion_runtime::now() + OPTIONAL_MAX;
         let end = self.deadline.map_or(end, |deadline| deadline.min(end));
         DeadlineTimer::default().until(end, Box::pin(answer)).await?.ok()
+    }
+
+    async fn regions(&self) -> anyhow::Result<ExitCode> {
+        let regions = region::list(&self.cluster).await?;
+        self.print(&regions.found)?;
+        Ok(listing::status(regions.is_complete))
     }
 
     async fn stores(&self) -> anyhow::Result<()> {

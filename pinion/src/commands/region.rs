@@ -1,23 +1,53 @@
 //! Lists regions and formats them, for the commands that show them.
 
-use pinion_client::{Cluster, RegionInfo};
+use super::listing::Listing;
+use pinion_capnp::convert::sight::clip;
+use pinion_client::{Cluster, RegionInfo, uncovered_ranges};
+use pinion_console::failure::warn;
 use pinion_console::printer::{Output, Printer};
-use pinion_console::text::{Notation, bound_with, missing_ranges};
-use pinion_types::PeerRole;
+use pinion_console::text::{Notation, bound, bound_with};
+use pinion_types::{PeerRole, Region};
 use serde_json::json;
+use std::time::Duration;
+
+/// A region is also missing while it moves between two cores, so a list with a gap is read again.
+const GAP_PAUSES: [Duration; 3] =
+    [Duration::from_millis(20), Duration::from_millis(100), Duration::from_millis(500)];
 
 /// All regions that stores in reach have. Warns if the list is not complete.
-pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<RegionInfo>> {
-    let regions = cluster.regions().await?;
-    let missing = missing_ranges(&regions);
-    // A user with prefixes is shown only a part.
-    if !missing.is_empty() && cluster.identity().await.is_ok_and(|it| !it.rights.is_monitor()) {
-        return Ok(regions);
+pub(super) async fn list(cluster: &Cluster) -> anyhow::Result<Listing<Vec<RegionInfo>>> {
+    let mut pauses = GAP_PAUSES.into_iter();
+    loop {
+        let begun = pinion_runtime::now();
+        let found = cluster.regions().await?;
+        let gaps = gaps(cluster, &found).await;
+        // Each reading waits for a store that hangs.
+        let is_quick = begun.elapsed() < Duration::from_secs(1);
+        if let Some(pause) = pauses.next().filter(|_| is_quick && !gaps.is_empty()) {
+            pinion_runtime::sleep(pause).await;
+            continue;
+        }
+        for Region { start, end, .. } in &gaps {
+            let (start, end) = (bound(start, "-"), bound(end, "+"));
+            warn(format_args!("warning: no store that answers has the keys from {start} to {end}"));
+        }
+        return Ok(Listing { found, is_complete: gaps.is_empty() });
     }
-    for (start, end) in missing {
-        eprintln!("pinion: warning: no store that answers has the keys from {start} to {end}");
+}
+
+/// The ranges that the list should have, and lacks. A user with prefixes is shown only its own.
+async fn gaps(cluster: &Cluster, regions: &[RegionInfo]) -> Vec<Region> {
+    let ranges = uncovered_ranges(regions).into_iter();
+    let mut gaps: Vec<_> =
+        ranges.map(|(start, end)| Region { start, end, ..Region::default() }).collect();
+    if !gaps.is_empty()
+        && let Ok(identity) = cluster.identity().await
+        && let Some(keys) = identity.rights.prefixes()
+        && !identity.rights.sees_all_regions()
+    {
+        gaps.retain_mut(|gap| clip(keys, gap));
     }
-    Ok(regions)
+    gaps
 }
 
 /// A bound for one output: plain output on a terminal keeps printable characters beyond ASCII.

@@ -11,6 +11,7 @@ mod terminal;
 
 use crate::cli::TopArguments;
 use pinion_console::connection::block_on;
+use pinion_console::failure::warn;
 use pinion_console::printer;
 use pinion_console::printer::Output;
 use pinion_store::view::{History, Keys, Observer};
@@ -31,5 +32,10 @@ pub(crate) fn run(arguments: &TopArguments) -> anyhow::Result<ExitCode> {
         Output::Plain => printer::print(tables::all(&view).as_bytes())?,
         Output::Json => printer::line(&serde_json::to_vec(&view)?)?,
     }
-    Ok(ExitCode::SUCCESS)
+    let members = view.stores.iter().filter(|store| !store.address.is_empty());
+    let down: Vec<_> = members.filter(|store| store.state == "down").collect();
+    for store in &down {
+        warn(format_args!("warning: store {} does not answer", store.id));
+    }
+    Ok(super::listing::status(down.is_empty()))
 }

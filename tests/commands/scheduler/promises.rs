@@ -172,7 +172,9 @@ fn keys_whose_only_store_is_dead_are_named() {
         own.unwrap().regions.len() == 2
     });
     drop(second);
-    assert_says(&done(&first, "regions").1, "no store that answers has the keys from txn: to +");
+    let regions = cluster(&first, "regions");
+    assert_refused(&regions, 1, &["no store that answers has the keys from txn: to +"]);
+    assert_eq!(text(&regions.stdout).lines().count(), 3);
     assert_says(&done(&first, "remove 2 --lost").1, "pinion cluster recover");
     assert_eq!(listed(&first, "status")[0]["missing_ranges"], json!([["txn:", "+"]]));
     // Its replica cannot be replaced, so it is never shown as removed.

@@ -82,7 +82,12 @@ impl Command for QuotaCommand {
             Self::List => {
                 let table = cluster.change_access(Change::None).await?;
                 let used = estimate(cluster, &table.quotas, &table.exceeded).await;
-                list_quotas(&table.quotas, &used, output)
+                list_quotas(&table.quotas, &used, output)?;
+                ensure!(
+                    used.len() == table.quotas.len() && used.iter().all(|used| used.is_complete),
+                    Failure::new(exit::INCOMPLETE, "some of the used space is not counted")
+                );
+                Ok(())
             }
             Self::Remove { name } => {
                 cluster.change_access(Change::RemoveQuota(name.clone())).await?;

@@ -3,6 +3,7 @@
 use super::{ClusterContext, uptime, warn};
 use crate::cli::clients::{ClientFilter, ClientSort, ClientsArguments, ClientsChange};
 use crate::cli::cluster::ClusterOutput;
+use crate::commands::listing::{self, Listing};
 use crate::commands::top::tables::bytes;
 use anyhow::{bail, ensure};
 use futures_util::future::join_all;
@@ -14,22 +15,16 @@ use pinion_console::text::is_terminal;
 use pinion_console::{exit, printer};
 use pinion_store::view::model::Client;
 use pinion_types::CoreId;
+use std::process::ExitCode;
 use std::time::Duration;
 
 /// Rows of a table on a terminal, unless the user asks for another number.
 const ROWS_DEFAULT: u32 = 40;
 
-/// The answers of the stores.
-struct Answers {
-    list: ClientList,
-    /// Whether every store and core has answered.
-    is_complete: bool,
-}
-
 impl ClusterContext {
-    pub(super) async fn clients(&self, arguments: &ClientsArguments) -> anyhow::Result<()> {
+    pub(super) async fn clients(&self, arguments: &ClientsArguments) -> anyhow::Result<ExitCode> {
         if let Some(ClientsChange::Close { id, filter }) = &arguments.change {
-            return self.close_clients(*id, filter).await;
+            return self.close_clients(*id, filter).await.map(|()| ExitCode::SUCCESS);
         }
         let mut request = request_of(&arguments.filter);
         let is_cut = self.output == ClusterOutput::Table && is_terminal();
@@ -45,15 +40,17 @@ impl ClusterContext {
             ClientSort::Age => ClientOrder::Age,
         };
         let store = arguments.filter.store.map(StoreId);
-        let Answers { list, .. } = self.ask_for_clients(store, &request, false).await?;
+        let Listing { found: list, mut is_complete } =
+            self.ask_for_clients(store, &request, false).await?;
         let (shown, matches) = (list.clients.len() as u64, list.matches);
         self.print_clients(list)?;
         if shown < matches && request.limit == 0 {
             warn(&format!("these are {shown} of {matches} connections: use a filter for others"));
+            is_complete = false;
         } else if shown < matches && arguments.limit.is_none() {
             warn(&format!("these are {shown} of {matches} connections: --limit 0 prints all"));
         }
-        Ok(())
+        Ok(listing::status(is_complete))
     }
 
     async fn close_clients(
@@ -64,7 +61,7 @@ impl ClusterContext {
         let mut request = request_of(filter);
         request.connection = id.map(|(_, core, number)| (core, number));
         let store = id.map(|(store, ..)| store).or(filter.store.map(StoreId));
-        let Answers { list, is_complete } =
+        let Listing { found: list, is_complete } =
             self.ask_for_clients(store, &request, !self.dry_run).await?;
         let count = list.matches;
         if count > 0 {
@@ -88,7 +85,7 @@ impl ClusterContext {
         only: Option<StoreId>,
         request: &ListClients,
         closes: bool,
-    ) -> anyhow::Result<Answers> {
+    ) -> anyhow::Result<Listing<ClientList>> {
         self.cluster.check_is_monitor()?;
         let records = self.cluster.stores().await?.into_iter();
         let present = records.filter(|record| !record.addresses.is_empty()).map(|record| record.id);
@@ -97,7 +94,7 @@ impl ClusterContext {
             bail!("the cluster has no store {store}");
         }
         let ask = |store: &StoreId| self.cluster.store_clients(*store, request, closes);
-        let mut answers = Answers { list: ClientList::default(), is_complete: true };
+        let mut answers = Listing { found: ClientList::default(), is_complete: true };
         let mut has_answer = false;
         for (store, answer) in stores.iter().zip(join_all(stores.iter().map(ask)).await) {
             answers.is_complete &= answer.as_ref().is_ok_and(|list| list.silent_cores.is_empty());
@@ -108,7 +105,7 @@ impl ClusterContext {
                     for core in &list.silent_cores {
                         warn(&format!("core {core} of store {store} does not answer"));
                     }
-                    answers.list.add(list);
+                    answers.found.add(list);
                     has_answer = true;
                 }
                 Err(error @ Error::Denied(_)) => return Err(error.into()),
@@ -116,7 +113,7 @@ impl ClusterContext {
             }
         }
         ensure!(has_answer || closes, "no store has listed its clients");
-        answers.list.sort_and_cut(request);
+        answers.found.sort_and_cut(request);
         Ok(answers)
     }
 

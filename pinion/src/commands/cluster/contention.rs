@@ -1,8 +1,9 @@
 //! `contention`: the keys at which transactions conflict and wait for locks most.
 
 use super::hot::TERMINAL_ROWS;
-use super::{ClusterContext, say, warn};
+use super::{ClusterContext, say};
 use crate::cli::cluster::ClusterOutput;
+use crate::commands::listing;
 use crate::commands::region::bound_for;
 use pinion_client::ContendedKey;
 use pinion_console::printer::{Output, row_limit};
@@ -10,25 +11,21 @@ use pinion_console::table::Table;
 use pinion_console::text::bound;
 use serde_json::json;
 use std::num::NonZeroUsize;
+use std::process::ExitCode;
 
 impl ClusterContext {
     /// Prints the `limit` most contended keys of all stores.
-    pub(super) async fn contention(&self, limit: Option<NonZeroUsize>) -> anyhow::Result<()> {
+    pub(super) async fn contention(&self, limit: Option<NonZeroUsize>) -> anyhow::Result<ExitCode> {
         self.cluster.check_is_monitor()?;
-        let mut keys = Vec::new();
-        for load in self.store_loads().await? {
-            if load.cores.iter().any(|core| core.transactions.is_none()) {
-                let store = load.store;
-                warn(&format!("keys of store {store} are missing: it stalls, or is of 0.5.0"));
-            }
-            keys.extend(load.contended_keys);
-        }
+        let loads = self.store_loads().await?;
+        let keys: Vec<_> = loads.found.into_iter().flat_map(|load| load.contended_keys).collect();
         let limit = row_limit(limit.map(NonZeroUsize::get), TERMINAL_ROWS);
         let keys = ContendedKey::ranked(keys, limit);
         match self.output {
-            ClusterOutput::Json => keys.iter().try_for_each(|key| say(&json(key))),
-            ClusterOutput::Table => say(&table(&keys).text().trim_end()),
+            ClusterOutput::Json => keys.iter().try_for_each(|key| say(&json(key)))?,
+            ClusterOutput::Table => say(&table(&keys).text().trim_end())?,
         }
+        Ok(listing::status(loads.is_complete))
     }
 }
 

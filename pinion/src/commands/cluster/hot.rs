@@ -2,7 +2,8 @@
 
 use super::{ClusterContext, say, warn};
 use crate::cli::cluster::ClusterOutput;
-use crate::commands::region::bound_for;
+use crate::commands::listing::{self, Listing};
+use crate::commands::region::{self, bound_for};
 use anyhow::ensure;
 use futures_util::future::join_all;
 use pinion_client::{ReplicaLoad, StoreId, StoreLoad};
@@ -13,17 +14,20 @@ use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
+use std::process::ExitCode;
 
 /// Rows that a terminal gets without `--limit`.
 pub(super) const TERMINAL_ROWS: usize = 20;
 
 impl ClusterContext {
     /// Prints the `limit` busiest replicas that answer calls.
-    pub(super) async fn hot(&self, limit: Option<NonZeroUsize>) -> anyhow::Result<()> {
+    pub(super) async fn hot(&self, limit: Option<NonZeroUsize>) -> anyhow::Result<ExitCode> {
         let limit = row_limit(limit.map(NonZeroUsize::get), TERMINAL_ROWS);
-        let regions = self.cluster.regions().await?;
-        let regions: BTreeMap<_, _> = regions.iter().map(|it| (it.region.id, &it.region)).collect();
-        let mut replicas = self.serving_replicas().await?;
+        let listed = region::list(&self.cluster).await?;
+        let regions: BTreeMap<_, _> =
+            listed.found.iter().map(|it| (it.region.id, &it.region)).collect();
+        let loads = self.store_loads().await?;
+        let mut replicas = serving_replicas(loads.found);
         replicas.retain(|(_, replica)| regions.contains_key(&replica.region));
         replicas.sort_by_key(|(_, replica)| Reverse(replica.load.processor_us));
         let mut table = Table::new(&[
@@ -62,34 +66,41 @@ impl ClusterContext {
                 hot.unwrap_or_else(|| "-".to_owned()),
             ]);
         }
-        match self.output {
-            ClusterOutput::Json => Ok(()),
-            ClusterOutput::Table => say(&table.text().trim_end()),
+        if self.output == ClusterOutput::Table {
+            say(&table.text().trim_end())?;
         }
+        Ok(listing::status(listed.is_complete && loads.is_complete))
     }
 
-    async fn serving_replicas(&self) -> anyhow::Result<Vec<(StoreId, ReplicaLoad)>> {
-        let mut replicas = Vec::new();
-        for StoreLoad { store, replicas: of_store, .. } in self.store_loads().await? {
-            replicas.extend(of_store.into_iter().map(|replica| (store, replica)));
-        }
-        replicas.retain(|(_, replica)| replica.load.has_calls());
-        Ok(replicas)
-    }
-
-    /// Asks all stores, and warns of those that do not answer.
-    pub(super) async fn store_loads(&self) -> anyhow::Result<Vec<StoreLoad>> {
+    /// Asks all stores, and warns of the stores and cores that do not answer.
+    pub(super) async fn store_loads(&self) -> anyhow::Result<Listing<Vec<StoreLoad>>> {
         let mut stores = self.cluster.stores().await?;
         stores.retain(|record| !record.addresses.is_empty());
         let loads = join_all(stores.iter().map(|record| self.cluster.store_load(record.id))).await;
-        let mut answers = Vec::new();
+        let mut found = Vec::new();
         for (record, load) in stores.iter().zip(loads) {
             match load {
-                Ok(load) => answers.push(load),
+                Ok(load) => found.push(load),
                 Err(error) => warn(&format!("the load of store {} is missing: {error}", record.id)),
             }
         }
-        ensure!(!answers.is_empty(), "no store has reported its load");
-        Ok(answers)
+        ensure!(!found.is_empty(), "no store has reported its load");
+        let mut is_complete = found.len() == stores.len();
+        for load in &found {
+            for stalled in load.cores.iter().filter(|core| core.is_stalled) {
+                warn(&format!("core {} of store {} does not answer", stalled.core, load.store));
+                is_complete = false;
+            }
+        }
+        Ok(Listing { found, is_complete })
     }
+}
+
+fn serving_replicas(loads: Vec<StoreLoad>) -> Vec<(StoreId, ReplicaLoad)> {
+    let mut replicas = Vec::new();
+    for StoreLoad { store, replicas: of_store, .. } in loads {
+        replicas.extend(of_store.into_iter().map(|replica| (store, replica)));
+    }
+    replicas.retain(|(_, replica)| replica.load.has_calls());
+    replicas
 }

@@ -2,6 +2,7 @@
 
 use super::{ClusterContext, say, warn};
 use crate::cli::cluster::ClusterOutput;
+use crate::commands::listing;
 use crate::commands::reload::{self, shown};
 use anyhow::{Result, bail, ensure};
 use futures_util::future::join_all;
@@ -13,6 +14,7 @@ use pinion_console::text;
 use pinion_store::config::{Config, LIVE};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
 
 /// These say where a store is, so it means nothing that they differ.
 const PER_STORE: [&str; 9] =
@@ -22,7 +24,7 @@ const PER_STORE: [&str; 9] =
 type Answer = (u64, Result<Value, String>);
 
 impl ClusterContext {
-    pub(super) async fn settings(&self, stores: &[u64], all: bool) -> Result<()> {
+    pub(super) async fn settings(&self, stores: &[u64], all: bool) -> Result<ExitCode> {
         self.cluster.check_is_monitor()?;
         let answers =
             self.ask_each(stores, async |id| self.cluster.store_settings(id).await).await?;
@@ -53,7 +55,7 @@ impl ClusterContext {
             }
         }
         ensure!(!known.is_empty(), "no store has reported its settings");
-        Ok(())
+        Ok(listing::status(known.len() == answers.len()))
     }
 
     pub(super) async fn reload(&self, stores: &[u64]) -> Result<()> {
