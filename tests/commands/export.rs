@@ -2,6 +2,7 @@
 
 mod batches;
 mod documents;
+mod failed;
 mod long_rows;
 mod round_trip;
 mod saved_files;

@@ -11,15 +11,15 @@ mod encoder;
 mod families;
 mod leased;
 mod lifetimes;
+mod writer;
 
 use crate::options::export::{ExportArguments, ExportCommand, ExportOptions, Format};
-use crate::rows::{counted, progress_bar};
+use crate::rows::counted;
 use anyhow::{Context as _, ensure};
 use barrier::Barrier;
 use compressor::{Compression, Compressor};
 use destination::Destination;
 pub(super) use encoder::{Encoder, Lifetime};
-use indicatif::ProgressBar;
 use leased::LeasedKeys;
 use lifetimes::TimedPairs;
 use pinion_client::{Cluster, Pairs, Scan, Snapshot, TxnPage, TxnRange};
@@ -34,9 +34,10 @@ use pinion_runtime::pipeline;
 use pinion_types::ColumnFamily;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use std::io::{self, Write};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
+use writer::Writer;
 
 /// Pairs of a raw page at most.
 const PAGE_PAIRS_MAX: usize = 4096;
@@ -52,18 +53,24 @@ pub fn run(arguments: &ExportArguments, explain: Explain) -> anyhow::Result<Exit
     let plan = ExportPlan::new(&arguments.command)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     block_on(async move {
-        let client = arguments.connection.open_with(arguments.priority).await?;
         let (ExportCommand::Raw { options, .. } | ExportCommand::Txn { options, .. }) =
             &arguments.command;
-        let source = match arguments.command {
-            ExportCommand::Raw { cf, .. } => Source::Raw(cf),
-            ExportCommand::Txn { at, .. } => Source::Txn(at.snapshot(&client).await?),
-        };
+        let opened = open(&arguments).await;
+        let (client, source) = opened.inspect_err(|_| writer::fail_unbegun(&options.file))?;
         crate::limited::wait_for_limits(&client);
         let ended =
             Box::pin(plan.run(&client, &source, options, arguments.connection.output)).await;
         ended.map_err(|error| explain(error, &arguments.connection, Notation::Plain))
     })
+}
+
+async fn open(arguments: &ExportArguments) -> anyhow::Result<(Cluster, Source)> {
+    let client = arguments.connection.open_with(arguments.priority).await?;
+    let source = match arguments.command {
+        ExportCommand::Raw { cf, .. } => Source::Raw(cf),
+        ExportCommand::Txn { at, .. } => Source::Txn(at.snapshot(&client).await?),
+    };
+    Ok((client, source))
 }
 
 /// The range of an export, and its format.
@@ -129,8 +136,7 @@ impl ExportPlan {
                 ended
             }
         };
-        let (count, remains) = (writer.progress.position(), destination.remains());
-        drop(writer);
+        let (count, remains) = (writer.close().await, destination.remains());
         let leased = match ended {
             Ok(copied) => copied.with_context(|| remains)?,
             Err(signal) => {
@@ -221,65 +227,4 @@ fn report(
         (Output::Plain, None) => {}
     }
     Ok(())
-}
-
-/// The client's end of the thread that writes.
-struct Writer {
-    /// `None` after the last page. The message `None` says that the export is complete.
-    pages: Option<flume::Sender<Option<TimedPairs>>>,
-    ended: flume::Receiver<io::Result<()>>,
-    name: String,
-    /// Its position is the number of pairs.
-    progress: ProgressBar,
-}
-
-impl Writer {
-    fn start(
-        mut file: Compressor<impl Write + Send + 'static>,
-        destination: &Destination,
-        mut text: Vec<u8>,
-        encoder: Encoder,
-    ) -> anyhow::Result<Self> {
-        let ((pages, queue), (end, ended)) = (flume::bounded(1), flume::bounded(1));
-        let write = move || {
-            // The head waits for the first page, so a refused export writes nothing.
-            let written = queue.into_iter().try_for_each(|page: Option<TimedPairs>| {
-                for (key, value, millis) in page.iter().flat_map(TimedPairs::iter) {
-                    encoder.row(key, value, millis, &mut text);
-                }
-                file.write_all(&text)?;
-                text.clear();
-                if page.is_some() { Ok(()) } else { file.finish() }
-            });
-            // The export may have been given up; ignore the error.
-            let _ = end.send(written);
-        };
-        let thread = std::thread::Builder::new().name("writer".to_owned());
-        thread.spawn(write).context("cannot start a thread")?;
-        let progress = match destination.is_terminal {
-            true => ProgressBar::hidden(),
-            false => progress_bar(None, "exporting {spinner} {human_pos} pairs in {elapsed}")?,
-        };
-        progress.tick();
-        Ok(Self { pages: Some(pages), ended, name: destination.name.clone(), progress })
-    }
-
-    async fn write(&mut self, page: TimedPairs) -> anyhow::Result<()> {
-        self.progress.inc(page.len() as u64);
-        match &self.pages {
-            Some(pages) if pages.send_async(Some(page)).await.is_ok() => Ok(()),
-            // The thread ends early only with an error.
-            _ => self.finish().await,
-        }
-    }
-
-    /// Waits until all pages are written.
-    async fn finish(&mut self) -> anyhow::Result<()> {
-        if let Some(pages) = self.pages.take() {
-            // A thread that has ended reports its error below.
-            let _ = pages.send_async(None).await;
-        }
-        let written = self.ended.recv_async().await.context("the writing thread has failed")?;
-        written.with_context(|| format!("cannot write to {}", self.name))
-    }
 }

@@ -15,7 +15,6 @@ mod tests;
 
 use crate::limited;
 use crate::options::export::{Existing, Format, ImportArguments, ImportCommand, ImportOptions};
-use crate::options::file::ExtraCells;
 use crate::rows::{BatchOptions, Batches, Record, RecordSource, Table, WideTable, counted};
 use anyhow::ensure;
 use documents::Documents;
@@ -326,7 +325,12 @@ impl Import {
         };
         let expired = match self.batches.expired {
             0 => String::new(),
-            count => format!("; left out {}", counted(count, "expired key")),
+            count if self.options.existing == Existing::Keep => {
+                format!("; left out {}", counted(count, "expired key"))
+            }
+            count => {
+                format!("; left out {}, deleting any that existed", counted(count, "expired key"))
+            }
         };
         line(format!("imported {}{existing}{expired}", counted(self.imported(), "pair")).as_bytes())
     }
@@ -346,6 +350,9 @@ fn parse(
 ) -> anyhow::Result<Box<dyn RecordSource>> {
     let (file, notation) = (&options.input, Notation::new(options.hex));
     let is_csv = format == Format::Csv;
+    if options.key_field.is_some() {
+        file.refuse_expiry_options("--key-field reads no expiry")?;
+    }
     Ok(match (format, &options.key_field) {
         (Format::Jsonl, None) => Box::new(JsonLines::new(input, file, notation)?),
         (Format::Jsonl, Some(field)) => Box::new(Documents::new(input, file, field, notation)?),
@@ -368,16 +375,14 @@ impl RecordSource for Selection {
         let ImportOptions { from_line, input, .. } = &self.options;
         while let Some((line, record)) = self.records.record()? {
             ensure!(
-                self.is_raw
-                    || record.ttl.is_none() && record.expires_ms.is_none()
-                    || input.extra_cells == Some(ExtraCells::Ignore),
-                "line {line} of {}: a transactional key cannot have a time to live; pass \
-                 --extra-cells ignore to leave it out",
+                self.is_raw || record.ttl.is_none() && record.expires_ms.is_none(),
+                "line {line} of {}: a transactional key cannot have a time to live; use `import \
+                 raw`, or pass --drop-expiry to keep all keys for ever, even those that have \
+                 expired",
                 input.name()
             );
             if line >= *from_line {
-                let expires_ms = record.expires_ms.filter(|_| self.is_raw);
-                return Ok(Some((line, Record { expires_ms, ..record })));
+                return Ok(Some((line, record)));
             }
         }
         Ok(None)

@@ -4,8 +4,10 @@
 //! later rows may show that the file is a dump. Callers ask [`Rows::settled`] before they write.
 
 mod batches;
+mod cuts;
 mod doubts;
 mod escapes;
+mod extras;
 mod first_row;
 mod index;
 mod line_ends;
@@ -24,7 +26,9 @@ mod wide_header;
 mod wide_table;
 
 pub(super) use batches::{BatchOptions, Batches, RecordSource, progress_bar};
+pub(super) use cuts::{INCOMPLETE, refuse_incomplete};
 pub(super) use escapes::{Mark, needs_mark, unmarked_bytes};
+pub(super) use extras::{Extras, check_dropped_expiry, is_expiry_title};
 pub(super) use pairs::Pairs;
 #[cfg(test)]
 pub(super) use quotes::CELLS_MAX;
@@ -36,6 +40,7 @@ pub(super) use wide_table::WideTable;
 
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
+use cuts::Cuts;
 use doubts::Doubts;
 use line_ends::LineEnds;
 use memchr::memchr_iter;
@@ -60,7 +65,7 @@ const SPACES: &str = "a cell begins or ends with a space, which is kept";
 const SHOWN_BYTES_MAX: usize = 256;
 /// Bytes of a row's cells that are kept for the next row at most.
 const SPARE_BYTES_MAX: usize = 1 << 20;
-const WHOLE_ROWS: &str = "--key-field TITLE stores each row as a JSON object";
+const WHOLE_ROWS: &str = "--key-field TITLE stores each row as a JSON object, and reads no expiry";
 
 /// The cells of a row, without their quotes but still escaped.
 pub(super) type Cells = Vec<Vec<u8>>;
@@ -74,6 +79,23 @@ impl FileArguments {
             false => std::fs::File::open(&self.file),
         }
         .with_context(|| format!("cannot read {}", self.name()))
+    }
+
+    /// Whether the input is a regular file, whose end is sure to come.
+    pub(crate) fn is_regular(&self) -> bool {
+        if self.file.as_os_str() != "-" {
+            return self.file.is_file();
+        }
+        self.open().is_ok_and(|input| input.metadata().is_ok_and(|it| it.is_file()))
+    }
+
+    /// Refuses the options about expiry for an input that has none.
+    pub(crate) fn refuse_expiry_options(&self, why: &str) -> anyhow::Result<()> {
+        ensure!(
+            !self.drop_expiry && self.expiry_unit.is_none(),
+            "{why}, so --drop-expiry and --expiry-unit change nothing"
+        );
+        Ok(())
     }
 
     /// The file's name for messages.
@@ -108,6 +130,8 @@ pub struct Rows {
     named_separator: Option<u8>,
     /// The row that `--header` has skipped.
     skipped_header: Option<Cells>,
+    /// Its columns that look like an expiry.
+    expiry_columns: Vec<usize>,
     has_header: bool,
     /// Whether the first row has titles for all columns but the first.
     has_index: bool,
@@ -128,6 +152,7 @@ pub struct Rows {
     /// Rows read so far, the header included.
     count: u64,
     line_ends: LineEnds,
+    cuts: Cuts,
     spacing: Spacing,
     doubts: Doubts,
     warnings: Warnings,
@@ -140,6 +165,7 @@ impl Rows {
         format: &FileArguments,
         notation: Notation,
     ) -> anyhow::Result<Self> {
+        format.refuse_expiry_options("no step has an expiry")?;
         let mut rows = Self::at_start(input, format, notation, RowKind::Steps)?;
         let is_step = !format.header && format.skip_lines == 0;
         rows.read_separator_line(format.separator, |_, _| is_step).map(|()| rows)
@@ -159,6 +185,7 @@ impl Rows {
             separator: format.separator.unwrap_or(b'\t'),
             named_separator: None,
             skipped_header: None,
+            expiry_columns: Vec::new(),
             has_header: false,
             has_index: false,
             drops_index: None,
@@ -171,6 +198,7 @@ impl Rows {
             marked_line: None,
             count: 0,
             line_ends: LineEnds::default(),
+            cuts: Cuts::default(),
             spacing: Spacing::default(),
             doubts: Doubts::default(),
             warnings: Warnings::default(),
@@ -184,7 +212,10 @@ impl Rows {
         is_comment: impl Fn(&[u8]) -> bool,
         parse: impl FnOnce(&mut Self, &[Vec<u8>]) -> anyhow::Result<T>,
     ) -> anyhow::Result<Option<T>> {
-        let Some(cells) = self.next_row(is_comment)? else { return Ok(None) };
+        let cells = self.next_row(is_comment)?;
+        self.check_end(cells.as_deref().unwrap_or_default())
+            .with_context(|| self.lines.location(self.line))?;
+        let Some(cells) = cells else { return Ok(None) };
         self.look_for_quotes(&cells);
         if let Some((line, doubt)) = self.spacing.doubt(self.line, &cells, &self.quoted) {
             bail!("{}: {doubt}", self.lines.location(line));
@@ -282,6 +313,9 @@ impl Rows {
                 return Ok(Some(cells));
             }
             self.has_header = true;
+            self.cuts.take_header(&cells);
+            self.expiry_columns =
+                (0..cells.len()).filter(|&it| is_expiry_title(&cells[it])).collect();
             self.skipped_header = Some(cells);
         }
         Ok(None)
@@ -290,10 +324,17 @@ impl Rows {
     /// Takes the current row as the header of the rows below it.
     fn take_as_header(&mut self, cells: &[Vec<u8>], key_column: usize) {
         self.spacing = Spacing::new(self.line, cells, &self.quoted);
+        self.cuts.take_header(cells);
         self.has_header = true;
         self.key_column = key_column;
         self.preamble.end();
         self.marked_line = None;
+    }
+
+    /// Refuses the last line of an export if it is cut.
+    fn check_end(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<()> {
+        let is_last = self.unread.is_empty() && self.kind != RowKind::Steps;
+        self.cuts.check_end(cells, is_last && self.lines.lacks_end())
     }
 
     /// Notes cells that a spreadsheet may have quoted. A cell that is left out counts too: it may
@@ -360,6 +401,7 @@ impl Rows {
         let text = line.as_deref().unwrap_or_default();
         self.line_ends.look_at(self.lines.previous_end(), text, self.lines.number);
         let Some(line) = line else { return Ok(None) };
+        refuse_incomplete(&line).with_context(|| self.lines.location(self.lines.number))?;
         let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK) else { return Ok(Some(line)) };
         let is_mark = self.kind == RowKind::Steps
             || self.format.escapes
@@ -454,7 +496,7 @@ fn is_comment(line: &[u8], separator: u8) -> bool {
 
 /// The refusal of a row with too many cells.
 pub const EXTRA_CELLS: &str = "the row has too many cells; pass --extra-cells ignore to \
-    leave the others out, or --extra-cells keep if they are part of a value";
+    leave out the further cells of all rows, or --extra-cells keep if they are part of a value";
 
 /// A separator as `--separator` takes it in a shell.
 fn separator_name(separator: u8) -> String {

@@ -61,6 +61,8 @@ pub struct Lines {
     /// The CR or LF that has ended the last line, until the next byte is seen.
     last_end: Option<u8>,
     ended: bool,
+    /// The last line with text was ended by the end of the input.
+    lacks_end: bool,
 }
 
 impl Lines {
@@ -79,6 +81,7 @@ impl Lines {
             buffered: 0,
             last_end: None,
             ended,
+            lacks_end: false,
         })
     }
 
@@ -107,6 +110,7 @@ impl Lines {
             return Ok(None);
         }
         self.number += 1;
+        self.lacks_end = self.ended;
         Ok(Some(line))
     }
 
@@ -122,7 +126,13 @@ impl Lines {
             return Ok(None);
         }
         self.number += 1;
+        self.lacks_end = self.ended;
         Ok(Some(line))
+    }
+
+    /// Whether the line that was read last has no line end, as in a file that is cut.
+    pub fn lacks_end(&self) -> bool {
+        self.lacks_end
     }
 
     /// The line end before the last line, or before the end of the input if that was read.

@@ -130,7 +130,8 @@ fn a_key_keeps_its_time_of_expiry_and_is_left_out_after_it() {
         assert!(ttl_ms(&bed, "plain") > 3_600_000);
     }
     assert_refused(&bed.run("import txn old.csv"), 2, &["line 2", "time to live"]);
-    assert!(bed.told("import txn old.csv --extra-cells ignore").starts_with("imported 3 pairs"));
+    assert_refused(&bed.run("import txn old.csv --extra-cells ignore"), 2, &["--drop-expiry"]);
+    assert!(bed.told("import txn old.csv --drop-expiry").starts_with("imported 3 pairs"));
 
     // Rows without a header say when they expire too.
     let rows = bed.told("export raw - --format tsv --no-header --prefix half");

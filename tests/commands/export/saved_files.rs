@@ -27,13 +27,21 @@ fn each_command_reads_a_separator_line_and_names_titles_and_an_index() {
 #[test]
 fn a_last_line_that_has_expired_wins() {
     let bed = ExportBed::new();
-    bed.write("a.csv", "key,value,expires_unix_ms\na,old,\nb,old,5\na,new,5\nb,new,5\n");
-    bed.told("raw put b kept");
-    for batch_size in ["1M", "100"] {
-        let done = bed.run(&format!("import raw a.csv --batch-size {batch_size}"));
-        assert_refused(&done, 0, &["is repeated"]);
-        assert_eq!(bed.told("raw scan"), "b\tkept\n");
+    let past = 1_700_000_000_000_u64;
+    bed.write("a.csv", &format!("key,value,expires_unix_ms\na,old,\na,new,{past}\nb,new,{past}\n"));
+    for (options, left) in [
+        ("", ""),
+        (" --batch-size 100", ""),
+        (" --existing keep", "a\told\nb\tkept\n"),
+        (" --from-line 3", ""),
+    ] {
+        bed.told("raw put b kept");
+        assert_refused(&bed.run(&format!("import raw a.csv{options}")), 0, &[]);
+        assert_eq!(bed.told("raw scan"), left, "{options}");
     }
+    bed.told("raw put b kept");
+    assert_refused(&bed.pipe("raw batch-put -", &format!("b\tnew\tpinion\t{past}\n")), 0, &[]);
+    assert_eq!(bed.told("raw scan"), "");
 }
 
 #[test]

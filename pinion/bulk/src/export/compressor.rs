@@ -39,43 +39,67 @@ impl Compression {
     }
 }
 
-/// A file with its compression.
-pub(super) enum Compressor<W: Write> {
+/// A file with its compression. Only [`Self::finish`] ends the compressed data.
+pub(super) struct Compressor<W: Write>(Stream<W>);
+
+enum Stream<W: Write> {
     Plain(W),
-    Gzip(GzEncoder<W>),
+    Gzip(GzEncoder<Closable<W>>),
     Zstd(zstd::Encoder<'static, W>),
 }
 
 impl<W: Write> Compressor<W> {
     pub(super) fn new(file: W, compression: Option<Compression>) -> io::Result<Self> {
-        Ok(match compression {
-            None => Self::Plain(file),
+        Ok(Self(match compression {
+            None => Stream::Plain(file),
             Some(Compression::Gzip) => {
-                Self::Gzip(GzEncoder::new(file, flate2::Compression::default()))
+                Stream::Gzip(GzEncoder::new(Closable(Some(file)), flate2::Compression::default()))
             }
             Some(Compression::Zstd) => {
                 let mut encoder = zstd::Encoder::new(file, zstd::DEFAULT_COMPRESSION_LEVEL)?;
                 encoder.include_checksum(true)?;
-                Self::Zstd(encoder)
+                Stream::Zstd(encoder)
             }
-        })
+        }))
     }
 
-    pub(super) fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self {
-            Self::Plain(file) => file.write_all(bytes),
-            Self::Gzip(encoder) => encoder.write_all(bytes),
-            Self::Zstd(encoder) => encoder.write_all(bytes),
+    pub(super) fn writer(&mut self) -> &mut dyn Write {
+        match &mut self.0 {
+            Stream::Plain(file) => file,
+            Stream::Gzip(encoder) => encoder,
+            Stream::Zstd(encoder) => encoder,
         }
     }
 
     /// Writes the buffered data and the checksum.
     pub(super) fn finish(&mut self) -> io::Result<()> {
-        match self {
-            Self::Plain(_) => Ok(()),
-            Self::Gzip(encoder) => encoder.try_finish(),
-            Self::Zstd(encoder) => encoder.do_finish(),
+        match &mut self.0 {
+            Stream::Plain(_) => Ok(()),
+            Stream::Gzip(encoder) => encoder.try_finish(),
+            Stream::Zstd(encoder) => encoder.do_finish(),
         }
+    }
+}
+
+impl<W: Write> Drop for Compressor<W> {
+    fn drop(&mut self) {
+        // The library's encoder would write the checksum when it is dropped.
+        if let Stream::Gzip(encoder) = &mut self.0 {
+            encoder.get_mut().0 = None;
+        }
+    }
+}
+
+/// A file that can be closed while an encoder still has it.
+struct Closable<W>(Option<W>);
+
+impl<W: Write> Write for Closable<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.as_mut().ok_or(io::ErrorKind::BrokenPipe)?.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.as_mut().map_or(Ok(()), Write::flush)
     }
 }
 

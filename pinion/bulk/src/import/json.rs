@@ -4,7 +4,10 @@ mod usual_row;
 
 use super::fields::{Field, Fields, is_document, string};
 use crate::options::file::{ExtraCells, FileArguments};
-use crate::rows::{Mark, Record, RecordSource, Title, checked_key, unmarked_bytes};
+use crate::rows::{
+    Extras, Mark, Record, RecordSource, Title, check_dropped_expiry, checked_key, is_expiry_title,
+    refuse_incomplete, unmarked_bytes,
+};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pinion_console::lines::Lines;
 use pinion_console::text::{Notation, excerpt, printable};
@@ -13,6 +16,18 @@ use std::borrow::Cow;
 use std::io::Read;
 
 const DOCUMENTS: &str = "pass --key-field NAME to store each whole document under its field NAME";
+/// Bytes of a pipe that are searched for further unknown fields. It may never end.
+const SEARCH_BYTES_MAX: usize = 64 << 20;
+
+/// The error of a line with a field that no option leaves out.
+#[derive(Debug)]
+struct UnknownField;
+
+impl std::fmt::Display for UnknownField {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a field is unknown")
+    }
+}
 
 /// The pairs of a file with one object a line.
 pub(super) struct JsonLines {
@@ -45,6 +60,7 @@ impl JsonLines {
     }
 
     fn parse_any(&self, line: &[u8]) -> anyhow::Result<Record> {
+        refuse_incomplete(line)?;
         let text = object_text(line)?;
         self.parse_object(text).map_err(|error| malformation(text).unwrap_or(error))
     }
@@ -55,6 +71,7 @@ impl JsonLines {
         for field in Fields::new(text) {
             let field = field?;
             let name = field.name.as_bytes();
+            ensure!(!self.is_unknown(&field), UnknownField);
             let is_repeated = match Title::parse(name) {
                 Some((Title::Key, is_hex)) => {
                     ensure!(
@@ -73,12 +90,12 @@ impl JsonLines {
                         Mark::of_column(Json::of(&field)?.text().as_bytes(), &self.options)?;
                     mark.replace(found).is_some_and(|earlier| earlier != found)
                 }
-                None if self.options.extra_cells == Some(ExtraCells::Ignore) => false,
-                None => bail!(
-                    "the field {} is not `key`, `value` or `ttl_ms`; pass --extra-cells ignore to \
-                     leave it out, or {DOCUMENTS}",
-                    excerpt(name)
-                ),
+                None if is_expiry_title(name) => {
+                    let text = string(field.value).unwrap_or(Cow::Borrowed(field.value));
+                    check_dropped_expiry(name, text.as_bytes(), &self.options)?;
+                    false
+                }
+                None => false,
             };
             ensure!(!is_repeated, "the field {} is repeated", excerpt(name));
         }
@@ -86,7 +103,49 @@ impl JsonLines {
         let missing = |name| format!("the object has no field `{name}`; {DOCUMENTS}");
         let key = checked_key(bytes(key.with_context(|| missing("key"))?)?)?;
         let record = Record::new(key, bytes(value.with_context(|| missing("value"))?)?);
-        record.with_times(ttl.unwrap_or_default().as_bytes(), expiry.unwrap_or_default().as_bytes())
+        let [ttl, expiry] = [ttl, expiry].map(Option::unwrap_or_default);
+        record.with_times(ttl.as_bytes(), expiry.as_bytes(), &self.options)
+    }
+
+    /// Whether a field is neither read, nor left out by an option.
+    fn is_unknown(&self, field: &Field<'_>) -> bool {
+        let name = field.name.as_bytes();
+        if self.options.extra_cells == Some(ExtraCells::Ignore) || Title::parse(name).is_some() {
+            return false;
+        }
+        if Mark::is_title(name) {
+            let is_mark = |text: &str| text.is_empty() || Mark::parse(text.as_bytes()).is_some();
+            return !Json::of(field).is_ok_and(|json| is_mark(json.text()));
+        }
+        !(self.options.drop_expiry && is_expiry_title(name))
+    }
+
+    /// The error for a line with an unknown field. It also names those of the later lines, because
+    /// the option that it advises leaves them out too.
+    fn unknown_fields(&mut self, first: Vec<u8>) -> anyhow::Error {
+        let bytes_max = if self.options.is_regular() { usize::MAX } else { SEARCH_BYTES_MAX };
+        let mut extras = Extras::default();
+        let mut bytes = 0;
+        let mut next = Ok(Some(first));
+        while let Ok(Some(line)) = &next
+            && bytes <= bytes_max
+        {
+            let fields = Fields::new(str::from_utf8(line).unwrap_or_default()).flatten();
+            for field in fields.filter(|field| self.is_unknown(field)) {
+                extras.add(field.name.as_bytes());
+            }
+            bytes += line.len() + 1;
+            next = self.read_line();
+        }
+        let further = match next {
+            Ok(None) => String::new(),
+            _ => format!(", with any other fields from line {} on", self.lines.number),
+        };
+        anyhow!(
+            "{} unknown; {}; or {DOCUMENTS}, which reads no expiry",
+            extras.subject("field"),
+            extras.advice(&further)
+        )
     }
 
     fn bytes(
@@ -125,7 +184,11 @@ impl RecordSource for JsonLines {
         while let Some(line) = self.read_line()? {
             let number = self.lines.number;
             if number > self.options.skip_lines && !line.trim_ascii().is_empty() {
-                let record = self.parse(&line).with_context(|| self.lines.location(number))?;
+                let record = match self.parse(&line) {
+                    Err(error) if error.is::<UnknownField>() => Err(self.unknown_fields(line)),
+                    parsed => parsed,
+                };
+                let record = record.with_context(|| self.lines.location(number))?;
                 return Ok(Some((number, record)));
             }
         }

@@ -2,6 +2,7 @@
 
 mod documents;
 mod exports;
+mod losses;
 mod saved_files;
 mod wide_tables;
 

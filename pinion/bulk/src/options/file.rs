@@ -40,6 +40,15 @@ pub struct FileArguments {
     /// The meaning of cells after the value.
     #[arg(long, value_enum, value_name = "MEANING", help_heading = HEADING)]
     pub extra_cells: Option<ExtraCells>,
+    /// Leaves out every time to live and time of expiry in the file, also those that have passed,
+    /// and columns such as `ttl` that look like one.
+    #[arg(long, help_heading = HEADING)]
+    pub drop_expiry: bool,
+    /// The unit of the numbers in `expires_unix_ms`. Without it they are milliseconds, and a time
+    /// that is plainly in another unit is refused.
+    #[arg(long, value_enum, value_name = "UNIT", help_heading = HEADING)]
+    #[arg(conflicts_with = "drop_expiry")]
+    pub expiry_unit: Option<ExpiryUnit>,
 }
 
 /// Options of `pinion raw batch-put`.
@@ -67,8 +76,21 @@ const HEADING: &str = "Format of the file";
 pub enum ExtraCells {
     /// They are part of the value, with their separators and the quotes that they need.
     Keep,
-    /// They are left out.
+    /// They are left out. An expiry also needs --drop-expiry.
     Ignore,
+}
+
+/// The unit of a file's times of expiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ExpiryUnit {
+    /// Seconds.
+    S,
+    /// Milliseconds, however far the time is from now.
+    Ms,
+    /// Microseconds.
+    Us,
+    /// Nanoseconds.
+    Ns,
 }
 
 fn separator(text: &str) -> Result<u8, &'static str> {

@@ -13,9 +13,7 @@ use pinion_client::{
     Atomicity, Cluster, Error, ErrorCode, OperationKind, Operations, Refusal, TxnRefusal,
 };
 use pinion_types::ColumnFamily;
-use pinion_types::map::HashSet;
 use std::collections::VecDeque;
-use std::hash::BuildHasher as _;
 use std::io::{Read, Seek as _, SeekFrom};
 use std::time::Duration;
 
@@ -23,8 +21,6 @@ use std::time::Duration;
 const PAIR_OVERHEAD_BYTES: usize = 64;
 /// Compressed bytes after a wrong row that are searched for a wrong checksum.
 const DAMAGE_SEARCH_BYTES: u64 = 64 << 20;
-/// Keys of earlier batches that are remembered at most. They take 5 MB.
-const STORED_KEYS_MAX: usize = 450_000;
 
 /// Reads the pairs of a file.
 pub(crate) trait RecordSource {
@@ -62,10 +58,6 @@ pub(crate) struct Batches {
     expiries_ms: Vec<Option<u64>>,
     /// The cluster's time when the current batch was sent, if it has such a pair.
     now_ms: u64,
-    /// Whether a pair may have a time of expiry. Only such a pair needs `stored`.
-    may_expire: bool,
-    /// The hashes of the first keys that were put as raw keys.
-    stored: HashSet<u64>,
     /// The pair for which the batch had no space, after those that were cut off from it.
     waiting: VecDeque<(u64, Record)>,
     /// The size of the current batch in a message.
@@ -74,7 +66,7 @@ pub(crate) struct Batches {
     pub(crate) longest: [(u64, Vec<u8>, usize); 2],
     /// Pairs of the earlier batches.
     pub(crate) written: u64,
-    /// Those of them that were left out because they had expired.
+    /// Those of them that had expired.
     pub(crate) expired: u64,
     pub(crate) progress: ProgressBar,
 }
@@ -92,7 +84,6 @@ impl Batches {
         let decompress = |bytes: Box<dyn Read>| Decompressed::new(bytes).with_context(cannot_read);
         let is_checked = options.has_many && file.metadata()?.is_file();
         let mut total = None;
-        let mut may_expire = !is_checked;
         let mut longest: [(u64, Vec<u8>, usize); 2] = Default::default();
         if is_checked {
             let start = file.stream_position()?;
@@ -100,8 +91,7 @@ impl Batches {
             let progress = progress_bar(Some(length), "checking {wide_bar} {percent}%")?;
             let content = decompress(Box::new(progress.wrap_read(file.try_clone()?)))?;
             let checked = parse(Box::new(content)).and_then(|mut records| {
-                while let Some((line, Record { key, value, expires_ms, .. })) = records.record()? {
-                    may_expire |= expires_ms.is_some();
+                while let Some((line, Record { key, value, .. })) = records.record()? {
                     if key.len() > longest[0].1.len() {
                         longest[0] = (line, key.clone(), value.len());
                     }
@@ -140,8 +130,6 @@ impl Batches {
             lines: Vec::new(),
             expiries_ms: Vec::new(),
             now_ms: 0,
-            may_expire,
-            stored: HashSet::default(),
             waiting: VecDeque::new(),
             bytes: 0,
             longest,
@@ -220,24 +208,19 @@ impl Batches {
         self.operations(client, false).await
     }
 
-    /// If a key's last line wins, a pair that has expired deletes what an earlier line has put.
+    /// If a key's last line wins, a pair that has expired deletes its key.
     async fn operations(&mut self, client: &Cluster, last_wins: bool) -> Result<Operations, Error> {
         if self.expiries_ms.iter().all(Option::is_none) {
             return Ok(self.batch.clone());
         }
         self.now_ms = cluster_clock::now_ms(client).await?;
         let mut living = Operations::default();
-        let mut keys = HashSet::default();
         for (put, expires_ms) in self.batch.iter().zip(&self.expiries_ms) {
             let OperationKind::Put { value, ttl } = put.kind else { continue };
             let left = expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(self.now_ms)));
             if left != Some(Duration::ZERO) {
                 living.put(self.options.family, put.key, value, left.or(ttl));
-                keys.insert(put.key);
-            } else if last_wins
-                && (keys.contains(put.key)
-                    || self.stored.contains(&self.stored.hasher().hash_one(put.key)))
-            {
+            } else if last_wins {
                 living.delete(self.options.family, put.key);
             }
         }
@@ -254,12 +237,7 @@ impl Batches {
         if living.is_empty() {
             return Ok(());
         }
-        if self.may_expire {
-            for put in living.iter().take(STORED_KEYS_MAX.saturating_sub(self.stored.len())) {
-                self.stored.insert(self.stored.hasher().hash_one(put.key));
-            }
-        }
-        Error::check_writes(&client.run_batch(living, atomicity).await?)
+        Error::check_writes(&client.send_batch(living, atomicity).await?)
     }
 
     /// The line of the key or value that a store refused for its size.

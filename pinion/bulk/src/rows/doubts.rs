@@ -105,17 +105,21 @@ impl Doubts {
         if let Some((line, doubt)) = titles.or(caption) {
             let advice = match (line, has_header) {
                 (1, _) => "--header to skip it, or --no-header".to_owned(),
-                (_, false) => format!("--skip-lines {line} to skip it, or --no-header"),
+                (_, false) => {
+                    format!("--skip-lines {line} to skip it and all lines above, or --no-header")
+                }
                 (_, true) => format!(
-                    "--skip-lines {} too to skip it, or that with --no-header in place of --header",
+                    "--skip-lines {} too to skip it and all lines above, or that with --no-header \
+                     in place of --header",
                     line - 1
                 ),
             };
             return Some((line, format!("{doubt}; pass {advice} if the row is data")));
         }
         if let Some(line) = self.comment.filter(|_| !is_dump && !has_header) {
-            let doubt = "the line looks like a comment, but has a separator; remove it or pass \
-                         --skip-lines if it is one, or pass --no-header if it is a pair";
+            let doubt = "the line looks like a comment, but has a separator; if it is one, remove \
+                         it, or pass --skip-lines to skip it and all lines above; pass \
+                         --no-header if it is a pair";
             return Some((line, doubt.to_owned()));
         }
         match self.width {

@@ -31,13 +31,19 @@ impl Mark {
         let mark = Self::parse(text);
         ensure!(
             mark.is_some() || text.is_empty() || options.extra_cells == Some(ExtraCells::Ignore),
-            "the notation {} is unknown; pass --extra-cells ignore to leave it out",
+            "the notation {} is unknown; pass --extra-cells ignore to leave out all unknown \
+             notations, and all cells that have no title",
             excerpt(text)
         );
         Ok(mark)
     }
 
-    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+    /// Whether a text is a mark, or the start of one.
+    pub(super) fn is_cut(text: &[u8]) -> bool {
+        !text.is_empty() && Self::Hex.name().as_bytes().starts_with(text)
+    }
+
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         [Self::Escaped, Self::Hex].into_iter().find(|mark| mark.name().as_bytes() == text)
     }
 
@@ -110,6 +116,8 @@ pub(super) fn marked_row(
     notation: Notation,
     options: &FileArguments,
 ) -> anyhow::Result<Option<Record>> {
+    let ignores = options.extra_cells == Some(ExtraCells::Ignore);
+    let cells = if ignores { &cells[..cells.len().min(4)] } else { cells };
     let (key, value, mark, ttl, expiry): (_, _, _, &[u8], &[u8]) = match cells {
         [key, value, mark] => (key, value, mark, b"", b""),
         [key, value, ttl, mark] if Mark::parse(mark).is_some() => (key, value, mark, ttl, b""),
@@ -118,7 +126,9 @@ pub(super) fn marked_row(
     };
     let Some(mark) = Mark::parse(mark) else { return Ok(None) };
     let key = super::checked_key(mark.bytes(key, notation, options)?)?;
-    Record::new(key, mark.bytes(value, notation, options)?).with_times(ttl, expiry).map(Some)
+    Record::new(key, mark.bytes(value, notation, options)?)
+        .with_times(ttl, expiry, options)
+        .map(Some)
 }
 
 /// Whether an import could take a pair without a mark for titles, a caption or a comment.

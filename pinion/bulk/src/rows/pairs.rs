@@ -5,7 +5,8 @@ use super::escapes::marked_row;
 use super::index::is_index;
 use super::table::{is_header, unquoted};
 use super::{
-    EXTRA_CELLS, INDEX, Record, RecordSource, RowKind, Rows, WHOLE_ROWS, is_comment, separator_name,
+    EXTRA_CELLS, Extras, INDEX, Record, RecordSource, RowKind, Rows, WHOLE_ROWS,
+    check_dropped_expiry, is_comment, separator_name,
 };
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{bail, ensure};
@@ -19,6 +20,7 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 const HEADER_ROW_MAX: u64 = 20;
 const INDEX_IS_KEY: &str = "the first column has no title, and is taken as the key; if it is an \
     index of pandas, write the file with `index=False`";
+const TTL: &str = "a time to live needs the header `key,value,ttl_ms`";
 
 /// The pairs of a file.
 pub(crate) struct Pairs {
@@ -84,16 +86,20 @@ impl RecordSource for Pairs {
 
 impl Rows {
     fn pair(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<Record> {
+        self.cuts.check_width(cells)?;
         if cells.len() < 2 {
             let separator = separator_name(self.separator);
             bail!("there is no {separator} between key and value{}", self.advice(cells));
         }
         if let Some(record) = marked_row(cells, self.notation, &self.format)? {
             self.doubts.rule_out_titles();
-            return Ok(record);
+            self.cuts.take_marked_row();
+            return self.check_end(cells).map(|()| record);
         }
         self.refuse_late_header(cells)?;
-        let cells = self.without_index(cells)?;
+        let row = cells;
+        let cells = self.without_index(row)?;
+        self.check_titled_cells(row, row.len() - cells.len() + 2)?;
         let is_hex = self.notation == Notation::Hex && cells[0].iter().all(u8::is_ascii_hexdigit);
         if !(self.format.no_header || is_hex) {
             let pair = [cells[0].as_slice(), &cells[1]];
@@ -104,13 +110,36 @@ impl Rows {
         }
         if self.format.extra_cells.is_none() {
             if cells.len() > 2 {
-                ensure!(self.kind == RowKind::Batch, "{EXTRA_CELLS}; {WHOLE_ROWS}");
+                ensure!(self.kind == RowKind::Batch, "{EXTRA_CELLS}; {TTL}; {WHOLE_ROWS}");
                 ensure!(self.joins(cells), EXTRA_CELLS);
                 self.note("the value includes further cells; --extra-cells ignore leaves them out");
             }
             self.doubts.count_cells(self.line, cells.len());
         }
         Ok(Record::new(self.key(&cells[0])?, self.value(&cells[1..])?))
+    }
+
+    /// Checks the cells from `first_extra` on by the titles that `--header` has skipped.
+    fn check_titled_cells(&self, row: &[Vec<u8>], first_extra: usize) -> anyhow::Result<()> {
+        let Some(titles) = self.skipped_header.as_ref().filter(|it| it.len() > first_extra) else {
+            return Ok(());
+        };
+        let extra = first_extra..row.len();
+        let mut expiries = self.expiry_columns.iter().filter(|column| extra.contains(column));
+        match self.format.extra_cells {
+            Some(ExtraCells::Keep) => Ok(()),
+            Some(ExtraCells::Ignore) => expiries.try_for_each(|&column| {
+                check_dropped_expiry(&titles[column], &row[column], &self.format)
+            }),
+            None if extra.is_empty() || (self.joins(row) && expiries.next().is_none()) => Ok(()),
+            None => {
+                let mut extras = Extras::default();
+                for title in &titles[first_extra..] {
+                    extras.add(title);
+                }
+                bail!("{} beyond the value; {EXTRA_CELLS}; {WHOLE_ROWS}", extras.subject("column"))
+            }
+        }
     }
 
     /// Refuses the header `key,value` below other text. `import` reads its columns, so only the
@@ -120,8 +149,8 @@ impl Rows {
         let is_late = (is_import || self.count > 1) && self.count <= HEADER_ROW_MAX;
         ensure!(
             self.format.no_header || !(is_late && is_header(cells)),
-            "this looks like the header; pass --skip-lines {} to skip the text above the pairs, or \
-             --no-header if it is data",
+            "this looks like the header; pass --skip-lines {} to skip all lines above its pairs, \
+             or --no-header if it is data",
             self.line - u64::from(is_import)
         );
         Ok(())

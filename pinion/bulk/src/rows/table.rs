@@ -3,12 +3,13 @@
 //! A first row with the titles `key` and `value` is the header. It settles the separator and the
 //! order of the columns. Without it, the rows are read like those of `raw batch-put`.
 
+use super::cuts::is_cut_header;
 use super::escapes::is_marked_line;
 use super::index::is_index;
 use super::quotes::split_bare;
 use super::{
-    EXTRA_CELLS, INDEX, Mark, Pairs, Record, RecordSource, RowKind, Rows, Title, WHOLE_ROWS,
-    quotes, separator_name,
+    EXTRA_CELLS, Extras, INDEX, Mark, Pairs, Record, RecordSource, RowKind, Rows, Title,
+    WHOLE_ROWS, check_dropped_expiry, is_expiry_title, quotes, separator_name,
 };
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
@@ -36,6 +37,8 @@ struct Columns {
     expiry: Option<TableColumn>,
     /// The index of the column in which an export marks its rows.
     mark: Option<usize>,
+    /// The indexes of the unknown columns that look like an expiry.
+    other_expiries: Vec<usize>,
     /// The header's cells.
     titles: Vec<Vec<u8>>,
 }
@@ -76,6 +79,12 @@ impl Table {
             {
                 return Ok(Box::new(Self { rows, columns, is_before_title: true }));
             }
+            let is_cut = rows.lines.lacks_end() && rows.unread.is_empty() && is_cut_header(&line);
+            ensure!(
+                options.no_header || !is_cut,
+                "{location}: the file looks like an export that is cut within its header; get a \
+                 complete copy, or pass --no-header if the line is a pair"
+            );
             if is_csv && !is_marked {
                 check_first_csv_row(&line, rows.line, options).context(location)?;
             }
@@ -133,9 +142,7 @@ impl Rows {
     fn read_header(&mut self, line: &[u8], given: Option<u8>) -> anyhow::Result<Option<Columns>> {
         for &separator in given.as_ref().map_or(SEPARATORS, std::slice::from_ref) {
             let Some(columns) = Columns::of_line(line, separator) else { continue };
-            if self.format.extra_cells != Some(ExtraCells::Ignore) {
-                columns.refuse_others()?;
-            }
+            columns.refuse_others(&self.format)?;
             let cells: Vec<_> = split_bare(line, separator).map(<[u8]>::to_vec).collect();
             let is_quoted = cells.iter().any(|cell| cell.starts_with(b"\""));
             self.format.quotes |= !self.format.no_quotes && (is_quoted || separator != b'\t');
@@ -186,11 +193,15 @@ impl Columns {
                 _ => None,
             })
         };
+        let (ttl, expiry) = (find(Title::Ttl), find(Title::Expiry));
+        let is_read = |index| ttl.iter().chain(&expiry).any(|column| column.index == index);
+        let is_other_expiry = |index: &usize| !is_read(*index) && is_expiry_title(&titles[*index]);
         Some(Self {
             key: find(Title::Key)?,
             value: find(Title::Value)?,
-            ttl: find(Title::Ttl),
-            expiry: find(Title::Expiry),
+            ttl,
+            expiry,
+            other_expiries: (0..titles.len()).filter(is_other_expiry).collect(),
             mark: titles.iter().position(|title| Mark::is_title(title)),
             titles,
         })
@@ -264,15 +275,21 @@ impl Columns {
         other.map(|(_, cell)| cell).filter(|cell| !cell.trim_ascii().is_empty())
     }
 
-    fn refuse_others(&self) -> anyhow::Result<()> {
-        match self.others(&self.titles).next() {
-            Some(title) => bail!(
-                "the column {} is unknown or repeated; pass --extra-cells ignore to leave it out; \
-                 {WHOLE_ROWS}",
-                excerpt(title)
-            ),
-            None => Ok(()),
+    /// Refuses the unknown columns that no option leaves out.
+    fn refuse_others(&self, options: &FileArguments) -> anyhow::Result<()> {
+        let mut extras = Extras::default();
+        for title in self.others(&self.titles) {
+            if !(options.drop_expiry && is_expiry_title(title)) {
+                extras.add(title);
+            }
         }
+        ensure!(
+            extras.is_empty() || options.extra_cells == Some(ExtraCells::Ignore),
+            "{} unknown or repeated; {}; {WHOLE_ROWS}",
+            extras.subject("column"),
+            extras.advice(", with all cells that have no title")
+        );
+        Ok(())
     }
 
     /// Refuses text in an unknown column, unless it is an index.
@@ -281,13 +298,16 @@ impl Columns {
         let index = index.filter(|cell| !cell.trim_ascii().is_empty());
         ensure!(
             index.is_none_or(|cell| is_index(cell)),
-            "{INDEX}, or pass --extra-cells ignore to leave it out"
+            "{INDEX}, or pass --extra-cells ignore to leave out all cells that have no title"
         );
-        ensure!(self.others(cells).count() == usize::from(index.is_some()), EXTRA_CELLS);
+        let expiries = self.other_expiries.iter().filter_map(|index| cells.get(*index));
+        let expiries = expiries.filter(|cell| !cell.trim_ascii().is_empty()).count();
+        ensure!(self.others(cells).count() == usize::from(index.is_some()) + expiries, EXTRA_CELLS);
         Ok(())
     }
 
     fn record(&self, rows: &mut Rows, cells: &[Vec<u8>]) -> anyhow::Result<Record> {
+        rows.cuts.check_width(cells)?;
         let (Some(key), Some(value)) = (cells.get(self.key.index), cells.get(self.value.index))
         else {
             bail!("the row has fewer cells than the header{}", rows.advice(cells));
@@ -306,6 +326,9 @@ impl Columns {
         let cell = |index: Option<usize>| {
             index.and_then(|index| cells.get(index)).map_or_default(Vec::as_slice)
         };
+        for &index in &self.other_expiries {
+            check_dropped_expiry(&self.titles[index], cell(Some(index)), &rows.format)?;
+        }
         let mark = Mark::of_column(cell(self.mark), &rows.format)?;
         let mut field = |column: TableColumn, cell: &[u8]| match mark {
             _ if column.is_hex => Notation::Hex.field(cell),
@@ -315,6 +338,6 @@ impl Columns {
         let key = super::checked_key(field(self.key, key)?)?;
         let value = field(self.value, value)?;
         let [ttl, expiry] = [self.ttl, self.expiry].map(|column| cell(column.map(|it| it.index)));
-        Record::new(key, value).with_times(ttl, expiry)
+        Record::new(key, value).with_times(ttl, expiry, &rows.format)
     }
 }

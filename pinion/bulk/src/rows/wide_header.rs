@@ -13,7 +13,6 @@ use pinion_types::map::HashMap;
 
 /// Titles that a message lists at most.
 const LISTED_MAX: usize = 10;
-pub(super) const IGNORE: &str = "pass --extra-cells ignore to leave";
 
 /// The fields of a table's documents.
 pub(super) struct WideHeader {
@@ -48,21 +47,25 @@ impl WideHeader {
         let mut fields = Vec::new();
         let mut left_out = Vec::new();
         let mut by_title = HashMap::default();
+        let mut repeated = Vec::new();
         for (column, title) in titles.into_iter().enumerate() {
             if title.is_empty() && column != key_column {
                 left_out.push(column);
             } else if by_title.contains_key(title) {
-                ensure!(
-                    ignores_extra_cells,
-                    "the title {} is repeated in column {}; rename it, or {IGNORE} that column out",
-                    excerpt(title.as_bytes()),
-                    column + 1
-                );
+                repeated.push((title, column));
                 left_out.push(column);
             } else {
                 by_title.insert(title.to_owned(), fields.len());
                 fields.push((title.to_owned(), column));
             }
+        }
+        if let Some((title, column)) = repeated.first().filter(|_| !ignores_extra_cells) {
+            bail!(
+                "the title {} is repeated in column {}; rename it, or {}",
+                excerpt(title.as_bytes()),
+                column + 1,
+                ignore_advice(&left_out, cells.len())
+            );
         }
         for (field, (title, _)) in fields.iter().enumerate() {
             let title: String = folded(title).collect();
@@ -162,6 +165,20 @@ impl WideHeader {
             .or_else(|| self.by_title.get(&folded(title).collect::<String>()))
             .copied()
     }
+}
+
+/// Advises `--extra-cells ignore`, and names all that it leaves out of a table of this width.
+pub(super) fn ignore_advice(left_out: &[usize], width: usize) -> String {
+    let numbers: Vec<_> = left_out.iter().map(|column| (column + 1).to_string()).collect();
+    let columns = match &numbers[..] {
+        [] => String::new(),
+        [number] => format!("column {number}, and "),
+        _ if numbers.len() > LISTED_MAX => {
+            format!("the {} columns whose titles are empty or repeated, and ", numbers.len())
+        }
+        _ => format!("the columns {}, and ", numbers.join(", ")),
+    };
+    format!("pass --extra-cells ignore to leave out {columns}all cells after column {width}")
 }
 
 /// A title's characters in lower case, without spaces, underscores and quotes.

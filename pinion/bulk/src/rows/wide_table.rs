@@ -7,7 +7,7 @@
 use super::index::is_index;
 use super::quotes::{CELLS_MAX, split_bare};
 use super::table::{SEPARATORS, unquoted};
-use super::wide_header::{IGNORE, WideHeader, text};
+use super::wide_header::{WideHeader, ignore_advice, text};
 use super::{Record, RecordSource, RowKind, Rows, checked_key, counted, is_comment};
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{bail, ensure};
@@ -103,7 +103,7 @@ impl RecordSource for WideTable {
 fn record(header: &WideHeader, rows: &mut Rows, cells: &[Vec<u8>]) -> anyhow::Result<Record> {
     check_width(header, rows, cells)?;
     for &column in &header.left_out {
-        leave_out(rows, column, cells.get(column).map_or(&[], Vec::as_slice))?;
+        leave_out(header, rows, column, cells.get(column).map_or(&[], Vec::as_slice))?;
     }
     let mut document = Document(Vec::new());
     for (title, column) in &header.fields {
@@ -152,7 +152,8 @@ fn check_width(header: &WideHeader, rows: &Rows, cells: &[Vec<u8>]) -> anyhow::R
     let advice = if header.fields.iter().any(|(_, column)| *column >= cells.len()) {
         rows.advice(cells)
     } else if cells.len() > header.width() && !ignores_extra_cells(rows) {
-        format!("; quote a cell that has the separator, or {IGNORE} the last ones out")
+        let ignore = ignore_advice(&header.left_out, header.width());
+        format!("; quote a cell that has the separator, or {ignore}")
     } else {
         return Ok(());
     };
@@ -174,13 +175,14 @@ fn separator_of(line: &[u8], key_title: &str, usual: u8) -> u8 {
 }
 
 /// Checks the cell of a column that has no field.
-fn leave_out(rows: &Rows, column: usize, cell: &[u8]) -> anyhow::Result<()> {
+fn leave_out(header: &WideHeader, rows: &Rows, column: usize, cell: &[u8]) -> anyhow::Result<()> {
     let cell = cell.trim_ascii();
     ensure!(
         cell.is_empty() || ignores_extra_cells(rows) || (column == 0 && is_index(cell)),
-        "column {} has {}, but no title; give it one, or {IGNORE} it out",
+        "column {} has {}, but no title; give it one, or {}",
         column + 1,
-        excerpt(cell)
+        excerpt(cell),
+        ignore_advice(&header.left_out, header.width())
     );
     Ok(())
 }

@@ -36,7 +36,7 @@ pub(super) fn read(line: &[u8], notation: Notation, options: &FileArguments) -> 
         let (bytes, has_escape) = unescape_in_json(content)?;
         (takes_escapes || !has_escape).then_some(bytes)
     };
-    Record::new(checked_key(bytes(key)?).ok()?, bytes(value)?).with_times(ttl, expiry).ok()
+    Record::new(checked_key(bytes(key)?).ok()?, bytes(value)?).with_times(ttl, expiry, options).ok()
 }
 
 /// The part of a line that is not read yet. It advances only over a field that is found.
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn each_row_of_an_export_is_usual() {
-        let reader = reader(None, Notation::Plain);
+        let reader = reader(Some("--expiry-unit=ms"), Notation::Plain);
         for seed in 0..1000 {
             let line = exported_line(&mut fastrand::Rng::with_seed(seed));
             let expected = reader.parse_any(&line).unwrap();

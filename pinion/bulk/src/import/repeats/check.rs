@@ -108,7 +108,8 @@ impl SeenKeys {
         };
         format!(
             "{rows} of {} differ, but have the same key {}; choose a --key-field that is unique, \
-             or pass --repeated-keys first or --repeated-keys last to store only that one",
+             or pass --repeated-keys first or --repeated-keys last to store only that row \
+             of each repeated key",
             self.file_name,
             excerpt(key)
         )

@@ -7,7 +7,8 @@ use crate::rows::Record;
 use std::time::Duration;
 
 fn random_record(random: &mut fastrand::Rng, lifetime: Lifetime) -> Record {
-    let millis = random.bool().then(|| random.u64(1..));
+    let range = if lifetime == Lifetime::Expiry { 1 << 37..1 << 49 } else { 1..u64::MAX };
+    let millis = random.bool().then(|| random.u64(range));
     Record {
         key: any_bytes(random),
         value: any_bytes(random),
@@ -106,7 +107,7 @@ fn a_row_that_contradicts_itself_or_an_option_is_refused() {
         ("key,value,notation\na,1,algebraic\n", "f.csv", "--extra-cells ignore"),
         ("key,value,notation\na,1,pinion\nb,\\x00,\n", "f.csv", "--escapes"),
         ("key,value,expires_unix_ms\na,1,1.8E+12\n", "f.csv", "expires_unix_ms is"),
-        (r#"{"key":"a","value":"1","ttl_ms":5,"expires_unix_ms":7}"#, "-", "both"),
+        (r#"{"key":"a","value":"1","ttl_ms":5,"expires_unix_ms":1800000000000}"#, "-", "both"),
     ] {
         let error = format!("{:#}", records(text, file).unwrap_err());
         assert!(error.contains(cause), "{error}");
