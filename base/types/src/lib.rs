@@ -24,6 +24,7 @@ mod region_map;
 pub mod small_map;
 mod store_record;
 pub mod text;
+pub mod time;
 mod timestamp;
 pub mod txn_refusal;
 
@@ -36,5 +37,6 @@ pub use refusal::Refusal;
 pub use region::{Epoch, EpochCheck, Peer, PeerChange, PeerChangeKind, PeerRole, Region};
 pub use region_map::{HasRegion, RegionMap};
 pub use store_record::StoreRecord;
+pub use time::{ClusterTime, RegionStamp, TimeBounds, Uptime, WallTime};
 pub use timestamp::{Issued, Timestamp};
 pub use txn_refusal::{LockInfo, TxnRefusal};

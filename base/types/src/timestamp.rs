@@ -17,12 +17,12 @@ impl Timestamp {
     /// After every transaction.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The first timestamp of a millisecond since the Unix epoch.
+    /// The first timestamp of a millisecond of the oracle's time.
     pub const fn from_ms(physical_ms: u64) -> Self {
         Self(physical_ms << Self::LOGICAL_BITS)
     }
 
-    /// Milliseconds since the Unix epoch.
+    /// The oracle's time, in milliseconds. It is [no date](crate::time).
     pub const fn physical_ms(self) -> u64 {
         self.0 >> Self::LOGICAL_BITS
     }
