@@ -107,12 +107,22 @@ struct TimeRecord {
   jumps @4 :List(Jump);
   # The latest jumps of the wall clocks.
 
+  calendar @5 :List(Date);
+  # When the timestamps were issued. An oracle that does not know this field drops it.
+
   struct Mark {
     oracleMs @0 :UInt64;
     uptimeMs @1 :UInt64;
     # Counts monotonic time while an oracle runs.
     realMs @2 :UInt64;
     # Also counts the short pauses between two oracles.
+  }
+
+  struct Date {
+    # As in admin.capnp.
+    ts @0 :UInt64;
+    earliestMs @1 :UInt64;
+    latestMs @2 :UInt64;
   }
 
   struct Jump {

@@ -81,6 +81,7 @@ pub mod tuple;
 // The documentation of `Client` lists its methods in the order of these groups.
 mod handle;
 
+mod time;
 mod txn;
 
 mod attempt;

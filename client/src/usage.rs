@@ -111,7 +111,7 @@ impl Cluster {
     }
 }
 
-fn failure_of(error: ClientError) -> Failure {
+pub(crate) fn failure_of(error: ClientError) -> Failure {
     match error {
         ClientError::Refused(
             Refusal::ServerBusy { retry_after } | Refusal::RateLimited { retry_after },

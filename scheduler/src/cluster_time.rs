@@ -1,4 +1,4 @@
-//! The cluster's time, by which raw keys expire: the median of the stores' wall clocks.
+//! The cluster's time, by which raw keys and tokens expire: the median of the stores' wall clocks.
 //!
 //! Each store reads the clocks of the others, and keeps the time as an offset from its own
 //! monotonic clock. Silent stores and round trips leave the median known only between two bounds,
@@ -6,63 +6,40 @@
 //! that has just started takes over the time of another one. So a wrong clock moves nothing, even
 //! while a second store is down.
 //!
+//! Two things break that chain. A pause stops the monotonic clock, so a store whose own clock has
+//! stepped reads all clocks anew. A stop loses the offset, so a store keeps a [`ClockMemory`] on
+//! its disk.
+//!
 //! Where the time is in doubt, keys expire by its earliest value, and a new time to live begins at
 //! its latest. So keys expire late, and never early.
 
 use crate::timekeeper::JUMP_MS_MIN;
-use pinion_types::StoreId;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::small_map::SmallMap;
+use pinion_types::time::{Offset, TimeEstimate};
+use pinion_types::{ClusterTime, StoreId, WallTime};
 use std::time::Duration;
 
 #[cfg(test)]
 mod tests;
 
-/// Fewer stores have no majority of clocks against a wrong one.
-pub const STORES_MIN: usize = 3;
+/// A store saves its [`ClockMemory`] at least so often.
+pub const SAVE_EVERY: Duration = Duration::from_secs(10);
 
-/// Times that differ by no more than this agree.
-const NOISE_MS_MAX: u64 = 1000;
-/// How long a reading counts that a store has given itself.
+/// How long a reading counts.
 const READ_FOR: Duration = Duration::from_secs(3);
-/// The same for one that was passed on. Stores report to the oracle every ten seconds.
-const RELAYED_FOR: Duration = Duration::from_secs(15);
 /// How long a step of the median must last until the time follows. It is longer than `READ_FOR`, so
 /// a clock that was wrong a moment ago makes no majority with one that is wrong now.
 const CONFIRMATION: Duration = Duration::from_secs(4);
+/// How long a store whose clock has stepped waits for the other clocks.
+const STEP_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A clock that was far off is right again when it is this close.
 const RIGHT_AGAIN_MS_MAX: u64 = JUMP_MS_MIN - 5000;
+/// Smaller changes of a clock's offset are not passed on, because each reaches all cores.
+const JITTER_MS_MAX: u64 = 200;
 
-/// One store's estimate of the cluster's time, with its bounds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Estimate {
-    /// The time that the store carries on. `None` until most clocks have agreed about one.
-    pub settled: Option<Offset>,
-    /// The time is no earlier. `None` while most stores are silent and no time is settled.
-    pub earliest: Option<Offset>,
-    /// The time is no later, as far as any clock tells.
-    pub latest: Offset,
-}
-
-/// A time that goes on with the monotonic clock: the difference of the two, in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Offset(i64);
-
-impl Offset {
-    /// The time that is `ms` since the Unix epoch at `now`.
-    pub fn new(ms: u64, now: Duration) -> Self {
-        Self(i64::try_from(ms).unwrap_or(i64::MAX).saturating_sub_unsigned(whole_ms(now)))
-    }
-
-    /// Milliseconds since the Unix epoch at `now`.
-    pub fn ms(self, now: Duration) -> u64 {
-        whole_ms(now).saturating_add_signed(self.0)
-    }
-
-    fn is_near(self, other: Self) -> bool {
-        self.0.abs_diff(other.0) <= NOISE_MS_MAX
-    }
-}
+/// The earliest and the latest value of a time.
+type Bounds = (Offset, Offset);
 
 /// A reading of one store's wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -72,110 +49,269 @@ pub struct Reading {
     high: Offset,
     /// The store's settled time is no earlier.
     settled: Option<Offset>,
-    is_relayed: bool,
+    asked: Duration,
     heard: Duration,
 }
 
 impl Reading {
-    /// The clock has shown `clock_ms` at some moment between `asked` and `heard`.
-    pub fn new(clock_ms: u64, asked: Duration, heard: Duration) -> Self {
+    /// The clock has shown `clock` at some moment between `asked` and `heard`.
+    pub fn new(clock: WallTime, asked: Duration, heard: Duration) -> Self {
         // Both clocks were rounded to milliseconds.
-        let low = Offset::new(clock_ms.saturating_sub(1), heard);
-        let high = Offset::new(clock_ms.saturating_add(1), asked.min(heard));
-        Self { low, high, settled: None, is_relayed: false, heard }
+        let low = Offset::of_clock(clock, heard).plus_ms(-1);
+        let high = Offset::of_clock(clock, asked.min(heard)).plus_ms(1);
+        Self { low, high, settled: None, asked, heard }
     }
 
     /// Adds the store's settled time at the same moment, if it has one.
     #[must_use]
-    pub fn with_settled(self, ms: Option<u64>) -> Self {
-        let settled = ms.map(|ms| Offset::new(ms.saturating_sub(1), self.heard));
-        Self { settled, ..self }
+    pub fn with_settled(self, time: Option<ClusterTime>) -> Self {
+        Self { settled: time.map(|time| Offset::new(time, self.heard).plus_ms(-1)), ..self }
     }
 
-    /// Says that the reading comes from the store's reports to the timestamp oracle.
-    #[must_use]
-    pub fn relayed(self) -> Self {
-        Self { is_relayed: true, ..self }
+    fn middle(&self) -> Offset {
+        Offset(self.low.0.midpoint(self.high.0))
     }
 
-    fn counts(&self, now: Duration) -> bool {
-        now.saturating_sub(self.heard) < if self.is_relayed { RELAYED_FOR } else { READ_FOR }
+    fn agrees_with(&self, time: Offset) -> bool {
+        time.clamp(self.low, self.high).is_near(time)
     }
+}
+
+/// What a store knows of the time beyond a stop.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClockMemory {
+    /// The cluster's time has been this late.
+    pub floor: Option<ClusterTime>,
+    /// The stores whose clocks are far off, and by how many milliseconds each is ahead.
+    pub far_off: SmallMap<StoreId, i64>,
 }
 
 /// One store's view of the clocks.
 #[derive(Clone, Debug, Default)]
-pub struct ClusterTime {
+pub struct ClockVote {
     readings: SmallMap<StoreId, Reading>,
     settled: Option<Offset>,
+    /// The last lower bound of the time.
+    floor: Option<Offset>,
+    /// Before its stop, this store may have expired keys up to this time.
+    reached_before_stop: Option<ClusterTime>,
     /// Where the median has stepped to, and when.
     step: Option<(Offset, Duration)>,
+    /// This store's own clock, and when it has last stepped.
+    own: Option<Offset>,
+    own_stepped: Option<Duration>,
+    /// Whether the other stores were asked since the start.
+    has_asked: bool,
     far_off: SmallMap<StoreId, i64>,
 }
 
-impl ClusterTime {
-    /// Takes a reading, also of this store's own clock.
-    pub fn hear(&mut self, store: StoreId, reading: Reading) {
+impl ClockVote {
+    /// The view of a store that starts.
+    pub fn new(memory: ClockMemory, now: Duration) -> Self {
+        Self {
+            floor: memory.floor.map(|floor| Offset::new(floor, now)),
+            // A save may be late.
+            reached_before_stop: memory.floor.map(|floor| floor.plus(SAVE_EVERY * 11 / 10)),
+            far_off: memory.far_off,
+            ..Self::default()
+        }
+    }
+
+    /// What the store should remember after a stop.
+    pub fn memory(&self, now: Duration) -> ClockMemory {
+        ClockMemory { floor: self.floor.map(|floor| floor.at(now)), far_off: self.far_off.clone() }
+    }
+
+    /// Takes a reading of another store's clock. Returns whether it is news.
+    pub fn hear(&mut self, store: StoreId, reading: Reading) -> bool {
+        let before = self.readings.insert(store, reading);
+        before.is_none_or(|before| !reading.agrees_with(before.middle()))
+    }
+
+    /// Notes that all other stores have answered or failed to since the start.
+    pub fn note_asked(&mut self) {
+        self.has_asked = true;
+    }
+
+    /// Takes a reading of this store's own clock. Returns whether that has stepped: the machine may
+    /// have been paused, so all other readings are outdated.
+    pub fn hear_own(&mut self, store: StoreId, reading: Reading) -> bool {
+        let before = self.own.unwrap_or(reading.middle());
+        let has_stepped = !reading.agrees_with(before);
+        let has_moved =
+            before.clamp(reading.low, reading.high).0.abs_diff(before.0) > JITTER_MS_MAX;
+        self.own = Some(if has_moved { reading.middle() } else { before });
+        if has_stepped {
+            self.own_stepped = Some(reading.asked);
+        }
         self.readings.insert(store, reading);
+        has_stepped
     }
 
     /// Brings the time up to date for a cluster of these stores, of which `own` is this one. `None`
-    /// if they are too few, or this store's clock was not read: the store then goes by that clock.
-    pub fn update(&mut self, own: StoreId, stores: &[StoreId], now: Duration) -> Option<Estimate> {
-        self.readings.retain(|store, reading| reading.counts(now) && stores.contains(store));
-        let own = self.readings.get(&own).copied().filter(|_| stores.len() >= STORES_MIN);
-        let Some(own) = own else {
-            (self.settled, self.step) = (None, None);
+    /// if the store goes by its own clock, because it is alone and that clock was not found wrong.
+    pub fn update(
+        &mut self,
+        own: StoreId,
+        stores: &[StoreId],
+        now: Duration,
+    ) -> Option<TimeEstimate> {
+        self.readings.retain(|store, reading| {
+            now.saturating_sub(reading.heard) < READ_FOR
+                && self.own_stepped.is_none_or(|stepped| reading.asked >= stepped)
+                && stores.contains(store)
+        });
+        self.far_off.retain(|store, _| stores.contains(store));
+        let clock = self.own?;
+        if stores.len() == 1 && !self.is_still_far_off(own, clock) {
+            // A store that joins takes this time over.
+            (self.settled, self.step) = (self.has_asked.then_some(clock), None);
+            (self.floor, self.reached_before_stop) = (None, None);
             self.far_off.clear();
             return None;
-        };
-        let estimate = self.estimate(Offset(own.low.0.midpoint(own.high.0)), stores.len(), now);
+        }
+        let mut estimate = self.estimate(own, clock, stores.len(), now);
+        if let Some(stepped) = self.own_stepped.filter(|it| now < *it + STEP_WAIT_MAX)
+            && self.readings.len() == 1
+            && stores.len() > 1
+        {
+            estimate.unsure_until = stepped + STEP_WAIT_MAX;
+        }
+        self.floor = estimate.earliest;
         self.judge(estimate);
         Some(estimate)
     }
 
-    /// The stores whose clocks are far off, and by how many milliseconds each was ahead when that
-    /// was found.
+    /// The stores whose clocks are far off, and by how many milliseconds each is ahead.
     pub fn far_off(&self) -> &SmallMap<StoreId, i64> {
         &self.far_off
     }
 
-    fn estimate(&mut self, own: Offset, stores: usize, now: Duration) -> Estimate {
-        let bounds = self.median_bounds(stores);
+    /// Whether the clock of a store that is alone must still count as wrong. After a stop only the
+    /// floor can tell: one that was ahead has been set back if it would be behind the floor without
+    /// its error, and one that was behind has passed the floor.
+    fn is_still_far_off(&self, own: StoreId, clock: Offset) -> bool {
+        let Some(&ahead_ms) = self.far_off.get(&own) else { return false };
+        self.settled.is_some()
+            || self.is_impossible(clock.plus_ms(-ahead_ms.max(0))) == (ahead_ms < 0)
+    }
+
+    /// Whether a clock is far behind a time that the cluster has had.
+    fn is_impossible(&self, clock: Offset) -> bool {
+        self.floor.is_some_and(|floor| floor.0.saturating_sub(clock.0) > JUMP_MS_MIN.cast_signed())
+    }
+
+    fn estimate(
+        &mut self,
+        own: StoreId,
+        clock: Offset,
+        stores: usize,
+        now: Duration,
+    ) -> TimeEstimate {
+        // A store that is alone gets here only with a wrong clock.
+        let bounds = self.bounds(stores).filter(|_| stores > 1);
         // A pause of a machine sets its time back, and nothing sets it forward. So the latest time
         // of all stores is the best one.
         let told = self.readings.values().filter_map(|reading| reading.settled).max();
-        let target = match (self.settled.max(told), bounds) {
-            (Some(time), Some((low, high))) => time.clamp(low, high),
+        let carried = self.settled.max(told);
+        let target = match (carried, bounds) {
             (Some(time), None) => time,
-            (None, Some((low, high))) if low.is_near(high) => own.clamp(low, high),
-            (None, Some((low, high))) => {
-                return Estimate { settled: None, earliest: Some(low), latest: high };
+            (_, Some((low, high))) if low.is_near(high) => {
+                carried.unwrap_or(clock).clamp(low, high)
             }
-            (None, None) => {
-                let latest = self.readings.values().map(|it| it.high).fold(own, Offset::max);
-                return Estimate { settled: None, earliest: None, latest };
+            (Some(time), Some((low, high))) if time.clamp(low, high).is_near(time) => {
+                time.clamp(low, high)
             }
+            // No clock is known to be right, and a time that was carried on is not.
+            (_, Some(bounds)) => return self.in_doubt(bounds, clock, now),
+            (None, None) => return self.without_majority(own, clock, stores),
         };
-        let before = self.settled.or(told).unwrap_or(target);
+        // The time of a store that was not paused needs no confirmation.
+        let is_told = told.is_some_and(|told| told.is_near(target) && Some(told) > self.settled);
+        let before = self.settled.or(told).filter(|_| !is_told).unwrap_or(target);
         let settled = self.follow(before, target, now);
-        self.settled = Some(settled);
-        // After a pause the old readings are behind too, and outvote the first new one.
+        (self.settled, self.reached_before_stop) = (Some(settled), None);
+        // Readings from before another store's pause are behind too, and outvote the first new one.
         let disputed = told.filter(|told| !told.is_near(settled)).unwrap_or(settled);
-        let latest = settled.max(target).max(disputed);
-        Estimate { settled: self.settled, earliest: Some(settled.min(target)), latest }
+        let mut latest = settled.max(target).max(disputed);
+        let is_outvoted = bounds.is_some_and(|(low, high)| low.is_near(high));
+        if !is_outvoted && !self.readings.values().any(|reading| reading.agrees_with(settled)) {
+            // No clock shows the settled time, so this machine may have been paused.
+            latest = self.corrected().map(|(_, high)| high).fold(latest, Offset::max);
+        }
+        TimeEstimate {
+            settled: self.settled,
+            agreed: self.settled,
+            earliest: Some(settled.min(target)),
+            latest,
+            own: clock,
+            unsure_until: Duration::ZERO,
+        }
     }
 
-    /// The median of all clocks is between these, whatever the silent ones show.
-    fn median_bounds(&self, stores: usize) -> Option<(Offset, Offset)> {
-        let majority = stores / 2 + 1;
-        let spare = self.readings.len().checked_sub(majority)?;
-        let nth = |end: fn(&Reading) -> Offset, index: usize| {
-            let mut ends: Vec<i64> = self.readings.values().map(|it| end(it).0).collect();
-            ends.cold_sort();
-            ends.get(index).copied().map(Offset)
-        };
-        nth(|reading| reading.low, spare).zip(nth(|reading| reading.high, majority - 1))
+    /// The estimate while most clocks are heard, and disagree.
+    fn in_doubt(&mut self, (low, high): Bounds, own: Offset, now: Duration) -> TimeEstimate {
+        (self.settled, self.step) = (None, None);
+        let earliest = self.floor.map_or(low, |floor| floor.clamp(low, high));
+        // A key that had expired before the stop must not come back, so the store waits until the
+        // earliest time has passed that moment.
+        let reached = self.reached_before_stop.map(|reached| reached.min(high.at(now)));
+        self.reached_before_stop = reached;
+        let unsure_until =
+            reached.map_or_default(|reached| reached.since(earliest.at(Duration::ZERO)));
+        TimeEstimate {
+            settled: None,
+            agreed: Some(earliest),
+            earliest: Some(earliest),
+            latest: high,
+            own,
+            unsure_until: if unsure_until > now { unsure_until } else { Duration::ZERO },
+        }
+    }
+
+    /// The estimate while most stores are silent, and no time is carried on.
+    fn without_majority(&self, own: StoreId, clock: Offset, stores: usize) -> TimeEstimate {
+        // One of two stores may be down for long, and no third clock would ever be heard.
+        let is_trusted = stores == 2
+            && self.has_asked
+            && !self.far_off.contains_key(&own)
+            && !self.is_impossible(clock);
+        let earliest = if is_trusted { Some(clock) } else { self.floor };
+        let highs = self.readings.values().map(|it| it.high);
+        let highs = highs.chain(self.corrected().map(|(_, high)| high)).chain(earliest);
+        TimeEstimate {
+            settled: None,
+            agreed: None,
+            earliest,
+            // The readings of the own clock jitter.
+            latest: highs.filter(|high| !high.is_near(clock)).fold(clock, Offset::max),
+            own: clock,
+            unsure_until: Duration::ZERO,
+        }
+    }
+
+    /// The bounds of the time, whatever the silent clocks show. Where the clocks disagree, it uses
+    /// what it knows of wrong ones.
+    fn bounds(&self, stores: usize) -> Option<Bounds> {
+        let all = || self.readings.values().map(|reading| (reading.low, reading.high));
+        let (low, high) = median_bounds(all().collect(), stores)?;
+        if low.is_near(high) {
+            return Some((low, high));
+        }
+        let corrected = median_bounds(self.corrected().collect(), stores);
+        corrected.filter(|(low, high)| low.is_near(*high)).or_else(|| {
+            let possible = all().filter(|(_, high)| !self.is_impossible(*high));
+            let lowest = possible.map(|(low, _)| low).min().unwrap_or(low);
+            Some((lowest.clamp(low, high), high))
+        })
+    }
+
+    /// The clocks without the errors that were found in them.
+    fn corrected(&self) -> impl Iterator<Item = Bounds> {
+        self.readings.iter().map(|(store, reading)| {
+            let by_ms = self.far_off.get(store).map_or(0, |ahead_ms| ahead_ms.saturating_neg());
+            (reading.low.plus_ms(by_ms), reading.high.plus_ms(by_ms))
+        })
     }
 
     /// The time after a move towards `target`. It takes a large step only when that has lasted.
@@ -189,22 +325,34 @@ impl ClusterTime {
         before
     }
 
-    /// Finds the clocks that are far off whatever the time is.
-    fn judge(&mut self, Estimate { earliest, latest, .. }: Estimate) {
-        let before = std::mem::take(&mut self.far_off);
-        let Some(earliest) = earliest else { return };
+    /// Finds the clocks that are far off. A verdict stays while its store is silent, and while the
+    /// time is in doubt.
+    fn judge(&mut self, estimate: TimeEstimate) {
+        let Some(time) = estimate.settled.filter(|time| {
+            time.is_near(estimate.latest) && estimate.earliest.is_some_and(|it| time.is_near(it))
+        }) else {
+            return;
+        };
         for (store, reading) in &self.readings {
-            let ahead_ms = reading.low.0.saturating_sub(latest.0).max(0)
-                + reading.high.0.saturating_sub(earliest.0).min(0);
-            let found = before.get(store).copied().filter(|ms| ms.signum() == ahead_ms.signum());
+            let ahead_ms = time.clamp(reading.low, reading.high).0.saturating_sub(time.0);
+            let found = self.far_off.get(store).copied();
             let limit_ms = if found.is_some() { RIGHT_AGAIN_MS_MAX } else { JUMP_MS_MIN };
-            if ahead_ms.unsigned_abs() > limit_ms {
-                self.far_off.insert(*store, found.unwrap_or(ahead_ms));
+            if ahead_ms.unsigned_abs() <= limit_ms {
+                self.far_off.remove(store);
+            } else if found.is_none_or(|found| found.abs_diff(ahead_ms) > JITTER_MS_MAX) {
+                self.far_off.insert(*store, ahead_ms);
             }
         }
     }
 }
 
-fn whole_ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+/// The median of all clocks is between these, whatever the silent ones show.
+fn median_bounds(clocks: Vec<Bounds>, stores: usize) -> Option<Bounds> {
+    let majority = stores / 2 + 1;
+    let spare = clocks.len().checked_sub(majority)?;
+    let (mut lows, mut highs): (Vec<i64>, Vec<i64>) =
+        clocks.into_iter().map(|(low, high)| (low.0, high.0)).unzip();
+    lows.cold_sort();
+    highs.cold_sort();
+    Some((Offset(lows[spare]), Offset(highs[majority - 1])))
 }

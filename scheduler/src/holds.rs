@@ -73,7 +73,10 @@ mod tests {
 
     fn add(points: &mut SafePoints, owner: &str, ts: u64) -> Result<(), BarrierError> {
         points.check_room(owner, BARRIERS_MAX)?;
-        points.set_barrier(owner, Barrier { ts: Timestamp(ts), until_ms: ts })
+        points.set_barrier(
+            owner,
+            Barrier { ts: Timestamp(ts), until: pinion_types::Uptime::from_ms(ts) },
+        )
     }
 
     fn fill(points: &mut SafePoints, user: &str) -> (usize, BarrierError) {
@@ -106,7 +109,10 @@ mod tests {
             add(&mut points, &owner(user, Timestamp(ts), 1), ts).unwrap();
         }
         add(&mut points, "backup", 6).unwrap();
-        assert_eq!(points.holders(3), [("b", 1, Timestamp(7)), ("a", 2, Timestamp(8))]);
+        assert_eq!(
+            points.holders(pinion_types::Uptime::from_ms(3)),
+            [("b", 1, Timestamp(7)), ("a", 2, Timestamp(8))]
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //!    ended before it.
 
 use crate::holds::{self, HOLDS_MAX, USER_HOLDS_MAX};
-use pinion_types::Timestamp;
+use pinion_types::{Timestamp, Uptime};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
@@ -20,8 +20,8 @@ pub(crate) const OWNER_BYTES_MAX: usize = 256;
 pub struct Barrier {
     /// Reads at this timestamp and later ones stay possible.
     pub ts: Timestamp,
-    /// When it ends by itself, in milliseconds of uptime (see [`crate::timeline`]).
-    pub until_ms: u64,
+    /// When it ends by itself.
+    pub until: Uptime,
 }
 
 /// Both safe points, and what holds them back.
@@ -89,8 +89,8 @@ impl SafePoints {
 
     /// The users with holds that have not ended, each with their number and its oldest snapshot.
     /// The oldest snapshots come first.
-    pub fn holders(&self, now_ms: u64) -> Vec<(&str, u32, Timestamp)> {
-        holds::by_user(self.starting_with(holds::PREFIX).filter(|it| it.1.until_ms > now_ms))
+    pub fn holders(&self, now: Uptime) -> Vec<(&str, u32, Timestamp)> {
+        holds::by_user(self.starting_with(holds::PREFIX).filter(|it| it.1.until > now))
     }
 
     fn starting_with(&self, prefix: &str) -> impl Iterator<Item = (&str, Barrier)> {
@@ -123,17 +123,17 @@ impl SafePoints {
     /// idle cluster. `None` if that is no progress. The driver makes it durable before anybody
     /// hears of it, and then calls [`Self::set_txn`].
     ///
-    /// `retained_from_ms` is in the oracle's time, and barriers end by `uptime_ms`.
+    /// `retained_from_ms` is in the oracle's time.
     pub fn wanted_txn(
         &mut self,
         retained_from_ms: u64,
-        uptime_ms: u64,
+        now: Uptime,
         last: Timestamp,
     ) -> Option<Timestamp> {
         // A commit is at most one above what was issued: so all commits are below this.
         let next_ms = last.physical_ms() + 1;
         let oldest_kept = Timestamp::from_ms(retained_from_ms.min(next_ms));
-        let living = self.barriers.values().filter(|barrier| barrier.until_ms > uptime_ms);
+        let living = self.barriers.values().filter(|barrier| barrier.until > now);
         let wanted = living.map(|barrier| barrier.ts).fold(oldest_kept, Timestamp::min);
         if wanted <= self.txn {
             return None;
@@ -184,8 +184,8 @@ impl SafePoints {
     }
 
     /// The owners whose barriers have ended.
-    pub fn ended_barriers(&self, now_ms: u64) -> Vec<String> {
-        let ended = self.barriers.iter().filter(|(_, barrier)| barrier.until_ms <= now_ms);
+    pub fn ended_barriers(&self, now: Uptime) -> Vec<String> {
+        let ended = self.barriers.iter().filter(|(_, barrier)| barrier.until <= now);
         ended.map(|(owner, _)| owner.clone()).collect()
     }
 }
@@ -204,7 +204,11 @@ mod tests {
     }
 
     fn wanted_at(points: &mut SafePoints, minutes: u64, last: Timestamp) -> Option<Timestamp> {
-        points.wanted_txn((minutes - RETENTION_MINUTES) * MINUTE_MS, minutes * MINUTE_MS, last)
+        points.wanted_txn(
+            (minutes - RETENTION_MINUTES) * MINUTE_MS,
+            Uptime::from_ms(minutes * MINUTE_MS),
+            last,
+        )
     }
 
     #[test]
@@ -234,15 +238,15 @@ mod tests {
     #[test]
     fn a_barrier_holds_until_its_owner_is_silent() {
         let mut points = SafePoints::default();
-        let barrier = Barrier { ts: at(7), until_ms: 30 * MINUTE_MS };
+        let barrier = Barrier { ts: at(7), until: Uptime::from_ms(30 * MINUTE_MS) };
         points.set_barrier("backup", barrier).unwrap();
         assert_eq!(wanted_at(&mut points, 29, LAST), Some(at(7)));
         points.set_txn(at(7));
         assert_eq!(wanted_at(&mut points, 29, LAST), None);
         assert_eq!(wanted_at(&mut points, 30, LAST), Some(at(20)), "it has ended");
-        assert_eq!(points.ended_barriers(30 * MINUTE_MS), ["backup"]);
+        assert_eq!(points.ended_barriers(Uptime::from_ms(30 * MINUTE_MS)), ["backup"]);
         // The safe point of 20 may be durable already.
-        let late = Barrier { ts: at(19), until_ms: 60 * MINUTE_MS };
+        let late = Barrier { ts: at(19), until: Uptime::from_ms(60 * MINUTE_MS) };
         assert_eq!(points.set_barrier("late", late), Err(BarrierError::TooOld(at(20))));
         assert_eq!(points.set_barrier("", barrier), Err(BarrierError::Owner(0)));
         assert!(points.remove_barrier("backup") && !points.remove_barrier("backup"));

@@ -143,7 +143,7 @@ mod tests {
     fn run(spans: &mut Spans, wall_ms: u64, is_late: bool) -> Vec<Timestamp> {
         let mut oracle = TimestampOracle::new(spans.end_ms(), Duration::ZERO);
         if spans.end_ms() > 0 {
-            oracle.take_name(wall_ms);
+            oracle.take_name(pinion_types::WallTime::from_ms(wall_ms));
         }
         if !is_late {
             oracle.approach(wall_ms, Duration::ZERO);

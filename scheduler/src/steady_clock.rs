@@ -3,8 +3,8 @@
 //! A wall clock that is set forward by mistake would otherwise move all timestamps for good, and
 //! one that is set back would stop them.
 
-use pinion_types::StoreId;
 use pinion_types::small_map::SmallMap;
+use pinion_types::{ClusterTime, StoreId, WallTime};
 use std::time::Duration;
 
 /// How long a store's clock counts that was not heard of again.
@@ -51,28 +51,27 @@ impl SteadyClock {
 
 /// The wall clocks of the stores, as these have told them.
 #[derive(Clone, Debug, Default)]
-pub struct WallClocks(SmallMap<StoreId, (u64, Duration)>);
+pub struct WallClocks(SmallMap<StoreId, (WallTime, Duration)>);
 
 impl WallClocks {
-    /// A store's clock shows `ms` at `now`, in milliseconds since the Unix epoch.
-    pub fn hear(&mut self, store: StoreId, ms: u64, now: Duration) {
-        self.0.insert(store, (ms, now));
+    /// A store's clock shows `clock` at `now`.
+    pub fn hear(&mut self, store: StoreId, clock: WallTime, now: Duration) {
+        self.0.insert(store, (clock, now));
     }
 
     /// What each clock shows at `now`, unless the store has been silent for a minute.
-    pub fn at(&self, now: Duration) -> impl Iterator<Item = (StoreId, u64)> {
-        self.0.iter().filter_map(move |(store, (ms, heard))| {
+    pub fn at(&self, now: Duration) -> impl Iterator<Item = (StoreId, WallTime)> {
+        self.0.iter().filter_map(move |(store, (clock, heard))| {
             let passed = now.saturating_sub(*heard);
-            let passed_ms = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
-            (passed < HEARD_FOR).then_some((*store, ms.saturating_add(passed_ms)))
+            (passed < HEARD_FOR).then_some((*store, clock.plus(passed)))
         })
     }
 
     /// The time that the clocks agree about. `None` if most of the cluster's stores are silent:
     /// the clocks of the others could all be wrong.
-    pub fn agreed_ms(&self, now: Duration, stores: usize) -> Option<u64> {
-        let clocks: Vec<u64> = self.at(now).map(|(_, ms)| ms).collect();
-        if clocks.len() <= stores / 2 { None } else { median(clocks) }
+    pub fn agreed(&self, now: Duration, stores: usize) -> Option<ClusterTime> {
+        let clocks: Vec<u64> = self.at(now).map(|(_, clock)| clock.ms()).collect();
+        if clocks.len() <= stores / 2 { None } else { median(clocks).map(ClusterTime::from_ms) }
     }
 }
 
@@ -125,12 +124,12 @@ mod tests {
     #[test]
     fn the_clocks_of_few_stores_do_not_count() {
         let mut clocks = WallClocks::default();
-        clocks.hear(StoreId(1), HOUR_MS, ms(0));
-        assert_eq!(clocks.agreed_ms(ms(5), 1), Some(HOUR_MS + 5));
-        assert_eq!(clocks.agreed_ms(ms(5), 3), None);
-        clocks.hear(StoreId(2), 100, ms(5));
-        assert_eq!(clocks.agreed_ms(ms(5), 3), Some(100));
-        assert_eq!(clocks.agreed_ms(HEARD_FOR, 3), None, "store 1 is silent");
+        clocks.hear(StoreId(1), WallTime::from_ms(HOUR_MS), ms(0));
+        assert_eq!(clocks.agreed(ms(5), 1), Some(ClusterTime::from_ms(HOUR_MS + 5)));
+        assert_eq!(clocks.agreed(ms(5), 3), None);
+        clocks.hear(StoreId(2), WallTime::from_ms(100), ms(5));
+        assert_eq!(clocks.agreed(ms(5), 3), Some(ClusterTime::from_ms(100)));
+        assert_eq!(clocks.agreed(HEARD_FOR, 3), None, "store 1 is silent");
         assert_eq!(clocks.at(HEARD_FOR).count(), 1);
     }
 

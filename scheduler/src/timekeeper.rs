@@ -5,9 +5,12 @@
 //!   Timestamps never go back, so that step cannot be undone. Later it only changes its speed.
 //! - The retention and barriers count uptime, which no wall clock moves.
 //! - An age is refused if it reaches over a pause whose length is in doubt.
+//! - Timestamps may lag, so their dates are in a [`Calendar`].
 
 use crate::timeline::Timeline;
 use crate::tso::{BOUND_AHEAD_MS, TimestampOracle};
+use pinion_types::time::Calendar;
+use pinion_types::{ClusterTime, TimeBounds, Timestamp, Uptime};
 use std::time::Duration;
 
 #[cfg(test)]
@@ -22,8 +25,11 @@ pub(crate) const CONFIRMATION: Duration = Duration::from_mins(1);
 /// The most jumps that are remembered.
 pub(crate) const JUMPS_MAX: usize = 4;
 
-/// How long a jump is remembered, in uptime: a day.
-const JUMP_KEPT_MS: u64 = 86_400_000;
+/// How long a jump is remembered, in uptime.
+const JUMP_KEPT: Duration = Duration::from_hours(24);
+
+/// The most dates of a calendar. A change of the oracle adds about four.
+const DATES_MAX: usize = 256;
 
 /// Readings that differ by no more than this agree. Reports of other stores take time to arrive.
 const NOISE_MS_MAX: u64 = 2000;
@@ -34,7 +40,7 @@ pub struct Jump {
     /// How far the clocks went forward; negative if they went back.
     pub by_ms: i64,
     /// When the oracle noticed it.
-    pub uptime_ms: u64,
+    pub uptime: Uptime,
     /// Whether it happened between two oracles. Then the cluster may have been down instead.
     pub is_at_start: bool,
 }
@@ -45,29 +51,37 @@ pub struct Jump {
 pub struct TimeRecord {
     /// The timeline, up to the moment of this record.
     pub timeline: Timeline,
-    /// The wall clocks' time at that moment.
-    pub wall_ms: u64,
+    /// The cluster's time at that moment.
+    pub time: ClusterTime,
     /// The oracle's time from which on the timeline's real time is reliable.
     pub ages_from_ms: u64,
     /// The latest jumps, the oldest first.
     pub jumps: Vec<Jump>,
+    /// When the timestamps were issued.
+    pub calendar: Calendar,
 }
 
 impl TimeRecord {
     /// The record that stands for an upper bound that was stored without one.
     pub fn of_bound(bound_ms: u64) -> Self {
-        let wall_ms = bound_ms.saturating_sub(BOUND_AHEAD_MS);
-        Self { timeline: Timeline::new(wall_ms), wall_ms, ages_from_ms: 0, jumps: Vec::new() }
+        let oracle_ms = bound_ms.saturating_sub(BOUND_AHEAD_MS);
+        Self {
+            timeline: Timeline::new(oracle_ms),
+            time: ClusterTime::from_ms(oracle_ms),
+            ages_from_ms: 0,
+            jumps: Vec::new(),
+            calendar: Calendar::default(),
+        }
     }
 
     /// Adds the time for which an oracle has run that does not keep this record. Such an oracle
     /// first jumps to the wall clocks.
     pub fn extend(&mut self, ms: u64) {
         let last = self.timeline.last();
-        let jump_ms = self.wall_ms.saturating_sub(last.oracle_ms).min(ms);
+        let jump_ms = self.time.ms().saturating_sub(last.oracle_ms).min(ms);
         self.timeline.advance(0, last.plus_ms(jump_ms).oracle_ms);
         self.timeline.advance(ms - jump_ms, last.plus_ms(ms).oracle_ms);
-        self.wall_ms = self.wall_ms.saturating_add(ms - jump_ms);
+        self.time = self.time.plus(Duration::from_millis(ms - jump_ms));
     }
 }
 
@@ -125,15 +139,17 @@ impl Timekeeper {
         let passed_ms = ms(now).saturating_sub(self.advanced_ms);
         self.advanced_ms += passed_ms;
         let record = &mut self.record;
-        record.wall_ms = record.wall_ms.saturating_add(passed_ms);
+        record.time = record.time.plus(Duration::from_millis(passed_ms));
         record.timeline.advance(passed_ms, oracle.now_ms(now));
         record.ages_from_ms = record.ages_from_ms.max(record.timeline.thin_out(BOUND_AHEAD_MS));
-        let uptime_ms = record.timeline.last().uptime_ms;
-        record.jumps.retain(|jump| uptime_ms.saturating_sub(jump.uptime_ms) < JUMP_KEPT_MS);
+        let uptime = record.timeline.uptime();
+        record.jumps.retain(|jump| uptime.since(jump.uptime) < JUMP_KEPT);
+        record.calendar.keep_last(DATES_MAX);
     }
 
     /// Takes a reading of the time that the stores agree about, and steers the oracle by it.
-    pub fn read_clocks(&mut self, oracle: &mut TimestampOracle, wall_ms: u64, now: Duration) {
+    pub fn read_clocks(&mut self, oracle: &mut TimestampOracle, time: ClusterTime, now: Duration) {
+        let wall_ms = time.ms();
         if self.start_ms == 0 && self.drift_ms.is_none() {
             // The first oracle of a cluster has no past to protect.
             oracle.approach(wall_ms, now);
@@ -142,7 +158,7 @@ impl Timekeeper {
             return;
         }
         self.advance(oracle, now);
-        self.note_step(wall_ms);
+        self.note_step(time);
         if oracle.is_set() || wall_ms.saturating_sub(oracle.now_ms(now)) <= JUMP_MS_MIN {
             self.ahead_since = None;
             oracle.approach(wall_ms, now);
@@ -156,16 +172,17 @@ impl Timekeeper {
     pub fn follow(&mut self, oracle: &mut TimestampOracle, now: Duration) {
         if self.ahead_since.take().is_some() {
             self.advance(oracle, now);
-            let by_ms = self.record.wall_ms.saturating_sub(oracle.now_ms(now));
-            oracle.jump_to(self.record.wall_ms, now);
+            let by_ms = self.record.time.ms().saturating_sub(oracle.now_ms(now));
+            oracle.jump_to(self.record.time.ms(), now);
             self.advance(oracle, now);
             self.events.push(ClockEvent::Followed(by_ms));
         }
     }
 
     /// Compares a reading with the previous one and the monotonic time since.
-    fn note_step(&mut self, wall_ms: u64) {
-        let expected_ms = std::mem::replace(&mut self.record.wall_ms, wall_ms);
+    fn note_step(&mut self, time: ClusterTime) {
+        let expected_ms = std::mem::replace(&mut self.record.time, time).ms();
+        let wall_ms = time.ms();
         let by_ms = wall_ms.wrapping_sub(expected_ms).cast_signed();
         let (is_at_start, is_jump) = (self.drift_ms.is_none(), by_ms.unsigned_abs() > JUMP_MS_MIN);
         self.drift_ms = Some(self.drift_ms.map_or(0, |drift_ms| drift_ms.saturating_add(by_ms)));
@@ -179,7 +196,7 @@ impl Timekeeper {
         }
         if is_jump {
             self.ahead_since = None;
-            let jump = Jump { by_ms, uptime_ms: self.uptime_ms(), is_at_start };
+            let jump = Jump { by_ms, uptime: self.uptime(), is_at_start };
             let jumps = &mut self.record.jumps;
             jumps.push(jump);
             jumps.drain(..jumps.len().saturating_sub(JUMPS_MAX));
@@ -188,8 +205,31 @@ impl Timekeeper {
     }
 
     /// The time by which barriers end.
-    pub fn uptime_ms(&self) -> u64 {
-        self.record.timeline.last().uptime_ms
+    pub fn uptime(&self) -> Uptime {
+        self.record.timeline.uptime()
+    }
+
+    /// How the oracle's time relates to uptime.
+    pub fn timeline(&self) -> &Timeline {
+        &self.record.timeline
+    }
+
+    /// When the timestamps were issued.
+    pub fn calendar(&self) -> &Calendar {
+        &self.record.calendar
+    }
+
+    /// Dates the timestamps `first..=last`, which are issued at `time`. Returns whether the time
+    /// has stepped, so that the stored record would give them wrong dates.
+    pub fn note_issued(&mut self, first: Timestamp, last: Timestamp, time: TimeBounds) -> bool {
+        let has_stepped = self.record.calendar.note(first, time);
+        self.record.calendar.note(last, time);
+        has_stepped
+    }
+
+    /// Dates the last timestamps of the previous oracle, which had stopped by `now`.
+    pub fn date_predecessor(&mut self, now: ClusterTime) {
+        self.record.calendar.take_over(Timestamp::from_ms(self.start_ms), now);
     }
 
     /// The oracle's time from which on the retention keeps versions.
@@ -225,9 +265,13 @@ impl Timekeeper {
         std::mem::take(&mut self.events)
     }
 
-    /// Forgets the time before the GC safe point, which no read can ask for.
-    pub fn forget_before(&mut self, gc_ms: u64) {
-        self.record.timeline.forget_before(gc_ms);
+    /// Forgets the time before the GC safe point, which no read can ask for. The date of the last
+    /// backup stays, unless its timestamp tells it.
+    pub fn forget_before(&mut self, gc: Timestamp, last_backup: Timestamp) {
+        self.record.timeline.forget_before(gc.physical_ms());
+        let date = self.record.calendar.time_of(last_backup);
+        let is_needed = date.is_some_and(|it| !it.earliest.agrees_with(last_backup.nominal_time()));
+        self.record.calendar.forget_before(if is_needed { gc.min(last_backup) } else { gc });
     }
 
     /// The record for the next oracle.

@@ -13,6 +13,8 @@
 //! next. All three begin at the first oracle's time, and count milliseconds.
 
 use crate::steady_clock::CORRECTION_SHARE;
+use pinion_types::Uptime;
+use std::time::Duration;
 
 /// The most points of a timeline. A change of the oracle adds about four.
 pub(crate) const POINTS_MAX: usize = 64;
@@ -132,6 +134,23 @@ impl Timeline {
         }
     }
 
+    /// The uptime between the oracle's time `oracle_ms` and the last point.
+    pub fn uptime_since(&self, oracle_ms: u64) -> Duration {
+        let at = self.0.partition_point(|point| point.oracle_ms < oracle_ms);
+        let Some(&next) = self.0.get(at) else { return Duration::ZERO };
+        let mut before_next_ms = next.oracle_ms - oracle_ms;
+        if let Some(previous) = at.checked_sub(1).map(|at| self.0[at]) {
+            let uptime_ms = next.uptime_ms - previous.uptime_ms;
+            before_next_ms = share(uptime_ms, before_next_ms, next.oracle_ms - previous.oracle_ms);
+        }
+        Duration::from_millis(before_next_ms.saturating_add(self.last().uptime_ms - next.uptime_ms))
+    }
+
+    /// The uptime at the last point.
+    pub fn uptime(&self) -> Uptime {
+        Uptime::from_ms(self.last().uptime_ms)
+    }
+
     /// Removes the points that only describe the time before `oracle_ms`.
     pub fn forget_before(&mut self, oracle_ms: u64) {
         let older = self.0.partition_point(|point| point.oracle_ms < oracle_ms);
@@ -162,7 +181,12 @@ impl Timeline {
 
 /// The oracle's time when `scale` showed `then`, on the line between two points.
 fn interpolate(from: TimePoint, to: TimePoint, then: u64, scale: fn(TimePoint) -> u64) -> u64 {
-    let share = u128::from(to.oracle_ms - from.oracle_ms) * u128::from(then - scale(from));
-    let share = share.checked_div((scale(to) - scale(from)).into()).unwrap_or(0);
-    from.oracle_ms + u64::try_from(share).expect("the share is at most the whole")
+    from.oracle_ms
+        + share(to.oracle_ms - from.oracle_ms, then - scale(from), scale(to) - scale(from))
+}
+
+/// `part / whole` of `ms`.
+fn share(ms: u64, part: u64, whole: u64) -> u64 {
+    let share = (u128::from(ms) * u128::from(part)).checked_div(whole.into()).unwrap_or(0);
+    u64::try_from(share).expect("the share is at most the whole")
 }

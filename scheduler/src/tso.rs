@@ -7,7 +7,7 @@
 
 use crate::spans::{self, Span};
 use crate::steady_clock::SteadyClock;
-use pinion_types::Timestamp;
+use pinion_types::{Timestamp, WallTime};
 use std::time::Duration;
 
 /// How far ahead of the present time the upper bound is set, in milliseconds. After a fail-over,
@@ -65,8 +65,8 @@ impl TimestampOracle {
     }
 
     /// Says that this oracle may be the first one of a cluster that has gone back to a copy.
-    pub fn take_name(&mut self, wall_ms: u64) {
-        self.name = spans::name_at(wall_ms);
+    pub fn take_name(&mut self, clock: WallTime) {
+        self.name = spans::name_at(clock.ms());
     }
 
     /// The span that a new upper bound adds. It must be durable together with that bound.

@@ -99,11 +99,11 @@ impl ExceededQuotas {
 mod tests {
     use super::*;
     use crate::table::Change;
-    use std::time::Duration;
+    use pinion_types::TimeBounds;
 
     fn set(table: &Table, name: &str, prefix: &str, bytes_max: u64) -> Table {
         let change = Change::SetQuota(name.to_owned(), Quota::new(prefix, bytes_max));
-        table.changed(&change, Duration::ZERO).unwrap()
+        table.changed(&change, TimeBounds::default()).unwrap()
     }
 
     fn measure(table: &Table, name: &str, bytes: u64, is_complete: bool) -> [QuotaUse; 1] {
@@ -130,7 +130,8 @@ mod tests {
         let measured = measure(&table, "a", 200, true);
         table.judge_quotas(&measured);
         assert!(set(&table, "a", "a/", 99).exceeded.contains("a"));
-        let removed = table.changed(&Change::RemoveQuota("a".to_owned()), Duration::ZERO).unwrap();
+        let removed =
+            table.changed(&Change::RemoveQuota("a".to_owned()), TimeBounds::default()).unwrap();
         for mut changed in [set(&table, "a", "a/", 200), set(&table, "a", "b/", 100), removed] {
             assert!(changed.exceeded.is_empty());
             assert!(!changed.judge_quotas(&measured), "an old measurement counts");

@@ -6,11 +6,14 @@
 use crate::audit::Audit;
 use crate::rates::Rates;
 use crate::removals::RevocationKind;
+use crate::table::Token;
 use crate::tls::explain;
 use crate::{Certificate, Credentials, Digest, Error, Kind, Mode, Prefixes, Rights, Secret};
 use crate::{ExceededQuotas, ShutOut, Subject, Table, UserLimit, simulated, utc};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use pinion_runtime::{Instant, now, wall_clock};
+use pinion_types::WallTime;
+use pinion_types::time::TimeEstimate;
 use rustls::pki_types::CertificateDer;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,6 +68,8 @@ struct Inner {
     table: ArcSwap<Table>,
     /// When the leader was asked whose answer has confirmed the table last.
     confirmed: ArcSwapOption<Instant>,
+    /// `None` if the store goes by its own clock.
+    time: ArcSwapOption<TimeEstimate>,
     generation: AtomicU64,
     plain_connections: AtomicU64,
     audit: Audit,
@@ -213,6 +218,11 @@ impl Gate {
         self.0.confirmed.store(Some(Arc::new(asked)));
     }
 
+    /// Notes the store's estimate of the cluster's time, by which tokens expire.
+    pub fn set_time(&self, estimate: Option<TimeEstimate>) {
+        self.0.time.store(estimate.map(Arc::new));
+    }
+
     /// Refuses these keys and stores from now on. One task at a time may do this.
     pub fn shut_out(&self, more: &ShutOut) {
         if self.0.credentials.shut_out(more) {
@@ -263,7 +273,10 @@ impl Gate {
             (true, None) => refused(format!("there is no user {name}: see `pinion user add`")),
         };
         if let Some(hash) = &proof.token {
-            let token = table.tokens.get(hash).filter(|token| !token.is_expired(wall_clock()));
+            let token = match table.tokens.get(hash) {
+                Some(token) if self.has_expired(token)? => None,
+                token => token,
+            };
             return match token.and_then(|token| token.user.as_deref()) {
                 Some(user) => of_user(user),
                 None if !is_confirmed => Err(Barred::Unconfirmed),
@@ -286,6 +299,21 @@ impl Gate {
             Kind::Monitor => Rights::User { is_monitor: true, keys: Prefixes::default() },
         };
         Ok((subject.to_string(), rights))
+    }
+
+    /// Whether a token has expired by the cluster's time. Fails while the store cannot tell.
+    fn has_expired(&self, token: &Token) -> Result<bool, Barred> {
+        let clock = WallTime::new(wall_clock());
+        let now = Duration::from_nanos(now().as_nanos());
+        let Some(estimate) = self.0.time.load_full() else {
+            return Ok(token.is_expired(clock.as_only_clock()));
+        };
+        let latest = estimate.latest(clock, now);
+        match estimate.earliest.map(|earliest| token.is_expired(earliest.at(now))) {
+            _ if !token.is_expired(latest) => Ok(false),
+            Some(has_expired) if has_expired || !estimate.is_unsure(clock, now) => Ok(has_expired),
+            _ => Err(Barred::Unconfirmed),
+        }
     }
 
     /// The user who has shown this proof, if a limit applies to it.

@@ -6,7 +6,7 @@ mod tests;
 
 use crate::subject::check_name;
 use crate::{Digest, Error, Prefixes, Quota, Rights, UserLimit};
-use pinion_types::StoreId;
+use pinion_types::{ClusterTime, StoreId, TimeBounds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -56,8 +56,8 @@ pub struct Table {
 pub struct Token {
     /// Whose it is. A join token has no user.
     pub user: Option<String>,
-    /// When it expires, since the Unix epoch.
-    pub expires: Option<Duration>,
+    /// When it expires.
+    pub expires: Option<ClusterTime>,
     /// The store that a join token was spent for, and the hash of that one's public key.
     pub spent: Option<(StoreId, Digest)>,
 }
@@ -101,8 +101,8 @@ pub enum Change {
 }
 
 impl Token {
-    /// Whether it has expired at this time since the Unix epoch.
-    pub fn is_expired(&self, now: Duration) -> bool {
+    /// Whether it has expired at this time.
+    pub fn is_expired(&self, now: ClusterTime) -> bool {
         self.expires.is_some_and(|expires| expires <= now)
     }
 }
@@ -126,14 +126,14 @@ impl Table {
         self.users.values().any(|roles| roles.contains(BACKUP))
     }
 
-    /// The table after a change at `now`, a time since the Unix epoch. Expired tokens go with it.
-    pub fn changed(&self, change: &Change, now: Duration) -> Result<Self, Error> {
+    /// The table after a change at `now`. Expired tokens go with it.
+    pub fn changed(&self, change: &Change, now: TimeBounds) -> Result<Self, Error> {
         let mut next = self.clone();
         next.apply(change, now)?;
         if next == *self {
             return Ok(next);
         }
-        next.tokens.retain(|_, token| !token.is_expired(now));
+        next.tokens.retain(|_, token| !token.is_expired(now.earliest));
         next.drop_old_verdicts(self);
         // Removals have their own bound, so that they never take the space of users.
         let counted = |table: &Self| table.byte_len() - table.removal_count() * ITEM_BYTES;
@@ -146,7 +146,7 @@ impl Table {
         Ok(next)
     }
 
-    fn apply(&mut self, change: &Change, now: Duration) -> Result<(), Error> {
+    fn apply(&mut self, change: &Change, now: TimeBounds) -> Result<(), Error> {
         match change {
             Change::None => {}
             Change::SetRole(name, _) | Change::RemoveRole(name) if is_built_in(name) => {
@@ -184,7 +184,7 @@ impl Table {
                 return invalid("a join token is valid for a day at most");
             }
             Change::AddToken { hash, user, valid_for } => {
-                let expires = valid_for.map(|time| now.saturating_add(time));
+                let expires = valid_for.map(|time| now.latest.plus(time));
                 let token = Token { user: user.clone(), expires, spent: None };
                 self.tokens.entry(*hash).or_insert(token);
             }
@@ -209,7 +209,7 @@ impl Table {
         &mut self,
         (token, key): (Digest, Digest),
         last: StoreId,
-        now: Duration,
+        now: ClusterTime,
     ) -> Result<StoreId, Error> {
         if self.revoked.contains(&key) {
             return invalid("the store's key was revoked: begin with an empty data directory");

@@ -181,7 +181,7 @@ pub struct CleanReport {
     pub ranges: Vec<(Vec<u8>, Vec<u8>)>,
     /// The sender, and what its wall clock shows, in milliseconds since the Unix epoch. `None` for
     /// a question that is no store's report.
-    pub clock: Option<(StoreId, u64)>,
+    pub clock: Option<(StoreId, pinion_types::WallTime)>,
 }
 
 impl Call for CleanReport {
@@ -190,9 +190,9 @@ impl Call for CleanReport {
 
     fn write(&self, mut params: schema::clean_report::Builder<'_>) {
         params.set_up_to(self.up_to.0);
-        if let Some((store, clock_ms)) = self.clock {
+        if let Some((store, clock)) = self.clock {
             params.set_store_id(store.0);
-            params.set_clock_ms(clock_ms);
+            params.set_clock_ms(clock.ms());
         }
         let mut list = params.init_ranges(list_length(self.ranges.len()));
         for (index, (start, end)) in (0..).zip(&self.ranges) {
@@ -215,7 +215,7 @@ impl Call for CleanReport {
         }
         let clock = match (params.get_store_id(), params.get_clock_ms()) {
             (0, _) | (_, 0) => None,
-            (store, clock_ms) => Some((StoreId(store), clock_ms)),
+            (store, clock_ms) => Some((StoreId(store), pinion_types::WallTime::from_ms(clock_ms))),
         };
         Ok(Self { up_to: Timestamp(params.get_up_to()), ranges, clock })
     }

@@ -42,6 +42,7 @@ mod scheduler;
 mod settings;
 mod store_settings;
 mod stores;
+mod time;
 mod transactions;
 mod usage;
 pub use access::{AskSecurity, ChangeAccess, SecurityState};
@@ -76,6 +77,7 @@ pub use scheduler::{
 pub use settings::{ChangeSetting, LabelStore, SettingState};
 pub use store_settings::{AskStoreSettings, Reload, SettingsReport};
 pub use stores::{Announce, AwaitStores, JoinRequest, Joined, Stores, StoresUpdate, has_wait};
+pub use time::{AskCalendar, AskTime};
 pub use transactions::{ContendedKey, TxnCounts};
 pub use usage::Usage;
 pub use usage::{AskUsage, UsageReport};
@@ -179,6 +181,10 @@ macro_rules! admin_methods {
             @42 record_backup(RecordBackup) { need: Admin, audit: always };
             /// Lists the holders that keep old versions, if the store leads the system region.
             @43 gc_holders(AskGcHolders) { need: Monitor, audit: never };
+            /// The cluster's time, as the store knows it.
+            @44 time(AskTime) { need: Login, audit: never };
+            /// When the timestamps were issued, if the store leads the system region.
+            @45 calendar(AskCalendar) { need: Monitor, audit: never };
         }
     };
 }

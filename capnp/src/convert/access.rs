@@ -100,7 +100,7 @@ pub(crate) fn read_user(
 fn write_token(mut builder: token::Builder<'_>, hash: &Digest, token: &Token) {
     builder.set_hash(&hash.0);
     builder.set_user(token.user.as_deref().unwrap_or_default());
-    builder.set_expires_ms(time_ms(token.expires));
+    builder.set_expires_ms(time_ms(token.expires.map(pinion_types::ClusterTime::since_epoch)));
     if let Some((store, key)) = token.spent {
         builder.set_spent_for_store_id(store.0);
         builder.set_spent_for_key(&key.0);
@@ -110,7 +110,7 @@ fn write_token(mut builder: token::Builder<'_>, hash: &Digest, token: &Token) {
 fn read_token(reader: token::Reader<'_>) -> Result<(Digest, Token), DecodeError> {
     let mut token = Token::default();
     token.user = read_owner(reader.get_user()?);
-    token.expires = read_time(reader.get_expires_ms());
+    token.expires = read_time(reader.get_expires_ms()).map(pinion_types::ClusterTime::of_date);
     if let store @ 1.. = reader.get_spent_for_store_id() {
         token.spent = Some((StoreId(store), read_digest(reader.get_spent_for_key()?)?));
     }

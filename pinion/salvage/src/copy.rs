@@ -85,7 +85,11 @@ impl RawKeys<'_> {
                 report.key(Reason::Doubt(doubt), page.family, &key, opened.is_some())?;
             }
             if let Some((value, opened)) = value.zip(opened)
-                && page.add((key, value.slice(opened.value_offset..), opened.expiry_ms))
+                && page.add((
+                    key,
+                    value.slice(opened.value_offset..),
+                    opened.expiry.map(pinion_types::RegionStamp::ms),
+                ))
             {
                 page.write(backup).await?;
             }

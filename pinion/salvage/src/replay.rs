@@ -208,7 +208,7 @@ impl<'a> Replay<'a> {
             return Ok(());
         };
         let present = met.value.as_deref().and_then(|stored| {
-            let opened = value::open(stored).filter(|it| !it.is_expired(step.stamp_ms))?;
+            let opened = value::open(stored).filter(|it| !it.is_expired(step.stamp))?;
             Some(&stored[opened.value_offset..])
         });
         let is_expected = present == swap.expected.as_deref();
@@ -316,6 +316,7 @@ pub(crate) fn tree_key(family: ColumnFamily, stored: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
     use pinion_engine::salvage::Sources;
+    use pinion_types::RegionStamp;
 
     #[test]
     fn a_flushed_put_that_is_newer_than_the_lost_block_is_in_doubt() {
@@ -328,7 +329,12 @@ mod tests {
         batch.put(ColumnFamily::Default, b"rkey", b"deleted later");
         let command = Command::Write(batch.into_bytes().into());
         let section = Section {
-            steps: vec![Step { command, stamp_ms: 0, index: LogIndex(1), doubt: None }],
+            steps: vec![Step {
+                command,
+                stamp: RegionStamp::default(),
+                index: LogIndex(1),
+                doubt: None,
+            }],
             floor: 10,
             ceiling: Some(20),
             begins_at_floor: true,

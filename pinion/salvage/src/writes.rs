@@ -11,7 +11,7 @@ use pinion_shard::records::command::{self, Body, Command, Header};
 use pinion_shard::records::merge::MergeEntry;
 use pinion_shard::records::meta::Meta;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
-use pinion_types::{Epoch, LogIndex, RegionId};
+use pinion_types::{Epoch, LogIndex, RegionId, RegionStamp};
 use std::collections::BTreeMap;
 
 /// No entry has a higher index.
@@ -50,7 +50,7 @@ pub(crate) struct Section {
 
 pub(crate) struct Step {
     pub(crate) command: Command,
-    pub(crate) stamp_ms: u64,
+    pub(crate) stamp: RegionStamp,
     pub(crate) index: LogIndex,
     pub(crate) doubt: Option<Doubt>,
 }
@@ -110,8 +110,8 @@ impl Writes {
                     writes.is_complete &= own.is_none_or(|own| own.epoch.version == version);
                     let doubt = (!is_committed && !is_alone).then_some(Doubt::Uncommitted);
                     let doubt = is_guessed.then_some(Doubt::Guessed).or(doubt);
-                    let stamp_ms = header.stamp_ms;
-                    let step = |command| Step { command, stamp_ms, index: last, doubt };
+                    let stamp = header.stamp;
+                    let step = |command| Step { command, stamp, index: last, doubt };
                     section.steps.extend(commands.into_iter().map(step));
                 }
                 // If a later flush is known, so is the epoch that this entry has left.

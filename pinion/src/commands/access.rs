@@ -114,7 +114,8 @@ async fn prepare_user(
     );
     roles.insert(name.to_owned());
     // No role is left over if the user is refused.
-    let (role, now) = (Change::SetRole(name.to_owned(), keys), wall_clock());
+    let role = Change::SetRole(name.to_owned(), keys);
+    let now = pinion_types::TimeBounds::default();
     table.changed(&role, now)?.changed(&Change::SetUser(name.to_owned(), roles.clone()), now)?;
     cluster.change_access(role).await?;
     Ok(roles)

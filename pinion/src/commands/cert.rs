@@ -199,7 +199,9 @@ fn revoke(connection: ConnectArguments, named: &Path) -> Result<()> {
             Output::Json => json_line(&json!({ "revoked": key_id.to_string() })),
             Output::Plain => line(format!("revoked {key_id}").as_bytes()),
         }?;
-        left::say(&cluster, left::after_revocation(&table, owner.as_ref(), has_authority)).await;
+        let now = left::time(&cluster).await;
+        left::say(&cluster, left::after_revocation(&table, owner.as_ref(), has_authority, now))
+            .await;
         Ok(())
     })
 }

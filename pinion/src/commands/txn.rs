@@ -373,15 +373,12 @@ impl TxnContext {
 
     async fn print_safe_points(&self, report: SafePointsReport) -> anyhow::Result<ExitCode> {
         let SafePointsReport { txn, gc, barriers, holders } = report;
-        let now_ms = match self.client.timestamp().await {
-            // A monitor gets no timestamps.
-            Err(pinion_client::Error::Denied(_)) => {
-                pinion_runtime::wall_clock().as_millis().try_into()?
-            }
-            now => now?.physical_ms(),
+        let calendar = self.client.calendar().await?;
+        let now = self.client.time().await?.earliest;
+        let age = |ts: Timestamp| {
+            let date = calendar.time_of(ts).map_or(ts.nominal_time(), |date| date.earliest);
+            Duration::from_secs(now.since(date).as_secs())
         };
-        let age =
-            |ts: Timestamp| Duration::from_secs(now_ms.saturating_sub(ts.physical_ms()) / 1000);
         match self.printer.output {
             Output::Json => {
                 let holds = barriers.iter().map(|barrier| {

@@ -169,6 +169,45 @@ interface Admin {
 
   gcHolders @43 () -> GcHoldersAnswer;
   # Who keeps old versions from garbage collection.
+
+  time @44 () -> TimeAnswer;
+  # The cluster's time, by which raw keys and tokens expire. Any store answers, for any user.
+
+  calendar @45 () -> CalendarAnswer;
+  # When the timestamps since the GC safe point were issued. Only the store that leads the system
+  # region answers.
+}
+
+struct TimeBounds {
+  # The cluster's time is between these two, in milliseconds since the Unix epoch. They differ while
+  # the stores' clocks leave it in doubt.
+
+  earliestMs @0 :UInt64;
+  latestMs @1 :UInt64;
+}
+
+struct TimeAnswer {
+  union {
+    time @0 :TimeBounds;
+    error @1 :Common.Error;
+  }
+}
+
+struct Date {
+  # When a timestamp was issued. The timestamps between two dates lie on a straight line.
+
+  ts @0 :UInt64;
+  earliestMs @1 :UInt64;
+  latestMs @2 :UInt64;
+  # As in `TimeBounds`.
+}
+
+struct CalendarAnswer {
+  union {
+    dates @0 :List(Date);
+    # In the order of their timestamps. The last one is of this call.
+    error @1 :Common.Error;
+  }
 }
 
 struct GcHoldersAnswer {
@@ -1272,10 +1311,10 @@ struct HealthAnswer {
       faults @0 :List(Fault);
       ticket @1 :Data;
       clockMs @3 :UInt64;
-      # The store's wall clock, in milliseconds since the Unix epoch. 0 before release 0.6.0.
+      # The store's wall clock, in milliseconds since the Unix epoch.
       timeMs @4 :UInt64;
-      # The cluster's time, as the store carries it on. 0 while it has not settled one, and in a
-      # cluster of fewer than three stores.
+      # The cluster's time, as the store carries it on. 0 while it has not settled one, and while
+      # it is the only store.
     }
     error @2 :Common.Error;
   }

@@ -7,7 +7,7 @@ const BEGINNING_MS: u64 = 1_800_000_000_000;
 
 /// Store 1 of a cluster. All times are given as their errors in milliseconds.
 struct Store {
-    time: ClusterTime,
+    vote: ClockVote,
     stores: Vec<StoreId>,
     now: Duration,
 }
@@ -15,11 +15,22 @@ struct Store {
 impl Store {
     fn of(stores: u64) -> Self {
         let stores = (1..=stores).map(StoreId).collect();
-        Self { time: ClusterTime::default(), stores, now: Duration::ZERO }
+        Self { vote: ClockVote::default(), stores, now: Duration::ZERO }
     }
 
     fn ms(&self, error: i64) -> u64 {
-        (BEGINNING_MS + whole_ms(self.now)).saturating_add_signed(error)
+        (BEGINNING_MS + 1000 * self.now.as_secs()).saturating_add_signed(error)
+    }
+
+    /// Stops the store for some seconds.
+    fn restart(&mut self, seconds: u64) {
+        let memory = self.vote.memory(self.now);
+        self.now += Duration::from_secs(seconds);
+        self.vote = ClockVote::new(memory, self.now);
+    }
+
+    fn update(&mut self) -> Option<TimeEstimate> {
+        self.vote.update(StoreId(1), &self.stores, self.now)
     }
 
     /// Reads the clocks of the first stores once a second; the others tell the time `told`. Returns
@@ -29,11 +40,14 @@ impl Store {
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
             for (store, error) in (1..).zip(clocks) {
-                let told = told.filter(|_| store > 1).map(|error| self.ms(error));
-                let reading = Reading::new(self.ms(*error), self.now, self.now);
-                self.time.hear(StoreId(store), reading.with_settled(told));
+                let told = told.map(|error| ClusterTime::from_ms(self.ms(error)));
+                let reading = Reading::new(WallTime::from_ms(self.ms(*error)), self.now, self.now);
+                match store {
+                    1 => self.vote.hear_own(StoreId(1), reading),
+                    _ => self.vote.hear(StoreId(store), reading.with_settled(told)),
+                };
             }
-            estimate = self.time.update(StoreId(1), &self.stores, self.now);
+            estimate = self.update();
         }
         let error = |time: Offset| (time.0 - BEGINNING_MS.cast_signed() + 500).div_euclid(1000);
         let estimate = estimate.unwrap();
@@ -41,7 +55,7 @@ impl Store {
     }
 
     fn far_off(&self) -> Vec<u64> {
-        self.time.far_off().keys().map(|store| store.0).collect()
+        self.vote.far_off().keys().map(|store| store.0).collect()
     }
 }
 
@@ -119,9 +133,65 @@ fn a_clock_at_the_limit_does_not_flap() {
 }
 
 #[test]
-fn two_stores_have_no_time_of_the_cluster() {
+fn a_wrong_clock_stays_wrong_when_the_other_stores_are_removed() {
+    for wrong in [DAY, -DAY] {
+        let mut store = Store::of(3);
+        store.read(1, &[wrong, 0, 0], None);
+        store.stores.pop();
+        assert_eq!(store.read(10, &[wrong, 0], None), RIGHT);
+        store.restart(3 * 86_400);
+        assert_eq!(store.read(1, &[wrong, 0], None), RIGHT);
+        store.stores.pop();
+        assert_eq!(store.read(10, &[wrong], None), RIGHT);
+        store.restart(60);
+        let (earliest, latest) = store.read(10, &[wrong], None);
+        assert!(earliest == Some(-60) && latest >= 0, "{earliest:?} to {latest}");
+        assert_eq!(store.far_off(), [1]);
+
+        let right = Reading::new(WallTime::from_ms(store.ms(0)), store.now, store.now);
+        store.vote.hear_own(StoreId(1), right);
+        assert_eq!(store.update(), None);
+    }
+}
+
+#[test]
+fn after_a_pause_of_all_machines_a_time_to_live_begins_at_the_new_time() {
     let mut store = Store::of(3);
-    store.read(1, &[DAY, 0, 0], None);
-    assert_eq!(store.time.update(StoreId(1), &store.stores[..2], store.now), None);
-    assert_eq!(store.far_off(), [] as [u64; 0]);
+    store.read(1, &[-DAY, -DAY, -DAY], Some(-DAY));
+    assert_eq!(store.read(1, &[0], None), (Some(-DAY / 1000), 0));
+    assert!(store.update().unwrap().unsure_until > store.now, "it waits for the other clocks");
+    assert_eq!(store.read(1, &[0, 0], Some(-DAY)), (Some(-DAY / 1000), 0));
+    assert_eq!(store.read(4, &[0, 0], Some(-DAY)), RIGHT);
+}
+
+#[test]
+fn a_paused_store_takes_the_time_of_a_running_one_at_once() {
+    let mut store = Store::of(3);
+    store.read(1, &[-DAY, -DAY, -DAY], Some(-DAY));
+    assert_eq!(store.read(1, &[0, 0], Some(0)), RIGHT);
+}
+
+#[test]
+fn after_a_stop_the_time_does_not_go_back_to_a_clock_that_is_behind() {
+    let started_with = |clocks: &[i64], seconds| {
+        let mut store = Store::of(3);
+        store.read(1, &[0, 0, 0], None);
+        store.restart(seconds);
+        let bounds = store.read(1, clocks, None);
+        (bounds, store.update().unwrap().unsure_until.saturating_sub(store.now).as_secs())
+    };
+    assert_eq!(started_with(&[-DAY, 0], 60), (RIGHT, 0));
+    assert_eq!(started_with(&[-DAY], 60), ((Some(-60), -60), 0));
+    // The store may have run on for ten seconds after its last save.
+    assert_eq!(started_with(&[-20_000, 0], 15), ((Some(-15), 0), 10));
+}
+
+#[test]
+fn one_of_two_stores_goes_by_its_own_clock_when_the_other_is_silent() {
+    let mut store = Store::of(2);
+    assert_eq!(store.read(1, &[0], None), (None, 0));
+    store.vote.note_asked();
+    assert_eq!(store.read(1, &[0], None), RIGHT);
+    assert_eq!(store.read(1, &[0, 0], None), RIGHT);
+    assert_eq!(store.read(60, &[DAY, 0], None), RIGHT);
 }

@@ -32,7 +32,7 @@ impl World {
         for _ in 0..4 * seconds {
             self.now += STEP;
             let wall_ms = ms(self.now).saturating_add_signed(self.error_ms);
-            self.keeper.read_clocks(&mut self.oracle, wall_ms, self.now);
+            self.keeper.read_clocks(&mut self.oracle, ClusterTime::from_ms(wall_ms), self.now);
             self.history.push((self.now, self.oracle.now_ms(self.now)));
         }
     }
@@ -121,13 +121,23 @@ fn a_running_oracle_never_jumps() {
 }
 
 #[test]
+fn a_downtime_adds_nothing_to_the_age_of_a_timestamp() {
+    let mut world = World::new();
+    let before_ms = world.oracle.now_ms(world.now) - 20_000;
+    world.restart(100_000);
+    world.run(100);
+    assert_eq!(world.ahead_seconds(), 0);
+    assert_eq!(world.keeper.timeline().uptime_since(before_ms).as_secs(), 120);
+}
+
+#[test]
 fn the_jump_of_an_oracle_without_a_timeline_is_no_uptime() {
     let mut world = World::new();
     world.restart(100_000);
     world.run(5);
     let mut record = world.keeper.record();
     record.extend(100_009_000);
-    assert_eq!(record.timeline.last().uptime_ms, world.keeper.uptime_ms() + 10_000);
+    assert_eq!(record.timeline.uptime().since(world.keeper.uptime()), Duration::from_secs(10));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::agent::ClusterAgent;
 use crate::cluster::hibernating_leaders::Confirmations;
 use crate::cluster::own_client;
 use crate::cluster::system_region::ClusterCall;
-use crate::replica::stamp::wall_ms;
+use crate::replica::clock::wall_time;
 use crate::replica::{Peer, is_transactional};
 use pinion_capnp::txn::SafePointsReport;
 use pinion_capnp_server::link::{CLEAN_RANGES_MAX, CleanReport};
@@ -89,7 +89,7 @@ impl ClusterAgent {
             let awaited = due.filter(|due| tree.watermark() < *due).into_iter();
             if let Some(awaited) = awaited.chain(tree.take_awaited_watermark()).min()
                 && peer.serves()
-                && peer.stamp_ms() >= awaited
+                && peer.stamp().ms() >= awaited
                 && let Err(refusal) = self.proposer.wait_for_entries(&peer).await
             {
                 log::debug!("region {}: expired values stay for now: {refusal}", peer.id());
@@ -131,7 +131,7 @@ impl ClusterAgent {
         }
         let mut new = points.clone();
         for ranges in reports {
-            let clock = Some((self.core.store(), wall_ms()));
+            let clock = Some((self.core.store(), wall_time()));
             let report = CleanReport { up_to: points.txn, ranges, clock };
             new = self
                 .cluster

@@ -69,7 +69,7 @@ async fn visit(
         .filter(|watermark| peer.tree().watermark() < *watermark);
     // Values expire by the stamp of the last entry, and an idle region has none.
     if !is_transactional(&peer.region())
-        && awaited.is_some_and(|watermark| peer.serves() && peer.stamp_ms() >= watermark)
+        && awaited.is_some_and(|watermark| peer.serves() && peer.stamp().ms() >= watermark)
     {
         let entry =
             agent.core.timer().until(now() + ENTRY_WAIT_MAX, agent.proposer.wait_for_entries(peer));

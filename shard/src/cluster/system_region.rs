@@ -9,7 +9,7 @@ use crate::cluster::led_region::LedRegion;
 use crate::coordinator::{Coordinator, RETRY_AFTER};
 use crate::core::mailbox::NoAnswer;
 use crate::records::formats::FormatSet;
-use crate::replica::stamp::wall_ms;
+use crate::replica::clock::wall_time;
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, Held, HoldCall, SafePointsReport};
 use pinion_capnp_server::link::{
     AccessReply, AccessRequest, CleanReport, MarkBorders, SendReport, SpansRecord,
@@ -166,9 +166,10 @@ impl ClusterState {
         let mut refused = Refusal::ServerBusy { retry_after: RETRY_AFTER };
         let mut pause = FIRST_PAUSE;
         for _ in 0..ASKED_MAX {
-            if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = &mut call {
+            if let ClusterCall::ReportClean(CleanReport { clock: Some((_, clock)), .. }) = &mut call
+            {
                 // The oracle takes the reading for a fresh one.
-                *ms = wall_ms();
+                *clock = wall_time();
             }
             let answer = match self.cluster_call(call.clone()).await {
                 // Another try would only hide the damage from the client that waits.

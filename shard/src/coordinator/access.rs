@@ -14,7 +14,6 @@ use futures_util::future::{join, join_all};
 use pinion_capnp_server::link::{AccessReply, AccessRequest};
 use pinion_capnp_server::system_records::{decode_table, encode_table};
 use pinion_runtime::time::timeout;
-use pinion_runtime::wall_clock;
 use pinion_security::Table;
 use pinion_security::table::Change;
 use pinion_types::Refusal;
@@ -37,7 +36,8 @@ impl<R: SystemRegion> Coordinator<R> {
             AccessRequest::Spend(token, key) => {
                 let entries = self.entries().await?;
                 let last = self.used_ids(&entries).max().unwrap_or_default();
-                let spend = |table: &mut Table| table.spend((token, key), last, wall_clock());
+                let now = self.transport().clock().checked_bounds()?.earliest;
+                let spend = |table: &mut Table| table.spend((token, key), last, now);
                 self.update_access(spend).await.map(AccessReply::Spent)
             }
             _ => Err(Refusal::invalid("the leader of the system region does not do this")),
@@ -46,14 +46,18 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// Makes an administrator's change, and returns the table after it.
     pub(crate) async fn change_access(&self, change: &Change) -> Result<Table, Refusal> {
+        // Only a new token needs the time. Any other change can leave the expired ones for later.
+        let now = match self.transport().clock().checked_bounds() {
+            Err(refusal) if matches!(change, Change::AddToken { .. }) => return Err(refusal),
+            now => now.unwrap_or_default(),
+        };
         let apply = |table: &mut Table| {
-            let now = wall_clock();
             *table = table.changed(change, now)?;
             if let Change::RemoveUser(name) = change {
                 let own = self.transport().credentials().certificate();
                 let cluster = own.and_then(|own| own.organization);
                 // A clock that is ahead would refuse the certificates of the name's next user.
-                let removed = self.agreed_ms().map_or(now, Duration::from_millis);
+                let removed = self.time().since_epoch();
                 let revocation = Change::revoke_user(cluster.as_deref(), name, removed);
                 *table = table.changed(&revocation, now)?;
             }

@@ -14,6 +14,12 @@ const READ_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct LastBackup(Cell<Timestamp>);
 
+impl LastBackup {
+    pub(super) fn get(&self) -> Timestamp {
+        self.0.get()
+    }
+}
+
 impl<R: SystemRegion> Coordinator<R> {
     /// Serves `Admin.recordBackup`. A backup that ends after a later one changes nothing.
     pub(crate) async fn record_backup(&self, ts: Timestamp) -> Result<(), Refusal> {
@@ -35,7 +41,7 @@ impl<R: SystemRegion> Coordinator<R> {
     /// The age of the last complete backup's snapshot. `None` if the cluster has had no backup.
     pub(crate) fn backup_age(&self) -> Option<Duration> {
         let last = self.last_backup.0.get();
-        (last != Timestamp::ZERO).then(|| self.age_of(last))
+        (last != Timestamp::ZERO).then(|| self.time_since(last))
     }
 
     /// Reads the record at the start of a term.

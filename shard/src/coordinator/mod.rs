@@ -24,7 +24,7 @@ pub(crate) use oracle::spans_of;
 pub(crate) use region::{KeyRange, SystemRegion};
 pub(crate) use scheduler::{MERGE_BUSY, named};
 
-use crate::replica::stamp::{monotonic, wall_ms};
+use crate::replica::clock::{monotonic, wall_time};
 use crate::transport::Transport;
 use futures_util::future::{join4, select};
 use pinion_capnp::txn::Cycle;

@@ -12,7 +12,7 @@ mod holders;
 mod holds;
 pub(super) mod safe_points;
 
-use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms};
+use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_time};
 use crate::records::metadata;
 use bytes::Bytes;
 use pinion_capnp::admin::OracleState;
@@ -21,7 +21,8 @@ use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::TimestampOracle;
 use pinion_scheduler::spans::Spans;
 use pinion_scheduler::timekeeper::Timekeeper;
-use pinion_types::{Issued, Refusal, StoreId, Timestamp};
+use pinion_types::time::Calendar;
+use pinion_types::{ClusterTime, Issued, Refusal, StoreId, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -57,12 +58,12 @@ impl<R: SystemRegion> Coordinator<R> {
     /// Issues consecutive timestamps.
     pub(crate) async fn issue_timestamps(&self, count: u32) -> Result<Issued, Refusal> {
         for _ in 0..TRIES_MAX {
-            let Some((issued, is_near)) = self.reserve_timestamps(count) else {
+            let Some((issued, is_due)) = self.reserve_timestamps(count) else {
                 self.raise_timestamp_bound().await?;
                 continue;
             };
             self.region.confirm().await?;
-            if is_near && !self.oracle.is_raising.get() {
+            if is_due && !self.oracle.is_raising.get() {
                 self.begin_raising();
             }
             return Ok(issued);
@@ -70,7 +71,8 @@ impl<R: SystemRegion> Coordinator<R> {
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
     }
 
-    /// Reserves timestamps below the durable upper bound. Also says whether that is near.
+    /// Reserves timestamps below the durable upper bound. Also says whether the record should be
+    /// written anew, because that bound is near or the time has stepped.
     fn reserve_timestamps(&self, count: u32) -> Option<(Issued, bool)> {
         let mut loaded = self.oracle.loaded.borrow_mut();
         // A cluster with a new id begins a new history, and so a new oracle.
@@ -84,7 +86,9 @@ impl<R: SystemRegion> Coordinator<R> {
         // Any later oracle begins above the durable bound, so this needs no confirmation.
         let last = Timestamp(issued.first.0 + u64::from(count.saturating_sub(1)));
         self.region.note_reserved(loaded.cluster, last);
-        Some((issued, loaded.oracle.wanted_bound_ms(now).is_some()))
+        let time = self.transport().clock().bounds();
+        let has_stepped = loaded.keeper.note_issued(issued.first, last, time);
+        Some((issued, has_stepped || loaded.oracle.wanted_bound_ms(now).is_some()))
     }
 
     /// Raises the upper bound, or waits for the task that does.
@@ -134,7 +138,11 @@ impl<R: SystemRegion> Coordinator<R> {
         let (ages_from_ms, span) = (keeper.ages_from_ms(), oracle.span_to(bound_ms));
         let mut spans = spans_of(record.as_deref(), cluster)?;
         spans.add(span);
-        let new = OracleRecord { bound_ms, time: keeper.record() }
+        let mut time = keeper.record();
+        // The next oracle dates the timestamps below the new bound from this moment.
+        let next = Timestamp::from_ms(oracle.now_ms(monotonic())).max(oracle.last().next());
+        time.calendar.note(next, self.transport().clock().bounds());
+        let new = OracleRecord { bound_ms, time }
             .encode_over(record.as_deref())
             .and_then(|new| spans.encode_over(Some(&new)))
             .map_err(damaged)?;
@@ -163,14 +171,15 @@ impl<R: SystemRegion> Coordinator<R> {
         let last = spans_of(record.as_deref(), self.cluster())?.list().last().copied();
         let goes_on = self.region.has_had_timestamp() && last.is_some_and(|span| span.name == 0);
         if stored.bound_ms > 0 && !goes_on {
-            oracle.take_name(wall_ms());
+            oracle.take_name(wall_time());
         }
         let mut keeper = Timekeeper::new(stored.time, &oracle, now);
+        keeper.date_predecessor(self.transport().clock().latest());
         // The first oracle of a cluster has nothing else to go by. Where the cluster has gone on
         // without a majority, the bound may be an old one.
         let is_alone = stored.bound_ms == 0 || self.region.id_floor() > 0;
-        if let Some(ms) = self.agreed_ms().or_else(|| is_alone.then(wall_ms)) {
-            keeper.read_clocks(&mut oracle, ms, now);
+        if let Some(time) = self.agreed_time().or_else(|| is_alone.then(|| self.time())) {
+            keeper.read_clocks(&mut oracle, time, now);
         }
         if is_alone {
             keeper.follow(&mut oracle, now);
@@ -180,17 +189,22 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// The time that the wall clocks of most stores agree about. The store's own view is the better
     /// one: it outlasts a change of leader, and tells which of two clocks is wrong.
-    pub(super) fn agreed_ms(&self) -> Option<u64> {
-        self.transport().clock().agreed_ms().or_else(|| self.median_of_reports_ms())
+    fn agreed_time(&self) -> Option<ClusterTime> {
+        self.transport().clock().agreed().or_else(|| self.median_of_reports())
     }
 
-    fn median_of_reports_ms(&self) -> Option<u64> {
+    /// The same, or else the best guess of this store.
+    pub(super) fn time(&self) -> ClusterTime {
+        self.agreed_time().unwrap_or_else(|| self.transport().clock().latest())
+    }
+
+    fn median_of_reports(&self) -> Option<ClusterTime> {
         let now = monotonic();
         let mut clocks = self.carryover.clocks.borrow_mut();
-        clocks.hear(self.store(), wall_ms(), now);
+        clocks.hear(self.store(), wall_time(), now);
         let records = self.transport().stores().records();
         let others = records.iter().filter(|record| !record.addresses.is_empty()).count();
-        clocks.agreed_ms(now, others + 1)
+        clocks.agreed(now, others + 1)
     }
 
     /// The state of the oracle, for an administrator.
@@ -209,6 +223,21 @@ impl<R: SystemRegion> Coordinator<R> {
             issued: oracle.issued(),
             clocks: self.offsets(now_ms),
         })
+    }
+
+    /// Serves `Admin.calendar`. Its last date is of a timestamp that was issued during the call.
+    pub(crate) async fn calendar(&self) -> Result<Calendar, Refusal> {
+        self.issue_timestamps(1).await?;
+        let calendar = self.with_oracle(|loaded| loaded.keeper.calendar().clone());
+        // Later timestamps are in it too, and they count only while this store leads.
+        self.region.confirm().await?;
+        calendar.ok_or_else(|| self.region.not_leader())
+    }
+
+    /// The time since a timestamp was issued, downtimes included.
+    pub(super) fn time_since(&self, ts: Timestamp) -> Duration {
+        let date = self.with_oracle(|loaded| loaded.keeper.calendar().time_of(ts)).flatten();
+        self.time().since(date.map_or(ts.nominal_time(), |date| date.latest))
     }
 
     /// The oracle's record, as it is stored.

@@ -14,7 +14,7 @@ mod settings;
 pub(crate) use merges::MERGE_BUSY;
 pub(crate) use operator_log::named;
 
-use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms};
+use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic};
 use crate::records::metadata::{self, StoreEntry};
 use bytes::Bytes;
 use merges::ScheduledMerges;
@@ -147,7 +147,7 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// The time by which the scheduler's settings end, in seconds since the Unix epoch.
     fn scheduler_seconds(&self) -> u64 {
-        self.agreed_ms().unwrap_or_else(wall_ms) / 1000
+        self.time().since_epoch().as_secs()
     }
 
     /// The rules for ranges of keys that are in the cluster metadata.

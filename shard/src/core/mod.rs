@@ -122,7 +122,7 @@ impl Core {
             mailbox: Mailbox::new(setup.mailbox, receivers),
             transport: Transport::new(
                 (setup.cluster, setup.store, setup.id),
-                credentials_of(setup.gate.as_ref()),
+                (credentials_of(setup.gate.as_ref()), setup.gate.clone()),
                 roster,
                 this.clone(),
                 report_to(this.clone()),

@@ -112,9 +112,14 @@ impl Shard {
             shard.core.take(message);
         }
         Tasks(&shard).start_mailbox(early.receiver);
+        if shard.core.id() == CoreId(0) {
+            shard.core.transport().recall_time(&shard.core.engine().options().data_dir).await;
+        }
         open_peers(&shard, recovered).await?;
         Tasks(&shard).start_regions();
         shard.cluster.learn_stores(&early.stores);
+        // A store that is alone may remember that its clock is wrong.
+        shard.core.transport().update_time();
         shard.core.transport().stores().set_join_list(&join.stores);
         shard.core.run_set_aside();
         shard.adopt(orphans, &owners).await?;

@@ -103,6 +103,7 @@ impl Tasks<'_> {
         let Parts { core, cluster, changes, agent, repairer, monitor, .. } = &**self.0;
         self.start("addresses", Phase::Stopped, agent.clone().maintain_membership());
         self.start("probes", Phase::Ending, probes::run(monitor.clone()));
+        self.start("clocks", Phase::Ending, save_time(core.clone()));
         self.start("log positions", Phase::Stopped, repairer.clone().tell_positions());
         self.start("own positions", Phase::Stopped, repairer.clone().track_positions());
         self.start("heartbeats", Phase::Stopping, agent.clone().report_to_scheduler());
@@ -170,4 +171,8 @@ async fn count_set_aside(core: Core) {
 async fn watch_log(core: Core) {
     let error = core.engine().log().until_failed().await;
     core.fail(&error.into());
+}
+
+async fn save_time(core: Core) {
+    core.transport().keep_saving_time(&core.engine().options().data_dir).await;
 }

@@ -210,11 +210,6 @@ pub fn ranges_kept_for_watches(shard: &Shard) -> usize {
     shard.frontend.recent_ranges().count()
 }
 
-/// Makes a core answer probes without its clock, as a store of 0.5.0 does.
-pub fn hide_clock(shard: &Shard) {
-    shard.core.transport().hide_clock();
-}
-
 /// Doubts the core's peer of a region, as damage does. The peer stops without a message.
 pub fn doubt(shard: &Shard, region: RegionId) {
     if let Some(peer) = shard.core.peer(region) {

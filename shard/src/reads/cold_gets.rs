@@ -24,6 +24,7 @@ use pinion_capnp_server::{FallbackReason, PointGet, PointRequests};
 use pinion_engine::table::SharedReads;
 use pinion_engine::tree::SmallRead;
 use pinion_runtime::{Instant, now, should_yield};
+use pinion_types::RegionStamp;
 use pinion_types::key::Zone;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -45,7 +46,7 @@ pub(crate) struct ColdGet {
     read: SmallRead,
     peer: Rc<Peer>,
     /// The region's time at the lookup. A value that expires later may be replaced before that.
-    stamp_ms: u64,
+    stamp: RegionStamp,
 }
 
 /// The gets of one call, which takes their values together.
@@ -100,7 +101,7 @@ pub(crate) struct ColdGets {
 impl ColdGet {
     /// Call it in the same poll as the lookup.
     pub(crate) fn new(peer: &Rc<Peer>, read: SmallRead) -> Self {
-        Self { read, peer: peer.clone(), stamp_ms: peer.stamp_ms() }
+        Self { read, peer: peer.clone(), stamp: peer.stamp() }
     }
 
     /// Gives `take` the caller's value. Returns `false` if there is none yet, or if `take` does.
@@ -108,7 +109,11 @@ impl ColdGet {
         let mut take_stored = |stored: Option<&[u8]>| {
             let Some(stored) = stored else { return take(None) };
             value::open(stored).is_some_and(|opened| {
-                take((!opened.is_expired(self.stamp_ms)).then(|| &stored[opened.value_offset..]))
+                let is_decided = opened.expiry.is_none() || !self.peer.is_unsure_of_time();
+                is_decided
+                    && take(
+                        (!opened.is_expired(self.stamp)).then(|| &stored[opened.value_offset..]),
+                    )
             })
         };
         let is_answered = self.read.answer(Some(shared), &mut take_stored).await;

@@ -12,7 +12,7 @@ use pinion_engine::table::ReadOptions;
 use pinion_engine::tree::{IterOptions, TreeSnapshot};
 use pinion_runtime::{Instant, now, random_u64, should_yield, sleep, spawn, yield_now};
 use pinion_types::small_map::SmallMap;
-use pinion_types::{ColumnFamily, Term};
+use pinion_types::{ClusterTime, ColumnFamily, RegionStamp, Term};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
@@ -43,7 +43,9 @@ struct RawCursor {
     version: u64,
     snapshot: TreeSnapshot,
     /// Values that had expired by then are left out.
-    stamp_ms: u64,
+    stamp: RegionStamp,
+    /// How far that stamp was ahead of the cluster's time, in which the pages give each expiry.
+    lead: Duration,
     /// Stored keys.
     range: Range<Vec<u8>>,
     /// `None` while a page is read.
@@ -71,7 +73,8 @@ impl RawCursors {
             term: peer.term(),
             version: peer.region().epoch.version,
             snapshot: peer.tree().snapshot(),
-            stamp_ms: peer.stamp_ms(),
+            stamp: peer.stamp(),
+            lead: peer.stamp_lead(),
             range,
             position: RefCell::new(Some(first)),
             used: Cell::new(now()),
@@ -135,13 +138,13 @@ impl RawCursor {
         let mut page = RawCursorPage::with_capacity(from.family, capacity);
         while iterator.is_valid() {
             let opened = value::open(iterator.value()).ok_or(ShardError::MalformedValue)?;
-            if !opened.is_expired(self.stamp_ms) {
+            if !opened.is_expired(self.stamp) {
                 let (key, value) = (&iterator.key()[1..], &iterator.value()[opened.value_offset..]);
                 let bytes = page.size_bytes();
                 if bytes > 0 && bytes + key.len() + value.len() > limits.bytes {
                     break;
                 }
-                page.push(key, value, opened.expiry_ms);
+                page.push(key, value, opened.date_of_expiry(self.lead).map(ClusterTime::ms));
                 iterator.count_pair(page.size_bytes() - bytes);
             }
             if should_yield() {

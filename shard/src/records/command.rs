@@ -31,7 +31,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pinion_types::{
-    ColumnFamily, Epoch, EpochCheck, LogIndex, PeerId, Region, RegionId, StoreId, Term,
+    ColumnFamily, Epoch, EpochCheck, LogIndex, PeerId, Region, RegionId, RegionStamp, StoreId, Term,
 };
 use thiserror::Error;
 
@@ -57,7 +57,7 @@ pub struct MalformedEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The leader's time when it proposed, in milliseconds since the Unix epoch.
-    pub stamp_ms: u64,
+    pub stamp: RegionStamp,
     /// The region's epoch when it was proposed.
     pub epoch: Epoch,
 }
@@ -211,7 +211,7 @@ const COMMAND_HEADER_BYTES: usize = 5;
 pub(super) fn put_header(to: &mut impl BufMut, kind: u8, header: Header) {
     to.put_u8(FORMAT);
     to.put_u8(kind);
-    to.put_u64_le(header.stamp_ms);
+    to.put_u64_le(header.stamp.ms());
     to.put_u64_le(header.epoch.version);
     to.put_u64_le(header.epoch.conf_ver);
 }
@@ -309,9 +309,9 @@ pub(crate) fn decode_writes(entry: &[u8]) -> Option<(Header, impl Iterator<Item 
         next_write(&mut rest)?;
     }
     let mut fields = fields.as_slice();
-    let stamp_ms = fields.get_u64_le();
+    let stamp = RegionStamp::from_ms(fields.get_u64_le());
     let epoch = Epoch { version: fields.get_u64_le(), conf_ver: fields.get_u64_le() };
-    Some((Header { stamp_ms, epoch }, std::iter::from_fn(move || next_write(&mut body))))
+    Some((Header { stamp, epoch }, std::iter::from_fn(move || next_write(&mut body))))
 }
 
 fn next_write<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -376,9 +376,9 @@ impl EntryDecoder {
             return Err(self.malformed("unknown format"));
         }
         let kind = self.u8()?;
-        let stamp_ms = self.u64()?;
+        let stamp = RegionStamp::from_ms(self.u64()?);
         let epoch = Epoch { version: self.u64()?, conf_ver: self.u64()? };
-        Ok((kind, Header { stamp_ms, epoch }))
+        Ok((kind, Header { stamp, epoch }))
     }
 
     /// Checks that the entry has no more bytes.
@@ -426,8 +426,10 @@ mod tests {
         for batch in [&b"first"[..], b"", b"third"] {
             builder.write(batch);
         }
-        let whole =
-            builder.finish(Header { stamp_ms: 9, epoch: Epoch { version: 3, conf_ver: 4 } });
+        let whole = builder.finish(Header {
+            stamp: RegionStamp::from_ms(9),
+            epoch: Epoch { version: 3, conf_ver: 4 },
+        });
         for (offset, byte) in
             (0..whole.len()).flat_map(|offset| [0, 1, 2, 255].map(|it| (offset, it)))
         {
@@ -442,7 +444,8 @@ mod tests {
         }
     }
 
-    const HEADER: Header = Header { stamp_ms: 77, epoch: Epoch { conf_ver: 2, version: 9 } };
+    const HEADER: Header =
+        Header { stamp: RegionStamp::from_ms(77), epoch: Epoch { conf_ver: 2, version: 9 } };
 
     fn commands() -> Bytes {
         let mut builder = CommandsBuilder::default();

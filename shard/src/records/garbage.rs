@@ -13,7 +13,7 @@ use pinion_txn::garbage;
 use pinion_txn::record::Version;
 use pinion_txn::value::ValueRef;
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, Timestamp};
+use pinion_types::{ColumnFamily, RegionStamp, Timestamp};
 
 /// Judges the entries of all regions.
 pub(crate) struct GarbageFilter;
@@ -35,7 +35,8 @@ impl CompactionFilter for GarbageFilter {
         }
         // A value without a valid envelope is kept; the next read of it reports the damage.
         let has_expired = is_of(Zone::Raw, key)
-            && value::open(value).is_some_and(|opened| opened.is_expired(watermarks.flushed));
+            && value::open(value)
+                .is_some_and(|opened| opened.is_expired(RegionStamp::from_ms(watermarks.flushed)));
         if has_expired { Verdict::Delete } else { Verdict::Keep }
     }
 
@@ -49,7 +50,7 @@ impl CompactionFilter for GarbageFilter {
             return (!has_value_record).then_some(from.0);
         }
         let opened = is_of(Zone::Raw, key).then(|| value::open(value)).flatten();
-        opened.and_then(|opened| opened.expiry_ms)
+        opened.and_then(|opened| opened.expiry).map(RegionStamp::ms)
     }
 
     fn absent_from(&self, family: ColumnFamily, key: &[u8], value: &[u8]) -> Option<u64> {

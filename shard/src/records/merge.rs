@@ -143,13 +143,14 @@ fn get_target(from: &mut Bytes) -> Result<Option<StagedMerge>, TryGetError> {
 mod tests {
     use super::*;
     use crate::records::meta::Meta;
+    use pinion_types::RegionStamp;
 
     const EPOCH: Epoch = Epoch { conf_ver: 2, version: 9 };
     const STAGED: StagedMerge = StagedMerge { target: RegionId(4), epoch: EPOCH };
 
     #[test]
     fn what_decodes_after_any_change_of_a_byte_encodes_to_the_same_bytes() {
-        let header = Header { stamp_ms: 77, epoch: EPOCH };
+        let header = Header { stamp: RegionStamp::from_ms(77), epoch: EPOCH };
         let merge =
             MergeEntry::Merge { source: RegionId(5), version: 6, end_since: 3, end: b"rm".into() };
         for entry in [MergeEntry::Freeze(STAGED), MergeEntry::Thaw, merge, MergeEntry::Fence] {

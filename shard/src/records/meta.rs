@@ -17,7 +17,9 @@
 
 use super::merge::MergeState;
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use pinion_types::{Epoch, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId};
+use pinion_types::{
+    Epoch, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, RegionStamp, StoreId,
+};
 use thiserror::Error;
 
 const FORMAT: u32 = 2;
@@ -28,8 +30,8 @@ const FORMAT_WITH_MERGES: u32 = 3;
 pub struct Meta {
     /// Range, epoch and peers.
     pub region: Region,
-    /// The region's stamp in milliseconds since the Unix epoch.
-    pub stamp_ms: u64,
+    /// The region's stamp.
+    pub stamp: RegionStamp,
     /// The last entry whose change of members or range is contained in `region`. The metadata may
     /// be newer than the tree. When entries are applied again after a crash, changes up to this
     /// entry are skipped.
@@ -62,7 +64,7 @@ impl Meta {
         bytes.put_u64_le(self.region.id.0);
         bytes.put_u64_le(self.region.epoch.conf_ver);
         bytes.put_u64_le(self.region.epoch.version);
-        bytes.put_u64_le(self.stamp_ms);
+        bytes.put_u64_le(self.stamp.ms());
         bytes.put_u64_le(self.changed_at.0);
         bytes.put_u64_le(self.own.0);
         for bound in [&self.region.start, &self.region.end] {
@@ -93,7 +95,7 @@ impl Meta {
         }
         let id = RegionId(bytes.try_get_u64_le()?);
         let epoch = Epoch { conf_ver: bytes.try_get_u64_le()?, version: bytes.try_get_u64_le()? };
-        let stamp_ms = bytes.try_get_u64_le()?;
+        let stamp = RegionStamp::from_ms(bytes.try_get_u64_le()?);
         let changed_at = LogIndex(bytes.try_get_u64_le()?);
         let own = PeerId(bytes.try_get_u64_le()?);
         let (start, end) = (bound(&mut bytes)?, bound(&mut bytes)?);
@@ -108,7 +110,7 @@ impl Meta {
         let region = Region { id, start, end, epoch, peers };
         match bytes.has_remaining() {
             true => Err(MalformedMeta("bytes after the end")),
-            false => Ok((Self { region, stamp_ms, changed_at, own }, merges)),
+            false => Ok((Self { region, stamp, changed_at, own }, merges)),
         }
     }
 }
@@ -156,7 +158,7 @@ mod tests {
             epoch: Epoch { conf_ver: 3, version: 4 },
             peers: (0..5).map(|byte| peer(u64::from(byte), role_of(byte).unwrap())).collect(),
         };
-        Meta { region, stamp_ms: 99, changed_at: LogIndex(12), own: PeerId(8) }
+        Meta { region, stamp: RegionStamp::from_ms(99), changed_at: LogIndex(12), own: PeerId(8) }
     }
 
     #[test]

@@ -9,6 +9,9 @@
 //! Only the region's stamp decides whether a value has expired; it is a time that never goes back
 //! (`stamp.rs`).
 
+use pinion_types::{ClusterTime, RegionStamp};
+use std::time::Duration;
+
 const LASTING: u8 = 0;
 const EXPIRING: u8 = 1;
 
@@ -18,25 +21,30 @@ pub(crate) const ENVELOPE_BYTES_MAX: usize = 9;
 /// A decoded envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opened {
-    /// When the value expires, in milliseconds since the Unix epoch; `None` for never.
-    pub expiry_ms: Option<u64>,
+    /// When the value expires; `None` for never.
+    pub expiry: Option<RegionStamp>,
     /// Where the caller's value begins.
     pub value_offset: usize,
 }
 
 impl Opened {
-    /// Whether the value has expired for a read at `stamp_ms`.
-    pub fn is_expired(self, stamp_ms: u64) -> bool {
-        self.expiry_ms.is_some_and(|expiry| expiry <= stamp_ms)
+    /// Whether the value has expired for a read at `stamp`.
+    pub fn is_expired(self, stamp: RegionStamp) -> bool {
+        self.expiry.is_some_and(|expiry| expiry <= stamp)
+    }
+
+    /// The cluster's time at which the value expires, if the region's stamp has this lead.
+    pub fn date_of_expiry(self, lead: Duration) -> Option<ClusterTime> {
+        self.expiry.map(|expiry| expiry.date(lead))
     }
 }
 
 /// The envelope of a value that expires at this time, or never.
-pub fn envelope(expiry_ms: Option<u64>) -> Envelope {
+pub fn envelope(expiry: Option<RegionStamp>) -> Envelope {
     let mut bytes = [LASTING; ENVELOPE_BYTES_MAX];
-    if let Some(expiry) = expiry_ms {
+    if let Some(expiry) = expiry {
         bytes[0] = EXPIRING;
-        bytes[1..].copy_from_slice(&expiry.to_le_bytes());
+        bytes[1..].copy_from_slice(&expiry.ms().to_le_bytes());
         return Envelope { bytes, len: ENVELOPE_BYTES_MAX };
     }
     Envelope { bytes, len: 1 }
@@ -59,10 +67,13 @@ impl std::ops::Deref for Envelope {
 /// Decodes an envelope. `None` if these bytes are not one.
 pub fn open(stored: &[u8]) -> Option<Opened> {
     match stored.split_first()? {
-        (&LASTING, _) => Some(Opened { expiry_ms: None, value_offset: 1 }),
+        (&LASTING, _) => Some(Opened { expiry: None, value_offset: 1 }),
         (&EXPIRING, rest) => {
             let expiry = rest.first_chunk::<8>()?;
-            Some(Opened { expiry_ms: Some(u64::from_le_bytes(*expiry)), value_offset: 9 })
+            Some(Opened {
+                expiry: Some(RegionStamp::from_ms(u64::from_le_bytes(*expiry))),
+                value_offset: 9,
+            })
         }
         _ => None,
     }
@@ -74,10 +85,10 @@ mod tests {
 
     #[test]
     fn an_envelope_opens_to_what_was_sealed() {
-        for expiry in [None, Some(0), Some(u64::MAX)] {
+        for expiry in [None, Some(0), Some(u64::MAX)].map(|ms| ms.map(RegionStamp::from_ms)) {
             let stored = [&envelope(expiry)[..], b"value"].concat();
             let opened = open(&stored).unwrap();
-            assert_eq!(opened.expiry_ms, expiry);
+            assert_eq!(opened.expiry, expiry);
             assert_eq!(&stored[opened.value_offset..], b"value");
         }
     }
@@ -91,7 +102,10 @@ mod tests {
 
     #[test]
     fn a_value_is_gone_from_its_expiry_on() {
-        let opened = Opened { expiry_ms: Some(10), value_offset: 9 };
-        assert!(!opened.is_expired(9) && opened.is_expired(10));
+        let opened = Opened { expiry: Some(RegionStamp::from_ms(10)), value_offset: 9 };
+        assert!(
+            !opened.is_expired(RegionStamp::from_ms(9))
+                && opened.is_expired(RegionStamp::from_ms(10))
+        );
     }
 }

@@ -101,7 +101,7 @@ fn merge_of(source: &Peer) -> Option<Merge> {
     let state = source.merge_state();
     let StagedMerge { target, epoch } = state.frozen?;
     let mut merge = Merge::new(source.region().clone(), target, epoch);
-    (merge.end_since, merge.stamp_ms) = (state.end_since, source.stamp_ms());
+    (merge.end_since, merge.stamp) = (state.end_since, source.stamp());
     Some(merge)
 }
 

@@ -295,7 +295,7 @@ impl RegionChanges {
         }
         // A core that is gone does not know the cluster's time.
         if near.is_none() {
-            peer.stamp_ms();
+            peer.stamp();
         }
         let meta = peer.encoded_meta();
         // All that moves must fit into one append.

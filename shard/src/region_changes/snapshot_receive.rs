@@ -189,6 +189,7 @@ fn check_offered(message: &RegionMessage) -> Result<(), Refusal> {
 mod tests {
     use super::*;
     use pinion_raft::Snapshot;
+    use pinion_types::RegionStamp;
     use pinion_types::{LogIndex, Peer as Member, PeerId, Refusal, Region, RegionId};
 
     const REGION: RegionId = RegionId(5);
@@ -198,7 +199,12 @@ mod tests {
     fn offered(region: RegionId, member: PeerId) -> RegionMessage {
         let peers = vec![Member { id: member, ..Member::default() }];
         let region = Region { id: region, peers, ..Region::default() };
-        let meta = Meta { region, stamp_ms: 0, changed_at: LogIndex::default(), own: PeerId(1) };
+        let meta = Meta {
+            region,
+            stamp: RegionStamp::default(),
+            changed_at: LogIndex::default(),
+            own: PeerId(1),
+        };
         let snapshot = Snapshot { data: meta.encode(), ..Snapshot::default() };
         let mut message = RegionMessage {
             region: REGION,

@@ -167,8 +167,8 @@ impl RegionChanges {
             // the new one is.
             core.regions().begin_transition(region.id);
             core.settle(region.id);
-            let stamp_ms = peer.meta_of(region).stamp_ms;
-            let meta = Meta { region: region.clone(), stamp_ms, changed_at: LogIndex(0), own };
+            let stamp = peer.meta_of(region).stamp;
+            let meta = Meta { region: region.clone(), stamp, changed_at: LogIndex(0), own };
             let is_last = region.end == peer.region().end;
             let merges = if is_last { peer.merge_state() } else { with_new_end };
             trees.push(NewTree::of_split(region, meta.encode_with(merges)));

@@ -17,7 +17,7 @@ use pinion_engine::batch::WriteBatch;
 
 use pinion_raft::Entry;
 use pinion_runtime::Instant;
-use pinion_types::{EpochCheck, LogIndex, Outcome, Refusal, Term};
+use pinion_types::{EpochCheck, LogIndex, Outcome, Refusal, RegionStamp, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -157,7 +157,7 @@ impl Peer {
     /// Takes over an entry's stamp. Skips the entry if it was proposed in another epoch.
     fn admit(&self, applying: Applying, check: EpochCheck) -> Option<Applying> {
         let header = applying.header;
-        self.take_stamp(header.stamp_ms);
+        self.take_stamp(header.stamp);
         if !header.epoch.matches(self.region.borrow().epoch, check) {
             self.refuse(applying);
             return None;
@@ -166,11 +166,11 @@ impl Peer {
     }
 
     /// Takes over the stamp of an entry that is being applied.
-    pub(super) fn take_stamp(&self, stamp_ms: u64) {
-        self.stamp.raise(stamp_ms);
+    pub(super) fn take_stamp(&self, stamp: RegionStamp) {
+        self.stamp.raise(stamp);
         // The watermark of a transactional region is the GC safe point, which its core sets.
         if !is_transactional(&self.region()) {
-            self.tree.borrow().set_watermark(stamp_ms);
+            self.tree.borrow().set_watermark(stamp.ms());
         }
     }
 
@@ -215,7 +215,7 @@ impl Peer {
 
     /// Executes a compare-and-swap for which the present value of the key is known.
     fn decide(&self, applying: Applying, command: &CompareAndSwap, present: Option<&ReadValue>) {
-        let present = present.filter(|present| !present.is_expired(applying.header.stamp_ms));
+        let present = present.filter(|present| !present.is_expired(applying.header.stamp));
         let present = present.map(|present| &**present);
         let swapped = present == command.expected.as_deref();
         let mut batch = WriteBatch::default();

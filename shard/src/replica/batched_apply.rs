@@ -48,7 +48,8 @@ impl Peer {
             return Ok(None);
         }
         let epoch = self.region().epoch;
-        let (mut batches, mut count, mut bytes, mut stamp_ms) = (Vec::new(), 0, 0, 0);
+        let (mut batches, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut stamp = pinion_types::RegionStamp::default();
         for (entry, (header, writes)) in queue.iter().map_while(|it| Some((it, small_writes(it)?)))
         {
             if bytes >= bytes_max || !header.epoch.matches(epoch, EpochCheck::Version) {
@@ -62,7 +63,7 @@ impl Peer {
             }
             count += 1;
             bytes += entry.data.len();
-            stamp_ms = header.stamp_ms.max(stamp_ms);
+            stamp = header.stamp.max(stamp);
         }
         if count < 2 {
             return Ok(None);
@@ -78,7 +79,7 @@ impl Peer {
         let merged = merge(&batches, bytes, is_transactional(&self.region()).then_some(has_lock));
         drop(queue);
         self.to_apply.borrow_mut().drain(..count);
-        self.take_stamp(stamp_ms);
+        self.take_stamp(stamp);
         self.tree.borrow().write(&merged, position);
         self.follow_locks(merged.view())?;
         self.tell_readers(merged.view(), position.0);

@@ -11,7 +11,7 @@ use super::propose::ProposalWaiter;
 use crate::error::ShardError;
 use crate::records::command::{self, Header};
 use pinion_raft::{ConfChange, ConfState, Entry, RaftError};
-use pinion_types::{LogIndex, PeerId, PeerRole, Region, StoreId, Term};
+use pinion_types::{LogIndex, PeerId, PeerRole, Region, RegionStamp, StoreId, Term};
 
 /// A change of members that is being applied.
 pub(crate) struct MemberChange {
@@ -76,10 +76,10 @@ impl Peer {
         let epoch = self.region.borrow().epoch;
         // If Raft itself leaves a joint configuration, the change has no context.
         let (header, peer_stores) = match change.context.is_empty() {
-            true => (Header { stamp_ms: 0, epoch }, Vec::new()),
+            true => (Header { stamp: RegionStamp::default(), epoch }, Vec::new()),
             false => command::decode_members(&change.context).map_err(malformed)?,
         };
-        self.stamp.raise(header.stamp_ms);
+        self.stamp.raise(header.stamp);
         let applying = Applying::new((entry.index, entry.term), header, waiters);
         Ok(Some(SlowEntry::Change(applying, MemberChange { change, peer_stores })))
     }

@@ -24,6 +24,7 @@
 mod apply;
 mod barrier;
 mod batched_apply;
+pub(crate) mod clock;
 mod closed;
 mod compaction;
 pub(crate) mod feed;
@@ -45,7 +46,7 @@ mod retention;
 pub(crate) mod roster;
 mod round;
 mod scan;
-pub(crate) mod stamp;
+mod stamp;
 mod states;
 pub(crate) mod storage;
 pub(crate) mod witness;
@@ -271,7 +272,7 @@ impl Peer {
         self.set_locks(locks);
         self.change_region(meta.region, meta.changed_at);
         self.forget_strangers();
-        self.stamp.raise(meta.stamp_ms);
+        self.stamp.raise(meta.stamp);
         self.to_apply.borrow_mut().clear();
         self.applied.set(position);
         self.compaction.set(Compaction::None);

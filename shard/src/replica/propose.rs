@@ -463,7 +463,7 @@ impl Peer {
             self.refuse_stale(entry_builder);
         }
         for PendingEntry { basis, entry_builder } in pending.entries.drain(..) {
-            let header = Header { stamp_ms: self.stamp.tick(), epoch: basis.epoch };
+            let header = Header { stamp: self.stamp.tick(), epoch: basis.epoch };
             let (data, waiters) = match entry_builder {
                 EntryBuilder::Commands { builder, .. } if builder.count() == 0 => continue,
                 // Raft may refuse a large entry and accept a smaller one after it. If a command

@@ -4,13 +4,16 @@ use super::Peer;
 use crate::error::ShardError;
 use crate::records::value;
 use pinion_engine::table::Value;
-use pinion_types::ColumnFamily;
+use pinion_types::{ColumnFamily, RegionStamp};
 
 /// A caller's value in its stored form. Dereferences to the caller's bytes.
 pub(crate) struct ReadValue {
     stored: Value,
     opened: value::Opened,
 }
+
+/// A value is damaged, or the store is unsure of the time. The get must take the general route.
+pub(crate) struct Undecided;
 
 impl ReadValue {
     /// Reads the envelope of a stored value.
@@ -19,23 +22,23 @@ impl ReadValue {
         Ok(Self { stored, opened })
     }
 
-    /// The value of a read that has waited. `stamp_ms` is the region's time before it began: a
+    /// The value of a read that has waited. `stamp` is the region's time before it began: a
     /// value that expires later may have been replaced in time.
     pub(crate) fn live_at(
         stored: Option<Value>,
-        stamp_ms: u64,
+        stamp: RegionStamp,
     ) -> Result<Option<Self>, ShardError> {
-        Ok(stored.map(Self::new).transpose()?.filter(|value| !value.is_expired(stamp_ms)))
+        Ok(stored.map(Self::new).transpose()?.filter(|value| !value.is_expired(stamp)))
     }
 
-    /// Whether the value has expired for a read at `stamp_ms`.
-    pub(crate) fn is_expired(&self, stamp_ms: u64) -> bool {
-        self.opened.is_expired(stamp_ms)
+    /// Whether the value has expired for a read at `stamp`.
+    pub(crate) fn is_expired(&self, stamp: RegionStamp) -> bool {
+        self.opened.is_expired(stamp)
     }
 
-    /// When the value expires, in milliseconds since the Unix epoch.
-    pub(crate) fn expiry_ms(&self) -> Option<u64> {
-        self.opened.expiry_ms
+    /// When the value expires.
+    pub(crate) fn expiry(&self) -> Option<RegionStamp> {
+        self.opened.expiry
     }
 
     /// The caller's value, without a copy if the tree has it in a buffer of its own.
@@ -62,15 +65,19 @@ impl Peer {
         family: ColumnFamily,
         key: &[u8],
     ) -> Result<Option<ReadValue>, ShardError> {
-        let stamp_ms = self.stamp.tick();
+        let stamp = self.stamp.tick();
         // A read from disk is a large future.
-        ReadValue::live_at(Box::pin(self.tree().get(family, key)).await?, stamp_ms)
+        ReadValue::live_at(Box::pin(self.tree().get(family, key)).await?, stamp)
     }
 
     /// The caller's bytes in a stored value; `None` if it has expired.
-    pub(crate) fn live_value<'a>(&self, stored: &'a [u8]) -> Result<Option<&'a [u8]>, ShardError> {
-        let Some(opened) = value::open(stored) else { return Err(ShardError::MalformedValue) };
-        let is_live = opened.expiry_ms.is_none() || !opened.is_expired(self.stamp.tick());
+    pub(crate) fn live_value<'a>(&self, stored: &'a [u8]) -> Result<Option<&'a [u8]>, Undecided> {
+        let opened = value::open(stored).ok_or(Undecided)?;
+        let is_live = match opened.expiry {
+            None => true,
+            Some(_) if self.is_unsure_of_time() => return Err(Undecided),
+            Some(_) => !opened.is_expired(self.stamp.tick()),
+        };
         Ok(is_live.then(|| &stored[opened.value_offset..]))
     }
 
@@ -78,7 +85,6 @@ impl Peer {
     pub(crate) fn opened(&self, stored: Option<Value>) -> Result<Option<ReadValue>, ShardError> {
         let value = stored.map(ReadValue::new).transpose()?;
         // The clock is read only if the value can expire.
-        Ok(value
-            .filter(|value| value.expiry_ms().is_none() || !value.is_expired(self.stamp.tick())))
+        Ok(value.filter(|value| value.expiry().is_none() || !value.is_expired(self.stamp.tick())))
     }
 }

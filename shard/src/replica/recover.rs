@@ -22,7 +22,7 @@ use pinion_engine::log::Log;
 use pinion_raft::{
     ApplyAhead, Config, DropReason, HardState, History, LeaseConfig, RaftError, RawNode,
 };
-use pinion_types::{Epoch, LogIndex, PeerId, Refusal, Region, RegionId, StoreId};
+use pinion_types::{Epoch, LogIndex, PeerId, Refusal, Region, RegionId, RegionStamp, StoreId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -105,7 +105,7 @@ impl Peer {
             orphaned_ticks: Cell::new(0),
             waiting_transfers: pinion_runtime::Semaphore::default(),
             reads: RefCell::new(WaitingReads::new()),
-            stamp: Stamp::new(meta.stamp_ms, roster.clock.clone()),
+            stamp: Stamp::new(meta.stamp, roster.clock.clone()),
             entry_bytes_max: entry_bytes_max(log),
             pending: RefCell::new(Pending::default()),
             is_due: Cell::new(false),
@@ -155,9 +155,9 @@ impl Peer {
         };
         for entry in entries {
             if let Ok((header, _)) = command::decode(&entry.payload) {
-                self.stamp.raise(header.stamp_ms);
+                self.stamp.raise(header.stamp);
                 if !is_transactional(&self.region()) {
-                    self.tree.borrow().set_watermark(header.stamp_ms);
+                    self.tree.borrow().set_watermark(header.stamp.ms());
                 }
             }
         }
@@ -192,18 +192,29 @@ impl Peer {
         self.node.borrow().promised_until()
     }
 
+    /// Whether calls that begin or judge a time to live must wait for a moment.
+    #[inline]
+    pub(crate) fn is_unsure_of_time(&self) -> bool {
+        self.stamp.clock().is_unsure()
+    }
+
+    /// How far the region's stamp is ahead of the cluster's time.
+    pub(crate) fn stamp_lead(&self) -> std::time::Duration {
+        self.stamp.tick().lead_over(self.stamp.clock().latest())
+    }
+
     /// The region's stamp, after raising it to the clock.
-    pub(crate) fn stamp_ms(&self) -> u64 {
+    pub(crate) fn stamp(&self) -> RegionStamp {
         self.stamp.tick()
     }
 
     /// The time at which a time to live begins now.
-    pub(crate) fn ttl_start_ms(&self) -> u64 {
+    pub(crate) fn ttl_start(&self) -> RegionStamp {
         self.stamp.ttl_start()
     }
 
-    pub(crate) fn raise_stamp(&self, stamp_ms: u64) {
-        self.stamp.raise(stamp_ms);
+    pub(crate) fn raise_stamp(&self, stamp: RegionStamp) {
+        self.stamp.raise(stamp);
     }
 
     /// The present metadata of the peer, as they are stored.
@@ -215,7 +226,7 @@ impl Peer {
     pub(crate) fn meta_of(&self, region: &Region) -> Meta {
         Meta {
             region: region.clone(),
-            stamp_ms: self.stamp.get(),
+            stamp: self.stamp.get(),
             changed_at: self.changed_at.get(),
             own: self.replica.id,
         }

@@ -1,7 +1,7 @@
 //! The state that the peers of a core share: which of them are awake, how much memory their locks
 //! take, and which stores are live. It spares the core from visiting every peer.
 
-use super::stamp::Clock;
+use super::clock::Clock;
 use super::work::WorkCounter;
 use pinion_runtime::Notify;
 use pinion_txn::lock_queue::LockQueues;

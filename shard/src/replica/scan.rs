@@ -7,7 +7,7 @@ use pinion_capnp::raw::PageBounds;
 use pinion_capnp::{Page, Pairs};
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_runtime::yield_now;
-use pinion_types::ColumnFamily;
+use pinion_types::{ColumnFamily, RegionStamp};
 
 /// The limits of a scan.
 #[derive(Clone, Copy, Debug)]
@@ -38,13 +38,13 @@ impl Peer {
         end: &[u8],
         limits: ScanLimits,
     ) -> Result<Page, ShardError> {
-        let stamp_ms = self.stamp.tick();
+        let stamp = self.stamp.tick();
         let options = IterOptions { entries_max: limits.entries, ..IterOptions::default() };
         let mut iterator = self.tree().iter(family, start, end, options);
         iterator.defer_large_values();
         // One more pair shows whether the scan goes on.
         iterator.expect_page(limits.pairs.saturating_add(1), limits.bytes);
-        let mut scanner = Scanner { limits, stamp_ms, pairs: Pairs::default() };
+        let mut scanner = Scanner { limits, stamp, pairs: Pairs::default() };
         match limits.reverse {
             true => iterator.seek_to_last().await?,
             false => iterator.seek_to_first().await?,
@@ -65,7 +65,7 @@ impl Peer {
 /// A page while it is filled.
 struct Scanner {
     limits: ScanLimits,
-    stamp_ms: u64,
+    stamp: RegionStamp,
     pairs: Pairs,
 }
 
@@ -92,7 +92,7 @@ impl Scanner {
             let (key, stored) = iterator.pair();
             let stored_bytes = key.len() + stored.len();
             let Some(opened) = value::open(stored) else { return Err(ShardError::MalformedValue) };
-            if !opened.is_expired(self.stamp_ms) {
+            if !opened.is_expired(self.stamp) {
                 let value = if keys_only { &[] } else { &stored[opened.value_offset..] };
                 let deferred = if keys_only { 0 } else { iterator.deferred_len() };
                 let bytes = key.len() + value.len() + deferred;
@@ -104,7 +104,7 @@ impl Scanner {
                 }
                 self.pairs.push_within(bounds, &key[prefix_len..], value);
                 if with_ttls {
-                    self.pairs.push_ttl(opened.expiry_ms.map_or(0, |at| at - self.stamp_ms));
+                    self.pairs.push_ttl(opened.expiry.map_or(0, |at| at.ms() - self.stamp.ms()));
                 }
                 iterator.count_pair(bytes);
             }

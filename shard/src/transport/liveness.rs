@@ -91,7 +91,7 @@ impl Transport {
                     .store(store)
                     .is_none_or(|before| before.incarnation != incarnation)
                 {
-                    it.read_clock_of_newcomer(store);
+                    it.read_clock_now(store);
                 }
                 it.change_liveness(store, |state| {
                     *state = StoreLiveness { is_live: true, incarnation, epoch, ..*state }

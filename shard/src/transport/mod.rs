@@ -29,7 +29,7 @@ pub(crate) use probes::PROBE_EVERY;
 pub(crate) use reachability::Probed;
 
 use crate::replica::roster::{Roster, StoreLiveness};
-use pinion_security::Credentials;
+use pinion_security::{Credentials, Gate};
 use pinion_types::{CoreId, PeerId, RegionId, StoreId};
 use std::cell::Cell;
 use std::rc::{Rc, Weak};
@@ -73,7 +73,7 @@ pub(crate) enum Event {
 impl Transport {
     pub(crate) fn new(
         (cluster, store, core): (u64, StoreId, CoreId),
-        credentials: Credentials,
+        (credentials, gate): (Credentials, Option<Gate>),
         roster: Rc<Roster>,
         this: Weak<dyn AsRef<Self>>,
         report: impl Fn(Event) + 'static,
@@ -88,7 +88,7 @@ impl Transport {
             is_stopping: Cell::new(false),
             stores: stores::Stores::default(),
             reachability: reachability::Reachability::new(roster.clone()),
-            clocks: clocks::Clocks::new(roster.clock.clone()),
+            clocks: clocks::Clocks::new(roster.clock.clone(), gate),
             detector: liveness::FailureDetector::new(roster),
             tunnels: tunnels::Tunnels::default(),
             links: links::Links::default(),

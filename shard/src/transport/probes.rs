@@ -47,7 +47,7 @@ impl Transport {
         let own_faults = Box::new(own_faults);
         let begun = now();
         let probes = Rc::new(Probes { begun, replicas, own_faults, routes, scheduler, rules });
-        let ask = async move |_: &Transport, _: &Probes| timeout(ASK_TIMEOUT, own_rules()).await?;
+        let ask = async move |_: &Probes| timeout(ASK_TIMEOUT, own_rules()).await?;
         probes.clone().seek_scheduler(self, self.store, ask);
         loop {
             for store in self.stores.others() {
@@ -55,11 +55,9 @@ impl Transport {
                     let (route, all) = (Rc::new(RouteProber::new(store)), probes.clone());
                     probes.routes.borrow_mut().insert(store, route.clone());
                     self.spawn(async move |transport| route.keep_probing(transport, &all).await);
-                    probes.clone().seek_scheduler(self, store, async move |transport, probes| {
+                    probes.clone().seek_scheduler(self, store, async move |probes| {
                         let client = probes.routes.borrow().get(&store)?.client()?;
-                        let rules = client.ask(&ChangeRules::None).await.ok()?;
-                        transport.ask_oracle_for_clocks(client);
-                        Some(rules)
+                        client.ask(&ChangeRules::None).await.ok()
                     });
                 }
             }
@@ -98,13 +96,13 @@ impl Probes {
         self: Rc<Self>,
         transport: &Transport,
         store: StoreId,
-        ask: impl AsyncFn(&Transport, &Self) -> Option<Vec<Rule>> + 'static,
+        ask: impl AsyncFn(&Self) -> Option<Vec<Rule>> + 'static,
     ) {
         transport.spawn(async move |transport| {
             while transport.is_probed(store) {
                 let known = self.scheduler_within(SEEK_SCHEDULER_AFTER);
                 if known.is_none_or(|known| known == store)
-                    && let Some(rules) = ask(transport, &self).await
+                    && let Some(rules) = ask(&self).await
                 {
                     self.rules.replace(rules);
                     self.scheduler.set(Some((store, now())));
@@ -134,7 +132,7 @@ impl Probes {
             ..Probed::default()
         };
         let (routes, mut own) = (self.routes.borrow(), (self.own_faults)());
-        own.extend(transport.clock_faults());
+        own.extend(transport.clock_fault());
         for (store, route) in routes.iter() {
             own.extend(route.fault(transport));
             probed.versions.extend(route.info().map(|info| (*store, info.version)));

@@ -3,7 +3,7 @@
 use crate::support::client::{Client, begin, connect, with_client_of};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::hosts::RAW_REGION;
-use crate::support::store::{WITHOUT_CLOCK, limits};
+use crate::support::store::limits;
 use futures_util::future::join_all;
 use pinion_capnp::{Context, RawCall, RawReply, RawRequest, ReadFrom};
 use pinion_client::{At, MoveToCore, Remaining};
@@ -103,15 +103,9 @@ fn a_jump_of_the_leaders_clock_changes_no_time_to_live() {
 
 #[test]
 fn a_store_with_a_wrong_clock_is_unhealthy_and_leads_nothing_until_it_is_right() {
-    for (is_forward, is_old) in [(true, false), (false, false), (true, true)] {
+    for is_forward in [true, false] {
         with_client_of(limits(), async |cluster, client| {
             let store = &cluster.stores[WRONG];
-            if is_old {
-                // It tells its clock only to the oracle.
-                WITHOUT_CLOCK.set(Some(Store::id(WRONG)));
-                cluster.stop(WRONG).await;
-                cluster.restart(WRONG, 2).await;
-            }
             lead_from(client, WRONG).await;
             jump(&store.host, is_forward);
             until("it gives its leaders away", async || !leads(store)).await;
@@ -295,18 +289,19 @@ fn a_follower_with_a_wrong_clock_hides_and_removes_nothing() {
 }
 
 #[test]
-fn with_two_stores_keys_expire_by_the_leaders_clock() {
+fn with_two_stores_a_jump_of_one_clock_changes_no_time_to_live() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[2; 2]);
         simulation.block_on(async {
             let client = connect(&cluster).await;
             sleep(5 * SECOND).await;
             lead_from(&client, 0).await;
-            ExpiringKey::put(&client, b"k", HOUR).await;
+            let key = ExpiringKey::put(&client, b"k", HOUR).await;
             jump(&cluster.stores[0].host, true);
-            assert_eq!(client.get(FAMILY, b"k").await.unwrap(), None);
+            key.check(&client).await;
             sleep(5 * SECOND).await;
-            assert!(!cluster.stores.iter().any(Store::has_wrong_clock));
+            key.check(&client).await;
+            assert!(cluster.stores[0].has_wrong_clock() && !cluster.stores[1].has_wrong_clock());
         });
     });
 }

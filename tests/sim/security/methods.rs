@@ -33,7 +33,7 @@ const INTERFACES: [(&str, u64, u32); 9] = [
 
 const ANYBODY: &str = "Pinion.limits Pinion.boundAnswers Pinion.login Pinion.identity \
     Pinion.enroll Pinion.describe";
-const USER: &str = "Pinion.admin Admin.info Admin.stores";
+const USER: &str = "Pinion.admin Admin.info Admin.stores Admin.time";
 const READER: &str = "Pinion.raw Pinion.txn Pinion.watch Admin.regions Admin.region Raw.get \
     Raw.batch Raw.batchGet Raw.scan Raw.getTtl Raw.each Txn.begin Txn.get Txn.scan Watch.next \
     Transaction.get Transaction.scan Transaction.write Transaction.commit Transaction.rollback \
@@ -44,13 +44,13 @@ const WRITER: &str = "Raw.put Raw.delete Raw.batchPut Raw.batchDelete Raw.delete
     Txn.deleteRange Transaction.lock Transaction.lockFree Txn.outcome Txn.lease";
 const MONITOR: &str = "Pinion.txnKv Admin.regions Admin.region Admin.statistics \
     Admin.timestampOracle Admin.scheduler Admin.explainRegion Admin.settings Admin.rules \
-    Admin.storeSettings Admin.gcHolders \
+    Admin.storeSettings Admin.gcHolders Admin.calendar \
     Admin.load Admin.ruleOptions Admin.security Admin.maintenance Admin.health \
     Admin.clients Admin.restores TxnKv.safePoints TxnKv.clockReport";
 const BACKUP: &str = "Pinion.txnKv Pinion.txn Pinion.watch Txn.get Txn.scan Watch.next \
     TxnKv.safePoints TxnKv.setGcBarrier TxnKv.lease Admin.regions Admin.region Admin.borders \
     Admin.settings Admin.rules Admin.ruleOptions Admin.access Admin.restores Admin.openRawCursor \
-    Admin.readRawCursor Admin.recordBackup";
+    Admin.readRawCursor Admin.recordBackup Admin.calendar";
 const ONLY_STORES: &str = "Pinion.link Admin.join Admin.introduce";
 
 /// Whether a method is due to somebody. A new one is due only to administrators, or to stores.

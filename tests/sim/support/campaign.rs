@@ -11,7 +11,7 @@ use super::nemesis::{CORES_MAX, Fault, FaultCounts, Nemesis, RESTS_MAX_US};
 use super::observer::{self, Observer};
 use super::reshaper::reshape;
 use super::routing::Routes;
-use super::store::{PORT, SEGMENT_BYTES, WITH_GATEWAYS, WITHOUT_CLOCK, choose_retention, limits};
+use super::store::{PORT, SEGMENT_BYTES, WITH_GATEWAYS, choose_retention, limits};
 use pinion_linearizability::{Limits, Verdict, check};
 use pinion_runtime::sim::{Config, Host, Simulation, run};
 use pinion_shard::{ShardLimits, testing};
@@ -212,8 +212,6 @@ fn play_in(simulation: &Simulation, setting: &CampaignConfig, seed: u64) -> Cove
     let region_split_bytes = if seed.is_multiple_of(2) { setting.region_split_bytes } else { 0 };
     let mut limits =
         ShardLimits { region_split_bytes, log_entries_max: setting.log_entries_max, ..limits() };
-    let is_mixed = seed.is_multiple_of(5);
-    WITHOUT_CLOCK.set(is_mixed.then(|| Store::id(random.index(cores.len()))));
     WITH_GATEWAYS.set(true);
     if setting.snapshots_min == 0 {
         choose_retention(seed);
@@ -250,7 +248,6 @@ fn play_in(simulation: &Simulation, setting: &CampaignConfig, seed: u64) -> Cove
     reached.add("seeds", 1);
     reached.add("calls forwarded", cluster.forwarded.get());
     reached.add("peers that went quiet", cluster.hibernations.get());
-    reached.add("seeds with a store that hides its clock", WITHOUT_CLOCK.take().is_some().into());
     if setting.joins {
         reached.add("stores that joined meanwhile", u64::from(joins));
     }

@@ -124,8 +124,6 @@ thread_local! {
     pub(crate) static MEMORY_BYTES: Cell<usize> = const { Cell::new(192 << 20) };
     /// What stores keep for those that are behind, from their next start on.
     pub(crate) static RETENTION: Cell<Option<Retention>> = const { Cell::new(None) };
-    /// The store that answers probes without its clock, like one of 0.5.0, from its next start on.
-    pub(crate) static WITHOUT_CLOCK: Cell<Option<StoreId>> = const { Cell::new(None) };
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
     /// Whether stores have quorum reads, from their next start on. `PINION_SIM_QUORUM_READS=0`
@@ -218,9 +216,6 @@ impl Incarnation {
             drop(host.spawn_core(CoreId(core), async move {
                 match start(CoreId(core), port, &join, limits).await {
                     Ok(shard) => {
-                        if WITHOUT_CLOCK.get() == Some(shard.store()) {
-                            testing::hide_clock(&shard);
-                        }
                         if WITH_GATEWAYS.get() {
                             shard.start_gateway(&accept_limits().connection);
                         }

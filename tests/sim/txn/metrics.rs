@@ -203,3 +203,25 @@ fn a_new_coordinator_knows_the_holder_of_the_safe_point_and_the_last_backup() {
         assert!(level(cluster, "gc_safe_point_age_seconds") < 5.0);
     });
 }
+
+#[test]
+fn a_downtime_ages_the_last_backup_but_not_the_safe_point() {
+    const DAY: Duration = Duration::from_hours(24);
+    with_client_of(ShardLimits { retention: 2 * SECOND, ..limits() }, async |cluster, client| {
+        let ts = client.timestamp().await.unwrap();
+        let barrier = GcBarrier { owner: "dump".to_owned(), ts, ttl_ms: 600_000 };
+        client.set_gc_barrier(barrier).await.unwrap();
+        client.record_backup(ts).await.unwrap();
+        sleep(10 * SECOND).await;
+        (0..3).for_each(|index| cluster.cut_power(index));
+        sleep(DAY).await;
+        join_all((0..3).map(|index| cluster.restart(index, 2))).await;
+        // The timestamps jump after a minute.
+        sleep(80 * SECOND).await;
+        client.timestamp().await.unwrap();
+        let age = level(cluster, "gc_safe_point_age_seconds");
+        assert!((70.0..100.0).contains(&age), "{age} s");
+        assert!(client.gc_holders().await.unwrap()[0].age < 100 * SECOND);
+        assert!(level(cluster, "backup_age_seconds") > DAY.as_secs_f64());
+    });
+}

@@ -9,7 +9,7 @@ fn at(ms: u64) -> Duration {
 }
 
 fn after(table: &Table, change: &Change) -> Table {
-    table.changed(change, Duration::ZERO).unwrap()
+    table.changed(change, pinion_types::TimeBounds::default()).unwrap()
 }
 
 fn is_refused(table: &Table, cluster: &str, user: &str, issued_ms: u64) -> bool {

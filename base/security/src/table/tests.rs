@@ -4,9 +4,10 @@ use super::*;
 use crate::Access;
 
 const HOUR: Duration = Duration::from_hours(1);
+const NOW: TimeBounds = TimeBounds::exactly(ClusterTime::from_ms(3_600_000));
 
 fn after(changes: &[Change]) -> Result<Table, Error> {
-    changes.iter().try_fold(Table::default(), |table, change| table.changed(change, HOUR))
+    changes.iter().try_fold(Table::default(), |table, change| table.changed(change, NOW))
 }
 
 fn role(name: &str) -> Change {
@@ -27,8 +28,8 @@ fn a_user_has_the_keys_of_all_its_roles_and_its_tokens_go_with_it() {
     let rights = table.rights_of("app").unwrap();
     assert_eq!(rights.prefixes().unwrap().list(Access::Read), [b"a", b"b"]);
     assert!(!rights.is_monitor());
-    assert_eq!(table.changed(&token(Some("app")), HOUR).unwrap().version, table.version);
-    let table = table.changed(&Change::RemoveUser("app".into()), HOUR).unwrap();
+    assert_eq!(table.changed(&token(Some("app")), NOW).unwrap().version, table.version);
+    let table = table.changed(&Change::RemoveUser("app".into()), NOW).unwrap();
     assert!(table.tokens.is_empty() && table.rights_of("app").is_none());
 }
 
@@ -52,17 +53,21 @@ fn changes_that_make_no_sense_are_refused() {
 fn a_join_token_is_good_for_one_key_until_it_expires() {
     let mut table = after(&[token(None)]).unwrap();
     let mut spend = |key: &[u8], now| {
-        let spent = table.spend((Digest::of(b"t"), Digest::of(key)), StoreId(3), now);
+        let spent =
+            table.spend((Digest::of(b"t"), Digest::of(key)), StoreId(3), ClusterTime::of_date(now));
         spent.map_err(|error| error.to_string())
     };
-    assert_eq!([spend(b"a", HOUR), spend(b"a", HOUR)], [Ok(StoreId(4)), Ok(StoreId(4))]);
-    assert!(spend(b"b", HOUR).unwrap_err().contains("spent for store 4"));
+    assert_eq!(
+        [spend(b"a", NOW.earliest), spend(b"a", NOW.earliest)],
+        [Ok(StoreId(4)), Ok(StoreId(4))]
+    );
+    assert!(spend(b"b", NOW.earliest).unwrap_err().contains("spent for store 4"));
     assert!(spend(b"a", 2 * HOUR).unwrap_err().contains("has expired"));
-    let mut table = table.changed(&Change::Revoke(Digest::of(b"a")), HOUR).unwrap();
-    let again = table.spend((Digest::of(b"t"), Digest::of(b"a")), StoreId(3), HOUR);
+    let mut table = table.changed(&Change::Revoke(Digest::of(b"a")), NOW).unwrap();
+    let again = table.spend((Digest::of(b"t"), Digest::of(b"a")), StoreId(3), NOW.earliest);
     assert!(again.unwrap_err().to_string().contains("was revoked"));
     let mut table = after(&[user(&[]), token(Some("app"))]).unwrap();
-    assert!(table.spend((Digest::of(b"t"), Digest::default()), StoreId(1), HOUR).is_err());
+    assert!(table.spend((Digest::of(b"t"), Digest::default()), StoreId(1), NOW.earliest).is_err());
 }
 
 fn limit(calls: Option<u64>, bytes: Option<u64>) -> Change {
@@ -77,9 +82,9 @@ fn quota(name: &str, prefix: &str, bytes: u64) -> Change {
 fn a_limit_stays_with_its_user_and_rests_while_that_is_an_administrator() {
     let table = after(&[user(&[]), limit(Some(5), None), user(&[ADMIN])]).unwrap();
     assert_eq!(table.limit_of("app"), None);
-    let table = table.changed(&user(&[MONITOR]), HOUR).unwrap();
+    let table = table.changed(&user(&[MONITOR]), NOW).unwrap();
     assert_eq!(table.limit_of("app"), Some(UserLimit::new(Some(5), None, false)));
-    let table = table.changed(&Change::RemoveUser("app".into()), HOUR).unwrap();
+    let table = table.changed(&Change::RemoveUser("app".into()), NOW).unwrap();
     assert!(!table.has_limits());
 }
 
@@ -109,22 +114,22 @@ fn limits_and_quotas_that_make_no_sense_are_refused() {
 fn prefixes_may_overlap_and_the_last_quota_can_still_be_changed() {
     let nested = |length| quota(&format!("q{length}"), &"a".repeat(length), 1);
     let table = after(&(0..crate::limits::QUOTAS_MAX).map(nested).collect::<Vec<_>>()).unwrap();
-    let error = table.changed(&quota("more", "b", 1), HOUR).unwrap_err();
+    let error = table.changed(&quota("more", "b", 1), NOW).unwrap_err();
     assert!(error.to_string().contains("256 quotas at most"), "{error}");
-    assert_eq!(table.changed(&quota("q0", "", 2), HOUR).unwrap().quotas["q0"].bytes_max, 2);
+    assert_eq!(table.changed(&quota("q0", "", 2), NOW).unwrap().quotas["q0"].bytes_max, 2);
 }
 
 #[test]
 fn only_the_built_in_role_makes_backups() {
     let role = |name: &str| Change::SetRole(name.to_owned(), Prefixes::default());
     let user = |role: &str| Change::SetUser("ada".to_owned(), [role.to_owned()].into());
-    let said = Table::default().changed(&user("backup"), HOUR).unwrap_err().to_string();
+    let said = Table::default().changed(&user("backup"), NOW).unwrap_err().to_string();
     assert!(said.contains(BACKUP), "{said}");
-    assert!(check_name(BACKUP).is_err() && Table::default().changed(&role(BACKUP), HOUR).is_err());
+    assert!(check_name(BACKUP).is_err() && Table::default().changed(&role(BACKUP), NOW).is_err());
 
-    let stored = Table::default().changed(&role("backup"), HOUR).unwrap();
-    let stored = stored.changed(&user("backup"), HOUR).unwrap();
-    let built_in = stored.changed(&user(BACKUP), HOUR).unwrap();
+    let stored = Table::default().changed(&role("backup"), NOW).unwrap();
+    let stored = stored.changed(&user("backup"), NOW).unwrap();
+    let built_in = stored.changed(&user(BACKUP), NOW).unwrap();
     assert!(!stored.has_backup_user() && built_in.has_backup_user());
     let [without, with] = [stored, built_in].map(|table| table.rights_of("ada").unwrap());
     assert!(!without.is_backup_user() && with.is_backup_user());

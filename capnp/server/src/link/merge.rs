@@ -8,7 +8,7 @@ use pinion_capnp::convert::{DecodeError, check_length, list_length};
 use pinion_capnp::interface::{Answer, Call};
 use pinion_capnp::limits::RequestLimits;
 use pinion_scheduler::merge::SplitCause;
-use pinion_types::{Epoch, Region, RegionId};
+use pinion_types::{Epoch, Region, RegionId, RegionStamp};
 
 /// Borders of one call: as many as one split makes.
 const BORDERS_MAX: u32 = 256;
@@ -26,7 +26,7 @@ pub struct Merge {
     /// The version from which the source's end is a border.
     pub end_since: u64,
     /// The time by which the source's keys have expired, in milliseconds since the Unix epoch.
-    pub stamp_ms: u64,
+    pub stamp: RegionStamp,
 }
 
 impl Merge {
@@ -103,7 +103,7 @@ impl Call for MergeStep {
         });
         params.set_target_id(self.merge.target.0);
         params.set_end_since(self.merge.end_since);
-        params.set_stamp_ms(self.merge.stamp_ms);
+        params.set_stamp_ms(self.merge.stamp.ms());
         write_epoch(params.reborrow().init_target_epoch(), self.merge.target_epoch);
         write_region(params.init_source(), &self.merge.source);
     }
@@ -126,7 +126,7 @@ impl Call for MergeStep {
             target: RegionId(params.get_target_id()),
             target_epoch: read_epoch(params.get_target_epoch()?),
             end_since: params.get_end_since(),
-            stamp_ms: params.get_stamp_ms(),
+            stamp: RegionStamp::from_ms(params.get_stamp_ms()),
         };
         Ok(Self { kind, merge })
     }

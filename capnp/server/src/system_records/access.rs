@@ -48,6 +48,7 @@ mod tests {
     use pinion_security::table::Change;
     use pinion_security::{Digest, Prefixes, Quota, UserLimit};
     use pinion_types::StoreId;
+    use pinion_types::{ClusterTime, TimeBounds};
     use std::time::Duration;
 
     fn table() -> Table {
@@ -62,9 +63,11 @@ mod tests {
             Change::AddToken { hash: hash("join"), user: None, valid_for: Some(hour) },
             Change::Revoke(hash("certificate")),
         ];
-        let change = |table: Table, change| table.changed(change, hour).unwrap();
+        let change = |table: Table, change| {
+            table.changed(change, TimeBounds::exactly(ClusterTime::of_date(hour))).unwrap()
+        };
         let mut table = changes.iter().fold(Table::default(), change);
-        table.spend((hash("join"), hash("key")), StoreId(3), hour).unwrap();
+        table.spend((hash("join"), hash("key")), StoreId(3), ClusterTime::of_date(hour)).unwrap();
         table
     }
 
@@ -79,7 +82,7 @@ mod tests {
             Change::SetLimit("app".into(), UserLimit::new(Some(500), None, true)),
             Change::SetQuota("shop".into(), Quota::new(*b"b\xff", 1 << 40)),
         ];
-        let change = |table: Table, change| table.changed(change, Duration::ZERO).unwrap();
+        let change = |table: Table, change| table.changed(change, TimeBounds::default()).unwrap();
         changes.iter().fold(table(), change)
     }
 

@@ -5,6 +5,8 @@ use pinion_capnp::convert::list_length;
 use pinion_scheduler::spans::{Span, Spans};
 use pinion_scheduler::timekeeper::{Jump, TimeRecord};
 use pinion_scheduler::timeline::{TimePoint, Timeline};
+use pinion_types::time::{Calendar, Date};
+use pinion_types::{ClusterTime, TimeBounds, Timestamp, Uptime};
 
 /// The upper bound of the issued timestamps, and the time that has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +30,7 @@ impl SystemRecord for OracleRecord {
         builder.set_bound_ms(self.bound_ms);
         let mut time = builder.init_time();
         time.set_bound_ms(self.bound_ms);
-        time.set_wall_ms(self.time.wall_ms);
+        time.set_wall_ms(self.time.time.ms());
         time.set_ages_from_ms(self.time.ages_from_ms);
         let marks = self.time.timeline.points();
         let mut list = time.reborrow().init_marks(list_length(marks.len()));
@@ -38,11 +40,19 @@ impl SystemRecord for OracleRecord {
             there.set_uptime_ms(mark.uptime_ms);
             there.set_real_ms(mark.real_ms);
         }
+        let dates = self.time.calendar.dates();
+        let mut list = time.reborrow().init_calendar(list_length(dates.len()));
+        for (index, date) in (0..).zip(dates) {
+            let mut there = list.reborrow().get(index);
+            there.set_ts(date.ts.0);
+            there.set_earliest_ms(date.time.earliest.ms());
+            there.set_latest_ms(date.time.latest.ms());
+        }
         let mut list = time.init_jumps(list_length(self.time.jumps.len()));
         for (index, jump) in (0..).zip(&self.time.jumps) {
             let mut there = list.reborrow().get(index);
             there.set_by_ms(jump.by_ms);
-            there.set_uptime_ms(jump.uptime_ms);
+            there.set_uptime_ms(jump.uptime.ms());
             there.set_at_start(jump.is_at_start);
         }
     }
@@ -62,16 +72,29 @@ fn read_time(reader: schema::time_record::Reader<'_>, bound_ms: u64) -> Option<T
     });
     let jumps = reader.get_jumps().ok()?.iter().map(|jump| Jump {
         by_ms: jump.get_by_ms(),
-        uptime_ms: jump.get_uptime_ms(),
+        uptime: Uptime::from_ms(jump.get_uptime_ms()),
         is_at_start: jump.get_at_start(),
     });
     let mut time = TimeRecord::of_bound(bound_ms);
     time.timeline = Timeline::from_points(marks.collect())?;
-    time.wall_ms = reader.get_wall_ms();
+    time.time = ClusterTime::from_ms(reader.get_wall_ms());
     time.ages_from_ms = reader.get_ages_from_ms();
     time.jumps = jumps.collect();
+    if bound_ms == reader.get_bound_ms() {
+        time.calendar = read_calendar(reader).unwrap_or_default();
+    }
     time.extend(bound_ms.checked_sub(reader.get_bound_ms())?);
     Some(time)
+}
+
+fn read_calendar(reader: schema::time_record::Reader<'_>) -> Option<Calendar> {
+    let dates = reader.get_calendar().ok()?.iter().map(|date| {
+        let [earliest, latest] =
+            [date.get_earliest_ms(), date.get_latest_ms()].map(ClusterTime::from_ms);
+        let time = TimeBounds { earliest, latest };
+        Date { ts: Timestamp(date.get_ts()), time, follows_gap: false }
+    });
+    Calendar::from_dates(dates.collect())
 }
 
 /// The spans are a part of the record of the upper bound.
@@ -105,8 +128,8 @@ impl SystemRecord for Spans {
 pub struct TimedBarrier {
     /// The barrier for stores that do not count uptime.
     pub barrier: BarrierRecord,
-    /// When it ends by itself, in milliseconds of uptime.
-    pub until_uptime_ms: u64,
+    /// When it ends by itself.
+    pub until: Uptime,
 }
 
 impl SystemRecord for TimedBarrier {
@@ -114,14 +137,14 @@ impl SystemRecord for TimedBarrier {
 
     fn write(&self, mut builder: schema::gc_barrier::Builder<'_>) {
         // A difference stays right when a store that does not know it renews the barrier.
-        let ahead_ms = self.barrier.until_ms.wrapping_sub(self.until_uptime_ms);
+        let ahead_ms = self.barrier.until_ms.wrapping_sub(self.until.ms());
         builder.set_ahead_of_uptime_ms(ahead_ms.cast_signed());
         self.barrier.write(builder);
     }
 
     fn read(reader: schema::gc_barrier::Reader<'_>) -> Self {
         let (barrier, ahead_ms) = (BarrierRecord::read(reader), reader.get_ahead_of_uptime_ms());
-        Self { barrier, until_uptime_ms: barrier.until_ms.saturating_sub_signed(ahead_ms) }
+        Self { barrier, until: Uptime::from_ms(barrier.until_ms.saturating_sub_signed(ahead_ms)) }
     }
 }
 
@@ -136,7 +159,11 @@ mod tests {
         let mut record = OracleRecord::decode(Some(&bytes)).unwrap();
         assert_eq!(record.time.timeline.last(), TimePoint::default().plus_ms(4000));
         record.time.timeline.advance(100, 90_000);
-        record.time.jumps.push(Jump { by_ms: -7, uptime_ms: 4100, is_at_start: true });
+        record.time.jumps.push(Jump {
+            by_ms: -7,
+            uptime: Uptime::from_ms(4100),
+            is_at_start: true,
+        });
         (record.bound_ms, record.time.ages_from_ms) = (91_000, 5000);
         let bytes = record.encode_over(Some(&bytes)).unwrap();
         assert_eq!(OracleRecord::decode(Some(&bytes)).unwrap(), record);
@@ -166,10 +193,22 @@ mod tests {
     }
 
     #[test]
+    fn the_first_stored_calendar_is_read() {
+        let record = OracleRecord::decode(Some(include_bytes!("calendar-1.record"))).unwrap();
+        let dates = record.time.calendar.dates().iter();
+        let dates =
+            dates.map(|it| (it.ts.physical_ms(), it.time.earliest.ms(), it.time.latest.ms()));
+        assert_eq!(dates.collect::<Vec<_>>(), [(1000, 1000, 1000), (4000, 50_000, 60_000)]);
+        let again = record.encode_over(None).unwrap();
+        assert_eq!(OracleRecord::decode(Some(&again)).unwrap(), record);
+    }
+
+    #[test]
     fn a_store_without_uptime_renews_a_barrier() {
         let barrier = BarrierRecord { until_ms: 9000, ..BarrierRecord::default() };
-        let bytes = TimedBarrier { barrier, until_uptime_ms: 2000 }.encode_over(None).unwrap();
+        let bytes =
+            TimedBarrier { barrier, until: Uptime::from_ms(2000) }.encode_over(None).unwrap();
         let bytes = BarrierRecord { until_ms: 9500, ..barrier }.encode_over(Some(&bytes)).unwrap();
-        assert_eq!(TimedBarrier::decode(Some(&bytes)).unwrap().until_uptime_ms, 2500);
+        assert_eq!(TimedBarrier::decode(Some(&bytes)).unwrap().until.ms(), 2500);
     }
 }

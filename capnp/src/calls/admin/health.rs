@@ -6,8 +6,8 @@ use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, check_length, list_length, text};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
-use pinion_types::StoreId;
 use pinion_types::health::{Cause, Fault};
+use pinion_types::{ClusterTime, StoreId, WallTime};
 use schema::admin::health_params;
 use schema::health_answer;
 
@@ -29,10 +29,10 @@ pub struct HealthReport {
     pub faults: Vec<Fault>,
     /// What a tunnel through the store must begin with, if that was asked for.
     pub ticket: Option<u128>,
-    /// The store's wall clock, in milliseconds since the Unix epoch. `None` before release 0.6.0.
-    pub clock_ms: Option<u64>,
+    /// The store's wall clock.
+    pub clock: WallTime,
     /// The cluster's time as the store carries it on, if that is settled.
-    pub time_ms: Option<u64>,
+    pub time: Option<ClusterTime>,
 }
 
 impl Call for AskHealth {
@@ -56,8 +56,8 @@ impl Answer for HealthReport {
         if let Some(ticket) = self.ticket {
             report.set_ticket(&ticket.to_le_bytes());
         }
-        report.set_clock_ms(self.clock_ms.map_or(0, |ms| ms.max(1)));
-        report.set_time_ms(self.time_ms.unwrap_or(0));
+        report.set_clock_ms(self.clock.ms());
+        report.set_time_ms(self.time.map_or(0, ClusterTime::ms));
         let mut list = report.init_faults(list_length(self.faults.len().min(FAULTS_MAX)));
         for (index, fault) in (0..list.len()).zip(&self.faults) {
             let mut entry = list.reborrow().get(index);
@@ -85,9 +85,9 @@ impl Answer for HealthReport {
             faults.push(Fault::new(StoreId(entry.get_store_id()), cause, shortened(&what)));
         }
         let ticket = report.get_ticket()?.try_into().ok().map(u128::from_le_bytes);
-        let told = |ms: u64| (ms > 0).then_some(ms);
-        let (clock_ms, time_ms) = (told(report.get_clock_ms()), told(report.get_time_ms()));
-        Ok(Ok(Self { faults, ticket, clock_ms, time_ms }))
+        let clock = WallTime::from_ms(report.get_clock_ms());
+        let time = Some(report.get_time_ms()).filter(|ms| *ms > 0).map(ClusterTime::from_ms);
+        Ok(Ok(Self { faults, ticket, clock, time }))
     }
 }
 

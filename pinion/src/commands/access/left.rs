@@ -5,9 +5,9 @@
 use futures_util::future::join_all;
 use pinion_client::Cluster;
 use pinion_runtime::time::timeout;
-use pinion_runtime::wall_clock;
 use pinion_security::table::Token;
 use pinion_security::{Access, Kind, Mode, Prefixes, Rights, Subject, Table};
+use pinion_types::ClusterTime;
 use pinion_types::key::Escaped;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +25,11 @@ pub(crate) async fn say(cluster: &Cluster, notes: Vec<String>) {
         eprintln!("pinion: note: {note}");
     }
     say_open_stores(cluster).await;
+}
+
+/// The time by which the notes leave out expired tokens. They name all if it is unknown.
+pub(crate) async fn time(cluster: &Cluster) -> ClusterTime {
+    timeout(ASK_MAX, cluster.time()).await.and_then(Result::ok).unwrap_or_default().earliest
 }
 
 /// Names the stores that ask for no identity at all.
@@ -82,14 +87,14 @@ pub(super) fn after_new_prefixes(table: &Table, role: &str, earlier: &Prefixes) 
 }
 
 /// The notes of `token revoke`.
-pub(super) fn after_token_removal(table: &Table, token: &Token) -> Vec<String> {
+pub(super) fn after_token_removal(table: &Table, token: &Token, now: ClusterTime) -> Vec<String> {
     match (&token.user, token.spent) {
-        (Some(name), _) => of_name(table, name, "a certificate"),
+        (Some(name), _) => of_name(table, name, "a certificate", now),
         (None, Some((store, _))) => vec![format!(
             "store {store} keeps the certificate that it got for this token: `pinion cert revoke` \
              ends that"
         )],
-        (None, None) => tokens(table, None)
+        (None, None) => tokens(table, None, now)
             .map(|ids| format!("new stores can still join with {ids}"))
             .into_iter()
             .collect(),
@@ -101,6 +106,7 @@ pub(crate) fn after_revocation(
     table: &Table,
     owner: Option<&Subject>,
     has_authority: bool,
+    now: ClusterTime,
 ) -> Vec<String> {
     let mut notes = match owner {
         None => vec![
@@ -111,7 +117,7 @@ pub(crate) fn after_revocation(
         Some(store @ Subject { kind: Kind::Store(_), .. }) => {
             vec![format!("a certificate of {store} for another key still works, if there is one")]
         }
-        Some(owner) => of_name(table, &owner.name, "a certificate for another key"),
+        Some(owner) => of_name(table, &owner.name, "a certificate for another key", now),
     };
     let signs = "that folder has ca.key, so its holder can still make any identity: replace the \
                  authority";
@@ -145,10 +151,10 @@ pub(super) fn of_user(table: &Table, name: &str) -> Option<String> {
 }
 
 /// All ways in which somebody can still be `name`. `certificate` says which certificates count.
-fn of_name(table: &Table, name: &str, certificate: &str) -> Vec<String> {
+fn of_name(table: &Table, name: &str, certificate: &str, now: ClusterTime) -> Vec<String> {
     let mut notes = Vec::from_iter(of_user(table, name));
     notes.extend(
-        tokens(table, Some(name)).map(|ids| {
+        tokens(table, Some(name), now).map(|ids| {
             format!("user {name} can still log in with {ids}: see `pinion token revoke`")
         }),
     );
@@ -167,10 +173,9 @@ fn without_user(name: &str) -> String {
 }
 
 /// The valid tokens of a user, or the unspent ones for new stores.
-fn tokens(table: &Table, user: Option<&str>) -> Option<String> {
-    let works = |it: &Token| {
-        it.user.as_deref() == user && it.spent.is_none() && !it.is_expired(wall_clock())
-    };
+fn tokens(table: &Table, user: Option<&str>, now: ClusterTime) -> Option<String> {
+    let works =
+        |it: &Token| it.user.as_deref() == user && it.spent.is_none() && !it.is_expired(now);
     let all = table.tokens.iter().filter(|(_, token)| works(token));
     let ids: Vec<_> = all.map(|(hash, _)| format!("token {:016x}", hash.id())).collect();
     (!ids.is_empty()).then(|| ids.join(", "))

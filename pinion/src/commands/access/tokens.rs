@@ -29,7 +29,8 @@ impl Command for TokenCommand {
                 let token = earlier.into_iter().find(|(hash, _)| hash.id() == id);
                 let table = cluster.change_access(Change::RemoveToken(id)).await?;
                 removed("token", &format!("{id:016x}"), connection.output)?;
-                let notes = token.map(|(_, token)| left::after_token_removal(&table, &token));
+                let now = left::time(cluster).await;
+                let notes = token.map(|(_, token)| left::after_token_removal(&table, &token, now));
                 left::say(cluster, notes.unwrap_or_default()).await;
                 Ok(())
             }
@@ -42,7 +43,8 @@ impl Command for TokenCommand {
 }
 
 fn row((hash, token): (&Digest, &Token)) -> (Vec<String>, Value) {
-    let (id, expires) = (format!("{:016x}", hash.id()), token.expires.map(utc));
+    let (id, expires) =
+        (format!("{:016x}", hash.id()), token.expires.map(|time| utc(time.since_epoch())));
     let store = token.spent.map(|(store, _)| store.0);
     let owner = match (&token.user, store) {
         (Some(user), _) => format!("user {user}"),

@@ -39,7 +39,10 @@ impl KeySearch {
         let text = opened
             .as_ref()
             .map(|(opened, stored)| self.printer.show(&stored[opened.value_offset..]));
-        let expiry = opened.as_ref().and_then(|(opened, _)| opened.expiry_ms);
+        let expiry = opened
+            .as_ref()
+            .and_then(|(opened, _)| opened.expiry)
+            .map(pinion_types::RegionStamp::ms);
         match self.printer.output {
             Output::Plain => {
                 let expiry =

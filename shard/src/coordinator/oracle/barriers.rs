@@ -1,13 +1,13 @@
 //! The records of GC barriers: those of administrators, and the holds of users.
 
-use crate::coordinator::{Coordinator, SystemRegion, damaged, wall_ms};
+use crate::coordinator::{Coordinator, SystemRegion, damaged};
 use crate::records::metadata;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_capnp::txn::{BARRIERS_MAX, GcBarrier, SafePointsReport};
 use pinion_capnp_server::system_records::{BarrierRecord, SystemRecord, TimedBarrier};
 use pinion_scheduler::holds::{self, HOLDS_MAX};
 use pinion_scheduler::safe_points::{Barrier, BarrierError};
-use pinion_types::Refusal;
+use pinion_types::{Refusal, Uptime};
 use std::time::Duration;
 
 /// Bytes of all barriers' records at most.
@@ -29,7 +29,7 @@ impl<R: SystemRegion> Coordinator<R> {
         // The oracle's uptime decides when a barrier ends.
         self.issue_timestamps(1).await?;
         if barrier.ttl_ms == 0 {
-            self.remove_barrier(&barrier.owner, u64::MAX).await?;
+            self.remove_barrier(&barrier.owner, Uptime::MAX).await?;
         } else {
             let written = self.write_barrier(&barrier).await?;
             written.map_err(|error| Refusal::invalid(error.to_string()))?;
@@ -49,12 +49,9 @@ impl<R: SystemRegion> Coordinator<R> {
         }
         let key = metadata::barrier_key(owner);
         let there = self.region.read(&key).await?;
-        let (now_ms, uptime_ms) = self.oracle_ms().zip(self.uptime_ms()).ok_or(BUSY)?;
-        // An oracle that has not heard the other stores' clocks yet may be far behind, and jump.
-        let is_set = self.oracle.loaded.borrow().as_ref().is_some_and(|it| it.oracle.is_set());
-        let own_ms = if is_set { 0 } else { wall_ms() };
-        let until_ms = now_ms.max(own_ms).saturating_add(barrier.ttl_ms);
-        let held = Barrier { ts: barrier.ts, until_ms: uptime_ms.saturating_add(barrier.ttl_ms) };
+        let uptime = self.with_oracle(|loaded| loaded.keeper.uptime()).ok_or(BUSY)?;
+        let until = uptime.plus(Duration::from_millis(barrier.ttl_ms));
+        let held = Barrier { ts: barrier.ts, until };
         let earlier = self.with_safe_points(|loaded| {
             loaded.points.check_room(owner, BARRIERS_MAX)?;
             let earlier = loaded.points.barrier(owner);
@@ -65,8 +62,8 @@ impl<R: SystemRegion> Coordinator<R> {
             Ok(earlier) => earlier,
             Err(error) => return Ok(Err(error)),
         };
-        let new = BarrierRecord { ts: held.ts, until_ms };
-        let new = TimedBarrier { barrier: new, until_uptime_ms: held.until_ms };
+        let new = BarrierRecord { ts: held.ts, until_ms: until.ms() };
+        let new = TimedBarrier { barrier: new, until };
         let written = match new.encode_over(there.as_deref()) {
             Ok(new) => self.region.swap(key, there, Some(new)).await,
             Err(error) => Err(damaged(error)),
@@ -87,10 +84,10 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     /// Removes a barrier, unless it ends after this uptime.
-    pub(super) async fn remove_barrier(&self, owner: &str, by_ms: u64) -> Result<(), Refusal> {
+    pub(super) async fn remove_barrier(&self, owner: &str, by: Uptime) -> Result<(), Refusal> {
         let key = metadata::barrier_key(owner);
         let there = self.region.read(&key).await?;
-        if TimedBarrier::decode(there.as_deref()).is_ok_and(|it| it.until_uptime_ms > by_ms) {
+        if TimedBarrier::decode(there.as_deref()).is_ok_and(|it| it.until > by) {
             return Ok(());
         }
         if there.is_some() && !self.region.swap(key, there, None).await? {
@@ -98,7 +95,7 @@ impl<R: SystemRegion> Coordinator<R> {
         }
         self.with_safe_points(|loaded| {
             // Its owner may have begun to renew it meanwhile.
-            if loaded.points.barrier(owner).is_some_and(|it| it.until_ms <= by_ms) {
+            if loaded.points.barrier(owner).is_some_and(|it| it.until <= by) {
                 loaded.points.remove_barrier(owner);
             }
         })
@@ -106,11 +103,11 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// Removes the barriers that have ended. The caller has the lock `removing`.
     pub(super) async fn remove_ended_barriers(&self) -> Result<(), Refusal> {
-        let Some(now_ms) = self.with_oracle(|loaded| loaded.keeper.uptime_ms()) else {
+        let Some(now) = self.with_oracle(|loaded| loaded.keeper.uptime()) else {
             return Ok(());
         };
-        let ended = self.with_safe_points(|loaded| loaded.points.ended_barriers(now_ms))?;
-        let removals = stream::iter(&ended).map(|owner| self.remove_barrier(owner, now_ms));
+        let ended = self.with_safe_points(|loaded| loaded.points.ended_barriers(now))?;
+        let removals = stream::iter(&ended).map(|owner| self.remove_barrier(owner, now));
         removals.buffered(REMOVALS_MAX).try_collect().await
     }
 
@@ -121,7 +118,7 @@ impl<R: SystemRegion> Coordinator<R> {
             let owner = metadata::owner_of_barrier(key)
                 .ok_or_else(|| Refusal::Internal("a key of no barrier".into()))?;
             let record = TimedBarrier::decode(Some(value)).map_err(damaged)?;
-            Ok((owner, Barrier { ts: record.barrier.ts, until_ms: record.until_uptime_ms }))
+            Ok((owner, Barrier { ts: record.barrier.ts, until: record.until }))
         };
         scanned.pairs.iter().map(barrier).collect()
     }

@@ -2,11 +2,12 @@
 //! [`Timekeeper`]; this module gives it readings, logs its events, and answers questions from it.
 
 use super::{LoadedOracle, spans_of};
-use crate::coordinator::{Coordinator, SystemRegion, monotonic, wall_ms};
+use crate::coordinator::{Coordinator, SystemRegion, monotonic, wall_time};
 use pinion_capnp::admin::StoreClock;
 use pinion_capnp::txn::{ClockJump, ClockReport};
 use pinion_scheduler::timekeeper::{AgeError, ClockEvent, JUMP_MS_MIN, Jump, Timekeeper};
-use pinion_types::{Refusal, StoreId, Timestamp};
+use pinion_scheduler::timeline::Timeline;
+use pinion_types::{Refusal, StoreId, Timestamp, Uptime, WallTime};
 use std::time::Duration;
 
 /// An idle oracle writes its record at the first report after this time. Otherwise the next oracle
@@ -25,16 +26,21 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     /// The time by which barriers end. `None` if the cluster has never issued a timestamp.
-    pub(super) fn uptime_ms(&self) -> Option<u64> {
-        let stored = || self.safe_points.stored_uptime_ms();
-        self.with_oracle(|loaded| loaded.keeper.uptime_ms()).or_else(stored)
+    pub(super) fn uptime(&self) -> Option<Uptime> {
+        self.with_timeline(Timeline::uptime)
+    }
+
+    /// Looks at the timeline of this term's oracle, or else at the stored one.
+    pub(super) fn with_timeline<T>(&self, look: impl Fn(&Timeline) -> T) -> Option<T> {
+        let stored = || self.safe_points.with_stored_timeline(&look);
+        self.with_oracle(|loaded| look(loaded.keeper.timeline())).or_else(stored)
     }
 
     /// Steers the oracle by the stores' wall clocks.
     pub(super) fn read_clocks(&self) {
         self.with_oracle(|loaded| {
-            if let Some(agreed_ms) = self.agreed_ms() {
-                loaded.keeper.read_clocks(&mut loaded.oracle, agreed_ms, monotonic());
+            if let Some(time) = self.agreed_time() {
+                loaded.keeper.read_clocks(&mut loaded.oracle, time, monotonic());
             }
             log_events(&mut loaded.keeper);
         });
@@ -49,7 +55,7 @@ impl<R: SystemRegion> Coordinator<R> {
             oracle.now_ms(monotonic()).saturating_sub(oracle.bound_ms()) > IDLE_MS_MAX
                 || keeper.ages_from_ms() != *ages_from_ms
         });
-        if is_due.unwrap_or_else(|| self.uptime_ms().is_some())
+        if is_due.unwrap_or_else(|| self.uptime().is_some())
             && !self.oracle.is_raising.get()
             && self.region.accepts_writes()
         {
@@ -82,7 +88,7 @@ impl<R: SystemRegion> Coordinator<R> {
     /// Recent jumps, and the clocks that are far off.
     pub(crate) async fn clock_report(&self) -> Result<ClockReport, Refusal> {
         self.load_safe_points().await?;
-        if self.with_oracle(|_| ()).is_none() && self.uptime_ms().is_some() {
+        if self.with_oracle(|_| ()).is_none() && self.uptime().is_some() {
             self.raise_timestamp_bound().await?;
         }
         self.read_clocks();
@@ -96,7 +102,7 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// The clocks that are far from the oracle's time or, without an oracle, from most others.
     fn far_off(&self) -> Vec<StoreClock> {
-        let now_ms = self.oracle_ms().or_else(|| self.agreed_ms());
+        let now_ms = self.oracle_ms().or_else(|| Some(self.agreed_time()?.ms()));
         let offsets = now_ms.into_iter().flat_map(|now_ms| self.offsets(now_ms));
         offsets.filter(|clock| clock.ahead_ms.unsigned_abs() > JUMP_MS_MIN).collect()
     }
@@ -115,17 +121,18 @@ impl<R: SystemRegion> Coordinator<R> {
     /// How far each store's clock is ahead of `now_ms`.
     pub(super) fn offsets(&self, now_ms: u64) -> Vec<StoreClock> {
         let (mut clocks, now) = (self.carryover.clocks.borrow_mut(), monotonic());
-        clocks.hear(self.store(), wall_ms(), now);
-        let clock = |(store, ms): (StoreId, u64)| StoreClock {
+        clocks.hear(self.store(), wall_time(), now);
+        let clock = |(store, clock): (StoreId, WallTime)| StoreClock {
             store,
-            ahead_ms: i64::try_from(i128::from(ms) - i128::from(now_ms)).unwrap_or(i64::MAX),
+            ahead_ms: i64::try_from(i128::from(clock.ms()) - i128::from(now_ms))
+                .unwrap_or(i64::MAX),
         };
         clocks.at(now).map(clock).collect()
     }
 }
 
-fn describe(Jump { by_ms, uptime_ms, is_at_start }: Jump, keeper: &Timekeeper) -> ClockJump {
-    ClockJump { by_ms, ago_ms: keeper.uptime_ms().saturating_sub(uptime_ms), is_at_start }
+fn describe(Jump { by_ms, uptime, is_at_start }: Jump, keeper: &Timekeeper) -> ClockJump {
+    ClockJump { by_ms, ago_ms: keeper.uptime().ms().saturating_sub(uptime.ms()), is_at_start }
 }
 
 fn log_events(keeper: &mut Timekeeper) {

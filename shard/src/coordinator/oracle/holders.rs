@@ -1,6 +1,6 @@
 //! How far garbage collection is behind, and who holds it, for metrics and `cluster status`.
 
-use crate::coordinator::{Coordinator, SystemRegion, wall_ms};
+use crate::coordinator::{Coordinator, SystemRegion};
 use pinion_capnp::admin::GcHolder;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{Refusal, Timestamp};
@@ -16,11 +16,11 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// The oldest barriers and users with holds, the oldest first.
     pub(crate) fn gc_holders(&self) -> Vec<GcHolder> {
-        let uptime_ms = self.uptime_ms().unwrap_or_else(wall_ms);
+        let uptime = self.uptime().unwrap_or_default();
         let holders = self.with_safe_points(|loaded| {
-            let barriers = loaded.points.barriers().filter(|(_, it)| it.until_ms > uptime_ms);
+            let barriers = loaded.points.barriers().filter(|(_, it)| it.until > uptime);
             let barriers = barriers.map(|(owner, barrier)| (barrier.ts, "barrier", owner));
-            let users = loaded.points.holders(uptime_ms).into_iter();
+            let users = loaded.points.holders(uptime).into_iter();
             let users = users.map(|(user, _, oldest_ts)| (oldest_ts, "snapshot", user));
             let mut all: Vec<_> = barriers.chain(users).collect();
             all.cold_sort();
@@ -49,9 +49,8 @@ impl<R: SystemRegion> Coordinator<R> {
         }
     }
 
-    /// The time since a timestamp was issued.
-    pub(in crate::coordinator) fn age_of(&self, ts: Timestamp) -> Duration {
-        let now_ms = self.oracle_ms().unwrap_or_else(wall_ms);
-        Duration::from_millis(now_ms.saturating_sub(ts.physical_ms()))
+    /// The uptime since a timestamp was issued, which is what the retention counts.
+    fn age_of(&self, ts: Timestamp) -> Duration {
+        self.with_timeline(|timeline| timeline.uptime_since(ts.physical_ms())).unwrap_or_default()
     }
 }

@@ -6,7 +6,7 @@ use pinion_capnp::TxnAnswer;
 use pinion_capnp::txn::{GcBarrier, Held, HoldCall};
 use pinion_scheduler::holds;
 use pinion_scheduler::safe_points::BarrierError;
-use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use pinion_types::{Refusal, Timestamp, TxnRefusal, Uptime};
 
 impl<R: SystemRegion> Coordinator<R> {
     /// Takes, renews or releases a hold.
@@ -18,7 +18,7 @@ impl<R: SystemRegion> Coordinator<R> {
         let held = Held { read_ts: ts, renew_after: ttl / 4 };
         let owner = holds::owner(&call.user, ts, call.id);
         if call.is_release {
-            return self.remove_barrier(&owner, u64::MAX).await.map(|()| Ok(held));
+            return self.remove_barrier(&owner, Uptime::MAX).await.map(|()| Ok(held));
         }
         if ts > latest {
             return Ok(Err(TxnRefusal::FromFuture(latest)));

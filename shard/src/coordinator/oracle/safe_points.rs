@@ -3,13 +3,14 @@
 //! The rules are in the crate `pinion-scheduler`. A safe point is durable before any store hears of
 //! it: otherwise the next leader could begin below what stores have removed already.
 
-use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms};
+use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic};
 use crate::records::metadata;
 use bytes::Bytes;
 use futures_util::lock::Mutex;
 use pinion_capnp::txn::{GcBarrier, HOLDERS_MAX, Holder, SafePointsReport};
 use pinion_capnp_server::link::CleanReport;
 use pinion_capnp_server::system_records::{self, OracleRecord, SystemRecord};
+use pinion_scheduler::timeline::Timeline;
 use pinion_scheduler::{CleanRanges, SafePoints};
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, Timestamp};
@@ -37,8 +38,8 @@ pub(crate) struct SafePointKeeper {
 pub(super) struct LoadedSafePoints {
     pub(super) points: SafePoints,
     clean: CleanRanges,
-    /// The stored uptime when they were read. `None` if no timestamp was issued before.
-    uptime_ms: Option<u64>,
+    /// The stored timeline when they were read. `None` if no timestamp was issued before.
+    timeline: Option<Timeline>,
     /// Their record, as it is stored.
     record: Option<Bytes>,
 }
@@ -48,8 +49,8 @@ impl SafePointKeeper {
         self.loaded.borrow().as_ref().map(|it| (it.points.txn(), it.points.gc()))
     }
 
-    pub(super) fn stored_uptime_ms(&self) -> Option<u64> {
-        self.loaded.borrow().as_ref()?.uptime_ms
+    pub(super) fn with_stored_timeline<T>(&self, look: impl FnOnce(&Timeline) -> T) -> Option<T> {
+        self.loaded.borrow().as_ref()?.timeline.as_ref().map(look)
     }
 }
 
@@ -60,11 +61,10 @@ impl<R: SystemRegion> Coordinator<R> {
         &self,
         report: CleanReport,
     ) -> Result<SafePointsReport, Refusal> {
-        if let Some((store, clock_ms)) = report.clock
+        if let Some((store, clock)) = report.clock
             && (store == self.store() || self.transport().stores().is_listed(store))
         {
-            self.carryover.clocks.borrow_mut().hear(store, clock_ms, monotonic());
-            self.transport().hear_reported_clock(store, clock_ms);
+            self.carryover.clocks.borrow_mut().hear(store, clock, monotonic());
         }
         self.load_safe_points().await?;
         self.with_safe_points(|loaded| {
@@ -95,12 +95,12 @@ impl<R: SystemRegion> Coordinator<R> {
         let points = SafePoints::new(kept.txn, kept.gc, self.read_barriers().await?);
         let bound = self.region.read(&metadata::timestamp_bound_key()).await?;
         let stored = OracleRecord::decode(bound.as_deref()).map_err(damaged)?;
-        let uptime_ms = bound.map(|_| stored.time.timeline.last().uptime_ms);
+        let timeline = bound.map(|_| stored.time.timeline);
         let mut there = self.safe_points.loaded.borrow_mut();
         // Another task may have been faster, and have raised them since.
         if there.is_none() {
             let clean = CleanRanges::default();
-            *there = Some(LoadedSafePoints { points, clean, uptime_ms, record });
+            *there = Some(LoadedSafePoints { points, clean, timeline, record });
         }
         Ok(())
     }
@@ -141,7 +141,7 @@ impl<R: SystemRegion> Coordinator<R> {
         if !self.region.swap(metadata::safe_points_key(), record, Some(bytes.clone())).await? {
             return Err(self.region.not_leader());
         }
-        self.with_oracle(|loaded| loaded.keeper.forget_before(new.gc.physical_ms()));
+        self.with_oracle(|loaded| loaded.keeper.forget_before(new.gc, self.last_backup.get()));
         self.with_safe_points(|loaded| {
             loaded.record = Some(bytes);
             if let Some(ts) = txn {
@@ -158,13 +158,13 @@ impl<R: SystemRegion> Coordinator<R> {
             (self.region.limits().retention, self.region.limits().collect_every());
         let last = self.with_oracle(|loaded| {
             let keeper = &loaded.keeper;
-            (keeper.retained_from_ms(retention), keeper.uptime_ms(), loaded.oracle.last())
+            (keeper.retained_from_ms(retention), keeper.uptime(), loaded.oracle.last())
         });
         self.with_safe_points(|loaded| {
             let points = &mut loaded.points;
             let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-            let txn = last.and_then(|(from_ms, uptime_ms, last)| {
-                let wanted = points.wanted_txn(from_ms, uptime_ms, last)?;
+            let txn = last.and_then(|(from_ms, uptime, last)| {
+                let wanted = points.wanted_txn(from_ms, uptime, last)?;
                 // Small steps would only cost writes, unless it stays there.
                 let is_held = wanted < Timestamp::from_ms(from_ms);
                 (is_held || wanted >= points.txn().plus_ms(ms(every))).then_some(wanted)
@@ -184,14 +184,14 @@ impl<R: SystemRegion> Coordinator<R> {
     /// The safe points, if this store still leads the system region.
     pub(super) async fn report_safe_points(&self) -> Result<SafePointsReport, Refusal> {
         self.load_safe_points().await?;
-        let now_ms = self.uptime_ms().unwrap_or_else(wall_ms);
+        let now = self.uptime().unwrap_or_default();
         let report = self.with_safe_points(|loaded| {
             let barriers = loaded.points.barriers().map(|(owner, barrier)| GcBarrier {
                 owner: owner.to_owned(),
                 ts: barrier.ts,
-                ttl_ms: barrier.until_ms.saturating_sub(now_ms),
+                ttl_ms: barrier.until.ms().saturating_sub(now.ms()),
             });
-            let holders = loaded.points.holders(now_ms).into_iter().take(HOLDERS_MAX);
+            let holders = loaded.points.holders(now).into_iter().take(HOLDERS_MAX);
             let holder = |(user, holds, oldest_ts): (&str, _, _)| Holder {
                 user: user.to_owned(),
                 holds,

@@ -221,7 +221,9 @@ impl<'a> LocalWriter<'a> {
                 command: command_for(part.len(), operations().map(|it| it.size_bytes()).sum()),
                 stored_key: Vec::with_capacity(KEY_BYTES_EXPECTED),
             });
-        if !*has_disk_space {
+        let has_ttl =
+            |it: Operation<'_>| matches!(it.kind, OperationKind::Put { ttl: Some(_), .. });
+        if !*has_disk_space || (operations().any(has_ttl) && peer.is_unsure_of_time()) {
             return Err(FallbackReason::Busy);
         }
         if let Some(quotas) = QuotaCheck::of(&self.frontend.core)
@@ -267,8 +269,5 @@ pub(super) fn encode(command: &mut WriteBatch, peer: &Peer, key: &[u8], operatio
 
 /// The header of a stored value. A time to live begins at the region's present time.
 pub(super) fn envelope(peer: &Peer, ttl: Option<Duration>) -> value::Envelope {
-    value::envelope(ttl.map(|ttl| {
-        let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
-        peer.ttl_start_ms().saturating_add(ttl)
-    }))
+    value::envelope(ttl.map(|ttl| peer.ttl_start().plus(ttl.max(Duration::from_millis(1)))))
 }

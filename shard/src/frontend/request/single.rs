@@ -27,7 +27,7 @@ use pinion_capnp_server::AnswerBudget;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Refusal, RegionId};
 
-/// The region is no longer on the core that was asked.
+/// The region is no longer on the core that was asked, or the call must wait for a moment.
 #[derive(Clone, Copy, Debug)]
 struct Moved;
 

@@ -14,16 +14,17 @@ use crate::region_changes::relocate;
 use crate::repair::table_repair;
 use futures_util::future::{LocalBoxFuture, join};
 use pinion_capnp::admin::{
-    Announce, AskGcHolders, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
-    AskSecurity, AskStandings, AskStoreSettings, AskUsage, AwaitStores, BorderCauses,
-    CancelOperator, ChangeAccess, ChangePeers, ChangeRules, ChangeSetting, CheckChange, ClientList,
-    CloseClients, Drain, DrainStore, ExplainRegion, Explained, FindRegion, GcHolder, HealthReport,
-    Info, Introduce, Introduced, JoinRequest, Joined, LabelStore, ListClients, MaintenanceState,
-    MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage,
-    ReadRawCursor, RecordBackup, RecordRestore, Recover, RegionInfo, RegionPage, Regions, Reload,
-    RepairAnswer, RepairRequest, Rule, RuleOptions, Scatter, SchedulerState, SecurityState,
-    SettingState, SettingsReport, Split, SplitCause, Spread, Standing, StartScrub, Statistics,
-    StoreInfo, StoreLoad, Stores, StoresUpdate, TransferLeader, UsageReport,
+    Announce, AskCalendar, AskGcHolders, AskHealth, AskLoad, AskMaintenance, AskOracle,
+    AskScheduler, AskSecurity, AskStandings, AskStoreSettings, AskTime, AskUsage, AwaitStores,
+    BorderCauses, CancelOperator, ChangeAccess, ChangePeers, ChangeRules, ChangeSetting,
+    CheckChange, ClientList, CloseClients, Drain, DrainStore, ExplainRegion, Explained, FindRegion,
+    GcHolder, HealthReport, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore,
+    ListClients, MaintenanceState, MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor,
+    OracleState, RawCursorPage, ReadRawCursor, RecordBackup, RecordRestore, Recover, RegionInfo,
+    RegionPage, Regions, Reload, RepairAnswer, RepairRequest, Rule, RuleOptions, Scatter,
+    SchedulerState, SecurityState, SettingState, SettingsReport, Split, SplitCause, Spread,
+    Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, StoresUpdate, TransferLeader,
+    UsageReport,
 };
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp_server::{AdminService, AnswerBudget};
@@ -31,7 +32,8 @@ use pinion_runtime::Instant;
 use pinion_runtime::time::timeout;
 use pinion_security::Table;
 use pinion_types::cold_sort::ColdSort as _;
-use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreRecord};
+use pinion_types::time::Calendar;
+use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreRecord, TimeBounds};
 use std::rc::Rc;
 
 /// Knows the store's settings and their file, which a core does not. It answers in JSON.
@@ -335,6 +337,14 @@ impl AdminService for StoreAdmin {
 
     async fn gc_holders(&self, _: AskGcHolders) -> Result<Vec<GcHolder>, Refusal> {
         self.frontend.cluster.at_coordinator(async move |it| it.list_gc_holders().await).await
+    }
+
+    async fn time(&self, _: AskTime) -> Result<TimeBounds, Refusal> {
+        self.frontend.core.transport().clock().checked_bounds()
+    }
+
+    async fn calendar(&self, _: AskCalendar) -> Result<Calendar, Refusal> {
+        self.frontend.cluster.at_coordinator(async move |it| it.calendar().await).await
     }
 
     async fn usage(&self, call: AskUsage) -> Result<UsageReport, Refusal> {

@@ -45,7 +45,7 @@ async fn open_here(
         return Err(busy());
     }
     frontend.reads.wait_until_readable(&peer).await?;
-    if !peer.serves() {
+    if !peer.serves() || peer.is_unsure_of_time() {
         return Err(busy());
     }
     checks::key_in_region(&peer.region(), &start)?;

@@ -78,7 +78,7 @@ impl Merger {
             log::debug!("region {}: not all stores are ready for its merge: {refusal}", peer.id());
         }
         // No replica has staged tables that lack a key which expires later than this.
-        merge.stamp_ms = peer.stamp_ms();
+        merge.stamp = peer.stamp();
         let (begun, changes) = (now(), &self.0);
         let goes_on = || !changes.core.shutdown().is_stopping() && !changes.core.has_failed();
         while peer.leads() && peer.region().epoch == merge.source.epoch && goes_on() {

@@ -147,7 +147,7 @@ impl Merger {
         let mut entry = MergeEntry::Fence;
         if commits && can_merge(&target.region(), &merge.source) {
             // A key that has expired in the source stays expired.
-            target.raise_stamp(merge.stamp_ms);
+            target.raise_stamp(merge.stamp);
             entry = MergeEntry::Merge {
                 source: merge.source.id,
                 version: merge.source.epoch.version,

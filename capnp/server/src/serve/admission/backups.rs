@@ -40,6 +40,7 @@ const METHODS: &[(u64, u16)] = &[
     number::<Admin, admin::OpenRawCursor>(),
     number::<Admin, admin::ReadRawCursor>(),
     number::<Admin, admin::RecordBackup>(),
+    number::<Admin, admin::AskCalendar>(),
 ];
 
 const fn number<I: Interface, C: Method<I>>() -> (u64, u16) {

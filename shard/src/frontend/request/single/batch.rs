@@ -154,7 +154,7 @@ impl Frontend {
         if !on_disk.is_empty() {
             // Nothing was written since the first read, so this snapshot is the same state.
             let snapshot = peer.tree().snapshot_without_garbage();
-            let stamp_ms = peer.stamp_ms();
+            let stamp = peer.stamp();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
             let _permit = self.reads.budgets().permit_to_read(execution, bytes).await?;
             for gets in on_disk.chunks(KEYS_TOGETHER) {
@@ -163,7 +163,7 @@ impl Frontend {
                 for (index, family, key) in gets {
                     peer.count_read(key);
                     let stored = snapshot.get(*family, key).await.map_err(ShardError::from);
-                    let found = stored.and_then(|stored| ReadValue::live_at(stored, stamp_ms));
+                    let found = stored.and_then(|stored| ReadValue::live_at(stored, stamp));
                     set_found(&mut results, *index, found);
                 }
             }

@@ -32,6 +32,9 @@ impl Frontend {
     ) -> Result<RawAnswer, Moved> {
         self.core.metrics().is_for(region);
         let peer = self.core.peer(region).filter(|peer| !is_unsettled(peer)).ok_or(Moved)?;
+        if peer.is_unsure_of_time() {
+            return Err(Moved);
+        }
         let answer = match replica_read(request) {
             Some(age_max) => {
                 Box::pin(self.execute_on_replica(&peer, request, age_max, execution)).await
@@ -145,12 +148,10 @@ impl Frontend {
             }
             RawCall::TimeToLive { family, key } => {
                 let value = self.get(peer, *family, &key_of(peer, key)?, true, execution).await?;
-                Ok(RawReply::TimeToLive(match value.map(|value| value.expiry_ms()) {
+                Ok(RawReply::TimeToLive(match value.map(|value| value.expiry()) {
                     None => Remaining::NotFound,
                     Some(None) => Remaining::Forever,
-                    Some(Some(expiry)) => Remaining::For(Duration::from_millis(
-                        expiry.saturating_sub(peer.stamp_ms()),
-                    )),
+                    Some(Some(expiry)) => Remaining::For(expiry.since(peer.stamp())),
                 }))
             }
             RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
@@ -183,10 +184,10 @@ impl Frontend {
             // If this read has no answer, the call runs again in a task, with all its checks.
             Probe::Small(mut read) if execution.is_in_connection() => {
                 read.is_single = is_single;
-                let stamp_ms = peer.stamp_ms();
+                let stamp = peer.stamp();
                 let read =
                     self.core.metrics().wait(Stage::Read, self.reads.small_reads().get(&read));
-                Box::pin(read).await.map(|stored| ReadValue::live_at(stored, stamp_ms))
+                Box::pin(read).await.map(|stored| ReadValue::live_at(stored, stamp))
             }
             _ => None,
         };

@@ -313,7 +313,10 @@ impl LogReader<'_> {
                 let opened = value::open(value).ok_or(ShardError::MalformedValue)?;
                 let value = Bytes::copy_from_slice(&value[opened.value_offset..]);
                 let mut event = Event::new(caller_key(key), EventKind::Put(value));
-                event.expiry_ms = opened.expiry_ms;
+                if opened.expiry.is_some() {
+                    let date = opened.date_of_expiry(self.peer.stamp_lead());
+                    event.expiry_ms = date.map(pinion_types::ClusterTime::ms);
+                }
                 Some(WatchedChange::Raw(event))
             }
             (Keys::Raw(_), Operation::Delete { family, key }) if has(family, key) => {
