@@ -273,7 +273,7 @@ fn a_follower_lets_a_restore_stop_before_a_deletion() {
     let after = pinion_client::Timestamp(done(home, &old, "txn timestamp").trim().parse().unwrap());
     let reach =
         || json(home, &old, "backup list b")[0]["changes_until"].as_str().map(str::to_owned);
-    wait_for(|| reach() > Some(pinion_backup::time_of(after)));
+    wait_for(|| reach() > Some(pinion_backup::utc(after.nominal_time())));
     let id = rustix::process::Pid::from_child(&follower);
     rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
     assert!(text(&follower.wait_with_output().unwrap().stdout).starts_with("kept the changes"));

@@ -7,7 +7,7 @@ use crate::progress::Observer;
 use crate::reader::Reader;
 use crate::{BackupId, Destination, Error, Event};
 use pinion_runtime::compiled_once;
-use pinion_types::Timestamp;
+use pinion_types::{ClusterTime, Timestamp};
 
 /// A folder of a destination.
 #[derive(Debug)]
@@ -72,6 +72,8 @@ pub struct Summary {
     pub cluster: u64,
     /// The transactional keys are those of this timestamp.
     pub timestamp: Timestamp,
+    /// The cluster's time at that timestamp.
+    pub time: ClusterTime,
     /// The backup with which it was compared, if it is incremental.
     pub base: Option<BackupId>,
     /// The backups whose data files it uses.
@@ -90,6 +92,7 @@ impl Summary {
             id: manifest.id(),
             cluster: manifest.start.cluster,
             timestamp: Timestamp(manifest.start.timestamp),
+            time: manifest.start.time(),
             base: manifest.start.base,
             needs: manifest.needs().into_iter().collect(),
             keys: sum(manifest.indexes().map(|index| index.keys))

@@ -36,6 +36,7 @@ use pinion_client::{At, Cluster, Timestamp, Zone};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
+use pinion_types::time::Date;
 use source::Source;
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{AlreadyExists, NotFound};
@@ -277,22 +278,50 @@ impl<'a> Backup<'a> {
     /// Begins a backup of the present.
     async fn begin(&self, base: Option<BackupId>) -> Result<(Start, Barrier<'a>), Error> {
         let Self { cluster, destination, options, observer } = *self;
-        let barrier = Barrier::new(cluster, options.hold).await?;
-        let (id, timestamp) = (BackupId::at(barrier.timestamp()), barrier.timestamp().0);
-        let renew_every_ms = Some(RENEW_EVERY_MS);
-        let start = Start { id, cluster: cluster.id(), timestamp, base, renew_every_ms };
-        if let Err(error) = destination.put(&id.path(START), start.encode()).await {
+        let hold = async || -> Result<_, Error> {
+            let start = self.start_now(base).await?;
+            let barrier = Barrier::new(cluster, &start, options.hold).await?;
+            Ok((start, barrier))
+        };
+        let (start, barrier) = match hold().await {
+            // With a short retention, the timestamp may have become too old meanwhile.
+            Err(Error::Cluster(_)) => hold().await?,
+            held => held?,
+        };
+        if let Err(error) = destination.put(&start.id.path(START), start.encode()).await {
             barrier.release(observer).await;
             return Err(error);
         }
         Ok((start, barrier))
     }
 
+    /// The start of a backup of the present, which is named after the cluster's time.
+    #[compiled_once(?Send)]
+    async fn start_now(&self, base: Option<BackupId>) -> Result<Start, Error> {
+        let newest = self.destination.backups().await?.pop();
+        let calendar = patiently(async || self.cluster.calendar().await).await?;
+        // The cluster has issued the last timestamp for this call.
+        let Some(&Date { ts, time, .. }) = calendar.dates().last() else {
+            let why = "the cluster's calendar is empty".to_owned();
+            return Err(
+                pinion_client::Error::Failed(pinion_client::ClientError::Protocol(why)).into()
+            );
+        };
+        Ok(Start {
+            id: BackupId::new(ts, time.earliest, newest),
+            cluster: self.cluster.id(),
+            timestamp: ts.0,
+            time_ms: Some(time.earliest.ms()),
+            base,
+            renew_every_ms: Some(RENEW_EVERY_MS),
+        })
+    }
+
     /// The barrier of an unfinished backup, if that is to be continued. One that still runs is not
     /// joined: it lacks what was written between its start and that of this command.
     async fn take_over(&self, start: &Start) -> Result<Option<Barrier<'a>>, Error> {
         let Self { cluster, destination, options, observer } = *self;
-        let (id, timestamp) = (start.id, Timestamp(start.timestamp));
+        let id = start.id;
         if !destination.has_current_key(&id.path(START)).await? {
             observer(Event::Notice(format!(
                 "the unfinished backup {id} lacks the first key; making another one"
@@ -310,7 +339,7 @@ impl<'a> Backup<'a> {
                 Err(error) if error.is_not_found() => {}
                 checked => checked?,
             }
-            if let Some(barrier) = Barrier::resume(cluster, timestamp, options.hold).await? {
+            if let Some(barrier) = Barrier::resume(cluster, start, options.hold).await? {
                 observer(Event::Continued);
                 observer(Event::Notice(format!(
                     "continuing the unfinished backup {id}; the new backup will have it as its base"

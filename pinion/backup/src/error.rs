@@ -45,6 +45,12 @@ pub enum Error {
     )]
     OutOfReach { backup: BackupId, wanted: String, from: String, reach: String },
     #[error(
+        "the destination cannot tell which commits came before {wanted}: it has no dates of that \
+         time, or the clocks were in doubt. Nothing was written. Choose a timestamp: {}",
+        .choices.join("; ")
+    )]
+    Undated { wanted: String, choices: Vec<String> },
+    #[error(
         "the changes from {from} to {to} are missing, before {file}: this backup reaches only the \
          first of these times, and later ones need a new backup"
     )]

@@ -6,11 +6,12 @@
 
 mod backlog;
 
+use crate::dates::Dates;
 use crate::format::changes::{ChangeFile, FOLDER, Span};
 use crate::format::manifest::Start;
 use crate::format::names::START;
 use crate::format::revocations::RevocationFile;
-use crate::history::{History, time_of};
+use crate::history::History;
 use crate::lineage::BackupTimes;
 use crate::progress::Observer;
 use crate::retry::{is_outage, is_passing, patiently};
@@ -44,6 +45,9 @@ const STOP_TIME_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// How long the changes wait for the cluster's revocations.
 const REVOCATIONS_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How long they wait for their dates.
+const DATES_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// How [`follow`] works.
 #[derive(Clone, Copy, Debug)]
@@ -161,7 +165,7 @@ async fn follow_until(
             observer(Event::Notice(format!(
                 "no commit after {} is kept yet, and later ones wait: the follower is catching \
                  up, a region has no leader, or a lock lives long (`pinion txn locks`)",
-                time_of(follower.complete)
+                follower.dates.text(follower.complete)
             )));
         }
         if last_write.elapsed() >= options.every {
@@ -206,6 +210,7 @@ struct Follower<'a> {
     /// The last file, if it has no changes.
     empty: Option<Span>,
     backups: BackupTimes,
+    dates: Dates,
     /// The revocations that it has written.
     revoked: BTreeSet<Digest>,
 }
@@ -254,6 +259,7 @@ impl<'a> Follower<'a> {
             plain,
             empty: None,
             backups: BackupTimes::default(),
+            dates: Box::pin(kept_dates(cluster, destination, observer)).await?,
             revoked: BTreeSet::new(),
         };
         let is_known = loop {
@@ -268,13 +274,15 @@ impl<'a> Follower<'a> {
             }
         };
         new.complete = new.written;
+        Box::pin(new.write_dates()).await?;
         if let Some(end) = end.filter(|end| *end < new.written) {
-            let end = time_of(end);
+            let end = new.dates.text(end);
             observer(Event::Notice(format!("there is a gap after {end}: those changes are gone")));
         }
         let advice =
             if is_known { "" } else { "; make a backup now, since none reaches that time" };
-        observer(Event::Notice(format!("following from {}{advice}", time_of(new.written))));
+        let from = new.dates.text(new.written);
+        observer(Event::Notice(format!("following from {from}{advice}")));
         Ok(new)
     }
 
@@ -282,13 +290,14 @@ impl<'a> Follower<'a> {
     /// after damaged keys were given up. Returns `false` if there is no such backup.
     async fn skip_past(&mut self, at: Timestamp) -> Result<bool, Error> {
         self.write().await?;
-        let end = time_of(self.written);
+        let end = self.dates.text(self.written);
         let gap = format!("there is a gap after {end}: the cluster no longer has all changes");
         for id in self.destination.backups().await? {
             let time = crate::lineage::time_of_backup(self.destination, id).await.ok().flatten();
             if let Some(time) = time.filter(|time| *time >= at && *time > self.written) {
                 crate::lineage::check(self.cluster, self.destination, time).await?;
-                (self.observer)(Event::Notice(format!("{gap}; following from {}", time_of(time))));
+                let from = self.dates.text(time);
+                (self.observer)(Event::Notice(format!("{gap}; following from {from}")));
                 (self.written, self.complete, self.empty) = (time, time, None);
                 return Ok(true);
             }
@@ -318,6 +327,7 @@ impl<'a> Follower<'a> {
                 self.backups.check_span(self.cluster, self.destination, new).await
             })
             .await?;
+            Box::pin(self.write_dates()).await?;
             let plain = std::mem::take(&mut self.plain);
             let replaced = self.empty.take().filter(|_| plain.is_empty());
             let after = replaced.map_or(self.written, |span| span.after);
@@ -364,6 +374,20 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
+    /// Writes the dates of the commits that are complete, unless they have some.
+    async fn write_dates(&mut self) -> Result<(), Error> {
+        if self.dates.end() >= Some(self.complete) {
+            return Ok(());
+        }
+        match timeout(DATES_WAIT_MAX, self.cluster.calendar()).await {
+            Some(Ok(calendar)) => self.dates.extend(self.cluster.id(), &calendar),
+            Some(Err(error)) if !is_passing(&error) => return Err(error.into()),
+            // The commits must be saved while the cluster is unhealthy. The next write asks again.
+            _ => return Ok(()),
+        }
+        self.outlast(async || self.dates.save(self.destination).await).await
+    }
+
     /// Repeats an operation during an outage of the destination. The barrier is not renewed
     /// meanwhile, so a destination that never comes back does not keep old versions for ever.
     async fn outlast(&self, operation: impl AsyncFn() -> Result<(), Error>) -> Result<(), Error> {
@@ -387,6 +411,23 @@ impl<'a> Follower<'a> {
         let owner = self.owner.clone();
         let ttl_ms = u64::try_from(self.hold.as_millis()).unwrap_or(u64::MAX);
         self.cluster.set_gc_barrier(GcBarrier { owner, ts: self.written, ttl_ms }).await.map(drop)
+    }
+}
+
+/// The dates that earlier followers have kept. A damaged file is no reason to lose new commits.
+async fn kept_dates(
+    cluster: &Cluster,
+    destination: &Destination,
+    observer: Observer<'_>,
+) -> Result<Dates, Error> {
+    let dates = Dates::read(destination).await;
+    match dates.and_then(|dates| dates.check_cluster(destination, cluster.id()).map(|()| dates)) {
+        Err(error) if error.is_damage() || error.needs_key() => {
+            let loss = "a restore until an earlier time needs a timestamp";
+            observer(Event::Notice(format!("{error}; {loss}")));
+            Ok(Dates::default())
+        }
+        dates => dates,
     }
 }
 

@@ -12,6 +12,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod chunk;
+pub(crate) mod dates;
 pub(crate) mod index;
 pub(crate) mod manifest;
 pub(crate) mod names;
@@ -71,6 +72,7 @@ pub(crate) enum Kind {
     Manifest = 5,
     Changes = 6,
     Revocations = 7,
+    Dates = 9,
 }
 
 impl Kind {

@@ -1,12 +1,12 @@
 //! The change files of a destination, and how far they carry a backup.
 
+use crate::dates::Dates;
 use crate::format::changes::{ChangeFile, FOLDER, Span};
 use crate::{Destination, Error, FormatError};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use pinion_types::Timestamp;
 use pinion_types::cold_sort::ColdSort as _;
-use std::time::Duration;
 
 /// Change files that are read at the same time. Each has up to about 8 MiB.
 const READ_AHEAD_MAX: usize = 8;
@@ -57,16 +57,15 @@ impl<'a> History<'a> {
     }
 
     /// Fails if there are changes that the state at `from` cannot be brought to.
-    pub(crate) fn check_has_no_gap(&self, from: Timestamp) -> Result<(), Error> {
+    pub(crate) async fn check_has_no_gap(&self, from: Timestamp) -> Result<(), Error> {
         let reach = self.reach(from);
-        match self.spans.iter().find(|span| span.through > reach) {
-            Some(next) => Err(Error::Gap {
-                from: time_of(reach),
-                to: time_of(next.after),
-                file: self.destination.locate(&next.path()),
-            }),
-            None => Ok(()),
-        }
+        let Some(next) = self.spans.iter().find(|span| span.through > reach) else { return Ok(()) };
+        let dates = Dates::for_messages(self.destination).await;
+        Err(Error::Gap {
+            from: dates.text(reach),
+            to: dates.text(next.after),
+            file: self.destination.locate(&next.path()),
+        })
     }
 
     /// Reads and checks a file.
@@ -130,9 +129,4 @@ impl<'a> History<'a> {
         }
         Ok(())
     }
-}
-
-/// A timestamp as a time in UTC, for people.
-pub fn time_of(timestamp: Timestamp) -> String {
-    pinion_security::utc_millis(Duration::from_millis(timestamp.physical_ms()))
 }

@@ -5,7 +5,7 @@ use crate::format::changes::FOLDER;
 use crate::format::names::{MANIFEST, START};
 use crate::history::History;
 use crate::retry::is_outage;
-use crate::{BackupId, Destination, Error};
+use crate::{Destination, Error};
 
 /// Refuses to change a destination with a forgotten or a wrong key.
 ///
@@ -20,7 +20,8 @@ pub(crate) async fn before_change(destination: &Destination) -> Result<(), Error
             || opens(destination, &id.path(MANIFEST)).await?;
         if is_open && has_keys {
             // The last files of a follower that has ended are never pruned.
-            if last.is_none_or(|last| BackupId::at(last.through) < id)
+            let made = crate::lineage::time_of_backup(destination, id).await?;
+            if last.is_none_or(|last| Some(last.through) < made)
                 && matches!(destination.key_of(&id.path(START)).await, Ok(Some(_)))
             {
                 return Ok(());

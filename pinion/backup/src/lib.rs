@@ -25,6 +25,7 @@ mod borders;
 mod catalog;
 mod configuration;
 mod create;
+mod dates;
 mod destination;
 mod encryption;
 mod error;
@@ -53,15 +54,20 @@ pub use catalog::{Listed, State, Summary, list};
 pub use configuration::ClusterRecords;
 pub use create::assembly::{Assembly, OwnedPair};
 pub use create::{CreateOptions, create};
+pub use dates::{Dates, utc};
 pub use destination::{Destination, S3Options, Storage};
 pub use encryption::EncryptionKey;
 pub use error::Error;
 pub use follow::{FollowOptions, follow};
 pub use format::{BackupId, FormatError};
-pub use history::time_of;
 pub use plain_changes::plain_changes;
 pub use progress::Event;
 pub use prune::{PruneOptions, prune, prune_observed};
 pub use restore::{Omission, RestoreOptions, Restored, Until, restore};
 pub use unread::unread;
 pub use verify::verify;
+
+/// A timestamp's nominal time in UTC.
+pub fn time_of(timestamp: pinion_types::Timestamp) -> String {
+    utc(timestamp.nominal_time())
+}

@@ -3,7 +3,7 @@
 
 use crate::format::manifest::Start;
 use crate::format::names::START;
-use crate::history::{History, time_of};
+use crate::history::History;
 use crate::retry::{is_outage, patiently};
 use crate::{BackupId, Destination, Error};
 use pinion_client::{Cluster, Error as ClientError, Timestamp, TxnRefusal, WatchFrom, WatchRange};
@@ -91,7 +91,7 @@ pub(crate) fn explain(error: ClientError, destination: &Destination, end: Timest
     let destination = destination.locate("");
     match error {
         ClientError::WatchLost | ClientError::Txn(TxnRefusal::FromFuture(_)) => {
-            Error::WentBack { destination, end: time_of(end) }
+            Error::WentBack { destination, end: crate::utc(end.nominal_time()) }
         }
         ClientError::OtherCluster { requested, actual, .. } => {
             Error::OtherCluster { destination, theirs: requested, ours: actual }

@@ -2,7 +2,7 @@
 //! `follow` of a release without encryption writes such files, whatever the backups have.
 
 use crate::format::changes::Span;
-use crate::history::{History, time_of};
+use crate::history::History;
 use crate::{BackupId, Destination};
 use futures_util::{StreamExt as _, stream};
 use pinion_runtime::cold::ColdBuffer as _;
@@ -34,12 +34,13 @@ async fn warning(destination: &Destination) -> Option<String> {
             through = through.max(span.through);
         }
     }
+    let dates = crate::Dates::for_messages(destination).await;
     first.map(|first| {
         format!(
             "warning: changes between {} and {} are not encrypted, such as {}; `follow` encrypts \
              only with --key-file, and from release 0.3.0 on",
-            time_of(first.after),
-            time_of(through),
+            dates.text(first.after),
+            dates.text(through),
             destination.locate(&first.path())
         )
     })

@@ -3,6 +3,7 @@
 //! An old backup goes only if those that take its place can be restored. So a backup counts as
 //! kept only after its data was read.
 
+use crate::dates::Dates;
 use crate::format::manifest::{Manifest, Start};
 use crate::format::names::{MANIFEST, START};
 use crate::history::History;
@@ -11,7 +12,7 @@ use crate::reader::Reader;
 use crate::verify::Verified;
 use crate::{BackupId, Destination, Error, Event, Listed, State, list};
 use pinion_runtime::compiled_once;
-use pinion_types::Timestamp;
+use pinion_types::{ClusterTime, Timestamp, WallTime};
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -36,8 +37,8 @@ impl PruneOptions {
         Self { keep, keep_within: None, dry_run: false, verify: true }
     }
 
-    /// Also keeps all backups that are at most so old, by this machine's clock, and the older one
-    /// from which the changes lead into that time.
+    /// Also keeps all backups that are at most so much older than the newest backup or change, and
+    /// the older one from which the changes lead into that time.
     pub fn keep_within(self, age: Duration) -> Self {
         Self { keep_within: Some(age), ..self }
     }
@@ -91,7 +92,9 @@ async fn prune_boxed(
         }
     }
     let history = History::of(destination).await?;
-    let planner = Planner { destination, listed: &listed, history: &history, options };
+    let dates = Dates::for_messages(destination).await;
+    let now = present(&listed, &dates);
+    let planner = Planner { destination, listed: &listed, history: &history, dates, now, options };
     let mut plan = planner.plan(None, observer).await?;
     if options.verify && !plan.removed.is_empty() {
         plan = planner.plan(Some(Verified::default()), observer).await?;
@@ -111,6 +114,8 @@ struct Planner<'a> {
     destination: &'a Destination,
     listed: &'a [Listed],
     history: &'a History<'a>,
+    dates: Dates,
+    now: ClusterTime,
     options: PruneOptions,
 }
 
@@ -130,14 +135,14 @@ impl Planner<'_> {
         mut verified: Option<Verified>,
         observer: Observer<'_>,
     ) -> Result<Plan, Error> {
-        let abandoned = BackupId::at(ago(ABANDONED_AFTER));
-        let window = self.options.keep_within.map(ago);
+        let abandoned = BackupId::first_of(self.now.minus(ABANDONED_AFTER));
+        let window = self.options.keep_within.map(|age| self.now.minus(age));
         let (mut needed, mut counted, mut plan) = (BTreeSet::new(), 0, Plan::default());
         // The start of the window, until a backup from before it is found that can be restored.
         let mut uncovered = window;
         // A backup needs only earlier ones, so one pass from the newest finds all that are needed.
         for Listed { id, state, .. } in self.listed.iter().rev() {
-            let is_recent = window.is_some_and(|start| *id >= BackupId::at(start));
+            let is_recent = window.is_some_and(|start| *id >= BackupId::first_of(start));
             let Some(summary) = state.summary() else {
                 if counted == 0 || *id > abandoned || is_recent || needed.contains(id) {
                     let start = self.destination.record::<Start>(*id, START).await?;
@@ -150,7 +155,8 @@ impl Planner<'_> {
                 }
                 continue;
             };
-            let reaches = |start| self.history.reach(summary.timestamp) >= start;
+            let reaches =
+                |start| self.dates.time_of(self.history.reach(summary.timestamp)) >= start;
             let opens_window = !is_recent && uncovered.is_some_and(reaches);
             let is_wanted = counted < self.options.keep.get() || opens_window;
             let fault = match (state, &mut verified) {
@@ -197,8 +203,10 @@ async fn remove(destination: &Destination, id: BackupId) -> Result<(), Error> {
     destination.delete(id, &files).await
 }
 
-/// The timestamp of this age.
-fn ago(age: Duration) -> Timestamp {
-    let ms = pinion_runtime::wall_clock().saturating_sub(age).as_millis();
-    Timestamp::from_ms(u64::try_from(ms).unwrap_or(u64::MAX))
+/// The time from which ages count back: the cluster's last one that the destination has. This
+/// machine's clock can only make it earlier, so no single wrong clock removes a backup.
+fn present(listed: &[Listed], dates: &Dates) -> ClusterTime {
+    let made = listed.iter().filter_map(|backup| Some(backup.state.summary()?.time));
+    let newest = made.chain(dates.end().map(|end| dates.time_of(end))).max().unwrap_or_default();
+    newest.min(WallTime::new(pinion_runtime::wall_clock()).as_only_clock())
 }

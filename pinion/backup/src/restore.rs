@@ -17,6 +17,7 @@ mod existing;
 mod layout;
 mod leases;
 mod lookalikes;
+mod moment;
 mod omissions;
 mod pairs;
 mod part;
@@ -46,6 +47,7 @@ use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Timestamp, Zone};
 use pinion_runtime::compiled_once;
 use pinion_security::Access;
+use pinion_types::ClusterTime;
 use replay::{Changed, Replay};
 use std::cell::{Cell, RefCell};
 use std::num::NonZeroUsize;
@@ -144,6 +146,17 @@ impl RestoreOptions {
         Self { parallel: regions.get(), ..self }
     }
 
+    /// Puts a timestamp in the place of a time. Returns that time, if one was given.
+    async fn resolve_time(
+        &mut self,
+        destination: &Destination,
+    ) -> Result<Option<ClusterTime>, Error> {
+        let Some(Until::Time(time)) = self.until else { return Ok(None) };
+        let keys = RestorePart::keys(self.part.as_ref());
+        self.until = Some(Until::Timestamp(moment::timestamp_of(destination, time, &keys).await?));
+        Ok(Some(time))
+    }
+
     fn has_all_keys(&self) -> bool {
         self.part.is_none() && self.zone.is_none()
     }
@@ -203,15 +216,17 @@ async fn restore_boxed(
     observer: &dyn Fn(Event),
 ) -> Result<Restored, Error> {
     let earlier = unfinished::read(cluster).await?;
-    let options = &unfinished::complete(options, &earlier, observer)?;
+    let mut options = unfinished::complete(options, &earlier, observer)?;
     let range = RestorePart::keys(options.part.as_ref());
     check_may_write(cluster, &range).await?;
+    let asked = Box::pin(options.resolve_time(destination)).await?;
+    let options = &options;
     let manifest = Box::pin(choice::choose(destination, options, observer)).await?;
     let reader = Reader { destination, manifest: &manifest };
     let is_shared = !options.has_all_keys();
     let target = Target::new(cluster, Pace::new(options.bytes_per_second), is_shared).await?;
     let replay = match options.until.filter(|_| options.zone != Some(Zone::Raw)) {
-        Some(until) => Some(Replay::plan(destination, &manifest, until, &range).await?),
+        Some(until) => Some(Replay::plan(destination, &manifest, (until, asked), &range).await?),
         None => None,
     };
     let (changed, expected) = match &replay {

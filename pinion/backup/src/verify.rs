@@ -1,5 +1,6 @@
 //! Checking that a backup can be restored, without a cluster.
 
+use crate::dates::Dates;
 use crate::format::index::Chunk;
 use crate::format::manifest::Segment;
 use crate::format::names::DataFile;
@@ -47,10 +48,11 @@ async fn verify_boxed(
     let check = |segment| check_segment(reader, segment, observer);
     stream::iter(segments).map(check).cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
     crate::revocations::followed(reader).await?;
+    Dates::read(destination).await?.check_cluster(destination, summary.cluster)?;
     let history = History::of(destination).await?;
     let chain = history.chain(summary.timestamp);
     history.check(&chain, summary.cluster).await?;
-    match history.check_has_no_gap(summary.timestamp) {
+    match history.check_has_no_gap(summary.timestamp).await {
         // A later backup may stand behind the gap.
         Err(gap) if backup.is_some() => observer(Event::Notice(gap.to_string())),
         checked => checked?,

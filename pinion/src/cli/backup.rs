@@ -139,7 +139,8 @@ pub(crate) struct PruneArguments {
     /// How many of the newest backups that can be restored to keep; at least 1.
     #[arg(long, value_name = "COUNT")]
     pub(crate) keep: NonZeroUsize,
-    /// Also keeps all backups that are at most so old, and all followed times since then.
+    /// Also keeps all backups that are at most so much older than the newest backup or
+    /// change, and all followed times since then.
     #[arg(long, value_parser = units::duration, value_name = "TIME")]
     pub(crate) keep_within: Option<Duration>,
     /// Does not read the data of the kept backups. One that is damaged may then count as kept.
@@ -233,10 +234,8 @@ fn until(text: &str) -> Result<Until, String> {
     }
     // A time without a zone could be meant as local time, and would be hours off.
     let time = text.strip_suffix('Z').or_else(|| text.strip_suffix("+00:00"));
-    let ms = time.and_then(times::date_and_time).map(|it| it.as_millis());
-    let ms =
-        ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms <= Timestamp::MAX.physical_ms());
-    ms.map(|ms| Until::Timestamp(Timestamp::from_ms(ms))).ok_or_else(|| {
+    let time = time.and_then(times::date_and_time).map(pinion_types::ClusterTime::of_date);
+    time.map(Until::Time).ok_or_else(|| {
         "give a time in UTC such as 2030-01-31T14:05:00Z, a timestamp, or `latest`".to_owned()
     })
 }

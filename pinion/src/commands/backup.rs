@@ -12,7 +12,7 @@ use crate::cli::backup::{
     BackupArguments, BackupCommand, CreateArguments, PruneArguments, VerifyArguments,
 };
 use indicatif::HumanBytes;
-use pinion_backup::{CreateOptions, Error, Event, PruneOptions, Summary, time_of};
+use pinion_backup::{CreateOptions, Error, Event, PruneOptions, Summary, utc};
 use pinion_console::connection::{ConnectArguments, block_on};
 use pinion_console::exit;
 use pinion_console::failure::{Failure, warn};
@@ -184,7 +184,7 @@ fn summary_json(summary: &Summary) -> Value {
         "cluster_id": format!("{:016x}", summary.cluster),
         "ts": summary.timestamp.0,
         "ts_string": summary.timestamp.0.to_string(),
-        "time": time_of(summary.timestamp),
+        "time": utc(summary.time),
         "base": summary.base,
         "needs": summary.needs,
         "keys": summary.keys,

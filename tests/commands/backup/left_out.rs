@@ -2,7 +2,7 @@
 
 use super::{attempt, command, create, done, json, wait_for};
 use crate::process::{Server, assert_refused, scratch, text};
-use pinion_backup::time_of;
+use pinion_backup::utc;
 use pinion_client::Timestamp;
 use serde_json::{Value, json};
 use std::fs;
@@ -10,7 +10,8 @@ use std::path::Path;
 
 /// Keeps all commits so far in the folder `b`.
 fn follow(home: &Path, server: &Server) {
-    let now = time_of(Timestamp(done(home, server, "txn timestamp").trim().parse().unwrap()));
+    let now = Timestamp(done(home, server, "txn timestamp").trim().parse().unwrap());
+    let now = utc(now.nominal_time());
     let mut follower = command(home, server, "backup follow b --every 100ms").spawn().unwrap();
     wait_for(|| json(home, server, "backup list b")[0]["changes_until"].as_str() > Some(&now));
     follower.kill().unwrap();

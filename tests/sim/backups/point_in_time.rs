@@ -1,5 +1,7 @@
 //! Restores to a point in time.
 
+mod dates;
+
 use super::{
     ACCOUNTS, BALANCE, Pairs, SECOND, back_up_under_faults, key, number, open_bank, transactional,
     transfer, with_cluster,
@@ -103,11 +105,12 @@ fn with_a_gap() -> (Files, Vec<Timestamp>) {
 fn changes_go_on_after_a_stop_and_nothing_is_restored_across_a_gap_or_damage() {
     let (mut files, times) = with_a_gap();
     assert!(
-        files.keys().filter(|path| path.starts_with("changes/") && !path.contains(".id")).count()
+        files.keys().filter(|path| path.ends_with(".changes") || path.ends_with(".none")).count()
             < 9,
         "{:?}",
         files.keys()
     );
+    assert_eq!(files.keys().filter(|path| path.ends_with(".dates")).count(), 1);
     let keys = |until| {
         restored(&files, until).map(|all| all.into_iter().map(|it| it.0).collect::<Vec<_>>())
     };

@@ -12,7 +12,7 @@ use checker::{BackupHistory, RestoreCase, RestoreTarget, followed, whole};
 use futures_util::future::{Either, select};
 use futures_util::join;
 use pinion_backup::{
-    BackupId, CreateOptions, Destination, Error, FollowOptions, PruneOptions, time_of,
+    BackupId, CreateOptions, Destination, Error, FollowOptions, PruneOptions, utc,
 };
 use pinion_client::{At, Changes, ColumnFamily, Timestamp};
 use pinion_runtime::time::timeout;
@@ -238,7 +238,7 @@ impl BackupSequence<'_> {
             assert!(
                 reaches(&after, &left) || !reaches(&before, &earlier),
                 "{} is gone",
-                time_of(time)
+                utc(time.nominal_time())
             );
         }
     }

@@ -29,7 +29,14 @@ impl<'a> Assembly<'a> {
     /// Begins a backup that is named after this timestamp.
     pub fn new(destination: &'a Destination, timestamp: Timestamp) -> Self {
         let (id, cluster) = (BackupId::at(timestamp), random_u64().max(1));
-        let start = Start { id, cluster, timestamp: timestamp.0, base: None, renew_every_ms: None };
+        let start = Start {
+            id,
+            cluster,
+            timestamp: timestamp.0,
+            time_ms: None,
+            base: None,
+            renew_every_ms: None,
+        };
         Self { destination, start, parts: Vec::new(), writer: None, border: Vec::new() }
     }
 

@@ -8,7 +8,7 @@
 use crate::format::manifest::Start;
 use crate::progress::Observer;
 use crate::retry::patiently;
-use crate::{BackupId, Error, Event};
+use crate::{Error, Event};
 use pinion_client::{Cluster, GcBarrier, Refusal, Timestamp};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -36,22 +36,20 @@ pub(super) struct Barrier<'a> {
 }
 
 impl<'a> Barrier<'a> {
-    /// Holds the present time.
-    pub(super) async fn new(cluster: &'a Cluster, hold: Duration) -> Result<Self, Error> {
-        let set = async || {
-            let barrier = Self::at(cluster, cluster.timestamp().await?, hold);
-            barrier.renew().await.map(|()| barrier)
-        };
-        match set().await {
-            Ok(barrier) => Ok(barrier),
-            // With a short retention, the timestamp may have become too old meanwhile.
-            Err(_) => Ok(set().await?),
-        }
+    /// Holds the timestamp of a backup that begins.
+    pub(super) async fn new(
+        cluster: &'a Cluster,
+        start: &Start,
+        hold: Duration,
+    ) -> Result<Self, Error> {
+        let barrier = Self::of(cluster, start, hold);
+        barrier.renew().await?;
+        Ok(barrier)
     }
 
     /// Watches the barrier of an unfinished backup until it is renewed, or until that is overdue.
     pub(super) async fn owner(cluster: &'a Cluster, start: &Start) -> Result<Owner, Error> {
-        let barrier = Self::at(cluster, Timestamp(start.timestamp), Duration::ZERO);
+        let barrier = Self::of(cluster, start, Duration::ZERO);
         let mut left_ms = barrier.left_ms().await?;
         let every_ms = start.renew_every_ms.unwrap_or(u64::MAX).min(EARLIER_RENEW_EVERY_MS);
         // A command renews a short barrier after a quarter of its time.
@@ -77,10 +75,10 @@ impl<'a> Barrier<'a> {
     /// Takes over the barrier of an interrupted backup. `None` if it has ended.
     pub(super) async fn resume(
         cluster: &'a Cluster,
-        timestamp: Timestamp,
+        start: &Start,
         hold: Duration,
     ) -> Result<Option<Self>, Error> {
-        let barrier = Self::at(cluster, timestamp, hold);
+        let barrier = Self::of(cluster, start, hold);
         if barrier.left_ms().await? == 0 {
             return Ok(None);
         }
@@ -91,16 +89,10 @@ impl<'a> Barrier<'a> {
         }
     }
 
-    fn at(cluster: &'a Cluster, ts: Timestamp, hold: Duration) -> Self {
+    fn of(cluster: &'a Cluster, start: &Start, hold: Duration) -> Self {
         let ttl_ms = u64::try_from(hold.as_millis()).unwrap_or(u64::MAX);
-        Self {
-            cluster,
-            held: GcBarrier { owner: format!("backup-{}", BackupId::at(ts)), ts, ttl_ms },
-        }
-    }
-
-    pub(super) fn timestamp(&self) -> Timestamp {
-        self.held.ts
+        let owner = format!("backup-{}", start.id);
+        Self { cluster, held: GcBarrier { owner, ts: Timestamp(start.timestamp), ttl_ms } }
     }
 
     /// Renews the barrier until this future is dropped.

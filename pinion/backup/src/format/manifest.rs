@@ -7,6 +7,7 @@ use crate::configuration::Configuration;
 use crate::range::KeyRange;
 use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::key::Zone;
+use pinion_types::{ClusterTime, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -37,6 +38,9 @@ pub(crate) struct Start {
     pub(crate) cluster: u64,
     /// The transactional keys are those of this timestamp.
     pub(crate) timestamp: u64,
+    /// The cluster's time then, in Unix milliseconds. Releases before 0.7.0 do not say.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) time_ms: Option<u64>,
     /// The backup with which an incremental one is compared.
     pub(crate) base: Option<BackupId>,
     /// The command that began it renews its barrier at least so often. Earlier releases do not say.
@@ -88,6 +92,13 @@ pub(crate) struct Manifest {
 pub(crate) struct Segment<'a> {
     pub(crate) index: &'a IndexEntry,
     pub(crate) range: KeyRange,
+}
+
+impl Start {
+    /// When the backup began.
+    pub(crate) fn time(&self) -> ClusterTime {
+        self.time_ms.map_or(Timestamp(self.timestamp).nominal_time(), ClusterTime::from_ms)
+    }
 }
 
 impl Part {

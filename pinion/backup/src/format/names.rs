@@ -2,11 +2,10 @@
 //! digits and a few letters. So no file can name a path outside of its destination.
 
 use super::FormatError;
-use pinion_types::Timestamp;
+use pinion_types::{ClusterTime, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 /// `9` stands for a digit, and `f` for a hexadecimal one.
 const ID_PATTERN: &[u8; 24] = b"99999999T999999Z-fffffff";
@@ -19,18 +18,49 @@ pub(crate) const PART_SUFFIX: &str = ".part";
 /// A directory writes each file under such a name first.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// The name of a backup and of its folder, such as `20261229T014506Z-0a40001`: its timestamp in
-/// UTC. Later backups have greater names.
+/// The name of a backup and of its folder, such as `20261229T014506Z-0a40001`: its time in UTC,
+/// and a number that orders the names of one second. Later backups have greater names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct BackupId([u8; 24]);
 
 impl BackupId {
-    /// The name of the backup at a timestamp.
+    /// The name of a backup of this timestamp and time. It is greater than `newest` even if that
+    /// was named by a clock that was ahead.
+    pub(crate) fn new(timestamp: Timestamp, time: ClusterTime, newest: Option<Self>) -> Self {
+        let is_right = time.agrees_with(timestamp.nominal_time());
+        let dated = Timestamp(time.nominal_timestamp().0 | timestamp.logical());
+        let id = Self::at(if is_right { timestamp } else { dated });
+        match newest {
+            Some(newest) if id <= newest => newest.successor(),
+            _ => id,
+        }
+    }
+
+    /// The first name of a time.
+    pub(crate) fn first_of(time: ClusterTime) -> Self {
+        Self::at(time.nominal_timestamp())
+    }
+
+    fn successor(mut self) -> Self {
+        for digit in self.0.iter_mut().rev().take_while(|byte| **byte != b'-') {
+            *digit = match *digit {
+                b'9' => b'a',
+                b'f' => b'0',
+                other => other + 1,
+            };
+            if *digit != b'0' {
+                break;
+            }
+        }
+        self
+    }
+
+    /// The name of the backup at a timestamp that does not lag.
     pub(crate) fn at(timestamp: Timestamp) -> Self {
-        let ms = timestamp.physical_ms();
-        let time = pinion_security::utc(Duration::from_millis(ms));
-        let within_second = (ms % 1000) << Timestamp::LOGICAL_BITS | timestamp.logical();
+        let time = timestamp.nominal_time();
+        let within_second = (time.ms() % 1000) << Timestamp::LOGICAL_BITS | timestamp.logical();
+        let time = pinion_security::utc(time.since_epoch());
         let name = format!("{}-{within_second:07x}", time.replace(['-', ':'], ""));
         let mut bytes = [0; 24];
         bytes.copy_from_slice(name.as_bytes());

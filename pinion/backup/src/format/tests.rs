@@ -53,6 +53,7 @@ fn manifest() -> Manifest {
     };
     Manifest {
         start: Start {
+            time_ms: None,
             id: id(),
             cluster: 1,
             timestamp: 2,

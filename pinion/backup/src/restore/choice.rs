@@ -3,9 +3,11 @@
 
 use super::part::RestorePart;
 use super::{RestoreOptions, Until};
+use crate::dates::{Dates, utc};
 use crate::format::manifest::Manifest;
 use crate::format::names::MANIFEST;
-use crate::history::{History, time_of};
+use crate::history::History;
+use crate::lineage::time_of_backup;
 use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::reader::Reader;
@@ -37,9 +39,15 @@ pub(super) async fn choose(
         let history = History::of(destination).await?;
         let made = Timestamp(manifest.start.timestamp);
         if let Some(end) = history.end_of_commits()
-            && has_commit_after(&history, made, &RestorePart::keys(options.part.as_ref())).await?
+            && has_commit_in(
+                &history,
+                (made, Timestamp::MAX),
+                &RestorePart::keys(options.part.as_ref()),
+            )
+            .await?
         {
-            let [time, end] = [made, end].map(time_of);
+            let time = utc(manifest.start.time());
+            let end = Dates::for_messages(destination).await.text(end);
             return Err(Error::LaterCommits { backup: manifest.id(), time, end });
         }
     }
@@ -54,7 +62,19 @@ async fn newest_until(
     observer: Observer<'_>,
 ) -> Result<Manifest, Error> {
     let mut earlier = destination.backups().await?;
-    let later = earlier.split_off(earlier.partition_point(|id| *id <= BackupId::at(time)));
+    let mut later = Vec::new();
+    while let Some(&id) = earlier.last() {
+        // A name has only the time, so it decides only where the start cannot be read.
+        let made = match time_of_backup(destination, id).await {
+            Err(error) if error.needs_key() => None,
+            made => made?,
+        };
+        if made.map_or(id <= BackupId::at(time), |made| made <= time) {
+            break;
+        }
+        later.extend(earlier.pop());
+    }
+    later.reverse();
     for id in earlier.into_iter().rev().chain(later) {
         if let Some(manifest) = destination.record(id, MANIFEST).await? {
             return Ok(manifest);
@@ -64,13 +84,14 @@ async fn newest_until(
     Err(Error::NoBackup { destination: destination.locate("") })
 }
 
-/// Whether the change files have a commit in a range after a timestamp, before or after a gap.
-async fn has_commit_after(
+/// Whether the change files have a commit of `(after, through]` in a range, before or after a gap.
+pub(super) async fn has_commit_in(
     history: &History<'_>,
-    after: Timestamp,
+    (after, through): (Timestamp, Timestamp),
     range: &KeyRange,
 ) -> Result<bool, Error> {
-    let spans = history.spans().iter().filter(|span| !span.is_empty && span.through > after);
+    let spans = history.spans().iter();
+    let spans = spans.filter(|span| !span.is_empty && span.through > after && span.after < through);
     let mut files = history.read_ahead(spans.copied());
     while let Some((span, read)) = files.next().await {
         let file = match read.and_then(|bytes| history.decode(&bytes, span)) {
@@ -79,7 +100,8 @@ async fn has_commit_after(
             file => file?,
         };
         let changes = file.changes().expect("the file was checked when it was read");
-        if changes.iter().any(|change| change.commit_ts > after && range.contains(change.key)) {
+        let is_within = |commit_ts| after < commit_ts && commit_ts <= through;
+        if changes.iter().any(|change| is_within(change.commit_ts) && range.contains(change.key)) {
             return Ok(true);
         }
     }

@@ -3,7 +3,7 @@
 
 use super::{RestoreOptions, Until};
 use crate::Error;
-use crate::history::{History, time_of};
+use crate::history::History;
 use crate::reader::Reader;
 use pinion_client::{Timestamp, Zone};
 
@@ -24,7 +24,8 @@ pub(super) async fn find(
     let mut found = Vec::new();
     let mut add = |kind, text| found.push(Omission { kind, text });
     let made = Timestamp(manifest.start.timestamp);
-    let (time, has) = (time_of(made), |zone| options.zones().any(|it| it == zone));
+    let (time, has) =
+        (crate::utc(manifest.start.time()), |zone| options.zones().any(|it| it == zone));
     // A restore that was begun with only a backup's name is continued until that backup's time.
     let is_time_of_backup = match options.until {
         None => options.backup.is_some(),
@@ -38,7 +39,7 @@ pub(super) async fn find(
         let text = format!(
             "the commits after {time} are not restored; the destination has commits until {}, \
              which --until restores",
-            time_of(end)
+            crate::Dates::for_messages(destination).await.text(end)
         );
         add("later_commits", text);
     }

@@ -9,10 +9,11 @@
 use super::Restore;
 use super::leases::Leases;
 use super::target::{PAIR_OVERHEAD_BYTES, refused};
+use crate::dates::{Dates, utc};
 use crate::format::Keyspace;
 use crate::format::changes::{Change, ChangeFile, Span};
 use crate::format::manifest::Manifest;
-use crate::history::{History, time_of};
+use crate::history::History;
 use crate::pace::Pace;
 use crate::range::KeyRange;
 use crate::retry::patiently;
@@ -25,6 +26,7 @@ use pinion_client::{
     Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal,
 };
 use pinion_runtime::cold::ColdBuffer as _;
+use pinion_types::ClusterTime;
 use pinion_types::map::HashSet;
 use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;
@@ -44,6 +46,9 @@ const KEPT_BYTES_MAX: usize = 1 << 30;
 pub enum Until {
     /// The state of this timestamp.
     Timestamp(Timestamp),
+    /// The state at this time of the cluster. The restore fails with [`Error::Undated`] if the
+    /// destination cannot tell which commits came before it.
+    Time(ClusterTime),
     /// The latest state that the changes after the backup reach.
     Latest,
 }
@@ -97,22 +102,26 @@ impl Changed {
 }
 
 impl<'a> Replay<'a> {
-    /// Finds the files that lead from a backup to a time, and checks them.
+    /// Finds the files that lead from a backup to a time, and checks them. `asked` is the time for
+    /// which `until` stands, if the caller has given one.
     pub(super) async fn plan(
         destination: &'a Destination,
         manifest: &Manifest,
-        until: Until,
+        (until, asked): (Until, Option<ClusterTime>),
         range: &KeyRange,
     ) -> Result<Self, Error> {
         let (history, from) =
             (History::of(destination).await?, Timestamp(manifest.start.timestamp));
         let reach = history.reach(from);
         if until == Until::Latest {
-            history.check_has_no_gap(from)?;
+            history.check_has_no_gap(from).await?;
         }
         let until = if let Until::Timestamp(until) = until { until } else { reach };
         if !(from..=reach).contains(&until) {
-            let [wanted, from, reach] = [until, from, reach].map(time_of);
+            let dates = Dates::for_messages(destination).await;
+            let wanted = utc(asked.unwrap_or_else(|| dates.time_of(until)));
+            let reach = if reach == from { utc(manifest.start.time()) } else { dates.text(reach) };
+            let from = utc(manifest.start.time());
             return Err(Error::OutOfReach { backup: manifest.id(), wanted, from, reach });
         }
         let mut chain = history.chain(from);

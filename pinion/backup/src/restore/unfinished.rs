@@ -8,7 +8,7 @@ use super::part::RestorePart;
 use super::{RestoreOptions, Until};
 use crate::progress::Observer;
 use crate::retry::patiently;
-use crate::{BackupId, Error, Event, time_of};
+use crate::{BackupId, Error, Event};
 use pinion_client::{Cluster, Error as ClientError, Timestamp, Zone};
 use std::fmt;
 
@@ -100,7 +100,7 @@ impl fmt::Display for UnfinishedRestore {
             write!(f, "a part of ")?;
         }
         write!(f, "backup {}", self.backup)?;
-        self.until.map_or(Ok(()), |until| write!(f, " until {}", time_of(until)))
+        self.until.map_or(Ok(()), |until| write!(f, " until timestamp {until}"))
     }
 }
 

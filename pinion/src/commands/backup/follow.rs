@@ -2,7 +2,7 @@
 
 use super::{destination, failure};
 use crate::cli::backup::FollowArguments;
-use pinion_backup::{Error, Event, FollowOptions, time_of};
+use pinion_backup::{Dates, Error, Event, FollowOptions};
 use pinion_console::connection::ConnectArguments;
 use pinion_console::failure::warn_promptly;
 use pinion_console::printer::{Output, json_line, line};
@@ -41,6 +41,9 @@ pub(super) async fn run(
     })?;
     match connection.output {
         Output::Json => json_line(&json!({"ts": kept.0, "ts_string": kept.to_string()})),
-        Output::Plain => line(format!("kept the changes until {}", time_of(kept)).as_bytes()),
+        Output::Plain => {
+            let until = Dates::for_messages(&destination).await.text(kept);
+            line(format!("kept the changes until {until}").as_bytes())
+        }
     }
 }

@@ -4,7 +4,7 @@ use super::{destination, failure, summary_json};
 use crate::cli::backup::DestinationArguments;
 use anyhow::ensure;
 use indicatif::HumanBytes;
-use pinion_backup::{Listed, State, time_of};
+use pinion_backup::{Dates, Listed, State};
 use pinion_console::failure::warn;
 use pinion_console::printer::{Output, json_line, print};
 use pinion_console::table::Table;
@@ -17,6 +17,8 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
     let listed = pinion_backup::list(&destination).await.map_err(|error| failure(&error, ""))?;
     let mut table =
         Table::new(&["backup", "state", "keys", "size", "stored", "base", "changes until"]);
+    let dates = Dates::for_messages(&destination).await;
+    let time_of = |timestamp| dates.text(timestamp);
     let mut problems = Vec::new();
     let without_key = listed.iter().filter(|it| matches!(it.state, State::NeedsKey(_))).count();
     let expects_encryption =
