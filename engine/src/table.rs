@@ -54,8 +54,8 @@ pub(crate) use self::codec::ZstdUse;
 pub(crate) use self::framed::{FRAMED_LEN_MIN, VALUE_HEAD_LEN};
 pub(crate) use self::iterator::{Demand, Route, TableCursor};
 pub(crate) use self::reader::{
-    BlockLookup, FileCheck, FramedValue, HiddenSearch, LookupResult, MissingBlock, OpenTables,
-    Predecessors, Refill, Sampler, TableSearch, Warming,
+    BlockLookup, Extent, FileCheck, FramedValue, HiddenSearch, LookupResult, MissingBlock,
+    OpenTables, Predecessors, Refill, Sampler, TableSearch, Warming,
 };
 pub(crate) use self::writer::Encoding;
 

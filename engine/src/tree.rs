@@ -46,6 +46,7 @@ mod stopped;
 mod usage;
 mod version;
 mod waste;
+mod weights;
 
 pub use self::cold::{HeldBlocks, Miss, Probe, SmallRead};
 pub use self::garbage::{CompactionFilter, Verdict, Watermarks};
@@ -56,6 +57,7 @@ pub use self::repair::RepairedView;
 pub use self::snapshot::TreeSnapshot;
 pub use self::space::TreeSize;
 pub use self::usage::{Amount, Samples};
+pub use self::weights::Measure;
 
 pub(crate) use self::files::Files;
 use self::gaps::{GapFinder, KeyGaps};

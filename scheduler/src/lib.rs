@@ -23,6 +23,7 @@
 //! - [`view`]: what is known of stores and regions;
 //! - [`plan`]: what has to change, and why;
 //! - [`load`]: the load of regions, splits by load, and the core of each region;
+//! - [`border`]: where a region is split;
 //! - [`merge`]: which regions become one;
 //! - [`operator`]: changes that are under way;
 //! - `placement`: the steps from one placement to another;
@@ -31,6 +32,7 @@
 //! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
 //! the items that `pinion-client` re-exports are stable.
 
+pub mod border;
 mod clean_ranges;
 pub mod cluster_time;
 pub mod holds;

@@ -79,6 +79,7 @@ fn a_region_that_grows_is_split_on_all_of_its_stores() {
             status["largest_region"]["approximate_size_bytes"].as_u64().unwrap_or(u64::MAX);
         let is_split =
             status["regions"].as_u64().is_some_and(|count| count >= 8) && largest < 1 << 20;
+        assert!(none("oversized_regions"), "a region that waits for its split is named: {status}");
         is_split && none("regions_without_leader") && none("regions_with_few_voters")
     });
     let shown = run(&["cluster", "--connect", &servers[2].address, "status", "--details"]);
@@ -106,4 +107,26 @@ fn a_region_that_grows_is_split_on_all_of_its_stores() {
         assert!(all.into_iter().eq(expected), "every key is there once, with its value");
     })
     .unwrap();
+}
+
+#[test]
+fn status_names_a_region_that_cannot_be_split_until_it_is_small_again() {
+    let home = scratch();
+    let config = home.path().join("config.toml");
+    std::fs::write(&config, "[tree]\ncompress = false\n[region]\nsplit_size = \"1M\"\n").unwrap();
+    let server = Server::start(&home.path().join("1"), &["--config", config.to_str().unwrap()]);
+    let file = home.path().join("pairs");
+    std::fs::write(&file, format!("giant\t{}\n", (0..3000).map(value).collect::<String>()))
+        .unwrap();
+    let put = server.raw(&["batch-put", file.to_str().unwrap()]);
+    assert!(put.status.success(), "{}", text(&put.stderr));
+    wait_until(&server.address, |status| {
+        let named = &status["oversized_regions"][0];
+        status["well"] == true && named["region"] == status["largest_region"]["id"]
+    });
+    let shown = text(&run(&["cluster", "--connect", &server.address, "status"]).stdout);
+    assert!(shown.contains("stays far above its split size"), "{shown}");
+    assert!(shown.contains("belongs to one key") && !shown.contains("giant"), "{shown}");
+    assert!(server.raw(&["delete", "giant"]).status.success());
+    wait_until(&server.address, |status| status["oversized_regions"] == serde_json::json!([]));
 }

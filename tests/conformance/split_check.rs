@@ -106,3 +106,25 @@ fn a_region_of_one_giant_key_is_left_alone() {
         assert_eq!(store.scan(b"", 3000).await.len(), 2001);
     });
 }
+
+#[test]
+fn stray_keys_and_long_prefixes_prevent_no_split() {
+    let by_bytes = ShardLimits { region_split_bytes: SPLIT_BYTES, ..limits() };
+    let by_keys = ShardLimits { region_split_keys: 300, ..limits() };
+    for limits in [by_bytes, by_keys] {
+        with_store_of(limits, async |store| {
+            for stray in [&b"config"[..], b"version"] {
+                store.put(FAMILY, stray, b"1").await;
+            }
+            for number in 0..1000 {
+                store.put(FAMILY, &[&[b'e'; 600], &key(number)[..]].concat(), &[b'v'; 100]).await;
+            }
+            seconds(30).await;
+            assert!(regions(&store)[1] >= 4, "{:?}", regions(&store));
+            for route in store.shard.router().iter() {
+                let size = store.shard.engine().tree(route.region.id).unwrap().size();
+                assert!(size.bytes() < SPLIT_BYTES || size.keys < 300, "{size:?}");
+            }
+        });
+    }
+}

@@ -19,6 +19,7 @@ mod verify;
 mod warming;
 
 pub(crate) use self::balance::OpenTables;
+pub(crate) use self::extent::Extent;
 pub(crate) use self::hidden::HiddenSearch;
 pub(crate) use self::missing::{BlockLookup, LookupResult, MissingBlock};
 pub(crate) use self::refill::Refill;

@@ -3,9 +3,11 @@
 //! Tables count as they are stored, with the entries that newer ones hide. Only what lies under a
 //! newer range tombstone is left out. Memtables count with their keys and values.
 
+use super::version::Levels;
 use super::{TableHandle, Tree};
 use crate::Error;
 use crate::memtable::add_usage;
+use crate::table::{Extent, Table};
 use crate::tombstones::{Cover, Layer};
 use pinion_runtime::{compiled_once, should_yield, yield_now};
 use pinion_types::ColumnFamily;
@@ -117,36 +119,76 @@ impl Tree {
             add_usage(&memtables, family, &ranges, &mut amounts, samples).await;
             newer.extend(Layer::of_memtable(memtable, family));
         }
-        for (level, tables) in view.version.family(family).iter().enumerate() {
-            // Each table of level 0 is a sorted run of its own.
-            let run_len = if level == 0 { 1 } else { tables.len().max(1) };
-            for (number, run) in tables.chunks(run_len).enumerate() {
-                let mut cover = Cover::new(&newer, u64::MAX);
-                for table in run {
-                    let first = ranges.partition_point(|range| range.end <= table.first);
-                    let count = ranges[first..].partition_point(|range| range.start < table.end);
-                    for index in first..first + count {
-                        amounts[index] +=
-                            of_table(table, &ranges[index], &mut cover, samples).await?;
-                    }
-                }
-                newer.extend(Layer::of_run(tables, number..number + run.len()));
-            }
-        }
+        let add = async |index: usize, part: LivePart| {
+            amounts[index] += Amount { bytes: part.extent.bytes, keys: part.extent.puts };
+            part.sample(samples).await;
+        };
+        visit_live_parts(view.version.family(family), newer, &ranges, add).await?;
         Ok(amounts)
     }
 }
 
-/// What a table has in a range of tree keys, and not under the tombstones of `cover`.
-async fn of_table(
+/// A part of a table that no newer range tombstone hides.
+pub(super) struct LivePart {
+    pub(super) table: Table,
+    /// Tree keys.
+    pub(super) keys: Range<Vec<u8>>,
+    pub(super) extent: Extent,
+}
+
+impl LivePart {
+    async fn sample(&self, samples: &mut Samples) {
+        let mut rest = self.extent.offsets.clone();
+        while let Some(offset) = samples.next_in(&mut rest) {
+            // The amounts hold without the samples of a damaged table.
+            let Ok(key) = self.table.key_at(&self.extent, offset).await else { break };
+            if self.keys.contains(&key) {
+                samples.add(&key);
+            }
+            if should_yield() {
+                yield_now().await;
+            }
+        }
+    }
+}
+
+/// Visits the live parts of a family's tables in sorted ranges of tree keys, each with the index of
+/// its range. `newer` has the range tombstones of the memtables.
+pub(super) async fn visit_live_parts(
+    levels: &Levels,
+    mut newer: Vec<Layer>,
+    ranges: &[Range<Vec<u8>>],
+    mut visit: impl AsyncFnMut(usize, LivePart),
+) -> Result<(), Error> {
+    for (level, tables) in levels.iter().enumerate() {
+        // Each table of level 0 is a sorted run of its own.
+        let run_len = if level == 0 { 1 } else { tables.len().max(1) };
+        for (number, run) in tables.chunks(run_len).enumerate() {
+            let mut cover = Cover::new(&newer, u64::MAX);
+            for table in run {
+                let first = ranges.partition_point(|range| range.end <= table.first);
+                let count = ranges[first..].partition_point(|range| range.start < table.end);
+                for (index, range) in ranges.iter().enumerate().skip(first).take(count) {
+                    visit_table(table, range, &mut cover, async |part| visit(index, part).await)
+                        .await?;
+                }
+            }
+            newer.extend(Layer::of_run(tables, number..number + run.len()));
+        }
+    }
+    Ok(())
+}
+
+/// Visits what a table has in a range of tree keys, and not under the tombstones of `cover`.
+async fn visit_table(
     handle: &TableHandle,
     range: &Range<Vec<u8>>,
     cover: &mut Option<Cover>,
-    samples: &mut Samples,
-) -> Result<Amount, Error> {
+    mut visit: impl AsyncFnMut(LivePart),
+) -> Result<(), Error> {
     let (mut start, end) =
         ((&range.start).max(&handle.first).clone(), (&range.end).min(&handle.end));
-    let (mut amount, mut deleted_spans, mut live_spans) = (Amount::default(), 0, 0);
+    let (mut deleted_spans, mut live_spans) = (0, 0);
     while start < *end {
         if should_yield() {
             yield_now().await;
@@ -161,20 +203,10 @@ async fn of_table(
         } else {
             live_spans += 1;
             let extent = handle.table.extent(&start, &until).await?;
-            amount += Amount { bytes: extent.bytes, keys: extent.puts };
-            let mut rest = extent.offsets.clone();
-            while let Some(offset) = samples.next_in(&mut rest) {
-                // The amounts hold without the samples of a damaged table.
-                let Ok(key) = handle.table.key_at(&extent, offset).await else { break };
-                if start <= key && key < until {
-                    samples.add(&key);
-                }
-                if should_yield() {
-                    yield_now().await;
-                }
-            }
+            visit(LivePart { table: handle.table.clone(), keys: start..until.clone(), extent })
+                .await;
         }
         start = until;
     }
-    Ok(amount)
+    Ok(())
 }

@@ -7,6 +7,8 @@
 //! Every atomic batch is noted, because samples would miss a rare batch among many gets. The
 //! summary may forbid a harmless border.
 
+use pinion_types::key::shared_bytes;
+
 /// A summary of atomic batches, of constant size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AtomicBatches {
@@ -37,9 +39,4 @@ impl AtomicBatches {
     pub(crate) fn may_span(&self, border: &[u8]) -> bool {
         border.len() > self.shared_bytes && *self.first < *border && *border <= *self.last
     }
-}
-
-/// The length of the prefix that two keys share.
-pub(super) fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }

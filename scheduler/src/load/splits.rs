@@ -2,13 +2,13 @@
 //!
 //! A split must help. Another core or store has headroom for a part, and each part has had a share
 //! of the calls in both the older and the newer samples. So an idle or evenly busy store, a single
-//! hot key and ascending keys cause none.
+//! hot key and ascending keys cause none. [`crate::border`] chooses among the borders that help.
 
 use super::SplitPolicy;
-use super::batches::shared_bytes;
 use super::tolerance::Tolerance;
 use super::tracker::{LoadTracker, Replica, SAMPLED_ROUNDS, SAMPLES_MIN, Sample};
-use pinion_types::key::{Zone, inseparable};
+use crate::border::{Cut, PART_PERCENT};
+use pinion_types::key::Zone;
 use pinion_types::{Region, RegionId};
 use std::collections::BTreeMap;
 
@@ -97,14 +97,12 @@ fn parts_wanted(
     (others > 0).then(|| (1 + others).min(worthwhile).min(PARTS_MAX))
 }
 
-/// A possible border between two sampled keys.
-struct Cut {
-    border: Vec<u8>,
-    /// How many of the older and of the newer samples are before it.
-    before: [usize; 2],
-}
+/// How many of the older and of the newer samples are before a border.
+type Before = [usize; 2];
 
-/// Borders for up to `parts` parts of about equal load. `samples` are in the order of their times.
+/// Borders for up to `parts` parts, in their order. `samples` are in the order of their times.
+///
+/// Each cut divides one part in two, and each side gets its share of the cuts that remain.
 fn borders(
     samples: &[&Sample],
     parts: usize,
@@ -115,28 +113,35 @@ fn borders(
     if count < SAMPLES_MIN {
         return Vec::new();
     }
-    let is_part = |from: [usize; 2], to: [usize; 2]| {
+    let is_part = |from: Before, to: Before| {
         from.into_iter()
             .zip(to)
             .all(|(from, to)| to.saturating_sub(from) * 100 >= count / 2 * tolerance.part)
     };
     let mut cuts = cuts(samples);
-    cuts.retain(|cut| is_part(cut.before, [count / 2; 2]) && is_allowed(&cut.border));
-    let (mut borders, mut last) = (Vec::new(), [0; 2]);
-    for left in (2..=parts).rev() {
-        let done = last[0] + last[1];
-        let goal = done + (count - done) / left;
-        let possible = cuts.iter().filter(|cut| is_part(last, cut.before));
-        let best = possible.min_by_key(|cut| (cut.before[0] + cut.before[1]).abs_diff(goal));
-        let Some(best) = best else { break };
-        borders.push(best.border.clone());
-        last = best.before;
+    cuts.retain(|(cut, _)| is_allowed(cut.border()));
+    let mut borders = Vec::new();
+    let mut undivided = vec![([0; 2], [count / 2, count.div_ceil(2)], parts as u64)];
+    while let Some((from, to, parts)) = undivided.pop() {
+        if parts < 2 {
+            continue;
+        }
+        let [start, end] = [from, to].map(|[older, newer]| (older + newer) as u64);
+        let load = end - start;
+        let goal = start + load * (parts / 2) / parts;
+        let possible = cuts.iter().filter(|(_, at)| is_part(from, *at) && is_part(*at, to));
+        let best = possible.min_by_key(|(cut, _)| cut.cost(start..end, goal, PART_PERCENT));
+        let Some((cut, at)) = best else { continue };
+        let left = ((parts * (cut.before() - start) + load / 2) / load).clamp(1, parts - 1);
+        undivided.extend([(from, *at, left), (*at, to, parts - left)]);
+        borders.push(cut.border().to_vec());
     }
+    borders.sort_unstable();
     borders
 }
 
 /// The borders between neighbouring samples that few scans cross, in their order.
-fn cuts(samples: &[&Sample]) -> Vec<Cut> {
+fn cuts(samples: &[&Sample]) -> Vec<(Cut, Before)> {
     let mut sorted: Vec<_> = samples.iter().enumerate().collect();
     sorted.sort_unstable_by_key(|(_, sample)| &sample.key);
     let mut lasts: Vec<_> = samples.iter().map(|it| it.last.as_ref().unwrap_or(&it.key)).collect();
@@ -144,21 +149,12 @@ fn cuts(samples: &[&Sample]) -> Vec<Cut> {
     let (mut cuts, mut before) = (Vec::new(), [0; 2]);
     for ((time, low), (_, high)) in sorted.iter().zip(&sorted[1..]) {
         before[usize::from(*time >= samples.len() / 2)] += 1;
-        let Some(border) = border_between(&low.key, &high.key) else { continue };
-        let crossed = before[0] + before[1] - lasts.partition_point(|last| **last < border);
+        let begun = before[0] + before[1];
+        let Some(cut) = Cut::between(&low.key, &high.key, begun as u64) else { continue };
+        let crossed = begun - lasts.partition_point(|last| last.as_slice() < cut.border());
         if crossed * CROSSED_MAX <= samples.len() {
-            cuts.push(Cut { border, before });
+            cuts.push((cut, before));
         }
     }
     cuts
-}
-
-/// A border above `low` and not above `high`. A raw one is as short as possible, so that keys with
-/// a long common prefix stay together.
-fn border_between(low: &[u8], high: &[u8]) -> Option<Vec<u8>> {
-    let border = match Zone::Raw.caller_key(high) {
-        Some(_) => high.get(..=shared_bytes(low, high))?.to_vec(),
-        None => inseparable(high)?.start,
-    };
-    (*low < *border).then_some(border)
 }

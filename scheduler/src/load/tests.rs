@@ -51,11 +51,28 @@ fn uniform(number: u64) -> Sample {
 }
 
 #[test]
-fn a_busy_region_gets_an_equal_part_for_each_core_with_headroom() {
+fn a_busy_region_gets_a_part_for_each_core_with_headroom() {
     assert_eq!(split(&[90, 0], uniform, |_, _| ()), ["r5"]);
-    assert_eq!(split(&[90, 0, 10, 0, 85], uniform, |_, _| ()), ["r25", "r5", "r75"]);
+    assert_eq!(split(&[90, 0, 10, 0, 85], uniform, |_, _| ()), ["r2", "r5", "r7"]);
     assert_eq!(split(&[90], uniform, |_, policy| policy.is_overloaded = true).len(), 2);
     assert_eq!(split(&[20, 0], uniform, |work, _| work.busy *= 4), ["r5"], "a shared processor");
+}
+
+#[test]
+fn a_busy_region_is_split_between_tenants() {
+    let of_tenants = |count: u64| {
+        move |number: u64| {
+            let (tenant, row) = (number % count, number * 37 % 101);
+            Sample::of_key(format!("r{}{tenant}/{row:03}", "p".repeat(200)).into())
+        }
+    };
+    let ends = |borders: Vec<String>| -> Vec<String> {
+        borders.iter().map(|border| border[201..].to_owned()).collect()
+    };
+    assert_eq!(ends(split(&[90, 0], of_tenants(3), |_, _| ())).concat().len(), 1);
+    assert_eq!(ends(split(&[90, 0, 0, 0], of_tenants(4), |_, _| ())), ["1", "2", "3"]);
+    let within_one = ends(split(&[90, 0, 0], of_tenants(2), |_, _| ()));
+    assert!(within_one.len() == 2 && within_one.contains(&"1".into()), "{within_one:?}");
 }
 
 #[test]
@@ -80,7 +97,8 @@ fn a_border_avoids_scans_atomic_batches_and_ranges_that_forbid_it() {
         split(&[90, 0], uniform, |work, _| work.batches.push(batch.clone()))
     };
     assert_eq!(beside("r50/a", "r50/z"), ["r5"]);
-    assert_eq!(beside("r20", "r60"), ["r61"]);
+    assert_eq!(beside("r20", "r60"), ["r7"]);
+    assert_eq!(beside("r20", "r75"), ["r76"]);
     assert_eq!(beside("r00", "r99"), [] as [String; 0]);
     assert_eq!(split(&[90, 0], uniform, |_, policy| policy.splits_raw = false), [] as [String; 0]);
     assert_eq!(

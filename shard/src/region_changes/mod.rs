@@ -28,6 +28,7 @@ use crate::reads::Reads;
 use departures::Departures;
 use load::LoadState;
 use merges::MergesUnderWay;
+use split_check::SplitFailures;
 use std::cell::Cell;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -48,6 +49,7 @@ pub(crate) struct Inner {
     load: LoadState,
     /// How many regions this core has split because of their size.
     size_splits: Cell<u64>,
+    split_failures: SplitFailures,
 }
 
 impl Deref for RegionChanges {
@@ -76,6 +78,7 @@ impl RegionChanges {
             departures: Departures::default(),
             load: LoadState::default(),
             size_splits: Cell::default(),
+            split_failures: SplitFailures::default(),
         });
         cluster.set_merge_participant(Rc::<Inner>::downgrade(&inner));
         Self(inner)

@@ -1,65 +1,62 @@
 //! Splitting regions that have become too large. Their leaders do this by themselves.
 //!
 //! Checking a region's size adds up what is known of its tables in memory; nothing is read from
-//! disk. Only for a region that is too large the split key is searched: the indexes of the tables
-//! show where half of the bytes are, and one seek finds the next key. Each core splits one region
-//! at a time, at most one every [`LOOK_EVERY`]. Superseded versions do not count. Otherwise a
-//! region whose keys are overwritten all the time would be split again and again.
+//! disk. Only for a region that is too large a border is searched: a few hundred samples show
+//! where its bytes are, and [`border`] chooses among them. Each core splits one region at a time,
+//! at most one every [`LOOK_EVERY`]. Superseded versions do not count. Otherwise a region whose
+//! keys are overwritten all the time would be split again and again.
 //! Nor do the value records of past versions, up to [`REPLACED_FACTOR_MAX`] times the limit.
 //!
 //! All versions of a transactional key stay in one region. The system region is never split.
+
+mod failures;
+
+pub(super) use failures::SplitFailures;
 
 use crate::core::survey::Survey;
 use crate::error::ShardError;
 use crate::region_changes::RegionChanges;
 use crate::replica::Peer;
-use pinion_engine::tree::{Tree, TreeSize};
-use pinion_runtime::Instant;
+use failures::Obstacle;
+use pinion_engine::tree::{Measure, Tree};
+use pinion_scheduler::border;
 use pinion_scheduler::merge::SplitCause;
 use pinion_txn::LockTable;
-use pinion_types::key::{Escaped, Zone, inseparable};
-use pinion_types::map::HashMap;
-use pinion_types::{ColumnFamily, Refusal, Region, RegionId};
+use pinion_types::key::{Escaped, Zone};
+use pinion_types::{ColumnFamily, Region};
+use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How often the sizes are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long to leave a region alone that could not be divided, for example because it has a few
-/// giant keys.
-const REST: Duration = Duration::from_mins(1);
-/// Each half must have at least this fraction of the bytes: one part in so many.
+/// Beside a giant key, a part must have one in so many of the region's bytes, or half of the limit.
 const PARTS_MAX: u64 = 8;
 /// Replaced values count where they exceed so many times the size at which a region is split. Too
 /// small: overwrites split regions. Too large: snapshots and compactions take long.
 const REPLACED_FACTOR_MAX: u64 = 3;
+/// A region is far too large from so many times its limit on.
+const OVERSIZED_FACTOR: u64 = 2;
 
 impl RegionChanges {
     /// Splits the regions that this core leads and that are too large, the largest first. Runs
     /// until the core stops.
     pub(crate) async fn split_large_regions(self) {
-        let mut resting: HashMap<RegionId, Instant> = HashMap::default();
-        let mut large = Survey::default();
+        let (failures, mut large) = (&self.split_failures, Survey::default());
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
-            resting.retain(|_, begun| begun.elapsed() < REST);
             large.update(self.core.regions(), |peer| self.is_large(peer).then_some(()));
-            let candidates = large.facts().keys().filter(|id| !resting.contains_key(*id));
-            let candidates =
-                candidates.filter_map(|id| self.core.peer(*id)).filter(|it| self.is_large(it));
-            let Some(peer) = candidates.max_by_key(|peer| peer.tree().size().lasting_bytes) else {
-                continue;
-            };
+            failures.retain(|id| self.core.peer(id).filter(|peer| self.is_large(peer)));
+            let candidates = large.facts().keys().filter_map(|id| self.core.peer(*id));
+            let candidates = candidates.filter(|it| self.is_large(it) && !failures.rests(it));
+            // A region whose splits fail must not keep the others waiting.
+            let next = candidates.max_by_key(|peer| {
+                (Reverse(failures.last(peer.id())), peer.tree().size().lasting_bytes)
+            });
+            let Some(peer) = next else { continue };
             match self.split_in_two(&peer).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    log::debug!("region {} is too large and can't be parted", peer.id());
-                    resting.insert(peer.id(), pinion_runtime::now());
-                }
-                // The next check tries again.
-                Err(error) => {
-                    log::debug!("region {} is too large and is not split: {error}", peer.id());
-                }
+                Ok(()) => failures.forget(peer.id()),
+                Err(obstacle) => failures.note(&peer, &obstacle, self.is_oversized(&peer)),
             }
         }
     }
@@ -67,39 +64,49 @@ impl RegionChanges {
     /// Whether this core leads the region, may split it now, and the region is too large.
     fn is_large(&self, peer: &Peer) -> bool {
         let is_ours = peer.serves() && !peer.is_joint() && !peer.is_gone() && !peer.is_installing();
-        let is_over = |size: TreeSize| {
-            let limits = self.core.limits();
-            (limits.region_split_bytes > 0 && has_bytes(peer, size, limits.region_split_bytes))
-                || (limits.region_split_keys > 0 && size.lasting_keys >= limits.region_split_keys)
-        };
-        is_ours && is_over(peer.tree().size()) && may_be_split(&peer.region())
+        is_ours && self.exceeded(peer, 1).next().is_some() && may_be_split(&peer.region())
     }
 
-    /// Splits a region near its middle. Returns `false` if that is not possible and the region
-    /// should be left alone for a while.
-    async fn split_in_two(&self, peer: &Rc<Peer>) -> Result<bool, Refusal> {
+    fn is_oversized(&self, peer: &Peer) -> bool {
+        self.is_large(peer) && self.exceeded(peer, OVERSIZED_FACTOR).next().is_some()
+    }
+
+    /// The limits of which a region has `factor` times as much.
+    fn exceeded(&self, peer: &Peer, factor: u64) -> impl Iterator<Item = (Measure, u64)> + use<> {
+        let (limits, size) = (self.core.limits(), peer.tree().size());
+        let (bytes, keys) = (limits.region_split_bytes, limits.region_split_keys);
+        let is_over = |amount: u64, limit: u64| limit > 0 && amount / factor >= limit;
+        let exempt = || replaced_bytes(peer).min(bytes.saturating_mul(REPLACED_FACTOR_MAX));
+        let has_bytes = is_over(size.lasting_bytes, bytes)
+            && is_over(size.bytes().saturating_sub(exempt()), bytes);
+        let has_keys = is_over(size.lasting_keys, keys);
+        [has_bytes.then_some((Measure::Bytes, bytes)), has_keys.then_some((Measure::Keys, keys))]
+            .into_iter()
+            .flatten()
+    }
+
+    /// Splits a region, if it is still too large after a flush.
+    async fn split_in_two(&self, peer: &Rc<Peer>) -> Result<(), Obstacle> {
         // A table has only one version of a key that the memtable may have many of, so the flush
         // corrects the size.
-        let flushed = self.core.engine().flush_region(peer.id()).await;
-        flushed.map_err(|error| ShardError::from(error).refusal())?;
+        self.core.engine().flush_region(peer.id()).await?;
         if !self.is_large(peer) {
-            return Ok(true);
+            return Ok(());
         }
-        let region = peer.region().clone();
-        let found = split_key(&peer.tree(), &region).await.map_err(|error| error.refusal())?;
-        let Some(key) = found else { return Ok(false) };
+        let key = split_key(&peer.tree(), self.exceeded(peer, 1)).await?;
         log::info!("region {} is too large and is split at {}", peer.id(), Escaped(&key));
-        let made = self.split_here(peer.id(), vec![key], Some(SplitCause::Size)).await?;
+        let made = self.split_here(peer.id(), vec![key], Some(SplitCause::Size)).await;
+        let made = made.map_err(Obstacle::Refused)?;
         self.size_splits.update(|count| count + 1);
         self.spread(&made).await;
-        Ok(true)
+        Ok(())
     }
 }
 
-/// Whether a region of this size has `limit` bytes that count.
-fn has_bytes(peer: &Peer, size: TreeSize, limit: u64) -> bool {
-    let exempt = || replaced_bytes(peer).min(limit.saturating_mul(REPLACED_FACTOR_MAX));
-    size.lasting_bytes >= limit && size.bytes().saturating_sub(exempt()) >= limit
+impl From<pinion_engine::Error> for Obstacle {
+    fn from(error: pinion_engine::Error) -> Self {
+        Self::Refused(ShardError::from(error).refusal())
+    }
 }
 
 /// The space of a region's replaced large values, if they compress like the rest of their family.
@@ -124,33 +131,26 @@ fn may_be_split(region: &Region) -> bool {
     region.start.first().is_some_and(|first| zones.iter().any(|zone| zone.prefix() == *first))
 }
 
-/// The key at which to split the region so that both halves get enough bytes. `None` if there is
-/// none.
-async fn split_key(tree: &Tree, region: &Region) -> Result<Option<Vec<u8>>, ShardError> {
-    let whole = tree.approximate_size(&region.start, &region.end);
-    let parts = |key: &[u8]| {
-        let left = tree.approximate_size(&region.start, key);
-        region.contains_exclusive(key)
-            && left.min(whole.saturating_sub(left)) >= (whole / PARTS_MAX).max(1)
-    };
-    let begins =
-        |key: &[u8]| inseparable(key).map(|together| together.start).filter(|start| parts(start));
-    let middle = tree.split_key(&region.start, &region.end, 50).await?;
-    let mut behind = None;
-    if let Some(together) = middle.as_deref().and_then(inseparable) {
-        if parts(&together.start) {
-            return Ok(Some(together.start));
+/// The stored key at which to split a flushed tree, by the first of the `exceeded` limits that
+/// allows a split.
+async fn split_key(
+    tree: &Tree,
+    exceeded: impl Iterator<Item = (Measure, u64)>,
+) -> Result<Vec<u8>, Obstacle> {
+    let mut obstacle = Obstacle::Overestimated;
+    for (measure, limit) in exceeded {
+        let mut samples = tree.weights(measure).await?;
+        let whole: u64 = samples.iter().map(|(_, weight)| weight).sum();
+        if samples.is_empty() || whole < limit / 2 {
+            continue;
         }
-        // One key has the middle of the bytes. The part before it is too small for a region, but
-        // the part behind it may be large enough.
-        behind = tree.first_key(&together.end, &region.end).await?;
+        let part_min = (whole / PARTS_MAX).min(limit / 2).max(1);
+        if let Some(key) = border::of_samples(&samples, part_min) {
+            return Ok(key);
+        }
+        obstacle = Obstacle::GiantKey(samples.swap_remove(samples.len() / 2).0);
     }
-    if let Some(start) = behind.as_deref().and_then(begins) {
-        return Ok(Some(start));
-    }
-    // Otherwise the last key before the middle goes to the right half.
-    let before = tree.last_key(&region.start, middle.as_ref().unwrap_or(&region.end)).await?;
-    Ok(before.as_deref().and_then(begins))
+    Err(obstacle)
 }
 
 #[cfg(test)]

@@ -8,9 +8,11 @@
 //! are shared out by blocks and not by bytes, so that large values do not count as many keys.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+mod draws;
+
 use super::{Partition, Table};
 use crate::error::{Error, Result};
-use crate::table::block::{BlockLayout, Target};
+use crate::table::block::{BlockLayout, BlockRecord, Target};
 use crate::table::footer::{HEADER_LEN, Section};
 use crate::table::{Block, EntryKind};
 use crate::tree::Amount;
@@ -27,7 +29,9 @@ const NO_BLOCK: Error = Error::Internal { what: "an index lacks a block that it 
 pub(crate) struct Extent {
     /// Where its blocks and framed values are in the file.
     pub(crate) offsets: Range<u64>,
-    /// Their bytes, and their share of the rest of the file.
+    /// Where its entries are in the index.
+    ranks: Range<u64>,
+    /// The bytes of those offsets, and their share of the rest of the file.
     pub(crate) bytes: u64,
     /// Entries other than tombstones. Blocks that were not read are taken to have equally many.
     pub(crate) puts: u64,
@@ -104,12 +108,26 @@ impl Table {
             like_seen => like_seen.min(by_rank(puts)),
         };
         let other_bytes = meta.file_len.saturating_sub(last.offset - first.offset);
-        Ok(Extent { offsets: from.offset..to.offset, bytes: bytes + by_rank(other_bytes), puts })
+        let bytes = bytes + by_rank(other_bytes);
+        Ok(Extent { offsets: from.offset..to.offset, ranks: from.rank..to.rank, bytes, puts })
     }
 
     /// A tree key, or the index's short form of one, for a byte of an extent.
     #[compiled_once(?Send)]
     pub(crate) async fn key_at(&self, extent: &Extent, offset: u64) -> Result<Vec<u8>> {
+        let stretch = self.stretch_at(offset).await?;
+        if !stretch.is_large_part_of(extent.offsets.end.saturating_sub(extent.offsets.start)) {
+            return stretch.partition.separator(stretch.index).ok_or(NO_BLOCK);
+        }
+        let block = self.block_of(&stretch).await?;
+        let (ends, offset) = (self.entry_ends(&stretch, &block), offset - stretch.start.offset);
+        let layout = BlockLayout::read(block.bytes()).ok_or(NO_BLOCK)?;
+        layout.key(block.bytes(), ends.partition_point(|end| *end <= offset)).ok_or(NO_BLOCK)
+    }
+
+    /// The stretch that has a byte of the file.
+    #[compiled_once(?Send)]
+    async fn stretch_at(&self, offset: u64) -> Result<Stretch> {
         let (mut child, mut behind) = (0, self.children());
         while child + 1 < behind {
             let middle = child.midpoint(behind);
@@ -127,14 +145,7 @@ impl Table {
                 _ => behind = middle,
             }
         }
-        let stretch = self.stretch(child, index).await?;
-        if !stretch.is_large_part_of(extent.offsets.end.saturating_sub(extent.offsets.start)) {
-            return partition.separator(index).ok_or(NO_BLOCK);
-        }
-        let block = self.block_of(&stretch).await?;
-        let (ends, offset) = (self.entry_ends(&stretch, &block), offset - stretch.start.offset);
-        let layout = BlockLayout::read(block.bytes()).ok_or(NO_BLOCK)?;
-        layout.key(block.bytes(), ends.partition_point(|end| *end <= offset)).ok_or(NO_BLOCK)
+        self.stretch(child, index).await
     }
 
     #[compiled_once(?Send)]
@@ -177,11 +188,15 @@ impl Table {
             }
         });
         let records = (first..end).map(|index| layout.record(bytes, index));
-        let puts = records.filter(|it| it.kind() == EntryKind::Put || self.reference(it).is_some());
+        let puts = records.filter(|it| self.is_put(it));
         (
             [from, to],
             Amount { bytes: to.offset.saturating_sub(from.offset), keys: puts.count() as u64 },
         )
+    }
+
+    fn is_put(&self, record: &BlockRecord<'_>) -> bool {
+        record.kind() == EntryKind::Put || self.reference(record).is_some()
     }
 
     /// For each entry of a block, the bytes of the stretch that it and the earlier ones have.

@@ -215,7 +215,7 @@ fn the_parts_of_the_largest_values_are_read_once() {
             });
             (0..).zip(&values).for_each(|(number, value)| fixture.put(&key(number), value));
             fixture.flush().await;
-            let stored = fixture.tree.approximate_size(b"", b"");
+            let stored = fixture.tree.size().table_bytes;
             let tree = open_with(&fixture.tree.state(), BUDGET, options).await.tree;
             let scan = cost(&host, async {
                 let mut scan = Scan::begin(&tree, 3, false).await;

@@ -5,7 +5,7 @@ use super::*;
 use crate::formats::Format;
 use crate::table::tests::noise;
 use crate::table::{Compression, VALUE_HEAD_LEN};
-use crate::tree::{CompactionFilter, Verdict, Watermarks};
+use crate::tree::{CompactionFilter, Measure, Verdict, Watermarks};
 
 pub(super) const ALL: &[Format] = &Format::ALL;
 const LEN: usize = 20_000;
@@ -168,9 +168,12 @@ fn sizes_and_samples_count_framed_values() {
         }
         fixture.flush().await;
         let tree = fixture.tree.clone();
-        assert!(tree.approximate_size(b"", &key(1000)) >= 4_000_000);
-        let middle = tree.split_key(b"", b"", 50).await.unwrap().unwrap();
-        assert!((key(140)..key(260)).contains(&middle));
+        let weights = tree.weights(Measure::Bytes).await.unwrap();
+        let before = |end| -> u64 {
+            weights.iter().filter(|(found, _)| *found < key(end)).map(|(_, bytes)| bytes).sum()
+        };
+        assert!(before(1000) >= 4_000_000);
+        assert!((1_950_000..2_100_000).contains(&before(200)), "{}", before(200));
         fixture.write(&deletions);
         let waste = waste_of(&tree).await;
         let gone: u64 = waste.families.iter().map(|(_, sample)| sample.gone_bytes(0)).sum();

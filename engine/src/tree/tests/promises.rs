@@ -1,7 +1,7 @@
 //! What a tree promises, one by one.
 
 use super::*;
-use crate::tree::{Verdict, Watermarks};
+use crate::tree::{Measure, Verdict, Watermarks};
 
 #[test]
 fn a_reader_sees_what_was_there_at_its_moment() {
@@ -325,7 +325,7 @@ fn both_sides_of_a_split_share_tables_and_see_their_own_part() {
             }
             assert!(!backward.is_valid());
             let (left, right_bytes) =
-                (fixture.tree.approximate_size(b"", b""), right.tree.approximate_size(b"", b""));
+                (fixture.tree.size().table_bytes, right.tree.size().table_bytes);
             assert!(
                 left > 0
                     && right_bytes > 0
@@ -401,31 +401,26 @@ fn a_large_table_over_a_small_one_counts_whole() {
 }
 
 #[test]
-fn a_split_key_parts_the_bytes() {
+fn weights_show_where_the_bytes_and_the_keys_are() {
     simulated(10, |directory| async move {
-        let fixture = filled(directory, 1000).await;
+        let mut fixture = filled(directory, 1000).await;
         fixture.flush().await;
         fixture.tree.settle().await.unwrap();
-        for (percent, expected) in [(25, 250), (50, 500), (75, 750)] {
-            let found = fixture.tree.split_key(b"r", b"s", percent).await.unwrap().unwrap();
-            assert!(
-                found > key(expected - 60) && found < key(expected + 60),
-                "{percent} %: {found:?}"
-            );
+        let size = fixture.tree.size();
+        for (measure, all) in [(Measure::Bytes, size.table_bytes), (Measure::Keys, size.keys)] {
+            let weights = fixture.tree.weights(measure).await.unwrap();
+            for number in [250, 500, 750, 1000] {
+                let before = weights.iter().filter(|(found, _)| *found < key(number));
+                let permille = before.map(|(_, weight)| weight).sum::<u64>() * 1000 / all;
+                assert!(permille.abs_diff(number) < 40, "{measure:?}: {permille}, {number}");
+            }
         }
-        let within = fixture.tree.split_key(&key(100), &key(200), 50).await.unwrap().unwrap();
-        assert!(within > key(110) && within < key(190), "{within:?}");
-        assert_eq!(fixture.tree.split_key(b"s", b"t", 50).await.unwrap(), None);
-        assert_eq!(
-            fixture.tree.split_key(&key(10), &key(11), 50).await.unwrap(),
-            None,
-            "one key cannot be split"
-        );
-        let (part, whole) = (
-            fixture.tree.approximate_size(&key(0), &key(500)),
-            fixture.tree.approximate_size(b"", b""),
-        );
-        assert!(part > whole / 3 && part < whole / 3 * 2, "{part} of {whole}");
+        let mut deletion = WriteBatch::new();
+        deletion.delete_range(Values, &key(100), &key(900));
+        fixture.write(&deletion);
+        let weights = fixture.tree.weights(Measure::Bytes).await.unwrap();
+        assert!(weights.iter().all(|(found, _)| !(key(100)..key(900)).contains(found)));
+        assert!(weights.len() > 400, "all samples come from the rest: {}", weights.len());
     });
 }
 

@@ -5,6 +5,7 @@ use super::*;
 use crate::formats::Format;
 use crate::table::tests::noise;
 use crate::table::{Compression, ReadOptions};
+use crate::tree::Measure;
 use pinion_runtime::sim::Host;
 use pinion_runtime::{fs, sleep};
 use std::ops::Range;
@@ -136,7 +137,7 @@ fn a_load_that_nobody_reads_caches_nothing() {
             collect(fixture.tree.iter(Values, b"", b"", bulk)).await,
             [] as [(Vec<u8>, Vec<u8>); 0]
         );
-        assert!(fixture.tree.split_key(b"", b"", 50).await.unwrap().is_some());
+        assert_ne!(fixture.tree.weights(Measure::Bytes).await.unwrap(), []);
         fixture.delete_range(b"a", b"b");
         waste_of(&fixture.tree).await;
         core.load(&mut fixture, keys).await;
