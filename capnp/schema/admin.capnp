@@ -1263,6 +1263,14 @@ struct SecurityState {
   # The names of the quotas under which it refuses writes.
 }
 
+struct OversizedRegion {
+  regionId @0 :UInt64;
+  approximateSizeBytes @1 :UInt64;
+  approximateKeys @2 :UInt64;
+  why @3 :Text;
+  # Why it is not split, for people. It names no key.
+}
+
 struct MaintenanceAnswer {
   union {
     state :group {
@@ -1292,6 +1300,10 @@ struct MaintenanceAnswer {
 
       formats @11 :Text;
       # The stored formats that the cluster has adopted, with commas in between.
+
+      oversizedRegions @12 :List(OversizedRegion);
+      # Regions that the store leads, that have at least twice their limit, and that it fails to
+      # split. At most 64, the largest first.
     }
     error @6 :Common.Error;
   }

@@ -56,7 +56,7 @@ pub use health::{AskHealth, HealthReport};
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
-pub use maintenance::{AskMaintenance, MaintenanceState, ScrubState, StartScrub};
+pub use maintenance::{AskMaintenance, MaintenanceState, OversizedRegion, ScrubState, StartScrub};
 pub use merge::{MergeRegions, MoveToCore};
 pub use oracle::{AskOracle, OracleState, StoreClock};
 pub use raw_cursor::{OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor};

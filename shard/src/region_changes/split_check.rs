@@ -18,6 +18,7 @@ use crate::error::ShardError;
 use crate::region_changes::RegionChanges;
 use crate::replica::Peer;
 use failures::Obstacle;
+use pinion_capnp::admin::OversizedRegion;
 use pinion_engine::tree::{Measure, Tree};
 use pinion_scheduler::border;
 use pinion_scheduler::merge::SplitCause;
@@ -59,6 +60,17 @@ impl RegionChanges {
                 Err(obstacle) => failures.note(&peer, &obstacle, self.is_oversized(&peer)),
             }
         }
+    }
+
+    /// The regions that this core leads, that are far too large, and that it fails to split.
+    pub(crate) fn oversized_regions(&self) -> Vec<OversizedRegion> {
+        let describe = |(region, why): (_, &str)| {
+            let peer = self.core.peer(region).filter(|peer| self.is_oversized(peer))?;
+            let size = peer.tree().size();
+            let why = why.to_owned();
+            Some(OversizedRegion { region, size_bytes: size.bytes(), keys: size.keys, why })
+        };
+        self.split_failures.lasting().into_iter().filter_map(describe).collect()
     }
 
     /// Whether this core leads the region, may split it now, and the region is too large.

@@ -4,9 +4,12 @@ use super::schema;
 use crate::Refusal;
 use crate::convert::access::{read_time, time_ms};
 use crate::convert::refusal::{read_error, write_error};
-use crate::convert::{DecodeError, read_shortages, shortages_length, text, write_shortages};
+use crate::convert::{
+    DecodeError, check_length, list_length, read_shortages, shortages_length, text, write_shortages,
+};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
+use pinion_types::RegionId;
 use schema::admin::{maintenance_params, scrub_params};
 use schema::maintenance_answer;
 use std::time::Duration;
@@ -42,7 +45,26 @@ pub struct MaintenanceState {
     /// The formats that the cluster has adopted, with commas in between.
     #[doc(hidden)]
     pub formats: Option<String>,
+    /// The regions that it leads and fails to split, the largest first.
+    #[doc(hidden)]
+    pub oversized_regions: Vec<OversizedRegion>,
 }
+
+/// A region that stays far above the size at which regions are split.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OversizedRegion {
+    /// The region.
+    pub region: RegionId,
+    /// Bytes of its data, roughly.
+    pub size_bytes: u64,
+    /// Its keys, roughly.
+    pub keys: u64,
+    /// Why it is not split, in words for people.
+    pub why: String,
+}
+
+/// Oversized regions of one answer at most.
+const OVERSIZED_MAX: usize = 64;
 
 /// The state of the scrub, which checks all tables of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,6 +122,15 @@ impl Answer for MaintenanceState {
         if let Some(formats) = &self.formats {
             state.set_formats(formats.as_str());
         }
+        let count = list_length(self.oversized_regions.len().min(OVERSIZED_MAX));
+        let mut list = state.reborrow().init_oversized_regions(count);
+        for (index, oversized) in (0..count).zip(&self.oversized_regions) {
+            let mut item = list.reborrow().get(index);
+            item.set_region_id(oversized.region.0);
+            item.set_approximate_size_bytes(oversized.size_bytes);
+            item.set_approximate_keys(oversized.keys);
+            item.set_why(oversized.why.as_str());
+        }
         let lost = &self.files_lost;
         write_shortages(state.reborrow().init_files_lost(shortages_length(lost)), lost);
         write_shortages(state.init_writers_slowed(shortages_length(slowed)), slowed);
@@ -128,6 +159,13 @@ impl Answer for MaintenanceState {
         let set_aside_files = state.get_set_aside_files();
         let set_aside_bytes = state.get_set_aside_bytes();
         let formats = state.has_formats().then_some(text(state.get_formats()?));
+        let oversized = state.get_oversized_regions()?;
+        check_length(
+            "the number of oversized regions",
+            oversized.len(),
+            list_length(OVERSIZED_MAX),
+        )?;
+        let oversized_regions = oversized.iter().map(read_oversized).collect::<Result<_, _>>()?;
         Ok(Ok(Self {
             scrub,
             writers_slowed,
@@ -136,6 +174,18 @@ impl Answer for MaintenanceState {
             set_aside_files,
             set_aside_bytes,
             formats,
+            oversized_regions,
         }))
     }
+}
+
+fn read_oversized(
+    reader: schema::oversized_region::Reader<'_>,
+) -> Result<OversizedRegion, DecodeError> {
+    Ok(OversizedRegion {
+        region: RegionId(reader.get_region_id()),
+        size_bytes: reader.get_approximate_size_bytes(),
+        keys: reader.get_approximate_keys(),
+        why: text(reader.get_why()?),
+    })
 }

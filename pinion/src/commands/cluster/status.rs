@@ -83,6 +83,7 @@ fn json(health: &Health, is_healthy: bool) -> Value {
             .shortages()
             .map(|(store, what)| json!({ "store": store, "what": what }))
             .collect::<Vec<_>>(),
+        "oversized_regions": health.maintenance.oversized_json(),
         "largest_region": health.largest_region().map(region::json),
     })
 }

@@ -1,9 +1,10 @@
-//! The stores' scrubs, why their writers are slowed, and the files that they have set aside or lost
-//! in the past. None of that makes a cluster unhealthy.
+//! The stores' scrubs, why their writers are slowed, the regions that they fail to split, and the
+//! files that they have set aside or lost in the past. None of that makes a cluster unhealthy.
 
 use super::Seen;
 use super::formats::Formats;
 use futures_util::future::join_all;
+use pinion_capnp::admin::OversizedRegion;
 use pinion_client::{Cluster, MaintenanceState, ScrubState};
 use pinion_console::text;
 use pinion_security::utc;
@@ -39,6 +40,10 @@ impl Maintenance {
         self.0.iter().flat_map(|(id, state)| state.files_lost.iter().map(|what| (*id, what)))
     }
 
+    fn oversized(&self) -> impl Iterator<Item = (u64, &OversizedRegion)> {
+        self.0.iter().flat_map(|(id, state)| state.oversized_regions.iter().map(|it| (*id, it)))
+    }
+
     /// The lines for people. Neighbouring stores with the same state of the scrub share one. A
     /// scrub that has found no damage is one of the `details`.
     pub(super) fn lines(&self, details: bool) -> Vec<String> {
@@ -53,6 +58,13 @@ impl Maintenance {
         }
         for (id, why) in self.slowed() {
             lines.push(format!("store {id} throttles writes: {}", text::name(why)));
+        }
+        for (id, OversizedRegion { region, size_bytes, keys, why }) in self.oversized() {
+            lines.push(format!(
+                "warning: region {region} stays far above its split size ({size_bytes} bytes, \
+                 {keys} keys): {}. The log of store {id} says more",
+                text::name(why)
+            ));
         }
         for (id, files, bytes) in self.set_aside() {
             lines.push(format!(
@@ -69,6 +81,19 @@ impl Maintenance {
     pub fn set_aside_json(&self) -> Value {
         let store = |(id, files, bytes)| json!({ "store": id, "files": files, "bytes": bytes });
         self.set_aside().map(store).collect()
+    }
+
+    pub fn oversized_json(&self) -> Value {
+        let region = |(store, oversized): (u64, &OversizedRegion)| {
+            json!({
+                "region": oversized.region.0,
+                "leader_store": store,
+                "approximate_size_bytes": oversized.size_bytes,
+                "approximate_keys": oversized.keys,
+                "why": oversized.why,
+            })
+        };
+        self.oversized().map(region).collect()
     }
 
     pub fn lost_json(&self) -> Value {

@@ -1,11 +1,13 @@
-//! The calls about a store's background work: its scrub, slowed writers and lost files.
+//! The calls about a store's background work: its scrub, slowed writers, lost files and splits.
 
 use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
+use crate::region_changes::RegionChanges;
 use pinion_capnp::admin::MaintenanceState;
 use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::health::{Cause, Fault};
 use pinion_types::{CoreId, Refusal};
 use std::time::Duration;
@@ -37,6 +39,9 @@ pub(super) async fn state(frontend: &Frontend) -> Result<MaintenanceState, Refus
     });
     state.files_lost = join_all(lost).await.into_iter().flatten().collect();
     state.files_lost.dedup();
+    let oversized = frontend.core.ask_cores(RegionChanges::oversized_regions).await;
+    state.oversized_regions = oversized.into_iter().flatten().flatten().collect();
+    state.oversized_regions.cold_sort_by(|a, b| b.size_bytes.cmp(&a.size_bytes));
     state.io_backend = Some(pinion_runtime::io_backend().to_owned());
     state.formats = Some(frontend.cluster.formats().adopted().to_string());
     Ok(state)
