@@ -72,7 +72,6 @@ async fn remove_user(cluster: &Cluster, name: &str, output: Output) -> Result<()
     let table = cluster.change_access(Change::RemoveUser(name.to_owned())).await?;
     removed("user", name, output)?;
     // This machine may have signed the certificates, by a clock that is ahead of the cluster's.
-    // A store of 0.5.0 records no time at all.
     let own = cluster.certificate().and_then(|own| own.organization);
     if table
         .removed_at(own.as_deref(), name)
