@@ -15,7 +15,7 @@ mod waiters;
 
 use crate::support::client::{Client, begin, put, read, with_client_of, with_two_regions};
 use crate::support::leases::put_leased;
-use crate::support::regions::move_leader;
+use crate::support::regions::{move_leader, until};
 use crate::support::store::limits;
 use futures_util::future::join_all;
 use futures_util::join;
@@ -260,11 +260,12 @@ fn a_waiter_whose_lease_has_ended_takes_a_new_one() {
 fn a_keeper_whose_epoch_is_replaced_ends_no_lease() {
     with_two_regions(async |_, client| {
         let id = client.grant_lease(SECOND).await.unwrap();
-        put(&client.with_lease_records(), &lease_record::Record::Epoch.key(), b"successor").await;
-        sleep(3 * SECOND).await;
-        assert!(client.describe_lease(id).await.is_ok());
-        sleep(5 * SECOND).await;
-        assert_eq!(client.leases().await, Ok(vec![]));
+        let (epoch, grant) = (lease_record::Record::Epoch, lease_record::Record::Grant(id));
+        put(&client.with_lease_records(), &epoch.key(), b"successor").await;
+        let has_ended = async || read(client, &grant.key()).await.is_none();
+        until("the lease ends", SECOND / 1000, has_ended).await;
+        // The keeper that has ended it had written its own epoch before.
+        assert_ne!(read(client, &epoch.key()).await.unwrap(), b"successor");
     });
 }
 
