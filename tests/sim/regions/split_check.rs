@@ -134,3 +134,27 @@ fn regions_that_grow_too_large_are_split_while_stores_go_down() {
         println!("seed {seed}: {} regions split", grow(seed));
     }
 }
+
+#[test]
+fn a_store_names_a_region_that_cannot_be_split_and_none_that_waits_for_its_turn() {
+    run(Config::new(1), |simulation| {
+        let small = ShardLimits { region_split_bytes: SPLIT_BYTES, ..limits() };
+        let cluster = Cluster::start_with(simulation, &[2], small);
+        simulation.block_on(async {
+            let client = cluster.client(0).await;
+            let named =
+                async || client.ask(&admin::AskMaintenance).await.unwrap().oversized_regions;
+            write(&cluster, 0..KEYS).await;
+            for _ in 0..40 {
+                assert_eq!(named().await, []);
+                pinion_runtime::sleep(Duration::from_secs(1)).await;
+            }
+            assert!(led(&cluster).await.len() >= 8);
+            let giant = vec![7; 60 << 10];
+            client.put(ColumnFamily::Default, &key(1), &giant, None).await.unwrap();
+            pinion_runtime::sleep(Duration::from_secs(10)).await;
+            let home = client.region(&key(1)).await.unwrap().region.id;
+            assert_eq!(named().await.iter().map(|it| it.region).collect::<Vec<_>>(), [home]);
+        });
+    });
+}
