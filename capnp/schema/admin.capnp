@@ -1165,6 +1165,8 @@ struct AccessTable {
     name @0 :Text;
     roles @1 :List(Text);
     # The roles "admin", "monitor" and "system:backup" are built in.
+    generation @2 :UInt64;
+    # Tells the user from removed users of its name; 0 if there were none. A change cannot set it.
   }
 
   struct Token {

@@ -8,7 +8,7 @@
 //! The limit on a hold's time is one on the age of its snapshot, so a new hold does not extend it.
 
 use crate::safe_points::Barrier;
-use pinion_types::Timestamp;
+use pinion_types::{Owner, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -55,7 +55,8 @@ pub(crate) fn by_user<'a>(
 ) -> Vec<(&'a str, u32, Timestamp)> {
     let mut users = BTreeMap::new();
     for (owner, hold) in holds {
-        let (count, oldest) = users.entry(user_of(owner).unwrap_or("")).or_insert((0, hold.ts));
+        let name = Owner::parse(user_of(owner).unwrap_or("")).name;
+        let (count, oldest) = users.entry(name).or_insert((0, hold.ts));
         *count += 1;
         *oldest = hold.ts.min(*oldest);
     }

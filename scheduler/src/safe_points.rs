@@ -111,7 +111,7 @@ impl SafePoints {
             None if barriers >= barriers_max => Err(BarrierError::Barriers(barriers_max)),
             // In a cluster without users, all programs are administrators.
             Some(user) if !user.is_empty() && holds_of(user) >= USER_HOLDS_MAX => {
-                Err(BarrierError::UserHolds(user.to_owned()))
+                Err(BarrierError::UserHolds(pinion_types::Owner::parse(user).name.to_owned()))
             }
             Some(_) if self.barriers.len() - barriers >= HOLDS_MAX => Err(BarrierError::Holds),
             _ => Ok(()),

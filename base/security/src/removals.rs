@@ -147,6 +147,10 @@ impl Table {
         }
     }
 
+    pub(crate) fn floor_ms(&self) -> Option<u64> {
+        self.removals_of(ANY).next().map(|floor| floor.time_ms)
+    }
+
     pub(crate) fn removal_count(&self) -> usize {
         self.removals(ANY, [0xff; 8]).count()
     }

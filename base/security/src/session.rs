@@ -8,6 +8,7 @@
 use crate::audit::Event;
 use crate::{Access, Barred, Gate, Proof, Rights, Secret, UserLimit};
 use pinion_runtime::{Instant, now};
+use pinion_types::Owner;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,6 +23,8 @@ pub struct Session {
     proof: Proof,
     address: Option<SocketAddr>,
     who: String,
+    /// That of the user, as of the last review that it has passed.
+    generation: Option<u64>,
     rights: Rc<Rights>,
     limit: Option<(String, UserLimit)>,
     /// The generations of the gate and of its credentials at the last review.
@@ -40,7 +43,19 @@ impl Session {
         gate.count_plain().fetch_add(proof.is_plain().into(), Relaxed);
         let (gate, rights, review_at) = (gate.clone(), Rc::new(rights), now() + REVIEW_EVERY);
         let limit = gate.limit_of(&proof);
-        Ok(Self { gate, proof, address, who, rights, limit, seen, review_at, ending_since: None })
+        let generation = generation_of(&gate, &who);
+        Ok(Self {
+            gate,
+            proof,
+            address,
+            who,
+            generation,
+            rights,
+            limit,
+            seen,
+            review_at,
+            ending_since: None,
+        })
     }
 
     /// Gives a session without an identity that of a token.
@@ -51,6 +66,7 @@ impl Session {
             _ => Err(Barred::Refused(format!("{} cannot log in with a token", self.who))),
         };
         let (who, rights) = audited(&self.gate, &proof, self.address, judged)?;
+        self.generation = generation_of(&self.gate, &who);
         (self.proof, self.who, self.rights) = (proof, who, Rc::new(rights));
         self.limit = self.gate.limit_of(&self.proof);
         Ok(())
@@ -73,6 +89,7 @@ impl Session {
                 let has_all = rights.include(&self.rights)
                     && rights.has_any(Access::Read) == self.rights.has_any(Access::Read);
                 self.rights = Rc::new(rights);
+                self.generation = generation_of(&self.gate, &self.who);
                 has_all
             }
             Err(Barred::Refused(_)) => {
@@ -95,6 +112,11 @@ impl Session {
     /// Who it is, for people.
     pub fn who(&self) -> &str {
         &self.who
+    }
+
+    /// How it owns leases and holds.
+    pub fn owner(&self) -> Owner<'_> {
+        Owner { name: user_in(&self.who).unwrap_or(&self.who), generation: self.generation }
     }
 
     /// What it may do now.
@@ -125,6 +147,14 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.gate.count_plain().fetch_sub(self.proof.is_plain().into(), Relaxed);
     }
+}
+
+fn user_in(who: &str) -> Option<&str> {
+    who.strip_prefix("user ")
+}
+
+fn generation_of(gate: &Gate, who: &str) -> Option<u64> {
+    gate.table().owner(user_in(who)?).generation
 }
 
 fn audited(

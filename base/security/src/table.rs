@@ -35,6 +35,8 @@ pub struct Table {
     pub roles: BTreeMap<String, Prefixes>,
     /// The roles of each user.
     pub users: BTreeMap<String, BTreeSet<String>>,
+    /// The generations of the users who have the name of a removed user. See [`Self::owner`].
+    pub generations: BTreeMap<String, u64>,
     /// The tokens, by their hashes.
     pub tokens: BTreeMap<Digest, Token>,
     /// The [keys](crate::Certificate::key_id) whose certificates are revoked, and the records of
@@ -110,15 +112,18 @@ impl Token {
 impl Table {
     /// The rights of a user, if there is one of this name.
     pub fn rights_of(&self, user: &str) -> Option<Rights> {
-        let names = self.users.get(user)?;
+        self.users.get(user).map(|names| self.rights_of_roles(names))
+    }
+
+    pub(crate) fn rights_of_roles(&self, names: &BTreeSet<String>) -> Rights {
         if names.contains(ADMIN) {
-            return Some(Rights::Admin);
+            return Rights::Admin;
         }
         let roles = || names.iter().filter_map(|name| self.roles.get(name));
         let all = |access| roles().flat_map(|role| role.list(access)).cloned().collect();
         let keys = Prefixes::new(all(crate::Access::Read), all(crate::Access::Write));
         let keys = keys.with_backups(names.contains(BACKUP));
-        Some(Rights::User { is_monitor: names.contains(MONITOR), keys })
+        Rights::User { is_monitor: names.contains(MONITOR), keys }
     }
 
     /// Whether any user has the role [`BACKUP`], which earlier releases do not know.
@@ -168,12 +173,14 @@ impl Table {
                 roles.iter().find(is_unknown).map_or(Ok(()), |role| Err(unknown_role(role)))?;
                 if self.users.insert(name.clone(), roles.clone()).is_none() {
                     self.apply_floor(name);
+                    self.assign_generation(name);
                 }
             }
             Change::RemoveUser(name) => {
                 self.users.remove(name).ok_or_else(|| unknown("user", name))?;
                 self.tokens.retain(|_, token| token.user.as_ref() != Some(name));
                 self.limits.remove(name);
+                self.generations.remove(name);
             }
             Change::AddToken { user: Some(user), .. } if !self.users.contains_key(user) => {
                 return Err(unknown("user", user));

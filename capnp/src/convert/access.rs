@@ -167,7 +167,9 @@ pub fn write_table(mut builder: access_table::Builder<'_>, table: &Table) {
     }
     let mut list = builder.reborrow().init_users(list_length(table.users.len()));
     for (index, (name, roles)) in (0..).zip(&table.users) {
-        write_user(list.reborrow().get(index), name, roles);
+        let mut user = list.reborrow().get(index);
+        user.set_generation(table.generations.get(name).copied().unwrap_or(0));
+        write_user(user, name, roles);
     }
     let mut list = builder.reborrow().init_tokens(list_length(table.tokens.len()));
     for (index, (hash, token)) in (0..).zip(&table.tokens) {
@@ -185,6 +187,9 @@ pub fn read_table(reader: access_table::Reader<'_>) -> Result<Table, DecodeError
     (table.version, table.last_store) = (reader.get_version(), StoreId(reader.get_last_store_id()));
     table.roles = read_all(reader.get_roles()?.iter(), read_role)?;
     table.users = read_all(reader.get_users()?.iter(), read_user)?;
+    for user in reader.get_users()?.iter().filter(|user| user.get_generation() > 0) {
+        table.generations.insert(text(user.get_name()?), user.get_generation());
+    }
     table.tokens = read_all(reader.get_tokens()?.iter(), read_token)?;
     table.revoked = read_all(reader.get_revoked()?.iter(), |it| Ok(read_digest(it?)?))?;
     table.limits = read_all(reader.get_limits()?.iter(), read_limit)?;

@@ -205,7 +205,7 @@ struct Date {
 struct CalendarAnswer {
   union {
     dates @0 :List(Date);
-    # In the order of their timestamps. The last one is of this call.
+    # In the order of their timestamps. The last one was issued during the call.
     error @1 :Common.Error;
   }
 }
@@ -1165,6 +1165,8 @@ struct AccessTable {
     name @0 :Text;
     roles @1 :List(Text);
     # The roles "admin", "monitor" and "system:backup" are built in.
+    generation @2 :UInt64;
+    # Tells the user from removed users of its name; 0 if there were none. A change cannot set it.
   }
 
   struct Token {

@@ -51,13 +51,19 @@ impl<R: SystemRegion> Coordinator<R> {
             Err(refusal) if matches!(change, Change::AddToken { .. }) => return Err(refusal),
             now => now.unwrap_or_default(),
         };
+        let allows_generation = Box::pin(self.allows_generation(change)).await?;
         let apply = |table: &mut Table| {
-            *table = table.changed(change, now)?;
+            let before = std::mem::take(table);
+            *table = before.changed(change, now)?;
+            if !allows_generation {
+                table.generations.clone_from(&before.generations);
+            }
             if let Change::RemoveUser(name) = change {
                 let own = self.transport().credentials().certificate();
                 let cluster = own.and_then(|own| own.organization);
                 // A clock that is ahead would refuse the certificates of the name's next user.
                 let removed = self.time().since_epoch();
+                let removed = before.removal_time(name, removed);
                 let revocation = Change::revoke_user(cluster.as_deref(), name, removed);
                 *table = table.changed(&revocation, now)?;
             }
@@ -105,6 +111,9 @@ impl<R: SystemRegion> Coordinator<R> {
             }
             if table.has_backup_user() {
                 Box::pin(self.adopt_formats(FormatSet::BACKUP_ROLE)).await?;
+            }
+            if !table.generations.is_empty() {
+                Box::pin(self.adopt_formats(FormatSet::USER_GENERATIONS)).await?;
             }
             let new = encode_table(&table, there.as_deref()).map_err(damaged)?;
             if self.region.swap(metadata::access_key(), there, Some(new)).await? {

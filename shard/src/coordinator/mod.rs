@@ -12,6 +12,7 @@
 mod access;
 mod backups;
 mod formats;
+mod generations;
 mod leases;
 mod oracle;
 mod quotas;

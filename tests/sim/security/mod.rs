@@ -12,6 +12,7 @@ mod quotas;
 mod rates;
 mod secrecy;
 mod usage;
+mod withdrawn;
 
 use crate::support::cluster::Cluster;
 use crate::support::security::{add_user, connect, credentials, gates, of, set_mode, subject};

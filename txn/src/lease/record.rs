@@ -53,7 +53,7 @@ pub enum Record<'a> {
 pub struct Grant {
     /// The time to live.
     pub ttl: Duration,
-    /// The user; empty for an administrator.
+    /// The text of an [`Owner`](pinion_types::Owner); empty for an administrator.
     pub owner: String,
 }
 

@@ -7,7 +7,7 @@ use super::checkpoints::{Changes, Checkpoint, Checkpoints, Clock};
 use super::record::Grant;
 use super::wait_queue::{QueueCall, WAIT_MAX, WaitQueues};
 use super::{AT_ONCE_MAX, LeaseError, LeaseId, LeaseInfo, LeaseState};
-use pinion_types::Timestamp;
+use pinion_types::{Owner, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::task::Waker;
@@ -163,7 +163,7 @@ impl LeaseTable {
         let (grant, end) = (&entry.grant, entry.end.unwrap_or_default().min(entry.expiry));
         grant.check_user(id, user)?;
         let left = end.saturating_sub(self.time(now) + drift(grant.ttl)).min(grant.ttl);
-        let owner = grant.owner.clone();
+        let owner = Owner::parse(&grant.owner).name.to_owned();
         Ok(LeaseInfo { id, ttl: grant.ttl, left, owner, ..LeaseInfo::default() })
     }
 

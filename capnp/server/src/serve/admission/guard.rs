@@ -76,11 +76,10 @@ impl Guard {
         self.rights.clone()
     }
 
-    /// The name by which the peer owns leases. It is empty if the peer has all keys.
+    /// The text by which the peer owns leases and holds. It is empty if the peer has all keys.
     pub(in crate::serve) fn user(&self) -> String {
         let session = self.session.as_ref().filter(|_| !self.rights.has_all_keys());
-        let who = session.map_or("", Session::who);
-        who.strip_prefix("user ").unwrap_or(who).to_owned()
+        session.map_or_default(|session| session.owner().to_string())
     }
 
     #[inline]
