@@ -13,6 +13,7 @@ mod reports;
 mod restores;
 mod revocation;
 mod waiting;
+mod withdrawn;
 
 use super::process::{PINION, Server, assert_refused, scratch, server, text};
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::borders::{self, Border};
 use crate::format::base64_bytes;
-use crate::limits::SavedQuota;
+use crate::limits::{SavedQuota, quotas_of};
 use crate::retry::patiently;
 use crate::users::{self, Users};
 use pinion_client::{
@@ -124,8 +124,4 @@ impl Configuration {
         }
         Ok(())
     }
-}
-
-fn quotas_of(table: &Table) -> BTreeMap<String, SavedQuota> {
-    table.quotas.iter().map(|(name, quota)| (name.clone(), SavedQuota::of(quota))).cold_collect()
 }

@@ -117,6 +117,8 @@ pub enum Error {
     RevocationFile(Box<Self>),
     #[error("cannot read the revocations of the later backup {backup}: {error}")]
     LaterRevocations { backup: BackupId, error: Box<Self> },
+    #[error("cannot read the newest users and roles, which may have lost rights: {0}")]
+    NewestAccess(Box<Self>),
     #[error("the old cluster has revoked this command's certificate, and so would the restore")]
     CallerRevoked,
     #[error(transparent)]

@@ -2,11 +2,13 @@
 //!
 //! The follower watches all those keys, and writes what the marks complete. A GC barrier stands at
 //! the end of the last file, so that a follower which starts again finds the versions after it.
-//! It also keeps the cluster's revocations, so that a restore brings those after its backup.
+//! It also keeps the cluster's access table, so that a restore brings no right that was withdrawn
+//! after its backup.
 
 mod backlog;
 
 use crate::dates::Dates;
+use crate::format::access::AccessFile;
 use crate::format::changes::{ChangeFile, FOLDER, Span};
 use crate::format::manifest::Start;
 use crate::format::names::START;
@@ -15,7 +17,7 @@ use crate::history::History;
 use crate::lineage::BackupTimes;
 use crate::progress::Observer;
 use crate::retry::{is_outage, is_passing, patiently};
-use crate::{Destination, Error, Event, revocations};
+use crate::{Destination, Error, Event, followed};
 use backlog::Backlog;
 use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, select};
 use pinion_client::lease_record::Since;
@@ -43,8 +45,8 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(20);
 /// How long it waits for the cluster's time then. A cluster that is lost has no more to give.
 const STOP_TIME_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// How long the changes wait for the cluster's revocations.
-const REVOCATIONS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long the changes wait for the cluster's access table.
+const ACCESS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How long they wait for their dates.
 const DATES_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -211,7 +213,8 @@ struct Follower<'a> {
     empty: Option<Span>,
     backups: BackupTimes,
     dates: Dates,
-    /// The revocations that it has written.
+    /// The version of the access table that it has written, and that table's revocations.
+    access_version: u64,
     revoked: BTreeSet<Digest>,
 }
 
@@ -260,6 +263,7 @@ impl<'a> Follower<'a> {
             empty: None,
             backups: BackupTimes::default(),
             dates: Box::pin(kept_dates(cluster, destination, observer)).await?,
+            access_version: 0,
             revoked: BTreeSet::new(),
         };
         let is_known = loop {
@@ -320,7 +324,7 @@ impl<'a> Follower<'a> {
 
     /// Writes the commits that are complete, and moves the barrier behind them.
     async fn write(&mut self) -> Result<(), Error> {
-        Box::pin(self.write_revocations()).await?;
+        Box::pin(self.write_access()).await?;
         if self.complete > self.written {
             let new = (self.written, self.complete);
             self.outlast(async || {
@@ -350,27 +354,33 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Writes the cluster's revocations if they have changed.
-    async fn write_revocations(&mut self) -> Result<(), Error> {
+    /// Writes the cluster's access table and its revocations, each if it has changed.
+    async fn write_access(&mut self) -> Result<(), Error> {
         let read = async {
-            let revoked = self.cluster.change_access(Change::None).await?.revoked;
-            if revoked == self.revoked {
+            let table = self.cluster.change_access(Change::None).await?;
+            if table.version == self.access_version && table.revoked == self.revoked {
                 return Ok(None);
             }
-            self.cluster.timestamp().await.map(|now| Some((revoked, now)))
+            self.cluster.timestamp().await.map(|now| Some((table, now)))
         };
-        let (revoked, now) = match timeout(REVOCATIONS_WAIT_MAX, read).await {
+        let (table, now) = match timeout(ACCESS_WAIT_MAX, read).await {
             Some(Ok(Some(changed))) => changed,
             Some(Err(error)) if !is_passing(&error) => return Err(error.into()),
             // The commits must be saved while the cluster is unhealthy. The next write asks again.
             _ => return Ok(()),
         };
-        // The file replaces the earlier one, and a cluster that has gone back may have fewer.
+        // The files replace the earlier ones, and a cluster that has gone back has an older table.
         self.outlast(async || crate::lineage::check_newest(self.cluster, self.destination).await)
             .await?;
-        let file = RevocationFile { cluster: self.cluster.id(), revoked };
-        self.outlast(async || revocations::save(self.destination, &file, now).await).await?;
-        self.revoked = file.revoked;
+        let (cluster, version) = (self.cluster.id(), table.version);
+        if table.revoked != self.revoked {
+            let file = RevocationFile { cluster, revoked: table.revoked.clone() };
+            self.outlast(async || followed::save(self.destination, &file, now).await).await?;
+            self.revoked = file.revoked;
+        }
+        let file = AccessFile::new(cluster, table);
+        self.outlast(async || followed::save(self.destination, &file, now).await).await?;
+        self.access_version = version;
         Ok(())
     }
 

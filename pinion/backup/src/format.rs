@@ -4,12 +4,13 @@
 //! | --- | --- | --- | --- |
 //! | 0 | 8 | magic | `PINIBACK` |
 //! | 8 | 4 | version | 1 |
-//! | 12 | 4 | kind | 1 start, 2 data, 3 index, 4 part, 5 manifest, 6 changes, 7 revocations |
+//! | 12 | 4 | kind | a number of [`Kind`] |
 //!
 //! A data file then has chunks, which their index protects. Every other file has a body, and ends
 //! with the crc of all bytes before it.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+pub(crate) mod access;
 pub(crate) mod changes;
 pub(crate) mod chunk;
 pub(crate) mod dates;
@@ -72,6 +73,7 @@ pub(crate) enum Kind {
     Manifest = 5,
     Changes = 6,
     Revocations = 7,
+    Access = 8,
     Dates = 9,
 }
 

@@ -30,6 +30,7 @@ mod destination;
 mod encryption;
 mod error;
 mod follow;
+mod followed;
 mod format;
 mod history;
 mod key_check;

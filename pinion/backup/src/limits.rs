@@ -9,6 +9,7 @@ use crate::{Error, users};
 use pinion_client::{Cluster, Refusal};
 use pinion_security::table::Change;
 use pinion_security::{Quota, Table, UserLimit};
+use pinion_types::cold_sort::ColdCollect as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -33,12 +34,21 @@ impl SavedLimit {
         let UserLimit { calls_per_second, bytes_per_second, is_low_priority, .. } = *limit;
         Self { calls_per_second, bytes_per_second, low_priority: is_low_priority }
     }
+
+    pub(crate) fn limit(&self) -> UserLimit {
+        UserLimit::new(self.calls_per_second, self.bytes_per_second, self.low_priority)
+    }
 }
 
 impl SavedQuota {
-    pub(crate) fn of(quota: &Quota) -> Self {
-        Self { prefix: quota.prefix.clone(), bytes_max: quota.bytes_max }
+    pub(crate) fn quota(&self) -> Quota {
+        Quota::new(self.prefix.clone(), self.bytes_max)
     }
+}
+
+pub(crate) fn quotas_of(table: &Table) -> BTreeMap<String, SavedQuota> {
+    let save = |it: &Quota| SavedQuota { prefix: it.prefix.clone(), bytes_max: it.bytes_max };
+    table.quotas.iter().map(|(name, quota)| (name.clone(), save(quota))).cold_collect()
 }
 
 /// The limits and quotas that a restore sets.
@@ -88,7 +98,7 @@ impl Limits<'_> {
         let mut missing = Vec::new();
         for (user, it) in self.of_users.into_iter().flatten() {
             let kind = "limit of the user";
-            let limit = UserLimit::new(it.calls_per_second, it.bytes_per_second, it.low_priority);
+            let limit = it.limit();
             match there.limits.get(user) {
                 Some(other) if *other == limit => {}
                 Some(_) => return Err(Error::OtherLimit { kind, name: user.clone() }),
@@ -100,7 +110,7 @@ impl Limits<'_> {
         }
         for (name, it) in self.quotas.into_iter().flatten() {
             let kind = "quota";
-            let quota = Quota::new(it.prefix.clone(), it.bytes_max);
+            let quota = it.quota();
             let mut all = there.quotas.iter();
             match all.find(|(other, theirs)| *other == name || theirs.prefix == quota.prefix) {
                 Some(other) if other == (name, &quota) => {}

@@ -5,13 +5,15 @@
 //! 2. Check that the cluster has no keys in the range. A restore that is continued accepts keys
 //!    that equal the backup's, and so learns where to go on. Check that the caller may write
 //!    the leases, and that no user, limit or quota conflicts with the backup's.
-//! 3. Add the revocations. Set rules, settings, users and limits. Record in the cluster which
-//!    restore this is. Split at the borders of the backup's regions, and scatter.
+//! 3. Add the revocations. Set rules, settings, and the users and limits that `access` chooses.
+//!    Record in the cluster which restore this is. Split at the borders of the backup's regions,
+//!    and scatter.
 //! 4. Write the pairs, several regions at a time, and those of a region in their order.
 //! 5. For a later time, write the changes since the backup.
 //! 6. Let the borders go that could go in the old cluster.
 //! 7. Write the leases, set the quotas, and remove the record.
 
+mod access;
 mod choice;
 mod existing;
 mod layout;
@@ -19,6 +21,7 @@ mod leases;
 mod lookalikes;
 mod moment;
 mod omissions;
+mod owners;
 mod pairs;
 mod part;
 mod replay;
@@ -39,6 +42,7 @@ use crate::reader::{Reader, windows};
 use crate::revocations::Revocations;
 use crate::users::Users;
 use crate::{BackupId, Destination, Error, Event, Summary, catalog};
+use access::RestoredAccess;
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use leases::Leases;
@@ -124,7 +128,8 @@ impl RestoreOptions {
     }
 
     /// Whether to add the backup's users, roles and limits. By default a restore of all keys does.
-    /// `true` also adds the quotas. Revocations are always added.
+    /// `true` also adds the quotas. Revocations are always added. No user gets a right that the
+    /// destination's newest access table denies.
     pub fn users(self, users: bool) -> Self {
         Self { users: Some(users), ..self }
     }
@@ -237,14 +242,25 @@ async fn restore_boxed(
         }
         _ => (Changed::default(), None),
     };
+    let until = replay.as_ref().map(|it| it.until);
+    let access = &Box::pin(RestoredAccess::plan(reader, options, until, observer)).await?;
     let has_met_leases = Cell::new(false);
-    let restore =
-        Restore { cluster, reader, target, options, observer, changed, expected, has_met_leases };
+    let restore = Restore {
+        cluster,
+        reader,
+        target,
+        options,
+        access,
+        observer,
+        changed,
+        expected,
+        has_met_leases,
+    };
     let segments = restore.plan(&range).await?;
     let mut leases = Box::pin(Leases::plan(&restore, &range)).await?;
     Box::pin(leases.check_rights(cluster, replay.as_ref())).await?;
     let record = restore.record(replay.as_ref());
-    let mut left_out = omissions::find(reader, options).await?;
+    let mut left_out = omissions::find(reader, options, access).await?;
     Box::pin(restore.configure()).await?;
     let is_repeated = record.begin(cluster, &earlier).await? || options.continues;
     observer(Event::Planned(catalog::sum(segments.iter().map(|it| it.index.bytes))));
@@ -283,6 +299,7 @@ struct Restore<'a> {
     reader: Reader<'a>,
     target: Target<'a>,
     options: &'a RestoreOptions,
+    access: &'a RestoredAccess,
     observer: Observer<'a>,
     /// The transactional keys that a continued restore leaves to the changes.
     changed: Changed,
@@ -303,7 +320,7 @@ impl<'a> Restore<'a> {
         }
         let users = self.users();
         self.check_access().await.map_err(name_rights)?;
-        let revocations = Revocations::plan(cluster, self.reader, self.observer).await?;
+        let revocations = Revocations::plan(cluster, &self.access.revoked).await?;
         revocations.add(cluster).await?;
         if self.options.has_settings() {
             manifest.configuration.apply(cluster).await?;
@@ -329,7 +346,7 @@ impl<'a> Restore<'a> {
                 return Err(Error::WhetherUsers);
             }
         }
-        let has_quotas = !self.reader.manifest.configuration.quotas.is_empty();
+        let has_quotas = !self.access.quotas.is_empty();
         if is_open && has_quotas && !options.has_settings() {
             let text = "the backup's quotas are left out; --continue --users adds them";
             (self.observer)(Event::Notice(text.to_owned()));
@@ -346,8 +363,7 @@ impl<'a> Restore<'a> {
 
     /// The users and roles to restore, if there are any.
     fn users(&self) -> Option<&'a Users> {
-        let saved = self.reader.manifest.configuration.access.as_ref();
-        saved.filter(|users| self.options.has_users() && !users.is_empty())
+        Some(&self.access.users).filter(|users| self.options.has_users() && !users.is_empty())
     }
 
     /// Limits come with the users.
@@ -358,10 +374,7 @@ impl<'a> Restore<'a> {
     /// Quotas come with the settings, or if the users were asked for.
     fn quotas(&self) -> Limits<'a> {
         let has_quotas = self.options.has_settings() || self.options.users == Some(true);
-        Limits {
-            of_users: None,
-            quotas: has_quotas.then_some(&self.reader.manifest.configuration.quotas),
-        }
+        Limits { of_users: None, quotas: has_quotas.then_some(&self.access.quotas) }
     }
 
     /// Notes a pair of the backup that the cluster has or gets, so that a change may replace it.

@@ -3,7 +3,7 @@
 
 use crate::Error;
 use crate::format::base64_bytes;
-use crate::limits::SavedLimit;
+use crate::limits::{SavedLimit, SavedQuota};
 use crate::retry::patiently;
 use pinion_client::Cluster;
 use pinion_security::table::Change;
@@ -24,6 +24,11 @@ pub(crate) struct Users {
     pub(crate) tokens: u64,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) limits: BTreeMap<String, SavedLimit>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    generations: BTreeMap<String, u64>,
+    /// The version of the table. Backups up to 0.6.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,11 +73,23 @@ impl Users {
                 .map(|(user, limit)| (user.clone(), SavedLimit::of(limit)))
                 .cold_collect(),
             members: table.users,
+            generations: table.generations,
+            version: Some(table.version),
         }
     }
 
-    pub(crate) fn revoked(&self) -> impl Iterator<Item = Digest> {
-        self.revoked.iter().map(|key| Digest(key.0))
+    /// The table that these users and quotas were saved from, without its tokens.
+    pub(crate) fn table(&self, quotas: &BTreeMap<String, SavedQuota>) -> Table {
+        let mut table = Table::default();
+        table.version = self.version.unwrap_or(0);
+        table.roles = self.roles.iter().map(|(name, it)| (name.clone(), it.keys())).cold_collect();
+        table.users.clone_from(&self.members);
+        table.generations.clone_from(&self.generations);
+        table.revoked = self.revoked.iter().map(|key| Digest(key.0)).cold_collect();
+        table.limits =
+            self.limits.iter().map(|(user, it)| (user.clone(), it.limit())).cold_collect();
+        table.quotas = quotas.iter().map(|(name, it)| (name.clone(), it.quota())).cold_collect();
+        table
     }
 
     /// Whether there is neither a user nor a role.

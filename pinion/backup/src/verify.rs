@@ -1,9 +1,12 @@
 //! Checking that a backup can be restored, without a cluster.
 
 use crate::dates::Dates;
+use crate::followed;
+use crate::format::access::AccessFile;
 use crate::format::index::Chunk;
 use crate::format::manifest::Segment;
 use crate::format::names::DataFile;
+use crate::format::revocations::RevocationFile;
 use crate::format::{HEADER_BYTES, Keyspace, Kind};
 use crate::history::History;
 use crate::progress::Observer;
@@ -12,6 +15,7 @@ use crate::{BackupId, Destination, Error, Event, FormatError, Summary, catalog};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
+use pinion_types::Timestamp;
 use std::collections::BTreeMap;
 
 /// Indexes or headers that are read at the same time.
@@ -47,7 +51,8 @@ async fn verify_boxed(
     let segments = Keyspace::ALL.into_iter().flat_map(|keyspace| manifest.segments(keyspace));
     let check = |segment| check_segment(reader, segment, observer);
     stream::iter(segments).map(check).cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
-    crate::revocations::followed(reader).await?;
+    followed::newest::<RevocationFile>(reader, Timestamp::ZERO).await?;
+    followed::newest::<AccessFile>(reader, summary.timestamp).await?;
     Dates::read(destination).await?.check_cluster(destination, summary.cluster)?;
     let history = History::of(destination).await?;
     let chain = history.chain(summary.timestamp);

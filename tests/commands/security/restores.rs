@@ -123,6 +123,7 @@ fn revocations_after_the_backup_come_from_later_backups_and_from_the_follower() 
     home.refused(&restore, &[".revoked is damaged", "no key was written"]);
     fs::write(file, sound).unwrap();
     home.done(&format!("{restore} --users --until latest"));
+    home.done("user add ada --role ada --certs admin");
     home.soon_done("raw put app/1 1 --certs new-ada");
     home.refused("raw get app/1 --certs ada", &["was removed"]);
 }

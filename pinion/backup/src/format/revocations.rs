@@ -1,10 +1,9 @@
 //! The file in which a follower keeps all revocations of its cluster, in the folder of the changes.
 //! The body is the cluster (8), and then the entries of its list of revocations (32 each).
 
-use super::changes::FOLDER;
 use super::{Fields, FormatError, Kind};
+use crate::followed::Followed;
 use pinion_security::Digest;
-use pinion_types::Timestamp;
 use std::collections::BTreeSet;
 
 /// The content of the file.
@@ -14,25 +13,20 @@ pub(crate) struct RevocationFile {
     pub(crate) revoked: BTreeSet<Digest>,
 }
 
-impl RevocationFile {
-    /// The path of the file that was written at a timestamp.
-    pub(crate) fn path(written: Timestamp) -> String {
-        format!("{FOLDER}/{}", name(written))
+impl Followed for RevocationFile {
+    const SUFFIX: &str = "revoked";
+
+    fn cluster(&self) -> u64 {
+        self.cluster
     }
 
-    /// The timestamp in a file's name. `None` for any other file.
-    pub(crate) fn time_in(file: &str) -> Option<Timestamp> {
-        let written = Timestamp(file.split_once('.')?.0.parse().ok()?);
-        (name(written) == file).then_some(written)
-    }
-
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    fn encode(&self) -> Vec<u8> {
         let mut body = self.cluster.to_le_bytes().to_vec();
         body.extend(self.revoked.iter().flat_map(|entry| entry.0));
         Kind::Revocations.seal(&body)
     }
 
-    pub(crate) fn decode(file: &[u8]) -> Result<Self, FormatError> {
+    fn decode(file: &[u8]) -> Result<Self, FormatError> {
         let mut fields = Fields(Kind::Revocations.open(file)?);
         let mut decoded = Self { cluster: fields.u64()?, revoked: BTreeSet::new() };
         while !fields.0.is_empty() {
@@ -40,10 +34,6 @@ impl RevocationFile {
         }
         Ok(decoded)
     }
-}
-
-fn name(written: Timestamp) -> String {
-    format!("{:020}.revoked", written.0)
 }
 
 #[cfg(test)]

@@ -198,6 +198,10 @@ impl Leases {
         written: &[Segment<'_>],
         record: &UnfinishedRestore,
     ) -> Result<Option<Omission>, Error> {
+        if !self.keys_by_lease().is_empty() {
+            super::owners::assign(restore.cluster, restore.reader.manifest, &mut self.grants)
+                .await?;
+        }
         let lookalikes = std::mem::take(&mut self.lookalikes);
         let has_lookalikes = lookalikes.first_in(&self.range).is_some();
         lookalikes.write(restore.cluster, &restore.target, &self.range).await?;

@@ -183,6 +183,15 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
             "no key was written; move the file away to restore without the revocations after the \
              last backup"
         }
+        Error::NewestAccess(cause)
+            if matches!(**cause, Error::MissingKey { .. } | Error::WrongKey { .. }) =>
+        {
+            "nothing was written; pass --key-file with its key, or --no-users"
+        }
+        Error::NewestAccess(_) => {
+            "nothing was written; pass --no-users, or move the file out of the destination to \
+             restore the last users that can be read"
+        }
         Error::KeyRights(_) => {
             "nothing was written; restore as an administrator, or only a --prefix that this user \
              may write"
