@@ -67,8 +67,3 @@ pub use prune::{PruneOptions, prune, prune_observed};
 pub use restore::{Omission, RestoreOptions, Restored, Until, restore};
 pub use unread::unread;
 pub use verify::verify;
-
-/// A timestamp's nominal time in UTC.
-pub fn time_of(timestamp: pinion_types::Timestamp) -> String {
-    utc(timestamp.nominal_time())
-}

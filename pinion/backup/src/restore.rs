@@ -448,7 +448,7 @@ impl<'a> Restore<'a> {
             if there.is_none() && missing.is_some() {
                 break;
             }
-            let (window, now_ms) = (self.reader.window(chunks).await?, self.target.now_ms());
+            let (window, now) = (self.reader.window(chunks).await?, self.target.now());
             for pair in window.pairs()?.iter().filter(|pair| segment.range.contains(pair.key)) {
                 match there.take_if(|(key, _)| key.as_slice() <= pair.key) {
                     Some((key, value)) if key == pair.key && value == pair.value => {
@@ -456,7 +456,7 @@ impl<'a> Restore<'a> {
                         there = self.next_of(&mut existing).await?;
                     }
                     Some((key, _)) => return Err(differs(key)),
-                    None if missing.is_some() || pair.is_expired(now_ms) => {}
+                    None if missing.is_some() || pair.is_expired(now) => {}
                     None if self.is_deferred(keyspace, pair.key) => {}
                     None => missing = Some(pair.key.to_vec()),
                 }

@@ -13,6 +13,7 @@
 use super::index::Chunk;
 use super::{Fields, FormatError, length};
 use bytes::Bytes;
+use pinion_types::ClusterTime;
 
 const EXPIRES: u32 = 1 << 31;
 /// The mean size of a chunk. Smaller: larger indexes and worse compression. Larger: an incremental
@@ -36,8 +37,8 @@ impl Pair<'_> {
         self.key.len() + self.value.len()
     }
 
-    pub(crate) fn is_expired(&self, now_ms: u64) -> bool {
-        self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms)
+    pub(crate) fn is_expired(&self, now: ClusterTime) -> bool {
+        self.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now.ms())
     }
 
     /// Whether the pair begins a new chunk after one of this size. That depends on the pair alone

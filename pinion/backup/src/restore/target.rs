@@ -12,6 +12,7 @@ use pinion_client::{
 };
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::{Instant, now};
+use pinion_types::ClusterTime;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -32,9 +33,9 @@ pub(super) struct Target<'a> {
     pace: Pace,
     /// Whether the cluster may be serving. Each raw key then needs a conditional write of its own.
     is_shared: bool,
-    /// The cluster's time in milliseconds since the Unix epoch, and when it was read. The clock of
-    /// this machine has no say in which keys have expired.
-    clock: (u64, Instant),
+    /// The cluster's time, and when it was read. The wall clock of this machine has no say in which
+    /// keys have expired.
+    clock: (ClusterTime, Instant),
     /// It is halved when a store refuses a batch for its size.
     batch_bytes_max: Cell<usize>,
     message_bytes_max: usize,
@@ -48,8 +49,8 @@ impl<'a> Target<'a> {
         pace: Pace,
         is_shared: bool,
     ) -> Result<Self, Error> {
-        let timestamp = patiently(async || cluster.timestamp().await).await?;
-        let clock = (timestamp.physical_ms(), now());
+        let time = patiently(async || cluster.settled_time().await).await?;
+        let clock = (time.earliest, now());
         // A store closes the connection on a message that is too large.
         let message_bytes_max = patiently(async || cluster.message_bytes_max().await).await?;
         let fitting = message_bytes_max.map_or(usize::MAX, |bytes| bytes / 2);
@@ -82,9 +83,8 @@ impl<'a> Target<'a> {
         Err(too_large(keyspace, key, &format!("its {bytes} bytes do not fit into a message")))
     }
 
-    pub(super) fn now_ms(&self) -> u64 {
-        let passed_ms = u64::try_from(self.clock.1.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.clock.0.saturating_add(passed_ms)
+    pub(super) fn now(&self) -> ClusterTime {
+        self.clock.0.plus(self.clock.1.elapsed())
     }
 
     /// How many keys were written, and how many had expired.
@@ -114,8 +114,8 @@ impl<'a> Target<'a> {
         keyspace: Keyspace,
         mut pairs: Vec<Pair<'_>>,
     ) -> Result<(), Error> {
-        let (all, now_ms) = (pairs.len(), self.now_ms());
-        pairs.retain(|pair| !pair.is_expired(now_ms));
+        let (all, now) = (pairs.len(), self.now());
+        pairs.retain(|pair| !pair.is_expired(now));
         self.expired.update(|count| count + (all - pairs.len()) as u64);
         let mut rest = pairs.as_slice();
         while !rest.is_empty() {
@@ -153,9 +153,9 @@ impl<'a> Target<'a> {
         batch: &[Pair<'_>],
         bytes: usize,
     ) -> Result<(), ClientError> {
-        let (mut puts, now_ms) = (Operations::with_capacity(batch.len(), bytes), self.now_ms());
+        let (mut puts, now) = (Operations::with_capacity(batch.len(), bytes), self.now());
         for pair in batch {
-            puts.put(family, pair.key, pair.value, ttl_until(pair.expiry_ms, now_ms));
+            puts.put(family, pair.key, pair.value, ttl_until(pair.expiry_ms, now));
         }
         let results = self.cluster.send_batch(puts, Atomicity::PerRegion).await?;
         ClientError::check_writes(&results)
@@ -169,7 +169,7 @@ impl<'a> Target<'a> {
     ) -> Result<(), ClientError> {
         let insert = async |&Pair { key, value, expiry_ms }: &Pair<'_>| {
             let swap = async || {
-                let ttl = ttl_until(expiry_ms, self.now_ms());
+                let ttl = ttl_until(expiry_ms, self.now());
                 self.cluster.compare_and_swap(family, key, None, value, ttl).await
             };
             match patiently(swap).await? {
@@ -210,8 +210,8 @@ impl<'a> Target<'a> {
 }
 
 /// The time to live of a pair. One that has expired since its batch began gets the shortest.
-fn ttl_until(expiry_ms: Option<u64>, now_ms: u64) -> Option<Duration> {
-    expiry_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms).max(1)))
+fn ttl_until(expiry_ms: Option<u64>, now: ClusterTime) -> Option<Duration> {
+    expiry_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now.ms()).max(1)))
 }
 
 /// The error for changes that were not written. It names a key that differs or is too large.

@@ -4,7 +4,7 @@
 //! batch are written.
 
 use super::Record;
-use crate::cluster_clock;
+use crate::cluster_clock::ClusterClock;
 use crate::compression::Decompressed;
 use crate::options::file::FileArguments;
 use anyhow::Context as _;
@@ -58,6 +58,7 @@ pub(crate) struct Batches {
     expiries_ms: Vec<Option<u64>>,
     /// The cluster's time when the current batch was sent, if it has such a pair.
     now_ms: u64,
+    clock: ClusterClock,
     /// The pair for which the batch had no space, after those that were cut off from it.
     waiting: VecDeque<(u64, Record)>,
     /// The size of the current batch in a message.
@@ -130,6 +131,7 @@ impl Batches {
             lines: Vec::new(),
             expiries_ms: Vec::new(),
             now_ms: 0,
+            clock: ClusterClock::default(),
             waiting: VecDeque::new(),
             bytes: 0,
             longest,
@@ -213,7 +215,7 @@ impl Batches {
         if self.expiries_ms.iter().all(Option::is_none) {
             return Ok(self.batch.clone());
         }
-        self.now_ms = cluster_clock::now_ms(client).await?;
+        self.now_ms = self.clock.read(client).await?.ms();
         let mut living = Operations::default();
         for (put, expires_ms) in self.batch.iter().zip(&self.expiries_ms) {
             let OperationKind::Put { value, ttl } = put.kind else { continue };

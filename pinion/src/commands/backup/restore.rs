@@ -3,7 +3,7 @@
 use super::progress::Progress;
 use super::{destination, failure, summary_json};
 use crate::cli::backup::{KeyKind, RestoreArguments};
-use pinion_backup::{Error, RestoreOptions, Restored, Until, time_of};
+use pinion_backup::{Dates, Error, RestoreOptions, Restored, Until};
 use pinion_bulk::rows::counted;
 use pinion_client::Zone;
 use pinion_console::connection::block_on;
@@ -22,13 +22,13 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
     let destination = destination::for_restoring(&arguments.destination, &arguments.trust)?;
     let RestoreArguments { connection, priority, prefix, start, end, continues, .. } = arguments;
     let output = connection.output;
-    let restored = block_on(async move {
+    let (restored, dates) = block_on(async move {
         let cluster = connection.open_with(priority).await?;
         let progress = Progress::new("restore {wide_bar} {bytes}/{total_bytes}, {eta} left")?;
         let show = |event| progress.show(event);
         let restored = pinion_backup::restore(&cluster, &destination, &options, &show).await;
         let has_begun = progress.end();
-        restored.map_err(|error| match &error {
+        let restored = restored.map_err(|error| match &error {
             Error::LaterCommits { backup, .. } => {
                 let verb = if continues { "keep --continue, and add" } else { "pass" };
                 let advice = format!(
@@ -38,7 +38,12 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
                 failure(&error, &advice)
             }
             _ => failure(&error, &with_omissions(advice(&error, has_begun))),
-        })
+        })?;
+        let dates = match restored.until {
+            Some(_) => Dates::for_messages(&destination).await,
+            None => Dates::default(),
+        };
+        Ok((restored, dates))
     })?;
     let Restored { backup, keys, expired, timestamp, changes, until, left_out, .. } = restored;
     for omission in &left_out {
@@ -60,7 +65,7 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         String::new()
     };
     let later = until
-        .map(|_| format!("; then {} until {}", counted(changes, "change"), time_of(timestamp)));
+        .map(|_| format!("; then {} until {}", counted(changes, "change"), dates.text(timestamp)));
     let later = later.unwrap_or_default();
     match output {
         Output::Json => {
