@@ -24,5 +24,6 @@ mod scheduler;
 mod security;
 mod storage;
 mod support;
+mod time;
 mod txn;
 mod watch;

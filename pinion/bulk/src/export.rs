@@ -19,9 +19,10 @@ use anyhow::{Context as _, ensure};
 use barrier::Barrier;
 use compressor::{Compression, Compressor};
 use destination::Destination;
-pub(super) use encoder::{Encoder, Lifetime};
+pub(super) use encoder::Encoder;
+pub use encoder::Lifetime;
 use leased::LeasedKeys;
-use lifetimes::TimedPairs;
+pub use lifetimes::TimedPairs;
 use pinion_client::{Cluster, Pairs, Scan, Snapshot, TxnPage, TxnRange};
 use pinion_console::connection::{ConnectArguments, block_on};
 use pinion_console::deadline::{Deadline, LAST_OUTPUT_MAX, Termination};
@@ -161,12 +162,10 @@ impl ExportPlan {
         let read = async || -> anyhow::Result<_> {
             let Some(start) = rest.take() else { return Ok(None) };
             let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
-            let mut page = client
-                .scan_with_ttls(Scan { family, start, end, limit, ..Scan::default() })
-                .await?;
-            rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
-            // A page may wait long for the writer, and its times to live count from now.
-            Ok(Some(TimedPairs::read(client, page.pairs, self.encoder.lifetime).await?))
+            let scan = Scan { family, start, end, limit, ..Scan::default() };
+            let pairs;
+            (pairs, rest) = TimedPairs::read(client, scan, self.encoder.lifetime).await?;
+            Ok(Some(pairs))
         };
         pipeline(read, async |pairs| writer.write(pairs).await).await?;
         writer.finish().await

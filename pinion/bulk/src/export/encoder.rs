@@ -31,7 +31,7 @@ pub(crate) struct Encoder {
 
 /// How an export says when its keys expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lifetime {
+pub enum Lifetime {
     /// Transactional keys never expire.
     Endless,
     /// The time of expiry.

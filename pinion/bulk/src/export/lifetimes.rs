@@ -2,10 +2,10 @@
 
 use super::Lifetime;
 use crate::cluster_clock;
-use pinion_client::{ClientError, Cluster, Error, Pairs};
+use pinion_client::{ClientError, Cluster, Error, Page, Pairs, Scan};
 
 /// The pairs of a page, with their lifetimes.
-pub(super) struct TimedPairs {
+pub struct TimedPairs {
     pairs: Pairs,
     /// The time that is added to each time to live.
     base_ms: u64,
@@ -17,12 +17,14 @@ impl TimedPairs {
         Self { pairs, base_ms: 0 }
     }
 
-    /// Finds the lifetimes of pairs that have just been read.
-    pub(super) async fn read(
+    /// Reads a page of raw keys. Also returns the key at which the range goes on, if it does.
+    pub async fn read(
         client: &Cluster,
-        pairs: Pairs,
+        scan: Scan,
         lifetime: Lifetime,
-    ) -> Result<Self, Error> {
+    ) -> Result<(Self, Option<Vec<u8>>), Error> {
+        let end = scan.end.clone();
+        let Page { pairs, resume } = client.scan_with_ttls(scan).await?;
         if pairs.ttls_ms().is_none() && !pairs.is_empty() {
             let why = "a page of keys lacks its times to live";
             return Err(Error::Failed(ClientError::Protocol(why.to_owned())));
@@ -33,7 +35,7 @@ impl TimedPairs {
             // The time is read after the times to live, so a delay can only make an expiry later.
             base_ms = cluster_clock::now_ms(client).await?;
         }
-        Ok(Self { pairs, base_ms })
+        Ok((Self { pairs, base_ms }, resume.filter(|resume| end.is_empty() || *resume < end)))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -41,7 +43,7 @@ impl TimedPairs {
     }
 
     /// Each key and value, with its time to live or its time of expiry in milliseconds.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<u64>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<u64>)> {
         let mut ttls = self.pairs.ttls_ms().unwrap_or_default().iter();
         self.pairs.iter().map(move |(key, value)| {
             let ttl = ttls.next().filter(|ms| **ms > 0);
