@@ -153,7 +153,7 @@ fn a_store_names_a_region_that_cannot_be_split_and_none_that_waits_for_its_turn(
             let giant = vec![7; 60 << 10];
             client.put(ColumnFamily::Default, &key(1), &giant, None).await.unwrap();
             pinion_runtime::sleep(Duration::from_secs(10)).await;
-            let home = client.region(&key(1)).await.unwrap().region.id;
+            let home = client.region(&Zone::Raw.stored(&key(1))).await.unwrap().region.id;
             assert_eq!(named().await.iter().map(|it| it.region).collect::<Vec<_>>(), [home]);
         });
     });
