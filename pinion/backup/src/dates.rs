@@ -3,9 +3,8 @@
 //! A timestamp is no date: after a stop or a pause of its cluster it lags. So the follower saves the
 //! cluster's [`Calendar`] beside the changes, and a restore until a time goes by that.
 
-use crate::format::changes::FOLDER;
 use crate::format::dates::DateFile;
-use crate::{Destination, Error};
+use crate::{Destination, Error, followed};
 use pinion_types::time::{Calendar, Cut};
 use pinion_types::{ClusterTime, Timestamp};
 
@@ -38,27 +37,15 @@ impl Dates {
 
     /// Reads the newest file, if there is one.
     pub(crate) async fn read(destination: &Destination) -> Result<Self, Error> {
-        let mut missed = None;
-        while let Some(newest) = files(destination).await?.into_iter().max() {
-            let path = DateFile::path(newest);
-            let bytes = match destination.get(&path, None).await {
-                // The follower has replaced it by a newer one.
-                Err(error) if error.is_not_found() && missed.replace(newest) != Some(newest) => {
-                    continue;
-                }
-                read => read?,
-            };
-            let file = DateFile::decode(&bytes).map_err(|why| destination.damaged(&path, why))?;
-            return Ok(Self { calendar: file.calendar, cluster: Some(file.cluster) });
-        }
-        Ok(Self::default())
+        let newest = followed::newest::<DateFile>(destination, Timestamp::ZERO).await?;
+        Ok(newest
+            .map_or_default(|(_, it)| Self { calendar: it.calendar, cluster: Some(it.cluster) }))
     }
 
     /// Fails if the dates are of another cluster.
     pub(crate) fn check_cluster(&self, destination: &Destination, ours: u64) -> Result<(), Error> {
         let Some(end) = self.end().filter(|_| self.cluster != Some(ours)) else { return Ok(()) };
-        let why = crate::FormatError::invalid("it is of another cluster than the backup");
-        Err(destination.damaged(&DateFile::path(end), why))
+        Err(followed::of_other_cluster::<DateFile>(destination, end))
     }
 
     /// The last timestamp that has a date.
@@ -80,24 +67,12 @@ impl Dates {
     /// Writes the file, and removes the earlier ones. It may be repeated after a failure.
     pub(crate) async fn save(&self, destination: &Destination) -> Result<(), Error> {
         let Some((cluster, end)) = self.cluster.zip(self.end()) else { return Ok(()) };
-        let there = files(destination).await?;
-        if !there.contains(&end) {
-            let file = DateFile { cluster, calendar: self.calendar.clone() };
-            destination.put(&DateFile::path(end), file.encode()).await?;
-        }
-        for earlier in there.into_iter().filter(|earlier| *earlier < end) {
-            destination.delete_path(&DateFile::path(earlier)).await?;
-        }
-        Ok(())
+        followed::save(destination, &DateFile { cluster, calendar: self.calendar.clone() }, end)
+            .await
     }
 }
 
 /// A time in UTC, for people.
 pub fn utc(time: ClusterTime) -> String {
     pinion_security::utc_millis(time.since_epoch())
-}
-
-async fn files(destination: &Destination) -> Result<Vec<Timestamp>, Error> {
-    let names = destination.list_folder(FOLDER).await?;
-    Ok(names.iter().filter_map(|name| DateFile::end_in(name)).collect())
 }

@@ -1,5 +1,5 @@
-//! The files in which a follower keeps the present state of its cluster's access table. Each is
-//! named after a timestamp from just after the table was read, and replaces the earlier ones.
+//! The files in which a follower keeps the present state of something: the access table, the
+//! revocations and the dates. Each is named after a timestamp, and replaces the earlier ones.
 
 use crate::format::changes::FOLDER;
 use crate::reader::Reader;
@@ -16,9 +16,22 @@ pub(crate) trait Followed: Sized {
     fn decode(file: &[u8]) -> Result<Self, FormatError>;
 }
 
+/// Like [`newest`], and fails if the file is of another cluster than a backup.
+pub(crate) async fn newest_for<F: Followed>(
+    Reader { destination, manifest }: Reader<'_>,
+    after: Timestamp,
+) -> Result<Option<(Timestamp, F)>, Error> {
+    match newest::<F>(destination, after).await? {
+        Some((time, file)) if file.cluster() != manifest.start.cluster => {
+            Err(of_other_cluster::<F>(destination, time))
+        }
+        found => Ok(found),
+    }
+}
+
 /// The newest file of a kind with its timestamp, if that is later than `after`.
 pub(crate) async fn newest<F: Followed>(
-    Reader { destination, manifest }: Reader<'_>,
+    destination: &Destination,
     after: Timestamp,
 ) -> Result<Option<(Timestamp, F)>, Error> {
     let mut missed = None;
@@ -34,10 +47,6 @@ pub(crate) async fn newest<F: Followed>(
             read => read?,
         };
         let file = F::decode(&bytes).map_err(|why| destination.damaged(&path, why))?;
-        if file.cluster() != manifest.start.cluster {
-            let why = FormatError::invalid("it is of another cluster than the backup");
-            return Err(destination.damaged(&path, why));
-        }
         return Ok(Some((newest, file)));
     }
     Ok(None)
@@ -61,11 +70,13 @@ pub(crate) async fn save<F: Followed>(
 
 /// The timestamps of the files of a kind.
 pub(crate) async fn times<F: Followed>(destination: &Destination) -> Result<Vec<Timestamp>, Error> {
-    let time_in = |file: &String| {
-        let written = Timestamp(file.split_once('.')?.0.parse().ok()?);
-        (name::<F>(written) == *file).then_some(written)
-    };
-    Ok(destination.list_folder(FOLDER).await?.iter().filter_map(time_in).collect())
+    Ok(destination.list_folder(FOLDER).await?.iter().filter_map(|it| time_in::<F>(it)).collect())
+}
+
+/// The error for a file that does not belong to the backups beside it.
+pub(crate) fn of_other_cluster<F: Followed>(destination: &Destination, time: Timestamp) -> Error {
+    let why = FormatError::invalid("it is of another cluster than the backup");
+    destination.damaged(&path::<F>(time), why)
 }
 
 fn path<F: Followed>(written: Timestamp) -> String {
@@ -74,4 +85,10 @@ fn path<F: Followed>(written: Timestamp) -> String {
 
 fn name<F: Followed>(written: Timestamp) -> String {
     format!("{:020}.{}", written.0, F::SUFFIX)
+}
+
+/// The timestamp in a file's name. `None` for any other file.
+pub(crate) fn time_in<F: Followed>(file: &str) -> Option<Timestamp> {
+    let written = Timestamp(file.split_once('.')?.0.parse().ok()?);
+    (name::<F>(written) == file).then_some(written)
 }

@@ -234,14 +234,7 @@ async fn restore_boxed(
         Some(until) => Some(Replay::plan(destination, &manifest, (until, asked), &range).await?),
         None => None,
     };
-    let (changed, expected) = match &replay {
-        Some(replay) if options.continues || is_shared => {
-            let changed = replay.changed().await?;
-            let expected = is_shared.then(|| RefCell::new(changed.clone()));
-            (if options.continues { changed } else { Changed::default() }, expected)
-        }
-        _ => (Changed::default(), None),
-    };
+    let (changed, expected) = Box::pin(changed_keys(replay.as_ref(), options)).await?;
     let until = replay.as_ref().map(|it| it.until);
     let access = &Box::pin(RestoredAccess::plan(reader, options, until, observer)).await?;
     let has_met_leases = Cell::new(false);
@@ -292,6 +285,20 @@ async fn restore_boxed(
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));
     let until = options.until;
     Ok(Restored { backup, keys, expired, timestamp, changes: replayed, until, left_out })
+}
+
+/// The fields `changed` and `expected` of a [`Restore`].
+async fn changed_keys(
+    replay: Option<&Replay<'_>>,
+    options: &RestoreOptions,
+) -> Result<(Changed, Option<RefCell<Changed>>), Error> {
+    let is_shared = !options.has_all_keys();
+    let Some(replay) = replay.filter(|_| options.continues || is_shared) else {
+        return Ok((Changed::default(), None));
+    };
+    let changed = replay.changed().await?;
+    let expected = is_shared.then(|| RefCell::new(changed.clone()));
+    Ok((if options.continues { changed } else { Changed::default() }, expected))
 }
 
 struct Restore<'a> {

@@ -51,8 +51,8 @@ async fn verify_boxed(
     let segments = Keyspace::ALL.into_iter().flat_map(|keyspace| manifest.segments(keyspace));
     let check = |segment| check_segment(reader, segment, observer);
     stream::iter(segments).map(check).cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
-    followed::newest::<RevocationFile>(reader, Timestamp::ZERO).await?;
-    followed::newest::<AccessFile>(reader, summary.timestamp).await?;
+    followed::newest_for::<RevocationFile>(reader, Timestamp::ZERO).await?;
+    followed::newest_for::<AccessFile>(reader, summary.timestamp).await?;
     Dates::read(destination).await?.check_cluster(destination, summary.cluster)?;
     let history = History::of(destination).await?;
     let chain = history.chain(summary.timestamp);

@@ -7,8 +7,8 @@
 //! | 8, 8 | earliest, latest | the cluster's time when it was issued, in Unix milliseconds |
 //! | 1 | gap | 1 if the timestamps since the previous date have none, and otherwise 0 |
 
-use super::changes::FOLDER;
 use super::{Fields, FormatError, Kind};
+use crate::followed::Followed;
 use pinion_types::time::{Calendar, Date};
 use pinion_types::{ClusterTime, TimeBounds, Timestamp};
 
@@ -19,19 +19,14 @@ pub(crate) struct DateFile {
     pub(crate) calendar: Calendar,
 }
 
-impl DateFile {
-    /// The path of the file whose dates end at a timestamp.
-    pub(crate) fn path(end: Timestamp) -> String {
-        format!("{FOLDER}/{}", name(end))
+impl Followed for DateFile {
+    const SUFFIX: &str = "dates";
+
+    fn cluster(&self) -> u64 {
+        self.cluster
     }
 
-    /// The timestamp in a file's name. `None` for any other file.
-    pub(crate) fn end_in(file: &str) -> Option<Timestamp> {
-        let end = Timestamp(file.split_once('.')?.0.parse().ok()?);
-        (name(end) == file).then_some(end)
-    }
-
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    fn encode(&self) -> Vec<u8> {
         let mut body = self.cluster.to_le_bytes().to_vec();
         for Date { ts, time, follows_gap } in self.calendar.dates() {
             body.extend(
@@ -42,7 +37,7 @@ impl DateFile {
         Kind::Dates.seal(&body)
     }
 
-    pub(crate) fn decode(file: &[u8]) -> Result<Self, FormatError> {
+    fn decode(file: &[u8]) -> Result<Self, FormatError> {
         let mut fields = Fields(Kind::Dates.open(file)?);
         let cluster = fields.u64()?;
         let mut dates = Vec::new();
@@ -59,10 +54,6 @@ impl DateFile {
     }
 }
 
-fn name(end: Timestamp) -> String {
-    format!("{:020}.dates", end.0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,12 +63,13 @@ mod tests {
     #[test]
     fn the_first_format_is_read_and_written() {
         let file = DateFile::decode(FIXTURE).unwrap();
+        let named = crate::followed::time_in::<DateFile>("00000000000000000009.dates");
+        assert_eq!(named, Some(Timestamp(9)));
         let dates = file.calendar.dates().iter();
         let dates =
             dates.map(|it| (it.ts.0, it.time.earliest.ms(), it.time.latest.ms(), it.follows_gap));
         assert_eq!(dates.collect::<Vec<_>>(), [(5, 1000, 1000, true), (9, 2000, 7000, false)]);
         assert_eq!((file.cluster, file.encode()), (7, FIXTURE.to_vec()));
-        assert_eq!(DateFile::end_in(&name(Timestamp(9))), Some(Timestamp(9)));
     }
 
     #[test]

@@ -122,13 +122,13 @@ impl Survey {
             revoked: own.table.revoked.clone(),
         };
         let damaged_at = survey.read_later_backups(reader).await?;
-        match followed::newest::<RevocationFile>(reader, Timestamp::ZERO).await {
+        match followed::newest_for::<RevocationFile>(reader, Timestamp::ZERO).await {
             Err(error) if error.is_damage() || error.needs_key() => {
                 return Err(Error::RevocationFile(Box::new(error)));
             }
             read => survey.revoked.extend(read?.into_iter().flat_map(|(_, file)| file.revoked)),
         }
-        match followed::newest::<AccessFile>(reader, survey.read_until).await {
+        match followed::newest_for::<AccessFile>(reader, survey.read_until).await {
             Ok(Some((written, file))) => {
                 // The follower writes a table before the commits that it has read by then.
                 let last = History::of(reader.destination).await?.last();
