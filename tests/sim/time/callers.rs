@@ -229,12 +229,12 @@ impl Caller {
     async fn export(&self, is_admin: bool) -> Result<(), Error> {
         let client = if is_admin { &self.admin } else { &self.user };
         let mut rest = Some(Vec::from(PREFIX));
+        let mut clock = ClusterClock::default();
         while let Some(start) = rest.take() {
             let end = Vec::from("k0");
             let scan =
                 Scan { start: start.clone(), end: end.clone(), limit: 4096, ..Scan::default() };
-            let read =
-                TimedPairs::read(client, scan, Lifetime::Expiry, &mut ClusterClock::default());
+            let read = TimedPairs::read(client, scan, Lifetime::Expiry, &mut clock);
             let (call, page) = self.scene.timed(read).await;
             let pairs;
             (pairs, rest) = page?;

@@ -1,7 +1,7 @@
 //! Gives the raw keys of a page their times to live, or the times at which they expire.
 
 use super::Lifetime;
-use crate::cluster_clock;
+use crate::cluster_clock::ClusterClock;
 use pinion_client::{ClientError, Cluster, Error, Page, Pairs, Scan};
 
 /// The pairs of a page, with their lifetimes.
@@ -22,18 +22,18 @@ impl TimedPairs {
         client: &Cluster,
         scan: Scan,
         lifetime: Lifetime,
+        clock: &mut ClusterClock,
     ) -> Result<(Self, Option<Vec<u8>>), Error> {
         let end = scan.end.clone();
-        let Page { pairs, resume } = client.scan_with_ttls(scan).await?;
+        let (Page { pairs, resume }, base_ms) = match lifetime {
+            Lifetime::Expiry => {
+                clock.read_page(client, scan).await.map(|(page, time)| (page, time.ms()))?
+            }
+            _ => (client.scan_with_ttls(scan).await?, 0),
+        };
         if pairs.ttls_ms().is_none() && !pairs.is_empty() {
             let why = "a page of keys lacks its times to live";
             return Err(Error::Failed(ClientError::Protocol(why.to_owned())));
-        }
-        let has_ttls = pairs.ttls_ms().is_some_and(|ttls| ttls.iter().any(|ms| *ms > 0));
-        let mut base_ms = 0;
-        if lifetime == Lifetime::Expiry && has_ttls {
-            // The time is read after the times to live, so a delay can only make an expiry later.
-            base_ms = cluster_clock::now_ms(client).await?;
         }
         Ok((Self { pairs, base_ms }, resume.filter(|resume| end.is_empty() || *resume < end)))
     }
