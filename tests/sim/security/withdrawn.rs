@@ -43,7 +43,11 @@ fn a_new_user_of_a_name_gets_no_lease_of_the_removed_ones() {
             app = connect(cluster, add_app(admin).await).await.unwrap();
         }
         let own = app.grant_lease(600 * SECOND).await.unwrap();
+        // The next keeper reads the owners from the grants. Earlier connections are broken then.
+        let token = add_token(admin, "app", Some(600 * SECOND)).await;
         restart_each(cluster).await;
+        let app = connect(cluster, credentials(None).with_token(token)).await.unwrap();
+        let admin = &connect(cluster, of(Kind::Admin, "admin")).await.unwrap();
         for &id in &earlier {
             let foreign = LeaseError::Foreign(id);
             assert_eq!(app.revoke_lease(id).await, Err(foreign.into()));
