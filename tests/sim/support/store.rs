@@ -14,7 +14,7 @@ use pinion_shard::{
     AcceptLimits, AdmissionLimits, ConnectionLimit, CorePort, Join, RaftTiming, Retention,
     ScrubOptions, Shard, ShardLimits, ports, testing,
 };
-use pinion_types::{CoreId, StoreId};
+use pinion_types::CoreId;
 use pinion_workload::store::{Answer, Store, conclude};
 use std::cell::{Cell, RefCell};
 use std::future::Future;

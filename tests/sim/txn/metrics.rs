@@ -206,7 +206,7 @@ fn a_new_coordinator_knows_the_holder_of_the_safe_point_and_the_last_backup() {
 
 #[test]
 fn a_downtime_ages_the_last_backup_but_not_the_safe_point() {
-    const DAY: Duration = Duration::from_hours(24);
+    const DOWNTIME: Duration = Duration::from_hours(12);
     with_client_of(ShardLimits { retention: 2 * SECOND, ..limits() }, async |cluster, client| {
         let ts = client.timestamp().await.unwrap();
         let barrier = GcBarrier { owner: "dump".to_owned(), ts, ttl_ms: 600_000 };
@@ -214,7 +214,7 @@ fn a_downtime_ages_the_last_backup_but_not_the_safe_point() {
         client.record_backup(ts).await.unwrap();
         sleep(10 * SECOND).await;
         (0..3).for_each(|index| cluster.cut_power(index));
-        sleep(DAY).await;
+        sleep(DOWNTIME).await;
         join_all((0..3).map(|index| cluster.restart(index, 2))).await;
         // The timestamps jump after a minute.
         sleep(80 * SECOND).await;
@@ -222,6 +222,6 @@ fn a_downtime_ages_the_last_backup_but_not_the_safe_point() {
         let age = level(cluster, "gc_safe_point_age_seconds");
         assert!((70.0..100.0).contains(&age), "{age} s");
         assert!(client.gc_holders().await.unwrap()[0].age < 100 * SECOND);
-        assert!(level(cluster, "backup_age_seconds") > DAY.as_secs_f64());
+        assert!(level(cluster, "backup_age_seconds") > DOWNTIME.as_secs_f64());
     });
 }

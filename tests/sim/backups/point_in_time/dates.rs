@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use pinion_backup::{
     CreateOptions, Dates, Destination, Error, PruneOptions, RestoreOptions, Summary, Until, utc,
 };
-use pinion_client::{Changes, ColumnFamily, Remaining};
+use pinion_client::{At, Changes, ColumnFamily, Remaining};
 use pinion_runtime::{sleep, wall_clock};
 use pinion_types::ClusterTime;
 use std::num::NonZeroUsize;
@@ -82,6 +82,8 @@ fn changes_around(stores: usize, absence: Absence, length: Duration) -> (Files, 
         back_up(client, &destination).await;
         put(client, "before").await;
         let during = interrupt(cluster, absence, length).await;
+        // A read finds the lost connections, which would leave a write undetermined.
+        super::transactional(client, At::Now).await;
         put(client, "after").await;
         sleep(SECOND / 5).await;
         let after = true_time();
