@@ -241,7 +241,7 @@ struct ScanRequest {
   timeoutMs @7 :UInt32;
   context @8 :Common.Context;
   withTtls @9 :Bool;
-  # Asks for the answer's `ttlsMs`.
+  # Asks for the answer's `ttlsMs` and `expiriesUnixMs`.
 }
 
 struct ScanAnswer {
@@ -257,6 +257,9 @@ struct ScanAnswer {
 
       ttlsMs @3 :List(UInt64);
       # For `withTtls`: how long each pair had still to live when it was read; 0 is for ever.
+
+      expiriesUnixMs @4 :List(UInt64);
+      # For `withTtls`: when each pair expires, by the cluster's time; 0 is never.
     }
     error @2 :Common.Error;
   }

@@ -1648,13 +1648,14 @@ const (
 )
 
 type RawScanAnswerPageGroup struct {
-	Pairs     []RawKeyValue
-	ResumeKey string
-	TtlsMs    []uint64
+	Pairs          []RawKeyValue
+	ResumeKey      string
+	TtlsMs         []uint64
+	ExpiriesUnixMs []uint64
 }
 
 func (x *RawScanAnswer) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 1, 3))
+	x.fill(b, b.Struct(pointer, 1, 4))
 }
 
 func (x *RawScanAnswer) fill(b *wire.Builder, at int) {
@@ -1666,6 +1667,7 @@ func (x *RawScanAnswer) fill(b *wire.Builder, at int) {
 		}
 		b.Key(at+16, x.Page.ResumeKey)
 		b.Uint64s(at+24, x.Page.TtlsMs)
+		b.Uint64s(at+32, x.Page.ExpiriesUnixMs)
 	case RawScanAnswerIsError:
 		if x.Error != nil {
 			x.Error.Encode(b, at+8)
@@ -1686,6 +1688,7 @@ func (x *RawScanAnswer) Decode(s wire.Struct) {
 		}
 		x.Page.ResumeKey = s.Key(1)
 		x.Page.TtlsMs = s.Uint64s(2)
+		x.Page.ExpiriesUnixMs = s.Uint64s(3)
 	case RawScanAnswerIsError:
 		x.Error = new(CommonError)
 		x.Error.Decode(s.Struct(0))

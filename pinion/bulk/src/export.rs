@@ -13,7 +13,6 @@ mod leased;
 mod lifetimes;
 mod writer;
 
-pub use crate::cluster_clock::ClusterClock;
 use crate::options::export::{ExportArguments, ExportCommand, ExportOptions, Format};
 use crate::rows::counted;
 use anyhow::{Context as _, ensure};
@@ -160,14 +159,12 @@ impl ExportPlan {
         writer: &mut Writer,
     ) -> anyhow::Result<()> {
         let mut rest = Some(self.start.clone());
-        let mut clock = ClusterClock::default();
         let read = async || -> anyhow::Result<_> {
             let Some(start) = rest.take() else { return Ok(None) };
             let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
             let scan = Scan { family, start, end, limit, ..Scan::default() };
             let pairs;
-            (pairs, rest) =
-                TimedPairs::read(client, scan, self.encoder.lifetime, &mut clock).await?;
+            (pairs, rest) = TimedPairs::read(client, scan, self.encoder.lifetime).await?;
             Ok(Some(pairs))
         };
         pipeline(read, async |pairs| writer.write(pairs).await).await?;

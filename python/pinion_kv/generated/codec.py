@@ -2240,10 +2240,10 @@ RAW_SCAN_REQUEST = Layout(
 
 
 def read_raw_scan_answer(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x30001:
-        d0, p0, p1, p2 = _unpack_4(reader.buffer, at)
+    if sizes == 0x40001:
+        d0, p0, p1, p2, p3 = _unpack_5(reader.buffer, at)
     else:
-        d0, p0, p1, p2 = reader.resized(at, sizes, 0x30001)
+        d0, p0, p1, p2, p3 = reader.resized(at, sizes, 0x40001)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     tag = d0 & 0xFFFF
@@ -2255,6 +2255,8 @@ def read_raw_scan_answer(reader: Reader, at: int, sizes: int) -> Struct:
             value_page["resumeKey"] = reader.data(p1, at + 16)
         if p2:
             value_page["ttlsMs"] = reader.number_list(p2, at + 24)
+        if p3:
+            value_page["expiriesUnixMs"] = reader.number_list(p3, at + 32)
         value["page"] = value_page
     elif tag == 1:
         value["error"] = reader.struct(p0, at + 8, COMMON_ERROR)
@@ -2268,9 +2270,9 @@ def write_raw_scan_answer(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 4 * len(values)
+    free = 5 * len(values)
     for value in values:
-        d0 = p0 = p1 = p2 = 0
+        d0 = p0 = p1 = p2 = p3 = 0
         if "page" in value:
             item = value["page"]
             value_page = item
@@ -2287,20 +2289,24 @@ def write_raw_scan_answer(values: Sequence[Struct]) -> bytes:
                 p2, item = wire.number_list(free - 4, item)
                 tails.append(item)
                 free += len(item) >> 3
+            if (item := value_page.get("expiriesUnixMs")) is not None:
+                p3, item = wire.number_list(free - 5, item)
+                tails.append(item)
+                free += len(item) >> 3
         elif "error" in value:
             d0 |= 0x1
             item = value["error"]
             p0, item = wire.one_struct(free - 2, item, COMMON_ERROR)
             tails.append(item)
             free += len(item) >> 3
-        heads.append(_pack_4(d0, p0, p1, p2))
-        free -= 4
+        heads.append(_pack_5(d0, p0, p1, p2, p3))
+        free -= 5
     heads += tails
     return b"".join(heads)
 
 
 RAW_SCAN_ANSWER = Layout(
-    0x30001,
+    0x40001,
     read_raw_scan_answer,
     write_raw_scan_answer,
 )

@@ -7,7 +7,8 @@ use pinion_capnp::raw::PageBounds;
 use pinion_capnp::{Page, Pairs};
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_runtime::yield_now;
-use pinion_types::{ColumnFamily, RegionStamp};
+use pinion_types::{ClusterTime, ColumnFamily, RegionStamp};
+use std::time::Duration;
 
 /// The limits of a scan.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +21,7 @@ pub(crate) struct ScanLimits {
     pub(crate) entries: Option<u64>,
     /// Whether to return the keys without their values.
     pub(crate) keys_only: bool,
-    /// Whether to return how long each pair has still to live.
+    /// Whether to return how long each pair has still to live, and when it expires.
     pub(crate) with_ttls: bool,
     /// Whether to scan from the end of the range to its start.
     pub(crate) reverse: bool,
@@ -39,12 +40,13 @@ impl Peer {
         limits: ScanLimits,
     ) -> Result<Page, ShardError> {
         let stamp = self.stamp.tick();
+        let lead = if limits.with_ttls { self.stamp_lead() } else { Duration::ZERO };
         let options = IterOptions { entries_max: limits.entries, ..IterOptions::default() };
         let mut iterator = self.tree().iter(family, start, end, options);
         iterator.defer_large_values();
         // One more pair shows whether the scan goes on.
         iterator.expect_page(limits.pairs.saturating_add(1), limits.bytes);
-        let mut scanner = Scanner { limits, stamp, pairs: Pairs::default() };
+        let mut scanner = Scanner { limits, stamp, lead, pairs: Pairs::default() };
         match limits.reverse {
             true => iterator.seek_to_last().await?,
             false => iterator.seek_to_first().await?,
@@ -66,6 +68,8 @@ impl Peer {
 struct Scanner {
     limits: ScanLimits,
     stamp: RegionStamp,
+    /// How far that stamp is ahead of the cluster's time.
+    lead: Duration,
     pairs: Pairs,
 }
 
@@ -105,6 +109,8 @@ impl Scanner {
                 self.pairs.push_within(bounds, &key[prefix_len..], value);
                 if with_ttls {
                     self.pairs.push_ttl(opened.expiry.map_or(0, |at| at.ms() - self.stamp.ms()));
+                    let date = opened.date_of_expiry(self.lead);
+                    self.pairs.push_expiry(date.map_or(0, ClusterTime::ms));
                 }
                 iterator.count_pair(bytes);
             }

@@ -227,6 +227,10 @@ fn a_scan_has_the_times_to_live_on_request_whichever_store_is_asked() {
         for page in pages {
             let hundreds = page.pairs.ttls_ms().unwrap().iter().map(|ms| (ms + 50_000) / 100_000);
             assert_eq!(hundreds.collect::<Vec<_>>(), [1, 0, 2]);
+            let now_ms = u64::try_from(pinion_runtime::wall_clock().as_millis()).unwrap();
+            let expiries = page.pairs.expiries_ms().unwrap().iter();
+            let hundreds = expiries.map(|ms| (ms.saturating_sub(now_ms) + 50_000) / 100_000);
+            assert_eq!(hundreds.collect::<Vec<_>>(), [1, 0, 2]);
         }
     });
 }

@@ -7,7 +7,7 @@ use super::restores::{self, Saved};
 use super::{DAY, FAMILY, MINUTE, PREFIX, SECOND, USER, add_token, log_in};
 use crate::support::client::Client;
 use crate::support::security::add_user;
-use pinion_bulk::export::{ClusterClock, Lifetime, TimedPairs};
+use pinion_bulk::export::{Lifetime, TimedPairs};
 use pinion_capnp::{Client as Connection, ClientError, admin};
 use pinion_client::{Error, LeaseId, Scan};
 use pinion_runtime::sim::{CoreHandle, Host};
@@ -229,12 +229,11 @@ impl Caller {
     async fn export(&self, is_admin: bool) -> Result<(), Error> {
         let client = if is_admin { &self.admin } else { &self.user };
         let mut rest = Some(Vec::from(PREFIX));
-        let mut clock = ClusterClock::default();
         while let Some(start) = rest.take() {
             let end = Vec::from("k0");
             let scan =
                 Scan { start: start.clone(), end: end.clone(), limit: 4096, ..Scan::default() };
-            let read = TimedPairs::read(client, scan, Lifetime::Expiry, &mut clock);
+            let read = TimedPairs::read(client, scan, Lifetime::Expiry);
             let (call, page) = self.scene.timed(read).await;
             let pairs;
             (pairs, rest) = page?;

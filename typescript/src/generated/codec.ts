@@ -1400,13 +1400,19 @@ export const RawScanRequest: Codec<RawScanRequest> = {
   write: writeRawScanRequest,
 };
 
-export interface RawScanAnswer_page { pairs: RawKeyValue[]; resumeKey: Buffer; ttlsMs: bigint[] }
+export interface RawScanAnswer_page {
+  pairs: RawKeyValue[];
+  resumeKey: Buffer;
+  ttlsMs: bigint[];
+  expiriesUnixMs: bigint[];
+}
 
 function readRawScanAnswer_page(r: StructReader): RawScanAnswer_page {
   return {
     pairs: r.structList(0, readRawKeyValue),
     resumeKey: r.data(1),
     ttlsMs: r.uint64List(2),
+    expiriesUnixMs: r.uint64List(3),
   };
 }
 
@@ -1414,6 +1420,7 @@ function writeRawScanAnswer_page(w: Writer, at: number, v: Init<RawScanAnswer_pa
   w.structList(at + 8, RawKeyValue, v.pairs);
   w.data(at + 16, v.resumeKey);
   w.uint64List(at + 24, v.ttlsMs);
+  w.uint64List(at + 32, v.expiriesUnixMs);
 }
 
 export type RawScanAnswer =
@@ -1449,7 +1456,7 @@ function writeRawScanAnswer(w: Writer, at: number, v: Init<RawScanAnswer>): void
 
 export const RawScanAnswer: Codec<RawScanAnswer> = {
   dataWords: 1,
-  pointers: 3,
+  pointers: 4,
   read: readRawScanAnswer,
   write: writeRawScanAnswer,
 };

@@ -201,6 +201,10 @@ fn write_page(mut builder: schema::scan_answer::page::Builder<'_>, page: &Page) 
         let mut list = builder.reborrow().init_ttls_ms(list_length(ttls.len()));
         (0..).zip(ttls).for_each(|(index, ttl)| list.set(index, *ttl));
     }
+    if let Some(expiries) = page.pairs.expiries_ms() {
+        let mut list = builder.reborrow().init_expiries_unix_ms(list_length(expiries.len()));
+        (0..).zip(expiries).for_each(|(index, expiry)| list.set(index, *expiry));
+    }
     let mut list = builder.init_pairs(list_length(page.pairs.len()));
     for (index, (key, value)) in (0..).zip(page.pairs.iter()) {
         let mut pair = list.reborrow().get(index);
@@ -325,6 +329,10 @@ fn read_page(reader: schema::scan_answer::page::Reader<'_>) -> Result<Page, Deco
     let ttls = reader.get_ttls_ms()?;
     if ttls.len() == list.len() {
         ttls.iter().for_each(|ttl| pairs.push_ttl(ttl));
+    }
+    let expiries = reader.get_expiries_unix_ms()?;
+    if expiries.len() == list.len() {
+        expiries.iter().for_each(|expiry| pairs.push_expiry(expiry));
     }
     let resume = reader.has_resume_key().then(|| reader.get_resume_key()).transpose()?;
     Ok(Page { pairs, resume: resume.map(<[u8]>::to_vec) })

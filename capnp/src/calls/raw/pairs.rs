@@ -21,9 +21,12 @@ pub struct Pairs {
     ttls: Option<Box<Ttls>>,
 }
 
-/// The times to live of a list's pairs, in milliseconds.
+/// The times to live of a list's pairs and their dates of expiry, in milliseconds.
 #[derive(Clone, Default, PartialEq, Eq)]
-struct Ttls(Vec<u64>);
+struct Ttls {
+    left: Vec<u64>,
+    expiries: Vec<u64>,
+}
 
 /// How many pairs, and bytes of keys and values, a list is expected to get at most.
 #[derive(Clone, Copy, Debug)]
@@ -103,21 +106,38 @@ impl Pairs {
         self.lengths.extend_from_slice(&other.lengths);
         self.size_bytes += other.size_bytes;
         if let (Some(own), Some(more)) = (&mut self.ttls, other.ttls) {
-            own.0.extend(more.0);
+            own.left.extend(more.left);
+            own.expiries.extend(more.expiries);
         }
     }
 
     /// Appends the time to live of the first pair that has none yet; 0 is for ever.
     #[doc(hidden)]
     pub fn push_ttl(&mut self, ttl_ms: u64) {
-        self.ttls.get_or_insert_default().0.push(ttl_ms);
+        self.ttls.get_or_insert_default().left.push(ttl_ms);
+    }
+
+    /// Appends the date of expiry of the first pair that has none yet; 0 is never.
+    #[doc(hidden)]
+    pub fn push_expiry(&mut self, unix_ms: u64) {
+        self.ttls.get_or_insert_default().expiries.push(unix_ms);
+    }
+
+    /// When each pair expires, by the cluster's time; 0 is never. `None` unless that is known of
+    /// all pairs.
+    #[doc(hidden)]
+    pub fn expiries_ms(&self) -> Option<&[u64]> {
+        self.ttls
+            .as_ref()
+            .map(|ttls| ttls.expiries.as_slice())
+            .filter(|all| all.len() == self.len())
     }
 
     /// How long each pair had still to live when it was read; 0 is for ever. `None` unless that is
     /// known of all pairs.
     #[doc(hidden)]
     pub fn ttls_ms(&self) -> Option<&[u64]> {
-        self.ttls.as_ref().map(|ttls| ttls.0.as_slice()).filter(|ttls| ttls.len() == self.len())
+        self.ttls.as_ref().map(|ttls| ttls.left.as_slice()).filter(|ttls| ttls.len() == self.len())
     }
 
     /// How many pairs there are.

@@ -1,20 +1,21 @@
 //! Gives the raw keys of a page their times to live, or the times at which they expire.
+//!
+//! The stores give both. A time to live plus the time of another call would be wrong by a pause
+//! between the two calls, or by a doubt about the time that only one of two stores has.
 
 use super::Lifetime;
-use crate::cluster_clock::ClusterClock;
 use pinion_client::{ClientError, Cluster, Error, Page, Pairs, Scan};
 
 /// The pairs of a page, with their lifetimes.
 pub struct TimedPairs {
     pairs: Pairs,
-    /// The time that is added to each time to live.
-    base_ms: u64,
+    lifetime: Lifetime,
 }
 
 impl TimedPairs {
     /// Pairs that never expire.
     pub(super) fn endless(pairs: Pairs) -> Self {
-        Self { pairs, base_ms: 0 }
+        Self { pairs, lifetime: Lifetime::Endless }
     }
 
     /// Reads a page of raw keys. Also returns the key at which the range goes on, if it does.
@@ -22,20 +23,23 @@ impl TimedPairs {
         client: &Cluster,
         scan: Scan,
         lifetime: Lifetime,
-        clock: &mut ClusterClock,
     ) -> Result<(Self, Option<Vec<u8>>), Error> {
         let end = scan.end.clone();
-        let (Page { pairs, resume }, base_ms) = match lifetime {
-            Lifetime::Expiry => {
-                clock.read_page(client, scan).await.map(|(page, time)| (page, time.ms()))?
-            }
-            _ => (client.scan_with_ttls(scan).await?, 0),
-        };
-        if pairs.ttls_ms().is_none() && !pairs.is_empty() {
-            let why = "a page of keys lacks its times to live";
+        let Page { pairs, resume } = client.scan_with_ttls(scan).await?;
+        let page = Self { pairs, lifetime };
+        if page.times_ms().is_none() && page.len() > 0 {
+            let why = "a page of keys lacks their times of expiry: upgrade all stores first";
             return Err(Error::Failed(ClientError::Protocol(why.to_owned())));
         }
-        Ok((Self { pairs, base_ms }, resume.filter(|resume| end.is_empty() || *resume < end)))
+        Ok((page, resume.filter(|resume| end.is_empty() || *resume < end)))
+    }
+
+    fn times_ms(&self) -> Option<&[u64]> {
+        match self.lifetime {
+            Lifetime::Endless => Some(&[]),
+            Lifetime::Expiry => self.pairs.expiries_ms(),
+            Lifetime::Ttl => self.pairs.ttls_ms(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -44,10 +48,7 @@ impl TimedPairs {
 
     /// Each key and value, with its time to live or its time of expiry in milliseconds.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<u64>)> {
-        let mut ttls = self.pairs.ttls_ms().unwrap_or_default().iter();
-        self.pairs.iter().map(move |(key, value)| {
-            let ttl = ttls.next().filter(|ms| **ms > 0);
-            (key, value, ttl.map(|ms| self.base_ms.saturating_add(*ms)))
-        })
+        let mut times = self.times_ms().unwrap_or_default().iter().copied();
+        self.pairs.iter().map(move |(key, value)| (key, value, times.next().filter(|ms| *ms > 0)))
     }
 }
