@@ -4,6 +4,7 @@ use crate::support::client::{
     Client, begin, parse, put, with_client_of, with_gateways, with_two_regions,
 };
 use crate::support::cluster::{Cluster, Store};
+use crate::support::convergence::CHECKER;
 use crate::support::regions::{move_leader, until_leaders_stay};
 use crate::support::store::limits;
 use futures_util::future::join_all;
@@ -39,6 +40,21 @@ fn count(cluster: &Cluster<'_>, name: &str, label: &str) -> u64 {
 fn level(cluster: &Cluster<'_>, name: &str) -> f64 {
     let level = |value| if let Measured::Level(level) = value { level } else { panic!("{name}") };
     values(cluster, name, "").into_iter().map(level).sum()
+}
+
+/// The same by each store's own monotonic clock, which differs from the test's after a restart.
+async fn level_on_hosts(cluster: &Cluster<'_>, name: &'static str) -> f64 {
+    let mut sum = 0.0;
+    for store in &cluster.stores {
+        for shard in store.shards() {
+            let report = store.host.spawn_core(CHECKER, async move { shard.report() });
+            for sample in report.await.unwrap().samples.iter().filter(|it| it.name == name) {
+                let Measured::Level(level) = sample.value else { panic!("{name}") };
+                sum += level;
+            }
+        }
+    }
+    sum
 }
 
 /// The time of all committed transactions together.
@@ -219,9 +235,9 @@ fn a_downtime_ages_the_last_backup_but_not_the_safe_point() {
         // The timestamps jump after a minute.
         sleep(80 * SECOND).await;
         client.timestamp().await.unwrap();
-        let age = level(cluster, "gc_safe_point_age_seconds");
+        let age = level_on_hosts(cluster, "gc_safe_point_age_seconds").await;
         assert!((70.0..100.0).contains(&age), "{age} s");
         assert!(client.gc_holders().await.unwrap()[0].age < 100 * SECOND);
-        assert!(level(cluster, "backup_age_seconds") > DOWNTIME.as_secs_f64());
+        assert!(level_on_hosts(cluster, "backup_age_seconds").await > DOWNTIME.as_secs_f64());
     });
 }
