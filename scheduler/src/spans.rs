@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn a_name_has_space_for_the_largest_calls() {
         let mut oracle = TimestampOracle::new(1000, Duration::ZERO);
-        oracle.take_name(510);
+        oracle.take_name(pinion_types::WallTime::from_ms(510));
         let (span, mut last) = (oracle.span_to(2000), Timestamp::ZERO);
         oracle.enter(span);
         for count in [1, 200, 100, COUNT_MAX, COUNT_MAX, 1, COUNT_MAX] {

@@ -79,7 +79,7 @@ fn with_own_writes(operations: &Operations, stored: &Results) -> Results {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ErrorCode, ErrorKind, Refusal};
+    use crate::{ColumnFamily, ErrorCode, ErrorKind, Refusal};
 
     #[test]
     fn a_batch_is_undetermined_if_any_write_is_and_has_the_code_of_its_first_failure() {
