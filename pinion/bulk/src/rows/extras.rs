@@ -1,7 +1,7 @@
 //! The columns and fields of a file that are neither a key, a value nor a known time.
 //!
 //! `--extra-cells ignore` leaves them out, so the error that advises it names them all. A key that
-//! loses its expiry lives for ever, so only `--drop-expiry` leaves out a column that looks like one.
+//! loses its expiry lives for ever, so a column that looks like an expiry needs `--drop-expiry`.
 
 use crate::options::file::FileArguments;
 use anyhow::ensure;
