@@ -23,8 +23,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The fixture of each release. `format-1` has the formats of `4adc09a`, which predates 0.1.0.
-const OF_RELEASES: [&str; 7] =
-    ["format-1", "dee9144e", "8dab5aec", "f10d6480", "4b7f6818", "d930cb9d", "80f26041"];
+const OF_RELEASES: [&str; 8] = [
+    "format-1", "dee9144e", "8dab5aec", "f10d6480", "4b7f6818", "d930cb9d", "80f26041", "a7786bfd",
+];
 /// The fixtures of versions that had no merges.
 const BEFORE_MERGES: [&str; 4] = ["format-1", "before-scheduler", "dee9144e", "uptime"];
 
