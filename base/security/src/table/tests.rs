@@ -58,10 +58,10 @@ fn a_join_token_is_good_for_one_key_until_it_expires() {
         spent.map_err(|error| error.to_string())
     };
     assert_eq!(
-        [spend(b"a", NOW.earliest), spend(b"a", NOW.earliest)],
+        [spend(b"a", NOW.earliest.since_epoch()), spend(b"a", NOW.earliest.since_epoch())],
         [Ok(StoreId(4)), Ok(StoreId(4))]
     );
-    assert!(spend(b"b", NOW.earliest).unwrap_err().contains("spent for store 4"));
+    assert!(spend(b"b", NOW.earliest.since_epoch()).unwrap_err().contains("spent for store 4"));
     assert!(spend(b"a", 2 * HOUR).unwrap_err().contains("has expired"));
     let mut table = table.changed(&Change::Revoke(Digest::of(b"a")), NOW).unwrap();
     let again = table.spend((Digest::of(b"t"), Digest::of(b"a")), StoreId(3), NOW.earliest);
