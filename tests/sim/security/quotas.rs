@@ -119,9 +119,10 @@ async fn check_raw(client: &Client) {
     let in_part = client.batch(puts(&["a", "shop/1", "z"])).await;
     let Err(Error::Batch(error)) = in_part else { panic!("{in_part:?}") };
     let results = error.results;
-    let mut mixed = puts(&["new"]);
-    mixed.get(FAMILY, b"new");
-    assert!(matches!(client.batch(mixed).await.unwrap().at(1), OperationResult::Value(_)));
+    let mut mixed = puts(&["a"]);
+    mixed.delete(FAMILY, b"a");
+    mixed.get(FAMILY, b"a");
+    assert_eq!(client.batch(mixed).await.unwrap().at(2), OperationResult::NotFound);
     let refusal = refusal_of_shop();
     let refused = OperationResult::Error(&refusal);
     assert!(results.iter().eq([OperationResult::Done, refused, OperationResult::Done]));
