@@ -37,7 +37,7 @@ PAGES = {
     "docs/getting-started.md": Page(stores=3),
     "docs/keys.md": Page(is_secure=True),
     "docs/leases.md": Page(before="ln -s /bin/true make-report"),
-    "docs/operating/backups.md": Page(before="mkdir -p mnt/backups"),
+    "docs/operating/backups.md": Page(is_secure=True, before="mkdir -p mnt/backups"),
     "docs/operating/cluster.md": Page(stores=5),
     "docs/operating/failures.md": Page(),
     "docs/operating/load.md": Page(),
@@ -65,6 +65,11 @@ EDITS = [
     (r"(salvaged) --backup", r"\1-backup --backup"),
     (r"^(pinion import .*users\.csv.*)", r"pinion txn delete-range --prefix user/; \1"),
     (r"^(pinion cluster drain .*)", r"\1 --dry-run"),
+    # The page takes a certificate for granted.
+    (
+        r"^pinion cert allow (\w+)/",
+        r"pinion cert client \1 --out signed; pinion cert allow signed/",
+    ),
     # On a busy machine, a cluster may be unhealthy for a moment.
     (r"^(pinion cluster status)$", r"\1 --wait"),
     # A watch would never end.
@@ -78,6 +83,8 @@ NOT_RUN = [
     r"pinion (bench|demo|shell|top|backup follow)|--until |s3://",
     # They need a certain placement of replicas, or a move that is under way.
     r"pinion cluster (cancel|move-peer|transfer-leader|remove) ",
+    # It needs a store on another machine. docs/security.md has the same command.
+    r"pinion token create .*--connect 192\.",
     # They need lost stores or damage.
     r"pinion cluster recover .*--yes|--hex (--start )?6100|cert store 1 --with-authority",
 ]
@@ -123,6 +130,8 @@ class Session(contextlib.ExitStack):
         self.env["PINION_CONNECT"] = store.address
         if (self.home / folder / "certs").exists():
             self.env["PINION_CERTS"] = "admin"
+        else:
+            self.env.pop("PINION_CERTS", None)
 
     def prepare(self, page):
         if page.stores:
