@@ -2,8 +2,7 @@
 //!
 //! A hold is a [`Barrier`] whose owner's name is `U+10FFFF`, the user, `/`, the timestamp, `/` and
 //! the id. So a user reaches only its own holds, and a late call for another timestamp replaces
-//! none. A leader of 0.5.0 honours holds as barriers. It reads only the first 1,000 by their names,
-//! and the first character makes sure that those of administrators are among them.
+//! none. The first character sorts holds after the barriers of administrators.
 //!
 //! The limit on a hold's time is one on the age of its snapshot, so a new hold does not extend it.
 

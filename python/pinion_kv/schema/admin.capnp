@@ -530,7 +530,7 @@ struct RulesRequest {
     # Removes the rules with this name.
     setBoth @3 :List(Rule);
     # The same as `set` for two rules with one name: one for raw and one for transactional keys.
-    # Both are set, or none. Stores before 0.6.0 refuse it.
+    # Both are set, or none.
   }
 }
 
@@ -728,8 +728,7 @@ struct StoresAnswer {
   }
 
   version @2 :UInt64;
-  # After `waitMs`: for the next call's `knownVersion`. It is 0 from a store of 0.5.0, which does
-  # not wait.
+  # After `waitMs`: for the next call's `knownVersion`.
 }
 
 struct JoinRequest {
@@ -1031,7 +1030,7 @@ struct StoreLoad {
     processorUs @3 :UInt64;
     calls @4 :List(CallTimes);
     transactions @5 :TxnCounts;
-    # Null if the core has stalled, or the store is of release 0.5.0.
+    # Null if the core has stalled.
     forwarded @6 :UInt64;
     # The calls that it has passed on to leaders since the store's start. Valid with `transactions`.
   }
