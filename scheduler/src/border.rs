@@ -1,15 +1,15 @@
 //! Where a region is split, by size and by load.
 //!
-//! Of the borders that leave each part [`PART_PERCENT`] of the weight, the best is the one whose
+//! Of the borders that leave each part `PART_PERCENT` of the weight, the best is the one whose
 //! neighbours share the shortest prefix. So borders tend to fall between tenants or tables, whose
-//! keys are used together. Among equal ones, the most even split wins. If no border leaves each part
-//! that much, because one key has the middle, only evenness counts.
+//! keys are used together. Among equal ones, the most even split wins. If no border leaves each
+//! part that much, because one key has the middle, only evenness counts.
 //!
-//! A border is the shortest key that divides its neighbours. So later keys of a tenant stay with it,
-//! also those that sort before all present ones.
+//! A border is the shortest key that divides its neighbours. So later keys of a tenant stay with
+//! it, also those that sort before all present ones.
 //!
-//! The rule works on samples, because the keys between two samples have the prefix that those share.
-//! It compares the callers' keys, so all records of a transactional key stay together.
+//! The rule works on samples, because the keys between two samples have the prefix that those
+//! share. It compares the callers' keys, so all records of a transactional key stay together.
 
 use pinion_types::key::{Zone, shared_bytes};
 use pinion_types::memcomparable;
