@@ -158,5 +158,6 @@ pub use {
         KEYS_AT_ONCE_MAX as LEASE_KEYS_AT_ONCE_MAX, check_ttl as check_lease_ttl,
         fence as lease_fence, record as lease_record,
     },
+    time::ExpiryClock,
     txn::{Caller, Draft, Failures, OpenScan, Read},
 };

@@ -8,7 +8,6 @@
 
 pub mod batch_put;
 pub mod bench;
-mod cluster_clock;
 mod compression;
 pub mod export;
 pub mod import;

@@ -45,7 +45,7 @@ const COMMON: [&str; 14] = [
     "restores that left out later commits",
 ];
 
-const RARE: [&str; 20] = [
+const RARE: [&str; 22] = [
     "stops of one store",
     "pauses of one machine",
     "stops of over a day",
@@ -66,6 +66,8 @@ const RARE: [&str; 20] = [
     "restores into a new store",
     "restores into a store that was stopped",
     "restores into a store whose clock was ahead",
+    "restores into stores that were paused",
+    "restores into stores of which one has a wrong clock",
 ];
 
 /// What the callers and the faults of a seed share.

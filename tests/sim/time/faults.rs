@@ -71,6 +71,10 @@ pub(super) fn resume_after(host: &Host, paused_for: Duration) {
     host.resume();
 }
 
+pub(super) fn step_clock(host: &Host, by: Duration, is_forward: bool) {
+    if is_forward { host.put_wall_clock_forward(by) } else { host.put_wall_clock_back(by) }
+}
+
 /// A time from two seconds to three days. Each order of magnitude is about as likely.
 pub(super) fn seconds_to_days(random: &mut Random) -> Duration {
     let limits = [2 * SECOND, 6 * SECOND, 30 * SECOND, 2 * MINUTE, HOUR, DAY, 3 * DAY];
@@ -267,12 +271,7 @@ impl<'a> Machines<'a> {
             self.scene.count(if is_ahead { "clocks set ahead" } else { "clocks set behind" });
             (by, is_ahead)
         };
-        let host = &self.cluster.stores[index].host;
-        if is_forward {
-            host.put_wall_clock_forward(by);
-        } else {
-            host.put_wall_clock_back(by);
-        }
+        step_clock(&self.cluster.stores[index].host, by, is_forward);
         self.disturb();
     }
 

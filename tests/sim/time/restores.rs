@@ -1,7 +1,7 @@
-//! Makes backups during the campaign, and restores them into another store at its end.
+//! Makes backups during the campaign, and restores them into another cluster at its end.
 
 use super::campaign::{Scene, run_on};
-use super::faults::{between, seconds_to_days};
+use super::faults::{between, resume_after, seconds_to_days, step_clock};
 use super::lives::{Call, NOISE};
 use super::{FAMILY, PREFIX, SECOND};
 use crate::support::client::Client;
@@ -83,11 +83,40 @@ pub(super) async fn follow(scene: Rc<Scene>) {
     }
 }
 
-/// Starts a store whose timestamps may be far from the time, and restores into it.
+/// Restores backups, and times between the commits, into a new cluster.
 pub(super) fn check(simulation: &Simulation, host: &Host, scene: &Rc<Scene>, mut random: Random) {
+    let target = if random.below(4) == 0 {
+        start_three_stores(simulation, scene, &mut random)
+    } else {
+        start_one_store(simulation, host, scene, &mut random)
+    };
+    let (scene, store) = (scene.clone(), target.stores[0].host.clone());
+    let mut settle = if target.stores.len() == 1 { Duration::ZERO } else { 5 * SECOND };
+    run_on(simulation, host, async move {
+        let client = connect(&store).await;
+        let backups = scene.records.saved.backups.take();
+        for index in [random.index(backups.len()), backups.len() - 1] {
+            let settle = std::mem::take(&mut settle);
+            Box::pin(restore_raw_keys(&scene, &client, backups[index], settle)).await;
+        }
+        for _ in 0..TIMES {
+            let time = choose_time(&scene, &mut random);
+            Box::pin(restore_until(&scene, &client, time)).await;
+        }
+    });
+    (0..target.stores.len()).for_each(|index| target.cut_power(index));
+}
+
+/// Starts a store whose timestamps may be far from the time.
+fn start_one_store<'a>(
+    simulation: &'a Simulation,
+    host: &Host,
+    scene: &Scene,
+    random: &mut Random,
+) -> Cluster<'a> {
     let target = Cluster::start(simulation, &[1]);
     let store = target.stores[0].host.clone();
-    let time = seconds_to_days(&mut random);
+    let time = seconds_to_days(random);
     let take_timestamp = || {
         let store = store.clone();
         run_on(simulation, host, async move { connect(&store).await.timestamp().await.unwrap() });
@@ -112,26 +141,43 @@ pub(super) fn check(simulation: &Simulation, host: &Host, scene: &Rc<Scene>, mut
             scene.count("restores into a store whose clock was ahead");
         }
     }
-    let scene = scene.clone();
-    run_on(simulation, host, async move {
-        let client = connect(&store).await;
-        let backups = scene.records.saved.backups.take();
-        for index in [random.index(backups.len()), backups.len() - 1] {
-            Box::pin(restore_raw_keys(&scene, &client, backups[index])).await;
-        }
-        for _ in 0..TIMES {
-            let time = choose_time(&scene, &mut random);
-            Box::pin(restore_until(&scene, &client, time)).await;
-        }
-    });
-    target.cut_power(0);
+    target
 }
 
-async fn restore_raw_keys(scene: &Scene, client: &Client, (id, made): (BackupId, Call)) {
+/// Starts stores that have just been paused, or of which one has a wrong clock.
+fn start_three_stores<'a>(
+    simulation: &'a Simulation,
+    scene: &Scene,
+    random: &mut Random,
+) -> Cluster<'a> {
+    let target = Cluster::start(simulation, &[1; 3]);
+    target.wait_for_voters(3);
+    let (time, one) = (seconds_to_days(random), &target.stores[random.index(3)].host);
+    if random.below(2) == 0 {
+        target.stores.iter().for_each(|store| store.host.pause_with_clocks());
+        simulation.run_for(time);
+        target.stores.iter().for_each(|store| resume_after(&store.host, time));
+        scene.count("restores into stores that were paused");
+    } else {
+        step_clock(one, time, random.below(2) == 0);
+        simulation.run_for(SECOND);
+        scene.count("restores into stores of which one has a wrong clock");
+    }
+    target
+}
+
+/// Looks at the keys after the stores have had the time to `settle`.
+async fn restore_raw_keys(
+    scene: &Scene,
+    client: &Client,
+    (id, made): (BackupId, Call),
+    settle: Duration,
+) {
     let options = RestoreOptions::default().backup(id).only(Zone::Raw);
     let destination = scene.records.saved.destination();
     let restored = pinion_backup::restore(client, &destination, &options, &drop).await.unwrap();
     scene.count_if(restored.expired > 0, "expired keys left out by a restore");
+    sleep(settle).await;
     let keys = scene.records.keys.borrow().clone();
     // The backup may lack the keys that were written after it began.
     for (key, mut life) in keys.into_iter().filter(|(_, life)| life.made.answered < made.sent) {

@@ -1,10 +1,13 @@
-//! One wrong clock changes no token, and no key even after another store is removed.
+//! One wrong clock changes no token, and no key, even in a restore or after a store is removed.
 
 use super::{DAY, FAMILY, HOUR, MINUTE, SECOND, accepts, add_token, with_admin};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Store, restart_all};
+use crate::support::destination::MemoryDestination;
 use crate::support::security::add_user;
 use futures_util::future::join_all;
+use pinion_backup::{CreateOptions, Destination, RestoreOptions, create, restore};
+use pinion_client::Zone;
 use pinion_runtime::{now, sleep};
 
 /// The index of the store whose clock is wrong.
@@ -86,4 +89,36 @@ fn a_leader_whose_clock_is_ahead_neither_refuses_nor_deletes_a_living_token() {
             assert!(accepts(store.address(), &token).await, "at {}", store.host.name());
         }
     });
+}
+
+/// Two stores start after an outage. By the clock that is behind, the key has not expired yet.
+#[test]
+fn a_restore_brings_no_expired_key_back_while_the_time_is_in_doubt() {
+    for (ttl, outage, behind) in [(35 * SECOND, 40 * SECOND, 28 * SECOND), (HOUR, DAY, DAY)] {
+        with_admin(1, async |cluster, admin| {
+            admin.put(FAMILY, b"code", b"v", Some(ttl)).await.unwrap();
+            admin.put(FAMILY, b"session", b"v", Some(30 * DAY)).await.unwrap();
+            let destination = Destination::new(MemoryDestination::default());
+            create(admin, &destination, CreateOptions::default(), &drop).await.unwrap();
+            admin.delete_all(FAMILY).await.unwrap();
+            (0..3).for_each(|index| cluster.cut_power(index));
+            sleep(outage).await;
+            cluster.stores[WRONG].host.put_wall_clock_back(behind);
+            join_all((1..3).map(|index| cluster.restart(index, 1))).await;
+
+            let options = RestoreOptions::default().only(Zone::Raw);
+            let outcome = restore(admin, &destination, &options, &drop).await;
+            assert_eq!(admin.get(FAMILY, b"code").await.unwrap(), None);
+            if behind == DAY {
+                let said = outcome.unwrap_err().to_string();
+                assert!(said.contains("cannot tell whether a key has expired"), "{said}");
+                cluster.restart(0, 2).await;
+                restore(admin, &destination, &options.continues(true), &drop).await.unwrap();
+                assert_eq!(admin.get(FAMILY, b"code").await.unwrap(), None);
+            } else {
+                outcome.unwrap();
+            }
+            assert!(admin.get(FAMILY, b"session").await.unwrap().is_some());
+        });
+    }
 }

@@ -8,7 +8,7 @@ use crate::retry::patiently;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{
     Atomicity, Changes, Cluster, ColumnFamily, Condition, Error as ClientError, ErrorCode,
-    ErrorKind, Operations, Refusal, Transaction, TxnOptions, TxnRefusal,
+    ErrorKind, ExpiryClock, Operations, Refusal, Transaction, TxnOptions, TxnRefusal,
 };
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::{Instant, now};
@@ -33,9 +33,10 @@ pub(super) struct Target<'a> {
     pace: Pace,
     /// Whether the cluster may be serving. Each raw key then needs a conditional write of its own.
     is_shared: bool,
-    /// The cluster's time, and when it was read. The wall clock of this machine has no say in which
-    /// keys have expired.
-    clock: (ClusterTime, Instant),
+    /// The wall clock of this machine has no say in which keys have expired.
+    clock: ExpiryClock,
+    /// Its last reading, and when that arrived.
+    time: Cell<(ClusterTime, Instant)>,
     /// It is halved when a store refuses a batch for its size.
     batch_bytes_max: Cell<usize>,
     message_bytes_max: usize,
@@ -49,8 +50,8 @@ impl<'a> Target<'a> {
         pace: Pace,
         is_shared: bool,
     ) -> Result<Self, Error> {
-        let time = patiently(async || cluster.settled_time().await).await?;
-        let clock = (time.earliest, now());
+        let clock = ExpiryClock::default();
+        let time = Cell::new((patiently(async || clock.read(cluster, &[]).await).await?, now()));
         // A store closes the connection on a message that is too large.
         let message_bytes_max = patiently(async || cluster.message_bytes_max().await).await?;
         let fitting = message_bytes_max.map_or(usize::MAX, |bytes| bytes / 2);
@@ -59,6 +60,7 @@ impl<'a> Target<'a> {
             pace,
             is_shared,
             clock,
+            time,
             batch_bytes_max: Cell::new(BATCH_BYTES_MAX.min(fitting)),
             message_bytes_max: message_bytes_max.unwrap_or(usize::MAX),
             written: Cell::new(0),
@@ -84,7 +86,8 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn now(&self) -> ClusterTime {
-        self.clock.0.plus(self.clock.1.elapsed())
+        let (time, arrived) = self.time.get();
+        time.plus(arrived.elapsed())
     }
 
     /// How many keys were written, and how many had expired.
@@ -114,6 +117,13 @@ impl<'a> Target<'a> {
         keyspace: Keyspace,
         mut pairs: Vec<Pair<'_>>,
     ) -> Result<(), Error> {
+        // A pause of this machine, or the end of a doubt, outdates the last reading.
+        let expiries: Vec<_> =
+            pairs.iter().filter_map(|pair| pair.expiry_ms).map(ClusterTime::from_ms).collect();
+        if !expiries.is_empty() {
+            let time = patiently(async || self.clock.read(self.cluster, &expiries).await).await?;
+            self.time.set((time, now()));
+        }
         let (all, now) = (pairs.len(), self.now());
         pairs.retain(|pair| !pair.is_expired(now));
         self.expired.update(|count| count + (all - pairs.len()) as u64);

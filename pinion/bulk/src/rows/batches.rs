@@ -4,15 +4,15 @@
 //! batch are written.
 
 use super::Record;
-use crate::cluster_clock::ClusterClock;
 use crate::compression::Decompressed;
 use crate::options::file::FileArguments;
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use pinion_client::{
-    Atomicity, Cluster, Error, ErrorCode, OperationKind, Operations, Refusal, TxnRefusal,
+    Atomicity, Cluster, Error, ErrorCode, ExpiryClock, OperationKind, Operations, Refusal,
+    TxnRefusal,
 };
-use pinion_types::ColumnFamily;
+use pinion_types::{ClusterTime, ColumnFamily};
 use std::collections::VecDeque;
 use std::io::{Read, Seek as _, SeekFrom};
 use std::time::Duration;
@@ -58,7 +58,7 @@ pub(crate) struct Batches {
     expiries_ms: Vec<Option<u64>>,
     /// The cluster's time when the current batch was sent, if it has such a pair.
     now_ms: u64,
-    clock: ClusterClock,
+    clock: ExpiryClock,
     /// The pair for which the batch had no space, after those that were cut off from it.
     waiting: VecDeque<(u64, Record)>,
     /// The size of the current batch in a message.
@@ -131,7 +131,7 @@ impl Batches {
             lines: Vec::new(),
             expiries_ms: Vec::new(),
             now_ms: 0,
-            clock: ClusterClock::default(),
+            clock: ExpiryClock::default(),
             waiting: VecDeque::new(),
             bytes: 0,
             longest,
@@ -215,7 +215,9 @@ impl Batches {
         if self.expiries_ms.iter().all(Option::is_none) {
             return Ok(self.batch.clone());
         }
-        self.now_ms = self.clock.read(client).await?.ms();
+        let expiries: Vec<_> =
+            self.expiries_ms.iter().flatten().copied().map(ClusterTime::from_ms).collect();
+        self.now_ms = self.clock.read(client, &expiries).await?.ms();
         let mut living = Operations::default();
         for (put, expires_ms) in self.batch.iter().zip(&self.expiries_ms) {
             let OperationKind::Put { value, ttl } = put.kind else { continue };
