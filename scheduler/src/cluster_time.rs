@@ -8,7 +8,8 @@
 //!
 //! Two things break that chain. A pause stops the monotonic clock, so a store whose own clock has
 //! stepped reads all clocks anew. A stop loses the offset, so a store keeps a [`ClockMemory`] on
-//! its disk.
+//! its disk. The stores also tell each other their [`Progress`], because one of them may have been
+//! away while the others let keys expire.
 //!
 //! Where the time is in doubt, keys expire by its earliest value, and a new time to live begins at
 //! its latest. So keys expire late, and never early.
@@ -86,15 +87,26 @@ pub struct ClockMemory {
     pub far_off: SmallMap<StoreId, i64>,
 }
 
+/// How far a store has come. A store that was away for longer learns from it what has expired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// The cluster's time has been this late.
+    pub floor: Option<ClusterTime>,
+    /// Keys may have expired up to this later time, between the last save and a stop.
+    pub reached_before_stop: Option<ClusterTime>,
+}
+
 /// One store's view of the clocks.
 #[derive(Clone, Debug, Default)]
 pub struct ClockVote {
     readings: SmallMap<StoreId, Reading>,
     settled: Option<Offset>,
-    /// The last lower bound of the time.
+    /// The last lower bound of the time, of this store or another.
     floor: Option<Offset>,
-    /// Before its stop, this store may have expired keys up to this time.
+    /// Before its stop, this store or another may have expired keys up to this time.
     reached_before_stop: Option<ClusterTime>,
+    /// Whether the last estimate had no doubt.
+    is_certain: bool,
     /// Where the median has stepped to, and when.
     step: Option<(Offset, Duration)>,
     /// This store's own clock, and when it has last stepped.
@@ -126,6 +138,27 @@ impl ClockVote {
     pub fn hear(&mut self, store: StoreId, reading: Reading) -> bool {
         let before = self.readings.insert(store, reading);
         before.is_none_or(|before| !reading.agrees_with(before.middle()))
+    }
+
+    /// What the store tells the others with its clock.
+    pub fn progress(&self, now: Duration) -> Progress {
+        let floor = self.floor.map(|floor| floor.at(now));
+        Progress { floor, reached_before_stop: self.reached_before_stop }
+    }
+
+    /// Takes another store's progress, which has just arrived. Returns whether it is news.
+    pub fn hear_progress(&mut self, progress: Progress, now: Duration) -> bool {
+        // The other store may have been away since a time when most clocks were ahead.
+        if self.is_certain {
+            return false;
+        }
+        let before = (self.floor, self.reached_before_stop);
+        let floor = progress.floor.map(|floor| Offset::new(floor, now));
+        // The stores must not raise each other's floors by their jitter.
+        let floor = floor.filter(|floor| self.floor.is_none_or(|own| !own.is_near(*floor)));
+        self.floor = self.floor.max(floor);
+        self.reached_before_stop = self.reached_before_stop.max(progress.reached_before_stop);
+        before != (self.floor, self.reached_before_stop)
     }
 
     /// Notes that all other stores have answered or failed to since the start.
@@ -171,13 +204,17 @@ impl ClockVote {
             return None;
         }
         let mut estimate = self.estimate(own, clock, stores.len(), now);
+        self.is_certain = false;
+        // A time without a majority may rest on one wrong clock, so it must not become the floor.
+        if estimate.agreed.is_some() {
+            self.respect_progress(&mut estimate, stores.len(), now);
+        }
         if let Some(stepped) = self.own_stepped.filter(|it| now < *it + STEP_WAIT_MAX)
             && self.readings.len() == 1
             && stores.len() > 1
         {
-            estimate.unsure_until = stepped + STEP_WAIT_MAX;
+            estimate.unsure_until = estimate.unsure_until.max(stepped + STEP_WAIT_MAX);
         }
-        self.floor = estimate.earliest;
         self.judge(estimate);
         Some(estimate)
     }
@@ -223,14 +260,14 @@ impl ClockVote {
                 time.clamp(low, high)
             }
             // No clock is known to be right, and a time that was carried on is not.
-            (_, Some(bounds)) => return self.in_doubt(bounds, clock, now),
+            (_, Some(bounds)) => return self.in_doubt(bounds, clock),
             (None, None) => return self.without_majority(own, clock, stores),
         };
         // The time of a store that was not paused needs no confirmation.
         let is_told = told.is_some_and(|told| told.is_near(target) && Some(told) > self.settled);
         let before = self.settled.or(told).filter(|_| !is_told).unwrap_or(target);
         let settled = self.follow(before, target, now);
-        (self.settled, self.reached_before_stop) = (Some(settled), None);
+        self.settled = Some(settled);
         // Readings from before another store's pause are behind too, and outvote the first new one.
         let disputed = told.filter(|told| !told.is_near(settled)).unwrap_or(settled);
         let mut latest = settled.max(target).max(disputed);
@@ -250,22 +287,38 @@ impl ClockVote {
     }
 
     /// The estimate while most clocks are heard, and disagree.
-    fn in_doubt(&mut self, (low, high): Bounds, own: Offset, now: Duration) -> TimeEstimate {
+    fn in_doubt(&mut self, (low, high): Bounds, own: Offset) -> TimeEstimate {
         (self.settled, self.step) = (None, None);
         let earliest = self.floor.map_or(low, |floor| floor.clamp(low, high));
-        // A key that had expired before the stop must not come back, so the store waits until the
-        // earliest time has passed that moment.
-        let reached = self.reached_before_stop.map(|reached| reached.min(high.at(now)));
-        self.reached_before_stop = reached;
-        let unsure_until =
-            reached.map_or_default(|reached| reached.since(earliest.at(Duration::ZERO)));
         TimeEstimate {
             settled: None,
             agreed: Some(earliest),
             earliest: Some(earliest),
             latest: high,
             own,
-            unsure_until: if unsure_until > now { unsure_until } else { Duration::ZERO },
+            unsure_until: Duration::ZERO,
+        }
+    }
+
+    /// Keeps a key that has expired on any store from coming back. While the time is in doubt, its
+    /// earliest value is at least the floor, and the store waits until that has passed the time
+    /// which a store may have reached before a stop.
+    fn respect_progress(&mut self, estimate: &mut TimeEstimate, stores: usize, now: Duration) {
+        let Some(mut earliest) = estimate.earliest else { return };
+        if earliest.is_near(estimate.latest) {
+            self.is_certain = true;
+            (self.floor, self.reached_before_stop) = (Some(earliest), None);
+            return;
+        }
+        // Most clocks may have been set back since.
+        let high =
+            self.bounds(stores).map_or(estimate.latest, |(_, high)| high.min(estimate.latest));
+        earliest = self.floor.map_or(earliest, |floor| floor.min(high).max(earliest));
+        (self.floor, estimate.earliest) = (Some(earliest), Some(earliest));
+        let reached = self.reached_before_stop.map(|reached| reached.min(high.at(now)));
+        self.reached_before_stop = reached.filter(|reached| *reached > earliest.at(now));
+        if let Some(reached) = self.reached_before_stop {
+            estimate.unsure_until = reached.since(earliest.at(Duration::ZERO));
         }
     }
 

@@ -70,6 +70,8 @@ struct Inner {
     confirmed: ArcSwapOption<Instant>,
     /// `None` if the store goes by its own clock.
     time: ArcSwapOption<TimeEstimate>,
+    /// When the store's own clock has last stepped, as it does after a pause of the machine.
+    stepped: ArcSwapOption<Instant>,
     generation: AtomicU64,
     plain_connections: AtomicU64,
     audit: Audit,
@@ -220,6 +222,10 @@ impl Gate {
 
     /// Notes the store's estimate of the cluster's time, by which tokens expire.
     pub fn set_time(&self, estimate: Option<TimeEstimate>) {
+        let before = self.0.time.load_full();
+        if before.zip(estimate).is_some_and(|(before, after)| !before.own.is_near(after.own)) {
+            self.0.stepped.store(Some(Arc::new(now())));
+        }
         self.0.time.store(estimate.map(Arc::new));
     }
 
@@ -308,10 +314,15 @@ impl Gate {
         let Some(estimate) = self.0.time.load_full() else {
             return Ok(token.is_expired(clock.as_only_clock()));
         };
+        // During a pause, stores that are silent now may have let the token expire.
+        let is_confirmed_since_step = || self.0.confirmed.load_full() >= self.0.stepped.load_full();
         let latest = estimate.latest(clock, now);
         match estimate.earliest.map(|earliest| token.is_expired(earliest.at(now))) {
             _ if !token.is_expired(latest) => Ok(false),
-            Some(has_expired) if has_expired || !estimate.is_unsure(clock, now) => Ok(has_expired),
+            Some(true) => Ok(true),
+            Some(false) if !estimate.is_unsure(clock, now) && is_confirmed_since_step() => {
+                Ok(false)
+            }
             _ => Err(Barred::Unconfirmed),
         }
     }

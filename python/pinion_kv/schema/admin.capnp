@@ -1328,6 +1328,10 @@ struct HealthAnswer {
       timeMs @4 :UInt64;
       # The cluster's time, as the store carries it on. 0 while it has not settled one, and while
       # it is the only store.
+      floorMs @5 :UInt64;
+      # The cluster's time has been at least this late. 0 if the store knows no such time.
+      reachedMs @6 :UInt64;
+      # Keys may have expired up to this time before a stop. 0 once the time is known or beyond it.
     }
     error @2 :Common.Error;
   }

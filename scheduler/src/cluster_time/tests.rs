@@ -187,6 +187,31 @@ fn after_a_stop_the_time_does_not_go_back_to_a_clock_that_is_behind() {
 }
 
 #[test]
+fn a_paused_store_learns_how_far_the_others_had_come_before_their_stop() {
+    let mut store = Store::of(3);
+    store.read(1, &[-DAY, -DAY, -DAY], Some(-DAY));
+    store.read(1, &[0], None);
+    let time = |error| Some(ClusterTime::from_ms(store.ms(error)));
+    let progress = Progress { floor: time(-60_000), reached_before_stop: time(-49_000) };
+    assert!(store.vote.hear_progress(progress, store.now));
+    assert_eq!(store.read(1, &[0, 0], None), (Some(-60), 0));
+    assert_eq!(store.update().unwrap().unsure_until, store.now + Duration::from_secs(10));
+    assert_eq!(store.read(4, &[0, 0], None), RIGHT);
+    assert_eq!(store.update().unwrap().unsure_until, Duration::ZERO);
+}
+
+#[test]
+fn the_floor_of_a_store_that_was_ahead_moves_no_time_that_a_clock_confirms() {
+    let mut store = Store::of(3);
+    store.read(1, &[0, 0, 0], None);
+    store.read(5, &[0], None);
+    let floor = Some(ClusterTime::from_ms(store.ms(DAY)));
+    store.vote.hear_progress(Progress { floor, reached_before_stop: floor }, store.now);
+    assert_eq!(store.read(5, &[0, DAY], None), RIGHT);
+    assert_eq!(store.update().unwrap().unsure_until, Duration::ZERO);
+}
+
+#[test]
 fn one_of_two_stores_goes_by_its_own_clock_when_the_other_is_silent() {
     let mut store = Store::of(2);
     assert_eq!(store.read(1, &[0], None), (None, 0));

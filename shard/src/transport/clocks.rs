@@ -6,21 +6,24 @@
 use super::{Dialer, Transport};
 use crate::records::clocks;
 use crate::replica::clock::{Clock, monotonic, wall_time};
+use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::admin::{AskHealth, HealthReport};
-use pinion_runtime::{fs, now, pause};
-use pinion_scheduler::cluster_time::{ClockMemory, ClockVote, Reading, SAVE_EVERY};
+use pinion_runtime::{Notify, fs, now, pause};
+use pinion_scheduler::cluster_time::{ClockMemory, ClockVote, Progress, Reading, SAVE_EVERY};
 use pinion_scheduler::timekeeper::JUMP_MS_MIN;
 use pinion_security::Gate;
 use pinion_types::health::{Cause, Fault};
+use pinion_types::time::NOISE;
 use pinion_types::{CoreId, StoreId};
 use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often a store looks whether it has a verdict to save.
+/// How often a store looks whether a save is due.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct Clocks {
@@ -29,11 +32,13 @@ pub(super) struct Clocks {
     vote: RefCell<ClockVote>,
     /// It gets a copy too, for the expiry of tokens.
     gate: Option<Gate>,
+    /// Wakes the task that saves the time.
+    changed: Notify,
 }
 
 impl Clocks {
     pub(super) fn new(clock: Rc<Clock>, gate: Option<Gate>) -> Self {
-        Self { clock, vote: RefCell::default(), gate }
+        Self { clock, vote: RefCell::default(), gate, changed: Notify::default() }
     }
 }
 
@@ -47,6 +52,8 @@ impl Transport {
     pub(crate) fn tell_clock(&self, report: &mut HealthReport) {
         report.clock = wall_time();
         report.time = self.clock().settled();
+        let progress = self.clocks.vote.borrow().progress(monotonic());
+        (report.floor, report.reached) = (progress.floor, progress.reached_before_stop);
     }
 
     /// Reads what the store knew of the time before its stop. Core 0 must do that before it learns
@@ -66,20 +73,23 @@ impl Transport {
     /// clock has nothing to save.
     pub(crate) async fn keep_saving_time(&self, data_dir: &Path) {
         let mut saved = self.clocks.vote.borrow().memory(monotonic());
-        let mut due = now();
+        let (mut saved_at, mut due) = (now(), now());
         self.clocks.vote.borrow_mut().note_asked();
         loop {
             let memory = self.clocks.vote.borrow().memory(monotonic());
             let is_due = now() >= due && (memory != ClockMemory::default() || memory != saved);
-            if is_due || !memory.far_off.keys().eq(saved.far_off.keys()) {
-                due = now() + SAVE_EVERY;
+            // Many keys expire at a step forward, and a stop must not bring them back.
+            let expected = saved.floor.map(|floor| floor.plus(saved_at.elapsed() + NOISE));
+            if is_due || memory.floor > expected || !memory.far_off.keys().eq(saved.far_off.keys())
+            {
+                (saved_at, due) = (now(), now() + SAVE_EVERY);
                 let path = data_dir.join(clocks::FILE);
                 if let Err(error) = fs::write_atomically(&path, &clocks::encode(&memory)).await {
                     log::debug!("{} stays as it is for now: {error}", path.display());
                 }
                 saved = memory;
             }
-            pause(LOOK_EVERY).await;
+            select(pin!(pause(LOOK_EVERY)), pin!(self.clocks.changed.wait())).await;
         }
     }
 
@@ -110,8 +120,10 @@ impl Transport {
     /// Takes the clock in a store's answer, which has just arrived.
     pub(super) fn hear_clock(&self, store: StoreId, report: &HealthReport, asked: Duration) {
         let reading = Reading::new(report.clock, asked, monotonic()).with_settled(report.time);
+        let progress = Progress { floor: report.floor, reached_before_stop: report.reached };
         let is_news = self.clocks.vote.borrow_mut().hear(store, reading);
-        if is_news || self.clock().is_unsettled() {
+        let has_progressed = self.clocks.vote.borrow_mut().hear_progress(progress, monotonic());
+        if is_news || has_progressed || self.clock().is_unsettled() {
             self.update_time();
         }
     }
@@ -144,6 +156,7 @@ impl Transport {
         }
         if !self.clock().has(estimate, &far_off) {
             self.clocks.gate.iter().for_each(|gate| gate.set_time(estimate));
+            self.clocks.changed.notify();
             self.on_all_cores(move |it| it.clock().set(estimate, far_off.clone()));
         }
     }

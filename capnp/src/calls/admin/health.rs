@@ -33,6 +33,10 @@ pub struct HealthReport {
     pub clock: WallTime,
     /// The cluster's time as the store carries it on, if that is settled.
     pub time: Option<ClusterTime>,
+    /// The cluster's time has been at least this late.
+    pub floor: Option<ClusterTime>,
+    /// Keys may have expired up to this time before a stop.
+    pub reached: Option<ClusterTime>,
 }
 
 impl Call for AskHealth {
@@ -58,6 +62,8 @@ impl Answer for HealthReport {
         }
         report.set_clock_ms(self.clock.ms());
         report.set_time_ms(self.time.map_or(0, ClusterTime::ms));
+        report.set_floor_ms(self.floor.map_or(0, ClusterTime::ms));
+        report.set_reached_ms(self.reached.map_or(0, ClusterTime::ms));
         let mut list = report.init_faults(list_length(self.faults.len().min(FAULTS_MAX)));
         for (index, fault) in (0..list.len()).zip(&self.faults) {
             let mut entry = list.reborrow().get(index);
@@ -86,8 +92,10 @@ impl Answer for HealthReport {
         }
         let ticket = report.get_ticket()?.try_into().ok().map(u128::from_le_bytes);
         let clock = WallTime::from_ms(report.get_clock_ms());
-        let time = Some(report.get_time_ms()).filter(|ms| *ms > 0).map(ClusterTime::from_ms);
-        Ok(Ok(Self { faults, ticket, clock, time }))
+        let [time, floor, reached] =
+            [report.get_time_ms(), report.get_floor_ms(), report.get_reached_ms()]
+                .map(|ms| (ms > 0).then_some(ClusterTime::from_ms(ms)));
+        Ok(Ok(Self { faults, ticket, clock, time, floor, reached }))
     }
 }
 
