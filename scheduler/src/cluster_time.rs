@@ -109,6 +109,8 @@ pub struct ClockVote {
     is_certain: bool,
     /// Where the median has stepped to, and when.
     step: Option<(Offset, Duration)>,
+    /// A later time that most clocks have shown, and that one still shows.
+    later: Option<Offset>,
     /// This store's own clock, and when it has last stepped.
     own: Option<Offset>,
     own_stepped: Option<Duration>,
@@ -276,6 +278,12 @@ impl ClockVote {
             // No clock shows the settled time, so this machine may have been paused.
             latest = self.corrected().map(|(_, high)| high).fold(latest, Offset::max);
         }
+        // After a pause, a clock may be set back before the step has lasted long enough.
+        let later = if is_outvoted { Some(target) } else { self.later };
+        self.later = later.filter(|later| {
+            *later > settled && self.readings.values().any(|reading| reading.agrees_with(*later))
+        });
+        let latest = self.later.map_or(latest, |later| later.max(latest));
         TimeEstimate {
             settled: self.settled,
             agreed: self.settled,

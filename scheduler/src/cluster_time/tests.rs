@@ -165,6 +165,15 @@ fn after_a_pause_of_all_machines_a_time_to_live_begins_at_the_new_time() {
 }
 
 #[test]
+fn a_clock_that_is_set_back_just_after_a_pause_shortens_no_time_to_live() {
+    let mut store = Store::of(3);
+    store.read(1, &[-DAY, -DAY, -DAY], Some(-DAY));
+    store.read(2, &[0, 0], Some(-DAY));
+    assert_eq!(store.read(10, &[0, -DAY], Some(-DAY)), (Some(-DAY / 1000), 0));
+    assert_eq!(store.read(5, &[0, -DAY, 0], Some(-DAY)), RIGHT);
+}
+
+#[test]
 fn a_paused_store_takes_the_time_of_a_running_one_at_once() {
     let mut store = Store::of(3);
     store.read(1, &[-DAY, -DAY, -DAY], Some(-DAY));

@@ -163,9 +163,16 @@ impl Calendar {
             let TimeBounds { earliest, latest } = date.time;
             let is_right =
                 |time| !next.follows_gap && date.leads_to(next.ts, next.time.latest, time);
-            dates[at - 1].time = match [latest, earliest].into_iter().find(|time| is_right(*time)) {
-                Some(time) => TimeBounds::exactly(time),
-                None => TimeBounds { earliest, latest: next.time.latest.clamp(earliest, latest) },
+            // After a pause the earlier time is an old one, and a new oracle that jumps from it to
+            // the clocks makes it look right. So the later one must also have proved to be ahead.
+            let was_ahead =
+                latest > next.time.latest || date.leads_to(next.ts, self.0[at].time.latest, latest);
+            dates[at - 1].time = if is_right(latest) {
+                TimeBounds::exactly(latest)
+            } else if was_ahead && is_right(earliest) {
+                TimeBounds::exactly(earliest)
+            } else {
+                TimeBounds { earliest, latest: next.time.latest.clamp(earliest, latest) }
             };
         }
         dates

@@ -80,6 +80,13 @@ fn a_later_date_ends_a_doubt_for_either_clock() {
 }
 
 #[test]
+fn an_oracle_that_jumps_to_the_clocks_does_not_date_a_pause_by_the_old_time() {
+    let paused = [(0, 0, 0), (5000, 5000, 5000), (5001, 5001, 25_000), (7001, 7001, 27_000)];
+    let taken_over = calendar(&[&paused[..], &[(30_000, 30_000, 30_000)]].concat());
+    assert!(taken_over.cut(time(20_000)).before < ts(5001));
+}
+
+#[test]
 fn a_time_that_the_clocks_have_shown_twice_is_unsure() {
     let calendar =
         calendar(&[(0, 0, 0), (9000, 9000, 9000), (9001, 2000, 2000), (19_001, 12_000, 12_000)]);
