@@ -48,7 +48,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<ClockMemory> {
 mod tests {
     use super::*;
 
-    const FIXTURE: &[u8] = include_bytes!("clocks-1.record");
+    const FIXTURE: &[u8] = include_bytes!("../../testdata/clocks-1");
 
     #[test]
     fn the_first_format_is_read_and_written() {
