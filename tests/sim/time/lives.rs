@@ -10,6 +10,9 @@ use std::time::Duration;
 /// Stores take times that differ by less than this for the same.
 pub(super) const NOISE: Duration = SECOND;
 
+/// A store that answers late, as after a pause, leaves its clock in doubt by the round trip.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
+
 /// When a call was sent and answered, since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
@@ -37,7 +40,8 @@ pub(super) struct Life {
 impl Life {
     /// The life of a key or a token. In doubt, its time may begin at the latest clock.
     pub(super) fn by_cluster_time(name: String, made: Call, ttl: Duration) -> Self {
-        let latest_end = Some(made.answered + ttl + made.doubt);
+        let doubt = if made.is_calm { Duration::ZERO } else { made.doubt + ROUND_TRIP_MAX };
+        let latest_end = Some(made.answered + ttl + doubt);
         Self { name, made, earliest_end: made.sent + ttl, latest_end, noise: NOISE, ended: None }
     }
 
