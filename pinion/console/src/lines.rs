@@ -61,8 +61,8 @@ pub struct Lines {
     /// The CR or LF that has ended the last line, until the next byte is seen.
     last_end: Option<u8>,
     ended: bool,
-    /// The last line with text was ended by the end of the input.
-    lacks_end: bool,
+    /// The number of the line that the end of the input has ended.
+    unended: Option<u64>,
 }
 
 impl Lines {
@@ -81,7 +81,7 @@ impl Lines {
             buffered: 0,
             last_end: None,
             ended,
-            lacks_end: false,
+            unended: None,
         })
     }
 
@@ -110,7 +110,7 @@ impl Lines {
             return Ok(None);
         }
         self.number += 1;
-        self.lacks_end = self.ended;
+        self.unended = self.ended.then_some(self.number);
         Ok(Some(line))
     }
 
@@ -126,13 +126,13 @@ impl Lines {
             return Ok(None);
         }
         self.number += 1;
-        self.lacks_end = self.ended;
+        self.unended = self.ended.then_some(self.number);
         Ok(Some(line))
     }
 
     /// Whether the line that was read last has no line end, as in a file that is cut.
     pub fn lacks_end(&self) -> bool {
-        self.lacks_end
+        self.unended.is_some()
     }
 
     /// The line end before the last line, or before the end of the input if that was read.

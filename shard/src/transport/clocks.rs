@@ -140,7 +140,9 @@ impl Transport {
         let reading = Reading::new(wall_time(), asked, monotonic());
         let mut vote = self.clocks.vote.borrow_mut();
         if vote.hear_own(self.store, reading) {
-            members.iter().for_each(|store| self.read_clock_now(*store));
+            for store in &members {
+                self.read_clock_now(*store);
+            }
         }
         members.push(self.store);
         let estimate = vote.update(self.store, &members, monotonic());
@@ -155,7 +157,9 @@ impl Transport {
             _ => {}
         }
         if !self.clock().has(estimate, &far_off) {
-            self.clocks.gate.iter().for_each(|gate| gate.set_time(estimate));
+            if let Some(gate) = &self.clocks.gate {
+                gate.set_time(estimate);
+            }
             self.clocks.changed.notify();
             self.on_all_cores(move |it| it.clock().set(estimate, far_off.clone()));
         }

@@ -123,9 +123,9 @@ impl Answer for MaintenanceState {
             state.set_formats(formats.as_str());
         }
         let count = list_length(self.oversized_regions.len().min(OVERSIZED_MAX));
-        let mut list = state.reborrow().init_oversized_regions(count);
+        let mut regions = state.reborrow().init_oversized_regions(count);
         for (index, oversized) in (0..count).zip(&self.oversized_regions) {
-            let mut item = list.reborrow().get(index);
+            let mut item = regions.reborrow().get(index);
             item.set_region_id(oversized.region.0);
             item.set_approximate_size_bytes(oversized.size_bytes);
             item.set_approximate_keys(oversized.keys);

@@ -120,7 +120,9 @@ async fn load(cluster: &Cluster, stored: Stored) -> Result<(LeaseTable, Vec<Leas
             pinion_runtime::yield_now().await;
         }
     }
-    checkpoints.into_keys().for_each(|id| table.discard_checkpoint(id));
+    for id in checkpoints.into_keys() {
+        table.discard_checkpoint(id);
+    }
     table.expect_waiters(monotonic());
     let ended = counts.iter().filter_map(|count| {
         let Some(Record::Count(id)) = Record::parse(&count.key) else { return None };

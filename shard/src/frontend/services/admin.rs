@@ -339,8 +339,8 @@ impl AdminService for StoreAdmin {
         self.frontend.cluster.at_coordinator(async move |it| it.list_gc_holders().await).await
     }
 
-    async fn time(&self, _: AskTime) -> Result<TimeBounds, Refusal> {
-        self.frontend.core.transport().clock().checked_bounds()
+    fn time(&self, _: AskTime) -> impl Future<Output = Result<TimeBounds, Refusal>> {
+        std::future::ready(self.frontend.core.transport().clock().checked_bounds())
     }
 
     async fn calendar(&self, _: AskCalendar) -> Result<Calendar, Refusal> {
