@@ -286,7 +286,7 @@ impl<'a> Backup<'a> {
         let (start, barrier) = match hold().await {
             // With a short retention, the timestamp may have become too old meanwhile.
             Err(Error::Cluster(_)) => hold().await?,
-            held => held?,
+            first => first?,
         };
         if let Err(error) = destination.put(&start.id.path(START), start.encode()).await {
             barrier.release(observer).await;

@@ -203,11 +203,7 @@ impl ClusterContext {
             ClusterCommand::Region { .. } => {
                 self.print(&[self.cluster.region(&keys[0]).await?])?;
             }
-            ClusterCommand::TransferLeader { region, store } => {
-                let elected = self.cluster.transfer_leader(RegionId(region), StoreId(store)).await;
-                elected.with_context(|| format!("cannot make store {store} the leader"))?;
-                self.done()?;
-            }
+            ClusterCommand::TransferLeader { region, store } => self.elect(region, store).await?,
             ClusterCommand::MoveCore { region, store, core } => {
                 self.move_core(region, store, core).await?;
             }
@@ -246,6 +242,12 @@ impl ClusterContext {
             }
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    async fn elect(&self, region: u64, store: u64) -> anyhow::Result<()> {
+        let elected = self.cluster.transfer_leader(RegionId(region), StoreId(store)).await;
+        elected.with_context(|| format!("cannot make store {store} the leader"))?;
+        self.done()
     }
 
     /// Says that it is done, to programs: people see no error.

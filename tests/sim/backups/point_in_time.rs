@@ -105,12 +105,11 @@ fn with_a_gap() -> (Files, Vec<Timestamp>) {
 fn changes_go_on_after_a_stop_and_nothing_is_restored_across_a_gap_or_damage() {
     let (mut files, times) = with_a_gap();
     assert!(
-        files.keys().filter(|path| path.ends_with(".changes") || path.ends_with(".none")).count()
-            < 9,
+        files.keys().filter(|path| path.contains(".changes") || path.contains(".none")).count() < 9,
         "{:?}",
         files.keys()
     );
-    assert_eq!(files.keys().filter(|path| path.ends_with(".dates")).count(), 1);
+    assert_eq!(files.keys().filter(|path| path.contains(".dates")).count(), 1);
     let keys = |until| {
         restored(&files, until).map(|all| all.into_iter().map(|it| it.0).collect::<Vec<_>>())
     };

@@ -159,7 +159,7 @@ fn a_renewal_undoes_the_checkpoint_before_its_answer_also_on_full_disks() {
             store.host.set_disk_size(Some(store.host.disk_used()));
         }
         let is_full = async || {
-            let mut shards = cluster.stores.iter().flat_map(|store| store.shards());
+            let mut shards = cluster.stores.iter().flat_map(crate::support::cluster::Store::shards);
             shards.all(|shard| !shard.engine().accepts_writes())
         };
         until("the disks are full", SECOND / 10, is_full).await;

@@ -194,7 +194,9 @@ impl<'a> Machines<'a> {
         if self.random.below(2) == 0 {
             join_all(indexes.iter().map(|index| self.cluster.stop(*index))).await;
         } else {
-            indexes.iter().for_each(|index| self.cluster.cut_power(*index));
+            for &index in indexes {
+                self.cluster.cut_power(index);
+            }
         }
         for index in indexes {
             self.states[*index] = State::Stopped(now());

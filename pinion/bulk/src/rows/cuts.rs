@@ -16,9 +16,8 @@ const CUT: &str = "the export is cut within this row; get a complete copy";
 #[derive(Default)]
 pub(super) struct Cuts {
     is_export: bool,
-    has_header: bool,
-    /// The cells of each row below the header of an export.
-    cells_min: usize,
+    /// The cells of each row below a header: 0 unless it is that of an export.
+    cells_min: Option<usize>,
     /// Whether that header ends with the mark. A row is then whole if it has its mark.
     is_mark_last: bool,
     /// The last line of the file was such a row.
@@ -34,8 +33,7 @@ impl Cuts {
         let is_export = titles.iter().all(is_known) && titles.iter().any(|it| Mark::is_title(it));
         *self = Self {
             is_export,
-            has_header: true,
-            cells_min: if is_export { titles.len() } else { 0 },
+            cells_min: Some(if is_export { titles.len() } else { 0 }),
             is_mark_last: titles.last().is_some_and(|title| Mark::is_title(title)),
             has_whole_end: false,
         };
@@ -53,11 +51,11 @@ impl Cuts {
             return Ok(());
         }
         self.has_whole_end |= self.is_mark_last
-            && cells.len() == self.cells_min
+            && Some(cells.len()) == self.cells_min
             && cells.last().is_some_and(|cell| Mark::parse(cell).is_some());
         // The first mark of a file without a header may be cut itself.
         let begins_mark = matches!(cells, [_, _, last] | [_, _, _, last]
-            if !self.has_header && Mark::is_cut(last));
+            if self.cells_min.is_none() && Mark::is_cut(last));
         ensure!(
             self.has_whole_end || !(self.is_export || begins_mark),
             "the line has no end, so {CUT}, or add the line end if the row is whole"
@@ -68,7 +66,7 @@ impl Cuts {
     /// Checks the cells of a row that is no header. A tool may have ended the cut line.
     pub(super) fn check_width(&self, cells: &[Vec<u8>]) -> anyhow::Result<()> {
         ensure!(
-            cells.len() >= self.cells_min,
+            self.cells_min.is_none_or(|cells_min| cells.len() >= cells_min),
             "the row has fewer cells than the header, so {CUT}, or add the empty cells if the row \
              is whole"
         );

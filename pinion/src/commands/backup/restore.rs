@@ -156,16 +156,9 @@ fn with_omissions(advice: &str) -> String {
     })
 }
 
-fn advice(error: &Error, has_begun: bool) -> &'static str {
-    match error {
-        Error::Occupied { .. } => {
-            "restore into an empty cluster, or a --prefix or range without keys (--only names \
-             their kind), or pass --continue if a restore was interrupted"
-        }
-        Error::Configuration { .. } => {
-            "no key was written; give the cluster the stores and labels that it needs, or pass \
-             --no-settings"
-        }
+/// The advice if the revocations or the newest access table cannot be had.
+fn advice_on_access(error: &Error) -> Option<&'static str> {
+    Some(match error {
         Error::Revocations(cause) if matches!(**cause, pinion_client::Error::Denied(_)) => {
             "no key was written; restore as an administrator"
         }
@@ -196,6 +189,23 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
         Error::NewestAccess(_) => {
             "nothing was written; pass --no-users, or move the file out of the destination to \
              restore the last users that can be read"
+        }
+        _ => return None,
+    })
+}
+
+fn advice(error: &Error, has_begun: bool) -> &'static str {
+    if let Some(advice) = advice_on_access(error) {
+        return advice;
+    }
+    match error {
+        Error::Occupied { .. } => {
+            "restore into an empty cluster, or a --prefix or range without keys (--only names \
+             their kind), or pass --continue if a restore was interrupted"
+        }
+        Error::Configuration { .. } => {
+            "no key was written; give the cluster the stores and labels that it needs, or pass \
+             --no-settings"
         }
         Error::KeyRights(_) => {
             "nothing was written; restore as an administrator, or only a --prefix that this user \

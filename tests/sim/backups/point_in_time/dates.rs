@@ -115,7 +115,7 @@ fn a_restore_until_a_time_has_the_commits_before_it_and_no_later_one() {
 #[test]
 fn a_destination_without_dates_refuses_a_time_and_names_timestamps() {
     let (mut files, [during, ..]) = changes_around(1, Absence::Stop, 36 * SECOND);
-    files.retain(|path, _| !path.ends_with(".dates"));
+    files.retain(|path, _| !path.contains(".dates"));
     let refused = value_at(&files, during).unwrap_err();
     assert!(matches!(refused, Error::Undated { .. }), "{refused}");
     assert!(refused.to_string().contains(&format!("--until {}", during.nominal_timestamp())));
@@ -187,7 +187,7 @@ fn a_restore_expires_keys_by_the_clusters_time() {
             let keys: Vec<_> = raw(client, FAMILY).await.into_iter().map(|pair| pair.0).collect();
             assert_eq!(keys, [b"session"]);
             let left = client.time_to_live(FAMILY, b"session").await.unwrap();
-            let expected = 12 * HOUR - 60 * SECOND..12 * HOUR - 40 * SECOND;
+            let expected = 43_140 * SECOND..43_160 * SECOND;
             assert!(matches!(left, Remaining::For(left) if expected.contains(&left)), "{left:?}");
         });
     }

@@ -22,7 +22,7 @@ fn export(encoder: Encoder) -> (Vec<u8>, Vec<Record>) {
     for (key, value, expires) in
         [("a", "x\n", true), ("#b", "1,5", false), ("c", "1000000", true), ("d", "25", false)]
     {
-        let millis = Some(SOON_MS).filter(|_| expires && encoder.lifetime != Lifetime::Endless);
+        let millis = (expires && encoder.lifetime != Lifetime::Endless).then_some(SOON_MS);
         encoder.row(key.as_bytes(), value.as_bytes(), millis, &mut text);
         written.push(Record {
             ttl: millis.filter(|_| encoder.lifetime == Lifetime::Ttl).map(Duration::from_millis),
