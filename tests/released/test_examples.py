@@ -13,7 +13,7 @@ from release import judged
 RUST = release.files("client/examples", ".rs")
 PYTHON = release.files("examples/python", ".py")
 EMBEDDED_PROGRAM = "examples/embedded.rs"
-EMBEDDED_TEST = "tests/commands/embedded/example.rs"
+EMBEDDED_TEST = "pinion/doc/embedded.rs"
 PYCAPNP = "client/examples/transfer.py"
 GO = "examples/go/tour.go"
 TYPESCRIPT = "examples/typescript/tour.mts"
