@@ -50,8 +50,8 @@ impl ExpiryClock {
         if wait > DATE_WAIT_MAX {
             let seconds = time.latest.since(time.earliest).as_secs();
             return Err(Refusal::invalid(format!(
-                "the stores' clocks differ by {seconds} s, so the cluster cannot tell whether a key \
-                 has expired: start the stores that are down, or set the clocks right"
+                "the stores' clocks differ by {seconds} s, so the cluster cannot tell whether a \
+                 key has expired: start the stores that are down, or set the clocks right"
             ))
             .into());
         }

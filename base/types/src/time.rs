@@ -7,7 +7,7 @@
 //! | --- | --- | --- |
 //! | [`WallTime`] | one machine's clock | logs and certificates |
 //! | [`ClusterTime`] | the median of the stores' clocks | dates, times to live, tokens |
-//! | [`RegionStamp`] | a region's copy of that, which never goes back | the expiry of stored values |
+//! | [`RegionStamp`] | a region's copy, which never goes back | the expiry of stored values |
 //! | [`Timestamp`] | the order of transactions | versions and locks |
 //! | [`Uptime`] | the time for which oracles have run | the retention, barriers and holds |
 //!

@@ -1,7 +1,7 @@
 //! The dates of a destination's timestamps.
 //!
-//! A timestamp is no date: after a stop or a pause of its cluster it lags. So the follower saves the
-//! cluster's [`Calendar`] beside the changes, and a restore until a time goes by that.
+//! A timestamp is no date: after a stop or a pause of its cluster it lags. So the follower saves
+//! the cluster's [`Calendar`] beside the changes, and a restore until a time goes by that.
 
 use crate::format::dates::DateFile;
 use crate::{Destination, Error, followed};

@@ -1,7 +1,8 @@
 //! What stops, pauses and one wrong clock do to keys, tokens, leases, backups and exports.
 //!
-//! In the [`campaign`], [`faults`] changes the machines while [`callers`] use the cluster. [`lives`]
-//! judges each answer by the simulator's true time, and [`restores`] checks the backups at the end.
+//! In the [`campaign`], [`faults`] changes the machines while [`callers`] use the cluster.
+//! [`lives`] judges each answer by the simulator's true time, and [`restores`] checks the backups
+//! at the end.
 
 mod callers;
 mod campaign;
