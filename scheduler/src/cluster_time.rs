@@ -16,7 +16,7 @@
 
 use crate::timekeeper::JUMP_MS_MIN;
 use pinion_types::cold_sort::ColdSort as _;
-use pinion_types::small_map::SmallMap;
+use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::time::{Offset, TimeEstimate};
 use pinion_types::{ClusterTime, StoreId, WallTime};
 use std::time::Duration;
@@ -109,8 +109,8 @@ pub struct ClockVote {
     is_certain: bool,
     /// Where the median has stepped to, and when.
     step: Option<(Offset, Duration)>,
-    /// A later time that most clocks have shown, and that one still shows.
-    later: Option<Offset>,
+    /// The stores whose clocks have left the settled time, and not returned with a majority.
+    strayed: SmallSet<StoreId>,
     /// This store's own clock, and when it has last stepped.
     own: Option<Offset>,
     own_stepped: Option<Duration>,
@@ -126,6 +126,7 @@ impl ClockVote {
             floor: memory.floor.map(|floor| Offset::new(floor, now)),
             // A save may be late.
             reached_before_stop: memory.floor.map(|floor| floor.plus(SAVE_EVERY * 11 / 10)),
+            strayed: memory.far_off.keys().copied().collect(),
             far_off: memory.far_off,
             ..Self::default()
         }
@@ -274,16 +275,11 @@ impl ClockVote {
         let disputed = told.filter(|told| !told.is_near(settled)).unwrap_or(settled);
         let mut latest = settled.max(target).max(disputed);
         let is_outvoted = bounds.is_some_and(|(low, high)| low.is_near(high));
-        if !is_outvoted && !self.readings.values().any(|reading| reading.agrees_with(settled)) {
-            // No clock shows the settled time, so this machine may have been paused.
+        let is_shown = self.is_shown(settled, is_outvoted && target.is_near(settled));
+        if !is_outvoted && !is_shown {
+            // This machine may have been paused.
             latest = self.corrected().map(|(_, high)| high).fold(latest, Offset::max);
         }
-        // After a pause, a clock may be set back before the step has lasted long enough.
-        let later = if is_outvoted { Some(target) } else { self.later };
-        self.later = later.filter(|later| {
-            *later > settled && self.readings.values().any(|reading| reading.agrees_with(*later))
-        });
-        let latest = self.later.map_or(latest, |later| later.max(latest));
         TimeEstimate {
             settled: self.settled,
             agreed: self.settled,
@@ -292,6 +288,21 @@ impl ClockVote {
             own: clock,
             unsure_until: Duration::ZERO,
         }
+    }
+
+    /// Whether a clock has kept showing the settled time. One that has strayed proves nothing: if
+    /// it is behind by the length of a pause, it shows the old time by chance.
+    fn is_shown(&mut self, settled: Offset, has_majority: bool) -> bool {
+        let mut is_shown = false;
+        for (store, reading) in &self.readings {
+            if !reading.agrees_with(settled) {
+                self.strayed.insert(*store);
+            } else if has_majority {
+                self.strayed.remove(store);
+            }
+            is_shown |= !self.strayed.contains(store);
+        }
+        is_shown
     }
 
     /// The estimate while most clocks are heard, and disagree.

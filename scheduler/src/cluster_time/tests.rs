@@ -174,6 +174,14 @@ fn a_clock_that_is_set_back_just_after_a_pause_shortens_no_time_to_live() {
 }
 
 #[test]
+fn a_clock_that_is_behind_by_the_length_of_a_pause_does_not_confirm_the_old_time() {
+    let mut store = Store::of(3);
+    store.read(1, &[-20_000, -40_000, -20_000], Some(-20_000));
+    assert_eq!(store.read(10, &[0, -20_000], Some(-20_000)), (Some(-20), 0));
+    assert_eq!(store.read(5, &[0, -20_000, 0], Some(-20_000)), RIGHT);
+}
+
+#[test]
 fn a_paused_store_takes_the_time_of_a_running_one_at_once() {
     let mut store = Store::of(3);
     store.read(1, &[-DAY, -DAY, -DAY], Some(-DAY));
