@@ -218,7 +218,10 @@ impl ClockVote {
         {
             estimate.unsure_until = estimate.unsure_until.max(stepped + STEP_WAIT_MAX);
         }
-        self.judge(estimate);
+        // All clocks may have stepped together, and a verdict would move leaders for nothing.
+        if estimate.unsure_until <= now {
+            self.judge(estimate);
+        }
         Some(estimate)
     }
 

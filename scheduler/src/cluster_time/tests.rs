@@ -182,6 +182,16 @@ fn a_clock_that_is_behind_by_the_length_of_a_pause_does_not_confirm_the_old_time
 }
 
 #[test]
+fn a_clock_that_steps_is_not_called_wrong_before_the_others_are_read() {
+    let mut store = Store::of(3);
+    store.read(1, &[DAY, DAY, DAY], Some(DAY));
+    store.read(1, &[0], None);
+    assert!(store.far_off().is_empty());
+    assert_eq!(store.read(5, &[0, 0, 0], None), RIGHT);
+    assert!(store.far_off().is_empty());
+}
+
+#[test]
 fn a_paused_store_takes_the_time_of_a_running_one_at_once() {
     let mut store = Store::of(3);
     store.read(1, &[-DAY, -DAY, -DAY], Some(-DAY));
