@@ -75,7 +75,11 @@ EDITS = [
     # A watch would never end.
     (r"^(pinion watch .*)", r"\1 --limit 0"),
     # The check refuses what a start would refuse, but needs none of the page's addresses.
-    (r"^pinion server (.*?)( &)?$", r"pinion config check --machine other \1 2>&1"),
+    # A store does not get the administrator's certificates.
+    (
+        r"^pinion server (.*?)( &)?$",
+        r"env -u PINION_CERTS pinion config check --machine other \1 2>&1",
+    ),
 ]
 # Of these commands, test_names.py checks only the flags.
 NOT_RUN = [
