@@ -186,9 +186,9 @@ fn a_clock_that_steps_is_not_called_wrong_before_the_others_are_read() {
     let mut store = Store::of(3);
     store.read(1, &[DAY, DAY, DAY], Some(DAY));
     store.read(1, &[0], None);
-    assert!(store.far_off().is_empty());
+    assert_eq!(store.far_off(), [] as [u64; 0]);
     assert_eq!(store.read(5, &[0, 0, 0], None), RIGHT);
-    assert!(store.far_off().is_empty());
+    assert_eq!(store.far_off(), [] as [u64; 0]);
 }
 
 #[test]
