@@ -1,7 +1,7 @@
 //! What a core counts of transactions: commits, aborts, retries, lock waits and deadlocks.
 //!
 //! Each transaction is counted once in a cluster. The gateway counts those that it runs, and the
-//! leaders count the others from their requests (`frontend::txn_outcomes`). Lock waits and
+//! leaders count the others from their requests (`frontend::txn::outcomes`). Lock waits and
 //! contended keys are always counted at the key's leader, and deadlocks at the detector.
 //!
 //! Cost: a commit adds to one bucket. All else happens only after a conflict or a wait.

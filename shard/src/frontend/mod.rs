@@ -1,23 +1,19 @@
 //! The side of a core that callers see: connections, the RPC interfaces, and the routes of calls.
 //!
-//! - `connections`, `closes`, `drain`: the accepted connections, and how they end;
-//! - `services`: the RPC interfaces; `counters`: the figures that a benchmark reads;
-//! - `request`: the routes of a raw request; `expected_keys`: prefetching for calls;
-//! - `gateway`, `forwarding`: the calls whose regions other cores lead, and their admission;
-//! - `recent_ranges`: the ranges of watches between their calls;
-//! - `txn_outcomes`: the counts of the transactions that clients run themselves.
+//! - `calls`: what the calls of all kinds share;
+//! - `raw`, `txn`, `watch`, `usage`: the calls that this store executes;
+//! - `gateway`: the calls whose regions other cores lead;
+//! - `services`: the RPC interfaces;
+//! - `connections`: the accepted connections, and how they end.
 
-pub(crate) mod closes;
+mod calls;
 pub(crate) mod connections;
-pub(crate) mod counters;
-mod drain;
-pub(crate) mod expected_keys;
-pub(crate) mod forwarding;
 pub(crate) mod gateway;
-mod recent_ranges;
-pub(crate) mod request;
+mod raw;
 pub(crate) mod services;
-mod txn_outcomes;
+mod txn;
+mod usage;
+mod watch;
 
 use crate::agent::ClusterAgent;
 use crate::cluster::ClusterState;
@@ -28,16 +24,16 @@ use crate::reads::Reads;
 use crate::region_changes::RegionChanges;
 use crate::repair::Repairer;
 use connections::Connections;
-use counters::Counters;
-use expected_keys::ExpectedKeys;
-use forwarding::Forwarding;
+use gateway::forwarding::Forwarding;
 use pinion_runtime::Semaphore;
-use recent_ranges::RecentRanges;
 use services::admin::SettingsSource;
+use services::admin::counters::Counters;
 use std::cell::OnceCell;
 use std::ops::Deref;
 use std::rc::Rc;
-use txn_outcomes::TxnOutcomes;
+use txn::expected_keys::ExpectedKeys;
+use txn::outcomes::TxnOutcomes;
+use watch::recent_ranges::RecentRanges;
 
 /// A handle to the connections of a core, and to the calls that it serves.
 #[derive(Clone)]

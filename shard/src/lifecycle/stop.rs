@@ -7,7 +7,7 @@
 
 use crate::core::shutdown::Phase;
 use crate::error::ShardError;
-use crate::frontend::forwarding;
+use crate::frontend::gateway::forwarding;
 use crate::lifecycle::Shard;
 use crate::repair::log_positions;
 use futures_util::future::{LocalBoxFuture, join};

@@ -24,6 +24,7 @@ mod batches;
 mod budget;
 mod client;
 mod follower_terms;
+pub(crate) mod forwarding;
 mod origin;
 mod raw;
 mod read;
@@ -36,7 +37,6 @@ pub(crate) use txn_kv::ForwardedCommand;
 
 use crate::core::Core;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding;
 use budget::CoreBudget;
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;

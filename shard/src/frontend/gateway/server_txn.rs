@@ -42,8 +42,8 @@ pub(crate) use reservations::Reservations;
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{commit_class, read_class};
 use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
 use crate::frontend::gateway::{Gateway, refusal};

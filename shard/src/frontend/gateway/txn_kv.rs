@@ -5,9 +5,9 @@
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::Frontend;
-use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::commit_class;
 use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
 use crate::frontend::gateway::{Gateway, refusal};

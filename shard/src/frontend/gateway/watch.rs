@@ -1,9 +1,9 @@
 //! The call `next` of a watch: the gateway's client goes on from the caller's position, once.
 
 use crate::frontend::Frontend;
-use crate::frontend::forwarding;
 use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::forwarding;
 use crate::frontend::gateway::origin::ReadKind;
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
 use crate::frontend::gateway::server_txn::for_caller;

@@ -1,13 +1,19 @@
 //! The calls of an administrator: list regions, split them, change their members.
 
+mod clients;
+pub(crate) mod counters;
+mod enroll;
+mod maintenance;
+mod txn_load;
+
+use self::txn_load::TxnLoad;
 use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
-use crate::frontend::counters;
-use crate::frontend::services::txn_load::TxnLoad;
-use crate::frontend::services::{clients, maintenance, raw_cursor, tunnel};
+use crate::frontend::raw::cursors;
+use crate::frontend::usage;
 use crate::records::formats::FormatSet;
 use crate::region_changes::load;
 use crate::region_changes::relocate;
@@ -52,7 +58,7 @@ pub(crate) struct StoreAdmin {
     version: &'static str,
     addresses: Rc<[String]>,
     started: Instant,
-    estimates: Rc<super::usage::UserPermits>,
+    estimates: Rc<usage::UserPermits>,
     /// The core whose port the caller has connected to.
     port: CoreId,
 }
@@ -64,7 +70,7 @@ impl StoreAdmin {
         Self { port: frontend.core.id(), frontend, version, addresses, started, estimates }
     }
 
-    pub(super) fn on_port_of(&self, port: CoreId) -> Self {
+    pub(crate) fn on_port_of(&self, port: CoreId) -> Self {
         Self { port, ..self.clone() }
     }
 }
@@ -143,7 +149,7 @@ impl AdminService for StoreAdmin {
     }
 
     async fn enroll(&self, call: Enroll) -> Result<Enrolled, Refusal> {
-        super::enroll::enroll(&self.frontend, call).await
+        enroll::enroll(&self.frontend, call).await
     }
 
     async fn access(&self, ChangeAccess(change): ChangeAccess) -> Result<Table, Refusal> {
@@ -159,8 +165,11 @@ impl AdminService for StoreAdmin {
     }
 
     async fn health(&self, call: AskHealth) -> Result<HealthReport, Refusal> {
-        let ticket =
-            if call.wants_ticket { tunnel::give_ticket(&self.frontend.core).await } else { None };
+        let ticket = if call.wants_ticket {
+            maintenance::give_ticket(&self.frontend.core).await
+        } else {
+            None
+        };
         let faults = maintenance::own_faults(&self.frontend.core);
         let mut report = HealthReport { faults, ticket, ..HealthReport::default() };
         self.frontend.core.transport().tell_clock(&mut report);
@@ -348,7 +357,7 @@ impl AdminService for StoreAdmin {
     }
 
     async fn usage(&self, call: AskUsage) -> Result<UsageReport, Refusal> {
-        super::usage::estimate(&self.frontend, &self.estimates, call).await
+        usage::estimate(&self.frontend, &self.estimates, call).await
     }
 
     async fn move_to_core(&self, call: MoveToCore) -> Result<RegionInfo, Refusal> {
@@ -356,7 +365,7 @@ impl AdminService for StoreAdmin {
     }
 
     async fn open_raw_cursor(&self, call: OpenRawCursor) -> Result<OpenedRawCursor, Refusal> {
-        raw_cursor::open(&self.frontend, call).await
+        cursors::open(&self.frontend, call).await
     }
 
     async fn read_raw_cursor(
@@ -364,7 +373,7 @@ impl AdminService for StoreAdmin {
         call: ReadRawCursor,
         budget: &AnswerBudget,
     ) -> Result<RawCursorPage, Refusal> {
-        raw_cursor::read(&self.frontend.core, call, budget).await
+        cursors::read(&self.frontend.core, call, budget).await
     }
 
     async fn check_change(&self, change: CheckChange) -> Result<u64, Refusal> {

@@ -4,6 +4,7 @@ use crate::cluster::access;
 use crate::cluster::system_region::ClusterCall;
 use crate::cluster::{hibernating_leaders, newcomers};
 use crate::frontend::Frontend;
+use crate::frontend::{txn, usage};
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::split_flush::flush_follower;
@@ -125,8 +126,7 @@ impl LinkService for Frontend {
 
     async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {
         let region = question.region;
-        let answer =
-            async move |frontend: Frontend| super::txn::read_index_at(&frontend, question).await;
+        let answer = async move |frontend: Frontend| txn::read_index_at(&frontend, question).await;
         self.core.on_core_of(region, answer).await
     }
 
@@ -140,7 +140,7 @@ impl LinkService for Frontend {
     }
 
     async fn measure(&self, call: Measure) -> Result<UsageReport, Refusal> {
-        Ok(super::usage::measure(self, call).await)
+        Ok(usage::measure(self, call).await)
     }
 
     async fn time_spans(&self, _: AskSpans) -> Result<SpansRecord, Refusal> {

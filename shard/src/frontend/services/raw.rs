@@ -2,7 +2,7 @@
 
 use crate::core::metrics::CallKind;
 use crate::frontend::Frontend;
-use crate::frontend::request::{batch_call, point, route, single};
+use crate::frontend::raw::{batch_call, point, route, single};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{RawAnswer, RawRequest};
 use pinion_capnp_server::{AnswerBudget, FallbackReason, PointQueue, PointRequests, RawService};

@@ -3,7 +3,7 @@
 use super::SessionState;
 use super::admission::BeginPermit;
 use super::timing::TxnTimer;
-use crate::frontend::forwarding;
+use crate::frontend::gateway::forwarding;
 use pinion_client::{Caller, Timestamp};
 use pinion_runtime::Instant;
 use std::cell::Cell;

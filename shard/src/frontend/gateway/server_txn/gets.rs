@@ -1,8 +1,8 @@
 //! Gets of a few keys as items of batches, and the budget for their answers.
 
 use super::{Responder, SessionState, memory};
-use crate::frontend::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::budget::{FREE_BYTES_MAX, KeptReservation};
+use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_class};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;

@@ -4,7 +4,7 @@
 //! one may be waiting for this one, in a caller that nests them.
 
 use super::memory::{BUSY, TxnMemory};
-use crate::frontend::forwarding::{self, ForwardPermit};
+use crate::frontend::gateway::forwarding::{self, ForwardPermit};
 use futures_channel::oneshot;
 use pinion_client::{Refusal, TxnRefusal};
 use pinion_runtime::time::timeout;

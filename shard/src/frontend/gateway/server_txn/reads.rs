@@ -4,7 +4,7 @@
 //! budget for it, and one that finds the budget used up stops tracking.
 
 use super::memory::TxnMemory;
-use crate::frontend::forwarding;
+use crate::frontend::gateway::forwarding;
 use pinion_client::Transaction;
 
 /// Bytes that each transaction has outside of the budget, so that large readers cause no conflicts

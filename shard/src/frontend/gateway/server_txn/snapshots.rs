@@ -3,7 +3,7 @@
 //! [reads](crate::frontend::gateway::read).
 
 use super::{ReadDeadline, Responder, SessionState, memory, shape_of_keys};
-use crate::frontend::forwarding::{ForwardPermit, WaitsFor};
+use crate::frontend::gateway::forwarding::{ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::read_class;
 use futures_util::future::lazy;
 use pinion_capnp::client::scope::{Scope, TrafficClass};

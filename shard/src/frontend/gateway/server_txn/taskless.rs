@@ -7,7 +7,7 @@
 use super::memory::{self, TxnMemory};
 use super::transaction::{self, FirstTry, Queued, TASK_BYTES, TxnSettings, answer_after};
 use super::{Responder, SessionState, for_caller};
-use crate::frontend::forwarding::{self, ForwardPermit};
+use crate::frontend::gateway::forwarding::{self, ForwardPermit};
 use crate::frontend::gateway::origin::commit_class;
 use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;

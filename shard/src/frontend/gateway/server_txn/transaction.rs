@@ -16,7 +16,7 @@ use super::{
     ReadDeadline, Responder, SessionState, edits_of, for_caller, range_of, shape_of_keys,
     shape_of_scan, unknown_call, without_leases,
 };
-use crate::frontend::forwarding::{self, ForwardPermit};
+use crate::frontend::gateway::forwarding::{self, ForwardPermit};
 use crate::frontend::gateway::origin::commit_class;
 use crate::frontend::gateway::read::Shape;
 use crate::frontend::gateway::refusal;

@@ -1,0 +1,4 @@
+//! What the calls of all kinds share.
+
+mod drain;
+pub(crate) mod patience;

@@ -1,0 +1,83 @@
+//! The calls that open and read cursors over raw keys. The cursors are in `core::raw_cursors`.
+
+use crate::core::Core;
+use crate::core::checks;
+use crate::core::mailbox::NoAnswer;
+use crate::frontend::Frontend;
+use crate::frontend::raw::route::RETRY_AFTER;
+use crate::reads::raw_cursors::PageLimits;
+use pinion_capnp::admin::{
+    OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
+};
+use pinion_capnp_server::AnswerBudget;
+use pinion_types::key::Zone;
+use pinion_types::{Refusal, RegionId};
+
+/// Bytes of a page's keys and values at most, unless its only pair has more.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// Entries that one page looks at at most.
+const PAGE_ENTRIES_MAX: u64 = 32 << 10;
+
+/// Opens a cursor on the core that has the region of the range's start.
+pub(crate) async fn open(
+    frontend: &Frontend,
+    call: OpenRawCursor,
+) -> Result<OpenedRawCursor, Refusal> {
+    let start = Zone::Raw.stored(&call.start);
+    let route = frontend.core.router().find(&start).map(|route| (route.core, route.region.id));
+    let (core, region) = route.ok_or(Refusal::NoRegionForKey)?;
+    let open = async move |frontend: Frontend| open_here(&frontend, region, start, call.end).await;
+    frontend.core.call(core, open).await.map_err(NoAnswer::for_read)?
+}
+
+async fn open_here(
+    frontend: &Frontend,
+    region: RegionId,
+    start: Vec<u8>,
+    mut end: Vec<u8>,
+) -> Result<OpenedRawCursor, Refusal> {
+    let busy = || Refusal::ServerBusy { retry_after: RETRY_AFTER };
+    let _admitted = frontend.admit(start.len() + end.len())?;
+    let peer = frontend.core.peer(region).ok_or(Refusal::RegionNotFound(region))?;
+    frontend.core.check_failure()?;
+    checks::context(&peer, frontend.core.store(), None)?;
+    if !peer.serves() {
+        return Err(busy());
+    }
+    frontend.reads.wait_until_readable(&peer).await?;
+    if !peer.serves() || peer.is_unsure_of_time() {
+        return Err(busy());
+    }
+    checks::key_in_region(&peer.region(), &start)?;
+    if let Some(border) = Zone::Raw.caller_key(&peer.region().end)
+        && (end.is_empty() || border < end.as_slice())
+    {
+        end = border.to_vec();
+    }
+    let stored_end = if end.is_empty() { Zone::Raw.end().to_vec() } else { Zone::Raw.stored(&end) };
+    let number = frontend.reads.cursors().open(&peer, start..stored_end).ok_or_else(busy)?;
+    Ok(OpenedRawCursor::new(RawCursorId::new(frontend.core.id(), number), end))
+}
+
+/// Reads a cursor's next page, when the connection has budget for it.
+pub(crate) async fn read(
+    core: &Core,
+    call: ReadRawCursor,
+    budget: &AnswerBudget,
+) -> Result<RawCursorPage, Refusal> {
+    if usize::from(call.cursor.core.0) >= core.cores() {
+        return Err(Refusal::StaleCommand);
+    }
+    let bytes = match call.bytes_max as usize {
+        0 => PAGE_BYTES_MAX,
+        bytes => bytes.min(PAGE_BYTES_MAX),
+    };
+    let _taken = budget.take(bytes).await;
+    let read = async move |frontend: Frontend| {
+        let _admitted = frontend.admit(0)?;
+        let limits = PageLimits { bytes, entries: PAGE_ENTRIES_MAX };
+        let page = frontend.reads.cursors().read(call.cursor.number, call.page, limits).await;
+        page.ok_or(Refusal::StaleCommand)?.map_err(|error| error.refusal())
+    };
+    core.call(call.cursor.core, read).await.map_err(NoAnswer::for_read)?
+}

@@ -1,0 +1,56 @@
+//! The path of a raw request. A get, a put and a delete each take one of three routes.
+//!
+//! They arrive in batches ([`batch`]): the core's queue of point requests ([`point`]), or the
+//! operations of one `Raw.each` ([`batch_call`]). [`route::divide`] gives each its route.
+//!
+//! | route | takes | file |
+//! | --- | --- | --- |
+//! | local | what this core leads, and can do from memory or with small reads | [`local`] |
+//! | remote | what another core or store leads; it leaves in a `Raw.each` | [`remote`] |
+//! | single | all others, and all other calls: each has a future | [`single`] |
+//!
+//! The first two routes are the hot path, and have no allocation, future or task for each call.
+//! They never refuse a call that they have not started. If a call would wait or fail, it *falls
+//! back* to the single route, having changed nothing. Only that route reads large values from disk,
+//! and waits for budget. A write that was proposed falls back only if its key has moved, and gets
+//! any other refusal on its own route. The metrics count the calls that fall back, each with its
+//! [`FallbackReason`](pinion_capnp_server::FallbackReason).
+//!
+//! A local get that misses a small block goes to [`cold_gets`](crate::reads::cold_gets). The gets
+//! of a batch wait there together ([`disk_gets`]).
+//!
+//! # Memory
+//!
+//! A route takes budget for a large answer when it knows the size, and not while the call waits.
+//! The core or store that has the answer says "too large: N", and is asked again once the
+//! connection has budget for N bytes. `single/task.rs` does that between cores, and the gateway
+//! between stores.
+//!
+//! # What can hold a write back
+//!
+//! | wait | for | at most |
+//! | --- | --- | --- |
+//! | the queue | the calls of other ready connections | 64 calls; no timer |
+//! | a heavy connection's quantum | light connections | a round of 150 us for each |
+//! | a low priority | the next burst, while others call | 0.5 s; 0.9 s if large |
+//! | a slowed writer | flushes and compactions | 5 s, then `serverBusy` |
+//! | group commit | further commands for the same sync | 0.5 ms |
+//! | a paced round | the region's previous commit | 10 ms |
+//! | a deferred cleanup | the region's next command | 40 ms |
+//! | the log | its writes in flight | `log.groups_in_flight` of them |
+//! | a commit's news to followers | further messages for the same frame | 2 ms |
+//! | patience | the other parts of a batch (`calls::patience`) | 10 ms on each core |
+//! | the cork | the connection's other forwarded calls | 1 ms |
+//! | the socket | the sends of other ready connections | one loop iteration |
+
+mod batch;
+mod batch_answer;
+pub(crate) mod batch_call;
+pub(crate) mod cursors;
+mod disk_gets;
+mod local;
+pub(crate) mod lookup;
+pub(crate) mod point;
+pub(crate) mod remote;
+pub(crate) mod route;
+pub(crate) mod single;

@@ -1,0 +1,212 @@
+//! The single route: one call with a future of its own. It may wait, read from disk, and refuse.
+//!
+//! - This file finds the core that does a call, or gives the call to the gateway.
+//! - `execute` does a call in one region, and `swap` and `batch` have two such calls.
+//! - `task` runs a call on another core or with reads from disk, and takes budget for its answer.
+//! - `ranges` and `batch` divide a call without a context among the regions of a lone store.
+
+mod batch;
+mod execute;
+mod ranges;
+mod swap;
+mod task;
+
+pub(crate) use task::INITIAL_BUDGET_BYTES;
+
+use super::disk_gets::get_all;
+use super::route::{
+    self, RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, has_moved,
+    has_raw_key, serving_peer_of,
+};
+use crate::core::Core;
+use crate::frontend::Frontend;
+use crate::frontend::gateway::Gateway;
+use crate::reads::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
+use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
+use pinion_capnp_server::AnswerBudget;
+use pinion_types::key::Zone;
+use pinion_types::{CoreId, Refusal, RegionId};
+
+/// The region is no longer on the core that was asked, or the call must wait for a moment.
+#[derive(Clone, Copy, Debug)]
+struct Moved;
+
+/// Does a call.
+pub(crate) async fn serve(
+    frontend: &Frontend,
+    request: RawRequest,
+    mut budget: AnswerBudget,
+) -> RawAnswer {
+    // Each call in flight takes as much memory as the largest future that is not boxed. So all
+    // that is rarer or larger than a call for one key has a box.
+    let has_context = request.context.is_some();
+    if !has_context {
+        budget = budget_without_context(frontend, &budget);
+        if let Some(gateway) = route::gateway(frontend) {
+            return Box::pin(serve_anywhere(frontend, gateway, request, &budget)).await;
+        }
+    }
+    let _admitted = frontend.admit(request_bytes(&request.call))?;
+    match request.call {
+        RawCall::Scan(_) | RawCall::ScanWithTtls(_)
+            if has_context && budget.answer_limit().is_some() =>
+        {
+            Box::pin(ranges::scan_within_limit(frontend, request, &budget)).await
+        }
+        _ if has_context => in_region(frontend, &request, &budget, Answer::Sent).await,
+        RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
+            Box::pin(ranges::scan(frontend, request, &budget)).await
+        }
+        RawCall::DeleteRange { family, start, end } => {
+            Box::pin(ranges::delete(frontend, family, start, end, &budget)).await
+        }
+        RawCall::Batch { .. } => Box::pin(frontend.batch(request, &budget)).await,
+        _ => in_region(frontend, &request, &budget, Answer::Sent).await,
+    }
+}
+
+/// The budget of a read that names no region. If the core's connections are short of memory, a
+/// store that forwards calls limits its own answers. A larger one then comes through the gateway,
+/// which waits for budget.
+pub(crate) fn budget_without_context(frontend: &Frontend, budget: &AnswerBudget) -> AnswerBudget {
+    let is_limited = budget.presence().is_memory_short() && route::gateway(frontend).is_some();
+    budget.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
+}
+
+/// Does a call here if this core leads all of its keys in one region, and otherwise forwards it.
+async fn serve_anywhere(
+    frontend: &Frontend,
+    gateway: &Gateway,
+    request: RawRequest,
+    budget: &AnswerBudget,
+) -> RawAnswer {
+    if is_led_here(&frontend.core, &request.call) {
+        let _admitted = frontend.admit(request_bytes(&request.call))?;
+        match Box::pin(in_region(frontend, &request, budget, Answer::Sent)).await {
+            Err(refusal) if has_moved(&refusal) || budget.is_over_limit(&refusal) => {}
+            answer => return answer,
+        }
+    }
+    gateway.raw(frontend.clone(), request, budget).await
+}
+
+fn is_led_here(core: &Core, call: &RawCall) -> bool {
+    if matches!(call, RawCall::Scan(_) | RawCall::ScanWithTtls(_) | RawCall::DeleteRange { .. }) {
+        return false;
+    }
+    let Some(peer) = serving_peer_of(core, &Zone::Raw.stored(call.first_key())) else {
+        return false;
+    };
+    let RawCall::Batch { operations, .. } = call else { return true };
+    operations.iter().all(|operation| has_raw_key(&peer.region(), operation.key))
+}
+
+/// Does a call whose keys are in one region of this store. Tries again if the region moves to
+/// another core or is split in the meantime.
+async fn in_region(
+    frontend: &Frontend,
+    request: &RawRequest,
+    budget: &AnswerBudget,
+    answer: Answer,
+) -> RawAnswer {
+    for _ in 0..ROUTE_ATTEMPTS_MAX {
+        let (region, core) = locate(&frontend.core, request)?;
+        if (answer, core) == (Answer::Sent, frontend.core.id())
+            && let Some(gets) = batch::gets_for_leader(request)
+            && let Some(results) = get_all(frontend, gets, request.context.as_deref(), budget).await
+        {
+            return check_limit(request, Ok(RawReply::Results(results)), budget);
+        }
+        let execution = Execution::in_connection(answer, budget.answer_limit());
+        let mut outcome = None;
+        if core == frontend.core.id() {
+            let executed = frontend.execute_for(region, request, &execution).await;
+            match execution.given_up() {
+                Some(bytes) => budget.check_answer(bytes)?,
+                None => outcome = Some(executed),
+            }
+        }
+        let outcome = match outcome {
+            Some(outcome) => outcome,
+            None => Box::pin(task::execute(frontend, core, region, request, budget)).await?,
+        };
+        match outcome {
+            Ok(Err(refusal)) if finds_new_region(request, &refusal) => {}
+            Ok(answer) => return check_limit(request, answer, budget),
+            Err(Moved) => {}
+        }
+        check_may_settle(&frontend.core, region)?;
+        pinion_runtime::sleep(ROUTE_WAIT).await;
+    }
+    Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+}
+
+/// The region that a call is for, and the core that has it.
+fn locate(core: &Core, request: &RawRequest) -> Result<(RegionId, CoreId), Refusal> {
+    let router = core.router();
+    let route = match &request.context {
+        Some(context) if core.peer(context.region).is_some_and(|peer| peer.serves()) => {
+            return Ok((context.region, core.id()));
+        }
+        Some(context) => router.get(context.region).ok_or(Refusal::RegionNotFound(context.region)),
+        None => {
+            let key = Zone::Raw.stored(request.call.first_key());
+            router.find(&key).ok_or(Refusal::NoRegionForKey)
+        }
+    }?;
+    Ok((route.region.id, route.core))
+}
+
+/// Whether a call that has met a split is routed again here. A caller that has named a region gets
+/// the refusal. So does the function that has divided a range or a batch at the old border.
+fn finds_new_region(request: &RawRequest, refusal: &Refusal) -> bool {
+    let has_many_keys = matches!(
+        request.call,
+        RawCall::Batch { .. }
+            | RawCall::DeleteRange { .. }
+            | RawCall::Scan(_)
+            | RawCall::ScanWithTtls(_)
+    );
+    request.context.is_none()
+        && Reroute::of(refusal) == Some(Reroute::Range)
+        && !(has_many_keys && matches!(refusal, Refusal::KeyNotInRegion { .. }))
+}
+
+/// Refuses an answer over the call's limit. A batch that writes has checked that before it wrote.
+fn check_limit(request: &RawRequest, answer: RawAnswer, budget: &AnswerBudget) -> RawAnswer {
+    if budget.answer_limit().is_some()
+        && !(matches!(request.call, RawCall::Batch { .. }) && request.call.is_write())
+    {
+        budget.check_answer(answer_bytes(&answer))?;
+    }
+    answer
+}
+
+/// Bytes of the values in an answer. The previous value of a successful swap does not count: it is
+/// the expected one, for which the connection was charged.
+fn answer_bytes(answer: &RawAnswer) -> usize {
+    match answer {
+        Ok(
+            RawReply::Value(Some(value)) | RawReply::Swap { swapped: false, previous: Some(value) },
+        ) => value.len(),
+        Ok(RawReply::Page(page)) => page.pairs.size_bytes(),
+        Ok(RawReply::Results(results)) => results.size_bytes(),
+        _ => 0,
+    }
+}
+
+/// Bytes of the keys and values of a call.
+pub(crate) fn request_bytes(call: &RawCall) -> usize {
+    match call {
+        RawCall::Get { key, .. }
+        | RawCall::Delete { key, .. }
+        | RawCall::TimeToLive { key, .. } => key.len(),
+        RawCall::Put { key, value, .. } => key.len() + value.len(),
+        RawCall::CompareAndSwap { key, expected, value, .. } => {
+            key.len() + value.len() + expected.as_ref().map_or(0, Vec::len)
+        }
+        RawCall::DeleteRange { start, end, .. } => start.len() + end.len(),
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => scan.start.len() + scan.end.len(),
+        RawCall::Batch { operations, .. } => operations.size_bytes(),
+    }
+}

@@ -1,0 +1,82 @@
+//! Raw calls that run in a task: those of regions on other cores, and those that read from disk.
+//! Their answers need budget in the connection.
+
+use super::{Moved, answer_bytes, request_bytes};
+use crate::core::mailbox::NoAnswer;
+use crate::frontend::Frontend;
+use crate::frontend::raw::route::RETRY_AFTER;
+use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
+use pinion_capnp::{RawAnswer, RawCall, RawRequest};
+use pinion_capnp_server::AnswerBudget;
+use pinion_types::{CoreId, Refusal, RegionId};
+
+/// Budget for an answer of unknown size that is taken if it is spare.
+pub(crate) const INITIAL_BUDGET_BYTES: usize = 64 << 10;
+
+/// The message in which the core of a region answers a call.
+enum RawTaskAnswer {
+    Answer(Result<RawAnswer, Moved>),
+    /// The answer is not sent, because the connection has no budget for so many bytes yet.
+    TooLarge(usize),
+}
+
+/// Lets a core execute a call in a task. Only that core learns the size of the answer. A large
+/// answer is read again when the connection has budget for it.
+pub(super) async fn execute(
+    frontend: &Frontend,
+    core: CoreId,
+    region: RegionId,
+    request: &RawRequest,
+    budget: &AnswerBudget,
+) -> Result<Result<RawAnswer, Moved>, Refusal> {
+    let is_write = request.call.is_write();
+    let (mut taken, charged) = match &request.call {
+        // The connection was charged when the scan came. Its one last pair may be larger.
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => (None, scan.bytes_max),
+        RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::DeleteRange { .. } => (None, 0),
+        _ => (budget.try_take_spare(INITIAL_BUDGET_BYTES), 0),
+    };
+    let budget_bytes =
+        if taken.is_some() { INITIAL_BUDGET_BYTES } else { charged + SMALL_ANSWER_BYTES_MAX };
+    let mut bytes_max = budget_bytes.min(budget.answer_limit().unwrap_or(usize::MAX));
+    // The other core admits a write too. Otherwise only the number of cores would bound the writes
+    // that wait there.
+    let needs_admission = is_write && core != frontend.core.id();
+    loop {
+        let request = request.clone();
+        let sent = frontend.core.call(core, async move |frontend: Frontend| {
+            let _under_way = frontend.calls_of_others.enter();
+            let admitted = needs_admission
+                .then(|| frontend.core.admission().admit(request_bytes(&request.call)));
+            if matches!(admitted, Some(None)) {
+                return RawTaskAnswer::Answer(Ok(Err(Refusal::ServerBusy {
+                    retry_after: RETRY_AFTER,
+                })));
+            }
+            // A canceled call frees its budget in the connection, but this task keeps the answer
+            // until the write is done. So the core bounds such answers too.
+            let mut _held = None;
+            if is_write && bytes_max > INITIAL_BUDGET_BYTES {
+                _held = Some(frontend.reads.budgets().hold_answer(bytes_max).await);
+            }
+            let execution = Execution::in_task(request.deadline, bytes_max);
+            let answer = frontend.execute_for(region, &request, &execution).await;
+            match execution.given_up().unwrap_or_else(|| answer.as_ref().map_or(0, answer_bytes)) {
+                bytes if bytes > bytes_max => RawTaskAnswer::TooLarge(bytes),
+                _ => RawTaskAnswer::Answer(answer),
+            }
+        });
+        // `shuttingDown` means that nothing was done. A core that has stopped may have proposed
+        // the write.
+        let refusal = if is_write { NoAnswer::for_write } else { NoAnswer::for_read };
+        match sent.await.map_err(refusal)? {
+            RawTaskAnswer::Answer(answer) => return Ok(answer),
+            RawTaskAnswer::TooLarge(bytes) => {
+                budget.check_answer(bytes)?;
+                drop(taken.take());
+                taken = Some(budget.take_for_ready(bytes).await);
+                bytes_max = bytes;
+            }
+        }
+    }
+}

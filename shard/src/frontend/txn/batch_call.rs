@@ -1,0 +1,206 @@
+//! The call that carries commands of many regions. Each is admitted, run and counted like a call of
+//! its own, but waits for no lock: the lock's transaction may need this call's answer to end.
+//!
+//! Most commands are [proposed at once](super::starter), and the call waits for their entries
+//! together. The others get a future each, as do those whose entries take long.
+//!
+//! A command that cannot start at once is not skipped: one that waits briefly for a latch or the
+//! oracle would lose a round trip.
+
+use super::starter::{ProposedItem, Starter};
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
+use crate::frontend::Frontend;
+use crate::frontend::calls::patience::{SlowWrite, wait_with_patience};
+use crate::replica::{ProposalResult, ProposalResults};
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult};
+use pinion_capnp_server::{AnswerBudget, CallerId, TxnService as _};
+use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
+use pinion_txn::command::Command as _;
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
+use pinion_types::{Outcome, TxnRefusal};
+use std::cell::LazyCell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+enum ItemState {
+    Proposed(ProposedItem),
+    Running(LocalBoxFuture<'static, CommandResult>),
+    Done(CommandResult),
+}
+
+struct TxnBatchCall<'a> {
+    frontend: &'a Frontend,
+    begun: Instant,
+    items: Vec<ItemState>,
+    outcomes: ProposalResults,
+}
+
+/// Runs the commands. Those that are much slower than the first get tickets.
+pub(super) async fn run(
+    frontend: &Frontend,
+    call: CommandBatch,
+    budget: &AnswerBudget,
+) -> Vec<CommandResult> {
+    let (metrics, count) = (frontend.core.metrics(), call.commands.len());
+    let (begun, items) = (metrics.arrived(), Vec::with_capacity(count));
+    let mut running = TxnBatchCall { frontend, begun, items, outcomes: ProposalResults::default() };
+    let waiting = async {
+        running.start_all(call.commands).await;
+        let deadline = running.items.iter().filter_map(ItemState::deadline).min();
+        let wait = async |open_max| running.wait(open_max).await;
+        let has_ended =
+            wait_with_patience(&frontend.core, count, call.patience, deadline, wait).await;
+        metrics
+            .proposed(ProposalResult { outcome: Outcome::Done, times: running.outcomes.times() });
+        has_ended
+    };
+    let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
+    running.take_outcomes(waits, budget.presence().caller().id());
+    // A store that stops may be gone before the caller uses its tickets.
+    if !has_ended && (frontend.core.shutdown().is_draining() || !budget.tickets().can_issue(count))
+    {
+        running.wait(0).await;
+    }
+    let result = |item| match item {
+        ItemState::Done(result) => result,
+        ItemState::Running(rest) => CommandResult::Pending(budget.tickets().issue(rest)),
+        ItemState::Proposed(_) => unreachable!("the outcomes were taken"),
+    };
+    running.items.into_iter().map(result).collect()
+}
+
+impl ItemState {
+    fn deadline(&self) -> Option<Instant> {
+        if let Self::Proposed(proposed) = self { proposed.deadline } else { None }
+    }
+
+    /// Polls the part's future, if it has one.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Self::Running(rest) = self {
+            *self = Self::Done(std::task::ready!(rest.as_mut().poll(context)));
+        }
+        Poll::Ready(())
+    }
+}
+
+impl TxnBatchCall<'_> {
+    async fn start_all(&mut self, commands: Vec<BatchedCommand>) {
+        for command in &commands {
+            if let BatchedCommand::Prewrite(call) = command {
+                call.command.keys().for_each(|key| self.frontend.expect_read(&call.header, key));
+            }
+        }
+        self.frontend.prefetch_expected();
+        let mut starter = Starter::new(self.frontend, &self.outcomes, self.begun);
+        let mut slice = TimeSlice::begin(now());
+        for command in commands {
+            if slice.is_over() {
+                yield_now().await;
+                slice = TimeSlice::begin(now());
+            }
+            let why = match starter.start(&command) {
+                Ok(proposed) => {
+                    self.items.push(ItemState::Proposed(proposed));
+                    continue;
+                }
+                Err(why) => why,
+            };
+            self.frontend.core.metrics().count_fallbacks(why, 1);
+            let mut item = ItemState::Running(start(self.frontend.clone(), command));
+            let _ = futures_util::poll!(poll_fn(|context| item.poll(context)));
+            self.items.push(item);
+        }
+    }
+
+    /// Runs all commands until at most `open_max` of them have not ended.
+    async fn wait(&mut self, open_max: usize) {
+        poll_fn(|context| {
+            let polled = self.items.iter_mut().map(|item| item.poll(context));
+            match open_max.checked_sub(polled.filter(Poll::is_pending).count()) {
+                Some(left) => pin!(self.outcomes.wait(left)).poll(context),
+                None => Poll::Pending,
+            }
+        })
+        .await;
+    }
+
+    /// Counts the proposed commands that have ended, and gives each of the others a future.
+    fn take_outcomes(&mut self, waits: Waits, caller: CallerId) {
+        let waits = waits.by(caller);
+        let (metrics, mut done) = (self.frontend.core.metrics(), 0);
+        let answered = LazyCell::new(now);
+        for item in &mut self.items {
+            *item = match std::mem::replace(item, ItemState::Done(CommandResult::Skipped)) {
+                ItemState::Proposed(proposed) => match proposed.outcome(&self.outcomes) {
+                    Some(Ok(())) => {
+                        done += 1;
+                        self.frontend.count_success(proposed.step, self.begun, || *answered);
+                        ItemState::Done(proposed.result)
+                    }
+                    Some(Err(refusal)) => {
+                        metrics.called(CallKind::TxnWrite, self.begun, Some(&refusal), waits);
+                        ItemState::Done(CommandResult::Refused(refusal))
+                    }
+                    None => ItemState::Running(finish(
+                        self.frontend.clone(),
+                        (self.begun, caller),
+                        proposed,
+                        &self.outcomes,
+                    )),
+                },
+                other => other,
+            };
+        }
+        metrics.called_together(CallKind::TxnWrite, done, self.begun, None, waits);
+        if self.outcomes.open() > 0 {
+            // The futures wait for these outcomes now, each until its own deadline.
+            self.outcomes = ProposalResults::default();
+        }
+    }
+}
+
+/// Runs a command like a call of its own.
+fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static, CommandResult> {
+    match command {
+        BatchedCommand::Prewrite(mut call) => boxed(|| async move {
+            let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
+            let waits_in_queue = call.command.writer().is_some_and(|writer| writer.may_wait);
+            match frontend.prewrite(call).await {
+                Ok(Err(TxnRefusal::Locked(lock)))
+                    if would_wait && (waits_in_queue || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
+                {
+                    CommandResult::Skipped
+                }
+                answer => answer.map_or_else(CommandResult::Refused, CommandResult::Prewrite),
+            }
+        }),
+        BatchedCommand::ResolveLock(call) => boxed(|| async move {
+            let answer = frontend.resolve_lock(call).await;
+            answer.map_or_else(CommandResult::Refused, CommandResult::ResolveLock)
+        }),
+        _ => Box::pin(std::future::ready(CommandResult::Skipped)),
+    }
+}
+
+/// Lets a command whose entry takes long go on like a call of its own.
+fn finish(
+    frontend: Frontend,
+    (begun, caller): (Instant, CallerId),
+    proposed: ProposedItem,
+    outcomes: &ProposalResults,
+) -> LocalBoxFuture<'static, CommandResult> {
+    let ProposedItem { result, number, region, step, deadline, admitted } = proposed;
+    let counted_as = Some((CallKind::TxnWrite, region));
+    let write = SlowWrite { result: outcomes.forward(number), begun, caller, deadline, counted_as };
+    Box::pin(async move {
+        let outcome = write.finish(&frontend.core).await;
+        drop(admitted);
+        if outcome.is_ok() {
+            frontend.count_success(step, begun, now);
+        }
+        outcome.map_or_else(CommandResult::Refused, |()| result)
+    })
+}
