@@ -8,11 +8,11 @@
 //! has surely changed nothing is sent again at once, ahead of later writes.
 
 use crate::frontend::Frontend;
+use crate::frontend::calls::raw_requests::take_skipped_gets;
 use crate::frontend::gateway::client::TIMEOUT;
 use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_class};
 use crate::frontend::gateway::{Gateway, follower_terms, raw, refusal};
-use crate::frontend::raw::remote::take_skipped_gets;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use pinion_capnp::{Operation, OperationKind, RawRequest};

@@ -4,13 +4,13 @@ mod batch;
 
 use self::batch::BatchTries;
 use crate::frontend::Frontend;
+use crate::frontend::calls::raw_requests::request_bytes;
 use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{NO_ROUTE, TIMEOUT, extension_of};
 use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteClass};
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
 use crate::frontend::gateway::{Gateway, refusal};
-use crate::frontend::raw::single::request_bytes;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::RegionOperations;

@@ -1,7 +1,7 @@
 //! The client's errors in the words of the wire.
 
+use crate::frontend::calls::routing::Reroute;
 use crate::frontend::gateway::client::NO_ROUTE;
-use crate::frontend::raw::route::Reroute;
 use pinion_capnp::txn::Failure;
 use pinion_client::{ClientError, Error, Refusal, TxnRefusal};
 use pinion_types::Oversized;

@@ -1,10 +1,9 @@
 //! The calls that open and read cursors over raw keys. The cursors are in `core::raw_cursors`.
 
-use crate::core::Core;
 use crate::core::checks;
 use crate::core::mailbox::NoAnswer;
+use crate::core::{Core, RETRY_AFTER};
 use crate::frontend::Frontend;
-use crate::frontend::raw::route::RETRY_AFTER;
 use crate::reads::raw_cursors::PageLimits;
 use pinion_capnp::admin::{
     OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,

@@ -9,9 +9,9 @@
 use super::batch_answer::Collected;
 use super::batch_call::VALUES_BYTES_MAX;
 use super::lookup::Lookup;
-use super::single::INITIAL_BUDGET_BYTES;
 use crate::core::waits::Stage;
 use crate::frontend::Frontend;
+use crate::frontend::calls::INITIAL_BUDGET_BYTES;
 use crate::reads::Reads;
 use crate::reads::cold_gets::{ColdBatch, ColdGet};
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;

@@ -1,8 +1,9 @@
 //! Raw gets of many regions in memory, without a future or an allocation for each.
 
 use super::disk_gets::MissedGets;
-use super::route::{has_raw_key, serving_peer, serving_peer_of};
+use super::route::has_raw_key;
 use crate::core::Core;
+use crate::frontend::calls::routing::{serving_peer, serving_peer_of};
 use crate::reads::cold_gets::ColdGet;
 use crate::replica::Peer;
 use pinion_capnp::{Context, Operation, Results};

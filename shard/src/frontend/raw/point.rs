@@ -7,13 +7,14 @@ use self::writes::WriteGroups;
 use super::batch::{BatchResponder, BatchSource, Part};
 use super::local::LocalReads;
 use super::lookup::Lookup;
-use super::remote;
 use super::route::{self, gateway};
-use super::single::INITIAL_BUDGET_BYTES;
 use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::frontend::Frontend;
+use crate::frontend::calls::INITIAL_BUDGET_BYTES;
+use crate::frontend::calls::raw_requests::take_skipped_gets;
+use crate::frontend::calls::routing::has_moved;
 use crate::replica::{Peer, ResultSender};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
@@ -159,7 +160,7 @@ impl BatchResponder for PointRequests {
     }
 
     fn take_skipped_gets(&self, answer: &OperationBatchAnswer) -> Option<Self> {
-        remote::take_skipped_gets(self, answer)
+        take_skipped_gets(self, answer)
     }
 
     #[inline]
@@ -173,7 +174,7 @@ impl BatchResponder for PointRequests {
     }
 
     fn refuse(&self, index: usize, refusal: Refusal) {
-        if route::has_moved(&refusal) {
+        if has_moved(&refusal) {
             return Self::fall_back(self, index, FallbackReason::Leader);
         }
         Self::refuse(self, index, refusal);

@@ -12,7 +12,7 @@ use crate::frontend::Frontend;
 use crate::proposals::writers::SlowedWrite;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{Context, OperationResult, Ticket};
-use pinion_capnp_server::{AnswerBudget, CallerId, PointRequests, RawService};
+use pinion_capnp_server::{AnswerBudget, CallerId, RawService};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, spawn, spawn_in_order};
 use pinion_types::{CoreId, Refusal};
@@ -26,23 +26,6 @@ enum Unfinished {
     Pending(Ticket),
     /// It has failed, or its outcome is unknown.
     Refused(Refusal),
-}
-
-/// Moves the gets that an answer has skipped to a sub-batch of their own, unless it has skipped all
-/// of them or only one. A sub-batch whose other values are in memory does not wait for the disk,
-/// but the new one does. Call this before the answer is delivered.
-pub(crate) fn take_skipped_gets(
-    calls: &PointRequests,
-    answer: &OperationBatchAnswer,
-) -> Option<PointRequests> {
-    let skipped = || (0..calls.count()).filter(|it| answer.progress[*it] == Progress::Skipped);
-    let count = skipped().count();
-    if !is_get(calls.operation(0)) || !(2..calls.count()).contains(&count) {
-        return None;
-    }
-    let mut rest = calls.sized_for_rest(calls.count() - count);
-    skipped().for_each(|index| calls.move_to(index, &mut rest, *calls.context(index)));
-    Some(rest)
 }
 
 /// Answers the finished calls of a sub-batch. The other gets fall back, and `unfinished` must end

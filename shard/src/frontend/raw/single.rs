@@ -11,15 +11,14 @@ mod ranges;
 mod swap;
 mod task;
 
-pub(crate) use task::INITIAL_BUDGET_BYTES;
-
 use super::disk_gets::get_all;
-use super::route::{
-    self, RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, has_moved,
-    has_raw_key, serving_peer_of,
-};
-use crate::core::Core;
+use super::route::{self, has_raw_key};
+use crate::core::{Core, RETRY_AFTER};
 use crate::frontend::Frontend;
+use crate::frontend::calls::raw_requests::request_bytes;
+use crate::frontend::calls::routing::{
+    ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, has_moved, serving_peer_of,
+};
 use crate::frontend::gateway::Gateway;
 use crate::reads::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
@@ -192,21 +191,5 @@ fn answer_bytes(answer: &RawAnswer) -> usize {
         Ok(RawReply::Page(page)) => page.pairs.size_bytes(),
         Ok(RawReply::Results(results)) => results.size_bytes(),
         _ => 0,
-    }
-}
-
-/// Bytes of the keys and values of a call.
-pub(crate) fn request_bytes(call: &RawCall) -> usize {
-    match call {
-        RawCall::Get { key, .. }
-        | RawCall::Delete { key, .. }
-        | RawCall::TimeToLive { key, .. } => key.len(),
-        RawCall::Put { key, value, .. } => key.len() + value.len(),
-        RawCall::CompareAndSwap { key, expected, value, .. } => {
-            key.len() + value.len() + expected.as_ref().map_or(0, Vec::len)
-        }
-        RawCall::DeleteRange { start, end, .. } => start.len() + end.len(),
-        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => scan.start.len() + scan.end.len(),
-        RawCall::Batch { operations, .. } => operations.size_bytes(),
     }
 }

@@ -8,7 +8,7 @@ use super::facts::{has_read_too_much, read_bytes_max};
 use super::{Effect, Started};
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
-use crate::frontend::raw::single::INITIAL_BUDGET_BYTES;
+use crate::frontend::calls::INITIAL_BUDGET_BYTES;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand,

@@ -48,7 +48,7 @@ use crate::core::mailbox::NoAnswer;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::frontend::Frontend;
-use crate::frontend::raw::route::{
+use crate::frontend::calls::routing::{
     ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
 use crate::replica::Peer;

@@ -26,7 +26,7 @@ use crate::core::Core;
 use crate::core::checks;
 use crate::error::ShardError;
 use crate::frontend::Frontend;
-use crate::frontend::raw::route::serving_peer_of;
+use crate::frontend::calls::routing::serving_peer_of;
 use crate::reads::read_rounds::ReadCheck;
 use crate::replica::{Leadership, Peer};
 use bytes::{Buf as _, Bytes};

@@ -12,8 +12,8 @@ mod tally;
 pub(super) use self::measure::measure;
 
 use self::tally::Tally;
+use crate::core::RETRY_AFTER;
 use crate::frontend::Frontend;
-use crate::frontend::raw::route::RETRY_AFTER;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::ClientError;

@@ -1,8 +1,8 @@
 //! The operations of a `Raw.each` that another core runs.
 
+use crate::core::RETRY_AFTER;
 use crate::frontend::raw::batch::BatchResponder;
 use crate::frontend::raw::batch_answer::Collected;
-use crate::frontend::raw::route::RETRY_AFTER;
 use crate::replica::{ProposalResult, ResultSender};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{Context, Operation};

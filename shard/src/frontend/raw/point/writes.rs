@@ -7,7 +7,7 @@ use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::frontend::Frontend;
-use crate::frontend::raw::route::has_moved;
+use crate::frontend::calls::routing::has_moved;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{ProposalResult, ResultSender, ResultSink};
 use pinion_capnp_server::{FallbackReason, PointRequests};

@@ -2,13 +2,15 @@
 //! executed region by region, if the caller allows that.
 
 use super::in_region;
+use crate::core::RETRY_AFTER;
 use crate::core::checks;
 use crate::error::ShardError;
 use crate::frontend::Frontend;
+use crate::frontend::calls::routing::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::frontend::raw::disk_gets::get_all;
 use crate::frontend::raw::local::{command_for, encode};
 use crate::frontend::raw::lookup::{Lookup, set_value};
-use crate::frontend::raw::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_raw_key};
+use crate::frontend::raw::route::has_raw_key;
 use crate::reads::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
 use crate::reads::small_reads::KEYS_TOGETHER;
 use crate::replica::{Basis, Peer, ReadValue};

@@ -5,7 +5,7 @@ use super::execute::stored_end;
 use super::in_region;
 use crate::core::Core;
 use crate::frontend::Frontend;
-use crate::frontend::raw::route::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
+use crate::frontend::calls::routing::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::reads::disk_reads::Answer;
 use pinion_capnp::{Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
 use pinion_capnp_server::AnswerBudget;

@@ -1,17 +1,16 @@
 //! Raw calls that run in a task: those of regions on other cores, and those that read from disk.
 //! Their answers need budget in the connection.
 
-use super::{Moved, answer_bytes, request_bytes};
+use super::{Moved, answer_bytes};
+use crate::core::RETRY_AFTER;
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::Frontend;
-use crate::frontend::raw::route::RETRY_AFTER;
+use crate::frontend::calls::INITIAL_BUDGET_BYTES;
+use crate::frontend::calls::raw_requests::request_bytes;
 use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::{RawAnswer, RawCall, RawRequest};
 use pinion_capnp_server::AnswerBudget;
 use pinion_types::{CoreId, Refusal, RegionId};
-
-/// Budget for an answer of unknown size that is taken if it is spare.
-pub(crate) const INITIAL_BUDGET_BYTES: usize = 64 << 10;
 
 /// The message in which the core of a region answers a call.
 enum RawTaskAnswer {
