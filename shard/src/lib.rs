@@ -17,7 +17,7 @@
 //! - `driver`: the core's loop;
 //! - `agent`: heartbeats, placement steps and garbage collection;
 //! - `repair`: lost logs, damage and lost majorities;
-//! - `frontend`: the RPC interfaces, the routes of a request, and the gateway;
+//! - `frontend`: connections, the RPC interfaces, raw calls, transactions, watches and the gateway;
 //! - `monitor`: metrics, health, probes and the shares of memory;
 //! - `lifecycle`: start and stop.
 //!

@@ -1,14 +1,22 @@
-//! The side of a core that callers see: connections, the RPC interfaces, and the routes of calls.
+//! The side of a core that callers see. [`Frontend`] only assembles its parts.
 //!
-//! - `calls`: what the calls of all kinds share;
-//! - `raw`, `txn`, `watch`, `usage`: the calls that this store executes;
-//! - `gateway`: the calls whose regions other cores lead;
-//! - `services`: the RPC interfaces;
-//! - `connections`: the accepted connections, and how they end.
+//! Each folder is a layer, and may use only those above it in this table. `raw`, `txn` and
+//! `gateway` do not use each other: the services choose among them.
+//!
+//! | folder | owner | content |
+//! | --- | --- | --- |
+//! | `calls` | [`Calls`] | admission, and the rules that calls of all kinds share |
+//! | `raw` | [`RawCalls`] | the three routes of raw calls on this store |
+//! | `txn` | [`Transactions`] | the reads and commands of transactions on this store |
+//! | `watch` | [`Watches`] | reading the changes of the regions that this store leads |
+//! | `usage` | [`Estimator`] | estimates of what ranges of keys hold |
+//! | `gateway` | [`Gateway`] | forwarded calls, and the transactions that the store runs |
+//! | `services` | [`CoreServices`] | the RPC interfaces |
+//! | `connections` | [`Connections`] | accepting, serving and closing connections |
 
 mod calls;
 pub(crate) mod connections;
-pub(crate) mod gateway;
+mod gateway;
 mod raw;
 pub(crate) mod services;
 mod txn;
@@ -18,60 +26,56 @@ mod watch;
 use crate::agent::ClusterAgent;
 use crate::cluster::ClusterState;
 use crate::core::Core;
+use crate::core::mailbox::Receiver;
 use crate::driver::Driver;
 use crate::proposals::Proposer;
 use crate::reads::Reads;
 use crate::region_changes::RegionChanges;
 use crate::repair::Repairer;
+use calls::Calls;
 use connections::Connections;
-use gateway::forwarding::Forwarding;
-use pinion_runtime::Semaphore;
-use services::admin::SettingsSource;
-use services::admin::counters::Counters;
-use std::cell::OnceCell;
-use std::ops::Deref;
+use gateway::Gateway;
+use raw::RawCalls;
+use services::CoreServices;
+use std::any::Any;
 use std::rc::Rc;
-use txn::expected_keys::ExpectedKeys;
-use txn::outcomes::TxnOutcomes;
-use watch::recent_ranges::RecentRanges;
+use txn::Transactions;
+use usage::Estimator;
+use watch::Watches;
 
 /// A handle to the connections of a core, and to the calls that it serves.
 #[derive(Clone)]
 pub(crate) struct Frontend(Rc<Inner>);
 
-pub(crate) struct Inner {
-    core: Core,
-    reads: Reads,
-    proposer: Proposer,
-    cluster: ClusterState,
-    changes: RegionChanges,
-    driver: Driver,
-    agent: ClusterAgent,
-    repairer: Repairer,
+struct Inner {
     connections: Connections,
-    forwarding: Forwarding,
-    /// Calls in progress that other cores have sent here, or that this core has forwarded.
-    calls_of_others: Semaphore,
-    expected_keys: ExpectedKeys,
-    recent_ranges: RecentRanges,
-    /// The calls of watches that run on this core.
-    watch_calls: Semaphore,
-    txn_outcomes: TxnOutcomes,
-    counters: Counters,
-    settings: OnceCell<Rc<dyn SettingsSource>>,
+    services: CoreServices,
+    gateway: Gateway,
+    watches: Watches,
+    txns: Transactions,
+    raw: RawCalls,
+    calls: Calls,
 }
 
-impl Deref for Frontend {
-    type Target = Inner;
+/// Lets messages between cores name these parts.
+macro_rules! receivers {
+    ($($field:ident: $part:ty),*) => {$(
+        impl Receiver for $part {
+            #[inline]
+            fn among(receivers: &dyn Any) -> &Self {
+                &Frontend::among(receivers).0.$field
+            }
+        }
+    )*};
+}
 
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
+receivers! {
+    connections: Connections, services: CoreServices, gateway: Gateway, watches: Watches,
+    txns: Transactions, raw: RawCalls, calls: Calls
 }
 
 impl Frontend {
-    #[expect(clippy::too_many_arguments, reason = "the services reach every lower part")]
+    #[expect(clippy::too_many_arguments, reason = "its parts reach every lower one")]
     pub(crate) fn new(
         core: &Core,
         reads: &Reads,
@@ -82,45 +86,37 @@ impl Frontend {
         agent: &ClusterAgent,
         repairer: &Repairer,
     ) -> Self {
-        Self(Rc::new(Inner {
-            core: core.clone(),
-            reads: reads.clone(),
-            proposer: proposer.clone(),
-            cluster: cluster.clone(),
-            changes: changes.clone(),
-            driver: driver.clone(),
-            agent: agent.clone(),
-            repairer: repairer.clone(),
-            connections: Connections::default(),
-            forwarding: Forwarding::new(core.limits().admission),
-            calls_of_others: Semaphore::default(),
-            expected_keys: ExpectedKeys::default(),
-            recent_ranges: RecentRanges::new(core.limits().admission.bytes_max / 4),
-            watch_calls: Semaphore::default(),
-            txn_outcomes: TxnOutcomes::default(),
-            counters: Counters::default(),
-            settings: OnceCell::default(),
-        }))
+        let calls = Calls::new(core, reads);
+        let raw = RawCalls::new(core, reads, proposer, &calls);
+        let txns = Transactions::new(core, reads, proposer, cluster, &calls);
+        let watches = Watches::new(core, reads, cluster, &calls, &txns);
+        let estimator = Estimator::new(core, &calls);
+        let gateway = Gateway::new(core, cluster, &calls);
+        let services = CoreServices::new(
+            core, cluster, changes, driver, agent, repairer, &calls, &raw, &txns, &watches,
+            &estimator, &gateway,
+        );
+        let connections = Connections::new(core, cluster, &calls, &services);
+        Self(Rc::new(Inner { connections, services, gateway, watches, txns, raw, calls }))
     }
 
     pub(crate) fn connections(&self) -> &Connections {
-        &self.connections
+        &self.0.connections
     }
 
-    pub(crate) fn forwarding(&self) -> &Forwarding {
-        &self.forwarding
+    pub(crate) fn services(&self) -> &CoreServices {
+        &self.0.services
     }
 
-    pub(crate) fn recent_ranges(&self) -> &RecentRanges {
-        &self.recent_ranges
+    pub(crate) fn gateway(&self) -> &Gateway {
+        &self.0.gateway
     }
 
-    /// How many watches read or wait at the regions that this core leads.
-    pub(crate) fn watch_count(&self) -> usize {
-        self.watch_calls.taken()
+    pub(crate) fn watches(&self) -> &Watches {
+        &self.0.watches
     }
 
-    pub(crate) fn counters(&self) -> &Counters {
-        &self.counters
+    pub(crate) fn calls(&self) -> &Calls {
+        &self.0.calls
     }
 }

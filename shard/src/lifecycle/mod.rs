@@ -8,7 +8,7 @@
 //! | `Transport` | `Core` | the `Event`s that `core/transport_events.rs` handles |
 //! | `Coordinator` | `ClusterState` | the trait `SystemRegion` |
 //! | `ClusterState` | `RegionChanges` | a weak `MergeParticipant`, for the merges that the coordinator plans |
-//! | `ClusterState` | `Frontend` | a weak `LocalServer`, for the store's calls of itself |
+//! | `ClusterState` | `Connections` | a weak `LocalServer`, for the store's calls of itself |
 //! | `Driver` | `Monitor` | a function that runs with each tick, and sets the cache's budget |
 //!
 //! A stop, a merge and a follower's catch-up poll, because every call or message would have to
@@ -176,7 +176,7 @@ impl Shard {
     /// Lets a core that accepts connections keep these limits and rates from now on.
     pub fn set_live_limits(&self, limits: LiveLimits) {
         self.core.admission().set_limits(limits.admission);
-        self.frontend.forwarding().set_limits(limits.admission);
+        self.frontend.gateway().forwarding().set_limits(limits.admission);
         self.core.live().set(&limits);
         self.changes.snapshots().set_store_rate(limits.store_snapshot_bytes_per_second);
         self.core.repair().scrub().set_pace(limits.scrub_bytes_per_second, limits.scrub_interval);
@@ -198,11 +198,11 @@ impl Shard {
 
     /// Adds the lines about the process and the machine to the core's statistics.
     pub fn set_host_lines(&self, lines: HostLines) {
-        self.frontend.counters().set_host(lines);
+        self.frontend.services().counters().set_host(lines);
     }
 
     /// Lets the core answer the calls about the store's settings.
     pub fn set_settings_source(&self, source: Rc<dyn SettingsSource>) {
-        self.frontend.set_settings_source(source);
+        self.frontend.services().set_settings_source(source);
     }
 }

@@ -131,7 +131,7 @@ impl Shard {
     /// Lets the core forward the calls whose regions other cores lead. `limits` are those of its
     /// connections.
     pub fn start_gateway(&self, limits: &Limits) {
-        self.frontend.forwarding().start(limits);
+        self.frontend.gateway().start(limits);
     }
 
     /// Gives the core the rate of the store's scrub, and starts the scrub if this is core 0.
@@ -155,11 +155,11 @@ impl Shard {
         limits: AcceptLimits,
     ) {
         self.core.transport().stores().set_own_addresses(addresses);
-        let admin = StoreAdmin::new(self.frontend.clone(), version, addresses.into());
+        let admin = StoreAdmin::new(self.frontend.services().clone(), version, addresses.into());
         let connection_limit = limits.connection_limit.clone();
-        let server = CoreServer::install(&self.frontend, admin, limits);
+        let server = CoreServer::install(self.frontend.connections(), admin, limits);
         Tasks(self).start_table_count(connection_limit.clone());
-        Tasks(self).start_cluster(self.frontend.clone().accept_all(
+        Tasks(self).start_cluster(self.frontend.connections().clone().accept_all(
             listener,
             server,
             connection_limit,

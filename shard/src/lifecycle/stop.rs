@@ -7,7 +7,6 @@
 
 use crate::core::shutdown::Phase;
 use crate::error::ShardError;
-use crate::frontend::gateway::forwarding;
 use crate::lifecycle::Shard;
 use crate::repair::log_positions;
 use futures_util::future::{LocalBoxFuture, join};
@@ -41,10 +40,13 @@ impl Shard {
         self.core.shutdown().enter(Phase::Ending);
         self.core.transport().stop_probes();
         self.cluster.hand_over_all().await;
-        forwarding::close(&self.frontend).await;
+        self.frontend.gateway().close().await;
         self.core.shutdown().enter(Phase::Draining);
-        timeout(DRAIN_MAX.saturating_sub(begun.elapsed()), self.frontend.until_all_cores_drained())
-            .await;
+        timeout(
+            DRAIN_MAX.saturating_sub(begun.elapsed()),
+            self.frontend.calls().until_all_cores_drained(),
+        )
+        .await;
         close_connections(self).await;
         let kept = self.core.repair().files().look_once_more(look_time(begun)).await;
         self.core.shutdown().enter(Phase::Stopping);

@@ -52,7 +52,7 @@ impl Tasks<'_> {
         let frontend = frontend.clone();
         let on_tick = move || {
             monitor.balance_memory();
-            frontend.recent_ranges().release_unused();
+            frontend.watches().recent_ranges().release_unused();
         };
         changes.load().track(core.cores());
         self.start("ready loop", Phase::Stopping, driver.clone().run());

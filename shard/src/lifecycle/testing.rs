@@ -207,7 +207,7 @@ pub fn entries_read_by_watches(shard: &Shard) -> u64 {
 
 /// How many ranges a core tracks between the calls of their watches.
 pub fn ranges_kept_for_watches(shard: &Shard) -> usize {
-    shard.frontend.recent_ranges().count()
+    shard.frontend.watches().recent_ranges().count()
 }
 
 /// Doubts the core's peer of a region, as damage does. The peer stops without a message.
@@ -239,12 +239,12 @@ pub fn bytes_admitted(shard: &Shard) -> usize {
 
 /// The calls that a core has forwarded so far.
 pub fn calls_forwarded(shard: &Shard) -> u64 {
-    shard.frontend.forwarding().forwarded()
+    shard.frontend.gateway().forwarding().forwarded()
 }
 
 /// Bytes of the core's budget that large forwarded answers have taken.
 pub fn answer_bytes_forwarded(shard: &Shard) -> usize {
-    shard.frontend.forwarding().answer_bytes()
+    shard.frontend.gateway().answer_bytes()
 }
 
 /// The calls that a core has admitted so far.
@@ -378,10 +378,10 @@ pub fn network_memory(shard: &Shard) -> NetworkMemory {
 
 /// The interface `Raw` of a core, without a connection.
 pub fn raw_service(shard: &Shard) -> impl RawService + use<> {
-    shard.frontend.clone()
+    shard.frontend.services().clone()
 }
 
 /// The interface `Admin` of a core, without a connection. The store has no addresses.
 pub fn admin_service(shard: &Shard) -> impl AdminService + use<> {
-    StoreAdmin::new(shard.frontend.clone(), "test", Rc::from([]))
+    StoreAdmin::new(shard.frontend.services().clone(), "test", Rc::from([]))
 }

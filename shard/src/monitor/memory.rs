@@ -97,7 +97,7 @@ fn shares_beside_cache(monitor: &Monitor, log_index: usize) -> [(&'static str, u
         ("log_entries", engine.log().cached_bytes()),
         ("log_index", log_index),
         ("log_buffers", engine.log().buffer_bytes()),
-        ("calls", monitor.core.admission().bytes() + monitor.frontend.forwarding().answer_bytes()),
+        ("calls", monitor.core.admission().bytes() + monitor.frontend.gateway().answer_bytes()),
         ("connections", network.connections),
         ("links", network.links),
         ("snapshots", network.snapshots),

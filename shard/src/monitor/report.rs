@@ -109,10 +109,10 @@ impl Monitor {
         self.core.metrics().add_calls(samples);
         let in_progress = self.core.admission().calls() + self.reads.cold_gets().calls();
         samples.level("calls_in_progress", "Calls without an answer yet", in_progress);
-        let forwarded = self.frontend.forwarding().forwarded();
+        let forwarded = self.frontend.gateway().forwarding().forwarded();
         samples.count("calls_forwarded_total", "Calls passed on to their leaders", forwarded);
         let help = "Watches that read or wait at the regions which the core leads";
-        samples.level("watches", help, self.frontend.watch_count());
+        samples.level("watches", help, self.frontend.watches().count());
     }
 
     fn add_connections(&self, samples: &mut Samples) {

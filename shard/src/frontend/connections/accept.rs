@@ -1,7 +1,7 @@
-//! Connections of clients and of other stores.
+//! Accepts the connections of clients and of other stores, and finds a permit for each.
 
 use crate::connection_limit::{ConnectionLimit, ConnectionPermit};
-use crate::frontend::Frontend;
+use crate::frontend::connections::Connections;
 use crate::frontend::connections::closes::{CloseReason, RemoteEnd};
 use crate::frontend::connections::server::CoreServer;
 use crate::frontend::connections::spread::Spreader;
@@ -23,7 +23,7 @@ const LEAVE_WAIT: Duration = Duration::from_millis(1);
 
 /// A core's listener and its connections.
 struct Listener {
-    frontend: Frontend,
+    connections: Connections,
     server: Rc<CoreServer>,
     permits: ConnectionLimit,
     /// How many connections in a row got no permit, and how many in all.
@@ -69,14 +69,13 @@ impl Listener {
         if !self.server.has_capacity() {
             return false;
         }
-        for core in self.frontend.core.other_cores() {
-            let asked = self.frontend.core.call(core, async |frontend: Frontend| {
-                let connections = &frontend.connections;
+        for core in self.connections.core.other_cores() {
+            let asked = self.connections.core.call(core, async |connections: Connections| {
                 if connections.server().is_some_and(|server| server.end_handshake()) {
                     pinion_runtime::sleep(LEAVE_WAIT).await;
                     return true;
                 }
-                let Some(pool) = connections.pool.get() else { return false };
+                let Some(pool) = connections.pool() else { return false };
                 evict_one(pool).await
             });
             if matches!(timeout(REST_MAX, asked).await, Some(Ok(true))) {
@@ -105,7 +104,7 @@ impl Listener {
 
 /// Gives each connection that has a permit to whoever serves it.
 struct Acceptor {
-    frontend: Frontend,
+    connections: Connections,
     server: Rc<CoreServer>,
     spreader: Option<Rc<Spreader>>,
     permits: ConnectionLimit,
@@ -117,7 +116,7 @@ impl Acceptor {
     fn admit(&self, stream: TcpStream, permit: ConnectionPermit) {
         match self.spreader.clone() {
             Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, permit))),
-            None => self.server.clone().take(stream, self.frontend.core.id(), Box::new(permit)),
+            None => self.server.clone().take(stream, self.connections.core.id(), Box::new(permit)),
         }
     }
 
@@ -127,7 +126,9 @@ impl Acceptor {
         let preamble = tunnel::preamble_of(&stream, Rc::strong_count(&waiting)).await;
         drop(waiting);
         match preamble {
-            Some(preamble) => tunnel::serve(&self.frontend, preamble, stream, &self.permits).await,
+            Some(preamble) => {
+                tunnel::serve(&self.connections, preamble, stream, &self.permits).await;
+            }
             None => self.admit(stream, permit),
         }
     }
@@ -143,7 +144,7 @@ async fn evict_one(pool: &Pool) -> bool {
     true
 }
 
-impl Frontend {
+impl Connections {
     pub(crate) async fn accept_all(
         self,
         socket: TcpListener,
@@ -151,7 +152,7 @@ impl Frontend {
         permits: ConnectionLimit,
     ) {
         let acceptor = Acceptor {
-            frontend: self.clone(),
+            connections: self.clone(),
             server: server.clone(),
             spreader: Spreader::new(&self, server.clone()),
             permits: permits.clone(),
@@ -159,9 +160,9 @@ impl Frontend {
         };
         let acceptor = Rc::new(acceptor);
         let patience = self.core.engine().patience().clone();
-        let frontend = self.clone();
+        let connections = self.clone();
         let mut listener = Listener {
-            frontend,
+            connections,
             server,
             permits,
             in_a_row: 0,
@@ -182,7 +183,7 @@ impl Frontend {
                 Ok(stream) => {
                     let Some(permit) = listener.acquire_permit().await else {
                         let why = io::Error::other("the store has no place for more");
-                        let closes = &self.connections.closes;
+                        let closes = &self.closes;
                         closes.note(RemoteEnd::of(&stream), CloseReason::Descriptors, &why);
                         drop(stream);
                         listener.rest(&why).await;

@@ -1,32 +1,75 @@
 //! The connections of clients and of other stores, once the core accepts them.
+//!
+//! - `accept`: the listener, and the permits of connections;
+//! - `spread`, `tunnel`: connections that go on to another core or store;
+//! - `handshakes`: connections that are not served yet;
+//! - `server`: the task of each connection;
+//! - `closes`: the connections that the core ends.
 
 mod accept;
-pub(crate) mod closes;
+mod closes;
 mod handshakes;
 pub(crate) mod server;
 mod spread;
 mod tunnel;
 
-use crate::frontend::connections::closes::Closes;
-use crate::frontend::connections::server::CoreServer;
+use crate::cluster::ClusterState;
+use crate::core::Core;
+use crate::frontend::calls::Calls;
+use crate::frontend::services::CoreServices;
+use closes::Closes;
 use pinion_capnp_server::{Activity, Pool};
+use server::CoreServer;
 use std::cell::{OnceCell, RefCell};
+use std::ops::Deref;
 use std::rc::{Rc, Weak};
 
-#[derive(Default)]
-pub(crate) struct Connections {
-    pub(super) pool: OnceCell<Rc<Pool>>,
+/// A handle to the connections that a core accepts.
+#[derive(Clone)]
+pub(crate) struct Connections(Rc<Inner>);
+
+pub(crate) struct Inner {
+    core: Core,
+    cluster: ClusterState,
+    calls: Calls,
+    services: CoreServices,
     /// All cores of the store have a clone.
-    pub(super) activity: RefCell<Activity>,
+    activity: RefCell<Activity>,
     /// The listener and the connections own it.
-    pub(super) server: OnceCell<Weak<CoreServer>>,
-    pub(super) closes: Closes,
+    server: OnceCell<Weak<CoreServer>>,
+    closes: Closes,
+}
+
+impl Deref for Connections {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
 }
 
 impl Connections {
+    pub(super) fn new(
+        core: &Core,
+        cluster: &ClusterState,
+        calls: &Calls,
+        services: &CoreServices,
+    ) -> Self {
+        Self(Rc::new(Inner {
+            core: core.clone(),
+            cluster: cluster.clone(),
+            calls: calls.clone(),
+            services: services.clone(),
+            activity: RefCell::default(),
+            server: OnceCell::new(),
+            closes: Closes::default(),
+        }))
+    }
+
     /// The accepted connections, once the core accepts any.
     pub(crate) fn pool(&self) -> Option<&Rc<Pool>> {
-        self.pool.get()
+        self.calls.pool()
     }
 
     /// Lets the connections see the activity of those of the other cores.
@@ -38,7 +81,7 @@ impl Connections {
         &self.closes
     }
 
-    pub(super) fn server(&self) -> Option<Rc<CoreServer>> {
+    fn server(&self) -> Option<Rc<CoreServer>> {
         self.server.get()?.upgrade()
     }
 }

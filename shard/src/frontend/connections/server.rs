@@ -3,11 +3,10 @@
 use crate::cluster::own_client::LocalServer;
 use crate::cluster::pipe::Pipe;
 use crate::core::slow_calls::SlowLog;
-use crate::frontend::Frontend;
+use crate::frontend::connections::Connections;
 use crate::frontend::connections::closes::RemoteEnd;
 use crate::frontend::connections::handshakes::{Handshakes, Unserved};
 use crate::frontend::services::admin::StoreAdmin;
-use crate::frontend::watch::Watches;
 use crate::options::AcceptLimits;
 use futures_util::future::Either;
 use pinion_capnp::Limits;
@@ -23,7 +22,7 @@ use std::rc::Rc;
 const CONNECTIONS_MAX: usize = 10_000;
 
 pub(crate) struct CoreServer {
-    frontend: Frontend,
+    connections: Connections,
     admin: StoreAdmin,
     limits: Rc<Limits>,
     pub(super) pool: Rc<Pool>,
@@ -33,20 +32,24 @@ pub(crate) struct CoreServer {
 impl CoreServer {
     /// Becomes the server of a core.
     pub(crate) fn install(
-        frontend: &Frontend,
+        connections: &Connections,
         admin: StoreAdmin,
         limits: AcceptLimits,
     ) -> Rc<Self> {
-        let connections = &frontend.connections;
-        let pool = connections.pool.get_or_init(|| Pool::new(limits.connections_bytes_max)).clone();
-        frontend.core.metrics().accepts(pool.clone());
-        SlowLog::install_relay(&frontend.core);
+        let pool = connections.calls.open_pool(limits.connections_bytes_max).clone();
+        connections.core.metrics().accepts(pool.clone());
+        SlowLog::install_relay(&connections.core);
         pool.share_activity(connections.activity.borrow().clone());
-        let (frontend, limits) = (frontend.clone(), Rc::new(limits.connection));
-        let server =
-            Rc::new(Self { frontend, admin, limits, pool, handshakes: RefCell::default() });
+        let limits = Rc::new(limits.connection);
+        let server = Rc::new(Self {
+            connections: connections.clone(),
+            admin,
+            limits,
+            pool,
+            handshakes: RefCell::default(),
+        });
         connections.server.get_or_init(|| Rc::downgrade(&server));
-        server.frontend.cluster.set_local_server(Rc::<Self>::downgrade(&server));
+        server.connections.cluster.set_local_server(Rc::<Self>::downgrade(&server));
         server
     }
 
@@ -58,29 +61,29 @@ impl CoreServer {
         remote: RemoteEnd,
         port: CoreId,
     ) {
-        let (frontend, admin) = (|| self.frontend.clone(), self.admin.on_port_of(port));
+        let (service, admin) = (|| self.connections.services.clone(), self.admin.on_port_of(port));
         let services = Rc::new(Services {
-            raw: frontend(),
+            raw: service(),
             admin,
-            link: frontend(),
-            txn: frontend(),
-            watch: Watches(frontend()),
+            link: service(),
+            txn: service(),
+            watch: service(),
         });
         let (address, store) = match remote {
             RemoteEnd::Socket(address) => (address, StoreId(0)),
-            RemoteEnd::Pipe => (None, self.frontend.core.store()),
+            RemoteEnd::Pipe => (None, self.connections.core.store()),
         };
         let origin = Origin { address, store, session };
         let served = serve(stream, origin, services, self.limits.clone(), &self.pool);
         if let Err(error) = served.await {
-            let is_stopping = self.frontend.core.shutdown().is_draining();
-            self.frontend.connections.closes.note_end(remote, &error, is_stopping);
+            let is_stopping = self.connections.core.shutdown().is_draining();
+            self.connections.closes.note_end(remote, &error, is_stopping);
         }
     }
 
     /// Serves a socket that was accepted on the port of a core. `held` lives as long as it does.
     pub(super) fn take(self: Rc<Self>, socket: TcpStream, port: CoreId, held: Box<dyn Send>) {
-        let gate = self.frontend.core.gate().cloned();
+        let gate = self.connections.core.gate().cloned();
         let remote = RemoteEnd::of(&socket);
         let handshake = self.handshakes.borrow_mut().begin(gate, socket);
         spawn(async move {
@@ -89,7 +92,7 @@ impl CoreServer {
                     self.serve(Either::Left(stream), session, remote, port).await;
                 }
                 Err(Unserved::Closed(reason, detail)) => {
-                    self.frontend.connections.closes.note(remote, reason, &detail);
+                    self.connections.closes.note(remote, reason, &detail);
                 }
                 Err(Unserved::Left) => {}
             }
@@ -112,7 +115,7 @@ impl LocalServer for CoreServer {
     fn open_pipe(self: Rc<Self>) -> Pipe {
         let (near, far) = Pipe::pair();
         spawn(async move {
-            self.serve(Either::Right(far), None, RemoteEnd::Pipe, self.frontend.core.id()).await;
+            self.serve(Either::Right(far), None, RemoteEnd::Pipe, self.connections.core.id()).await;
         });
         near
     }

@@ -8,7 +8,7 @@
 
 use crate::connection_limit::ConnectionPermit;
 use crate::core::Core;
-use crate::frontend::Frontend;
+use crate::frontend::connections::Connections;
 use crate::frontend::connections::server::CoreServer;
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::time::timeout;
@@ -34,7 +34,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(200);
 const OFFERS_MAX: usize = 3;
 
 pub(super) struct Spreader {
-    frontend: Frontend,
+    connections: Connections,
     server: Rc<CoreServer>,
     /// One for each core. Each connection that was given to the core holds a clone.
     shares: Vec<Arc<CoreShare>>,
@@ -48,16 +48,16 @@ struct CoreShare {
 
 impl Spreader {
     /// `None` unless this is the first of several cores.
-    pub(super) fn new(frontend: &Frontend, server: Rc<CoreServer>) -> Option<Rc<Self>> {
+    pub(super) fn new(connections: &Connections, server: Rc<CoreServer>) -> Option<Rc<Self>> {
         let share = |core| Arc::new(CoreShare { core, is_stalled: AtomicBool::new(false) });
-        let shares: Vec<_> = frontend.core.all_cores().map(share).collect();
-        let spreads = frontend.core.id() == CoreId(0) && shares.len() > 1;
-        spreads.then(|| Rc::new(Self { frontend: frontend.clone(), server, shares }))
+        let shares: Vec<_> = connections.core.all_cores().map(share).collect();
+        let spreads = connections.core.id() == CoreId(0) && shares.len() > 1;
+        spreads.then(|| Rc::new(Self { connections: connections.clone(), server, shares }))
     }
 
     /// Finds a connection its core.
     pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, permit: ConnectionPermit) {
-        let own = self.frontend.core.id();
+        let own = self.connections.core.id();
         let is_crowded = Rc::strong_count(&self) > WAITING_MAX;
         let patience = if is_crowded { Duration::ZERO } else { OPENING_MAX };
         let share = if routes(&socket, patience).await { None } else { self.choose().await };
@@ -65,10 +65,8 @@ impl Spreader {
             (share.as_ref().map_or(own, |share| share.core), Box::new((permit, share)));
         match if core == own { Err(socket) } else { socket.detach() } {
             Err(socket) => self.server.clone().take(socket, own, held),
-            Ok(socket) => self.frontend.core.tell(core, move |frontend: &Frontend| {
-                if let Some((server, socket)) =
-                    frontend.connections.server().zip(socket.attach().ok())
-                {
+            Ok(socket) => self.connections.core.tell(core, move |connections: &Connections| {
+                if let Some((server, socket)) = connections.server().zip(socket.attach().ok()) {
                     server.take(socket, own, held);
                 }
             }),
@@ -83,15 +81,15 @@ impl Spreader {
             let others = running.filter(|share| !asked.contains(&share.core));
             let share = others.min_by_key(|share| Arc::strong_count(share))?.clone();
             let core = share.core;
-            let has_capacity = async |frontend: Frontend| {
-                frontend.connections.server().is_some_and(|server| server.has_capacity())
+            let has_capacity = async |connections: Connections| {
+                connections.server().is_some_and(|server| server.has_capacity())
             };
-            match timeout(ANSWER_MAX, self.frontend.core.call(core, has_capacity)).await {
+            match timeout(ANSWER_MAX, self.connections.core.call(core, has_capacity)).await {
                 Some(Ok(true)) => return Some(share),
                 Some(Ok(false)) => {}
                 _ if share.is_stalled.swap(true, Relaxed) => {}
                 _ => self
-                    .frontend
+                    .connections
                     .core
                     .tell(core, move |_: &Core| share.is_stalled.store(false, Relaxed)),
             }

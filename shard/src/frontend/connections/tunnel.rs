@@ -2,7 +2,7 @@
 
 use crate::connection_limit::ConnectionLimit;
 use crate::core::Core;
-use crate::frontend::Frontend;
+use crate::frontend::connections::Connections;
 use crate::frontend::connections::closes::{CloseReason, RemoteEnd};
 use crate::frontend::connections::spread::peek_until;
 use crate::transport::Dialer;
@@ -35,13 +35,13 @@ pub(super) async fn preamble_of(socket: &TcpStream, waiting: usize) -> Option<Pr
 
 /// Serves a tunnel until one of its ends closes it. It leads only to a store of the cluster.
 pub(super) async fn serve(
-    frontend: &Frontend,
+    connections: &Connections,
     preamble: Preamble,
     near: TcpStream,
     permits: &ConnectionLimit,
 ) {
-    let closes = &frontend.connections.closes;
-    if frontend.core.transport().ticket() != Some(preamble.ticket) {
+    let closes = &connections.closes;
+    if connections.core.transport().ticket() != Some(preamble.ticket) {
         return closes.note(
             RemoteEnd::of(&near),
             CloseReason::Refused,
@@ -52,7 +52,7 @@ pub(super) async fn serve(
         let detail = "the store has no descriptor for a tunnel";
         return closes.note(RemoteEnd::of(&near), CloseReason::Descriptors, &detail);
     };
-    if let Err(error) = pass_on(&frontend.core, preamble, near).await {
+    if let Err(error) = pass_on(&connections.core, preamble, near).await {
         log::debug!("a tunnel to store {} has ended: {error}", preamble.store);
     }
 }

@@ -7,9 +7,8 @@
 //! batch of their own. A get that is still open then falls back to the single route. A write that
 //! has surely changed nothing is sent again at once, ahead of later writes.
 
-use crate::frontend::Frontend;
 use crate::frontend::calls::raw_requests::take_skipped_gets;
-use crate::frontend::gateway::client::TIMEOUT;
+use crate::frontend::gateway::client::{LazyClient, TIMEOUT};
 use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, WriteClass, read_class};
 use crate::frontend::gateway::{Gateway, follower_terms, raw, refusal};
@@ -42,7 +41,7 @@ struct ForwardBatch {
 #[derive(Clone)]
 struct BatchSender {
     gateway: Gateway,
-    frontend: Frontend,
+    client: Rc<LazyClient>,
     to: Destination,
     begun: Instant,
 }
@@ -52,13 +51,12 @@ impl Gateway {
     /// `None` if it has to be an ordinary call.
     pub(crate) fn add_to_batch(
         &self,
-        frontend: &Frontend,
         calls: &PointRequests,
         index: usize,
         stored_key: &[u8],
     ) -> Option<()> {
-        let gateway = calls.with_budget(index, |budget| self.of(budget));
-        let cluster = gateway.client.borrow(&frontend.core)?;
+        let client = calls.with_budget(index, |budget| self.client_of(budget));
+        let cluster = client.borrow(&self.core)?;
         let (store, region) = cluster.known_leader(stored_key)?;
         let operation = calls.operation(index);
         let WriteClass { traffic_class, in_flight } =
@@ -69,19 +67,15 @@ impl Gateway {
         let to = Destination { store, core: CoreId(0), traffic_class, kind };
         let bytes = operation.size_bytes();
         let new = || {
-            let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
-            let sender = BatchSender {
-                gateway: gateway.clone(),
-                frontend: frontend.clone(),
-                to,
-                begun: now(),
-            };
+            let permit = ForwardPermit::new(self, bytes, WaitsFor::Leader(Some(store))).ok()?;
+            let sender =
+                BatchSender { gateway: self.clone(), client: client.clone(), to, begun: now() };
             let regions = SmallVec::with_capacity(calls.count() - index);
             let calls = calls.sized_for_rest(index);
             Some(ForwardBatch { sender, calls, regions, permit, in_flight: Vec::new() })
         };
         let mut batch = cluster.open_batch(to, |it: &ForwardBatch| it.takes(calls, index), new)?;
-        if batch.calls.count() > 0 && !batch.permit.add(frontend, bytes) {
+        if batch.calls.count() > 0 && !batch.permit.add(self, bytes) {
             return None;
         }
         calls.forward_to(index, &mut batch.calls, region.context());
@@ -112,7 +106,7 @@ impl Batch for ForwardBatch {
         let Self { sender, calls, .. } = &mut self;
         if !sender.to.kind.is_write() {
             let gets = &calls.batch().operations;
-            let terms = follower_terms::of_gets(&sender.frontend.core, gets, sender.to.store);
+            let terms = follower_terms::of_gets(&sender.gateway.core, gets, sender.to.store);
             calls.set_follower_terms(terms);
         }
         // A call of its own is never skipped, so a lone caller needs one round trip.
@@ -176,7 +170,7 @@ impl ForwardBatch {
                 Ok(value) if calls.answer(index, value) => answered += 1,
                 Err(unfinished) if is_write => {
                     let permit =
-                        permit.split_off(&sender.frontend, calls.operation(index).size_bytes());
+                        permit.split_off(&sender.gateway, calls.operation(index).size_bytes());
                     let write = (calls.split_off(index), permit);
                     spawn_in_order(sender.clone().finish_write(cluster.clone(), write, unfinished));
                 }
@@ -214,7 +208,7 @@ impl BatchSender {
     /// Forwards the only write of a batch, with all its tries.
     async fn write_single(&self, call: &PointRequests) {
         let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
-        match raw::send(&self.gateway, &self.frontend, request, self.to.traffic_class).await {
+        match raw::send(&self.gateway, &self.client, request, self.to.traffic_class).await {
             Ok(_) => self.acknowledge(call),
             Err(refusal) => self.refuse(call, refusal),
         }
@@ -232,6 +226,6 @@ impl BatchSender {
 
     fn count(&self, batch: &PointRequests, calls: usize, refusal: Option<&Refusal>) {
         let is_write = self.to.kind.is_write();
-        forwarding::count_batched(&self.frontend, is_write, (batch, calls), self.begun, refusal);
+        forwarding::count_batched(&self.gateway, is_write, (batch, calls), self.begun, refusal);
     }
 }

@@ -2,14 +2,14 @@
 
 use crate::cluster::own_client;
 use crate::core::Core;
-use crate::frontend::Frontend;
+use crate::frontend::gateway::Gateway;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::Context;
 use pinion_client::{Cluster, Refusal, StoreId};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, spawn};
-
+use pinion_types::RegionId;
 use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,17 +44,17 @@ impl LazyClient {
     /// The client, if it connects before the deadline.
     pub(crate) async fn get(
         self: &Rc<Self>,
-        frontend: &Frontend,
+        gateway: &Gateway,
         deadline: Option<Instant>,
     ) -> Result<Cluster, Refusal> {
-        if let Some(cluster) = self.connected(&frontend.core) {
+        if let Some(cluster) = self.connected(&gateway.core) {
             return Ok(cluster);
         }
-        let connect = || spawn(self.clone().connect(frontend.clone())).boxed_local().shared();
+        let connect = || spawn(self.clone().connect(gateway.clone())).boxed_local().shared();
         let connecting = self.connecting.borrow_mut().get_or_insert_with(connect).clone();
         let patience = deadline.map_or(TIMEOUT, |deadline| deadline.since(now()).min(TIMEOUT));
         Box::pin(timeout(patience, connecting)).await;
-        self.connected(&frontend.core).ok_or(NO_ROUTE)
+        self.connected(&gateway.core).ok_or(NO_ROUTE)
     }
 
     pub(crate) fn connected(&self, core: &Core) -> Option<Cluster> {
@@ -74,15 +74,21 @@ impl LazyClient {
         Some((store, region.context()))
     }
 
+    /// The region of a stored key, for the log. It is 0 if neither the client nor the store knows.
+    pub(crate) fn region_of(&self, core: &Core, stored_key: &[u8]) -> RegionId {
+        let known = self.known_region(core, stored_key).map(|(_, context)| context.region);
+        known.or_else(|| Some(core.router().find(stored_key)?.region.id)).unwrap_or_default()
+    }
+
     pub(crate) fn known_leader(&self, stored: &[u8]) -> Option<StoreId> {
         Some(self.cluster.borrow().as_ref()?.known_leader(stored)?.0)
     }
 
-    async fn connect(self: Rc<Self>, frontend: Frontend) {
-        match own_client::connect_with_priority(&frontend.cluster, self.is_low_priority).await {
+    async fn connect(self: Rc<Self>, gateway: Gateway) {
+        match own_client::connect_with_priority(&gateway.cluster, self.is_low_priority).await {
             Ok(cluster) => {
                 cluster.limit_batch_get_bytes(pinion_capnp::raw::VALUES_BYTES_MAX);
-                own_client::refuse_when_cut_off(&frontend.cluster, &cluster);
+                own_client::refuse_when_cut_off(&gateway.cluster, &cluster);
                 *self.cluster.borrow_mut() = Some(cluster);
             }
             Err(error) => log::debug!("the gateway cannot connect: {error}"),

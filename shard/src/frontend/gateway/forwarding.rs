@@ -1,18 +1,17 @@
-//! A core's means to pass calls on to the leaders of their regions.
+//! Admission control for forwarded calls, and their counts.
 
 use crate::core::admission::{Admission, Admitted};
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::core::{Core, RETRY_AFTER};
-use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::options::AdmissionLimits;
-use pinion_capnp::{Limits, Refusal};
+use pinion_capnp::Refusal;
 use pinion_capnp_server::PointRequests;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, SemaphorePermit};
 use pinion_types::{RegionId, StoreId};
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -54,81 +53,81 @@ fn bound_times(class: &Admission, is_urgent: bool) -> usize {
 impl ForwardPermit {
     /// Admits a call that [`count`] or [`count_batched`] counts.
     pub(crate) fn new(
-        frontend: &Frontend,
+        gateway: &Gateway,
         bytes: usize,
         waits_for: WaitsFor,
     ) -> Result<Self, Refusal> {
-        let forwarding = &frontend.forwarding;
+        let forwarding = &gateway.forwarding;
         if forwarding.is_closed.get() {
             return Err(Refusal::ShuttingDown);
         }
-        let bytes = bytes.min(bytes_max(frontend));
+        let bytes = bytes.min(bytes_max(gateway));
         let class = forwarding.class(waits_for);
         let times = bound_times(&class, waits_for == WaitsFor::Urgent);
         let admitted = forwarding.admission.admit_within(bytes, times);
         let both = admitted.and_then(|it| Some((it, class.admit_within(bytes, usize::MAX)?)));
         let (admitted, in_class) = both.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
-        frontend.core.regions().roster().work().count_passed_on();
-        Ok(Self { admitted, in_class, class, _under_way: frontend.calls_of_others.enter() })
+        gateway.core.regions().roster().work().count_passed_on();
+        Ok(Self { admitted, in_class, class, _under_way: gateway.calls.enter() })
     }
 
     /// Admits a further call of the same class.
     #[inline]
-    pub(crate) fn add(&mut self, frontend: &Frontend, bytes: usize) -> bool {
-        let is_admitted = !frontend.forwarding.is_closed.get()
+    pub(crate) fn add(&mut self, gateway: &Gateway, bytes: usize) -> bool {
+        let is_admitted = !gateway.forwarding.is_closed.get()
             && self.admitted.add(bytes, bound_times(&self.class, false))
             && self.in_class.add(bytes, usize::MAX);
         if is_admitted {
-            frontend.core.regions().roster().work().count_passed_on();
+            gateway.core.regions().roster().work().count_passed_on();
         }
         is_admitted
     }
 
     /// Gives one of the calls, of `bytes`, a permit of its own.
     #[must_use]
-    pub(crate) fn split_off(&mut self, frontend: &Frontend, bytes: usize) -> Self {
+    pub(crate) fn split_off(&mut self, gateway: &Gateway, bytes: usize) -> Self {
         Self {
             admitted: self.admitted.split_off(bytes),
             in_class: self.in_class.split_off(bytes),
             class: self.class.clone(),
-            _under_way: frontend.calls_of_others.enter(),
+            _under_way: gateway.calls.enter(),
         }
     }
 }
 
 /// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.
-pub(crate) fn admit(frontend: &Frontend, bytes: usize) -> Result<ForwardPermit, Refusal> {
-    admit_step(frontend, bytes, false)
+pub(crate) fn admit(gateway: &Gateway, bytes: usize) -> Result<ForwardPermit, Refusal> {
+    admit_step(gateway, bytes, false)
 }
 
 /// The same for a step of a transaction. Lock holders get twice the admission limit, because their
 /// waiters may have used it up.
 pub(crate) fn admit_step(
-    frontend: &Frontend,
+    gateway: &Gateway,
     bytes: usize,
     has_locks: bool,
 ) -> Result<ForwardPermit, Refusal> {
     let waits_for = if has_locks { WaitsFor::Urgent } else { WaitsFor::Other };
-    ForwardPermit::new(frontend, bytes, waits_for).inspect(|_| count(frontend))
+    ForwardPermit::new(gateway, bytes, waits_for).inspect(|_| count(gateway))
 }
 
 /// Counts a forwarded call.
-pub(crate) fn count(frontend: &Frontend) {
-    frontend.forwarding.count(1);
+pub(crate) fn count(gateway: &Gateway) {
+    gateway.forwarding.count(1);
 }
 
 /// Counts so many calls of a batch that have their answers now.
 pub(crate) fn count_batched(
-    frontend: &Frontend,
+    gateway: &Gateway,
     is_write: bool,
     (batch, calls): (&PointRequests, usize),
     begun: Instant,
     refusal: Option<&Refusal>,
 ) {
     let kind = if is_write { CallKind::RawWrite } else { CallKind::RawGet };
-    frontend.forwarding.count(calls);
+    gateway.forwarding.count(calls);
     let waits = Waits::forwarded(batch.context(0).region).by(batch.caller_id(0));
-    frontend.core.metrics().called_together(kind, calls, begun, refusal, waits);
+    gateway.core.metrics().called_together(kind, calls, begun, refusal, waits);
 }
 
 /// Notes that the raw call that is being polled was forwarded to this region.
@@ -137,8 +136,8 @@ pub(crate) fn note_region(core: &Core, region: RegionId) {
 }
 
 /// Bytes that the core's connections may hold, once it accepts any.
-pub(crate) fn connections_bytes_max(frontend: &Frontend) -> usize {
-    frontend.connections.pool.get().map_or(0, |pool| pool.bytes_max())
+pub(crate) fn connections_bytes_max(gateway: &Gateway) -> usize {
+    gateway.calls.pool().map_or(0, |pool| pool.bytes_max())
 }
 
 /// Whether the store trusts no clock for the freshness of reads.
@@ -147,37 +146,38 @@ pub(crate) fn has_quorum_reads(core: &Core) -> bool {
 }
 
 /// Whether forwarded calls take more than half of their admission limit.
-pub(crate) fn is_half_full(frontend: &Frontend) -> bool {
-    frontend.forwarding.admission.is_half_full()
+pub(crate) fn is_half_full(gateway: &Gateway) -> bool {
+    gateway.forwarding.admission.is_half_full()
 }
 
-/// Refuses further forwarded calls on all cores, and waits for those in progress. They may need
-/// regions that this core could not hand over, so it must still serve.
-pub(crate) async fn close(frontend: &Frontend) {
-    let close_core = async |frontend: Frontend| {
-        frontend.forwarding.is_closed.set(true);
-        while frontend.forwarding.admission.calls() > 0 {
-            pinion_runtime::sleep(LOOK_EVERY).await;
-        }
-    };
-    let close_all = async {
-        close_core(frontend.clone()).await;
-        for core in frontend.core.other_cores() {
-            // A core that does not answer has stopped.
-            let _ = frontend.core.call_at_once(core, close_core).await;
-        }
-    };
-    timeout(CLOSE_MAX, close_all).await;
+impl Gateway {
+    /// Refuses further forwarded calls on all cores, and waits for those in progress. They may need
+    /// regions that this core could not hand over, so it must still serve.
+    pub(crate) async fn close(&self) {
+        let close_core = async |gateway: Self| {
+            gateway.forwarding.is_closed.set(true);
+            while gateway.forwarding.admission.calls() > 0 {
+                pinion_runtime::sleep(LOOK_EVERY).await;
+            }
+        };
+        let close_all = async {
+            close_core(self.clone()).await;
+            for core in self.core.other_cores() {
+                // A core that does not answer has stopped.
+                let _ = self.core.call_at_once(core, close_core).await;
+            }
+        };
+        timeout(CLOSE_MAX, close_all).await;
+    }
 }
 
 /// Bytes of a core's forwarded calls at most.
-pub(crate) fn bytes_max(frontend: &Frontend) -> usize {
-    frontend.forwarding.admission.limits().bytes_max
+pub(crate) fn bytes_max(gateway: &Gateway) -> usize {
+    gateway.forwarding.admission.limits().bytes_max
 }
 
-/// The gateway, and the calls that it has in progress.
+/// The calls that the gateway has in progress.
 pub(crate) struct Forwarding {
-    gateway: OnceCell<Gateway>,
     /// Separate from that of the core's own calls. Otherwise two cores that are full of calls for
     /// each other would refuse them all.
     admission: Rc<Admission>,
@@ -194,7 +194,6 @@ fn forwarded_limits(own: AdmissionLimits) -> AdmissionLimits {
 impl Forwarding {
     pub(crate) fn new(own: AdmissionLimits) -> Self {
         Self {
-            gateway: OnceCell::new(),
             admission: Admission::new(forwarded_limits(own)),
             classes: RefCell::default(),
             is_closed: Cell::new(false),
@@ -214,21 +213,8 @@ impl Forwarding {
         classes.entry(waits_for).or_insert_with(|| Admission::new(self.admission.limits())).clone()
     }
 
-    pub(crate) fn answer_bytes(&self) -> usize {
-        self.gateway().map_or(0, Gateway::answer_bytes)
-    }
-
     fn count(&self, calls: usize) {
         self.forwarded.update(|count| count + calls as u64);
-    }
-
-    /// Lets the core forward calls. Until then it answers them with `notLeader`.
-    pub(crate) fn start(&self, limits: &Limits) {
-        self.gateway.get_or_init(|| Gateway::new(limits));
-    }
-
-    pub(crate) fn gateway(&self) -> Option<&Gateway> {
-        self.gateway.get()
     }
 
     /// How many calls were forwarded since the core began.

@@ -18,13 +18,13 @@
 //!
 //! A store that has never had another store in its cluster forwards no raw call. The gateway
 //! reaches its own store through a connection too, or rights, bounds and the sharing of calls would
-//! exist twice. It is no crate of its own, because it and the services call each other.
+//! exist twice.
 
 mod batches;
 mod budget;
 mod client;
 mod follower_terms;
-pub(crate) mod forwarding;
+mod forwarding;
 mod origin;
 mod raw;
 mod read;
@@ -35,10 +35,12 @@ mod watch;
 
 pub(crate) use txn_kv::ForwardedCommand;
 
+use crate::cluster::ClusterState;
 use crate::core::Core;
-use crate::frontend::Frontend;
+use crate::frontend::calls::Calls;
 use budget::CoreBudget;
 use client::LazyClient;
+use forwarding::Forwarding;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::Limits;
 use pinion_capnp::interface::AnswerOf;
@@ -47,69 +49,104 @@ use pinion_capnp::watch::Next;
 use pinion_capnp_server::AnswerBudget;
 use pinion_capnp_server::server_txn::Host;
 use pinion_runtime::DeadlineTimer;
-use pinion_types::RegionId;
 use read::Leaders;
 use std::cell::{Cell, OnceCell};
+use std::ops::Deref;
 use std::rc::Rc;
 
-/// One core's way to the leaders of all regions. The core owns it, so it must not keep the core
-/// beyond a call.
+/// A handle to one core's way to the leaders of all regions.
 #[derive(Clone)]
-pub(crate) struct Gateway {
+pub(crate) struct Gateway(Rc<Inner>);
+
+pub(crate) struct Inner {
+    core: Core,
+    cluster: ClusterState,
+    calls: Calls,
     client: Rc<LazyClient>,
-    leaders: Rc<Leaders>,
+    /// It has other connections and other batches.
+    low_priority_client: Rc<LazyClient>,
+    leaders: Leaders,
     /// It is made for the first read, when the core has accepted connections.
-    budget: Rc<OnceCell<CoreBudget>>,
+    budget: OnceCell<CoreBudget>,
     /// Decides when server-side transactions begin.
     begin_window: Rc<Window>,
-    reservations: Rc<server_txn::Reservations>,
+    reservations: server_txn::Reservations,
     /// Bytes of the budget in which server-side transactions track their reads.
-    tracked_read_bytes: Rc<Cell<usize>>,
+    tracked_read_bytes: Cell<usize>,
     timer: DeadlineTimer,
-    /// The largest message that the other stores are expected to take, in bytes.
-    message_bytes_max: usize,
-    /// The same with another client and other batches, for calls of low priority.
-    low: Option<Rc<Self>>,
+    /// It is set when the gateway starts.
+    message_bytes_max: OnceCell<usize>,
+    forwarding: Forwarding,
+}
+
+impl Deref for Gateway {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
 }
 
 impl Gateway {
-    /// `limits` are those of the core's connections.
-    pub(crate) fn new(limits: &Limits) -> Self {
-        let gateway = Self {
+    pub(super) fn new(core: &Core, cluster: &ClusterState, calls: &Calls) -> Self {
+        Self(Rc::new(Inner {
+            core: core.clone(),
+            cluster: cluster.clone(),
+            calls: calls.clone(),
             client: Rc::default(),
-            leaders: Rc::default(),
-            budget: Rc::default(),
+            low_priority_client: Rc::new(LazyClient::of_low_priority()),
+            leaders: Leaders::default(),
+            budget: OnceCell::new(),
             begin_window: Rc::default(),
-            reservations: Rc::default(),
-            tracked_read_bytes: Rc::default(),
+            reservations: server_txn::Reservations::default(),
+            tracked_read_bytes: Cell::new(0),
             timer: DeadlineTimer::default(),
-            message_bytes_max: limits.message_bytes_max,
-            low: None,
-        };
-        let client = Rc::new(LazyClient::of_low_priority());
-        let low = Some(Rc::new(Self { client, ..gateway.clone() }));
-        Self { low, ..gateway }
+            message_bytes_max: OnceCell::new(),
+            forwarding: Forwarding::new(core.limits().admission),
+        }))
     }
 
-    /// The gateway for the calls of the connection that has this budget.
+    /// Lets the core forward calls. Until then it answers them with `notLeader`. `limits` are those
+    /// of the core's connections.
+    pub(crate) fn start(&self, limits: &Limits) {
+        self.message_bytes_max.get_or_init(|| limits.message_bytes_max);
+    }
+
+    /// Whether the gateway takes calls. It must get none before.
     #[inline]
-    fn of(&self, budget: &AnswerBudget) -> &Self {
-        self.with_priority(budget.presence().forwards_as_low())
+    pub(super) fn is_started(&self) -> bool {
+        self.message_bytes_max.get().is_some()
+    }
+
+    /// Whether it takes raw calls: it has started, and the cluster has had another store.
+    #[inline]
+    pub(super) fn forwards_raw(&self) -> bool {
+        self.is_started() && !self.core.transport().stores().is_alone()
+    }
+
+    pub(crate) fn forwarding(&self) -> &Forwarding {
+        &self.forwarding
+    }
+
+    /// The largest message that the other stores are expected to take, in bytes.
+    fn message_bytes_max(&self) -> usize {
+        *self.message_bytes_max.get().expect("the gateway has started")
+    }
+
+    /// The client for the calls of the connection that has this budget.
+    #[inline]
+    fn client_of(&self, budget: &AnswerBudget) -> &Rc<LazyClient> {
+        self.client_with_priority(budget.presence().forwards_as_low())
     }
 
     #[inline]
-    fn with_priority(&self, is_low: bool) -> &Self {
-        self.low.as_deref().filter(|_| is_low).unwrap_or(self)
+    fn client_with_priority(&self, is_low: bool) -> &Rc<LazyClient> {
+        if is_low { &self.low_priority_client } else { &self.client }
     }
 
-    /// The region of a stored key, for the log. It is 0 if neither the client nor the store knows.
-    fn region_of(&self, core: &Core, stored_key: &[u8]) -> RegionId {
-        let known = self.client.known_region(core, stored_key).map(|(_, context)| context.region);
-        known.or_else(|| Some(core.router().find(stored_key)?.region.id)).unwrap_or_default()
-    }
-
-    fn core_budget(&self, frontend: &Frontend) -> &CoreBudget {
-        self.budget.get_or_init(|| CoreBudget::new(forwarding::connections_bytes_max(frontend)))
+    fn core_budget(&self) -> &CoreBudget {
+        self.budget.get_or_init(|| CoreBudget::new(forwarding::connections_bytes_max(self)))
     }
 
     /// Bytes of the budget that large answers have taken.
@@ -118,17 +155,16 @@ impl Gateway {
     }
 
     /// Runs the server-side transactions of the connection that has this budget.
-    pub(crate) fn txn_session(&self, frontend: Frontend, budget: AnswerBudget) -> Rc<dyn Host> {
-        Rc::new(server_txn::TxnSession::new(self.clone(), frontend, budget))
+    pub(super) fn txn_session(&self, budget: AnswerBudget) -> Rc<dyn Host> {
+        Rc::new(server_txn::TxnSession::new(self.clone(), budget))
     }
 
     /// Reads the next changes of a watch, for the connection that has this budget.
-    pub(crate) fn watch(
+    pub(super) fn watch(
         &self,
-        frontend: Frontend,
         next: Next,
         budget: AnswerBudget,
     ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
-        Box::pin(watch::next(self.of(&budget), frontend, next, budget))
+        Box::pin(watch::next(self, self.client_of(&budget), next, budget))
     }
 }

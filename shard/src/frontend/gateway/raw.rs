@@ -3,10 +3,9 @@
 mod batch;
 
 use self::batch::BatchTries;
-use crate::frontend::Frontend;
 use crate::frontend::calls::raw_requests::request_bytes;
 use crate::frontend::gateway::budget::KeptReservation;
-use crate::frontend::gateway::client::{NO_ROUTE, TIMEOUT, extension_of};
+use crate::frontend::gateway::client::{LazyClient, NO_ROUTE, TIMEOUT, extension_of};
 use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteClass};
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
@@ -35,25 +34,24 @@ impl Gateway {
     /// before this returns, if its leader is known.
     pub(crate) fn raw(
         &self,
-        frontend: Frontend,
         request: RawRequest,
         budget: &AnswerBudget,
     ) -> LocalBoxFuture<'static, RawAnswer> {
-        let gateway = self.of(budget).clone();
+        let client = self.client_of(budget).clone();
         // A write must not overtake the open batches.
         if request.call.is_write()
-            && let Some(cluster) = gateway.client.borrow(&frontend.core)
+            && let Some(cluster) = client.borrow(&self.core)
         {
             cluster.send_now(|to| matches!(to.kind, Kind::ForwardedGets | Kind::ForwardedWrites));
         }
         let budget = budget.clone();
         let write = request.call.is_write().then(|| write_class(&request.call, &budget));
         let stored_key = Zone::Raw.stored(request.call.first_key());
-        forwarding::note_region(&frontend.core, gateway.region_of(&frontend.core, &stored_key));
+        forwarding::note_region(&self.core, client.region_of(&self.core, &stored_key));
         let wanted = Rc::new(());
         let call = ForwardedRawCall {
-            gateway,
-            frontend,
+            gateway: self.clone(),
+            client,
             budget: budget.clone(),
             write,
             wanted: Rc::downgrade(&wanted),
@@ -86,7 +84,7 @@ fn write_class(call: &RawCall, budget: &AnswerBudget) -> WriteClass {
 
 struct ForwardedRawCall {
     gateway: Gateway,
-    frontend: Frontend,
+    client: Rc<LazyClient>,
     budget: AnswerBudget,
     write: Option<WriteClass>,
     wanted: Weak<()>,
@@ -100,19 +98,19 @@ impl ForwardedRawCall {
     ) -> Result<(RawReply, Option<KeptReservation>), Refusal> {
         if let RawCall::Batch { operations, .. } = &request.call {
             let bytes = operations.iter().map(RegionOperations::message_bytes_of).sum();
-            refusal::check_size(bytes, self.gateway.message_bytes_max)?;
+            refusal::check_size(bytes, self.gateway.message_bytes_max())?;
         }
         if has_values(&request.call) {
             return self.read(&request, &stored_key).await;
         }
-        let leader = self.gateway.client.known_leader(&stored_key);
+        let leader = self.client.known_leader(&stored_key);
         let bytes = request_bytes(&request.call);
-        let _permit = ForwardPermit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
-        forwarding::count(&self.frontend);
+        let _permit = ForwardPermit::new(&self.gateway, bytes, WaitsFor::Leader(leader))?;
+        forwarding::count(&self.gateway);
         let traffic_class = self.write.as_ref().map(|write| write.traffic_class);
         let traffic_class = traffic_class
             .unwrap_or_else(|| crate::frontend::gateway::origin::read_class(&self.budget, bytes));
-        Ok((send(&self.gateway, &self.frontend, request, traffic_class).await?, None))
+        Ok((send(&self.gateway, &self.client, request, traffic_class).await?, None))
     }
 
     async fn read(
@@ -120,7 +118,7 @@ impl ForwardedRawCall {
         request: &RawRequest,
         stored_key: &[u8],
     ) -> Result<(RawReply, Option<KeptReservation>), Refusal> {
-        let Self { gateway, frontend, budget, .. } = self;
+        let Self { gateway, client, budget, .. } = self;
         let is_write = self.write.is_some();
         let bytes = request_bytes(&request.call);
         let (shape, batch) = match &request.call {
@@ -135,7 +133,7 @@ impl ForwardedRawCall {
         };
         let read = ForwardedRead {
             gateway,
-            frontend,
+            client,
             budget,
             shape: Shape {
                 write_class: self.write.as_ref().map(|write| write.traffic_class),
@@ -151,7 +149,7 @@ impl ForwardedRawCall {
         };
         let make_try = async |attempt: ReadAttempt| {
             let deadline = if attempt.is_first { request.deadline } else { Some(attempt.deadline) };
-            let cluster = client_until(gateway, frontend, deadline, is_write).await?;
+            let cluster = client_until(gateway, client, deadline, is_write).await?;
             match &batch {
                 Some(batch) => boxed(|| batch.run(&cluster, attempt)).await.map(RawReply::Results),
                 None => call(&cluster, request.call.clone()).await,
@@ -196,12 +194,12 @@ fn message_bytes(reply: &RawReply) -> usize {
 /// Forwards an admitted call without a bound on its answer.
 pub(crate) async fn send(
     gateway: &Gateway,
-    frontend: &Frontend,
+    client: &Rc<LazyClient>,
     request: RawRequest,
     traffic_class: TrafficClass,
 ) -> RawAnswer {
     let is_write = request.call.is_write();
-    let cluster = client_until(gateway, frontend, request.deadline, is_write).await?;
+    let cluster = client_until(gateway, client, request.deadline, is_write).await?;
     if let RawCall::DeleteRange { family, start, end } = &request.call {
         let mut regions_done: usize = 0;
         let deleting =
@@ -225,11 +223,11 @@ fn call(cluster: &Cluster, call: RawCall) -> LocalBoxFuture<'_, Result<RawReply,
 /// The gateway's client, with calls that end at the deadline.
 async fn client_until(
     gateway: &Gateway,
-    frontend: &Frontend,
+    client: &Rc<LazyClient>,
     deadline: Option<Instant>,
     is_write: bool,
 ) -> Result<Cluster, Refusal> {
-    let cluster = gateway.client.get(frontend, deadline).await?;
+    let cluster = client.get(gateway, deadline).await?;
     match deadline.map(|deadline| deadline.since(now())) {
         None => Ok(cluster),
         Some(Duration::ZERO) if is_write => Err(NO_ROUTE),

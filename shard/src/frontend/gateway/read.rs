@@ -23,9 +23,9 @@ pub(crate) use self::shape::{KEY_OVERHEAD_BYTES, Shape};
 
 use self::shape::RESERVED_BYTES_MAX;
 use self::try_budget::TryBudget;
-use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::frontend::gateway::budget::{FREE_BYTES_MAX, KeptReservation, Reservation};
+use crate::frontend::gateway::client::LazyClient;
 use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_class};
 use futures_util::future::LocalBoxFuture;
@@ -54,7 +54,8 @@ const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
 /// A call, before its first try.
 pub(crate) struct ForwardedRead<'a> {
     pub(crate) gateway: &'a Gateway,
-    pub(crate) frontend: &'a Frontend,
+    /// The client that makes the tries.
+    pub(crate) client: &'a LazyClient,
     pub(crate) budget: &'a AnswerBudget,
     pub(crate) shape: Shape<'a>,
     pub(crate) deadline: Instant,
@@ -135,7 +136,7 @@ impl ForwardedRead<'_> {
             let current = self.begin(&origin, plan).await?;
             let is_first = plan == Plan::First && !current.is_reserved;
             if plan == Plan::First {
-                forwarding::count(self.frontend);
+                forwarding::count(self.gateway);
             }
             let attempt =
                 ReadAttempt { deadline: self.deadline, is_first, is_last: current.is_last };
@@ -190,17 +191,17 @@ impl ForwardedRead<'_> {
     }
 
     fn leader(&self) -> Option<StoreId> {
-        self.gateway.client.known_leader(self.shape.stored_key)
+        self.client.known_leader(self.shape.stored_key)
     }
 
     fn admit(&self, waits_for: WaitsFor) -> Result<ForwardPermit, Refusal> {
         let waits_for = if self.shape.has_locks { WaitsFor::Urgent } else { waits_for };
-        ForwardPermit::new(self.frontend, self.shape.request_bytes, waits_for)
+        ForwardPermit::new(self.gateway, self.shape.request_bytes, waits_for)
     }
 
     /// Admits a try, and gives it its budget. A first try waits for nothing.
     async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<AdmittedTry, Error> {
-        let core = self.gateway.core_budget(self.frontend);
+        let core = self.gateway.core_budget();
         let mut reservation = core.reserve(&origin.budget, self.budget);
         let expected = origin.last_answer_bytes(self.shape.kind);
         let mut expectation = None;

@@ -41,7 +41,6 @@ mod transaction;
 pub(crate) use reservations::Reservations;
 
 use crate::core::slow_calls::ForwardTimer;
-use crate::frontend::Frontend;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::{commit_class, read_class};
@@ -86,7 +85,6 @@ pub(crate) struct TxnSession(Rc<SessionState>);
 
 struct SessionState {
     gateway: Gateway,
-    frontend: Frontend,
     budget: AnswerBudget,
     memory: SessionMemory,
     reserved: Reserved,
@@ -106,11 +104,10 @@ struct ReadDeadline {
 }
 
 impl TxnSession {
-    pub(crate) fn new(gateway: Gateway, frontend: Frontend, budget: AnswerBudget) -> Self {
-        let memory = SessionMemory::new(gateway.message_bytes_max);
+    pub(crate) fn new(gateway: Gateway, budget: AnswerBudget) -> Self {
+        let memory = SessionMemory::new(gateway.message_bytes_max());
         Self(Rc::new(SessionState {
             gateway,
-            frontend,
             budget,
             memory,
             reserved: Reserved::default(),
@@ -154,7 +151,7 @@ impl TxnSession {
     fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let session = self.0.clone();
-        let deadline = ForwardTimer::arrival(&session.frontend.core) + time_for(timeout);
+        let deadline = ForwardTimer::arrival(&session.gateway.core) + time_for(timeout);
         let limit = ReadDeadline { deadline, extension: extension_of(timeout) };
         if let Single::Get(keys, at, source) = call {
             return session.get(keys, GetOptions { at, source, has_all_keys, limit });
@@ -207,7 +204,7 @@ impl TxnSession {
                     // Like the step of a lock's owner, a keep-alive must get past waiters that
                     // fill the core.
                     let _permit =
-                        forwarding::admit_step(&session.frontend, QUESTION_BYTES, is_keep_alive)?;
+                        forwarding::admit_step(&session.gateway, QUESTION_BYTES, is_keep_alive)?;
                     session.ask(call, deadline).await
                 });
                 let ask = Scope::new(traffic_class).run(ask.as_mut());
@@ -223,7 +220,7 @@ impl TxnSession {
 
 impl SessionState {
     async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
-        self.gateway.of(&self.budget).client.get(&self.frontend, Some(deadline)).await
+        self.gateway.client_of(&self.budget).get(&self.gateway, Some(deadline)).await
     }
 
     async fn snapshot(
@@ -251,7 +248,7 @@ impl SessionState {
     /// Whether a snapshot of now needs a timestamp of its own.
     fn needs_newest(&self, source: Source) -> bool {
         // A clock that has stopped understates the age of a shared timestamp.
-        source.age_max.is_zero() || forwarding::has_quorum_reads(&self.frontend.core)
+        source.age_max.is_zero() || forwarding::has_quorum_reads(&self.gateway.core)
     }
 
     /// Starts an atomic write.
@@ -265,10 +262,10 @@ impl SessionState {
         let write = async move {
             let bytes = edits.iter().map(memory::of_edit).sum();
             self.memory.check_size(bytes)?;
-            let client = &self.gateway.of(&self.budget).client;
+            let client = self.gateway.client_of(&self.budget);
             let leader = first_key(&edits).and_then(|key| client.known_leader(key));
-            let _permit = ForwardPermit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
-            forwarding::count(&self.frontend);
+            let _permit = ForwardPermit::new(&self.gateway, bytes, WaitsFor::Leader(leader))?;
+            forwarding::count(&self.gateway);
             let cluster = self.cluster(deadline).await?;
             let scope = Scope::new(commit_class(Some(&self.budget), bytes));
             let caller = TxnCaller::new(self, false);
@@ -313,7 +310,7 @@ impl SessionState {
     ) {
         call.wait = call.wait.min(deadline.since(now()) * 3 / 4);
         let ask = Box::pin(async {
-            drop(forwarding::admit(&self.frontend, 0)?);
+            drop(forwarding::admit(&self.gateway, 0)?);
             let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
             cluster.queue_call(call).await.map(Leases).map(Reply::Leases)
         });
@@ -332,7 +329,7 @@ impl SessionState {
     ) {
         scan.bytes_max = scan.bytes_max.min(LEASED_KEYS_BYTES_MAX);
         let list = Box::pin(async {
-            let _permit = forwarding::admit(&self.frontend, 2 * LEASED_KEYS_BYTES_MAX)?;
+            let _permit = forwarding::admit(&self.gateway, 2 * LEASED_KEYS_BYTES_MAX)?;
             let source = Source::default();
             let snapshot =
                 self.snapshot(scan.read_ts, source, has_all_keys, limit.deadline).await?;
@@ -355,7 +352,7 @@ impl SessionState {
         has_all_keys: bool,
         deadline: Instant,
     ) -> ServerTxnResult {
-        let _permit = forwarding::admit(&self.frontend, PAGE_BYTES_EXPECTED)?;
+        let _permit = forwarding::admit(&self.gateway, PAGE_BYTES_EXPECTED)?;
         let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
         let caller = TxnCaller::new(self, false);
         let page =
@@ -372,10 +369,10 @@ impl SessionState {
         ReadDeadline { deadline, extension }: ReadDeadline,
         make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
     ) -> Option<Failure> {
-        let Self { gateway, frontend, budget, .. } = self;
-        let gateway = gateway.of(budget);
+        let Self { gateway, budget, .. } = self;
+        let client = gateway.client_of(budget);
         let read =
-            ForwardedRead { gateway, frontend, budget, shape, deadline, extension, wanted: None };
+            ForwardedRead { gateway, client, budget, shape, deadline, extension, wanted: None };
         let make_try = async |ReadAttempt { deadline, .. }| {
             let reply = gateway.timer.until(deadline, make_try(deadline)).await;
             reply.ok_or(Refusal::TimedOut)?

@@ -4,9 +4,8 @@
 //! which would have to go first.
 
 use crate::core::slow_calls::ForwardTimer;
-use crate::frontend::Frontend;
 use crate::frontend::gateway::budget::KeptReservation;
-use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, LazyClient, TIMEOUT, extension_of};
 use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
 use crate::frontend::gateway::origin::commit_class;
 use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
@@ -119,7 +118,6 @@ impl Gateway {
     /// answer.
     pub(crate) fn forward<C: ForwardedCommand>(
         &self,
-        frontend: Frontend,
         call: InRegion<C>,
         budget: Option<AnswerPermit>,
     ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>
@@ -129,22 +127,23 @@ impl Gateway {
     {
         Box::pin(async move {
             let bytes = call.size_bytes() + ENVELOPE_BYTES;
-            refusal::check_size(bytes, self.message_bytes_max)?;
+            refusal::check_size(bytes, self.message_bytes_max())?;
             let has_timeout = call.header.timeout.is_some();
             let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
             let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
             let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
             let budget = budget.map(|taken| taken.budget().clone());
-            let gateway = match &budget {
-                Some(budget) => self.of(budget).clone(),
-                None => self.with_priority(Scope::is_low_priority()).clone(),
+            let client = match &budget {
+                Some(budget) => self.client_of(budget).clone(),
+                None => self.client_with_priority(Scope::is_low_priority()).clone(),
             };
             let stored_key = stored_key(call.command.locator());
-            let region = gateway.region_of(&frontend.core, &stored_key);
-            let _timer = ForwardTimer::begin(&frontend.core, C::KIND != Relayed::Read, region);
-            let cluster = gateway.client.get(&frontend, Some(deadline)).await?;
+            let region = client.region_of(&self.core, &stored_key);
+            let _timer = ForwardTimer::begin(&self.core, C::KIND != Relayed::Read, region);
+            let cluster = client.get(self, Some(deadline)).await?;
             let wanted = Rc::new(());
-            let forwarded = Forwarded { gateway, frontend, cluster, stored_key, bytes, deadlines };
+            let forwarded =
+                Forwarded { gateway: self.clone(), client, cluster, stored_key, bytes, deadlines };
             // In a task: a commit must end even if its connection does, or is not polled.
             let task = match budget.clone().filter(|_| C::KIND == Relayed::Read) {
                 Some(budget) => spawn(forwarded.read(call, budget, Rc::downgrade(&wanted))),
@@ -172,7 +171,7 @@ impl Gateway {
 /// A call of `bytes` that is being forwarded.
 struct Forwarded {
     gateway: Gateway,
-    frontend: Frontend,
+    client: Rc<LazyClient>,
     cluster: Cluster,
     stored_key: Vec<u8>,
     bytes: usize,
@@ -188,9 +187,9 @@ impl Forwarded {
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     {
-        let leader = self.gateway.client.known_leader(&self.stored_key);
-        let _permit = ForwardPermit::new(&self.frontend, self.bytes, WaitsFor::Leader(leader))?;
-        forwarding::count(&self.frontend);
+        let leader = self.client.known_leader(&self.stored_key);
+        let _permit = ForwardPermit::new(&self.gateway, self.bytes, WaitsFor::Leader(leader))?;
+        forwarding::count(&self.gateway);
         let mut sending = relay(&self.cluster, call, self.deadlines);
         Ok((Scope::new(commit_class(None, self.bytes)).run(sending.as_mut()).await?, None))
     }
@@ -208,7 +207,7 @@ impl Forwarded {
     {
         let read = ForwardedRead {
             gateway: &self.gateway,
-            frontend: &self.frontend,
+            client: &self.client,
             budget: &budget,
             shape: call.command.shape(&self.stored_key, self.bytes),
             deadline: self.deadlines.call,

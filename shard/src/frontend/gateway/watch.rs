@@ -1,8 +1,7 @@
 //! The call `next` of a watch: the gateway's client goes on from the caller's position, once.
 
-use crate::frontend::Frontend;
 use crate::frontend::gateway::budget::KeptReservation;
-use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, LazyClient, TIMEOUT, extension_of};
 use crate::frontend::gateway::forwarding;
 use crate::frontend::gateway::origin::ReadKind;
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
@@ -22,19 +21,19 @@ const REQUEST_BYTES: usize = 4 << 10;
 
 pub(crate) async fn next(
     gateway: &Gateway,
-    frontend: Frontend,
+    client: &Rc<LazyClient>,
     next: Next,
     budget: AnswerBudget,
 ) -> AnswerOf<Next> {
     let timeout = next.timeout.unwrap_or(TIMEOUT).min(CALL_TIMEOUT_MAX);
     let deadline = now() + timeout + next.wait;
-    let cluster = gateway.client.get(&frontend, Some(deadline)).await?.with_timeout(timeout);
+    let cluster = client.get(gateway, Some(deadline)).await?.with_timeout(timeout);
     let cluster = if next.is_for_backup {
         cluster.with_lease_records()
     } else {
         for_caller(cluster, !next.hides_bounds)
     };
-    drop(forwarding::admit(&frontend, 0)?);
+    drop(forwarding::admit(gateway, 0)?);
     // A call that waits holds nothing that other calls need.
     let waiting = pin!(async {
         let goes_on = matches!(next.from, WatchFrom::Position(_));
@@ -57,7 +56,7 @@ pub(crate) async fn next(
             let wanted = Rc::new(());
             let read = WatchRead {
                 gateway: gateway.clone(),
-                frontend,
+                client: client.clone(),
                 budget: budget.clone(),
                 watcher,
                 hides_bounds: next.hides_bounds,
@@ -80,7 +79,7 @@ pub(crate) async fn next(
 /// The read of a watch that has something to read.
 struct WatchRead {
     gateway: Gateway,
-    frontend: Frontend,
+    client: Rc<LazyClient>,
     budget: AnswerBudget,
     watcher: Watcher,
     hides_bounds: bool,
@@ -93,12 +92,12 @@ impl WatchRead {
         extension: Duration,
         wanted: Weak<()>,
     ) -> Result<(WatchBatch, KeptReservation), Error> {
-        let Self { gateway, frontend, budget, watcher, hides_bounds } = &self;
+        let Self { gateway, client, budget, watcher, hides_bounds } = &self;
         let shape = Shape::of_keys(watcher.first_key(), 1, REQUEST_BYTES);
         let shape = Shape { kind: ReadKind::Watch, ..shape };
         let read = ForwardedRead {
             gateway,
-            frontend,
+            client,
             budget,
             shape,
             deadline,

@@ -19,10 +19,10 @@ use super::route;
 use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::{Stage, Waits};
-use crate::frontend::Frontend;
 use crate::frontend::calls::INITIAL_BUDGET_BYTES;
 use crate::frontend::calls::patience::{SlowWrite, wait_with_patience};
 use crate::frontend::calls::routing::serving_peer;
+use crate::frontend::raw::RawCalls;
 use crate::proposals::writers::SlowedWrite;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{Peer, ProposalResult, ProposalResults, ResultSender};
@@ -50,52 +50,62 @@ const COLD_PERCENT_MIN: usize = 75;
 pub(crate) struct Bounds {
     pub(super) values_bytes_max: usize,
     pub(super) may_wait_for_disk: bool,
+    /// Whether the store forwards raw calls. The batch then skips each part that names no region
+    /// and is not led by this core.
+    pub(super) forwards: bool,
 }
 
 impl Bounds {
     /// Those of a batch that a connection has received.
-    pub(crate) const OF_A_CALLER: Self =
-        Self { values_bytes_max: VALUES_BYTES_MAX, may_wait_for_disk: true };
+    pub(crate) fn of_a_caller(forwards: bool) -> Self {
+        Self { values_bytes_max: VALUES_BYTES_MAX, may_wait_for_disk: true, forwards }
+    }
 }
 
-/// Runs the call and counts it.
-#[compiled_once(?Send)]
-pub(crate) async fn run(
-    frontend: &Frontend,
-    call: &OperationBatch,
-    budget: &AnswerBudget,
-    begun: Instant,
-    bounds: Bounds,
-) -> Result<OperationBatchAnswer, Refusal> {
-    let value_bytes_max = budget.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
-    let collected =
-        Rc::new(Collected::new(call.operations.len(), bounds.values_bytes_max, value_bytes_max));
-    let mut running = RawBatchCall {
-        frontend,
-        call,
-        budget,
-        begun,
-        collected,
-        outcomes: None,
-        started: Vec::new(),
-        slowed: Vec::new(),
-        waiting_permit: None,
-        may_wait_for_disk: bounds.may_wait_for_disk,
-        from_disk: None,
-        counts: Counts::default(),
-    };
-    let (outcome, waits) = frontend.core.metrics().watch(begun, pin!(running.execute())).await;
-    let answer = running.collected.take();
-    running.count(&answer, outcome.as_ref().err(), waits.by(budget.presence().caller().id()));
-    outcome?;
-    if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
-        budget.check_answer(answer.results.size_bytes())?;
+impl RawCalls {
+    /// Runs the call and counts it.
+    #[compiled_once(?Send)]
+    pub(crate) async fn run_batch(
+        &self,
+        call: &OperationBatch,
+        budget: &AnswerBudget,
+        begun: Instant,
+        bounds: Bounds,
+    ) -> Result<OperationBatchAnswer, Refusal> {
+        let value_bytes_max =
+            budget.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
+        let collected = Rc::new(Collected::new(
+            call.operations.len(),
+            bounds.values_bytes_max,
+            value_bytes_max,
+        ));
+        let mut running = RawBatchCall {
+            raw: self,
+            call,
+            budget,
+            begun,
+            collected,
+            outcomes: None,
+            started: Vec::new(),
+            slowed: Vec::new(),
+            waiting_permit: None,
+            bounds,
+            from_disk: None,
+            counts: Counts::default(),
+        };
+        let (outcome, waits) = self.core.metrics().watch(begun, pin!(running.execute())).await;
+        let answer = running.collected.take();
+        running.count(&answer, outcome.as_ref().err(), waits.by(budget.presence().caller().id()));
+        outcome?;
+        if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
+            budget.check_answer(answer.results.size_bytes())?;
+        }
+        Ok(answer)
     }
-    Ok(answer)
 }
 
 struct RawBatchCall<'a> {
-    frontend: &'a Frontend,
+    raw: &'a RawCalls,
     call: &'a OperationBatch,
     budget: &'a AnswerBudget,
     begun: Instant,
@@ -107,7 +117,7 @@ struct RawBatchCall<'a> {
     slowed: Vec<RegionId>,
     /// The permit for the values while the call waits.
     waiting_permit: Option<AnswerPermit>,
-    may_wait_for_disk: bool,
+    bounds: Bounds,
     from_disk: Option<Rc<DiskGets>>,
     counts: Counts,
 }
@@ -134,23 +144,23 @@ struct Counts {
 
 impl RawBatchCall<'_> {
     async fn execute(&mut self) -> Result<(), Refusal> {
-        let Self { frontend, call, .. } = *self;
+        let Self { raw, call, .. } = *self;
         let bytes = call.operations.message_bytes() + call.operations.len() * OPERATION_BYTES;
         // A call that fits a message must be admitted by an idle core.
-        let admitted = frontend.admit(bytes.min(frontend.core.admission().limits().bytes_max))?;
-        if let Some(write) = SlowedWrite::of(&frontend.core) {
+        let admitted = raw.calls.admit(bytes.min(raw.core.admission().limits().bytes_max))?;
+        if let Some(write) = SlowedWrite::of(&raw.core) {
             let writes = self.local_writes();
             // The caller should hear at once if other stores lead the regions now.
             if !write.try_pass(&writes) {
                 self.slowed = write.wait_for_most(writes, call.patience).await?;
             }
         }
-        let mut reads = route::divide(frontend, call, self);
+        let mut reads = route::divide(raw, call, self, self.bounds.forwards);
         if let Some(region) = reads.ready.first_region().or(reads.held.first_region()) {
-            frontend.core.metrics().is_for(region);
+            raw.core.metrics().is_for(region);
         }
         if !reads.held.is_empty() {
-            reads.confirm(frontend, call.patience).await;
+            reads.confirm(raw, call.patience).await;
         }
         self.read(reads);
         if let Some(outcomes) = self.outcomes.take() {
@@ -168,7 +178,7 @@ impl RawBatchCall<'_> {
         let writes = runs.filter_map(|same| {
             let writes = operations.by_ref().take(same.len()).filter(|it| !is_get(*it));
             let bytes: usize = writes.map(RegionOperations::message_bytes_of).sum();
-            Some((serving_peer(&self.frontend.core, &same[0])?.id(), bytes))
+            Some((serving_peer(&self.raw.core, &same[0])?.id(), bytes))
         });
         writes.filter(|(_, bytes)| *bytes > 0).collect()
     }
@@ -200,7 +210,7 @@ impl RawBatchCall<'_> {
         if !missed.is_empty() && reads.mixed.is_empty() {
             self.read_from_disk(missed);
         }
-        let mut writer = LocalWriter::new(self.frontend, self.call);
+        let mut writer = LocalWriter::new(self.raw, self.call);
         for (part, peer) in reads.mixed {
             if self.has_all_values(part.clone()) {
                 // A part that is not proposed stays skipped.
@@ -211,18 +221,18 @@ impl RawBatchCall<'_> {
 
     /// Starts the reads of the missed gets, unless the other callers should not wait for them.
     fn read_from_disk(&mut self, missed: MissedGets) {
-        let Self { frontend, call, budget, .. } = *self;
+        let Self { raw, call, budget, .. } = *self;
         let is_part = may_wait_as_part(self.is_forwarded(), missed.len());
         let all = call.operations.len() - if is_part { self.counts.remote } else { 0 };
         let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * all;
-        if !(self.may_wait_for_disk && (call.is_batch || is_cold)) {
+        if !(self.bounds.may_wait_for_disk && (call.is_batch || is_cold)) {
             return;
         }
         let (collected, count) = (self.collected.clone(), missed.len());
         self.started.reserve(count);
         self.outcomes.get_or_insert_with(|| ProposalResults::with_capacity(count));
         let sender = || self.start(0..0, None);
-        self.from_disk = DiskGets::start(&frontend.reads, (&collected, budget), missed, sender);
+        self.from_disk = DiskGets::start(&raw.reads, (&collected, budget), missed, sender);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
     }
 
@@ -258,15 +268,15 @@ impl RawBatchCall<'_> {
         let wait = async |open_max| outcomes.wait(open_max).await;
         let begun = (self.counts.cold > 0 && !self.call.is_write()).then(now);
         let has_ended =
-            wait_with_patience(&self.frontend.core, count, self.call.patience, None, wait).await;
+            wait_with_patience(&self.raw.core, count, self.call.patience, None, wait).await;
         if let Some(begun) = begun {
-            self.frontend.core.metrics().has_waited(Stage::Read, begun);
+            self.raw.core.metrics().has_waited(Stage::Read, begun);
         }
         // A store that stops waits for pending parts, and then for their callers to ask.
         if !has_ended && !self.budget.tickets().can_issue(outcomes.open()) {
             outcomes.wait(0).await;
         }
-        self.frontend
+        self.raw
             .core
             .metrics()
             .proposed(ProposalResult { outcome: Outcome::Done, times: outcomes.times() });
@@ -275,7 +285,7 @@ impl RawBatchCall<'_> {
     /// Sets the results of the writes. Those that are still under way get tickets, and stay
     /// admitted until they end.
     fn take_outcomes(&mut self, outcomes: &ProposalResults, mut admitted: Admitted) {
-        let Self { frontend, call, begun, .. } = *self;
+        let Self { raw, call, begun, .. } = *self;
         let writes = || self.started.iter().enumerate().filter(|(_, it)| !it.part.is_empty());
         let admitted = LazyCell::new(|| {
             let pending = writes().filter(|(number, _)| outcomes.outcome(*number).is_none());
@@ -294,10 +304,10 @@ impl RawBatchCall<'_> {
                 let counted_as = local.map(|region| (kind, region));
                 let caller = self.budget.presence().caller().id();
                 let write = SlowWrite { result, begun, caller, deadline: None, counted_as };
-                let frontend = frontend.clone();
+                let raw = raw.clone();
                 let ticket = self.budget.tickets().issue(async move {
                     let _admitted = admitted;
-                    write.finish(&frontend.core).await
+                    write.finish(&raw.core).await
                 });
                 let indexes = part.clone().zip(operations_of(call, part.clone()));
                 for (index, _) in indexes.filter(|(_, operation)| !is_get(*operation)) {
@@ -335,7 +345,7 @@ impl RawBatchCall<'_> {
     /// Counts a client's `batch` as one call, and single operations as the calls that they stand
     /// for. Skipped and pending parts are counted when they end.
     fn count(&self, answer: &OperationBatchAnswer, refused: Option<&Refusal>, waits: Waits) {
-        let metrics = self.frontend.core.metrics();
+        let metrics = self.raw.core.metrics();
         let Counts { mut gets, mut writes, remote, .. } = self.counts;
         if self.call.is_batch {
             if remote < answer.progress.len() {
@@ -382,7 +392,7 @@ impl BatchSource for RawBatchCall<'_> {
             return Err(FallbackReason::Slowed);
         }
         if self.started.is_empty() {
-            self.frontend.core.metrics().is_for(peer.id());
+            self.raw.core.metrics().is_for(peer.id());
         }
         Ok(self.start(part, Some(peer.id())))
     }

@@ -3,7 +3,7 @@
 use crate::core::checks;
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Core, RETRY_AFTER};
-use crate::frontend::Frontend;
+use crate::frontend::raw::RawCalls;
 use crate::reads::raw_cursors::PageLimits;
 use pinion_capnp::admin::{
     OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
@@ -18,32 +18,29 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 const PAGE_ENTRIES_MAX: u64 = 32 << 10;
 
 /// Opens a cursor on the core that has the region of the range's start.
-pub(crate) async fn open(
-    frontend: &Frontend,
-    call: OpenRawCursor,
-) -> Result<OpenedRawCursor, Refusal> {
+pub(crate) async fn open(raw: &RawCalls, call: OpenRawCursor) -> Result<OpenedRawCursor, Refusal> {
     let start = Zone::Raw.stored(&call.start);
-    let route = frontend.core.router().find(&start).map(|route| (route.core, route.region.id));
+    let route = raw.core.router().find(&start).map(|route| (route.core, route.region.id));
     let (core, region) = route.ok_or(Refusal::NoRegionForKey)?;
-    let open = async move |frontend: Frontend| open_here(&frontend, region, start, call.end).await;
-    frontend.core.call(core, open).await.map_err(NoAnswer::for_read)?
+    let open = async move |raw: RawCalls| open_here(&raw, region, start, call.end).await;
+    raw.core.call(core, open).await.map_err(NoAnswer::for_read)?
 }
 
 async fn open_here(
-    frontend: &Frontend,
+    raw: &RawCalls,
     region: RegionId,
     start: Vec<u8>,
     mut end: Vec<u8>,
 ) -> Result<OpenedRawCursor, Refusal> {
     let busy = || Refusal::ServerBusy { retry_after: RETRY_AFTER };
-    let _admitted = frontend.admit(start.len() + end.len())?;
-    let peer = frontend.core.peer(region).ok_or(Refusal::RegionNotFound(region))?;
-    frontend.core.check_failure()?;
-    checks::context(&peer, frontend.core.store(), None)?;
+    let _admitted = raw.calls.admit(start.len() + end.len())?;
+    let peer = raw.core.peer(region).ok_or(Refusal::RegionNotFound(region))?;
+    raw.core.check_failure()?;
+    checks::context(&peer, raw.core.store(), None)?;
     if !peer.serves() {
         return Err(busy());
     }
-    frontend.reads.wait_until_readable(&peer).await?;
+    raw.reads.wait_until_readable(&peer).await?;
     if !peer.serves() || peer.is_unsure_of_time() {
         return Err(busy());
     }
@@ -54,8 +51,8 @@ async fn open_here(
         end = border.to_vec();
     }
     let stored_end = if end.is_empty() { Zone::Raw.end().to_vec() } else { Zone::Raw.stored(&end) };
-    let number = frontend.reads.cursors().open(&peer, start..stored_end).ok_or_else(busy)?;
-    Ok(OpenedRawCursor::new(RawCursorId::new(frontend.core.id(), number), end))
+    let number = raw.reads.cursors().open(&peer, start..stored_end).ok_or_else(busy)?;
+    Ok(OpenedRawCursor::new(RawCursorId::new(raw.core.id(), number), end))
 }
 
 /// Reads a cursor's next page, when the connection has budget for it.
@@ -72,10 +69,10 @@ pub(crate) async fn read(
         bytes => bytes.min(PAGE_BYTES_MAX),
     };
     let _taken = budget.take(bytes).await;
-    let read = async move |frontend: Frontend| {
-        let _admitted = frontend.admit(0)?;
+    let read = async move |raw: RawCalls| {
+        let _admitted = raw.calls.admit(0)?;
         let limits = PageLimits { bytes, entries: PAGE_ENTRIES_MAX };
-        let page = frontend.reads.cursors().read(call.cursor.number, call.page, limits).await;
+        let page = raw.reads.cursors().read(call.cursor.number, call.page, limits).await;
         page.ok_or(Refusal::StaleCommand)?.map_err(|error| error.refusal())
     };
     core.call(call.cursor.core, read).await.map_err(NoAnswer::for_read)?

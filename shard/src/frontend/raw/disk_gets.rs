@@ -10,8 +10,8 @@ use super::batch_answer::Collected;
 use super::batch_call::VALUES_BYTES_MAX;
 use super::lookup::Lookup;
 use crate::core::waits::Stage;
-use crate::frontend::Frontend;
 use crate::frontend::calls::INITIAL_BUDGET_BYTES;
+use crate::frontend::raw::RawCalls;
 use crate::reads::Reads;
 use crate::reads::cold_gets::{ColdBatch, ColdGet};
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
@@ -125,7 +125,7 @@ impl ColdBatch for DiskGets {
 /// needs a large read or waits for budget.
 #[compiled_once(?Send)]
 pub(super) async fn get_all(
-    frontend: &Frontend,
+    raw: &RawCalls,
     gets: &Operations,
     context: Option<&Context>,
     budget: &AnswerBudget,
@@ -136,11 +136,11 @@ pub(super) async fn get_all(
         return None;
     }
     let context = context.copied().unwrap_or_default();
-    let lookup = Lookup::of_readable(&frontend.core, gets.iter().map(|get| (get, &context)), true);
+    let lookup = Lookup::of_readable(&raw.core, gets.iter().map(|get| (get, &context)), true);
     if lookup.len() < gets.len() {
         return None;
     }
-    frontend.core.metrics().is_for(lookup.first_region()?);
+    raw.core.metrics().is_for(lookup.first_region()?);
     let mut collected = Collected::new(gets.len(), usize::MAX, usize::MAX);
     let (mut found, mut missed) = (0, MissedGets::new());
     lookup.run_for_batch(false, &mut missed, |index, value| {
@@ -156,7 +156,7 @@ pub(super) async fn get_all(
     *collected.bytes_max.get_mut() = budget.answer_limit().unwrap_or(VALUES_BYTES_MAX);
     let (collected, outcomes) = (Rc::new(collected), ProposalResults::with_capacity(missed.len()));
     let disk_gets =
-        DiskGets::start(&frontend.reads, (&collected, budget), missed, || outcomes.sender())?;
-    frontend.core.metrics().wait(Stage::Read, outcomes.wait(0)).await;
+        DiskGets::start(&raw.reads, (&collected, budget), missed, || outcomes.sender())?;
+    raw.core.metrics().wait(Stage::Read, outcomes.wait(0)).await;
     (found + disk_gets.answered() == gets.len()).then(|| collected.take().results)
 }

@@ -7,7 +7,7 @@ use super::batch::{Access, BatchSource, Part, is_get, operations_of};
 use super::lookup::{KEY_BYTES_EXPECTED, Lookup};
 use crate::core::quotas::QuotaCheck;
 use crate::core::waits::Stage;
-use crate::frontend::Frontend;
+use crate::frontend::raw::RawCalls;
 use crate::reads::read_rounds::{ReadCheck, RoundOutcome};
 use crate::records::value;
 use crate::replica::{Peer, ProposalResult};
@@ -99,9 +99,9 @@ pub(super) struct LocalReads {
 }
 
 impl<'a> Local<'a> {
-    pub(super) fn new(frontend: &'a Frontend, call: &'a OperationBatch) -> Self {
-        let writer = LocalWriter::new(frontend, call);
-        Self { call, check: ReadCheck::new(&frontend.reads), writer, reads: LocalReads::default() }
+    pub(super) fn new(raw: &'a RawCalls, call: &'a OperationBatch) -> Self {
+        let writer = LocalWriter::new(raw, call);
+        Self { call, check: ReadCheck::new(&raw.reads), writer, reads: LocalReads::default() }
     }
 
     /// Takes a part whose keys are in the leader's region. Fails if it must fall back.
@@ -152,36 +152,34 @@ impl LocalReads {
     /// Waits until quorums have confirmed the leaders of the held gets. It waits for `patience`
     /// beyond the round. Forgets the gets of unconfirmed leaders, and of regions that have changed.
     #[compiled_once(?Send)]
-    pub(super) async fn confirm(&mut self, frontend: &Frontend, patience: Duration) {
+    pub(super) async fn confirm(&mut self, raw: &RawCalls, patience: Duration) {
         if let Some(round) = self.round.take()
-            && !round.succeeds(&frontend.core).await
+            && !round.succeeds(&raw.core).await
         {
             self.unconfirmed = self.held.peers().cloned().collect();
         }
         if !self.unconfirmed.is_empty() && !patience.is_zero() {
-            self.wait_for_read_indexes(frontend, patience).await;
+            self.wait_for_read_indexes(raw, patience).await;
         }
         let is_confirmed =
             |peer: &Rc<Peer>| !self.unconfirmed.iter().any(|it| Rc::ptr_eq(it, peer));
-        self.held.retain_unchanged(&frontend.core, is_confirmed);
-        self.ready.retain_unchanged(&frontend.core, |_| true);
+        self.held.retain_unchanged(&raw.core, is_confirmed);
+        self.ready.retain_unchanged(&raw.core, |_| true);
     }
 
-    async fn wait_for_read_indexes(&mut self, frontend: &Frontend, patience: Duration) {
+    async fn wait_for_read_indexes(&mut self, raw: &RawCalls, patience: Duration) {
         let mut waiting: Vec<_> = self.unconfirmed.drain(..).map(Some).collect();
         let confirm = async |slot: &mut Option<Rc<Peer>>| {
             if let Some(peer) = slot
-                && frontend.reads.wait_until_readable(peer).await.is_ok()
+                && raw.reads.wait_until_readable(peer).await.is_ok()
             {
                 *slot = None;
             }
         };
-        let all = frontend
-            .core
-            .timer()
-            .until(now() + patience, join_all(waiting.iter_mut().map(confirm)));
+        let all =
+            raw.core.timer().until(now() + patience, join_all(waiting.iter_mut().map(confirm)));
         // The waits overlap, so only the whole counts.
-        let metrics = frontend.core.metrics();
+        let metrics = raw.core.metrics();
         metrics.wait(Stage::Confirm, metrics.watch(now(), pin!(all))).await;
         self.unconfirmed.extend(waiting.into_iter().flatten());
     }
@@ -189,7 +187,7 @@ impl LocalReads {
 
 /// Proposes the writes of a batch's parts. Each part is one command.
 pub(super) struct LocalWriter<'a> {
-    frontend: &'a Frontend,
+    raw: &'a RawCalls,
     call: &'a OperationBatch,
     /// `None` until the first write.
     buffers: Option<LocalWriterBuffers>,
@@ -202,8 +200,8 @@ struct LocalWriterBuffers {
 }
 
 impl<'a> LocalWriter<'a> {
-    pub(super) fn new(frontend: &'a Frontend, call: &'a OperationBatch) -> Self {
-        Self { frontend, call, buffers: None }
+    pub(super) fn new(raw: &'a RawCalls, call: &'a OperationBatch) -> Self {
+        Self { raw, call, buffers: None }
     }
 
     /// Proposes a part whose keys are in the peer's region. Fails if it must fall back.
@@ -217,7 +215,7 @@ impl<'a> LocalWriter<'a> {
         let operations = || operations_of(self.call, part.clone());
         let LocalWriterBuffers { has_disk_space, command, stored_key } =
             self.buffers.get_or_insert_with(|| LocalWriterBuffers {
-                has_disk_space: self.frontend.core.check_writes().is_ok(),
+                has_disk_space: self.raw.core.check_writes().is_ok(),
                 command: command_for(part.len(), operations().map(|it| it.size_bytes()).sum()),
                 stored_key: Vec::with_capacity(KEY_BYTES_EXPECTED),
             });
@@ -226,7 +224,7 @@ impl<'a> LocalWriter<'a> {
         if !*has_disk_space || (operations().any(has_ttl) && peer.is_unsure_of_time()) {
             return Err(FallbackReason::Busy);
         }
-        if let Some(quotas) = QuotaCheck::of(&self.frontend.core)
+        if let Some(quotas) = QuotaCheck::of(&self.raw.core)
             && let Err(refusal) = quotas.operations(&mut operations())
         {
             // A part that fell back could be accepted later, after the writes that follow it.
@@ -243,7 +241,7 @@ impl<'a> LocalWriter<'a> {
         }
         let sender = batch.admit_writes(part, peer)?;
         peer.propose_part(command.as_bytes(), sender, None);
-        self.frontend.proposer.enqueue_proposal(peer);
+        self.raw.proposer.enqueue_proposal(peer);
         Ok(())
     }
 }

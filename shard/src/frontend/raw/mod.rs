@@ -45,12 +45,65 @@
 
 mod batch;
 mod batch_answer;
-pub(crate) mod batch_call;
+mod batch_call;
 pub(crate) mod cursors;
 mod disk_gets;
 mod local;
-pub(crate) mod lookup;
-pub(crate) mod point;
-pub(crate) mod remote;
-pub(crate) mod route;
-pub(crate) mod single;
+mod lookup;
+mod point;
+mod remote;
+mod route;
+mod single;
+
+pub(crate) use batch_call::Bounds;
+
+use crate::core::Core;
+use crate::frontend::calls::Calls;
+use crate::proposals::Proposer;
+use crate::reads::Reads;
+use pinion_capnp_server::PointQueue;
+use std::cell::Cell;
+use std::ops::Deref;
+use std::rc::Rc;
+
+/// A handle to the raw calls that a core executes.
+#[derive(Clone)]
+pub(crate) struct RawCalls(Rc<Inner>);
+
+pub(crate) struct Inner {
+    core: Core,
+    reads: Reads,
+    proposer: Proposer,
+    calls: Calls,
+    queue: PointQueue,
+    /// The memory for the stored form of the key that is being routed.
+    stored_key: Cell<Vec<u8>>,
+}
+
+impl Deref for RawCalls {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+impl RawCalls {
+    pub(super) fn new(core: &Core, reads: &Reads, proposer: &Proposer, calls: &Calls) -> Self {
+        Self(Rc::new(Inner {
+            core: core.clone(),
+            reads: reads.clone(),
+            proposer: proposer.clone(),
+            calls: calls.clone(),
+            queue: PointQueue::default(),
+            stored_key: Cell::default(),
+        }))
+    }
+
+    /// The queue in which the core's connections collect their gets, puts and deletes.
+    #[inline]
+    pub(super) fn queue(&self) -> &PointQueue {
+        &self.queue
+    }
+}

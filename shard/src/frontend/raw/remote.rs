@@ -4,19 +4,21 @@
 //! This file sends the sub-batches for other cores. The gateway sends those for other stores.
 
 use super::batch::{Access, BatchResponder, BatchSource, Part, is_get, operations_of};
-use super::batch_call::{self, Bounds};
+use super::batch_call::Bounds;
 use crate::core::Core;
 use crate::core::admission::Admitted;
 use crate::core::mailbox::NoAnswer;
-use crate::frontend::Frontend;
+use crate::core::metrics::CallKind;
+use crate::frontend::raw::RawCalls;
 use crate::proposals::writers::SlowedWrite;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
-use pinion_capnp::{Context, OperationResult, Ticket};
-use pinion_capnp_server::{AnswerBudget, CallerId, RawService};
+use pinion_capnp::{Context, OperationResult, RawAnswer, RawRequest, Ticket};
+use pinion_capnp_server::{AnswerBudget, CallerId};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, spawn, spawn_in_order};
 use pinion_types::{CoreId, Refusal};
 use std::collections::BTreeMap;
+use std::pin::pin;
 
 /// The answer of a sub-batch to a write that is not done.
 enum Unfinished {
@@ -86,7 +88,7 @@ impl<R: BatchResponder> CoreBatches<R> {
     /// Moves a part to the sub-batch of a core. Returns `false` if it must fall back.
     pub(super) fn add(
         &mut self,
-        frontend: &Frontend,
+        raw: &RawCalls,
         (call, batch): (&OperationBatch, &mut impl BatchSource<SubBatch = R>),
         (part, access): (Part, Access),
         (core, context): (CoreId, Context),
@@ -100,9 +102,9 @@ impl<R: BatchResponder> CoreBatches<R> {
         let known = self.0.iter_mut().find(|it| (it.core, it.is_write) == (core, is_write));
         let Some(sub_batch) = known else {
             let Some(mut calls) = batch.new_sub_batch(part.start, is_write) else { return false };
-            let Ok(admitted) = frontend.admit(bytes) else { return false };
+            let Ok(admitted) = raw.calls.admit(bytes) else { return false };
             let (mut caller, begun) = batch.origin(part.start);
-            caller.core.get_or_insert(frontend.core.id());
+            caller.core.get_or_insert(raw.core.id());
             batch.move_to(part, &mut calls, context);
             self.0.push(CoreBatch { core, is_write, calls, admitted, origin: (caller, begun) });
             return true;
@@ -117,32 +119,34 @@ impl<R: BatchResponder> CoreBatches<R> {
         is_taken
     }
 
-    pub(super) fn send(self, frontend: &Frontend) {
+    pub(super) fn send(self, raw: &RawCalls) {
         for sub_batch in self.0 {
-            spawn_in_order(sub_batch.run(frontend.clone()));
+            spawn_in_order(sub_batch.run(raw.clone()));
         }
     }
 }
 
 impl<R: BatchResponder> CoreBatch<R> {
-    async fn run(self, frontend: Frontend) {
+    async fn run(self, raw: RawCalls) {
         let mut sub_batch = self;
         for may_repeat in [true, false] {
-            let Some(skipped) = sub_batch.send(&frontend, may_repeat).await else { return };
+            let Some(skipped) = sub_batch.send(&raw, may_repeat).await else { return };
             sub_batch.calls = skipped;
         }
     }
 
     /// Ends the calls of the sub-batch. With `may_repeat`, it may return skipped gets instead.
-    async fn send(&mut self, frontend: &Frontend, may_repeat: bool) -> Option<R> {
+    async fn send(&mut self, raw: &RawCalls, may_repeat: bool) -> Option<R> {
         let Self { core, is_write, calls, admitted, origin } = self;
         let call = calls.operations();
         let count = call.operations.len();
         let bounds = Bounds {
             values_bytes_max: calls.values_bytes_max(),
             may_wait_for_disk: calls.may_wait_for_disk(),
+            // Each part of a sub-batch names its region.
+            forwards: false,
         };
-        let mut reply = match ask(frontend, *core, call.clone(), bounds, *origin).await {
+        let mut reply = match ask(raw, *core, call.clone(), bounds, *origin).await {
             Ok(reply) => reply,
             Err(NoAnswer::Lost) if *is_write => {
                 (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
@@ -188,19 +192,19 @@ impl CoreReply {
 
 #[compiled_once(?Send)]
 async fn ask(
-    frontend: &Frontend,
+    raw: &RawCalls,
     core: CoreId,
     call: OperationBatch,
     bounds: Bounds,
     origin: BatchOrigin,
 ) -> Result<CoreReply, NoAnswer> {
-    let run = async move |frontend: Frontend| {
-        if !call.is_batch && call.is_write() && must_wait(&frontend.core, &call) {
-            return start_single_writes(&frontend, &call, origin.0);
+    let run = async move |raw: RawCalls| {
+        if !call.is_batch && call.is_write() && must_wait(&raw.core, &call) {
+            return start_single_writes(&raw, &call, origin.0);
         }
-        run_sub_batch(&frontend, &call, bounds, origin).await
+        run_sub_batch(&raw, &call, bounds, origin).await
     };
-    frontend.core.call(core, run).await
+    raw.core.call(core, run).await
 }
 
 fn must_wait(core: &Core, call: &OperationBatch) -> bool {
@@ -210,14 +214,14 @@ fn must_wait(core: &Core, call: &OperationBatch) -> bool {
 
 /// Runs a sub-batch that another core has sent.
 async fn run_sub_batch(
-    frontend: &Frontend,
+    raw: &RawCalls,
     call: &OperationBatch,
     bounds: Bounds,
     (caller, begun): BatchOrigin,
 ) -> CoreReply {
     let budget = AnswerBudget::new(bounds.values_bytes_max);
     budget.presence().caller().set_id(caller);
-    let Ok(answer) = batch_call::run(frontend, call, &budget, begun, bounds).await else {
+    let Ok(answer) = raw.run_batch(call, &budget, begun, bounds).await else {
         return CoreReply::skipped(call.operations.len());
     };
     let mut pending = BTreeMap::new();
@@ -237,17 +241,28 @@ async fn run_sub_batch(
 
 /// Starts each write on the single route. A sub-batch would skip the writes of a slowed region, and
 /// later writes could overtake them.
-fn start_single_writes(frontend: &Frontend, call: &OperationBatch, caller: CallerId) -> CoreReply {
+fn start_single_writes(raw: &RawCalls, call: &OperationBatch, caller: CallerId) -> CoreReply {
     let mut reply = CoreReply::skipped(call.operations.len());
     let budget = AnswerBudget::new(0);
     budget.presence().caller().set_id(caller);
     for (index, progress) in reply.answer.progress.iter_mut().enumerate() {
         let (sender, outcome) = oneshot::channel();
         let ticket = Ticket(index as u64);
-        let write = RawService::call(frontend, call.operations.request(index), budget.clone());
+        let write = write_single(raw.clone(), call.operations.request(index), budget.clone());
         spawn_in_order(async move { drop(sender.send(write.await.map(drop))) });
         *progress = Progress::Pending(ticket);
         reply.pending.insert(ticket, outcome);
     }
     reply
+}
+
+/// Does a write that names its region, and counts it like a call that a connection has received.
+async fn write_single(raw: RawCalls, request: RawRequest, budget: AnswerBudget) -> RawAnswer {
+    let metrics = raw.core.metrics();
+    let kind = CallKind::of(&request.call);
+    let begun = metrics.arrived();
+    let caller = budget.presence().caller().id();
+    let (answer, waits) = metrics.watch(begun, pin!(raw.serve(request, budget))).await;
+    metrics.called(kind, begun, answer.as_ref().err(), waits.by(caller));
+    answer
 }

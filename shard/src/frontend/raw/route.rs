@@ -3,18 +3,16 @@
 use super::batch::{Access, BatchSource, Part, operations_of, part_at};
 use super::local::{Leader, Local, LocalReads};
 use super::remote::CoreBatches;
-use crate::core::admission::Admitted;
-use crate::core::{Core, RETRY_AFTER};
-use crate::frontend::Frontend;
+use crate::core::Core;
 use crate::frontend::calls::routing::{serving_peer, serving_peer_of};
-use crate::frontend::gateway::Gateway;
+use crate::frontend::raw::RawCalls;
 use crate::replica::Peer;
 use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Context, ReadFrom};
 use pinion_capnp_server::FallbackReason;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
-use pinion_types::{CoreId, Refusal, Region, RegionId};
+use pinion_types::{CoreId, Region, RegionId};
 use std::cmp::Ordering;
 
 /// Where a part of a batch goes.
@@ -29,16 +27,19 @@ enum RouteTarget<'a> {
 
 /// Gives each part of a batch its route. The local writes are proposed, and the sub-batches for
 /// other cores are sent. The caller must answer the local gets, which this returns.
+///
+/// With `forwards`, a part that names no region and is not led here is left to the gateway.
 pub(super) fn divide<B: BatchSource>(
-    frontend: &Frontend,
+    raw: &RawCalls,
     call: &OperationBatch,
     batch: &mut B,
+    forwards: bool,
 ) -> LocalReads {
     let cores = HashMap::default();
-    let spare_key = &frontend.expected_keys.stored_key;
+    let spare_key = &raw.stored_key;
     let mut finder =
-        TargetFinder { frontend, call, last: None, cores, stored_key: spare_key.take() };
-    let mut local = Local::new(frontend, call);
+        TargetFinder { raw, call, forwards, last: None, cores, stored_key: spare_key.take() };
+    let mut local = Local::new(raw, call);
     let mut core_batches = CoreBatches::default();
     let mut part = 0..0;
     while part.end < call.operations.len() {
@@ -53,7 +54,7 @@ pub(super) fn divide<B: BatchSource>(
         let taken: Result<(), FallbackReason> = match finder.target(part.clone()) {
             RouteTarget::Local(leader) => local.add(batch, part.clone(), access, leader),
             RouteTarget::Core(core, context) => remote(core_batches.add(
-                frontend,
+                raw,
                 (call, batch),
                 (part.clone(), access),
                 (core, context),
@@ -66,14 +67,15 @@ pub(super) fn divide<B: BatchSource>(
         }
     }
     spare_key.set(finder.stored_key);
-    core_batches.send(frontend);
+    core_batches.send(raw);
     local.into_reads()
 }
 
 /// Finds the targets of one batch.
 struct TargetFinder<'a> {
-    frontend: &'a Frontend,
+    raw: &'a RawCalls,
     call: &'a OperationBatch,
+    forwards: bool,
     /// The last local leader, and the context that named it. The next part is often for it too.
     last: Option<(&'a Context, Leader)>,
     /// The cores of the regions that were named and not served here. The router is slower.
@@ -84,7 +86,7 @@ struct TargetFinder<'a> {
 impl TargetFinder<'_> {
     #[inline]
     fn target(&mut self, part: Part) -> RouteTarget<'_> {
-        let Self { frontend, call, .. } = *self;
+        let Self { raw, call, .. } = *self;
         let context = &call.operations.contexts()[part.start];
         let has_context = context.region != RegionId(0);
         let has_keys = |peer: &Peer| {
@@ -96,30 +98,30 @@ impl TargetFinder<'_> {
         };
         if !self.last.as_ref().is_some_and(is_last) {
             let peer = if has_context {
-                serving_peer(&frontend.core, context)
+                serving_peer(&raw.core, context)
             } else {
                 let key = call.operations.operations().at(part.start).key;
-                serving_peer_of(&frontend.core, Zone::Raw.stored_in(key, &mut self.stored_key))
+                serving_peer_of(&raw.core, Zone::Raw.stored_in(key, &mut self.stored_key))
             };
             self.last = peer.filter(|peer| has_keys(peer)).map(|peer| (context, Leader::new(peer)));
         }
         match &mut self.last {
             Some((_, leader)) => RouteTarget::Local(leader),
-            None if has_context => other_core_named(frontend, context, &mut self.cores),
-            None if gateway(frontend).is_some() => RouteTarget::Store(&self.stored_key),
-            None => other_core_of(&frontend.core, &self.stored_key),
+            None if has_context => other_core_named(raw, context, &mut self.cores),
+            None if self.forwards => RouteTarget::Store(&self.stored_key),
+            None => other_core_of(&raw.core, &self.stored_key),
         }
     }
 }
 
 fn other_core_named(
-    frontend: &Frontend,
+    raw: &RawCalls,
     context: &Context,
     cores: &mut HashMap<RegionId, Option<CoreId>>,
 ) -> RouteTarget<'static> {
-    let look_up = || frontend.core.router().get(context.region).map(|route| route.core);
+    let look_up = || raw.core.router().get(context.region).map(|route| route.core);
     match *cores.entry(context.region).or_insert_with(look_up) {
-        Some(core) if core != frontend.core.id() && context.read_from == ReadFrom::Leader => {
+        Some(core) if core != raw.core.id() && context.read_from == ReadFrom::Leader => {
             RouteTarget::Core(core, *context)
         }
         _ => RouteTarget::Single,
@@ -147,22 +149,6 @@ pub(super) fn has_raw_key(region: &Region, key: &[u8]) -> bool {
         Some(zone.cmp(&Zone::Raw.prefix()).then_with(|| rest.cmp(key)) == Ordering::Greater)
     };
     is_above_key(&region.start) != Some(true) && is_above_key(&region.end) != Some(false)
-}
-
-/// The core's gateway, unless the store has never had another store in its cluster.
-pub(crate) fn gateway(frontend: &Frontend) -> Option<&Gateway> {
-    frontend.forwarding.gateway().filter(|_| !frontend.core.transport().stores().is_alone())
-}
-
-impl Frontend {
-    /// Admits a call of this size, if the core is not stopping and has memory for it. The memory is
-    /// free again when the returned value is dropped.
-    pub(crate) fn admit(&self, bytes: usize) -> Result<Admitted, Refusal> {
-        if self.core.shutdown().is_draining() {
-            return Err(Refusal::ShuttingDown);
-        }
-        self.core.admission().admit(bytes).ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The single route: one call with a future of its own. It may wait, read from disk, and refuse.
 //!
-//! - This file finds the core that does a call, or gives the call to the gateway.
+//! - This file finds the core that does a call.
 //! - `execute` does a call in one region, and `swap` and `batch` have two such calls.
 //! - `task` runs a call on another core or with reads from disk, and takes budget for its answer.
 //! - `ranges` and `batch` divide a call without a context among the regions of a lone store.
@@ -12,15 +12,14 @@ mod swap;
 mod task;
 
 use super::disk_gets::get_all;
-use super::route::{self, has_raw_key};
+use super::route::has_raw_key;
 use crate::core::{Core, RETRY_AFTER};
-use crate::frontend::Frontend;
 use crate::frontend::calls::raw_requests::request_bytes;
 use crate::frontend::calls::routing::{
-    ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, has_moved, serving_peer_of,
+    ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, serving_peer_of,
 };
-use crate::frontend::gateway::Gateway;
-use crate::reads::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
+use crate::frontend::raw::RawCalls;
+use crate::reads::disk_reads::{Answer, Execution};
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
 use pinion_capnp_server::AnswerBudget;
 use pinion_types::key::Zone;
@@ -30,96 +29,74 @@ use pinion_types::{CoreId, Refusal, RegionId};
 #[derive(Clone, Copy, Debug)]
 struct Moved;
 
-/// Does a call.
-pub(crate) async fn serve(
-    frontend: &Frontend,
-    request: RawRequest,
-    mut budget: AnswerBudget,
-) -> RawAnswer {
-    // Each call in flight takes as much memory as the largest future that is not boxed. So all
-    // that is rarer or larger than a call for one key has a box.
-    let has_context = request.context.is_some();
-    if !has_context {
-        budget = budget_without_context(frontend, &budget);
-        if let Some(gateway) = route::gateway(frontend) {
-            return Box::pin(serve_anywhere(frontend, gateway, request, &budget)).await;
+impl RawCalls {
+    /// Does a call on this store. The caller counts it.
+    pub(crate) async fn serve(&self, request: RawRequest, budget: AnswerBudget) -> RawAnswer {
+        // Each call in flight takes as much memory as the largest future that is not boxed. So all
+        // that is rarer or larger than a call for one key has a box.
+        let has_context = request.context.is_some();
+        let _admitted = self.calls.admit(request_bytes(&request.call))?;
+        match request.call {
+            RawCall::Scan(_) | RawCall::ScanWithTtls(_)
+                if has_context && budget.answer_limit().is_some() =>
+            {
+                Box::pin(ranges::scan_within_limit(self, request, &budget)).await
+            }
+            _ if has_context => in_region(self, &request, &budget, Answer::Sent).await,
+            RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
+                Box::pin(ranges::scan(self, request, &budget)).await
+            }
+            RawCall::DeleteRange { family, start, end } => {
+                Box::pin(ranges::delete(self, family, start, end, &budget)).await
+            }
+            RawCall::Batch { .. } => Box::pin(self.batch(request, &budget)).await,
+            _ => in_region(self, &request, &budget, Answer::Sent).await,
         }
     }
-    let _admitted = frontend.admit(request_bytes(&request.call))?;
-    match request.call {
-        RawCall::Scan(_) | RawCall::ScanWithTtls(_)
-            if has_context && budget.answer_limit().is_some() =>
+
+    /// Does an admitted call that [is led here](Self::is_led_here).
+    pub(crate) fn serve_in_region(
+        &self,
+        request: &RawRequest,
+        budget: &AnswerBudget,
+    ) -> impl Future<Output = RawAnswer> {
+        in_region(self, request, budget, Answer::Sent)
+    }
+
+    /// Whether this core leads one region that has all keys of a call. A range never counts.
+    pub(crate) fn is_led_here(&self, call: &RawCall) -> bool {
+        if matches!(call, RawCall::Scan(_) | RawCall::ScanWithTtls(_) | RawCall::DeleteRange { .. })
         {
-            Box::pin(ranges::scan_within_limit(frontend, request, &budget)).await
+            return false;
         }
-        _ if has_context => in_region(frontend, &request, &budget, Answer::Sent).await,
-        RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
-            Box::pin(ranges::scan(frontend, request, &budget)).await
-        }
-        RawCall::DeleteRange { family, start, end } => {
-            Box::pin(ranges::delete(frontend, family, start, end, &budget)).await
-        }
-        RawCall::Batch { .. } => Box::pin(frontend.batch(request, &budget)).await,
-        _ => in_region(frontend, &request, &budget, Answer::Sent).await,
+        let Some(peer) = serving_peer_of(&self.core, &Zone::Raw.stored(call.first_key())) else {
+            return false;
+        };
+        let RawCall::Batch { operations, .. } = call else { return true };
+        operations.iter().all(|operation| has_raw_key(&peer.region(), operation.key))
     }
-}
-
-/// The budget of a read that names no region. If the core's connections are short of memory, a
-/// store that forwards calls limits its own answers. A larger one then comes through the gateway,
-/// which waits for budget.
-pub(crate) fn budget_without_context(frontend: &Frontend, budget: &AnswerBudget) -> AnswerBudget {
-    let is_limited = budget.presence().is_memory_short() && route::gateway(frontend).is_some();
-    budget.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
-}
-
-/// Does a call here if this core leads all of its keys in one region, and otherwise forwards it.
-async fn serve_anywhere(
-    frontend: &Frontend,
-    gateway: &Gateway,
-    request: RawRequest,
-    budget: &AnswerBudget,
-) -> RawAnswer {
-    if is_led_here(&frontend.core, &request.call) {
-        let _admitted = frontend.admit(request_bytes(&request.call))?;
-        match Box::pin(in_region(frontend, &request, budget, Answer::Sent)).await {
-            Err(refusal) if has_moved(&refusal) || budget.is_over_limit(&refusal) => {}
-            answer => return answer,
-        }
-    }
-    gateway.raw(frontend.clone(), request, budget).await
-}
-
-fn is_led_here(core: &Core, call: &RawCall) -> bool {
-    if matches!(call, RawCall::Scan(_) | RawCall::ScanWithTtls(_) | RawCall::DeleteRange { .. }) {
-        return false;
-    }
-    let Some(peer) = serving_peer_of(core, &Zone::Raw.stored(call.first_key())) else {
-        return false;
-    };
-    let RawCall::Batch { operations, .. } = call else { return true };
-    operations.iter().all(|operation| has_raw_key(&peer.region(), operation.key))
 }
 
 /// Does a call whose keys are in one region of this store. Tries again if the region moves to
 /// another core or is split in the meantime.
 async fn in_region(
-    frontend: &Frontend,
+    raw: &RawCalls,
     request: &RawRequest,
     budget: &AnswerBudget,
     answer: Answer,
 ) -> RawAnswer {
     for _ in 0..ROUTE_ATTEMPTS_MAX {
-        let (region, core) = locate(&frontend.core, request)?;
-        if (answer, core) == (Answer::Sent, frontend.core.id())
+        let (region, core) = locate(&raw.core, request)?;
+        if (answer, core) == (Answer::Sent, raw.core.id())
             && let Some(gets) = batch::gets_for_leader(request)
-            && let Some(results) = get_all(frontend, gets, request.context.as_deref(), budget).await
+            && let Some(results) = get_all(raw, gets, request.context.as_deref(), budget).await
         {
             return check_limit(request, Ok(RawReply::Results(results)), budget);
         }
         let execution = Execution::in_connection(answer, budget.answer_limit());
         let mut outcome = None;
-        if core == frontend.core.id() {
-            let executed = frontend.execute_for(region, request, &execution).await;
+        if core == raw.core.id() {
+            let executed = raw.execute_for(region, request, &execution).await;
             match execution.given_up() {
                 Some(bytes) => budget.check_answer(bytes)?,
                 None => outcome = Some(executed),
@@ -127,14 +104,14 @@ async fn in_region(
         }
         let outcome = match outcome {
             Some(outcome) => outcome,
-            None => Box::pin(task::execute(frontend, core, region, request, budget)).await?,
+            None => Box::pin(task::execute(raw, core, region, request, budget)).await?,
         };
         match outcome {
             Ok(Err(refusal)) if finds_new_region(request, &refusal) => {}
             Ok(answer) => return check_limit(request, answer, budget),
             Err(Moved) => {}
         }
-        check_may_settle(&frontend.core, region)?;
+        check_may_settle(&raw.core, region)?;
         pinion_runtime::sleep(ROUTE_WAIT).await;
     }
     Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })

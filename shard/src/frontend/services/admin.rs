@@ -11,9 +11,8 @@ use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
-use crate::frontend::Frontend;
 use crate::frontend::raw::cursors;
-use crate::frontend::usage;
+use crate::frontend::services::CoreServices;
 use crate::records::formats::FormatSet;
 use crate::region_changes::load;
 use crate::region_changes::relocate;
@@ -54,20 +53,23 @@ pub trait SettingsSource {
 /// Serves an administrator's calls on one core.
 #[derive(Clone)]
 pub(crate) struct StoreAdmin {
-    frontend: Frontend,
+    services: CoreServices,
     version: &'static str,
     addresses: Rc<[String]>,
     started: Instant,
-    estimates: Rc<usage::UserPermits>,
     /// The core whose port the caller has connected to.
     port: CoreId,
 }
 
 impl StoreAdmin {
     /// `addresses` are where the store listens, in the order of its cores.
-    pub(crate) fn new(frontend: Frontend, version: &'static str, addresses: Rc<[String]>) -> Self {
-        let (started, estimates) = (pinion_runtime::now(), Rc::default());
-        Self { port: frontend.core.id(), frontend, version, addresses, started, estimates }
+    pub(crate) fn new(
+        services: CoreServices,
+        version: &'static str,
+        addresses: Rc<[String]>,
+    ) -> Self {
+        let started = pinion_runtime::now();
+        Self { port: services.core.id(), services, version, addresses, started }
     }
 
     pub(crate) fn on_port_of(&self, port: CoreId) -> Self {
@@ -77,7 +79,7 @@ impl StoreAdmin {
 
 impl AdminService for StoreAdmin {
     async fn regions(&self, Regions { start, limit }: Regions) -> Result<RegionPage, Refusal> {
-        let all = self.frontend.core.all_regions().await?;
+        let all = self.services.core.all_regions().await?;
         let mut rest = all.into_iter().filter(|info| info.region.start >= start);
         let limit = if limit == 0 { usize::MAX } else { limit as usize };
         let regions = rest.by_ref().take(limit).collect();
@@ -85,36 +87,36 @@ impl AdminService for StoreAdmin {
     }
 
     async fn split(&self, Split { keys, zone }: Split) -> Result<Vec<RegionInfo>, Refusal> {
-        self.frontend.changes.split_at(zone, keys).await
+        self.services.changes.split_at(zone, keys).await
     }
 
     fn info(&self, _: Info) -> impl Future<Output = Result<StoreInfo, Refusal>> {
         std::future::ready(Ok(StoreInfo {
-            store: self.frontend.core.store(),
-            cluster: self.frontend.core.cluster_id(),
+            store: self.services.core.store(),
+            cluster: self.services.core.cluster_id(),
             version: self.version.to_owned(),
             cores: u16::try_from(self.addresses.len()).expect("cores are counted in u16"),
             addresses: self.addresses.to_vec(),
             uptime: self.started.elapsed(),
-            replicas: u16::try_from(self.frontend.core.limits().replicas).unwrap_or(u16::MAX),
+            replicas: u16::try_from(self.services.core.limits().replicas).unwrap_or(u16::MAX),
         }))
     }
 
     async fn statistics(&self, _: Statistics) -> Result<String, Refusal> {
-        let statistics = async |frontend: Frontend| frontend.statistics();
+        let statistics = async |services: CoreServices| services.statistics();
         let mut lines =
-            self.frontend.core.call(self.port, statistics).await.map_err(NoAnswer::for_read)?;
-        lines.extend(counters::lines(&self.frontend).await);
+            self.services.core.call(self.port, statistics).await.map_err(NoAnswer::for_read)?;
+        lines.extend(counters::lines(&self.services).await);
         lines.cold_sort();
         Ok(lines.join("\n") + "\n")
     }
 
     async fn stores(&self, _: Stores) -> Result<Vec<StoreRecord>, Refusal> {
-        self.frontend.all_stores().await
+        self.services.all_stores().await
     }
 
     async fn await_stores(&self, call: AwaitStores) -> Result<StoresUpdate, Refusal> {
-        let transport = self.frontend.core.transport();
+        let transport = self.services.core.transport();
         let changed = transport.stores().until_changed_from(call.known_version);
         let has_changed = timeout(call.wait, changed).await.is_some();
         if !has_changed && transport.reachability().is_cut_off() {
@@ -122,7 +124,7 @@ impl AdminService for StoreAdmin {
             return Err(Refusal::CutOff);
         }
         Ok(if has_changed {
-            let stores = self.frontend.known_stores();
+            let stores = self.services.known_stores();
             StoresUpdate { version: transport.stores().version(), stores }
         } else {
             StoresUpdate { version: call.known_version, stores: Vec::new() }
@@ -132,52 +134,52 @@ impl AdminService for StoreAdmin {
     async fn join(&self, call: JoinRequest) -> Result<Joined, Refusal> {
         let JoinRequest { token, addresses, known_formats, certified_id: id } = call;
         let known = FormatSet(known_formats);
-        let frontend = &self.frontend;
-        match frontend
+        let services = &self.services;
+        match services
             .cluster
             .cluster_call(ClusterCall::Join { token, addresses, id, known })
             .await?
         {
             ClusterReply::Joined(store) => {
-                let stores = frontend.all_stores().await?;
+                let stores = services.all_stores().await?;
                 // The new store opens links at once.
-                frontend.cluster.learn_stores(&stores);
-                Ok(Joined { cluster: frontend.core.cluster_id(), store, stores })
+                services.cluster.learn_stores(&stores);
+                Ok(Joined { cluster: services.core.cluster_id(), store, stores })
             }
             _ => Err(Refusal::Internal("a join was answered with something else".to_owned())),
         }
     }
 
     async fn enroll(&self, call: Enroll) -> Result<Enrolled, Refusal> {
-        enroll::enroll(&self.frontend, call).await
+        enroll::enroll(&self.services, call).await
     }
 
     async fn access(&self, ChangeAccess(change): ChangeAccess) -> Result<Table, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.change_access(&change).await).await
+        self.services.cluster.at_coordinator(async move |it| it.change_access(&change).await).await
     }
 
     fn security(&self, _: AskSecurity) -> impl Future<Output = Result<SecurityState, Refusal>> {
-        std::future::ready(Ok(self.frontend.core.gate().map_or_default(SecurityState::of)))
+        std::future::ready(Ok(self.services.core.gate().map_or_default(SecurityState::of)))
     }
 
     async fn maintenance(&self, _: AskMaintenance) -> Result<MaintenanceState, Refusal> {
-        maintenance::state(&self.frontend).await
+        maintenance::state(&self.services).await
     }
 
     async fn health(&self, call: AskHealth) -> Result<HealthReport, Refusal> {
         let ticket = if call.wants_ticket {
-            maintenance::give_ticket(&self.frontend.core).await
+            maintenance::give_ticket(&self.services.core).await
         } else {
             None
         };
-        let faults = maintenance::own_faults(&self.frontend.core);
+        let faults = maintenance::own_faults(&self.services.core);
         let mut report = HealthReport { faults, ticket, ..HealthReport::default() };
-        self.frontend.core.transport().tell_clock(&mut report);
+        self.services.core.transport().tell_clock(&mut report);
         Ok(report)
     }
 
     async fn clients(&self, request: ListClients) -> Result<ClientList, Refusal> {
-        Ok(clients::serve(&self.frontend, request, None).await)
+        Ok(clients::serve(&self.services, request, None).await)
     }
 
     async fn close_clients(
@@ -185,29 +187,29 @@ impl AdminService for StoreAdmin {
         CloseClients(request): CloseClients,
         budget: &AnswerBudget,
     ) -> Result<ClientList, Refusal> {
-        Ok(clients::serve(&self.frontend, request, Some(budget)).await)
+        Ok(clients::serve(&self.services, request, Some(budget)).await)
     }
 
     async fn scrub(&self, _: StartScrub) -> Result<(), Refusal> {
-        maintenance::start_scrub(&self.frontend.core).await
+        maintenance::start_scrub(&self.services.core).await
     }
 
     fn store_settings(
         &self,
         _: AskStoreSettings,
     ) -> impl Future<Output = Result<SettingsReport, Refusal>> {
-        let source = self.frontend.settings_source();
+        let source = self.services.settings_source();
         std::future::ready(source.map(|source| SettingsReport(source.describe())))
     }
 
     async fn reload(&self, call: Reload) -> Result<SettingsReport, Refusal> {
-        self.frontend.settings_source()?.reload(call.dry_run).await.map(SettingsReport)
+        self.services.settings_source()?.reload(call.dry_run).await.map(SettingsReport)
     }
 
     async fn announce(&self, call: Announce) -> Result<(), Refusal> {
         // The list of addresses is empty if the store leaves the cluster.
         let Announce { store, addresses, .. } = call;
-        self.frontend
+        self.services
             .cluster
             .cluster_call(ClusterCall::Announce { store, addresses })
             .await
@@ -216,33 +218,33 @@ impl AdminService for StoreAdmin {
 
     async fn change_peers(&self, call: ChangePeers) -> Result<RegionInfo, Refusal> {
         let ChangePeers { region, changes } = call;
-        self.frontend.cluster.hold_region(region).await;
+        self.services.cluster.hold_region(region).await;
         let change =
-            async move |frontend: Frontend| frontend.change_peers_here(region, &changes).await;
-        self.frontend
+            async move |services: CoreServices| services.change_peers_here(region, &changes).await;
+        self.services
             .core
-            .call(self.frontend.core.core_of(region), change)
+            .call(self.services.core.core_of(region), change)
             .await
             .map_err(NoAnswer::for_write)?
     }
 
     async fn transfer_leader(&self, call: TransferLeader) -> Result<(), Refusal> {
         let TransferLeader { region, to } = call;
-        self.frontend.cluster.hold_region(region).await;
-        let transfer = async move |frontend: Frontend| {
-            frontend.agent.end_step(region);
-            leader_transfer::elect(&frontend.cluster, region, to).await
+        self.services.cluster.hold_region(region).await;
+        let transfer = async move |services: CoreServices| {
+            services.agent.end_step(region);
+            leader_transfer::elect(&services.cluster, region, to).await
         };
-        self.frontend
+        self.services
             .core
-            .call(self.frontend.core.core_of(region), transfer)
+            .call(self.services.core.core_of(region), transfer)
             .await
             .map_err(NoAnswer::for_read)?
     }
 
     async fn region(&self, FindRegion { stored_key }: FindRegion) -> Result<RegionInfo, Refusal> {
         let route = self
-            .frontend
+            .services
             .core
             .router()
             .find(&stored_key)
@@ -251,56 +253,56 @@ impl AdminService for StoreAdmin {
         let describe = async move |core: Core| {
             core.peer(id).filter(|it| !it.is_uninitialized()).map(|it| core.describe_peer(&it))
         };
-        let found = self.frontend.core.call(core, describe).await.map_err(NoAnswer::for_read)?;
+        let found = self.services.core.call(core, describe).await.map_err(NoAnswer::for_read)?;
         if let Some(info) = found.filter(|info| info.region.contains(&stored_key)) {
             return Ok(info);
         }
         // The region has just moved or split.
-        let regions = self.frontend.core.all_regions().await?;
+        let regions = self.services.core.all_regions().await?;
         let found = regions.into_iter().find(|info| info.region.contains(&stored_key));
         found.ok_or(Refusal::NoRegionForKey)
     }
 
     async fn introduce(&self, call: Introduce) -> Result<Introduced, Refusal> {
-        self.frontend.repairer.check_receiver(call.cluster, call.to)?;
-        self.frontend.repairer.hear_positions(call).await
+        self.services.repairer.check_receiver(call.cluster, call.to)?;
+        self.services.repairer.hear_positions(call).await
     }
 
     async fn standings(&self, call: AskStandings) -> Result<Vec<Standing>, Refusal> {
-        self.frontend.repairer.check_receiver(call.cluster, call.to)?;
-        Ok(self.frontend.repairer.standings(&call.regions).await)
+        self.services.repairer.check_receiver(call.cluster, call.to)?;
+        Ok(self.services.repairer.standings(&call.regions).await)
     }
 
     async fn timestamp_oracle(&self, _: AskOracle) -> Result<OracleState, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.describe_oracle().await).await
+        self.services.cluster.at_coordinator(async move |it| it.describe_oracle().await).await
     }
 
     async fn scheduler(&self, _: AskScheduler) -> Result<SchedulerState, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.describe_scheduler().await).await
+        self.services.cluster.at_coordinator(async move |it| it.describe_scheduler().await).await
     }
 
     async fn explain_region(&self, call: ExplainRegion) -> Result<Explained, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.explain_region(call.0).await).await
+        self.services.cluster.at_coordinator(async move |it| it.explain_region(call.0).await).await
     }
 
     async fn drain_store(&self, call: DrainStore) -> Result<Drain, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.drain_store(call).await).await
+        self.services.cluster.at_coordinator(async move |it| it.drain_store(call).await).await
     }
 
     async fn settings(&self, change: ChangeSetting) -> Result<Vec<SettingState>, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.change_setting(change).await).await
+        self.services.cluster.at_coordinator(async move |it| it.change_setting(change).await).await
     }
 
     async fn label_store(&self, call: LabelStore) -> Result<(), Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.label_store(call).await).await
+        self.services.cluster.at_coordinator(async move |it| it.label_store(call).await).await
     }
 
     async fn rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.change_rules(change).await).await
+        self.services.cluster.at_coordinator(async move |it| it.change_rules(change).await).await
     }
 
     async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Refusal> {
-        self.frontend
+        self.services
             .cluster
             .at_coordinator(async move |it| it.change_rule_options(options).await)
             .await
@@ -308,8 +310,8 @@ impl AdminService for StoreAdmin {
 
     async fn load(&self, _: AskLoad) -> Result<StoreLoad, Refusal> {
         let uptime = self.started.elapsed();
-        let described = self.frontend.core.call(CoreId(0), load::describe);
-        let (described, txns) = join(described, TxnLoad::of(&self.frontend)).await;
+        let described = self.services.core.call(CoreId(0), load::describe);
+        let (described, txns) = join(described, TxnLoad::of(&self.services)).await;
         let mut load = described.map_err(NoAnswer::for_read)?;
         load.uptime = uptime;
         txns.add_to(&mut load);
@@ -317,55 +319,55 @@ impl AdminService for StoreAdmin {
     }
 
     async fn recover(&self, call: Recover) -> Result<(), Refusal> {
-        self.frontend.repairer.recover(call).await
+        self.services.repairer.recover(call).await
     }
 
     async fn mend(&self, call: RepairRequest) -> Result<RepairAnswer, Refusal> {
-        table_repair::serve(&self.frontend.repairer, call).await
+        table_repair::serve(&self.services.repairer, call).await
     }
 
     async fn scatter(&self, call: Scatter) -> Result<Spread, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.scatter(call).await).await
+        self.services.cluster.at_coordinator(async move |it| it.scatter(call).await).await
     }
 
     async fn merge(&self, call: MergeRegions) -> Result<(), Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.merge(call).await).await
+        self.services.cluster.at_coordinator(async move |it| it.merge(call).await).await
     }
 
     async fn borders(&self, call: BorderCauses) -> Result<Vec<Option<SplitCause>>, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.border_causes(call).await).await
+        self.services.cluster.at_coordinator(async move |it| it.border_causes(call).await).await
     }
 
     async fn restores(&self, call: RecordRestore) -> Result<Vec<String>, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.record_restore(call).await).await
+        self.services.cluster.at_coordinator(async move |it| it.record_restore(call).await).await
     }
 
     async fn record_backup(&self, RecordBackup(ts): RecordBackup) -> Result<(), Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.record_backup(ts).await).await
+        self.services.cluster.at_coordinator(async move |it| it.record_backup(ts).await).await
     }
 
     async fn gc_holders(&self, _: AskGcHolders) -> Result<Vec<GcHolder>, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.list_gc_holders().await).await
+        self.services.cluster.at_coordinator(async move |it| it.list_gc_holders().await).await
     }
 
     fn time(&self, _: AskTime) -> impl Future<Output = Result<TimeBounds, Refusal>> {
-        std::future::ready(self.frontend.core.transport().clock().checked_bounds())
+        std::future::ready(self.services.core.transport().clock().checked_bounds())
     }
 
     async fn calendar(&self, _: AskCalendar) -> Result<Calendar, Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.calendar().await).await
+        self.services.cluster.at_coordinator(async move |it| it.calendar().await).await
     }
 
     async fn usage(&self, call: AskUsage) -> Result<UsageReport, Refusal> {
-        usage::estimate(&self.frontend, &self.estimates, call).await
+        self.services.estimator.estimate(call).await
     }
 
     async fn move_to_core(&self, call: MoveToCore) -> Result<RegionInfo, Refusal> {
-        relocate::by_hand(&self.frontend.changes, call).await
+        relocate::by_hand(&self.services.changes, call).await
     }
 
     async fn open_raw_cursor(&self, call: OpenRawCursor) -> Result<OpenedRawCursor, Refusal> {
-        cursors::open(&self.frontend, call).await
+        cursors::open(&self.services.raw, call).await
     }
 
     async fn read_raw_cursor(
@@ -373,19 +375,19 @@ impl AdminService for StoreAdmin {
         call: ReadRawCursor,
         budget: &AnswerBudget,
     ) -> Result<RawCursorPage, Refusal> {
-        cursors::read(&self.frontend.core, call, budget).await
+        cursors::read(&self.services.core, call, budget).await
     }
 
     async fn check_change(&self, change: CheckChange) -> Result<u64, Refusal> {
-        self.frontend.agent.check_change(change).await
+        self.services.agent.check_change(change).await
     }
 
     async fn cancel_operator(&self, call: CancelOperator) -> Result<(), Refusal> {
-        self.frontend.cluster.at_coordinator(async move |it| it.cancel_operator(call.0).await).await
+        self.services.cluster.at_coordinator(async move |it| it.cancel_operator(call.0).await).await
     }
 }
 
-impl Frontend {
+impl CoreServices {
     /// Lets the core answer the calls about the store's settings.
     pub(crate) fn set_settings_source(&self, source: Rc<dyn SettingsSource>) {
         self.settings.get_or_init(|| source);
@@ -437,7 +439,7 @@ impl Frontend {
     }
 
     /// Changes the members of a region that this core has.
-    pub(crate) async fn change_peers_here(
+    async fn change_peers_here(
         &self,
         region: RegionId,
         changes: &[PeerChange],

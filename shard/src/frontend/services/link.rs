@@ -3,8 +3,8 @@
 use crate::cluster::access;
 use crate::cluster::system_region::ClusterCall;
 use crate::cluster::{hibernating_leaders, newcomers};
-use crate::frontend::Frontend;
-use crate::frontend::{txn, usage};
+use crate::frontend::services::CoreServices;
+use crate::frontend::txn::{Transactions, read_index_at};
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::split_flush::flush_follower;
@@ -21,7 +21,7 @@ use pinion_capnp_server::link::{
 };
 use pinion_types::{Issued, Refusal, StoreId};
 
-impl LinkService for Frontend {
+impl LinkService for CoreServices {
     fn hello(&self, hello: &LinkHello) -> Result<(), Refusal> {
         hello.check(self.core.cluster_id(), self.core.store())?;
         if self.core.transport().stores().is_removed(hello.from) {
@@ -126,7 +126,7 @@ impl LinkService for Frontend {
 
     async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {
         let region = question.region;
-        let answer = async move |frontend: Frontend| txn::read_index_at(&frontend, question).await;
+        let answer = async move |txns: Transactions| read_index_at(&txns, question).await;
         self.core.on_core_of(region, answer).await
     }
 
@@ -140,7 +140,7 @@ impl LinkService for Frontend {
     }
 
     async fn measure(&self, call: Measure) -> Result<UsageReport, Refusal> {
-        Ok(usage::measure(self, call).await)
+        Ok(self.estimator.measure(call).await)
     }
 
     async fn time_spans(&self, _: AskSpans) -> Result<SpansRecord, Refusal> {

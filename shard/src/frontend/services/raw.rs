@@ -1,28 +1,39 @@
-//! The interface `Raw` of a core. The module `request` has the routes of its calls.
+//! The interface `Raw` of a core. Each call goes to this store's routes, or to the gateway.
 
+use super::forward::{budget_without_context, raw_anywhere};
 use crate::core::metrics::CallKind;
-use crate::frontend::Frontend;
-use crate::frontend::raw::{batch_call, point, route, single};
+use crate::frontend::raw::Bounds;
+use crate::frontend::services::CoreServices;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{RawAnswer, RawRequest};
 use pinion_capnp_server::{AnswerBudget, FallbackReason, PointQueue, PointRequests, RawService};
 use pinion_types::Refusal;
 use std::pin::pin;
 
-impl RawService for Frontend {
+impl RawService for CoreServices {
     fn call(
         &self,
         request: RawRequest,
-        budget: AnswerBudget,
+        mut budget: AnswerBudget,
     ) -> impl Future<Output = RawAnswer> + 'static {
-        let frontend = self.clone();
+        let services = self.clone();
         async move {
             let kind = CallKind::of(&request.call);
-            let begun = frontend.core.metrics().arrived();
+            let begun = services.core.metrics().arrived();
             let caller = budget.presence().caller().id();
-            let serving = pin!(single::serve(&frontend, request, budget));
-            let (answer, waits) = frontend.core.metrics().watch(begun, serving).await;
-            frontend.core.metrics().called(kind, begun, answer.as_ref().err(), waits.by(caller));
+            let has_context = request.context.is_some();
+            if !has_context {
+                budget = budget_without_context(&services, &budget);
+            }
+            let (answer, waits) = if has_context || !services.gateway.forwards_raw() {
+                let serving = pin!(services.raw.serve(request, budget));
+                services.core.metrics().watch(begun, serving).await
+            } else {
+                // The box keeps this future small for the calls that are not forwarded.
+                let mut serving = Box::pin(raw_anywhere(&services, request, &budget));
+                services.core.metrics().watch(begun, serving.as_mut()).await
+            };
+            services.core.metrics().called(kind, begun, answer.as_ref().err(), waits.by(caller));
             answer
         }
     }
@@ -33,8 +44,8 @@ impl RawService for Frontend {
         budget: &AnswerBudget,
     ) -> Result<OperationBatchAnswer, Refusal> {
         let begun = self.core.metrics().arrived();
-        let answer =
-            batch_call::run(self, &call, budget, begun, batch_call::Bounds::OF_A_CALLER).await?;
+        let bounds = Bounds::of_a_caller(self.gateway.forwards_raw());
+        let answer = self.raw.run_batch(&call, budget, begun, bounds).await?;
         let skipped = answer.progress.iter().filter(|it| matches!(it, Progress::Skipped));
         self.core.metrics().count_fallbacks(FallbackReason::Skipped, skipped.count());
         Ok(answer)
@@ -45,7 +56,7 @@ impl RawService for Frontend {
     }
 
     fn forwards(&self) -> bool {
-        route::gateway(self).is_some()
+        self.gateway.forwards_raw()
     }
 
     fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {
@@ -53,10 +64,11 @@ impl RawService for Frontend {
     }
 
     fn point_queue(&self) -> Option<&PointQueue> {
-        Some(&self.expected_keys.raw_gets)
+        Some(self.raw.queue())
     }
 
     fn run_point_requests(&self, calls: &PointRequests) {
-        point::run(self, calls);
+        let forward = |index, key: &[u8]| self.gateway.add_to_batch(calls, index, key).is_some();
+        self.raw.run_queue(calls, self.gateway.forwards_raw().then_some(forward));
     }
 }

@@ -11,7 +11,7 @@
 use super::RETRY_AFTER;
 use super::commands::Started;
 use crate::core::checks;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use pinion_capnp::txn::Header;
 use pinion_txn::command::{AtomicWrite, Command as _};
 use pinion_types::{Issued, Refusal, Timestamp, TxnRefusal};
@@ -19,18 +19,18 @@ use std::borrow::Cow;
 
 /// Starts an atomic write, which commits above every timestamp that was issued before this call.
 pub(super) async fn start(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     write: &AtomicWrite,
 ) -> Result<Started<Timestamp>, TxnRefusal> {
     // A call that is refused here gets its timestamp from the leader or the gateway that runs it.
-    let peer = frontend.txn_peer(header)?;
+    let peer = txns.txn_peer(header)?;
     for key in write.keys() {
         checks::key_in_region(&peer.region(), key.stored())?;
     }
     let leadership = peer.leadership();
     drop(peer);
-    let issued = timestamp_in_time(frontend, header).await?;
+    let issued = timestamp_in_time(txns, header).await?;
     let fresh_ts = issued.first;
     // This also starts the clock of a new leader, which would otherwise ask again.
     leadership.hear(issued);
@@ -39,23 +39,23 @@ pub(super) async fn start(
     let mut header = Cow::Borrowed(header);
     if header.issued_ts > fresh_ts {
         // The caller has made it up. A commit at that time would be above those of later writes.
-        frontend.cluster.check_issued(header.issued_ts).await?;
+        txns.cluster.check_issued(header.issued_ts).await?;
         header.to_mut().issued_ts = fresh_ts;
     }
     let observed_ts = write.observed_ts.max(fresh_ts);
     let write = AtomicWrite { observed_ts, mutations: write.mutations.clone() };
-    frontend.start_command(&header, &write).await
+    txns.start_command(&header, &write).await
 }
 
 /// Takes a fresh timestamp. If the oracle is away, the refusal says that nothing was written, and
 /// it comes before the caller stops waiting.
-async fn timestamp_in_time(frontend: &Frontend, header: &Header) -> Result<Issued, Refusal> {
+async fn timestamp_in_time(txns: &Transactions, header: &Header) -> Result<Issued, Refusal> {
     let issued = match header.timeout {
         Some(timeout) => {
             let deadline = pinion_runtime::now() + timeout * 3 / 4;
-            frontend.core.timer().until(deadline, frontend.cluster.timestamp()).await
+            txns.core.timer().until(deadline, txns.cluster.timestamp()).await
         }
-        None => Some(frontend.cluster.timestamp().await),
+        None => Some(txns.cluster.timestamp().await),
     };
     match issued {
         // These refusals are about the request to the oracle. The caller would take them for an

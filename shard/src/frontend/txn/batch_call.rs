@@ -10,12 +10,12 @@
 use super::starter::{ProposedItem, Starter};
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
-use crate::frontend::Frontend;
 use crate::frontend::calls::patience::{SlowWrite, wait_with_patience};
+use crate::frontend::txn::Transactions;
 use crate::replica::{ProposalResult, ProposalResults};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult};
-use pinion_capnp_server::{AnswerBudget, CallerId, TxnService as _};
+use pinion_capnp_server::{AnswerBudget, CallerId, TxnService};
 use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
@@ -32,44 +32,51 @@ enum ItemState {
 }
 
 struct TxnBatchCall<'a> {
-    frontend: &'a Frontend,
+    txns: &'a Transactions,
     begun: Instant,
     items: Vec<ItemState>,
     outcomes: ProposalResults,
 }
 
-/// Runs the commands. Those that are much slower than the first get tickets.
-pub(super) async fn run(
-    frontend: &Frontend,
-    call: CommandBatch,
-    budget: &AnswerBudget,
-) -> Vec<CommandResult> {
-    let (metrics, count) = (frontend.core.metrics(), call.commands.len());
-    let (begun, items) = (metrics.arrived(), Vec::with_capacity(count));
-    let mut running = TxnBatchCall { frontend, begun, items, outcomes: ProposalResults::default() };
-    let waiting = async {
-        running.start_all(call.commands).await;
-        let deadline = running.items.iter().filter_map(ItemState::deadline).min();
-        let wait = async |open_max| running.wait(open_max).await;
-        let has_ended =
-            wait_with_patience(&frontend.core, count, call.patience, deadline, wait).await;
-        metrics
-            .proposed(ProposalResult { outcome: Outcome::Done, times: running.outcomes.times() });
-        has_ended
-    };
-    let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
-    running.take_outcomes(waits, budget.presence().caller().id());
-    // A store that stops may be gone before the caller uses its tickets.
-    if !has_ended && (frontend.core.shutdown().is_draining() || !budget.tickets().can_issue(count))
-    {
-        running.wait(0).await;
+impl Transactions {
+    /// Runs the commands. Those that are much slower than the first get tickets. A command that
+    /// cannot start at once becomes a call of `service`, which may forward it.
+    pub(crate) async fn run_batch(
+        &self,
+        service: &(impl TxnService + Clone),
+        call: CommandBatch,
+        budget: &AnswerBudget,
+    ) -> Vec<CommandResult> {
+        let (metrics, count) = (self.core.metrics(), call.commands.len());
+        let (begun, items) = (metrics.arrived(), Vec::with_capacity(count));
+        let mut running =
+            TxnBatchCall { txns: self, begun, items, outcomes: ProposalResults::default() };
+        let waiting = async {
+            running.start_all(service, call.commands).await;
+            let deadline = running.items.iter().filter_map(ItemState::deadline).min();
+            let wait = async |open_max| running.wait(open_max).await;
+            let has_ended =
+                wait_with_patience(&self.core, count, call.patience, deadline, wait).await;
+            metrics.proposed(ProposalResult {
+                outcome: Outcome::Done,
+                times: running.outcomes.times(),
+            });
+            has_ended
+        };
+        let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
+        running.take_outcomes(waits, budget.presence().caller().id());
+        // A store that stops may be gone before the caller uses its tickets.
+        if !has_ended && (self.core.shutdown().is_draining() || !budget.tickets().can_issue(count))
+        {
+            running.wait(0).await;
+        }
+        let result = |item| match item {
+            ItemState::Done(result) => result,
+            ItemState::Running(rest) => CommandResult::Pending(budget.tickets().issue(rest)),
+            ItemState::Proposed(_) => unreachable!("the outcomes were taken"),
+        };
+        running.items.into_iter().map(result).collect()
     }
-    let result = |item| match item {
-        ItemState::Done(result) => result,
-        ItemState::Running(rest) => CommandResult::Pending(budget.tickets().issue(rest)),
-        ItemState::Proposed(_) => unreachable!("the outcomes were taken"),
-    };
-    running.items.into_iter().map(result).collect()
 }
 
 impl ItemState {
@@ -87,14 +94,18 @@ impl ItemState {
 }
 
 impl TxnBatchCall<'_> {
-    async fn start_all(&mut self, commands: Vec<BatchedCommand>) {
+    async fn start_all(
+        &mut self,
+        service: &(impl TxnService + Clone),
+        commands: Vec<BatchedCommand>,
+    ) {
         for command in &commands {
             if let BatchedCommand::Prewrite(call) = command {
-                call.command.keys().for_each(|key| self.frontend.expect_read(&call.header, key));
+                call.command.keys().for_each(|key| self.txns.expect_read(&call.header, key));
             }
         }
-        self.frontend.prefetch_expected();
-        let mut starter = Starter::new(self.frontend, &self.outcomes, self.begun);
+        self.txns.prefetch_expected();
+        let mut starter = Starter::new(self.txns, &self.outcomes, self.begun);
         let mut slice = TimeSlice::begin(now());
         for command in commands {
             if slice.is_over() {
@@ -108,8 +119,8 @@ impl TxnBatchCall<'_> {
                 }
                 Err(why) => why,
             };
-            self.frontend.core.metrics().count_fallbacks(why, 1);
-            let mut item = ItemState::Running(start(self.frontend.clone(), command));
+            self.txns.core.metrics().count_fallbacks(why, 1);
+            let mut item = ItemState::Running(start(service.clone(), command));
             let _ = futures_util::poll!(poll_fn(|context| item.poll(context)));
             self.items.push(item);
         }
@@ -130,14 +141,14 @@ impl TxnBatchCall<'_> {
     /// Counts the proposed commands that have ended, and gives each of the others a future.
     fn take_outcomes(&mut self, waits: Waits, caller: CallerId) {
         let waits = waits.by(caller);
-        let (metrics, mut done) = (self.frontend.core.metrics(), 0);
+        let (metrics, mut done) = (self.txns.core.metrics(), 0);
         let answered = LazyCell::new(now);
         for item in &mut self.items {
             *item = match std::mem::replace(item, ItemState::Done(CommandResult::Skipped)) {
                 ItemState::Proposed(proposed) => match proposed.outcome(&self.outcomes) {
                     Some(Ok(())) => {
                         done += 1;
-                        self.frontend.count_success(proposed.step, self.begun, || *answered);
+                        self.txns.count_success(proposed.step, self.begun, || *answered);
                         ItemState::Done(proposed.result)
                     }
                     Some(Err(refusal)) => {
@@ -145,7 +156,7 @@ impl TxnBatchCall<'_> {
                         ItemState::Done(CommandResult::Refused(refusal))
                     }
                     None => ItemState::Running(finish(
-                        self.frontend.clone(),
+                        self.txns.clone(),
                         (self.begun, caller),
                         proposed,
                         &self.outcomes,
@@ -163,12 +174,15 @@ impl TxnBatchCall<'_> {
 }
 
 /// Runs a command like a call of its own.
-fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static, CommandResult> {
+fn start(
+    service: impl TxnService,
+    command: BatchedCommand,
+) -> LocalBoxFuture<'static, CommandResult> {
     match command {
         BatchedCommand::Prewrite(mut call) => boxed(|| async move {
             let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
             let waits_in_queue = call.command.writer().is_some_and(|writer| writer.may_wait);
-            match frontend.prewrite(call).await {
+            match service.prewrite(call).await {
                 Ok(Err(TxnRefusal::Locked(lock)))
                     if would_wait && (waits_in_queue || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
                 {
@@ -178,7 +192,7 @@ fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static,
             }
         }),
         BatchedCommand::ResolveLock(call) => boxed(|| async move {
-            let answer = frontend.resolve_lock(call).await;
+            let answer = service.resolve_lock(call).await;
             answer.map_or_else(CommandResult::Refused, CommandResult::ResolveLock)
         }),
         _ => Box::pin(std::future::ready(CommandResult::Skipped)),
@@ -187,7 +201,7 @@ fn start(frontend: Frontend, command: BatchedCommand) -> LocalBoxFuture<'static,
 
 /// Lets a command whose entry takes long go on like a call of its own.
 fn finish(
-    frontend: Frontend,
+    txns: Transactions,
     (begun, caller): (Instant, CallerId),
     proposed: ProposedItem,
     outcomes: &ProposalResults,
@@ -196,10 +210,10 @@ fn finish(
     let counted_as = Some((CallKind::TxnWrite, region));
     let write = SlowWrite { result: outcomes.forward(number), begun, caller, deadline, counted_as };
     Box::pin(async move {
-        let outcome = write.finish(&frontend.core).await;
+        let outcome = write.finish(&txns.core).await;
         drop(admitted);
         if outcome.is_ok() {
-            frontend.count_success(step, begun, now);
+            txns.count_success(step, begun, now);
         }
         outcome.map_or_else(CommandResult::Refused, |()| result)
     })

@@ -7,8 +7,8 @@
 use super::facts::{has_read_too_much, read_bytes_max};
 use super::{Effect, Started};
 use crate::core::mailbox::NoAnswer;
-use crate::frontend::Frontend;
 use crate::frontend::calls::INITIAL_BUDGET_BYTES;
+use crate::frontend::txn::Transactions;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand,
@@ -28,7 +28,7 @@ const GET_BUDGET_FACTOR: usize = 4;
 const PAIR_BYTES_MAX: usize = 80 << 10;
 
 /// A read that does not know the size of its answer in advance.
-pub(super) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
+pub(crate) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
     /// Whether the read stops as soon as its answer is too large. Then it may run in its connection
     /// although it waits for the disk.
     const STOPS_EARLY: bool = false;
@@ -40,7 +40,7 @@ pub(super) trait BudgetedRead: Clone + TxnCommand<Answer: Send> + Send {
     /// Reads, on the core of the region. An answer of more than `bytes_max` bytes is not used.
     async fn run(
         &self,
-        frontend: &Frontend,
+        txns: &Transactions,
         header: &Header,
         bytes_max: usize,
     ) -> Result<Self::Answer, TxnRefusal>;
@@ -75,9 +75,9 @@ enum TxnTaskAnswer<C: BudgetedRead> {
     TooLarge(usize, Box<InRegion<C>>),
 }
 
-impl Frontend {
+impl Transactions {
     /// Does a read on the core of its region.
-    pub(super) async fn read_with_budget<C: BudgetedRead>(
+    pub(crate) async fn read_with_budget<C: BudgetedRead>(
         &self,
         mut call: InRegion<C>,
         budget: &AnswerBudget,
@@ -91,23 +91,23 @@ impl Frontend {
         let mut bytes_max = budget_bytes.min(limit);
         loop {
             let sent =
-                self.at_region(call, 0, Effect::Reads, async move |frontend, header, command| {
-                    let is_in_task = frontend.core.id() != home;
+                self.at_region(call, 0, Effect::Reads, async move |txns, header, command| {
+                    let is_in_task = txns.core.id() != home;
                     if is_in_task || !command.needs_task() {
                         let bytes_max = if is_in_task || C::STOPS_EARLY {
                             bytes_max
                         } else {
                             bytes_max.max(C::FREE_BYTES.min(limit))
                         };
-                        return frontend
+                        return txns
                             .read_at_most(header, command, bytes_max)
                             .await
                             .map(Started::Done);
                     }
                     let (header, command) = (header.clone(), command.clone());
-                    let sent = frontend.core.call(home, async move |frontend: Frontend| {
-                        let _under_way = frontend.calls_of_others.enter();
-                        frontend.read_at_most(&header, &command, bytes_max).await
+                    let sent = txns.core.call(home, async move |txns: Transactions| {
+                        let _under_way = txns.calls.enter();
+                        txns.read_at_most(&header, &command, bytes_max).await
                     });
                     sent.await.map_err(NoAnswer::for_read)?.map(Started::Done)
                 });
@@ -170,11 +170,11 @@ impl BudgetedRead for GetKeys {
 
     async fn run(
         &self,
-        frontend: &Frontend,
+        txns: &Transactions,
         header: &Header,
         bytes_max: usize,
     ) -> Result<Vec<Found>, TxnRefusal> {
-        frontend.txn_get(header, self, bytes_max).await
+        txns.txn_get(header, self, bytes_max).await
     }
 
     fn budget_wanted(&self, refusal: &TxnRefusal) -> Option<usize> {
@@ -201,11 +201,11 @@ impl BudgetedRead for KeysAt {
 
     async fn run(
         &self,
-        frontend: &Frontend,
+        txns: &Transactions,
         header: &Header,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        frontend.txn_get_batch(header, self, bytes_max).await
+        txns.txn_get_batch(header, self, bytes_max).await
     }
 
     fn needs_task(&self) -> bool {
@@ -222,12 +222,12 @@ impl BudgetedRead for ScanKeys {
 
     async fn run(
         &self,
-        frontend: &Frontend,
+        txns: &Transactions,
         header: &Header,
         bytes_max: usize,
     ) -> Result<FlatPage, TxnRefusal> {
         let scan = ScanKeys { bytes_max: self.bytes_max.min(bytes_max + 1), ..self.clone() };
-        frontend.txn_scan(header, &scan).await
+        txns.txn_scan(header, &scan).await
     }
 
     fn needs_task(&self) -> bool {
@@ -252,11 +252,11 @@ impl BudgetedRead for ScanKeys {
 impl BudgetedRead for ScanLocks {
     async fn run(
         &self,
-        frontend: &Frontend,
+        txns: &Transactions,
         header: &Header,
         _: usize,
     ) -> Result<LockPage, TxnRefusal> {
-        frontend.txn_locks(header, self).await
+        txns.txn_locks(header, self).await
     }
 
     fn needs_task(&self) -> bool {

@@ -15,7 +15,7 @@ use super::proposal::{Attempt, Decision, NotProposedReason, Submitter};
 use super::reader::CommandWrites;
 use super::{RETRY_AFTER, pessimistic};
 use crate::core::checks;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Leadership, Peer, Proposal, ProposalResult};
 use pinion_capnp::txn::Header;
@@ -101,7 +101,7 @@ impl<'a> Submitter<'a> for OrdinarySubmitter<'a> {
     }
 }
 
-impl Frontend {
+impl Transactions {
     /// Waits for the entry of a call, if it has one.
     pub(super) async fn finish<A>(
         &self,
@@ -149,7 +149,7 @@ impl Frontend {
             let (mut facts, permit) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
             let attempt = Attempt {
-                frontend: self,
+                txns: self,
                 peer: &peer,
                 leadership: &leadership,
                 header,
@@ -194,7 +194,7 @@ impl Frontend {
             if !peer.is_led_by(leadership) || latches.is_outdated() {
                 return Ok(Tried::Changed);
             }
-            let attempt = Attempt { frontend: self, peer, leadership, header, command, facts };
+            let attempt = Attempt { txns: self, peer, leadership, header, command, facts };
             let submitter =
                 OrdinarySubmitter(CommandWrites::new(&self.core, facts.len() * KEY_BYTES_EXPECTED));
             let reason = match attempt.propose(latches, ticket.as_ref(), submitter) {
@@ -244,7 +244,7 @@ impl Frontend {
     }
 }
 
-impl Frontend {
+impl Transactions {
     /// Waits for latches or locks that a deferred command may hold. If they are not free, that
     /// command is proposed at once.
     pub(super) async fn past_deferred<T>(

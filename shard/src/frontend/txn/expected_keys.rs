@@ -4,37 +4,35 @@
 //! connection first announces all such calls that it has received, and the first of them to run
 //! prefetches for all. This only affects speed.
 
-use crate::frontend::Frontend;
-use pinion_capnp_server::PointQueue;
+use crate::frontend::txn::Transactions;
+use pinion_capnp::txn::Header;
 use pinion_engine::tree::{Get, touch_gets};
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, RegionId};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 
 /// Keys that are prefetched together at most. More would push each other out of the cache.
 const KEYS_MAX: usize = 64;
 
 /// The keys that connections have received, and that are looked up together.
 #[derive(Default)]
-pub(crate) struct ExpectedKeys {
+pub(super) struct ExpectedKeys {
     /// Transactional keys that were announced and not prefetched yet.
     announced: RefCell<Vec<(RegionId, Key)>>,
-    pub(crate) raw_gets: PointQueue,
-    /// The memory for the stored form of the raw key that is being routed.
-    pub(crate) stored_key: Cell<Vec<u8>>,
 }
 
-impl Frontend {
-    /// Notes that the newest version of a key is read soon.
-    pub(crate) fn expect_key(&self, region: RegionId, key: &Key) {
+impl Transactions {
+    /// Notes that the newest version of a key is read soon, if the header names its region.
+    pub(crate) fn expect_read(&self, header: &Header, key: &Key) {
+        let Some(context) = &header.context else { return };
         let mut expected = self.expected_keys.announced.borrow_mut();
         if expected.len() < KEYS_MAX {
-            expected.push((region, key.clone()));
+            expected.push((context.region, key.clone()));
         }
     }
 
     /// Prefetches the expected keys, and forgets them.
-    pub(crate) fn prefetch_expected(&self) {
+    pub(super) fn prefetch_expected(&self) {
         let mut expected = self.expected_keys.announced.borrow_mut();
         if expected.len() > 1 {
             let trees: Vec<_> =

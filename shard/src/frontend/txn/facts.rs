@@ -11,7 +11,7 @@
 use super::read_ahead::ReadAhead;
 use super::reader::{PeerReader, TreeCursor};
 use crate::error::ShardError;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use crate::reads::disk_reads::FACTS_BYTES_MAX;
 use crate::replica::Peer;
 use pinion_capnp_server::AnswerPermit;
@@ -31,7 +31,7 @@ const FREE_KEY_BYTES: usize = 256;
 /// Budget that is taken for each key until its size is known. Larger values are read several times.
 const KEY_BYTES: usize = 65 << 10;
 
-impl Frontend {
+impl Transactions {
     /// Reads the facts of a command that has its latches, and returns the permit for their memory.
     pub(super) async fn read_facts(
         &self,
@@ -96,7 +96,7 @@ pub(super) struct BoundedReader<'a> {
     region: PeerReader<'a>,
     ahead: &'a ReadAhead<'a>,
     /// The core whose permits it takes to read from disk. `None` if the caller has a permit.
-    permits: Option<&'a Frontend>,
+    permits: Option<&'a Transactions>,
     bytes: Cell<usize>,
     bytes_max: usize,
 }
@@ -105,7 +105,7 @@ impl<'a> BoundedReader<'a> {
     pub(super) fn new(
         peer: &'a Peer,
         ahead: &'a ReadAhead<'a>,
-        permits: Option<&'a Frontend>,
+        permits: Option<&'a Transactions>,
         bytes_max: usize,
     ) -> Self {
         Self { region: PeerReader(peer), ahead, permits, bytes: Cell::new(0), bytes_max }
@@ -125,7 +125,7 @@ impl<'a> BoundedReader<'a> {
         }
         match self.permits {
             None => self.region.get(family, key).await.map(with_length),
-            Some(frontend) => self.get_with_permit(frontend, family, key).await,
+            Some(txns) => self.get_with_permit(txns, family, key).await,
         }
     }
 
@@ -133,14 +133,14 @@ impl<'a> BoundedReader<'a> {
     /// permit back. The task drops a value that is too large.
     async fn get_with_permit(
         &self,
-        frontend: &Frontend,
+        txns: &Transactions,
         family: ColumnFamily,
         key: &[u8],
     ) -> Result<(Option<Value>, usize), ShardError> {
-        let (frontend, tree, key) = (frontend.clone(), self.region.0.tree(), key.to_vec());
+        let (txns, tree, key) = (txns.clone(), self.region.0.tree(), key.to_vec());
         let left = self.bytes_max.saturating_sub(self.bytes.get());
         let read = pinion_runtime::spawn(async move {
-            let _permit = frontend.reads.budgets().permit_to_read_record().await;
+            let _permit = txns.reads.budgets().permit_to_read_record().await;
             let (value, bytes) = with_length(tree.get(family, &key).await?);
             Ok((value.filter(|_| bytes <= left), bytes))
         });

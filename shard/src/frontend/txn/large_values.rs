@@ -6,7 +6,7 @@
 
 use super::commands::Started;
 use super::facts::has_read_too_much;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use pinion_capnp::txn::Header;
 use pinion_txn::command::{
     CheckSecondaryLocks, Command, CommitPath, ComputedPrewrite, Prewrite, Prewritten,
@@ -17,16 +17,16 @@ use std::collections::BTreeMap;
 
 /// Starts a prewrite, or runs it in pieces if it needs that.
 pub(super) async fn start_prewrite(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     prewrite: &Prewrite,
 ) -> Result<Started<Prewritten>, TxnRefusal> {
-    match frontend.start_command(header, prewrite).await {
+    match txns.start_command(header, prewrite).await {
         Err(TxnRefusal::Store(refusal))
             if prewrite.path != CommitPath::OnePhase && has_read_too_much(&refusal) =>
         {
             let whole = ComputedPrewrite::new(prewrite.clone(), &BTreeMap::new());
-            Box::pin(in_pieces(frontend, header, &whole)).await.map(Started::Done)
+            Box::pin(in_pieces(txns, header, &whole)).await.map(Started::Done)
         }
         started => started,
     }
@@ -34,16 +34,14 @@ pub(super) async fn start_prewrite(
 
 /// Starts a prewrite with computed changes, or runs it in pieces if it needs that.
 pub(super) async fn start_computed(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     prewrite: &ComputedPrewrite,
 ) -> Result<Started<<ComputedPrewrite as Command>::Answer>, TxnRefusal> {
     let is_divisible = !prewrite.computes() && prewrite.prewrite().path != CommitPath::OnePhase;
-    match frontend.start_command(header, prewrite).await {
+    match txns.start_command(header, prewrite).await {
         Err(TxnRefusal::Store(refusal)) if is_divisible && has_read_too_much(&refusal) => {
-            Box::pin(in_pieces(frontend, header, prewrite))
-                .await
-                .map(|done| Started::Done(Ok(done)))
+            Box::pin(in_pieces(txns, header, prewrite)).await.map(|done| Started::Done(Ok(done)))
         }
         started => started,
     }
@@ -51,7 +49,7 @@ pub(super) async fn start_computed(
 
 /// Runs a prewrite that computes nothing.
 async fn in_pieces(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     whole: &ComputedPrewrite,
 ) -> Result<Prewritten, TxnRefusal> {
@@ -62,7 +60,7 @@ async fn in_pieces(
         piece.mutations = rest[..count].to_vec();
         let piece =
             ComputedPrewrite::new(piece.clone(), &BTreeMap::new()).with_owned(whole.owned());
-        let done = frontend.finish(frontend.start_command(header, &piece).await).await;
+        let done = txns.finish(txns.start_command(header, &piece).await).await;
         match done.map(|done| done.expect("nothing is computed")) {
             Ok(Prewritten::Locked(ts)) => {
                 min_commit_ts = min_commit_ts.max(ts);
@@ -80,18 +78,18 @@ async fn in_pieces(
 /// Starts a check of secondary locks. If they have too large values, it asks at one key after the
 /// other, as a client does for keys of several regions.
 pub(super) async fn start_check(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     check: &CheckSecondaryLocks,
 ) -> Result<Started<SecondaryLocks>, TxnRefusal> {
-    match frontend.start_command(header, check).await {
+    match txns.start_command(header, check).await {
         Err(TxnRefusal::Store(refusal)) if has_read_too_much(&refusal) => {}
         started => return started,
     }
     let mut min_commit_ts = Timestamp::ZERO;
     for key in &check.keys {
         let piece = CheckSecondaryLocks { keys: vec![key.clone()], ..*check };
-        match frontend.finish(Box::pin(frontend.start_command(header, &piece)).await).await? {
+        match txns.finish(Box::pin(txns.start_command(header, &piece)).await).await? {
             SecondaryLocks::AllLocked(ts) => min_commit_ts = min_commit_ts.max(ts),
             other => return Ok(Started::Done(other)),
         }

@@ -8,7 +8,6 @@
 //! - `cleanup`: resolving the locks of a transaction that has ended;
 //! - `batch_call`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
-//! - `forward`: calls that name no region;
 //! - `grace`: readers that wait before they push a commit again;
 //! - `pessimistic`: locks in the leader's memory, and deadlocks;
 //! - `large_values`: calls with large values;
@@ -22,12 +21,11 @@ mod batch_call;
 mod budget;
 mod cleanup;
 mod commands;
-pub(crate) mod expected_keys;
+mod expected_keys;
 mod facts;
-mod forward;
 mod grace;
 mod large_values;
-pub(crate) mod outcomes;
+mod outcomes;
 mod page_reader;
 mod pessimistic;
 mod proposal;
@@ -36,44 +34,41 @@ mod read_ahead;
 mod reader;
 mod starter;
 
-pub(super) use self::read::changes::{ResolvedTs, read_versions};
+pub(super) use self::budget::BudgetedRead;
 pub(super) use self::read::replica::read_index_at;
+pub(super) use self::read::resolved_ts::ResolvedTs;
 pub(super) use self::read::values::read_value;
+pub(super) use self::reader::PeerReader;
 
 use self::commands::Started;
-use self::forward::{anywhere, read_anywhere};
-use crate::cluster::system_region::ClusterCall;
-use crate::core::checks;
+use self::expected_keys::ExpectedKeys;
+use self::outcomes::TxnOutcomes;
+use crate::cluster::ClusterState;
 use crate::core::mailbox::NoAnswer;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
-use crate::frontend::Frontend;
+use crate::core::{Core, checks};
+use crate::frontend::calls::Calls;
 use crate::frontend::calls::routing::{
     ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
+use crate::proposals::Proposer;
+use crate::reads::Reads;
 use crate::replica::Peer;
+use pinion_capnp::TxnAnswer;
 use pinion_capnp::txn::{
-    AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
-    ClockReport, CommandBatch, CommandResult, Commit, Cycle, FlatPage, Found, GcBarrier, Get,
-    GetBatch, GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases,
-    LockKeys, LockOutcome, LockPage, Locks, PastTimestamp, Prewrite, PrewriteComputed, Refresh,
-    RegionLocator, RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo,
-    TxnCommand, UnlockKeys, answer_of,
+    AtomicWrite, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys, Commit, Cycle, Found, Get, Header,
+    HeldLocks, InRegion, LockKeys, LockOutcome, Prewrite, PrewriteComputed, Refresh, RegionLocator,
+    RenewLocks, ResolveLock, Resolved, TxnCommand, UnlockKeys, answer_of,
 };
-use pinion_capnp::{Ticket, TxnAnswer};
-use pinion_capnp_server::link::CleanReport;
-use pinion_capnp_server::server_txn::Host;
-use pinion_capnp_server::{AnswerBudget, TxnService};
 use pinion_runtime::boxed;
 use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Wait;
-use pinion_txn::lease::LeaseCall;
-use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_types::key::Zone;
-use pinion_types::{CoreId, Issued, Oversized, Refusal, RegionId, Timestamp, TxnRefusal};
-use std::ops::ControlFlow;
+use pinion_types::{CoreId, Oversized, Refusal, RegionId, Timestamp, TxnRefusal};
+use std::ops::{ControlFlow, Deref};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -81,7 +76,7 @@ use std::time::Duration;
 /// Bytes that a call is counted with, besides those of its changes.
 const CALL_BYTES: usize = 256;
 /// How long a call waits for locks at most, whatever its header says.
-const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+pub(super) const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Bytes of the copies of the primary key in the locks of one prewrite: 256 of the largest key.
 const PRIMARY_COPIES_BYTES_MAX: usize = 4 << 20;
 /// When a caller should come back whose region has no leader that serves yet.
@@ -94,24 +89,53 @@ enum Effect {
     Writes,
 }
 
-impl TxnService for Frontend {
-    async fn get(&self, call: Get, budget: &AnswerBudget) -> TxnAnswer<Vec<Found>> {
-        read_anywhere(self, call, budget).await
+/// A handle to the calls of transactions that a core executes.
+#[derive(Clone)]
+pub(crate) struct Transactions(Rc<Inner>);
+
+pub(crate) struct Inner {
+    core: Core,
+    reads: Reads,
+    proposer: Proposer,
+    cluster: ClusterState,
+    calls: Calls,
+    expected_keys: ExpectedKeys,
+    outcomes: TxnOutcomes,
+}
+
+impl Deref for Transactions {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+impl Transactions {
+    pub(super) fn new(
+        core: &Core,
+        reads: &Reads,
+        proposer: &Proposer,
+        cluster: &ClusterState,
+        calls: &Calls,
+    ) -> Self {
+        Self(Rc::new(Inner {
+            core: core.clone(),
+            reads: reads.clone(),
+            proposer: proposer.clone(),
+            cluster: cluster.clone(),
+            calls: calls.clone(),
+            expected_keys: ExpectedKeys::default(),
+            outcomes: TxnOutcomes::default(),
+        }))
     }
 
-    fn host(&self, budget: &AnswerBudget) -> Option<Rc<dyn Host>> {
-        Some(self.forwarding.gateway()?.txn_session(self.clone(), budget.clone()))
-    }
-
-    fn expect_read(&self, header: &Header, key: &Key) {
-        if let Some(context) = &header.context {
-            self.expect_key(context.region, key);
-        }
-    }
-
-    fn get_at_once(&self, call: &Get) -> Option<Found> {
+    /// Answers a get of one key, if that needs no waiting.
+    pub(super) fn get_at_once(&self, call: &Get) -> Option<Found> {
         self.prefetch_expected();
-        let (begun, _admitted) = (self.core.metrics().arrived(), self.admit(CALL_BYTES).ok()?);
+        let (begun, _admitted) =
+            (self.core.metrics().arrived(), self.calls.admit(CALL_BYTES).ok()?);
         let found = self.txn_get_at_once(&call.header, &call.command)?;
         let region = call.header.context.as_ref().map_or_default(|it| it.region);
         let waits = Waits::in_region(region).by(self.core.metrics().running());
@@ -119,72 +143,97 @@ impl TxnService for Frontend {
         Some(found)
     }
 
-    async fn get_each(
+    /// `bytes` must come from [`prewrite_bytes`].
+    pub(super) fn prewrite(
         &self,
-        call: GetBatch,
-        budget: &AnswerBudget,
-    ) -> TxnAnswer<Vec<Option<Found>>> {
-        // It skips the keys that do not fit a small answer.
-        read_anywhere(self, call, &budget.with_answer_limit(None)).await
+        call: Prewrite,
+        bytes: usize,
+    ) -> impl Future<Output = TxnAnswer<Prewritten>> {
+        self.counted(call, move |call| {
+            self.at_region(call, bytes, Effect::Writes, large_values::start_prewrite)
+        })
     }
 
-    async fn scan(&self, call: ScanCall, budget: &AnswerBudget) -> TxnAnswer<FlatPage> {
-        read_anywhere(self, call, budget).await
-    }
-
-    async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
-        let bytes = prewrite_bytes(&call.command)?;
-        let here = |call| self.at_region(call, bytes, Effect::Writes, large_values::start_prewrite);
-        anywhere(self, call, None, |call| self.counted(call, here)).await
-    }
-
-    async fn prewrite_computed(
+    /// `bytes` must come from [`computed_bytes`].
+    pub(super) fn prewrite_computed(
         &self,
         call: PrewriteComputed,
-    ) -> TxnAnswer<Result<Prewritten, ComputeError>> {
-        let prewrite = call.command.prewrite();
-        let bytes = change_bytes(&prewrite.mutations) + call.command.operand_bytes();
-        let bytes = bytes.max(primary_copies_bytes(prewrite)?);
-        let here = |call| self.at_region(call, bytes, Effect::Writes, large_values::start_computed);
-        anywhere(self, call, None, |call| self.counted(call, here)).await
+        bytes: usize,
+    ) -> impl Future<Output = TxnAnswer<Result<Prewritten, ComputeError>>> {
+        self.counted(call, move |call| {
+            self.at_region(call, bytes, Effect::Writes, large_values::start_computed)
+        })
     }
 
-    async fn lock_keys(&self, call: LockKeys) -> TxnAnswer<LockOutcome> {
+    pub(super) fn lock_keys(&self, call: LockKeys) -> impl Future<Output = TxnAnswer<LockOutcome>> {
         let bytes = call.command.keys.iter().map(|key| key.stored().len()).sum();
-        let here = |call| self.at_region(call, bytes, Effect::Reads, pessimistic::lock_keys);
-        anywhere(self, call, None, here).await
+        self.at_region(call, bytes, Effect::Reads, pessimistic::lock_keys)
     }
 
-    async fn claim_keys(&self, call: ClaimKeys) -> TxnAnswer<Vec<Key>> {
+    pub(super) fn claim_keys(&self, call: ClaimKeys) -> impl Future<Output = TxnAnswer<Vec<Key>>> {
         let bytes = call.command.keys.iter().map(|key| key.stored().len()).sum();
-        self.at_region(call, bytes, Effect::Reads, pessimistic::claim).await
+        self.at_region(call, bytes, Effect::Reads, pessimistic::claim)
     }
 
-    async fn lease(&self, call: LeaseCall) -> TxnAnswer<Leases> {
-        let states = self.cluster.at_coordinator(async |it| it.answer_lease(call).await).await;
-        states.map(|states| Ok(Leases(states)))
-    }
-
-    async fn lock_line(&self, call: QueueCall) -> TxnAnswer<Leases> {
-        let states = self.cluster.at_coordinator(async |it| it.answer_queue(call).await).await;
-        states.map(|states| Ok(Leases(states)))
-    }
-
-    async fn renew_locks(&self, call: RenewLocks) -> TxnAnswer<()> {
-        let renew = async |frontend: &Self, header: &Header, held: &HeldLocks<false>| {
-            pessimistic::change_held(frontend, header, held)
+    pub(super) fn renew_locks(&self, call: RenewLocks) -> impl Future<Output = TxnAnswer<()>> {
+        let renew = async |txns: &Self, header: &Header, held: &HeldLocks<false>| {
+            pessimistic::change_held(txns, header, held)
         };
-        anywhere(self, call, None, |call| self.at_region(call, 0, Effect::Reads, renew)).await
+        self.at_region(call, 0, Effect::Reads, renew)
     }
 
-    async fn unlock_keys(&self, call: UnlockKeys) -> TxnAnswer<()> {
-        let end = async |frontend: &Self, header: &Header, held: &HeldLocks<true>| {
-            pessimistic::change_held(frontend, header, held)
+    pub(super) fn unlock_keys(&self, call: UnlockKeys) -> impl Future<Output = TxnAnswer<()>> {
+        let end = async |txns: &Self, header: &Header, held: &HeldLocks<true>| {
+            pessimistic::change_held(txns, header, held)
         };
-        anywhere(self, call, None, |call| self.at_region(call, 0, Effect::Reads, end)).await
+        self.at_region(call, 0, Effect::Reads, end)
     }
 
-    async fn report_wait(&self, wait: Wait) -> Result<Cycle, Refusal> {
+    pub(super) fn commit(&self, call: Commit) -> impl Future<Output = TxnAnswer<()>> {
+        self.counted(call, move |call| self.at_region(call, 0, Effect::Writes, grace::start_commit))
+    }
+
+    pub(super) fn check_txn_status(
+        &self,
+        call: CheckTxnStatus,
+    ) -> impl Future<Output = TxnAnswer<TxnStatus>> {
+        self.at_region(call, 0, Effect::Writes, grace::start_check)
+    }
+
+    pub(super) fn check_secondary_locks(
+        &self,
+        call: CheckSecondaryLocks,
+    ) -> impl Future<Output = TxnAnswer<SecondaryLocks>> {
+        self.at_region(call, 0, Effect::Writes, large_values::start_check)
+    }
+
+    pub(super) fn resolve_lock(
+        &self,
+        call: ResolveLock,
+    ) -> impl Future<Output = TxnAnswer<Resolved>> {
+        self.counted(call, move |call| self.at_region(call, 0, Effect::Writes, cleanup::start))
+    }
+
+    pub(super) fn refresh(&self, call: Refresh) -> impl Future<Output = TxnAnswer<()>> {
+        self.counted(call, move |call| {
+            self.at_region(call, 0, Effect::Reads, async |txns, header, refresh| {
+                txns.txn_refresh(header, refresh).await.map(Started::Done)
+            })
+        })
+    }
+
+    pub(super) fn atomic_write(
+        &self,
+        call: AtomicWrite,
+    ) -> impl Future<Output = TxnAnswer<Timestamp>> {
+        let bytes = change_bytes(&call.command.mutations);
+        self.counted(call, move |call| {
+            self.at_region(call, bytes, Effect::Writes, atomic_write::start)
+        })
+    }
+
+    /// Notes who waits for whom, and returns the deadlock if there is one.
+    pub(super) async fn report_wait(&self, wait: Wait) -> Result<Cycle, Refusal> {
         let cycle = pessimistic::report_wait(&self.cluster, wait).await?;
         if !cycle.0.is_empty() {
             self.core.metrics().txns().count_deadlock();
@@ -192,111 +241,16 @@ impl TxnService for Frontend {
         Ok(cycle)
     }
 
-    async fn commit(&self, call: Commit) -> TxnAnswer<()> {
-        let here = |call| self.at_region(call, 0, Effect::Writes, grace::start_commit);
-        anywhere(self, call, None, |call| self.counted(call, here)).await
-    }
-
-    async fn batch_rollback(&self, call: BatchRollback) -> TxnAnswer<()> {
-        anywhere(self, call, None, |call| self.command_at_region(call)).await
-    }
-
-    async fn check_txn_status(&self, call: CheckTxnStatus) -> TxnAnswer<TxnStatus> {
-        let here = |call| self.at_region(call, 0, Effect::Writes, grace::start_check);
-        anywhere(self, call, None, here).await
-    }
-
-    async fn check_secondary_locks(&self, call: CheckSecondaryLocks) -> TxnAnswer<SecondaryLocks> {
-        let here = |call| self.at_region(call, 0, Effect::Writes, large_values::start_check);
-        anywhere(self, call, None, here).await
-    }
-
-    async fn resolve_lock(&self, call: ResolveLock) -> TxnAnswer<Resolved> {
-        self.counted(call, |call| self.at_region(call, 0, Effect::Writes, cleanup::start)).await
-    }
-
-    async fn each(
-        &self,
-        call: CommandBatch,
-        budget: &AnswerBudget,
-    ) -> Result<Vec<CommandResult>, Refusal> {
-        Ok(batch_call::run(self, call, budget).await)
-    }
-
-    async fn outcome(
-        &self,
-        ticket: Ticket,
-        budget: &AnswerBudget,
-    ) -> Result<CommandResult, Refusal> {
-        budget.tickets().redeem(ticket).await
-    }
-
-    async fn heartbeat(&self, call: Heartbeat) -> TxnAnswer<u64> {
-        anywhere(self, call, None, |call| self.command_at_region(call)).await
-    }
-
-    async fn refresh(&self, call: Refresh) -> TxnAnswer<()> {
-        let here = |call| {
-            self.at_region(call, 0, Effect::Reads, async |frontend, header, refresh| {
-                frontend.txn_refresh(header, refresh).await.map(Started::Done)
-            })
-        };
-        anywhere(self, call, None, |call| self.counted(call, here)).await
-    }
-
-    async fn atomic_write(&self, call: AtomicWrite) -> TxnAnswer<Timestamp> {
-        let bytes = change_bytes(&call.command.mutations);
-        let here = |call| self.at_region(call, bytes, Effect::Writes, atomic_write::start);
-        anywhere(self, call, None, |call| self.counted(call, here)).await
-    }
-
-    async fn scan_locks(&self, call: Locks, budget: &AnswerBudget) -> TxnAnswer<LockPage> {
-        read_anywhere(self, call, budget).await
-    }
-
-    async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {
-        self.cluster.timestamps(call).await
-    }
-
-    async fn timestamp_ago(
-        &self,
-        TimestampAgo(age): TimestampAgo,
-    ) -> Result<PastTimestamp, Refusal> {
-        self.cluster
-            .at_coordinator(async move |it| it.timestamp_ago(age).await)
-            .await
-            .map(PastTimestamp)
-    }
-
-    async fn clock_report(&self, _: AskClocks) -> Result<ClockReport, Refusal> {
-        self.cluster.at_coordinator(async move |it| it.clock_report().await).await
-    }
-
-    async fn safe_points(&self, _: GetSafePoints) -> Result<SafePointsReport, Refusal> {
-        let question = ClusterCall::ReportClean(CleanReport::default());
-        self.cluster.ask_system_region(question).await?.safe_points()
-    }
-
-    async fn set_gc_barrier(&self, barrier: GcBarrier) -> Result<SafePointsReport, Refusal> {
-        // It would replace the owner's barrier, and keep nothing.
-        if barrier.ttl_ms > 0 && barrier.ts > self.cluster.timestamp().await?.first {
-            return Err(Refusal::invalid(format!("timestamp {} is in the future", barrier.ts)));
-        }
-        self.cluster.ask_system_region(ClusterCall::SetBarrier(barrier)).await?.safe_points()
-    }
-}
-
-impl Frontend {
     /// Runs a command without values on the core of its region.
-    fn command_at_region<C>(
+    pub(super) fn command_at_region<C>(
         &self,
         call: InRegion<C>,
     ) -> impl Future<Output = TxnAnswer<<C as Command>::Answer>>
     where
         C: TxnCommand + Command<Answer: Send + 'static> + Send,
     {
-        self.at_region(call, 0, Effect::Writes, async |frontend, header, command| {
-            frontend.start_command(header, command).await
+        self.at_region(call, 0, Effect::Writes, async |txns, header, command| {
+            txns.start_command(header, command).await
         })
     }
 
@@ -321,7 +275,7 @@ impl Frontend {
         let starting = boxed(|| self.start_at_region(call, bytes, effect, start));
         async move {
             let running = pin!(async {
-                let _admitted = self.admit(CALL_BYTES + bytes)?;
+                let _admitted = self.calls.admit(CALL_BYTES + bytes)?;
                 let done = pin!(async {
                     let started = starting.await;
                     answer_of(self.finish(started).await)
@@ -360,8 +314,8 @@ impl Frontend {
         for _ in 0..ROUTE_ATTEMPTS_MAX {
             let (region, core) = self.region_of(&call)?;
             call.header.context.get_or_insert_default().region = region;
-            let is_changed = move |frontend: &Self, refused: Option<&TxnRefusal>| match refused {
-                Some(TxnRefusal::Store(refusal)) => has_met_change(&frontend.core, region, refusal),
+            let is_changed = move |txns: &Self, refused: Option<&TxnRefusal>| match refused {
+                Some(TxnRefusal::Store(refusal)) => has_met_change(&txns.core, region, refusal),
                 _ => false,
             };
             if core == self.core.id() {
@@ -370,22 +324,21 @@ impl Frontend {
                     return started;
                 }
             } else {
-                let answer = self.core.call(core, async move |frontend: Frontend| {
-                    let _under_way = frontend.calls_of_others.enter();
-                    if frontend.core.admission().is_half_full() {
+                let answer = self.core.call(core, async move |txns: Transactions| {
+                    let _under_way = txns.calls.enter();
+                    if txns.core.admission().is_half_full() {
                         call.header.lock_wait = Duration::ZERO;
                     }
-                    let Some(_admitted) = frontend.core.admission().admit(CALL_BYTES + bytes)
-                    else {
+                    let Some(_admitted) = txns.core.admission().admit(CALL_BYTES + bytes) else {
                         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
                         return ControlFlow::Break(Err(busy.into()));
                     };
-                    let started = start(&frontend, &call.header, &call.command).await;
-                    if is_changed(&frontend, started.as_ref().err()) {
+                    let started = start(&txns, &call.header, &call.command).await;
+                    if is_changed(&txns, started.as_ref().err()) {
                         return ControlFlow::Continue(call);
                     }
                     drop(call);
-                    ControlFlow::Break(frontend.finish(started).await)
+                    ControlFlow::Break(txns.finish(started).await)
                 });
                 let refusal = match effect {
                     Effect::Reads => NoAnswer::for_read,
@@ -462,8 +415,15 @@ fn change_bytes(mutations: &[pinion_txn::Mutation]) -> usize {
 }
 
 /// Bytes that a prewrite is admitted with.
-fn prewrite_bytes(prewrite: &command::Prewrite) -> Result<usize, Refusal> {
+pub(super) fn prewrite_bytes(prewrite: &command::Prewrite) -> Result<usize, Refusal> {
     Ok(change_bytes(&prewrite.mutations).max(primary_copies_bytes(prewrite)?))
+}
+
+/// The same for a prewrite with computed changes.
+pub(super) fn computed_bytes(computed: &command::ComputedPrewrite) -> Result<usize, Refusal> {
+    let prewrite = computed.prewrite();
+    let bytes = change_bytes(&prewrite.mutations) + computed.operand_bytes();
+    Ok(bytes.max(primary_copies_bytes(prewrite)?))
 }
 
 /// Each lock has a copy of the primary key, so a small prewrite can write many bytes.

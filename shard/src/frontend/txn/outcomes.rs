@@ -12,7 +12,7 @@
 
 use crate::core::recent::Recent;
 use crate::core::txn_metrics::{AbortCause, TxnMetrics};
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use futures_util::FutureExt as _;
 use pinion_capnp::TxnAnswer;
 use pinion_capnp::txn::{Header, InRegion, RefreshKeys, ResolveLocks, Resolved, TxnReport};
@@ -32,7 +32,7 @@ const REFUSED_MAX: usize = 1024;
 
 /// A core remembers transactions here between their requests, by their start timestamps.
 #[derive(Default)]
-pub(crate) struct TxnOutcomes {
+pub(super) struct TxnOutcomes {
     prewritten: RefCell<Recent<LockedPrimary, PREWRITTEN_MAX>>,
     refused: RefCell<Recent<(), REFUSED_MAX>>,
 }
@@ -151,7 +151,7 @@ impl Counted for ResolveLocks {
     }
 }
 
-impl Frontend {
+impl Transactions {
     /// Serves a request with `serve`, and counts what its answer means for its transaction.
     pub(super) fn counted<C: Counted, F: Future<Output = TxnAnswer<C::Answer>>>(
         &self,
@@ -178,7 +178,7 @@ impl Frontend {
         answered: impl FnOnce() -> Instant,
     ) {
         let txns = self.core.metrics().txns();
-        let prewritten = &self.txn_outcomes.prewritten;
+        let prewritten = &self.outcomes.prewritten;
         match kind {
             StepKind::Commits => count_commit(txns, report, answered().since(arrived)),
             StepKind::LocksPrimary { is_async } => {
@@ -217,7 +217,7 @@ impl Frontend {
     }
 
     fn count_abort(&self, Step { start_ts, report, .. }: Step, cause: AbortCause) {
-        let is_new = || self.txn_outcomes.refused.borrow_mut().add(start_ts.0, ());
+        let is_new = || self.outcomes.refused.borrow_mut().add(start_ts.0, ());
         if !report.is_counted && (start_ts == Timestamp::ZERO || is_new()) {
             self.core.metrics().txns().count_aborts(cause, 1);
         }

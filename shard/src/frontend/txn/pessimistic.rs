@@ -9,7 +9,7 @@ use super::reader::PeerReader;
 use crate::cluster::ClusterState;
 use crate::core::Core;
 use crate::core::checks;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use crate::replica::{Leadership, Peer};
 use pinion_capnp::txn::{Claim, Cycle, Header, HeldLocks, LockOutcome};
 use pinion_runtime::time::timeout;
@@ -41,21 +41,21 @@ pub(super) fn too_many_locks(limit: usize, got: usize) -> TxnRefusal {
 
 /// Waits in the lock queues of keys, and reads their newest versions.
 pub(super) async fn lock_keys(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     lock: &LockKeys,
 ) -> Result<Started<LockOutcome>, TxnRefusal> {
-    frontend.check_header(header, lock.latest_ts()).await?;
+    txns.check_header(header, lock.latest_ts()).await?;
     let patience_ends = patience_ends(header);
     let mut wait_ends = patience_ends;
     let (leadership, acquired) = loop {
-        let peer = frontend.txn_peer(header)?;
+        let peer = txns.txn_peer(header)?;
         for key in &lock.keys {
             checks::key_in_region(&peer.region(), key.stored())?;
         }
         let leadership = peer.leadership();
-        check_lock_budget(&frontend.core, lock)?;
-        match acquire(&frontend.core, &leadership.lock_queues, lock, &mut wait_ends).await {
+        check_lock_budget(&txns.core, lock)?;
+        match acquire(&txns.core, &leadership.lock_queues, lock, &mut wait_ends).await {
             Some((key, Acquired::Queued(owner))) if now() >= wait_ends => {
                 return Ok(Started::Done(LockOutcome::Waiting(key.clone(), owner)));
             }
@@ -65,7 +65,7 @@ pub(super) async fn lock_keys(
     };
     let lock_wait = if acquired { patience_ends.since(now()) } else { Duration::ZERO };
     let header = Header { lock_wait, ..header.clone() };
-    match frontend.finish(frontend.start_command(&header, lock).await).await {
+    match txns.finish(txns.start_command(&header, lock).await).await {
         Err(end @ (TxnRefusal::Committed(_) | TxnRefusal::RolledBack | TxnRefusal::TooOld(_))) => {
             leadership.lock_queues.end(lock.start_ts);
             Err(end)
@@ -84,15 +84,15 @@ pub(super) async fn lock_keys(
 
 /// Takes the locks of the first keys that have a value and that nobody else has or changes.
 pub(super) async fn claim(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     claim: &Claim,
 ) -> Result<Started<Vec<Key>>, TxnRefusal> {
-    frontend.check_header(header, claim.start_ts).await?;
-    let peer = frontend.txn_peer(header)?;
+    txns.check_header(header, claim.start_ts).await?;
+    let peer = txns.txn_peer(header)?;
     let (leadership, start_ts, mut taken) = (peer.leadership(), claim.start_ts, Vec::new());
     let wanted = claim.keys.iter().take(claim.count).cloned().collect();
-    check_lock_budget(&frontend.core, &LockKeys::new(start_ts, start_ts, wanted))?;
+    check_lock_budget(&txns.core, &LockKeys::new(start_ts, start_ts, wanted))?;
     let is_free = |key: &Key| {
         // Whoever takes a key resolves the prewritten lock of a client that is gone.
         let prewritten = peer.with_locks(|locks| locks.get(key).map(|lock| lock.info(key)));
@@ -191,11 +191,11 @@ fn check_lock_budget(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
 
 /// Ends a transaction's locks in a region, or prolongs them.
 pub(super) fn change_held<const ENDS: bool>(
-    frontend: &Frontend,
+    txns: &Transactions,
     header: &Header,
     held: &HeldLocks<ENDS>,
 ) -> Result<Started<()>, TxnRefusal> {
-    let leadership = frontend.txn_peer(header)?.leadership();
+    let leadership = txns.txn_peer(header)?.leadership();
     match ENDS {
         true => leadership.lock_queues.end(held.start_ts),
         false => leadership.lock_queues.renew(held.start_ts, now_ms()),

@@ -10,7 +10,7 @@ use super::pessimistic;
 use super::reader::CommandWrites;
 use crate::core::quotas::QuotaCheck;
 use crate::error::ShardError;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use crate::replica::{Leadership, Peer};
 use pinion_capnp::txn::Header;
 use pinion_txn::LockTable;
@@ -28,7 +28,7 @@ const DEFERRED_KEYS_MAX: usize = 32;
 
 /// A command whose keys are latched and read. `leadership` must be the peer's present one.
 pub(super) struct Attempt<'a, C, V> {
-    pub(super) frontend: &'a Frontend,
+    pub(super) txns: &'a Transactions,
     pub(super) peer: &'a Rc<Peer>,
     pub(super) leadership: &'a Leadership,
     pub(super) header: &'a Header,
@@ -83,7 +83,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         ticket: Option<&WriterTicket>,
         mut submitter: P,
     ) -> Decision<C::Answer, P::Receipt> {
-        let Self { frontend, peer, leadership, command, facts, .. } = self;
+        let Self { txns, peer, leadership, command, facts, .. } = self;
         let batch = submitter.batch();
         let decided = match command.decide(facts, &mut leadership.clock.borrow_mut(), batch) {
             Ok(decided) => decided,
@@ -94,7 +94,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         if batch.0.is_empty() {
             return Decision::NotProposed(NotProposedReason::NoWrites(decided.answer), latches);
         }
-        if let Err(refusal) = frontend.core.check_failure() {
+        if let Err(refusal) = txns.core.check_failure() {
             return Decision::NotProposed(NotProposedReason::CoreRefuses(refusal.into()), latches);
         }
         if let Some(lock) = pessimistic::obstacle(leadership, command, ticket) {
@@ -119,9 +119,9 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         let may_defer = self.set_in_flight(&latches, decided.visible_from);
         let receipt = submitter.submit(peer, latches, permit);
         if may_defer {
-            frontend.proposer.defer(peer);
+            txns.proposer.defer(peer);
         } else {
-            frontend.proposer.enqueue_proposal(peer);
+            txns.proposer.enqueue_proposal(peer);
         }
         Decision::Proposed(decided.answer, receipt)
     }
@@ -131,28 +131,28 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     /// renewed nor ended.
     fn check_disk(&self) -> Result<(), TxnRefusal> {
         if !self.command.only_deletes() && !is_only_epoch(self.command.changes()) {
-            QuotaCheck::of(&self.frontend.core).map_or(Ok(()), |it| {
+            QuotaCheck::of(&self.txns.core).map_or(Ok(()), |it| {
                 it.changes(self.command.changes(), &self.header.shrunk_prefixes)
             })?;
-            return Ok(self.frontend.core.check_writes()?);
+            return Ok(self.txns.core.check_writes()?);
         }
         // The commit writes the deleted values again, unless they have records of their own.
         let bytes = self.facts.iter().map(Facts::value_bytes).sum();
-        let checked = self.frontend.core.engine().check_writes_from_reserve(bytes);
+        let checked = self.txns.core.engine().check_writes_from_reserve(bytes);
         Ok(checked.map_err(|error| ShardError::from(error).refusal())?)
     }
 
     /// Refuses new locks if the core's locks take too much memory. Every replica keeps them.
     fn check_lock_memory(&self, batch: &CommandWrites<'_>) -> Result<(), TxnRefusal> {
-        let used_bytes = self.frontend.core.regions().locks_bytes();
-        let bytes_max = self.frontend.core.limits().locks_bytes_max;
+        let used_bytes = self.txns.core.regions().locks_bytes();
+        let bytes_max = self.txns.core.limits().locks_bytes_max;
         let share_bytes = pessimistic::share_of(bytes_max);
         if !batch.has_locks() || used_bytes <= share_bytes {
             return Ok(());
         }
         let start_ts = self.command.writer().map_or(Timestamp::ZERO, |writer| writer.start_ts);
         let own_in = |peer: Rc<Peer>| peer.with_locks(|locks| locks.byte_len_of(start_ts));
-        let own_bytes = self.frontend.core.peers().into_iter().map(own_in).sum();
+        let own_bytes = self.txns.core.peers().into_iter().map(own_in).sum();
         // A retry would not help a transaction that exceeds its share.
         if own_bytes > share_bytes {
             return Err(pessimistic::too_many_locks(share_bytes, own_bytes));
@@ -163,7 +163,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         // Return the oldest lock, so that the client resolves it if its owner has died.
         let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();
         let oldest =
-            self.frontend.core.peers().into_iter().filter_map(|peer| peer.with_locks(oldest_of));
+            self.txns.core.peers().into_iter().filter_map(|peer| peer.with_locks(oldest_of));
         let oldest = oldest.min_by_key(|lock| lock.start_ts);
         oldest.map_or(Ok(()), |lock| Err(TxnRefusal::Locked(lock)))
     }

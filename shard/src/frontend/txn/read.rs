@@ -9,9 +9,9 @@
 //! 4. It looks at a key's lock and takes its view of the tree, without waiting between the two.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
-pub(super) mod changes;
 mod page;
 pub(super) mod replica;
+pub(super) mod resolved_ts;
 pub(super) mod values;
 
 use self::page::read_page;
@@ -25,8 +25,8 @@ use super::reader::{MemoryReader, PeerReader};
 use crate::core::Core;
 use crate::core::checks;
 use crate::error::ShardError;
-use crate::frontend::Frontend;
 use crate::frontend::calls::routing::serving_peer_of;
+use crate::frontend::txn::Transactions;
 use crate::reads::read_rounds::ReadCheck;
 use crate::replica::{Leadership, Peer};
 use bytes::{Buf as _, Bytes};
@@ -46,7 +46,7 @@ use std::rc::Rc;
 /// How often a read of the newest versions begins again because something was written meanwhile.
 const NEWEST_TRIES_MAX: usize = 5;
 
-impl Frontend {
+impl Transactions {
     /// Reads keys. Gives up with `TooLarge` if their values have much more than `answer_bytes`.
     pub(super) async fn txn_get(
         &self,

@@ -3,7 +3,7 @@
 //! The rules of transactions ask for one key after the other. When a key needs the disk, the blocks
 //! of the next keys are read with it. A call whose keys are in memory does nothing here.
 
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use crate::reads::small_reads::{Held, KEYS_TOGETHER, SmallReads};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{SmallRead, Tree};
@@ -31,8 +31,8 @@ struct ReadAheadWindow {
 }
 
 impl<'a> ReadAhead<'a> {
-    pub(super) fn new(frontend: &'a Frontend, list: &'a dyn Fn() -> Vec<Key>) -> Self {
-        let reads = frontend.reads.small_reads();
+    pub(super) fn new(txns: &'a Transactions, list: &'a dyn Fn() -> Vec<Key>) -> Self {
+        let reads = txns.reads.small_reads();
         Self {
             reads,
             list,

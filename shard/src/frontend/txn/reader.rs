@@ -16,7 +16,7 @@ use std::cell::Cell;
 use std::ops::Range;
 
 /// The records of a peer's region.
-pub(super) struct PeerReader<'a>(pub(super) &'a Peer);
+pub(crate) struct PeerReader<'a>(pub(crate) &'a Peer);
 
 impl PeerReader<'_> {
     /// The record of a stored key, if it is a lock that the lock table has with its value.
@@ -145,7 +145,7 @@ impl Cursor for NotAtOnce {
 }
 
 /// A walk over a tree's entries.
-pub(super) struct TreeCursor {
+pub(crate) struct TreeCursor {
     pub(super) iterator: TreeIterator,
     is_reverse: bool,
     has_begun: bool,

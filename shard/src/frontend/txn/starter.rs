@@ -11,7 +11,7 @@ use super::proposal::{Attempt, Decision, NotProposedReason, Submitter};
 use super::reader::{CommandWrites, MemoryReader};
 use super::{CALL_BYTES, RETRY_AFTER, latest_named, prewrite_bytes};
 use crate::core::admission::Admitted;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use crate::frontend::txn::outcomes::{Counted as _, Step};
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Peer, ProposalResults};
@@ -30,7 +30,7 @@ const KEYS_MAX: usize = 32;
 
 /// Starts the commands of one call.
 pub(super) struct Starter<'a> {
-    frontend: &'a Frontend,
+    txns: &'a Transactions,
     outcomes: &'a ProposalResults,
     begun: Instant,
     proposed: usize,
@@ -61,12 +61,12 @@ impl ProposedItem {
 
 impl<'a> Starter<'a> {
     pub(super) fn new(
-        frontend: &'a Frontend,
+        txns: &'a Transactions,
         outcomes: &'a ProposalResults,
         begun: Instant,
     ) -> Self {
-        let batch = CommandWrites::new(&frontend.core, 2 * KEY_BYTES_EXPECTED);
-        Self { frontend, outcomes, begun, proposed: 0, batch, keys: Vec::new() }
+        let batch = CommandWrites::new(&txns.core, 2 * KEY_BYTES_EXPECTED);
+        Self { txns, outcomes, begun, proposed: 0, batch, keys: Vec::new() }
     }
 
     /// Proposes a command's writes, if that needs no waiting.
@@ -87,7 +87,7 @@ impl<'a> Starter<'a> {
         if bytes > FREE_BYTES {
             return Err(FallbackReason::Large);
         }
-        let peer = self.frontend.txn_peer(header).or(Err(FallbackReason::Leader))?;
+        let peer = self.txns.txn_peer(header).or(Err(FallbackReason::Leader))?;
         let (result, step, admitted) = match command {
             BatchedCommand::Prewrite(call) => {
                 let (answer, admitted) = self.propose(&peer, header, &call.command, bytes)?;
@@ -125,15 +125,14 @@ impl<'a> Starter<'a> {
         command: &C,
         bytes: usize,
     ) -> Result<(C::Answer, Admitted), FallbackReason> {
-        let (frontend, batch, leadership) = (self.frontend, &mut self.batch, peer.leadership());
-        let (latest_ts, heard) =
-            frontend.cluster.latest_timestamp().ok_or(FallbackReason::Leader)?;
+        let (txns, batch, leadership) = (self.txns, &mut self.batch, peer.leadership());
+        let (latest_ts, heard) = txns.cluster.latest_timestamp().ok_or(FallbackReason::Leader)?;
         if command.keys().count() > KEYS_MAX {
             return Err(FallbackReason::Large);
         }
         let may_start = self.begun < heard + TIME_AGE_MAX
             && leadership.clock.borrow().is_started()
-            && frontend
+            && txns
                 .cluster
                 .is_expected(latest_named(header, command.latest_ts()), self.begun.max(heard))
             && command.keys().all(|key| peer.region().contains(key.stored()));
@@ -145,15 +144,15 @@ impl<'a> Starter<'a> {
             leadership.latches.acquire(command).now_or_never().ok_or(FallbackReason::Conflict)?;
         let facts = command.read(&MemoryReader::new(peer)).now_or_never();
         let mut facts = facts.and_then(Result::ok).ok_or(FallbackReason::Disk)?;
-        if let Some(write) = SlowedWrite::of(&frontend.core) {
+        if let Some(write) = SlowedWrite::of(&txns.core) {
             let written = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
             write.try_pass(&[(peer.id(), written)]).then_some(()).ok_or(FallbackReason::Slowed)?;
         }
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
         let attempt =
-            Attempt { frontend, peer, leadership: &leadership, header, command, facts: &facts };
-        let submitter = BatchSubmitter { frontend, batch, outcomes: self.outcomes, bytes };
+            Attempt { txns, peer, leadership: &leadership, header, command, facts: &facts };
+        let submitter = BatchSubmitter { txns, batch, outcomes: self.outcomes, bytes };
         let (answer, admitted) = match attempt.propose(latches, None, submitter) {
             Decision::Proposed(answer, admitted) => (answer, admitted),
             Decision::NotProposed(NotProposedReason::CoreRefuses(_), _) => {
@@ -169,7 +168,7 @@ impl<'a> Starter<'a> {
 /// Proposes a small command of a batch call. It uses the call's write batch and its list of
 /// outcomes.
 struct BatchSubmitter<'a, 'b> {
-    frontend: &'a Frontend,
+    txns: &'a Transactions,
     batch: &'b mut CommandWrites<'a>,
     outcomes: &'a ProposalResults,
     /// The size of the command's keys and values.
@@ -189,7 +188,7 @@ impl<'a> Submitter<'a> for BatchSubmitter<'a, '_> {
             // No client sees this refusal: the command runs again as an ordinary one.
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
         }
-        self.frontend.admit(CALL_BYTES + self.bytes)
+        self.txns.calls.admit(CALL_BYTES + self.bytes)
     }
 
     fn submit(self, peer: &Peer, latches: LatchGuard, admitted: Admitted) -> Admitted {

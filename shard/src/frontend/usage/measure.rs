@@ -2,7 +2,7 @@
 
 use super::{fitting, thin_out};
 use crate::core::Core;
-use crate::frontend::Frontend;
+use crate::frontend::usage::Estimator;
 use crate::replica::Peer;
 use futures_util::future::join_all;
 use pinion_capnp::admin::{AskUsage, Usage, UsageReport};
@@ -22,29 +22,31 @@ const WORK_MAX: Duration = Duration::from_secs(3);
 /// A core that takes longer is left out of the answer.
 const ANSWER_MAX: Duration = Duration::from_secs(6);
 
-/// Serves `Link.measure`. The parts and the samples are sorted.
-#[compiled_once(?Send)]
-pub(crate) async fn measure(frontend: &Frontend, call: Measure) -> UsageReport {
-    let call = Arc::new(call);
-    let cores = frontend.core.all_cores().map(async |core| {
-        let call = call.clone();
-        let measured =
-            frontend.core.call(core, async move |core: Core| of_core(&core, &call).await);
-        timeout(ANSWER_MAX, measured).await?.ok()
-    });
-    let mut all = UsageReport::default();
-    for mut report in join_all(cores).await.into_iter().flatten() {
-        all.ranges.append(&mut report.ranges);
-        all.samples.append(&mut report.samples);
+impl Estimator {
+    /// Serves `Link.measure`. The parts and the samples are sorted.
+    #[compiled_once(?Send)]
+    pub(crate) async fn measure(&self, call: Measure) -> UsageReport {
+        let call = Arc::new(call);
+        let cores = self.core.all_cores().map(async |core| {
+            let call = call.clone();
+            let measured =
+                self.core.call(core, async move |core: Core| of_core(&core, &call).await);
+            timeout(ANSWER_MAX, measured).await?.ok()
+        });
+        let mut all = UsageReport::default();
+        for mut report in join_all(cores).await.into_iter().flatten() {
+            all.ranges.append(&mut report.ranges);
+            all.samples.append(&mut report.samples);
+        }
+        all.ranges.cold_sort_by(|a, b| a.range.start.cmp(&b.range.start));
+        all.ranges.truncate(fitting(&mut all.ranges.iter().map(|part| &part.range)));
+        thin_out(&mut all.samples);
+        if should_yield() {
+            yield_now().await;
+        }
+        all.samples.cold_sort();
+        all
     }
-    all.ranges.cold_sort_by(|a, b| a.range.start.cmp(&b.range.start));
-    all.ranges.truncate(fitting(&mut all.ranges.iter().map(|part| &part.range)));
-    thin_out(&mut all.samples);
-    if should_yield() {
-        yield_now().await;
-    }
-    all.samples.cold_sort();
-    all
 }
 
 async fn of_core(core: &Core, call: &Measure) -> UsageReport {

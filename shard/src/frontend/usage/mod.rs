@@ -9,11 +9,9 @@
 mod measure;
 mod tally;
 
-pub(super) use self::measure::measure;
-
 use self::tally::Tally;
-use crate::core::RETRY_AFTER;
-use crate::frontend::Frontend;
+use crate::core::{Core, RETRY_AFTER};
+use crate::frontend::calls::Calls;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::ClientError;
@@ -22,7 +20,7 @@ use pinion_capnp_server::link::Measure;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Semaphore, compiled_once, now, should_yield, yield_now};
 use pinion_types::{Refusal, StoreId};
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,8 +33,25 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Bytes of the ranges in one message between stores. A later round has the others.
 const RANGES_BYTES_MAX: usize = 2 << 20;
 
-/// A core serves the calls of users one at a time. The cluster's own calls do not wait for them.
-pub(super) type UserPermits = Semaphore<1>;
+/// A handle to the estimates that a core makes.
+#[derive(Clone)]
+pub(crate) struct Estimator(Rc<Inner>);
+
+pub(crate) struct Inner {
+    core: Core,
+    calls: Calls,
+    /// A core serves the calls of users one at a time. The cluster's own calls do not wait.
+    user_permits: Semaphore<1>,
+}
+
+impl Deref for Estimator {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
 
 /// How a store has last answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,39 +61,42 @@ enum AnswerState {
     Failed,
 }
 
-/// Serves `Admin.usage`.
-#[compiled_once(?Send)]
-pub(super) async fn estimate(
-    frontend: &Frontend,
-    permits: &UserPermits,
-    call: AskUsage,
-) -> Result<UsageReport, Refusal> {
-    let _admitted = frontend.admit(call.ranges.iter().map(bytes_of).sum())?;
-    let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-    let _permit = match call.is_of_user && !call.ranges.is_empty() {
-        true => Some(timeout(WAIT_MAX, permits.acquire()).await.ok_or(busy)?),
-        false => None,
-    };
-    let mut tally = Tally::new(&call.ranges);
-    let stores = gather(frontend, &mut tally, &call).await;
-    let mut report = tally.into_report(call.ranges);
-    for (store, state) in stores.into_iter().filter(|_| !report.missing.is_empty()) {
-        match state {
-            AnswerState::Answered => {}
-            AnswerState::Asked | AnswerState::Failed => report.silent_stores.push(store),
-        }
+impl Estimator {
+    pub(super) fn new(core: &Core, calls: &Calls) -> Self {
+        let (core, calls) = (core.clone(), calls.clone());
+        Self(Rc::new(Inner { core, calls, user_permits: Semaphore::default() }))
     }
-    Ok(report)
+
+    /// Serves `Admin.usage`.
+    #[compiled_once(?Send)]
+    pub(crate) async fn estimate(&self, call: AskUsage) -> Result<UsageReport, Refusal> {
+        let _admitted = self.calls.admit(call.ranges.iter().map(bytes_of).sum())?;
+        let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+        let _permit = match call.is_of_user && !call.ranges.is_empty() {
+            true => Some(timeout(WAIT_MAX, self.user_permits.acquire()).await.ok_or(busy)?),
+            false => None,
+        };
+        let mut tally = Tally::new(&call.ranges);
+        let stores = gather(self, &mut tally, &call).await;
+        let mut report = tally.into_report(call.ranges);
+        for (store, state) in stores.into_iter().filter(|_| !report.missing.is_empty()) {
+            match state {
+                AnswerState::Answered => {}
+                AnswerState::Asked | AnswerState::Failed => report.silent_stores.push(store),
+            }
+        }
+        Ok(report)
+    }
 }
 
 /// Asks the stores until the tally is complete, or until none can add to it.
 async fn gather(
-    frontend: &Frontend,
+    estimator: &Estimator,
     tally: &mut Tally,
     asked_for: &AskUsage,
 ) -> Vec<(StoreId, AnswerState)> {
-    let (transport, deadline) = (frontend.core.transport(), now() + ROUNDS_MAX);
-    let all = transport.stores().others().into_iter().chain([frontend.core.store()]);
+    let (transport, deadline) = (estimator.core.transport(), now() + ROUNDS_MAX);
+    let all = transport.stores().others().into_iter().chain([estimator.core.store()]);
     let mut stores: Vec<_> = all.map(|store| (store, AnswerState::Answered)).collect();
     let is_awaited = |(store, state): &(StoreId, AnswerState)| {
         *state == AnswerState::Asked && !transport.reachability().is_down(*store)
@@ -96,7 +114,7 @@ async fn gather(
             if matches!(state, AnswerState::Answered | AnswerState::Failed) {
                 *state = AnswerState::Asked;
                 let (store, call) = (*store, call.clone());
-                asked.push(async move { (index, ask(frontend, store, &call).await) });
+                asked.push(async move { (index, ask(estimator, store, &call).await) });
             }
         }
         let (end, mut has_grown) = (deadline.min(now() + ROUND_MAX), false);
@@ -124,14 +142,14 @@ async fn gather(
 }
 
 async fn ask(
-    frontend: &Frontend,
+    estimator: &Estimator,
     store: StoreId,
     call: &Measure,
 ) -> Result<UsageReport, ClientError> {
-    if store == frontend.core.store() {
-        return Ok(measure(frontend, call.clone()).await);
+    if store == estimator.core.store() {
+        return Ok(estimator.measure(call.clone()).await);
     }
-    let link = frontend.core.transport().link(store).ok_or(Refusal::TimedOut)?;
+    let link = estimator.core.transport().link(store).ok_or(Refusal::TimedOut)?;
     link.ask(call).await
 }
 

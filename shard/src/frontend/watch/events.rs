@@ -16,7 +16,7 @@ const WORK_BYTES_MAX: usize = 4 << 20;
 const ITEM_BYTES: usize = 64;
 
 /// Collects events.
-pub(crate) struct Events {
+pub(super) struct Events {
     taken: Vec<Event>,
     bytes_left: usize,
     work_left: usize,
@@ -38,25 +38,25 @@ impl Events {
         self.work_left > 0
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         !self.has_budget() || !self.may_work()
     }
 
-    pub(crate) fn push(&mut self, event: Event) {
+    pub(super) fn push(&mut self, event: Event) {
         self.bytes_left = self.bytes_left.saturating_sub(event.byte_len());
         self.taken.push(event);
     }
 
     /// Counts an entry or a record of so many bytes that was looked at.
-    pub(crate) fn count_work(&mut self, bytes: usize) {
+    pub(super) fn count_work(&mut self, bytes: usize) {
         self.work_left = self.work_left.saturating_sub(bytes + ITEM_BYTES);
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.taken.len()
     }
 
-    pub(crate) fn truncate(&mut self, count: usize) {
+    pub(super) fn truncate(&mut self, count: usize) {
         self.taken.truncate(count);
     }
 
@@ -66,7 +66,7 @@ impl Events {
 }
 
 /// The event of a transactional key's version. A value record is read from the peer's tree.
-pub(crate) async fn version_event(
+pub(super) async fn version_event(
     peer: &Peer,
     key: &Key,
     version: &Version<impl Deref<Target = [u8]>>,

@@ -9,7 +9,7 @@ use super::PieceOutcome;
 use crate::cluster::system_region::ClusterCall;
 use crate::coordinator::spans_of;
 use crate::core::{Core, RETRY_AFTER};
-use crate::frontend::Frontend;
+use crate::frontend::watch::Watches;
 use crate::replica::Peer;
 use futures_util::future::join;
 use pinion_capnp::watch::{LogPosition, Piece, Pieces, Stop};
@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The check of one call's pieces.
 pub(super) struct History<'a> {
-    frontend: &'a Frontend,
+    watches: &'a Watches,
     /// The region of each piece, and the witness that it came with.
     pieces: Vec<(RegionId, Timestamp)>,
     /// Whether the core's spans were read after the call had come.
@@ -32,22 +32,22 @@ pub(super) struct History<'a> {
 
 impl<'a> History<'a> {
     /// Asks the system region for what the core lacks to judge these pieces and to witness them.
-    pub(super) async fn of(frontend: &'a Frontend, pieces: &Pieces) -> Self {
+    pub(super) async fn of(watches: &'a Watches, pieces: &Pieces) -> Self {
         let came_with = pieces.iter().map(|(region, piece)| (*region, witness_in(piece)));
-        let mut history = Self { frontend, pieces: came_with.collect(), is_fresh: false };
+        let mut history = Self { watches, pieces: came_with.collect(), is_fresh: false };
         let mut times = pieces.iter().flat_map(|(_, piece)| times_of(piece));
         let lacks_spans = times.any(|ts| history.has(ts).is_none());
-        let peers = pieces.iter().filter_map(|(region, _)| frontend.core.peer(*region));
+        let peers = pieces.iter().filter_map(|(region, _)| watches.core.peer(*region));
         let peers: Vec<_> =
-            peers.filter(|it| it.is_leader() && witness_of(&frontend.core, it).is_none()).collect();
+            peers.filter(|it| it.is_leader() && witness_of(&watches.core, it).is_none()).collect();
         if lacks_spans || !peers.is_empty() {
-            let core = frontend.clone();
+            let core = watches.clone();
             let asked = spawn(async move {
                 let spans = async { lacks_spans && read_spans(&core).await.is_ok() };
                 join(spans, witness(&core, peers)).await.0
             });
             history.is_fresh =
-                frontend.core.timer().until(now() + PATIENCE, asked).await == Some(true);
+                watches.core.timer().until(now() + PATIENCE, asked).await == Some(true);
         }
         history
     }
@@ -60,7 +60,7 @@ impl<'a> History<'a> {
         if let Some((index, term)) =
             piece.log.as_ref().filter(applied).map(|position| position.entry)
             && self
-                .frontend
+                .watches
                 .core
                 .engine()
                 .log()
@@ -82,9 +82,9 @@ impl<'a> History<'a> {
         for (&(region, came_with), outcome) in self.pieces.iter().zip(&mut outcomes) {
             // A piece of another core comes back unchecked.
             let is_own = came_with == Timestamp::ZERO || self.has(came_with) == Some(true);
-            let peer = self.frontend.core.peer(region).filter(|peer| is_own && peer.is_leader());
+            let peer = self.watches.core.peer(region).filter(|peer| is_own && peer.is_leader());
             let Ok(advanced) = outcome else { continue };
-            let own = peer.and_then(|peer| witness_of(&self.frontend.core, &peer));
+            let own = peer.and_then(|peer| witness_of(&self.watches.core, &peer));
             for position in advanced.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
                 position.witness = own.unwrap_or(came_with);
             }
@@ -94,9 +94,9 @@ impl<'a> History<'a> {
 
     /// Whether a timestamp is of this history. `None` if the core's spans are too old to tell.
     fn has(&self, ts: Timestamp) -> Option<bool> {
-        let spans = self.frontend.cluster.spans();
+        let spans = self.watches.cluster.spans();
         let reaches = self.is_fresh || ts.physical_ms() < spans.end_ms();
-        (reaches && spans.cluster == self.frontend.core.cluster_id()).then(|| spans.has(ts))
+        (reaches && spans.cluster == self.watches.core.cluster_id()).then(|| spans.has(ts))
     }
 }
 
@@ -116,11 +116,10 @@ fn witness_of(core: &Core, peer: &Peer) -> Option<Timestamp> {
 }
 
 /// Gets a witness for the terms of some peers.
-async fn witness(frontend: &Frontend, peers: Vec<Rc<Peer>>) {
-    let terms: Vec<_> =
-        peers.iter().map(|peer| (frontend.core.cluster_id(), peer.term())).collect();
+async fn witness(watches: &Watches, peers: Vec<Rc<Peer>>) {
+    let terms: Vec<_> = peers.iter().map(|peer| (watches.core.cluster_id(), peer.term())).collect();
     if !peers.is_empty()
-        && let Ok(issued) = frontend.cluster.timestamp().await
+        && let Ok(issued) = watches.cluster.timestamp().await
     {
         for (peer, term) in peers.iter().zip(terms) {
             peer.feed.witness.set(Some((term, issued.first)));
@@ -128,9 +127,9 @@ async fn witness(frontend: &Frontend, peers: Vec<Rc<Peer>>) {
     }
 }
 
-async fn read_spans(frontend: &Frontend) -> Result<(), Refusal> {
-    let record = frontend.cluster.ask_system_region(ClusterCall::Spans).await?.spans()?;
-    let read = spans_of(record.0.as_deref(), frontend.core.cluster_id())?;
-    frontend.cluster.learn_spans(read);
+async fn read_spans(watches: &Watches) -> Result<(), Refusal> {
+    let record = watches.cluster.ask_system_region(ClusterCall::Spans).await?.spans()?;
+    let read = spans_of(record.0.as_deref(), watches.core.cluster_id())?;
+    watches.cluster.learn_spans(read);
     Ok(())
 }

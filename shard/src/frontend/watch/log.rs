@@ -9,7 +9,7 @@ use super::is_within;
 use crate::core::RETRY_AFTER;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
-use crate::frontend::Frontend;
+use crate::frontend::watch::Watches;
 use crate::records::command::{self, Body, Command, NewRegion};
 use crate::records::merge::MergeEntry;
 use crate::records::value;
@@ -54,7 +54,7 @@ enum WatchedChange<'a> {
 
 /// Reads one peer's log for one kind of keys.
 pub(super) struct LogReader<'a> {
-    pub(super) frontend: &'a Frontend,
+    pub(super) watches: &'a Watches,
     pub(super) peer: &'a Rc<Peer>,
     pub(super) keys: Keys,
 }
@@ -91,7 +91,7 @@ impl LogReader<'_> {
         if !peer.leads() {
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into());
         }
-        self.frontend.reads.wait_until_readable(peer).await?;
+        self.watches.reads.wait_until_readable(peer).await?;
         // The cluster has gone back to an earlier state.
         if has_applied(peer, position) { Ok(()) } else { Err(Stop::Lost) }
     }
@@ -99,7 +99,7 @@ impl LogReader<'_> {
     /// Lets the peer note the entries that concern the piece, also for its next calls.
     pub(super) fn track(&self, piece: &Piece) -> Tracked {
         let tracked = self.peer.track(family_of(self.keys), &piece.start, &piece.end);
-        self.frontend.recent_ranges.keep(&tracked);
+        self.watches.recent_ranges.keep(&tracked);
         tracked
     }
 
@@ -107,7 +107,7 @@ impl LogReader<'_> {
     /// position is that of the last event.
     pub(super) async fn follow(&self, piece: &mut Piece, events: &mut Events) -> Result<End, Stop> {
         let tracked = self.track(piece);
-        let log = self.frontend.core.engine().log();
+        let log = self.watches.core.engine().log();
         loop {
             let (index, term) = position_of(piece).entry;
             let applied = self.peer.applied();
@@ -159,11 +159,11 @@ impl LogReader<'_> {
 
     /// Looks for a tail on all cores: the region that has left it may have been on any.
     async fn tail_after(&self, position: &LogPosition) -> Result<Tail, Stop> {
-        for core in [self.frontend.core.id()].into_iter().chain(self.frontend.core.other_cores()) {
+        for core in [self.watches.core.id()].into_iter().chain(self.watches.core.other_cores()) {
             let position = position.clone();
             let find = async move |changes: RegionChanges| changes.merges().tails().find(&position);
             if let Some(tail) =
-                self.frontend.core.call(core, find).await.map_err(NoAnswer::for_read)?
+                self.watches.core.call(core, find).await.map_err(NoAnswer::for_read)?
             {
                 return Ok(tail);
             }
@@ -203,7 +203,7 @@ impl LogReader<'_> {
 
     /// Some applied entries, at least one, and none after `last`.
     async fn entries_after(&self, index: LogIndex, last: LogIndex) -> Result<Vec<Entry>, Stop> {
-        let (log, region) = (self.frontend.core.engine().log(), self.peer.id());
+        let (log, region) = (self.watches.core.engine().log(), self.peer.id());
         let (low, high) = (index.next(), last.next());
         let entries = match log.entries_cached(region, low, high, CHUNK_BYTES_MAX) {
             Some(entries) => Ok(entries),

@@ -3,88 +3,139 @@
 //! - `history`: refuses a piece that is not of the cluster's history;
 //! - `log`: follows a piece through the logs of regions;
 //! - `read` and `wait`: the two calls, on the core of their regions;
-//! - `events`: the bounds of an answer.
+//! - `events`: the bounds of an answer;
+//! - `versions`: the changes of transactional keys that are in no log any more;
+//! - `recent_ranges`: the ranges of watches between their calls.
 
 mod events;
 mod history;
 mod log;
 mod read;
-pub(crate) mod recent_ranges;
+mod recent_ranges;
+mod versions;
 mod wait;
 
-pub(super) use events::{Events, version_event};
-
+use self::recent_ranges::RecentRanges;
+use crate::cluster::ClusterState;
 use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
-use crate::frontend::Frontend;
+use crate::frontend::calls::Calls;
+use crate::frontend::txn::Transactions;
+use crate::reads::Reads;
 use crate::replica::Peer;
 use futures_util::future::{Either, select};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{
-    Advanced, Event, Next, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces,
+    Advanced, Event, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces,
 };
-use pinion_capnp_server::{AnswerBudget, WatchService};
+use pinion_capnp_server::AnswerBudget;
+use pinion_runtime::Semaphore;
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{CoreId, Refusal, RegionId};
+use std::ops::Deref;
 use std::pin::pin;
 use std::rc::Rc;
-
-/// The interface `Watch` of a core.
-pub(super) struct Watches(pub(super) Frontend);
 
 /// What became of a piece.
 type PieceOutcome = Result<Advanced, Stop>;
 
-impl WatchService for Watches {
-    async fn next(&self, next: Next, budget: &AnswerBudget) -> AnswerOf<Next> {
-        let gateway = self.0.forwarding.gateway();
-        let gateway = gateway.ok_or_else(|| Refusal::invalid("this store forwards no calls"))?;
-        gateway.watch(self.0.clone(), next, budget.clone()).await
+/// A handle to the calls of watches that a core executes.
+#[derive(Clone)]
+pub(crate) struct Watches(Rc<Inner>);
+
+pub(crate) struct Inner {
+    core: Core,
+    reads: Reads,
+    cluster: ClusterState,
+    calls: Calls,
+    txns: Transactions,
+    recent_ranges: RecentRanges,
+    /// Counts the calls that run on this core.
+    running: Semaphore,
+}
+
+impl Deref for Watches {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+impl Watches {
+    pub(super) fn new(
+        core: &Core,
+        reads: &Reads,
+        cluster: &ClusterState,
+        calls: &Calls,
+        txns: &Transactions,
+    ) -> Self {
+        Self(Rc::new(Inner {
+            core: core.clone(),
+            reads: reads.clone(),
+            cluster: cluster.clone(),
+            calls: calls.clone(),
+            txns: txns.clone(),
+            recent_ranges: RecentRanges::new(core.limits().admission.bytes_max / 4),
+            running: Semaphore::default(),
+        }))
     }
 
-    async fn read(&self, call: ReadPieces, budget: &AnswerBudget) -> AnswerOf<ReadPieces> {
+    pub(crate) fn recent_ranges(&self) -> &RecentRanges {
+        &self.recent_ranges
+    }
+
+    /// How many watches read or wait at the regions that this core leads.
+    pub(crate) fn count(&self) -> usize {
+        self.running.taken()
+    }
+
+    pub(super) async fn read(
+        &self,
+        call: ReadPieces,
+        budget: &AnswerBudget,
+    ) -> AnswerOf<ReadPieces> {
         let _permit = budget.take(call.2).await;
-        let _admitted = self.0.admit(call.2)?;
+        let _admitted = self.calls.admit(call.2)?;
         let core = self.core_of(&call.1);
-        let read = async move |frontend: Frontend| read::read(&frontend, call).await;
+        let read = async move |watches: Watches| read::read(&watches, call).await;
         let results = self.on_core(core, read).await?;
         budget.check_answer(results.1.iter().map(Event::byte_len).sum())?;
         Ok(results)
     }
 
-    async fn wait(&self, call: WaitForPieces) -> AnswerOf<WaitForPieces> {
+    pub(super) async fn wait(&self, call: WaitForPieces) -> AnswerOf<WaitForPieces> {
         // It takes no admission: calls that wait must not keep writes out.
-        drop(self.0.admit(0)?);
+        drop(self.calls.admit(0)?);
         let core = self.core_of(&call.1);
-        self.on_core(core, async move |frontend: Frontend| wait::wait(&frontend, call).await).await
+        self.on_core(core, async move |watches: Watches| wait::wait(&watches, call).await).await
     }
-}
 
-impl Watches {
     /// The core that does a call.
     fn core_of(&self, pieces: &Pieces) -> CoreId {
-        let router = self.0.core.router();
+        let router = self.core.router();
         let route = pieces.iter().find_map(|(region, _)| router.get(*region));
-        route.map_or(self.0.core.id(), |route| route.core)
+        route.map_or(self.core.id(), |route| route.core)
     }
 
     /// Runs a call on a core, for as long as its caller waits.
     async fn on_core(
         &self,
         core: CoreId,
-        call: impl AsyncFnOnce(Frontend) -> PieceResults + Send + 'static,
+        call: impl AsyncFnOnce(Watches) -> PieceResults + Send + 'static,
     ) -> Result<PieceResults, Refusal> {
-        let call = async move |frontend: Frontend| {
-            let _counted = frontend.watch_calls.enter();
-            call(frontend).await
+        let call = async move |watches: Watches| {
+            let _counted = watches.running.enter();
+            call(watches).await
         };
-        if core == self.0.core.id() {
-            return Ok(call(self.0.clone()).await);
+        if core == self.core.id() {
+            return Ok(call(self.clone()).await);
         }
         let (_is_wanted, unwanted) = oneshot::channel::<()>();
-        let answer = self.0.core.call(core, async move |frontend: Frontend| {
-            let _under_way = frontend.calls_of_others.enter();
-            match select(pin!(call(frontend.clone())), unwanted).await {
+        let answer = self.core.call(core, async move |watches: Watches| {
+            let _under_way = watches.calls.enter();
+            match select(pin!(call(watches.clone())), unwanted).await {
                 Either::Left((results, _)) => results,
                 Either::Right(_) => PieceResults::default(),
             }
@@ -96,20 +147,20 @@ impl Watches {
 /// The leader that a piece is meant for. The error is the piece's outcome if it is not on this
 /// core.
 fn leader_of(
-    frontend: &Frontend,
+    watches: &Watches,
     region: RegionId,
     piece: &Piece,
 ) -> Result<Rc<Peer>, Box<PieceOutcome>> {
     let refused = |refusal: Refusal| Box::new(Err(refusal.into()));
-    let Some(peer) = frontend.core.peer(region).filter(|peer| !peer.is_gone()) else {
-        let core = frontend.core.router().get(region).map(|route| route.core);
-        let core = core.filter(|core| *core != frontend.core.id());
+    let Some(peer) = watches.core.peer(region).filter(|peer| !peer.is_gone()) else {
+        let core = watches.core.router().get(region).map(|route| route.core);
+        let core = core.filter(|core| *core != watches.core.id());
         let core = core.ok_or_else(|| refused(Refusal::RegionNotFound(region)))?;
         let mut unchanged = Advanced::new(vec![piece.clone()], true);
         unchanged.core = core;
         return Err(Box::new(Ok(unchanged)));
     };
-    frontend.core.check_failure().map_err(refused)?;
+    watches.core.check_failure().map_err(refused)?;
     if !peer.is_leader() || peer.is_doubted() {
         return Err(refused(peer.not_leader()));
     }

@@ -4,10 +4,11 @@
 use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split};
+use super::versions::read_versions;
 use super::{PieceOutcome, advanced, is_within, leader_of};
 use crate::core::RETRY_AFTER;
-use crate::frontend::Frontend;
-use crate::frontend::txn::{ResolvedTs, read_versions};
+use crate::frontend::txn::ResolvedTs;
+use crate::frontend::watch::Watches;
 use crate::replica::Peer;
 use futures_util::future::join_all;
 use pinion_capnp::watch::{CatchUp, Keys, Piece, PieceResults, ReadPieces, Stop};
@@ -38,16 +39,16 @@ struct Ready {
 }
 
 pub(super) async fn read(
-    frontend: &Frontend,
+    watches: &Watches,
     ReadPieces(keys, pieces, bytes_max): ReadPieces,
 ) -> PieceResults {
-    let history = History::of(frontend, &pieces).await;
+    let history = History::of(watches, &pieces).await;
     let deadline = now() + PATIENCE;
     let issued = match pieces.iter().any(|(_, piece)| has_resolved_ts(keys, piece)) {
-        true => frontend
+        true => watches
             .core
             .timer()
-            .until(deadline, frontend.cluster.timestamp())
+            .until(deadline, watches.cluster.timestamp())
             .await
             .unwrap_or(Err(BUSY)),
         false => Err(BUSY),
@@ -55,21 +56,21 @@ pub(super) async fn read(
     // The oracle's refusals say nothing about the pieces' regions.
     let at = issued.ok().map(|issued| issued.first);
     let preparations = pieces.into_iter().map(async |(region, piece)| {
-        let reader = LogReader { frontend, peer: &leader_of(frontend, region, &piece)?, keys };
+        let reader = LogReader { watches, peer: &leader_of(watches, region, &piece)?, keys };
         history.check(reader.peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
-        let ready = frontend.core.timer().until(deadline, prepare(&reader, piece, at)).await;
+        let ready = watches.core.timer().until(deadline, prepare(&reader, piece, at)).await;
         ready.unwrap_or(Err(Refusal::TimedOut.into())).map_err(|stop| Box::new(Err(stop)))
     });
     let (mut events, mut outcomes) = (Events::new(bytes_max), Vec::new());
     for ready in join_all(preparations).await {
         outcomes.push(match ready {
-            Ok(Prepared::Changed(piece)) => Ok(advanced(&frontend.core, vec![piece], true)),
+            Ok(Prepared::Changed(piece)) => Ok(advanced(&watches.core, vec![piece], true)),
             Ok(Prepared::Merged(peer, piece)) => {
-                read_tail(&LogReader { frontend, peer: &peer, keys }, piece, &mut events).await
+                read_tail(&LogReader { watches, peer: &peer, keys }, piece, &mut events).await
             }
             Ok(Prepared::Ready(ready)) => {
                 let is_fenced = ready.resolved.is_some();
-                read_piece(frontend, keys, ready, &mut events).await.map(|mut advanced| {
+                read_piece(watches, keys, ready, &mut events).await.map(|mut advanced| {
                     advanced.is_fenced = is_fenced;
                     advanced
                 })
@@ -93,7 +94,7 @@ async fn prepare(
     mut piece: Piece,
     at: Option<Timestamp>,
 ) -> Result<Prepared, Stop> {
-    let LogReader { frontend, peer, keys } = *reader;
+    let LogReader { watches, peer, keys } = *reader;
     let has_resolved_ts = has_resolved_ts(keys, &piece);
     if piece.log.is_some() {
         let is_moved = piece.log.as_ref().is_some_and(|position| position.region != peer.id());
@@ -117,7 +118,7 @@ async fn prepare(
         (false, _) if needs_tree => return Err(peer.epoch_not_match().into()),
         (_, false) if needs_tree => return Err(BUSY.into()),
         (true, true) if has_resolved_ts => {
-            resolved = Some(ResolvedTs::take(frontend, peer, &piece, at.ok_or(BUSY)?).await?);
+            resolved = Some(ResolvedTs::take(&watches.txns, peer, &piece, at.ok_or(BUSY)?).await?);
         }
         _ => {}
     }
@@ -129,7 +130,7 @@ async fn prepare(
             (piece.log, piece.catch_up) = (Some(resolved.position.clone()), Some(catch_up));
         }
         (None, None) => {
-            frontend.reads.wait_until_readable(peer).await?;
+            watches.reads.wait_until_readable(peer).await?;
             if !is_within(&piece, peer) {
                 return Err(peer.epoch_not_match().into());
             }
@@ -148,7 +149,7 @@ fn without_position(piece: &Piece) -> Piece {
 }
 
 async fn read_piece(
-    frontend: &Frontend,
+    watches: &Watches,
     keys: Keys,
     ready: Ready,
     events: &mut Events,
@@ -162,12 +163,12 @@ async fn read_piece(
         let complete = from.mark;
         piece.catch_up = read_versions(&peer, (&piece, from), now, events).await?;
         if piece.catch_up.is_some() {
-            return Ok(advanced(&frontend.core, vec![piece], true));
+            return Ok(advanced(&watches.core, vec![piece], true));
         }
         piece.mark = piece.mark.max(complete);
     }
     let count = events.count();
-    let reader = LogReader { frontend, peer: &peer, keys };
+    let reader = LogReader { watches, peer: &peer, keys };
     let ended = reader.follow(&mut piece, events).await;
     let (pieces, has_more) = match ended {
         Ok(End::Split(parts)) => (after_split(piece, parts), true),
@@ -186,7 +187,7 @@ async fn read_piece(
         Err(Stop::Lost) => return read_tail(&reader, piece, events).await,
         Err(stop) => return Err(stop),
     };
-    let mut advanced = advanced(&frontend.core, pieces, has_more);
+    let mut advanced = advanced(&watches.core, pieces, has_more);
     advanced.expired_lock = resolved.and_then(|resolved| resolved.expired_lock);
     Ok(advanced)
 }
@@ -199,5 +200,5 @@ async fn read_tail(reader: &LogReader<'_>, mut piece: Piece, events: &mut Events
         Err(stop) if events.count() == count => return Err(stop),
         _ => vec![piece],
     };
-    Ok(advanced(&reader.frontend.core, pieces, true))
+    Ok(advanced(&reader.watches.core, pieces, true))
 }

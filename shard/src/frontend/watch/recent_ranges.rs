@@ -24,7 +24,7 @@ pub(crate) struct RecentRanges {
 }
 
 impl RecentRanges {
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    pub(super) fn new(bytes_max: usize) -> Self {
         Self { kept: RefCell::default(), bytes: Cell::new(0), bytes_max }
     }
 

@@ -5,7 +5,7 @@ use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split, has_applied};
 use super::{PieceOutcome, advanced, leader_of};
-use crate::frontend::Frontend;
+use crate::frontend::watch::Watches;
 use crate::replica::Peer;
 use crate::replica::feed::{Waiter, Woken};
 use pinion_capnp::watch::{Keys, Piece, PieceResults, WaitForPieces};
@@ -20,34 +20,34 @@ use std::task::{Poll, Waker};
 type Parked = Result<(Piece, Waiter, Rc<Peer>), Box<PieceOutcome>>;
 
 pub(super) async fn wait(
-    frontend: &Frontend,
+    watches: &Watches,
     WaitForPieces(keys, pieces, time): WaitForPieces,
 ) -> PieceResults {
     let (deadline, mut no_events) = (now() + time, Events::new(0));
-    let history = History::of(frontend, &pieces).await;
+    let history = History::of(watches, &pieces).await;
     let mut all = Vec::with_capacity(pieces.len());
     for (region, piece) in pieces {
-        all.push(park(frontend, keys, &history, (region, piece), &mut no_events).await);
+        all.push(park(watches, keys, &history, (region, piece), &mut no_events).await);
     }
     let any_ended = poll_fn(|context| {
         let waits = |it: &Parked| it.as_ref().is_ok_and(|it| it.1.woken(context.waker()).is_none());
         if all.iter().all(waits) { Poll::Pending } else { Poll::Ready(()) }
     });
     timeout(deadline.since(now()), any_ended).await;
-    let outcomes = all.into_iter().map(|parked| outcome(frontend, parked)).collect();
+    let outcomes = all.into_iter().map(|parked| outcome(watches, parked)).collect();
     PieceResults(history.witnessed(outcomes), Vec::new())
 }
 
 async fn park(
-    frontend: &Frontend,
+    watches: &Watches,
     keys: Keys,
     history: &History<'_>,
     (region, mut piece): (RegionId, Piece),
     no_events: &mut Events,
 ) -> Parked {
-    let peer = leader_of(frontend, region, &piece)?;
+    let peer = leader_of(watches, region, &piece)?;
     history.check(&peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
-    let reader = LogReader { frontend, peer: &peer, keys };
+    let reader = LogReader { watches, peer: &peer, keys };
     let mut end = None;
     if piece.log.as_ref().is_some_and(|position| has_applied(&peer, position))
         && piece.catch_up.is_none()
@@ -63,19 +63,19 @@ async fn park(
         Some(End::Split(parts)) => after_split(piece, parts),
         _ => vec![piece],
     };
-    Err(Box::new(Ok(advanced(&frontend.core, pieces, true))))
+    Err(Box::new(Ok(advanced(&watches.core, pieces, true))))
 }
 
-fn outcome(frontend: &Frontend, parked: Parked) -> PieceOutcome {
+fn outcome(watches: &Watches, parked: Parked) -> PieceOutcome {
     let (mut piece, waiter, peer) = match parked {
         Ok(parked) => parked,
         Err(outcome) => return *outcome,
     };
-    frontend.recent_ranges.keep(waiter.tracked());
+    watches.recent_ranges.keep(waiter.tracked());
     let woken = waiter.woken(Waker::noop());
     match (woken, &mut piece.log) {
         (Some(Woken::After(entry)), Some(position)) => position.entry = entry,
         (_, position) => *position = Some(peer.log_end()),
     }
-    Ok(advanced(&frontend.core, vec![piece], woken.is_some()))
+    Ok(advanced(&watches.core, vec![piece], woken.is_some()))
 }

@@ -55,7 +55,7 @@ impl Caller for TxnCaller {
 
     fn is_crowded(&self) -> bool {
         self.session.budget.presence().is_crowded()
-            || forwarding::is_half_full(&self.session.frontend)
+            || forwarding::is_half_full(&self.session.gateway)
     }
 
     fn has_given_up(&self) -> bool {

@@ -27,7 +27,7 @@ impl SessionState {
         let bytes: usize = read.keys().map(memory::of_key).sum();
         let leader = read.keys().next().and_then(|key| cluster.known_leader(key.stored()));
         let waits_for = WaitsFor::Leader(leader.map(|(store, _)| store));
-        let Ok(permit) = ForwardPermit::new(&self.frontend, bytes, waits_for) else {
+        let Ok(permit) = ForwardPermit::new(&self.gateway, bytes, waits_for) else {
             return end(Some((read, responder)));
         };
         let session = self.clone();
@@ -56,14 +56,14 @@ impl SessionState {
         origin.note_answer(kind, bytes);
         let mut kept: Option<KeptReservation> = None;
         if bytes > FREE_BYTES_MAX {
-            let core = self.gateway.core_budget(&self.frontend);
+            let core = self.gateway.core_budget();
             let mut reservation = core.reserve(&origin.budget, &self.budget);
             if !reservation.try_grow(bytes) {
                 return Err(responder);
             }
             kept = Some(reservation.keep(bytes, origin.budget.clone(), &self.budget));
         }
-        forwarding::count(&self.frontend);
+        forwarding::count(&self.gateway);
         responder.send_with(reply, kept, &self.budget);
         Ok(())
     }

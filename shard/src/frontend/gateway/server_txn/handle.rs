@@ -72,8 +72,7 @@ impl SessionState {
             drop((handle, begun));
             let reply = answer?;
             let Reply::Found(_, read_ts) = reply else { return Ok(reply) };
-            let reservation =
-                self.gateway.reservations.issue(&self.frontend.core, (read_ts, asked));
+            let reservation = self.gateway.reservations.issue(&self.gateway.core, (read_ts, asked));
             Ok(Reply::Reserving(Box::new((reservation, reply))))
         })
     }

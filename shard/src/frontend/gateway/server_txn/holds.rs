@@ -12,11 +12,11 @@ impl SessionState {
         if call.read_ts == Timestamp::ZERO {
             call.read_ts = cluster.snapshot(At::Now).await?.read_ts();
         }
-        let reply = self.frontend.cluster.ask_system_region(ClusterCall::HoldSnapshot(call)).await;
+        let reply = self.gateway.cluster.ask_system_region(ClusterCall::HoldSnapshot(call)).await;
         match reply.and_then(ClusterReply::snapshot) {
             Ok(held) => held.map_err(Error::Txn),
             Err(refusal @ (Refusal::InvalidArgument(_) | Refusal::DiskFull)) => Err(refusal.into()),
-            Err(_) if self.frontend.core.transport().reachability().is_cut_off() => {
+            Err(_) if self.gateway.core.transport().reachability().is_cut_off() => {
                 Err(Refusal::CutOff.into())
             }
             // The call may be sent again, so it does not matter whether it was done.

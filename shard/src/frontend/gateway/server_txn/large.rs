@@ -166,7 +166,7 @@ impl TxnMemory {
         let halfway = (self.bytes() > SMALL_BYTES_MAX).then(|| now() + deadline.since(now()) / 2);
         let waits = || halfway.is_some_and(|it| now() < it) || (now() < deadline && has_commit());
         loop {
-            match forwarding::admit_step(&self.caller.session.frontend, self.bytes(), has_locks) {
+            match forwarding::admit_step(&self.caller.session.gateway, self.bytes(), has_locks) {
                 Err(Refusal::ServerBusy { .. }) if !has_locks && waits() => sleep(LOOK_EVERY).await,
                 admitted => return admitted,
             }

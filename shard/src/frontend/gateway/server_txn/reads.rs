@@ -19,7 +19,7 @@ impl TxnMemory {
         let bytes = transaction.tracked_read_bytes();
         self.set_read_bytes(bytes);
         let session = &self.caller.session;
-        let budget = forwarding::connections_bytes_max(&session.frontend) / BUDGET_PART;
+        let budget = forwarding::connections_bytes_max(&session.gateway) / BUDGET_PART;
         if bytes > FREE_BYTES && session.gateway.tracked_read_bytes.get() > budget {
             transaction.stop_tracking_reads();
             self.set_read_bytes(0);

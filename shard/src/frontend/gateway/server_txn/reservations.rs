@@ -55,7 +55,7 @@ impl SessionState {
     pub(super) fn redeem(&self, options: &Begin) -> Option<(Timestamp, Instant)> {
         let Reservation([ts, asked, number, proof]) = options.reservation?;
         let is_named = options.start_ts.is_none_or(|named| named.0 == ts);
-        (is_named && proof == hash(&self.frontend.core, [ts, asked, number]) && take(number))
+        (is_named && proof == hash(&self.gateway.core, [ts, asked, number]) && take(number))
             .then_some((Timestamp(ts), Instant::from_nanos(asked)))
     }
 }

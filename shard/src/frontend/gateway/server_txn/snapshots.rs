@@ -50,8 +50,8 @@ type TakenSnapshot = Option<(Timestamp, bool)>;
 impl SessionState {
     /// Starts a get.
     pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, options: GetOptions) -> Promise {
-        let gateway = self.gateway.of(&self.budget);
-        let known = |key: &Key| gateway.client.known_region(&self.frontend.core, key.stored());
+        let client = self.gateway.client_of(&self.budget);
+        let known = |key: &Key| client.known_region(&self.gateway.core, key.stored());
         let first = keys.first().and_then(known);
         let region = first.map_or_else(|| self.region_of(keys.first()), |(_, it)| it.region);
         let (responder, promise) = Responder::new(Some(self.timer(false, region)));
@@ -65,7 +65,7 @@ impl SessionState {
         let has_one_leader = || keys.iter().skip(1).all(|key| known(key).map(|it| it.0) == leader);
         let common_leader = leader.filter(|_| may_batch && is_newest && has_one_leader());
         let get = SnapshotGet { session: self.clone(), options, count: keys.len(), responder };
-        match gateway.client.connected(&self.frontend.core).filter(|_| may_batch) {
+        match client.connected(&self.gateway.core).filter(|_| may_batch) {
             Some(cluster) => get.join(&cluster, keys, (leader, common_leader)),
             None => get.fall_back(keys, None),
         }
@@ -139,19 +139,19 @@ impl SnapshotGet {
         keys: Vec<Key>,
         (leader, common_leader): (Option<StoreId>, Option<StoreId>),
     ) {
-        let SessionState { frontend, budget, .. } = &*self.session;
+        let SessionState { gateway, budget, .. } = &*self.session;
         let bytes = memory::of_keys(&keys);
         let traffic_class = read_class(budget, bytes);
         let deadline = self.options.limit.deadline;
         let new = || {
-            let permit = ForwardPermit::new(frontend, bytes, WaitsFor::Leader(leader)).ok()?;
+            let permit = ForwardPermit::new(gateway, bytes, WaitsFor::Leader(leader)).ok()?;
             Some(SnapshotGetBatch { traffic_class, keys: vec![], gets: vec![], deadline, permit })
         };
         if let Some(store) = common_leader {
             let to = Destination { store, core: CoreId(0), traffic_class, kind: Kind::Snapshots };
             let takes = |it: &SnapshotGetBatch| it.keys.len() + keys.len() <= KeysAt::COUNT_MAX;
             if let Some(mut batch) = cluster.open_batch(to, takes, new)
-                && (batch.gets.is_empty() || batch.permit.add(frontend, bytes))
+                && (batch.gets.is_empty() || batch.permit.add(gateway, bytes))
             {
                 return batch.push(keys, self);
             }

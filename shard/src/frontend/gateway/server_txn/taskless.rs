@@ -115,9 +115,9 @@ impl TxnRunner {
     fn take_start(self: &Rc<Self>, opening: Opening) {
         let TxnSettings { caller, options, deadline, .. } = &self.settings;
         let session: &SessionState = &caller.session;
-        let cluster = session.gateway.of(&session.budget).client.connected(&session.frontend.core);
+        let cluster = session.gateway.client_of(&session.budget).connected(&session.gateway.core);
         let admit =
-            |cluster| Some((cluster, forwarding::admit(&session.frontend, TASK_BYTES).ok()?));
+            |cluster| Some((cluster, forwarding::admit(&session.gateway, TASK_BYTES).ok()?));
         let Some((cluster, permit)) = cluster.and_then(admit) else {
             return self.open(None, opening);
         };
@@ -254,7 +254,7 @@ impl TxnRunner {
                     continue;
                 }
                 Ok((step @ (Step::Commit | Step::CommitSerializable), responder)) => {
-                    if let Ok(permit) = forwarding::admit(&session.frontend, open.memory.bytes()) {
+                    if let Ok(permit) = forwarding::admit(&session.gateway, open.memory.bytes()) {
                         if step == Step::CommitSerializable {
                             open.draft.set_serializable(true);
                         }

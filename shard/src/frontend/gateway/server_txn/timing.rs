@@ -24,7 +24,7 @@ pub(super) struct TxnTimer {
 
 impl TxnTimer {
     pub(super) fn new(session: &SessionState) -> Self {
-        Self { arrived: ForwardTimer::arrival(&session.frontend.core), earlier: Cell::default() }
+        Self { arrived: ForwardTimer::arrival(&session.gateway.core), earlier: Cell::default() }
     }
 
     /// Adds the time of the reads and tries that a client has made before it began the transaction.
@@ -66,13 +66,13 @@ impl TxnCaller {
     }
 
     fn txns(&self) -> &TxnMetrics {
-        self.session.frontend.core.metrics().txns()
+        self.session.gateway.core.metrics().txns()
     }
 }
 
 impl SessionState {
     pub(super) fn timer(&self, is_write: bool, region: RegionId) -> ForwardTimer {
-        ForwardTimer::begin(&self.frontend.core, is_write, region)
+        ForwardTimer::begin(&self.gateway.core, is_write, region)
     }
 
     /// `None` for a call that is meant to wait.
@@ -121,7 +121,9 @@ impl SessionState {
     }
 
     fn region_of_stored(&self, key: Option<&[u8]>) -> RegionId {
-        key.map_or_default(|key| self.gateway.of(&self.budget).region_of(&self.frontend.core, key))
+        key.map_or_default(|key| {
+            self.gateway.client_of(&self.budget).region_of(&self.gateway.core, key)
+        })
     }
 }
 

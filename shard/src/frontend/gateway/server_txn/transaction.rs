@@ -195,7 +195,7 @@ impl<'a> TaskTxn<'a> {
         let opened = {
             let opening = pin!(async {
                 let has_waited = caller.begin_permit.wait(session).await?;
-                let permit = forwarding::admit(&session.frontend, TASK_BYTES)?;
+                let permit = forwarding::admit(&session.gateway, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
                 let cluster = for_caller(session.cluster(deadline).await?, rights.has_all_keys());
                 let new = if is_first && options.reservation.is_some() {
@@ -438,7 +438,7 @@ impl<'a> TaskTxn<'a> {
     /// Answers a request for the free keys of a range, and returns its error.
     async fn lock_free(&self, scan: &ScanKeys, mut responder: Responder) -> Option<Failure> {
         let mut locking = boxed(|| async {
-            let _permit = forwarding::admit(&self.session.frontend, memory::of_range(scan))?;
+            let _permit = forwarding::admit(&self.session.gateway, memory::of_range(scan))?;
             let keys = self.transaction.lock_free_keys(&range_of(scan)).await?;
             self.memory.add(3 * memory::of_keys(&keys)).map_err(Error::Txn)?;
             self.memory.follow_kept(&self.transaction).map_err(Error::Txn)?;

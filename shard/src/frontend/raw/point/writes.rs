@@ -6,8 +6,8 @@
 use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
-use crate::frontend::Frontend;
 use crate::frontend::calls::routing::has_moved;
+use crate::frontend::raw::RawCalls;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{ProposalResult, ResultSender, ResultSink};
 use pinion_capnp_server::{FallbackReason, PointRequests};
@@ -35,7 +35,7 @@ struct OpenWriteGroup {
 }
 
 struct PendingWrites {
-    frontend: Frontend,
+    raw: RawCalls,
     begun: Instant,
     calls: PointRequests,
     /// One for each call, until it ends.
@@ -50,19 +50,19 @@ impl WriteGroups {
     #[inline]
     pub(super) fn admit(
         &mut self,
-        frontend: &Frontend,
+        raw: &RawCalls,
         calls: &PointRequests,
         index: usize,
         region: RegionId,
     ) -> Result<ResultSender, FallbackReason> {
         let bytes = calls.operation(index).size_bytes();
-        let slowed = self.slowed.get_or_init(|| SlowedWrite::of(&frontend.core));
+        let slowed = self.slowed.get_or_init(|| SlowedWrite::of(&raw.core));
         if slowed.as_ref().is_some_and(|write| !write.try_pass(&[(region, bytes)])) {
             return Err(FallbackReason::Slowed);
         }
-        let admitted = frontend.admit(bytes).map_err(|_| FallbackReason::Busy)?;
+        let admitted = raw.calls.admit(bytes).map_err(|_| FallbackReason::Busy)?;
         let group = self.groups[usize::from(calls.deadline(index).is_some())]
-            .get_or_insert_with(|| OpenWriteGroup::new(frontend, calls, index));
+            .get_or_insert_with(|| OpenWriteGroup::new(raw, calls, index));
         calls.keep_with(index, group.writes.clone());
         let mut writes = group.writes.borrow_mut();
         calls.move_to(index, &mut writes.calls, *calls.context(index));
@@ -73,10 +73,10 @@ impl WriteGroups {
 }
 
 impl OpenWriteGroup {
-    fn new(frontend: &Frontend, calls: &PointRequests, first: usize) -> Self {
+    fn new(raw: &RawCalls, calls: &PointRequests, first: usize) -> Self {
         let writes = Rc::new(RefCell::new(PendingWrites {
-            frontend: frontend.clone(),
-            begun: frontend.core.metrics().arrived(),
+            raw: raw.clone(),
+            begun: raw.core.metrics().arrived(),
             calls: calls.sized_for_rest(first),
             open: Vec::with_capacity(calls.count() - first),
             open_bytes: 0,
@@ -99,7 +99,7 @@ impl PendingWrites {
     fn end(&mut self, number: usize, ProposalResult { outcome, times }: ProposalResult) {
         let (region, _admitted) = self.open[number].take().expect("a write ends once");
         self.open_bytes -= self.calls.operation(number).size_bytes();
-        let metrics = self.frontend.core.metrics();
+        let metrics = self.raw.core.metrics();
         let begun = self.begun;
         let calls = &self.calls;
         let waits = || Waits::for_entry(region, begun, times.as_ref()).by(calls.caller_id(number));
@@ -108,8 +108,7 @@ impl PendingWrites {
                 self.calls.fall_back(number, FallbackReason::Leader);
             }
             Outcome::Refused(refusal) => {
-                let failure =
-                    self.frontend.core.failure().filter(|_| refusal == Refusal::Undetermined);
+                let failure = self.raw.core.failure().filter(|_| refusal == Refusal::Undetermined);
                 let refusal = failure.map_or(refusal, Refusal::Internal);
                 metrics.called(CallKind::RawWrite, begun, Some(&refusal), waits());
                 self.calls.refuse(number, refusal);
@@ -135,7 +134,7 @@ impl PendingWrites {
 impl Drop for PendingWrites {
     fn drop(&mut self) {
         if self.uncounted > 0 {
-            let metrics = self.frontend.core.metrics();
+            let metrics = self.raw.core.metrics();
             let waits = Waits::default();
             metrics.called_together(CallKind::RawWrite, self.uncounted, self.begun, None, waits);
         }

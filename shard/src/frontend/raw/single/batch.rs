@@ -5,8 +5,8 @@ use super::in_region;
 use crate::core::RETRY_AFTER;
 use crate::core::checks;
 use crate::error::ShardError;
-use crate::frontend::Frontend;
 use crate::frontend::calls::routing::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
+use crate::frontend::raw::RawCalls;
 use crate::frontend::raw::disk_gets::get_all;
 use crate::frontend::raw::local::{command_for, encode};
 use crate::frontend::raw::lookup::{Lookup, set_value};
@@ -27,7 +27,7 @@ use pinion_types::map::HashMap;
 use pinion_types::{Refusal, RegionId};
 use std::rc::Rc;
 
-impl Frontend {
+impl RawCalls {
     /// Executes a batch: as a whole if all its keys are in one region, otherwise region by region
     /// if the caller allows that.
     pub(super) async fn batch(&self, request: RawRequest, budget: &AnswerBudget) -> RawAnswer {

@@ -4,8 +4,8 @@ use super::{Moved, batch};
 use crate::core::checks;
 use crate::core::quotas::QuotaCheck;
 use crate::core::waits::Stage;
-use crate::frontend::Frontend;
 use crate::frontend::calls::routing::{has_met_change, is_unsettled};
+use crate::frontend::raw::RawCalls;
 use crate::frontend::raw::local::{command_for, envelope};
 use crate::reads::disk_reads::{Execution, GET_BYTES};
 use crate::records::command;
@@ -22,7 +22,7 @@ use pinion_types::{ColumnFamily, Refusal, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
-impl Frontend {
+impl RawCalls {
     /// Executes a call for a region, if this core still has it and can serve it soon.
     pub(super) async fn execute_for(
         &self,

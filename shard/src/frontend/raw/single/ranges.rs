@@ -4,8 +4,8 @@
 use super::execute::stored_end;
 use super::in_region;
 use crate::core::Core;
-use crate::frontend::Frontend;
 use crate::frontend::calls::routing::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
+use crate::frontend::raw::RawCalls;
 use crate::reads::disk_reads::Answer;
 use pinion_capnp::{Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
 use pinion_capnp_server::AnswerBudget;
@@ -20,7 +20,7 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 /// Scans one region, and reads no further than the limit on the answer. If the page would go on,
 /// the refusal names the page's bound.
 pub(super) async fn scan_within_limit(
-    frontend: &Frontend,
+    raw: &RawCalls,
     mut request: RawRequest,
     budget: &AnswerBudget,
 ) -> RawAnswer {
@@ -29,7 +29,7 @@ pub(super) async fn scan_within_limit(
     };
     let Scan { limit: pairs_max, bytes_max, .. } = *scan;
     scan.bytes_max = bytes_max.min(budget.answer_limit().unwrap_or(usize::MAX));
-    let reply = in_region(frontend, &request, budget, Answer::Sent).await?;
+    let reply = in_region(raw, &request, budget, Answer::Sent).await?;
     if matches!(&reply, RawReply::Page(it) if it.resume.is_some() && it.pairs.len() < pairs_max) {
         budget.check_answer(bytes_max)?;
     }
@@ -37,11 +37,7 @@ pub(super) async fn scan_within_limit(
 }
 
 /// Scans one region after the other until a limit or the end of the range is reached.
-pub(super) async fn scan(
-    frontend: &Frontend,
-    request: RawRequest,
-    budget: &AnswerBudget,
-) -> RawAnswer {
+pub(super) async fn scan(raw: &RawCalls, request: RawRequest, budget: &AnswerBudget) -> RawAnswer {
     let RawRequest { call, deadline, .. } = request;
     let with_ttls = call.wants_ttls();
     let (RawCall::Scan(mut scan) | RawCall::ScanWithTtls(mut scan)) = call else {
@@ -50,12 +46,12 @@ pub(super) async fn scan(
     let mut page = Page::default();
     let mut attempts = 0;
     let begun = now();
-    scan.bytes_max = scan.bytes_max.min(frontend.core.live().scan_bytes_max());
+    scan.bytes_max = scan.bytes_max.min(raw.core.live().scan_bytes_max());
     while scan.limit > 0 {
         if deadline.is_some_and(|deadline| now() >= deadline) {
             return Err(Refusal::TimedOut);
         }
-        let border = region_border(&frontend.core, &scan)?;
+        let border = region_border(&raw.core, &scan)?;
         let mut part = scan.clone();
         if scan.reverse {
             part.start = part.start.max(border.clone());
@@ -64,7 +60,7 @@ pub(super) async fn scan(
         }
         let request =
             RawRequest { context: None, deadline, call: RawCall::of_scan(part, with_ttls) };
-        let got = match in_region(frontend, &request, budget, Answer::Sent).await {
+        let got = match in_region(raw, &request, budget, Answer::Sent).await {
             Ok(RawReply::Page(got)) => got,
             Ok(_) => {
                 return Err(Refusal::Internal("a scan was answered with something else".into()));
@@ -94,7 +90,7 @@ pub(super) async fn scan(
 
 /// Deletes a range in one region after the other.
 pub(super) async fn delete(
-    frontend: &Frontend,
+    raw: &RawCalls,
     family: ColumnFamily,
     start: Vec<u8>,
     end: Vec<u8>,
@@ -103,11 +99,11 @@ pub(super) async fn delete(
     let mut rest = Scan { family, start, end, ..Scan::default() };
     let mut attempts = 0;
     loop {
-        let border = region_border(&frontend.core, &rest)?;
+        let border = region_border(&raw.core, &rest)?;
         let is_last = ends_at(&rest, &border);
         let end = if is_last { rest.end.clone() } else { border.clone() };
         let call = RawCall::DeleteRange { family, start: rest.start.clone(), end };
-        match in_region(frontend, &RawRequest::new(call), budget, Answer::Sent).await {
+        match in_region(raw, &RawRequest::new(call), budget, Answer::Sent).await {
             Ok(_) if is_last => return Ok(RawReply::Done),
             Ok(_) => rest.start = border,
             Err(refusal) => wait_after_split(refusal, &mut attempts).await?,

@@ -5,7 +5,7 @@
 //! is answered as a read, which waits for budget in its connection. No entry's outcome carries such
 //! a value.
 
-use crate::frontend::Frontend;
+use crate::frontend::raw::RawCalls;
 use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use crate::records::command::CompareAndSwap;
 use crate::replica::{Basis, LARGE_MISMATCH, Peer, Proposal, ReadValue};
@@ -19,7 +19,7 @@ use std::rc::Rc;
 /// caller is told that the store is busy.
 const ATTEMPTS_MAX: usize = 3;
 
-impl Frontend {
+impl RawCalls {
     /// Executes a compare-and-swap whose key was checked against `basis`.
     pub(super) async fn compare_and_swap(
         &self,

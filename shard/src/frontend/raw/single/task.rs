@@ -4,9 +4,9 @@
 use super::{Moved, answer_bytes};
 use crate::core::RETRY_AFTER;
 use crate::core::mailbox::NoAnswer;
-use crate::frontend::Frontend;
 use crate::frontend::calls::INITIAL_BUDGET_BYTES;
 use crate::frontend::calls::raw_requests::request_bytes;
+use crate::frontend::raw::RawCalls;
 use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::{RawAnswer, RawCall, RawRequest};
 use pinion_capnp_server::AnswerBudget;
@@ -22,7 +22,7 @@ enum RawTaskAnswer {
 /// Lets a core execute a call in a task. Only that core learns the size of the answer. A large
 /// answer is read again when the connection has budget for it.
 pub(super) async fn execute(
-    frontend: &Frontend,
+    raw: &RawCalls,
     core: CoreId,
     region: RegionId,
     request: &RawRequest,
@@ -40,13 +40,13 @@ pub(super) async fn execute(
     let mut bytes_max = budget_bytes.min(budget.answer_limit().unwrap_or(usize::MAX));
     // The other core admits a write too. Otherwise only the number of cores would bound the writes
     // that wait there.
-    let needs_admission = is_write && core != frontend.core.id();
+    let needs_admission = is_write && core != raw.core.id();
     loop {
         let request = request.clone();
-        let sent = frontend.core.call(core, async move |frontend: Frontend| {
-            let _under_way = frontend.calls_of_others.enter();
-            let admitted = needs_admission
-                .then(|| frontend.core.admission().admit(request_bytes(&request.call)));
+        let sent = raw.core.call(core, async move |raw: RawCalls| {
+            let _under_way = raw.calls.enter();
+            let admitted =
+                needs_admission.then(|| raw.core.admission().admit(request_bytes(&request.call)));
             if matches!(admitted, Some(None)) {
                 return RawTaskAnswer::Answer(Ok(Err(Refusal::ServerBusy {
                     retry_after: RETRY_AFTER,
@@ -56,10 +56,10 @@ pub(super) async fn execute(
             // until the write is done. So the core bounds such answers too.
             let mut _held = None;
             if is_write && bytes_max > INITIAL_BUDGET_BYTES {
-                _held = Some(frontend.reads.budgets().hold_answer(bytes_max).await);
+                _held = Some(raw.reads.budgets().hold_answer(bytes_max).await);
             }
             let execution = Execution::in_task(request.deadline, bytes_max);
-            let answer = frontend.execute_for(region, &request, &execution).await;
+            let answer = raw.execute_for(region, &request, &execution).await;
             match execution.given_up().unwrap_or_else(|| answer.as_ref().map_or(0, answer_bytes)) {
                 bytes if bytes > bytes_max => RawTaskAnswer::TooLarge(bytes),
                 _ => RawTaskAnswer::Answer(answer),

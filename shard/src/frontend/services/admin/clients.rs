@@ -1,6 +1,6 @@
 //! Lists and closes the connections of all cores of a store.
 
-use crate::frontend::Frontend;
+use crate::frontend::services::CoreServices;
 use futures_util::future::join_all;
 use pinion_capnp::admin::{ClientList, ListClients};
 use pinion_capnp_server::AnswerBudget;
@@ -14,20 +14,20 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// The connections that match. With `closed_by`, all are closed but the one with that budget.
 #[compiled_once(?Send)]
 pub(super) async fn serve(
-    frontend: &Frontend,
+    services: &CoreServices,
     request: ListClients,
     closed_by: Option<&AnswerBudget>,
 ) -> ClientList {
     let closes = closed_by.is_some();
     let own = closed_by.map(|budget| budget.presence().caller().id().number);
-    let mut all = of_core(frontend, &request, closes, own);
+    let mut all = of_core(services, &request, closes, own);
     let deadline = now() + ANSWER_MAX;
     let ask = async |core: CoreId| {
         let request = request.clone();
-        let list = async move |frontend: Frontend| of_core(&frontend, &request, closes, None);
-        (core, frontend.core.timer().until(deadline, frontend.core.call_at_once(core, list)).await)
+        let list = async move |services: CoreServices| of_core(&services, &request, closes, None);
+        (core, services.core.timer().until(deadline, services.core.call_at_once(core, list)).await)
     };
-    for (core, answer) in join_all(frontend.core.other_cores().map(ask)).await {
+    for (core, answer) in join_all(services.core.other_cores().map(ask)).await {
         match answer {
             Some(Ok(list)) => all.add(list),
             _ => all.silent_cores.push(core),
@@ -38,11 +38,11 @@ pub(super) async fn serve(
 }
 
 fn of_core(
-    frontend: &Frontend,
+    services: &CoreServices,
     request: &ListClients,
     closes: bool,
     spared: Option<u64>,
 ) -> ClientList {
-    let pool = frontend.connections.pool.get();
-    pool.map_or_default(|pool| pool.clients(frontend.core.id(), request, closes, spared))
+    let pool = services.calls.pool();
+    pool.map_or_default(|pool| pool.clients(services.core.id(), request, closes, spared))
 }

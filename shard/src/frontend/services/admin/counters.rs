@@ -4,7 +4,7 @@
 //! difference of two answers, and ignores the names that it does not know.
 
 use crate::core::mailbox::ANSWER_MAX;
-use crate::frontend::Frontend;
+use crate::frontend::services::CoreServices;
 use futures_util::future::LocalBoxFuture;
 use pinion_runtime::now;
 use pinion_runtime::usage::UsageMeter;
@@ -32,21 +32,21 @@ impl Counters {
 }
 
 /// The lines of the cores that answer within a second, and those of the host.
-pub(crate) async fn lines(frontend: &Frontend) -> Vec<String> {
-    let mut lines: Vec<_> = frontend.core.ask_cores(line).await.into_iter().flatten().collect();
+pub(crate) async fn lines(services: &CoreServices) -> Vec<String> {
+    let mut lines: Vec<_> = services.core.ask_cores(line).await.into_iter().flatten().collect();
     // The host comes last, so that it reports every pause that the cores' times include.
-    if let Some(HostLines(ask)) = frontend.counters.host.get() {
+    if let Some(HostLines(ask)) = services.counters.host.get() {
         lines.extend(
-            frontend.core.timer().until(now() + ANSWER_MAX, ask()).await.unwrap_or_default(),
+            services.core.timer().until(now() + ANSWER_MAX, ask()).await.unwrap_or_default(),
         );
     }
     lines
 }
 
-fn line(frontend: &Frontend) -> String {
-    let core = &frontend.core;
+fn line(services: &CoreServices) -> String {
+    let core = &services.core;
     let (metrics, engine) = (core.metrics(), core.engine());
-    let Counters { meter, running, runnable, .. } = &frontend.counters;
+    let Counters { meter, running, runnable, .. } = &services.counters;
     let usage = meter.borrow_mut().get_or_insert_with(UsageMeter::begin).read(0);
     running.update(|time| time + usage.processor);
     runnable.update(|time| time + usage.busy.saturating_sub(usage.processor));

@@ -1,7 +1,7 @@
 //! Gives a new store its certificate, for a join token.
 
 use crate::cluster::system_region::ClusterCall;
-use crate::frontend::Frontend;
+use crate::frontend::services::CoreServices;
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp_server::link::{AccessReply, AccessRequest};
 use pinion_security::audit::Event;
@@ -12,9 +12,9 @@ use std::time::Duration;
 /// When a new store should ask again at one that does not know the tokens yet.
 const UNCONFIRMED_PAUSE: Duration = Duration::from_millis(500);
 
-pub(super) async fn enroll(frontend: &Frontend, call: Enroll) -> Result<Enrolled, Refusal> {
-    let gate = frontend.core.gate().ok_or_else(|| Refusal::invalid("there is no TLS"))?;
-    let signed = spend_and_sign(frontend, gate, &call).await;
+pub(super) async fn enroll(services: &CoreServices, call: Enroll) -> Result<Enrolled, Refusal> {
+    let gate = services.core.gate().ok_or_else(|| Refusal::invalid("there is no TLS"))?;
+    let signed = spend_and_sign(services, gate, &call).await;
     let token = format!("join token {:016x}", call.token.hash().id());
     let (store, certificate) = signed.inspect_err(|why| {
         gate.audit().record(Event::LoginFailed, "", None, &format!("{token}: {why}"));
@@ -26,7 +26,7 @@ pub(super) async fn enroll(frontend: &Frontend, call: Enroll) -> Result<Enrolled
 }
 
 async fn spend_and_sign(
-    frontend: &Frontend,
+    services: &CoreServices,
     gate: &Gate,
     call: &Enroll,
 ) -> Result<(StoreId, Certificate), Refusal> {
@@ -42,7 +42,7 @@ async fn spend_and_sign(
     }
     let cluster = gate.credentials().certificate().and_then(|own| own.organization);
     let (Some(authority), Some(cluster)) = (gate.credentials().signer(), cluster) else {
-        return Err(pinion_capnp::no_authority_key(frontend.core.store()));
+        return Err(pinion_capnp::no_authority_key(services.core.store()));
     };
     let sign = |store| {
         let subject = Subject::new(&cluster, Kind::Store(store), "")?;
@@ -50,9 +50,9 @@ async fn spend_and_sign(
     };
     let refused = |error: pinion_security::Error| Refusal::invalid(error.to_string());
     // A wrong key or host must not spend the token.
-    let key_id = sign(frontend.core.store()).map_err(refused)?.key_id;
+    let key_id = sign(services.core.store()).map_err(refused)?.key_id;
     let spend = ClusterCall::Access(AccessRequest::Spend(hash, key_id));
-    match frontend.cluster.ask_system_region(spend).await?.access()? {
+    match services.cluster.ask_system_region(spend).await?.access()? {
         AccessReply::Spent(store) => Ok((store, sign(store).map_err(refused)?)),
         _ => Err(Refusal::Internal("a join token was answered with something else".to_owned())),
     }

@@ -2,7 +2,7 @@
 
 use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
-use crate::frontend::Frontend;
+use crate::frontend::services::CoreServices;
 use crate::region_changes::RegionChanges;
 use pinion_capnp::admin::MaintenanceState;
 use pinion_runtime::cold::join_all;
@@ -15,14 +15,14 @@ use std::time::Duration;
 /// A core that stalls for longer is left out of the answer.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-pub(super) async fn state(frontend: &Frontend) -> Result<MaintenanceState, Refusal> {
+pub(super) async fn state(services: &CoreServices) -> Result<MaintenanceState, Refusal> {
     let mut state = MaintenanceState::default();
-    let scrub = frontend.core.call(CoreId(0), async |core: Core| core.repair().scrub().state());
+    let scrub = services.core.call(CoreId(0), async |core: Core| core.repair().scrub().state());
     state.scrub = scrub.await.map_err(NoAnswer::for_read)?;
-    let slowed = frontend.core.all_cores().map(async |core| {
+    let slowed = services.core.all_cores().map(async |core| {
         let cause = timeout(
             ANSWER_MAX,
-            frontend.core.call(core, async |core: Core| core.engine().slowed()),
+            services.core.call(core, async |core: Core| core.engine().slowed()),
         );
         Some(format!("on core {core}, {}", cause.await?.ok()??))
     });
@@ -30,20 +30,20 @@ pub(super) async fn state(frontend: &Frontend) -> Result<MaintenanceState, Refus
     let count = async |core: Core| {
         core.repair().set_aside().refresh(&core.engine().options().data_dir).await
     };
-    let set_aside = timeout(ANSWER_MAX, frontend.core.call(CoreId(0), count)).await;
+    let set_aside = timeout(ANSWER_MAX, services.core.call(CoreId(0), count)).await;
     let set_aside = set_aside.and_then(Result::ok).unwrap_or_default();
     (state.set_aside_files, state.set_aside_bytes) = (set_aside.files, set_aside.bytes);
-    let lost = frontend.core.all_cores().map(async |core| {
-        let last = frontend.core.call(core, async |core: Core| core.repair().files().last());
+    let lost = services.core.all_cores().map(async |core| {
+        let last = services.core.call(core, async |core: Core| core.repair().files().last());
         timeout(ANSWER_MAX, last).await?.ok()?
     });
     state.files_lost = join_all(lost).await.into_iter().flatten().collect();
     state.files_lost.dedup();
-    let oversized = frontend.core.ask_cores(RegionChanges::oversized_regions).await;
+    let oversized = services.core.ask_cores(RegionChanges::oversized_regions).await;
     state.oversized_regions = oversized.into_iter().flatten().flatten().collect();
     state.oversized_regions.cold_sort_by(|a, b| b.size_bytes.cmp(&a.size_bytes));
     state.io_backend = Some(pinion_runtime::io_backend().to_owned());
-    state.formats = Some(frontend.cluster.formats().adopted().to_string());
+    state.formats = Some(services.cluster.formats().adopted().to_string());
     Ok(state)
 }
 

@@ -1,6 +1,6 @@
 //! The part of a store's load that is about transactions and forwarded calls.
 
-use crate::frontend::Frontend;
+use crate::frontend::services::CoreServices;
 use pinion_capnp::admin::{ContendedKey, StoreLoad, TxnCounts};
 
 /// The answers of all cores, in their order; `None` for a core that has stalled.
@@ -13,13 +13,13 @@ struct CoreAnswer {
 }
 
 impl TxnLoad {
-    pub(super) async fn of(frontend: &Frontend) -> Self {
-        let answer = |frontend: &Frontend| CoreAnswer {
-            counts: frontend.core.metrics().txns().counts(),
-            forwarded: frontend.forwarding.forwarded(),
-            contended_keys: frontend.core.metrics().txns().contended_keys(),
+    pub(super) async fn of(services: &CoreServices) -> Self {
+        let answer = |services: &CoreServices| CoreAnswer {
+            counts: services.core.metrics().txns().counts(),
+            forwarded: services.gateway.forwarding().forwarded(),
+            contended_keys: services.core.metrics().txns().contended_keys(),
         };
-        Self(frontend.core.ask_cores(answer).await)
+        Self(services.core.ask_cores(answer).await)
     }
 
     pub(super) fn add_to(self, load: &mut StoreLoad) {

@@ -13,7 +13,7 @@
 use super::values::may_lack_value;
 use super::{border_within, check_led, check_start, range_within, read_page};
 use crate::core::checks;
-use crate::frontend::Frontend;
+use crate::frontend::txn::Transactions;
 use crate::replica::{ClosedTimestamp, Peer, WaitingRead, is_transactional};
 use pinion_capnp::txn::{FlatPage, Found, Header, ScanKeys};
 use pinion_capnp::{Context, ReadFrom};
@@ -30,18 +30,18 @@ const QUESTION_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// One read on a follower.
 pub(super) struct Follower<'a> {
-    frontend: &'a Frontend,
+    txns: &'a Transactions,
     header: &'a Header,
     peer: Rc<Peer>,
 }
 
 impl<'a> Follower<'a> {
     /// `None` unless the call allows a replica, and this core's peer is not the leader.
-    pub(super) fn of(frontend: &'a Frontend, header: &'a Header) -> Option<Self> {
+    pub(super) fn of(txns: &'a Transactions, header: &'a Header) -> Option<Self> {
         let context = header.context.as_deref().filter(|it| it.read_from != ReadFrom::Leader)?;
-        let peer = frontend.core.peer(context.region)?;
+        let peer = txns.core.peer(context.region)?;
         let follows = !peer.is_leader() && is_transactional(&peer.region());
-        follows.then_some(Self { frontend, header, peer })
+        follows.then_some(Self { txns, header, peer })
     }
 
     pub(super) async fn get(
@@ -54,7 +54,7 @@ impl<'a> Follower<'a> {
         for key in keys {
             checks::key_in_region(&self.peer.region(), key.stored())?;
         }
-        let found = self.frontend.read_keys(&self.peer, self.header, keys, at, bytes_max).await;
+        let found = self.txns.read_keys(&self.peer, self.header, keys, at, bytes_max).await;
         self.check(&closed, at)?;
         found.map_err(|refusal| self.reason(refusal))
     }
@@ -81,23 +81,19 @@ impl<'a> Follower<'a> {
 
     /// Waits until the follower may read at `at`.
     async fn admit(&self, at: Timestamp) -> Result<Rc<ClosedTimestamp>, TxnRefusal> {
-        let Self { frontend, header, peer } = self;
-        frontend.core.metrics().is_for(peer.id());
-        frontend.core.check_failure()?;
-        checks::replica_context(peer, frontend.core.store(), header.context.as_deref())?;
+        let Self { txns, header, peer } = self;
+        txns.core.metrics().is_for(peer.id());
+        txns.core.check_failure()?;
+        checks::replica_context(peer, txns.core.store(), header.context.as_deref())?;
         let closed = peer.closed();
         if at > closed.read_ts.get() {
             // A timestamp of the future would make the question fail for the other reads too.
-            frontend.check_header(header, at).await?;
+            txns.check_header(header, at).await?;
             let (sender, ended) = oneshot::channel();
             let read = WaitingRead { read_ts: at, issued_ts: header.issued_ts, _ended: sender };
             closed.waiting.borrow_mut().push(read);
             if !closed.is_asking.replace(true) {
-                pinion_runtime::spawn(ask_for_all(
-                    (*frontend).clone(),
-                    peer.clone(),
-                    closed.clone(),
-                ));
+                pinion_runtime::spawn(ask_for_all((*txns).clone(), peer.clone(), closed.clone()));
             }
             // The state shows whether the question has succeeded.
             let _ = ended.await;
@@ -127,7 +123,7 @@ impl<'a> Follower<'a> {
 }
 
 /// Asks the leader until no read waits any more.
-async fn ask_for_all(frontend: Frontend, peer: Rc<Peer>, closed: Rc<ClosedTimestamp>) {
+async fn ask_for_all(txns: Transactions, peer: Rc<Peer>, closed: Rc<ClosedTimestamp>) {
     loop {
         let reads = closed.waiting.take();
         let Some(read_ts) = reads.iter().map(|read| read.read_ts).max() else {
@@ -139,7 +135,7 @@ async fn ask_for_all(frontend: Frontend, peer: Rc<Peer>, closed: Rc<ClosedTimest
         let issued_ts = reads.iter().map(|read| read.issued_ts).max().unwrap_or_default();
         let question =
             ReadIndexAt { region: peer.id(), version: closed.version, read_ts, issued_ts };
-        let asked = timeout(QUESTION_TIME_MAX, catch_up(&frontend, &peer, &closed, question)).await;
+        let asked = timeout(QUESTION_TIME_MAX, catch_up(&txns, &peer, &closed, question)).await;
         if asked.flatten().is_some() {
             closed.read_ts.set(read_ts);
         }
@@ -148,39 +144,39 @@ async fn ask_for_all(frontend: Frontend, peer: Rc<Peer>, closed: Rc<ClosedTimest
 
 /// Asks the leader once, and waits for the entries that it names. `None` if that fails.
 async fn catch_up(
-    frontend: &Frontend,
+    txns: &Transactions,
     peer: &Rc<Peer>,
     closed: &ClosedTimestamp,
     question: ReadIndexAt,
 ) -> Option<()> {
     if closed.gc_safe_point.get().is_none() {
-        closed.gc_safe_point.set(Some(frontend.cluster.timestamp().await.ok()?.gc_safe_point));
+        closed.gc_safe_point.set(Some(txns.cluster.timestamp().await.ok()?.gc_safe_point));
     }
-    let leader = peer.leader().filter(|leader| leader.store != frontend.core.store())?;
-    let link = frontend.core.transport().link(leader.store)?;
+    let leader = peer.leader().filter(|leader| leader.store != txns.core.store())?;
+    let link = txns.core.transport().link(leader.store)?;
     let ReadIndex(index) = link.ask(&question).await.ok()?;
     if peer.applied().0 < index {
         // Raft's read index is at least as high, and makes the leader send its commit index now.
-        frontend.reads.wait_until_readable(peer).await.ok()?;
+        txns.reads.wait_until_readable(peer).await.ok()?;
     }
     (peer.applied().0 >= index).then_some(())
 }
 
 /// Answers a follower's question on the leader.
 pub(crate) async fn read_index_at(
-    frontend: &Frontend,
+    txns: &Transactions,
     ReadIndexAt { region, version, read_ts, issued_ts }: ReadIndexAt,
 ) -> Result<ReadIndex, Refusal> {
     let epoch = Some(Epoch { version, ..Epoch::INITIAL });
     let context = Some(Box::new(Context { region, epoch, ..Context::default() }));
     let header = Header { context, issued_ts, ..Header::default() };
     let answer = async {
-        frontend.check_header(&header, read_ts).await?;
-        let peer = frontend.txn_peer(&header)?;
+        txns.check_header(&header, read_ts).await?;
+        let peer = txns.txn_peer(&header)?;
         let leadership = peer.leadership();
         leadership.clock.borrow_mut().learn_issued(issued_ts);
         let ranges = [range_within(&peer.region(), &[], &[])];
-        frontend.admit_read(&peer, &leadership, read_ts, &[], &ranges).await?;
+        txns.admit_read(&peer, &leadership, read_ts, &[], &ranges).await?;
         check_led(&peer, &leadership)?;
         Ok(ReadIndex(peer.applied().0))
     };

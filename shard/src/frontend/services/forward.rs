@@ -1,19 +1,20 @@
-//! Calls of `TxnKv` without a context, on a store that has a gateway.
+//! Chooses between this store and the gateway, for a call that names no region.
 //!
-//! The store tries a call itself if the core leads the region of its first key, or if the store is
-//! alone. The gateway gets all others, and those that meet a lock or keys of another region.
+//! The store tries a raw call itself if the core leads all its keys in one region. It tries a call
+//! of `TxnKv` if the core leads the region of its first key, or if the store is alone. The gateway
+//! gets all others, and those that meet a lock, keys of another region, or the limit on answers.
 
-use super::LOCK_WAIT_MAX;
-use super::budget::BudgetedRead;
 use crate::core::Core;
-use crate::frontend::Frontend;
+use crate::frontend::calls::raw_requests::request_bytes;
 use crate::frontend::calls::routing::{has_moved, serving_peer_of};
 use crate::frontend::gateway::ForwardedCommand;
-use crate::frontend::raw::single::budget_without_context;
+use crate::frontend::services::CoreServices;
+use crate::frontend::txn::{BudgetedRead, LOCK_WAIT_MAX};
+use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use futures_util::future::{Either, LocalBoxFuture};
-use pinion_capnp::TxnAnswer;
 use pinion_capnp::interface::{Answer, Call, Method};
 use pinion_capnp::txn::{InRegion, RegionLocator, TxnKv};
+use pinion_capnp::{RawAnswer, RawRequest, TxnAnswer};
 use pinion_capnp_server::AnswerBudget;
 use pinion_runtime::{boxed, now};
 use pinion_types::TxnRefusal;
@@ -23,10 +24,10 @@ use std::time::Duration;
 /// finds out meanwhile whether the lock's client is gone.
 const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// Does a call wherever its region is led. `here` does it on this store. A call whose answer may be
-/// large needs `budget`.
+/// Does a call of `TxnKv` wherever its region is led. `here` does it on this store. A call whose
+/// answer may be large needs `budget`.
 pub(super) fn anywhere<'a, C, F>(
-    frontend: &'a Frontend,
+    services: &'a CoreServices,
     call: InRegion<C>,
     budget: Option<&'a AnswerBudget>,
     here: impl FnOnce(InRegion<C>) -> F + 'a,
@@ -37,15 +38,14 @@ where
     Result<C::Answer, TxnRefusal>: Answer,
     F: Future<Output = TxnAnswer<C::Answer>> + 'a,
 {
-    let gateway = frontend.forwarding.gateway().filter(|_| call.header.context.is_none());
-    let Some((gateway, locator)) = gateway.and_then(|it| Some((it, call.command.locator()?)))
-    else {
+    let may_forward = call.header.context.is_none() && services.gateway.is_started();
+    let Some(locator) = may_forward.then(|| call.command.locator()).flatten() else {
         return Either::Left(here(call));
     };
     Either::Right(boxed(|| async move {
         let (mut call, begun) = (call, now());
         let lock_wait = call.header.lock_wait.min(LOCK_WAIT_MAX);
-        if may_be_led_here(&frontend.core, &locator) {
+        if may_be_led_here(&services.core, &locator) {
             call.header.lock_wait = lock_wait.min(OWN_LOCK_WAIT_MAX);
             match here(call.clone()).await {
                 Ok(Err(TxnRefusal::Locked(_))) => {}
@@ -58,13 +58,13 @@ where
         let taken = budget.map(|budget| budget.charge(0));
         call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
         call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));
-        gateway.forward(frontend.clone(), call, taken).await
+        services.gateway.forward(call, taken).await
     }))
 }
 
 /// The same for a read whose answer may be large.
 pub(super) async fn read_anywhere<C: BudgetedRead + ForwardedCommand>(
-    frontend: &Frontend,
+    services: &CoreServices,
     call: InRegion<C>,
     budget: &AnswerBudget,
 ) -> TxnAnswer<C::Answer>
@@ -72,12 +72,40 @@ where
     InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     Result<C::Answer, TxnRefusal>: Answer,
 {
-    let own = call.header.context.is_none().then(|| budget_without_context(frontend, budget));
+    let own = call.header.context.is_none().then(|| budget_without_context(services, budget));
     let budget = own.as_ref().unwrap_or(budget);
-    anywhere(frontend, call, Some(budget), |call| frontend.read_with_budget(call, budget)).await
+    anywhere(services, call, Some(budget), |call| services.txns.read_with_budget(call, budget))
+        .await
 }
 
 fn may_be_led_here(core: &Core, locator: &RegionLocator) -> bool {
     core.transport().stores().is_alone()
         || matches!(locator, RegionLocator::Of(key) if serving_peer_of(core, key).is_some())
+}
+
+/// The budget of a read that names no region. If the core's connections are short of memory, a
+/// store that forwards calls limits its own answers. A larger one then comes through the gateway,
+/// which waits for budget.
+pub(super) fn budget_without_context(
+    services: &CoreServices,
+    budget: &AnswerBudget,
+) -> AnswerBudget {
+    let is_limited = budget.presence().is_memory_short() && services.gateway.forwards_raw();
+    budget.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
+}
+
+/// Does a raw call here if this core leads all its keys in one region, and otherwise forwards it.
+pub(super) async fn raw_anywhere(
+    services: &CoreServices,
+    request: RawRequest,
+    budget: &AnswerBudget,
+) -> RawAnswer {
+    if services.raw.is_led_here(&request.call) {
+        let _admitted = services.calls.admit(request_bytes(&request.call))?;
+        match Box::pin(services.raw.serve_in_region(&request, budget)).await {
+            Err(refusal) if has_moved(&refusal) || budget.is_over_limit(&refusal) => {}
+            answer => return answer,
+        }
+    }
+    services.gateway.raw(request, budget).await
 }

@@ -1,65 +1,26 @@
-//! Watches of transactional keys read two things besides the log: resolved timestamps, and the
-//! versions after one.
+//! Reads the versions of transactional keys, for a watch whose changes are in no log any more.
 
-use super::{PeerReader, check_led, finish_read};
+use super::events::{Events, version_event};
 use crate::error::ShardError;
-use crate::frontend::Frontend;
-use crate::frontend::watch::{Events, version_event};
-use crate::replica::{Leadership, Peer};
-use pinion_capnp::watch::{CatchUp, LogPosition, Piece};
+use crate::frontend::txn::{PeerReader, ResolvedTs};
+use crate::replica::Peer;
+use pinion_capnp::watch::{CatchUp, Piece};
 use pinion_txn::record::Version;
 use pinion_txn::{Cursor as _, DamagedRecord, Key, Reader as _};
-use pinion_types::{ColumnFamily, LockInfo, Timestamp, TxnRefusal};
-use std::rc::Rc;
-
-/// A timestamp at or below which a range gets no further commit.
-pub(crate) struct ResolvedTs {
-    pub(crate) ts: Timestamp,
-    /// All commits up to `ts` are in the log up to here.
-    pub(crate) position: LogPosition,
-    /// The lock that holds the resolved timestamp back, if it has expired.
-    pub(crate) expired_lock: Option<LockInfo>,
-    leadership: Rc<Leadership>,
-}
-
-impl ResolvedTs {
-    /// Reads a piece's range at `at`, which is issued, without looking at any key. The piece must
-    /// lie within the region.
-    pub(crate) async fn take(
-        frontend: &Frontend,
-        peer: &Rc<Peer>,
-        piece: &Piece,
-        at: Timestamp,
-    ) -> Result<Self, TxnRefusal> {
-        let leadership = peer.leadership();
-        leadership.clock.borrow_mut().learn_issued(at);
-        let ranges = [(piece.start.clone(), piece.end.clone())];
-        frontend.admit_read(peer, &leadership, at, &[], &ranges).await?;
-        check_led(peer, &leadership)?;
-        let lock = peer.with_locks(|locks| {
-            let locks = locks.range(&piece.start[..]..&piece.end[..]);
-            locks.min_by_key(|(_, lock)| lock.min_commit_ts).map(|(key, lock)| lock.info(key))
-        });
-        let below_lock =
-            lock.as_ref().map(|lock| Timestamp(lock.min_commit_ts.0.saturating_sub(1)));
-        let ts = at.min(below_lock.unwrap_or(at));
-        let expired_lock = lock.filter(|lock| lock.is_expired(at));
-        Ok(Self { ts, position: peer.log_end(), expired_lock, leadership })
-    }
-}
+use pinion_types::{ColumnFamily, Timestamp, TxnRefusal};
 
 /// Delivers the versions of a piece that were committed after its resolved timestamp, from `from`
 /// on. Returns where they go on if `events` is full. After an error, `events` has no new ones.
-pub(crate) async fn read_versions(
+pub(super) async fn read_versions(
     peer: &Peer,
     (piece, from): (&Piece, CatchUp),
     now: &ResolvedTs,
     events: &mut Events,
 ) -> Result<Option<CatchUp>, TxnRefusal> {
-    finish_read(peer, &now.leadership, piece.mark)?;
+    now.check_read(peer, piece.mark)?;
     let count = events.count();
     let rest = walk(peer, piece, from, events).await.map_err(|error| error.refusal().into());
-    let rest = finish_read(peer, &now.leadership, piece.mark).and(rest);
+    let rest = now.check_read(peer, piece.mark).and(rest);
     rest.inspect_err(|_| events.truncate(count))
 }
 
