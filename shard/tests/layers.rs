@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 /// The folders from the lowest to the highest, each with the type that owns its state.
-const LAYERS: [(&str, Option<&str>); 16] = [
+const LAYERS: [(&str, Option<&str>); 24] = [
     ("records", None),
     ("replica", Some("Peer")),
     ("transport", Some("Transport")),
@@ -21,10 +21,20 @@ const LAYERS: [(&str, Option<&str>); 16] = [
     ("driver", Some("Driver")),
     ("agent", Some("ClusterAgent")),
     ("repair", Some("Repairer")),
+    ("frontend/calls", Some("Calls")),
+    ("frontend/raw", Some("RawCalls")),
+    ("frontend/txn", Some("Transactions")),
+    ("frontend/watch", Some("Watches")),
+    ("frontend/usage", Some("Estimator")),
+    ("frontend/gateway", Some("Gateway")),
+    ("frontend/services", Some("CoreServices")),
+    ("frontend/connections", Some("Connections")),
     ("frontend", Some("Frontend")),
     ("monitor", Some("Monitor")),
     ("lifecycle", Some("Shard")),
 ];
+/// None of these imports another, not even a lower one. The services choose among them.
+const SIBLINGS: [&str; 3] = ["frontend/raw", "frontend/txn", "frontend/gateway"];
 /// The files outside of the folders, except `lib.rs`. They belong to the lowest layer.
 const FILES: [&str; 3] = ["error.rs", "options.rs", "connection_limit.rs"];
 /// In these folders no type has an open field, not even one of plain data.
@@ -37,15 +47,28 @@ fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(path)
 }
 
-/// The code in a file or folder, without comments, and without the other layers within it.
+/// A file, or the files in a folder without those of the other layers within it.
+fn files(path: &str) -> Vec<String> {
+    let Ok(entries) = std::fs::read_dir(source(path)) else { return vec![path.to_owned()] };
+    let names = entries.map(|entry| entry.expect("an entry").file_name());
+    let paths = names.map(|name| format!("{path}/{}", name.display()));
+    paths.filter(|path| !is_layer(path)).flat_map(|path| files(&path)).collect()
+}
+
+/// The code in the [`files`] of a path, without comments.
 fn code(path: &str) -> String {
-    if let Ok(entries) = std::fs::read_dir(source(path)) {
-        let names = entries.map(|entry| entry.expect("an entry").file_name());
-        let paths = names.map(|name| format!("{path}/{}", name.display()));
-        return paths.filter(|path| !is_layer(path)).map(|path| code(&path)).collect();
-    }
-    let text = std::fs::read_to_string(source(path)).expect("a source file");
+    let read = |file: &String| std::fs::read_to_string(source(file)).expect("a source file");
+    let text: String = files(path).iter().map(read).collect();
     text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")).collect()
+}
+
+/// The innermost layer of the item whose path from the crate's root begins `used`. The root exports
+/// items of all layers, so its own names belong to none.
+fn layer_of(used: &str) -> Option<&'static str> {
+    let end = used.find(|it: char| !it.is_alphanumeric() && !"_:".contains(it));
+    let item = used[..end.unwrap_or(used.len())].replace("::", "/") + "/";
+    let contains = |path: &&str| item.starts_with(&format!("{}/", path.trim_end_matches(".rs")));
+    paths().filter(contains).max_by_key(|path| path.len())
 }
 
 fn is_layer(path: &str) -> bool {
@@ -95,24 +118,47 @@ fn every_folder_is_a_layer() {
         let name = entry.expect("an entry").file_name();
         assert!(name == "lib.rs" || paths().any(|path| name == path), "{}", name.display());
     }
+    assert_eq!(files("frontend"), ["frontend/mod.rs"]);
 }
 
 #[test]
 fn no_folder_imports_a_higher_one() {
     let mut upward = Vec::new();
     for (position, path) in paths().enumerate() {
-        let code = code(path).replace("repair::state", "repair/state");
-        assert!(!code.contains("super::super::super"), "{path} must name other folders in full");
-        for used in code.split("crate::").skip(1) {
-            let name = used.split(|it: char| !it.is_alphanumeric() && !"_/".contains(it)).next();
-            // The crate's root exports items of all layers, so its names do not count as lower.
-            let is_named = |lower: &str| Some(lower.trim_end_matches(".rs")) == name;
-            if !paths().take(position.max(FILES.len()) + 1).any(is_named) {
+        let is_allowed = |layer: &str| {
+            let is_sibling = SIBLINGS.contains(&path) && SIBLINGS.contains(&layer) && layer != path;
+            !is_sibling && paths().take(position.max(FILES.len()) + 1).any(|lower| lower == layer)
+        };
+        for used in code(path).split("crate::").skip(1) {
+            if !layer_of(used).is_some_and(is_allowed) {
                 upward.push(format!("{path} imports {}", used.lines().next().unwrap_or_default()));
             }
         }
     }
     assert!(upward.is_empty(), "{upward:#?}");
+}
+
+/// Other layers must be named in full, or the test above would miss them.
+#[test]
+fn no_relative_path_leaves_its_layer() {
+    for path in paths() {
+        for file in files(path) {
+            let mut depth = file[path.len()..].trim_end_matches("/mod.rs").matches('/').count();
+            let mut is_in_module = false;
+            for line in code(&file).lines() {
+                if line.ends_with(" {")
+                    && !line.starts_with(' ')
+                    && words(line).any(|it| it == "mod")
+                {
+                    is_in_module = true;
+                    depth += 1;
+                } else if line == "}" && std::mem::take(&mut is_in_module) {
+                    depth -= 1;
+                }
+                assert!(!line.contains(&"super::".repeat(depth + 1)), "{file}: {line}");
+            }
+        }
+    }
 }
 
 #[test]
