@@ -1,7 +1,7 @@
 //! Server-side transactions: the interface `Txn` for one connection.
 //!
 //! - `handle`: the connection's end of a transaction;
-//! - `taskless`: its usual steps as items of batches; `expiries`: its deadline meanwhile;
+//! - `taskless`: its usual steps as parts of batches; `expiries`: its deadline meanwhile;
 //! - `transaction`: the task that runs all other steps in their order;
 //! - `gets`: its small reads; `snapshots`: those without a transaction;
 //! - `scans`: its scans that go on after a write;

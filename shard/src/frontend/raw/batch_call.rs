@@ -10,7 +10,7 @@
 
 mod sub_batch;
 
-use self::sub_batch::{RawSubBatch, may_wait_as_part};
+use self::sub_batch::{RawSubBatch, may_wait_as_sub_batch};
 use super::batch::{BatchSource, Part, is_get, operations_of, part_at};
 use super::batch_answer::Collected;
 use super::disk_gets::{DiskGets, MissedGets};
@@ -222,8 +222,8 @@ impl RawBatchCall<'_> {
     /// Starts the reads of the missed gets, unless the other callers should not wait for them.
     fn read_from_disk(&mut self, missed: MissedGets) {
         let Self { raw, call, budget, .. } = *self;
-        let is_part = may_wait_as_part(self.is_forwarded(), missed.len());
-        let all = call.operations.len() - if is_part { self.counts.remote } else { 0 };
+        let is_sub_batch = may_wait_as_sub_batch(self.is_forwarded(), missed.len());
+        let all = call.operations.len() - if is_sub_batch { self.counts.remote } else { 0 };
         let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * all;
         if !(self.bounds.may_wait_for_disk && (call.is_batch || is_cold)) {
             return;

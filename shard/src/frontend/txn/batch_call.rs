@@ -1,5 +1,6 @@
-//! The call that carries commands of many regions. Each is admitted, run and counted like a call of
-//! its own, but waits for no lock: the lock's transaction may need this call's answer to end.
+//! The call that carries commands of many regions as its *parts*. Each is admitted, run and counted
+//! like a call of its own, but waits for no lock: the lock's transaction may need this call's
+//! answer to end.
 //!
 //! Most commands are [proposed at once](super::starter), and the call waits for their entries
 //! together. The others get a future each, as do those whose entries take long.
@@ -7,7 +8,7 @@
 //! A command that cannot start at once is not skipped: one that waits briefly for a latch or the
 //! oracle would lose a round trip.
 
-use super::starter::{ProposedItem, Starter};
+use super::starter::{ProposedPart, Starter};
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::frontend::calls::patience::{SlowWrite, wait_with_patience};
@@ -25,8 +26,8 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll};
 
-enum ItemState {
-    Proposed(ProposedItem),
+enum PartState {
+    Proposed(ProposedPart),
     Running(LocalBoxFuture<'static, CommandResult>),
     Done(CommandResult),
 }
@@ -34,7 +35,7 @@ enum ItemState {
 struct TxnBatchCall<'a> {
     txns: &'a Transactions,
     begun: Instant,
-    items: Vec<ItemState>,
+    parts: Vec<PartState>,
     outcomes: ProposalResults,
 }
 
@@ -48,12 +49,12 @@ impl Transactions {
         budget: &AnswerBudget,
     ) -> Vec<CommandResult> {
         let (metrics, count) = (self.core.metrics(), call.commands.len());
-        let (begun, items) = (metrics.arrived(), Vec::with_capacity(count));
+        let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
         let mut running =
-            TxnBatchCall { txns: self, begun, items, outcomes: ProposalResults::default() };
+            TxnBatchCall { txns: self, begun, parts, outcomes: ProposalResults::default() };
         let waiting = async {
             running.start_all(service, call.commands).await;
-            let deadline = running.items.iter().filter_map(ItemState::deadline).min();
+            let deadline = running.parts.iter().filter_map(PartState::deadline).min();
             let wait = async |open_max| running.wait(open_max).await;
             let has_ended =
                 wait_with_patience(&self.core, count, call.patience, deadline, wait).await;
@@ -70,16 +71,16 @@ impl Transactions {
         {
             running.wait(0).await;
         }
-        let result = |item| match item {
-            ItemState::Done(result) => result,
-            ItemState::Running(rest) => CommandResult::Pending(budget.tickets().issue(rest)),
-            ItemState::Proposed(_) => unreachable!("the outcomes were taken"),
+        let result = |part| match part {
+            PartState::Done(result) => result,
+            PartState::Running(rest) => CommandResult::Pending(budget.tickets().issue(rest)),
+            PartState::Proposed(_) => unreachable!("the outcomes were taken"),
         };
-        running.items.into_iter().map(result).collect()
+        running.parts.into_iter().map(result).collect()
     }
 }
 
-impl ItemState {
+impl PartState {
     fn deadline(&self) -> Option<Instant> {
         if let Self::Proposed(proposed) = self { proposed.deadline } else { None }
     }
@@ -114,22 +115,22 @@ impl TxnBatchCall<'_> {
             }
             let why = match starter.start(&command) {
                 Ok(proposed) => {
-                    self.items.push(ItemState::Proposed(proposed));
+                    self.parts.push(PartState::Proposed(proposed));
                     continue;
                 }
                 Err(why) => why,
             };
             self.txns.core.metrics().count_fallbacks(why, 1);
-            let mut item = ItemState::Running(start(service.clone(), command));
-            let _ = futures_util::poll!(poll_fn(|context| item.poll(context)));
-            self.items.push(item);
+            let mut part = PartState::Running(start(service.clone(), command));
+            let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
+            self.parts.push(part);
         }
     }
 
     /// Runs all commands until at most `open_max` of them have not ended.
     async fn wait(&mut self, open_max: usize) {
         poll_fn(|context| {
-            let polled = self.items.iter_mut().map(|item| item.poll(context));
+            let polled = self.parts.iter_mut().map(|part| part.poll(context));
             match open_max.checked_sub(polled.filter(Poll::is_pending).count()) {
                 Some(left) => pin!(self.outcomes.wait(left)).poll(context),
                 None => Poll::Pending,
@@ -143,19 +144,19 @@ impl TxnBatchCall<'_> {
         let waits = waits.by(caller);
         let (metrics, mut done) = (self.txns.core.metrics(), 0);
         let answered = LazyCell::new(now);
-        for item in &mut self.items {
-            *item = match std::mem::replace(item, ItemState::Done(CommandResult::Skipped)) {
-                ItemState::Proposed(proposed) => match proposed.outcome(&self.outcomes) {
+        for part in &mut self.parts {
+            *part = match std::mem::replace(part, PartState::Done(CommandResult::Skipped)) {
+                PartState::Proposed(proposed) => match proposed.outcome(&self.outcomes) {
                     Some(Ok(())) => {
                         done += 1;
                         self.txns.count_success(proposed.step, self.begun, || *answered);
-                        ItemState::Done(proposed.result)
+                        PartState::Done(proposed.result)
                     }
                     Some(Err(refusal)) => {
                         metrics.called(CallKind::TxnWrite, self.begun, Some(&refusal), waits);
-                        ItemState::Done(CommandResult::Refused(refusal))
+                        PartState::Done(CommandResult::Refused(refusal))
                     }
-                    None => ItemState::Running(finish(
+                    None => PartState::Running(finish(
                         self.txns.clone(),
                         (self.begun, caller),
                         proposed,
@@ -203,10 +204,10 @@ fn start(
 fn finish(
     txns: Transactions,
     (begun, caller): (Instant, CallerId),
-    proposed: ProposedItem,
+    proposed: ProposedPart,
     outcomes: &ProposalResults,
 ) -> LocalBoxFuture<'static, CommandResult> {
-    let ProposedItem { result, number, region, step, deadline, admitted } = proposed;
+    let ProposedPart { result, number, region, step, deadline, admitted } = proposed;
     let counted_as = Some((CallKind::TxnWrite, region));
     let write = SlowWrite { result: outcomes.forward(number), begun, caller, deadline, counted_as };
     Box::pin(async move {

@@ -40,7 +40,7 @@ pub(super) struct Starter<'a> {
 }
 
 /// A command that only waits for its entry.
-pub(super) struct ProposedItem {
+pub(super) struct ProposedPart {
     /// The result if the entry is applied.
     pub(super) result: CommandResult,
     /// Its number among the call's outcomes.
@@ -51,7 +51,7 @@ pub(super) struct ProposedItem {
     pub(super) admitted: Admitted,
 }
 
-impl ProposedItem {
+impl ProposedPart {
     /// What became of the entry. `None` if the caller still waits for it.
     pub(super) fn outcome(&self, outcomes: &ProposalResults) -> Option<Result<(), Refusal>> {
         let timed_out = || (now() >= self.deadline?).then_some(Err(Refusal::TimedOut));
@@ -73,7 +73,7 @@ impl<'a> Starter<'a> {
     pub(super) fn start(
         &mut self,
         command: &BatchedCommand,
-    ) -> Result<ProposedItem, FallbackReason> {
+    ) -> Result<ProposedPart, FallbackReason> {
         let (header, bytes) = match command {
             BatchedCommand::Prewrite(call) => {
                 (&call.header, prewrite_bytes(&call.command).or(Err(FallbackReason::Large))?)
@@ -108,7 +108,7 @@ impl<'a> Starter<'a> {
         };
         self.proposed += 1;
         let deadline = header.timeout.map(|timeout| self.begun + timeout);
-        Ok(ProposedItem {
+        Ok(ProposedPart {
             result,
             number: self.proposed - 1,
             region: peer.id(),

@@ -1,4 +1,4 @@
-//! Gets of a few keys as items of batches, and the budget for their answers.
+//! Gets of a few keys as parts of batches, and the budget for their answers.
 
 use super::{Responder, SessionState, memory};
 use crate::frontend::gateway::budget::{FREE_BYTES_MAX, KeptReservation};

@@ -1,7 +1,7 @@
 //! Small optimistic transactions run without a task.
 //!
-//! The beginning, the small reads and the commit are items of the client's batches. The callback of
-//! each item starts the next steps. Only the core's window refuses anything here. For all else the
+//! The beginning, the small reads and the commit are parts of the client's batches. The callback of
+//! each part starts the next steps. Only the core's window refuses anything here. For all else the
 //! transaction gets its [task](super::transaction), which takes the step anew.
 
 use super::memory::{self, TxnMemory};

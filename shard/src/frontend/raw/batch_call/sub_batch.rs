@@ -13,10 +13,10 @@ use std::rc::Rc;
 /// The outcome of a write that another core has skipped. `Raw.outcome` says it in the same way.
 const SKIPPED: Refusal = Refusal::ServerBusy { retry_after: RETRY_AFTER };
 
-/// Whether one core's part of a batch of single gets may wait for the disk, although the other
-/// parts then wait too. A client sends skipped gets to their own cores, but a forwarding store
-/// cannot. A part of one get says too little about the rest of the batch.
-pub(super) fn may_wait_as_part(is_forwarded: bool, gets: usize) -> bool {
+/// Whether one core's share of a batch of single gets may wait for the disk, although the other
+/// gets then wait too. A client sends skipped gets to their own cores, but a forwarding store
+/// cannot. A sub-batch of one get says too little about the rest of the batch.
+pub(super) fn may_wait_as_sub_batch(is_forwarded: bool, gets: usize) -> bool {
     is_forwarded && gets > 1
 }
 
@@ -99,7 +99,7 @@ impl BatchResponder for RawSubBatch {
     }
 
     fn may_wait_for_disk(&self) -> bool {
-        self.call.is_batch || may_wait_as_part(self.is_forwarded, self.call.operations.len())
+        self.call.is_batch || may_wait_as_sub_batch(self.is_forwarded, self.call.operations.len())
     }
 
     fn take_skipped_gets(&self, _: &OperationBatchAnswer) -> Option<Self> {
