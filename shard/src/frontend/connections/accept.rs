@@ -192,6 +192,7 @@ impl Connections {
                     (stream, permit)
                 }
                 Err(error) => {
+                    // The process may be out of descriptors. A silent connection then frees one.
                     listener.end_silent().await;
                     listener.rest(&error).await;
                     continue;
@@ -199,6 +200,7 @@ impl Connections {
             };
             listener.in_a_row = 0;
             listener.waiting = None;
+            // Only a store that has issued a ticket looks for the preamble of a tunnel.
             match self.core.transport().ticket() {
                 Some(_) => drop(pinion_runtime::spawn(acceptor.clone().sort(stream, permit))),
                 None => acceptor.admit(stream, permit),

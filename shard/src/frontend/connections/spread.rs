@@ -55,7 +55,7 @@ impl Spreader {
         spreads.then(|| Rc::new(Self { connections: connections.clone(), server, shares }))
     }
 
-    /// Finds a connection its core.
+    /// Chooses the core that serves a connection, and hands the socket to it.
     pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, permit: ConnectionPermit) {
         let own = self.connections.core.id();
         let is_crowded = Rc::strong_count(&self) > WAITING_MAX;

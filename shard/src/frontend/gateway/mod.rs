@@ -16,6 +16,8 @@
 //! - The calls of a connection of low priority go through a second client, whose connections have
 //!   a low priority too.
 //!
+//! `forwarding` admits and counts the forwarded calls.
+//!
 //! A store that has never had another store in its cluster forwards no raw call. The gateway
 //! reaches its own store through a connection too, or rights, bounds and the sharing of calls would
 //! exist twice.

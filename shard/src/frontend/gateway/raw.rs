@@ -48,6 +48,7 @@ impl Gateway {
         let write = request.call.is_write().then(|| write_class(&request.call, &budget));
         let stored_key = Zone::Raw.stored(request.call.first_key());
         forwarding::note_region(&self.core, client.region_of(&self.core, &stored_key));
+        // The task stops waiting for budget when this is dropped with the call.
         let wanted = Rc::new(());
         let call = ForwardedRawCall {
             gateway: self.clone(),

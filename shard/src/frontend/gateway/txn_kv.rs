@@ -141,6 +141,7 @@ impl Gateway {
             let region = client.region_of(&self.core, &stored_key);
             let _timer = ForwardTimer::begin(&self.core, C::KIND != Relayed::Read, region);
             let cluster = client.get(self, Some(deadline)).await?;
+            // The task stops waiting for budget when this is dropped with the call.
             let wanted = Rc::new(());
             let forwarded =
                 Forwarded { gateway: self.clone(), client, cluster, stored_key, bytes, deadlines };

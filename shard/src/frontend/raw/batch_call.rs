@@ -97,6 +97,7 @@ impl RawCalls {
         let answer = running.collected.take();
         running.count(&answer, outcome.as_ref().err(), waits.by(budget.presence().caller().id()));
         outcome?;
+        // Only a batch that has written nothing may be refused for the size of its answer.
         if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
             budget.check_answer(answer.results.size_bytes())?;
         }
@@ -264,6 +265,7 @@ impl RawBatchCall<'_> {
         let waiting = self.counts.remote
             + self.counts.cold
             + local.map(|started| started.part.len()).sum::<usize>();
+        // The parts that have ended or were skipped count as one that is no longer open.
         let count = self.started.len() + usize::from(waiting < self.call.operations.len());
         let wait = async |open_max| outcomes.wait(open_max).await;
         let begun = (self.counts.cold > 0 && !self.call.is_write()).then(now);
@@ -317,6 +319,7 @@ impl RawBatchCall<'_> {
             };
             match outcome {
                 Ok(()) => self.counts.writes += usize::from(local.is_some()),
+                // Another core has changed nothing, so the part stays skipped.
                 Err(Refusal::ServerBusy { .. }) if local.is_none() => continue,
                 Err(refusal) => {
                     part.clone().for_each(|index| results.set_error(index, refusal.clone()));

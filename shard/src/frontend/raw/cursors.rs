@@ -1,4 +1,4 @@
-//! The calls that open and read cursors over raw keys. The cursors are in `core::raw_cursors`.
+//! The calls that open and read cursors over raw keys. The cursors are in `reads::raw_cursors`.
 
 use crate::core::checks;
 use crate::core::mailbox::NoAnswer;
@@ -41,6 +41,7 @@ async fn open_here(
         return Err(busy());
     }
     raw.reads.wait_until_readable(&peer).await?;
+    // The peer may have stopped serving while the call waited.
     if !peer.serves() || peer.is_unsure_of_time() {
         return Err(busy());
     }

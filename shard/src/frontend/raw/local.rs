@@ -127,6 +127,7 @@ impl<'a> Local<'a> {
                 return Err(FallbackReason::Leader);
             }
             Readiness::AfterReadIndex => {
+                // Adjacent parts share their leader, and only the first of them lists it.
                 self.reads.unconfirmed.extend((!is_checked).then(|| leader.peer.clone()));
                 &mut self.reads.held
             }
@@ -156,6 +157,7 @@ impl LocalReads {
         if let Some(round) = self.round.take()
             && !round.succeeds(&raw.core).await
         {
+            // The round does not say which leader has failed, so each needs a read index.
             self.unconfirmed = self.held.peers().cloned().collect();
         }
         if !self.unconfirmed.is_empty() && !patience.is_zero() {
@@ -164,6 +166,7 @@ impl LocalReads {
         let is_confirmed =
             |peer: &Rc<Peer>| !self.unconfirmed.iter().any(|it| Rc::ptr_eq(it, peer));
         self.held.retain_unchanged(&raw.core, is_confirmed);
+        // The ready gets have waited too, so their regions may have changed as well.
         self.ready.retain_unchanged(&raw.core, |_| true);
     }
 
@@ -204,7 +207,8 @@ impl<'a> LocalWriter<'a> {
         Self { raw, call, buffers: None }
     }
 
-    /// Proposes a part whose keys are in the peer's region. Fails if it must fall back.
+    /// Proposes a part whose keys are in the peer's region, or refuses it for a quota. Fails if it
+    /// must fall back.
     #[inline]
     pub(super) fn propose(
         &mut self,

@@ -1,4 +1,4 @@
-//! The path of a raw request. A get, a put and a delete each take one of three routes.
+//! Executes raw calls on this store. A get, a put and a delete each take one of three routes.
 //!
 //! They arrive in batches ([`batch`]): the core's queue of point requests ([`point`]), or the
 //! operations of one `Raw.each` ([`batch_call`]). [`route::divide`] gives each its route.
@@ -10,11 +10,16 @@
 //! | single | all others, and all other calls: each has a future | [`single`] |
 //!
 //! The first two routes are the hot path, and have no allocation, future or task for each call.
-//! They never refuse a call that they have not started. If a call would wait or fail, it *falls
-//! back* to the single route, having changed nothing. Only that route reads large values from disk,
-//! and waits for budget. A write that was proposed falls back only if its key has moved, and gets
-//! any other refusal on its own route. The metrics count the calls that fall back, each with its
-//! [`FallbackReason`](pinion_capnp_server::FallbackReason).
+//! If a call would wait or fail there, it *falls back* to the single route, having changed nothing.
+//! Only that route reads large values from disk, and waits for budget. The metrics count the calls
+//! that fall back, each with its [`FallbackReason`](pinion_capnp_server::FallbackReason).
+//!
+//! The first two routes refuse a write themselves in two cases:
+//! - The write exceeds a quota. If it fell back, it could be accepted after later writes.
+//! - The write was proposed, and has failed. It falls back only if its key has moved.
+//!
+//! The routes do not know the gateway. The services give it the single calls for other stores, and
+//! pass the queue a function that offers it point requests.
 //!
 //! A local get that misses a small block goes to [`cold_gets`](crate::reads::cold_gets). The gets
 //! of a batch wait there together ([`disk_gets`]).
@@ -39,7 +44,7 @@
 //! | a deferred cleanup | the region's next command | 40 ms |
 //! | the log | its writes in flight | `log.groups_in_flight` of them |
 //! | a commit's news to followers | further messages for the same frame | 2 ms |
-//! | patience | the other parts of a batch (`calls::patience`) | 10 ms on each core |
+//! | patience | the other parts of a batch (`calls/patience.rs`) | 10 ms on each core |
 //! | the cork | the connection's other forwarded calls | 1 ms |
 //! | the socket | the sends of other ready connections | one loop iteration |
 

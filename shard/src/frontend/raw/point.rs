@@ -25,8 +25,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 impl RawCalls {
-    /// Runs the queue. The calls that stay open fall back. If the store forwards raw calls, `forward`
-    /// offers the gateway a call with its stored key, and returns whether the gateway has taken it.
+    /// Runs the queue. The calls that stay open fall back. If the store forwards raw calls,
+    /// `forward` offers the gateway a call with its stored key, and returns whether the gateway has
+    /// taken it.
     pub(crate) fn run_queue(
         &self,
         calls: &PointRequests,

@@ -148,6 +148,7 @@ impl<R: BatchResponder> CoreBatch<R> {
         };
         let mut reply = match ask(raw, *core, call.clone(), bounds, *origin).await {
             Ok(reply) => reply,
+            // The other core may have proposed the writes before it stopped.
             Err(NoAnswer::Lost) if *is_write => {
                 (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
                 return None;

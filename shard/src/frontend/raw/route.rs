@@ -96,6 +96,7 @@ impl TargetFinder<'_> {
         let is_last = |(named_by, last): &(&Context, Leader)| {
             (!has_context || *named_by == context) && has_keys(last.peer())
         };
+        // For a part without a context, this leaves its stored key for the match below.
         if !self.last.as_ref().is_some_and(is_last) {
             let peer = if has_context {
                 serving_peer(&raw.core, context)

@@ -97,6 +97,7 @@ async fn in_region(
         let mut outcome = None;
         if core == raw.core.id() {
             let executed = raw.execute_for(region, request, &execution).await;
+            // A call that cannot finish in its connection gives up, and runs again in a task.
             match execution.given_up() {
                 Some(bytes) => budget.check_answer(bytes)?,
                 None => outcome = Some(executed),

@@ -1,4 +1,5 @@
-//! The calls of an administrator: list regions, split them, change their members.
+//! The interface `Admin` of a core. Most calls go on to the coordinator, or to the part that owns
+//! their subject.
 
 mod clients;
 pub(crate) mod counters;

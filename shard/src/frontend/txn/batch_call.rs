@@ -122,6 +122,7 @@ impl TxnBatchCall<'_> {
             };
             self.txns.core.metrics().count_fallbacks(why, 1);
             let mut part = PartState::Running(start(service.clone(), command));
+            // The first poll starts the part before the later ones.
             let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
             self.parts.push(part);
         }
@@ -184,6 +185,7 @@ fn start(
             let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
             let waits_in_queue = call.command.writer().is_some_and(|writer| writer.may_wait);
             match service.prewrite(call).await {
+                // The caller sends a skipped part again as a call of its own, which may wait.
                 Ok(Err(TxnRefusal::Locked(lock)))
                     if would_wait && (waits_in_queue || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
                 {

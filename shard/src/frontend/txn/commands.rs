@@ -126,6 +126,7 @@ impl Transactions {
         command: &C,
     ) -> Result<Started<C::Answer>, TxnRefusal> {
         self.check_header(header, command.latest_ts()).await?;
+        // A slowed writer waits before it takes latches, so that it holds up no other call.
         if let Some(write) = SlowedWrite::of(&self.core) {
             let region = self.txn_peer(header)?.id();
             let bytes = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
@@ -146,6 +147,7 @@ impl Transactions {
                 self.learn_time(&leadership).await?;
             }
             let latches = self.past_deferred(&peer, leadership.latches.acquire(command)).await;
+            // The latches keep the facts true until the entry is applied.
             let (mut facts, permit) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
             let attempt = Attempt {
@@ -231,6 +233,8 @@ impl Transactions {
                 }
             };
             drop(ticket);
+            // The answer has no entry of its own, but may rest on writes in flight. So it waits for
+            // those, and for the confirmation of the leader.
             if !latches.release().await {
                 return Ok(Tried::Changed);
             }

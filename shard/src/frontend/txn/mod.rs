@@ -1,4 +1,5 @@
-//! Calls of transactions. Each is for one region, and runs on the core that has it.
+//! Executes the calls of transactions on this store. Each is for one region, and runs on the core
+//! that has it.
 //!
 //! The rules are in the crate `pinion-txn`. Here is what surrounds them: the latches, the region's
 //! term and range, the lease, and the oracle's timestamps.
@@ -14,7 +15,9 @@
 //! - `proposal`: the checks and the proposal that `commands` and `starter` share;
 //! - `read`: reads at a timestamp, and of the newest versions;
 //! - `budget`: reads whose answers need budget in the connection;
-//! - `reader`: a region's tree as the rules see it.
+//! - `reader`, `page_reader`: a region's tree as the rules see it;
+//! - `expected_keys`, `read_ahead`: prefetching, from memory and from disk;
+//! - `outcomes`: the counts of the transactions that clients run themselves.
 
 mod atomic_write;
 mod batch_call;
@@ -79,7 +82,7 @@ const CALL_BYTES: usize = 256;
 pub(super) const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Bytes of the copies of the primary key in the locks of one prewrite: 256 of the largest key.
 const PRIMARY_COPIES_BYTES_MAX: usize = 4 << 20;
-/// When a caller should come back whose region has no leader that serves yet.
+/// Retry delay while the core is busy, or the region's leader is not ready.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// Whether a call may have written something when its core stopped before it answered.
@@ -329,6 +332,8 @@ impl Transactions {
                     if txns.core.admission().is_half_full() {
                         call.header.lock_wait = Duration::ZERO;
                     }
+                    // This core admits the call too, or nothing here would bound the calls that
+                    // other cores send.
                     let Some(_admitted) = txns.core.admission().admit(CALL_BYTES + bytes) else {
                         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
                         return ControlFlow::Break(Err(busy.into()));
@@ -337,6 +342,7 @@ impl Transactions {
                     if is_changed(&txns, started.as_ref().err()) {
                         return ControlFlow::Continue(call);
                     }
+                    // The wait for the entry may be long, and does not need the call's values.
                     drop(call);
                     ControlFlow::Break(txns.finish(started).await)
                 });
@@ -349,6 +355,7 @@ impl Transactions {
                     ControlFlow::Continue(again) => again,
                 };
             }
+            // A call that has named no region finds it by its key again.
             call.header.context.take_if(|_| !has_context);
             check_may_settle(&self.core, region)?;
             pinion_runtime::sleep(ROUTE_WAIT).await;

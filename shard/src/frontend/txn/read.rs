@@ -327,6 +327,7 @@ impl Transactions {
             }
             let (at, found) =
                 found.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
+            // An entry was applied during the reads, so the values may not be of one moment.
             if peer.applied() != before {
                 continue;
             }

@@ -1,8 +1,8 @@
 //! Starts the small commands of a batch call without a future, a channel or a write batch for each.
 //!
-//! A command takes the steps of [`commands`](super::commands) here without waiting, so its term and its range
-//! cannot change in between. If a step would wait or refuse, or the command writes nothing, nothing
-//! is proposed, and the caller runs it as an ordinary command.
+//! A command takes the steps of [`commands`](super::commands) here without waiting, so its term and
+//! its range cannot change in between. If a step would wait or refuse, or the command writes
+//! nothing, nothing is proposed, and the caller runs it as an ordinary command.
 
 use super::cleanup::add_locked_keys;
 use super::commands::{KEY_BYTES_EXPECTED, TIME_AGE_MAX};
@@ -130,6 +130,7 @@ impl<'a> Starter<'a> {
         if command.keys().count() > KEYS_MAX {
             return Err(FallbackReason::Large);
         }
+        // An ordinary command may ask the oracle here. This one needs a recent answer already.
         let may_start = self.begun < heard + TIME_AGE_MAX
             && leadership.clock.borrow().is_started()
             && txns
@@ -160,6 +161,7 @@ impl<'a> Starter<'a> {
             }
             Decision::NotProposed(..) => return Err(FallbackReason::Conflict),
         };
+        // The keys count only at the end, because a command that falls back counts them itself.
         command.keys().for_each(|key| peer.count_write(key.stored()));
         Ok((answer, admitted))
     }

@@ -133,6 +133,7 @@ async fn gather(
                 yield_now().await;
             }
         }
+        // Even the followers have added nothing, so a further round would not either.
         if !leaders_only && !has_grown && !stores.iter().any(is_awaited) {
             break;
         }

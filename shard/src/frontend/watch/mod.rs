@@ -132,6 +132,7 @@ impl Watches {
         if core == self.core.id() {
             return Ok(call(self.clone()).await);
         }
+        // The other core would run the call to its end. This channel tells it if the caller leaves.
         let (_is_wanted, unwanted) = oneshot::channel::<()>();
         let answer = self.core.call(core, async move |watches: Watches| {
             let _under_way = watches.calls.enter();

@@ -1,4 +1,5 @@
 //! The calls about a store's background work: its scrub, slowed writers, lost files and splits.
+//! The faults and the ticket in the answer to `health` come from here too.
 
 use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
