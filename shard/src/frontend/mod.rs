@@ -14,6 +14,20 @@
 //! | `services` | [`CoreServices`] | the RPC interfaces |
 //! | `connections` | [`Connections`] | accepting, serving and closing connections |
 
+/// Lets the code in a part's folder reach the private fields through the part's handle.
+macro_rules! deref_to_inner {
+    ($handle:ty) => {
+        impl std::ops::Deref for $handle {
+            type Target = Inner;
+
+            #[inline]
+            fn deref(&self) -> &Inner {
+                &self.0
+            }
+        }
+    };
+}
+
 mod calls;
 pub(crate) mod connections;
 mod gateway;

@@ -17,7 +17,6 @@ use pinion_capnp_server::Pool;
 use pinion_runtime::{Semaphore, SemaphorePermit};
 use pinion_types::Refusal;
 use std::cell::OnceCell;
-use std::ops::Deref;
 use std::rc::Rc;
 
 /// Budget for an answer of unknown size that is taken if it is spare.
@@ -35,14 +34,7 @@ pub(crate) struct Inner {
     pool: OnceCell<Rc<Pool>>,
 }
 
-impl Deref for Calls {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(Calls);
 
 impl Calls {
     pub(super) fn new(core: &Core, reads: &Reads) -> Self {

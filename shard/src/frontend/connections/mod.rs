@@ -21,7 +21,6 @@ use closes::Closes;
 use pinion_capnp_server::{Activity, Pool};
 use server::CoreServer;
 use std::cell::{OnceCell, RefCell};
-use std::ops::Deref;
 use std::rc::{Rc, Weak};
 
 /// A handle to the connections that a core accepts.
@@ -40,14 +39,7 @@ pub(crate) struct Inner {
     closes: Closes,
 }
 
-impl Deref for Connections {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(Connections);
 
 impl Connections {
     pub(super) fn new(

@@ -53,7 +53,6 @@ use pinion_capnp_server::server_txn::Host;
 use pinion_runtime::DeadlineTimer;
 use read::Leaders;
 use std::cell::{Cell, OnceCell};
-use std::ops::Deref;
 use std::rc::Rc;
 
 /// A handle to one core's way to the leaders of all regions.
@@ -81,14 +80,7 @@ pub(crate) struct Inner {
     forwarding: Forwarding,
 }
 
-impl Deref for Gateway {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(Gateway);
 
 impl Gateway {
     pub(super) fn new(core: &Core, cluster: &ClusterState, calls: &Calls) -> Self {

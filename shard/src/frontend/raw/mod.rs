@@ -68,7 +68,6 @@ use crate::proposals::Proposer;
 use crate::reads::Reads;
 use pinion_capnp_server::PointQueue;
 use std::cell::Cell;
-use std::ops::Deref;
 use std::rc::Rc;
 
 /// A handle to the raw calls that a core executes.
@@ -85,14 +84,7 @@ pub(crate) struct Inner {
     stored_key: Cell<Vec<u8>>,
 }
 
-impl Deref for RawCalls {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(RawCalls);
 
 impl RawCalls {
     pub(super) fn new(core: &Core, reads: &Reads, proposer: &Proposer, calls: &Calls) -> Self {

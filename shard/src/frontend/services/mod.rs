@@ -27,7 +27,6 @@ use crate::repair::Repairer;
 use admin::SettingsSource;
 use admin::counters::Counters;
 use std::cell::OnceCell;
-use std::ops::Deref;
 use std::rc::Rc;
 
 /// A handle to the RPC interfaces of a core.
@@ -51,14 +50,7 @@ pub(crate) struct Inner {
     settings: OnceCell<Rc<dyn SettingsSource>>,
 }
 
-impl Deref for CoreServices {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(CoreServices);
 
 impl CoreServices {
     #[expect(clippy::too_many_arguments, reason = "the services choose among the lower parts")]

@@ -71,7 +71,7 @@ use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Wait;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Oversized, Refusal, RegionId, Timestamp, TxnRefusal};
-use std::ops::{ControlFlow, Deref};
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -106,14 +106,7 @@ pub(crate) struct Inner {
     outcomes: TxnOutcomes,
 }
 
-impl Deref for Transactions {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(Transactions);
 
 impl Transactions {
     pub(super) fn new(

@@ -20,7 +20,7 @@ use pinion_capnp_server::link::Measure;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Semaphore, compiled_once, now, should_yield, yield_now};
 use pinion_types::{Refusal, StoreId};
-use std::ops::{Deref, Range};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -44,14 +44,7 @@ pub(crate) struct Inner {
     user_permits: Semaphore<1>,
 }
 
-impl Deref for Estimator {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(Estimator);
 
 /// How a store has last answered.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -32,7 +32,6 @@ use pinion_capnp_server::AnswerBudget;
 use pinion_runtime::Semaphore;
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{CoreId, Refusal, RegionId};
-use std::ops::Deref;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -54,14 +53,7 @@ pub(crate) struct Inner {
     running: Semaphore,
 }
 
-impl Deref for Watches {
-    type Target = Inner;
-
-    #[inline]
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
+deref_to_inner!(Watches);
 
 impl Watches {
     pub(super) fn new(
