@@ -1,11 +1,10 @@
 //! Accepts the connections of clients and of other stores, and finds a permit for each.
 
 use crate::connection_limit::{ConnectionLimit, ConnectionPermit};
-use crate::frontend::connections::Connections;
 use crate::frontend::connections::closes::{CloseReason, RemoteEnd};
 use crate::frontend::connections::server::CoreServer;
 use crate::frontend::connections::spread::Spreader;
-use crate::frontend::connections::tunnel;
+use crate::frontend::connections::{Connections, tunnel};
 use futures_util::future::{Either, select};
 use pinion_capnp_server::Pool;
 use pinion_engine::{ShortageWaits, WaitingStep};

@@ -2,11 +2,10 @@
 
 use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, LazyClient, TIMEOUT, extension_of};
-use crate::frontend::gateway::forwarding;
 use crate::frontend::gateway::origin::ReadKind;
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
 use crate::frontend::gateway::server_txn::for_caller;
-use crate::frontend::gateway::{Gateway, refusal};
+use crate::frontend::gateway::{Gateway, forwarding, refusal};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
 use pinion_capnp_server::AnswerBudget;

@@ -1,8 +1,7 @@
 //! The calls that open and read cursors over raw keys. The cursors are in `reads::raw_cursors`.
 
-use crate::core::checks;
 use crate::core::mailbox::NoAnswer;
-use crate::core::{Core, RETRY_AFTER};
+use crate::core::{Core, RETRY_AFTER, checks};
 use crate::frontend::raw::RawCalls;
 use crate::reads::raw_cursors::PageLimits;
 use pinion_capnp::admin::{

@@ -15,8 +15,7 @@ use crate::core::mailbox::NoAnswer;
 use crate::frontend::raw::cursors;
 use crate::frontend::services::CoreServices;
 use crate::records::formats::FormatSet;
-use crate::region_changes::load;
-use crate::region_changes::relocate;
+use crate::region_changes::{load, relocate};
 use crate::repair::table_repair;
 use futures_util::future::{LocalBoxFuture, join};
 use pinion_capnp::admin::{

@@ -1,8 +1,7 @@
 //! The calls that other stores make over their links.
 
-use crate::cluster::access;
 use crate::cluster::system_region::ClusterCall;
-use crate::cluster::{hibernating_leaders, newcomers};
+use crate::cluster::{access, hibernating_leaders, newcomers};
 use crate::frontend::services::CoreServices;
 use crate::frontend::txn::{Transactions, read_index_at};
 use crate::records::formats::FormatSet;

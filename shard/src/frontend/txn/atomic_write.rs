@@ -8,10 +8,9 @@
 //! The writes of a core share their request to the oracle. Each gets its own timestamp, so that all
 //! of them can commit if they change the same key.
 
-use super::RETRY_AFTER;
 use super::commands::Started;
+use super::{RETRY_AFTER, Transactions};
 use crate::core::checks;
-use crate::frontend::txn::Transactions;
 use pinion_capnp::txn::Header;
 use pinion_txn::command::{AtomicWrite, Command as _};
 use pinion_types::{Issued, Refusal, Timestamp, TxnRefusal};

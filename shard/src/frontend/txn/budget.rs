@@ -5,10 +5,9 @@
 //! answer is large, it is read again when the connection has budget for it.
 
 use super::facts::{has_read_too_much, read_bytes_max};
-use super::{Effect, Started};
+use super::{Effect, Started, Transactions};
 use crate::core::mailbox::NoAnswer;
 use crate::frontend::calls::INITIAL_BUDGET_BYTES;
-use crate::frontend::txn::Transactions;
 use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand,

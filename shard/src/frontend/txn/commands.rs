@@ -13,9 +13,8 @@
 
 use super::proposal::{Attempt, Decision, NotProposedReason, Submitter};
 use super::reader::CommandWrites;
-use super::{RETRY_AFTER, pessimistic};
+use super::{RETRY_AFTER, Transactions, pessimistic};
 use crate::core::checks;
-use crate::frontend::txn::Transactions;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Leadership, Peer, Proposal, ProposalResult};
 use pinion_capnp::txn::Header;

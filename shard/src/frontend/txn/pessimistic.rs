@@ -3,13 +3,11 @@
 //! The locks belong to a leadership, and nothing wakes their waiters when that ends or when an
 //! owner expires. So whoever waits looks again every [`LOOK_EVERY`].
 
-use super::RETRY_AFTER;
 use super::commands::{Started, patience_ends};
 use super::reader::PeerReader;
+use super::{RETRY_AFTER, Transactions};
 use crate::cluster::ClusterState;
-use crate::core::Core;
-use crate::core::checks;
-use crate::frontend::txn::Transactions;
+use crate::core::{Core, checks};
 use crate::replica::{Leadership, Peer};
 use pinion_capnp::txn::{Claim, Cycle, Header, HeldLocks, LockOutcome};
 use pinion_runtime::time::timeout;

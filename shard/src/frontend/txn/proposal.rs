@@ -6,11 +6,10 @@
 //!
 //! Hot path. What must not happen here: an allocation beside those of the [`Submitter`].
 
-use super::pessimistic;
 use super::reader::CommandWrites;
+use super::{Transactions, pessimistic};
 use crate::core::quotas::QuotaCheck;
 use crate::error::ShardError;
-use crate::frontend::txn::Transactions;
 use crate::replica::{Leadership, Peer};
 use pinion_capnp::txn::Header;
 use pinion_txn::LockTable;

@@ -1,8 +1,7 @@
 //! Measures the parts of some ranges that this store's replicas hold.
 
-use super::{fitting, thin_out};
+use super::{Estimator, fitting, thin_out};
 use crate::core::Core;
-use crate::frontend::usage::Estimator;
 use crate::replica::Peer;
 use futures_util::future::join_all;
 use pinion_capnp::admin::{AskUsage, Usage, UsageReport};

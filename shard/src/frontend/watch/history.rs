@@ -5,11 +5,10 @@
 //! log has a *witness*: a timestamp that was issued after the entry's term had begun. If the
 //! witness is of this history, then so is the term.
 
-use super::PieceOutcome;
+use super::{PieceOutcome, Watches};
 use crate::cluster::system_region::ClusterCall;
 use crate::coordinator::spans_of;
 use crate::core::{Core, RETRY_AFTER};
-use crate::frontend::watch::Watches;
 use crate::replica::Peer;
 use futures_util::future::join;
 use pinion_capnp::watch::{LogPosition, Piece, Pieces, Stop};

@@ -5,11 +5,10 @@
 //! piece goes on in the log of the region that has taken it over.
 
 use super::events::{Events, version_event};
-use super::is_within;
+use super::{Watches, is_within};
 use crate::core::RETRY_AFTER;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
-use crate::frontend::watch::Watches;
 use crate::records::command::{self, Body, Command, NewRegion};
 use crate::records::merge::MergeEntry;
 use crate::records::value;

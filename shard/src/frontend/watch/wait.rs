@@ -4,8 +4,7 @@
 use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split, has_applied};
-use super::{PieceOutcome, advanced, leader_of};
-use crate::frontend::watch::Watches;
+use super::{PieceOutcome, Watches, advanced, leader_of};
 use crate::replica::Peer;
 use crate::replica::feed::{Waiter, Woken};
 use pinion_capnp::watch::{Keys, Piece, PieceResults, WaitForPieces};

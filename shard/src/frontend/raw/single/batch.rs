@@ -2,8 +2,7 @@
 //! executed region by region, if the caller allows that.
 
 use super::in_region;
-use crate::core::RETRY_AFTER;
-use crate::core::checks;
+use crate::core::{RETRY_AFTER, checks};
 use crate::error::ShardError;
 use crate::frontend::calls::routing::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::frontend::raw::RawCalls;
