@@ -28,7 +28,6 @@ struct RetentionBed<'a> {
 }
 
 fn play(cores: u16, retention: Retention, scenario: impl AsyncFn(RetentionBed<'_>) + Send + Sync) {
-    seeds::log_if_asked();
     run(Config::new(seeds::from_environment("PINION_SIM_FROM").unwrap_or(1)), |simulation| {
         RETENTION.set(Some(retention));
         let cluster = Cluster::start(simulation, &[cores; 3]);

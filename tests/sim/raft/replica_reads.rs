@@ -2,7 +2,6 @@
 //! and never what a cut-off follower has.
 
 use crate::support::hosts::{RAW_REGION, STORES, start};
-use crate::support::seeds;
 use crate::support::store::PORT;
 use bytes::Bytes;
 use pinion_capnp::admin;
@@ -49,7 +48,6 @@ async fn read(client: &Client, read_from: ReadFrom) -> Result<Option<Bytes>, Cli
 
 #[test]
 fn a_follower_reads_what_was_acknowledged_before_and_says_when_it_cannot() {
-    seeds::log_if_asked();
     for seed in 1..=5 {
         run(Config::new(seed), |simulation| {
             let (hosts, _incarnations) = start(simulation);

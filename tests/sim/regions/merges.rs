@@ -142,7 +142,6 @@ fn a_key_that_has_expired_in_the_source_stays_expired() {
 
 #[test]
 fn emptied_regions_merge_by_themselves_but_not_over_a_split_by_hand() {
-    crate::support::seeds::log_if_asked();
     run(Config::new(1), |simulation| {
         let small = ShardLimits { region_split_bytes: 16 << 10, ..limits() };
         let cluster = Cluster::start_with(simulation, &[2, 1, 2, 1], small);

@@ -127,7 +127,6 @@ fn is_raw(peer: &PeerState) -> bool {
 
 #[test]
 fn regions_that_grow_too_large_are_split_while_stores_go_down() {
-    seeds::log_if_asked();
     let from = seeds::from_environment("PINION_SIM_FROM").unwrap_or(1);
     let count = seeds::count(FEW, MANY);
     for seed in from..from + count {

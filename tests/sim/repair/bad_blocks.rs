@@ -45,7 +45,6 @@ fn any_key() -> u32 {
 
 /// Runs a scenario on stores whose tables have all keys once.
 fn play(seed: u64, stores: usize, zone: Zone, scenario: impl AsyncFnOnce(BadBlockBed<'_>) + Send) {
-    seeds::log_if_asked();
     run(Config::new(seed), |simulation| {
         let mut cluster = Cluster::start(simulation, &vec![1; stores]);
         match stores {

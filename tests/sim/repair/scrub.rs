@@ -22,7 +22,6 @@ const RATE: u64 = 10_000;
 
 /// Runs a test on stores of two cores, with tables in two regions.
 fn with_tables(stores: usize, test: impl AsyncFnOnce(&Cluster<'_>, &Client, [RegionId; 2]) + Send) {
-    seeds::log_if_asked();
     run(Config::new(seeds::from_environment("PINION_SIM_FROM").unwrap_or(1)), |simulation| {
         SCRUB.set(Some(ScrubOptions { bytes_per_second: RATE, interval: INTERVAL }));
         let cluster = Cluster::start(simulation, &vec![2; stores]);

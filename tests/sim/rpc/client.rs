@@ -35,7 +35,6 @@ fn start(simulation: &Simulation, cores: u16) -> Vec<Host> {
 }
 
 fn seed() -> u64 {
-    seeds::log_if_asked();
     seeds::from_environment("PINION_SIM_FROM").unwrap_or(1)
 }
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 #[test]
 fn a_store_that_joins_gets_peers_and_the_data_survives_the_first_store() {
-    seeds::log_if_asked();
     let seed = seeds::from_environment("PINION_SIM_FROM").unwrap_or(1);
     run(Config::new(seed), |simulation| {
         let mut cluster = Cluster::start(simulation, &[1]);
@@ -55,7 +54,6 @@ fn a_store_that_joins_gets_peers_and_the_data_survives_the_first_store() {
 
 #[test]
 fn a_core_that_leads_nothing_gets_a_leader_from_another_core() {
-    seeds::log_if_asked();
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[1, 2, 1]);
         cluster.wait_for_voters(3);

@@ -19,7 +19,6 @@ const WORK_COST: Duration = Duration::from_millis(18);
 
 /// Plays a test on stores with so many cores.
 fn play(cores: &[u16], test: impl AsyncFnOnce(&Cluster<'_>, Client) + Send) {
-    seeds::log_if_asked();
     run(Config::new(seeds::from_environment("PINION_SIM_FROM").unwrap_or(1)), |simulation| {
         let cluster = Cluster::start(simulation, cores);
         cluster.wait_for_voters(cores.len().min(3));

@@ -1,7 +1,6 @@
 //! Values that expire: when, whatever clocks do, and that their space comes back.
 
 use crate::support::hosts::{RAW_REGION, connect, has_three_voters, start, wait_for};
-use crate::support::seeds;
 use crate::support::store::Incarnation;
 use futures_util::future::join_all;
 use pinion_client::{Cluster, OperationResult};
@@ -33,7 +32,6 @@ fn keys_in_tables(incarnation: &Incarnation) -> u64 {
 
 #[test]
 fn expired_values_leave_every_disk_without_a_write() {
-    seeds::log_if_asked();
     run(Config::new(1), |simulation| {
         let (hosts, incarnations) = start(simulation);
         simulation.block_on(async {
@@ -59,7 +57,6 @@ fn expired_values_leave_every_disk_without_a_write() {
 
 #[test]
 fn a_clock_that_was_ahead_once_keeps_no_key_alive() {
-    seeds::log_if_asked();
     run(Config::new(2), |simulation| {
         let (hosts, _incarnations) = start(simulation);
         simulation.block_on(async {

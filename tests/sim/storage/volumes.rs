@@ -3,8 +3,8 @@
 use crate::support::client::{Client, connect};
 use crate::support::cluster::Cluster;
 use crate::support::latency::SLOW_DISK;
+use crate::support::logger::logged_during;
 use crate::support::scenario::FAMILY;
-use crate::support::seeds::logged_during;
 use futures_util::future::{join_all, select};
 use pinion_client::{Changes, Operations, TxnOptions, Zone};
 use pinion_runtime::sim::{Config, run};

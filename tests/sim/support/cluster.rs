@@ -143,7 +143,6 @@ impl<'a> Cluster<'a> {
         cores: &[u16],
         limits: ShardLimits,
     ) -> Self {
-        super::seeds::log_if_asked();
         let mut cluster = Self {
             simulation,
             stores: Vec::new(),

@@ -2,9 +2,9 @@
 
 use super::client::{Client, connect};
 use super::cluster::Cluster;
+use super::convergence;
 use super::observer::Observer;
 use super::scenario::FAMILY;
-use super::{convergence, seeds};
 use futures_util::future::select;
 use pinion_client::MoveToCore;
 use pinion_runtime::sim::{Config, run};
@@ -25,7 +25,6 @@ pub(crate) fn to_core(region: RegionId, core: u16) -> MoveToCore {
 pub(crate) fn cut_power_at_each_operation(
     change: impl AsyncFn(&Client, [RegionId; 2]) -> bool + Sync,
 ) {
-    seeds::log_if_asked();
     let play = |at: u64| {
         run(Config::new(at), |simulation| {
             let cluster = Cluster::start(simulation, &[2]);

@@ -22,6 +22,7 @@ pub(crate) mod hosts;
 pub(crate) mod interrupted_change;
 pub(crate) mod latency;
 pub(crate) mod leases;
+pub(crate) mod logger;
 pub(crate) mod metrics;
 pub(crate) mod nemesis;
 pub(crate) mod observer;

@@ -51,7 +51,6 @@ pub(crate) fn run_prepared(
     prepare: fn(),
     scenario: impl AsyncFn(Scenario<'_>) + Send + Sync,
 ) {
-    seeds::log_if_asked();
     for seed in seeds::fixed(seeds) {
         run(Config::new(seed), |simulation| {
             // Every scenario must hold with lease reads too.

@@ -4,7 +4,6 @@
 //! Every few seconds it is said how far the campaign is and how it goes on from there, so that one
 //! that was interrupted need not begin anew.
 
-use std::cell::RefCell;
 use std::fmt;
 use std::io::Write as _;
 use std::ops::{AddAssign, Range};
@@ -18,50 +17,6 @@ const PRINT_EVERY: Duration = Duration::from_secs(10);
 const ALWAYS: u64 = 12;
 /// Failures after which a campaign is given up.
 const FAILURES_MAX: u64 = 10;
-
-/// Prints what stores log, when the environment asks for it (`PINION_SIM_LOG=1`): for looking at
-/// one seed. It also keeps the warnings for [`logged_during`].
-struct PrintLogger;
-
-thread_local! {
-    static KEPT: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
-}
-
-impl log::Log for PrintLogger {
-    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
-        log::max_level() == log::LevelFilter::Debug
-    }
-
-    fn log(&self, record: &log::Record<'_>) {
-        // A run with a log must take the same course as one without.
-        let _paused = pinion_runtime::sim::meter::pause();
-        KEPT.with_borrow_mut(|kept| kept.as_mut().map(|it| it.push(record.args().to_string())));
-        if !self.enabled(record.metadata()) {
-            return;
-        }
-        let index = pinion_runtime::sim::whereabouts().unwrap_or_default();
-        eprintln!("{index} {} {}", record.level(), record.args());
-    }
-
-    fn flush(&self) {}
-}
-
-/// Logs from here on if the environment asks for it.
-pub(crate) fn log_if_asked() {
-    if std::env::var_os("PINION_SIM_LOG").is_some() && log::set_logger(&PrintLogger).is_ok() {
-        log::set_max_level(log::LevelFilter::Debug);
-    }
-}
-
-/// The warnings that the stores of this simulation log while something runs.
-pub(crate) async fn logged_during(work: impl Future<Output = ()>) -> Vec<String> {
-    if log::set_logger(&PrintLogger).is_ok() {
-        log::set_max_level(log::LevelFilter::Warn);
-    }
-    KEPT.set(Some(Vec::new()));
-    work.await;
-    KEPT.take().unwrap_or_default()
-}
 
 /// A number from the environment.
 pub(crate) fn from_environment(name: &str) -> Option<u64> {
@@ -107,7 +62,6 @@ pub(crate) fn play<T: Default + AddAssign + Send>(
     many: u64,
     seed: impl Fn(u64) -> T + Sync,
 ) -> T {
-    log_if_asked();
     let from = from_environment("PINION_SIM_FROM").unwrap_or(1);
     over(&CampaignName::Seeds(name), from..from + count(few, many), seed)
 }

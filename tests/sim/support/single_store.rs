@@ -4,7 +4,6 @@ use super::client::{Client, connect};
 use super::cluster::{Cluster, Store};
 use super::latency::USUAL_DISK;
 use super::prewrites::blind_prewrite;
-use super::seeds;
 use super::store::limits;
 use pinion_capnp::ClientError;
 use pinion_capnp::interface::{Call, Method};
@@ -44,7 +43,6 @@ pub(crate) fn alone_prepared(
     prepare: impl FnOnce() -> ShardLimits + Send,
     test: impl AsyncFnOnce(SingleStore<'_>) + Send,
 ) {
-    seeds::log_if_asked();
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start_with(simulation, &[1], prepare());
         simulation.block_on(async {

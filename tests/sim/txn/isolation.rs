@@ -276,7 +276,6 @@ fn locked_and_serializable_transactions_hold_under_all_faults() {
 /// In this seed an empty peer that knows its leader moves to the core that applies its split.
 #[test]
 fn a_split_takes_over_an_empty_peer_that_has_just_moved_in() {
-    seeds::log_if_asked();
     assert!(play_with(Mix::Plain, 137, false).committed > 0);
 }
 

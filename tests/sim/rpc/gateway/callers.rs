@@ -2,7 +2,7 @@
 
 use super::transactions::{begin, both, get, pipeline, put, with_host};
 use super::{Client, Cluster, FAMILY, Store, keys, limits, with_gateways};
-use crate::support::seeds::logged_during;
+use crate::support::logger::logged_during;
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, join};
 use pinion_capnp::admin::{ClientInfo, ClientOrder, ListClients, MoveToCore};
