@@ -20,6 +20,19 @@ func (f fixture) waiters(name string) int {
 	return 0
 }
 
+func TestAFirstWaiterLearnsThatManyEarlierOnesHaveCome(t *testing.T) {
+	f := newFixture(t)
+	queue := &waitQueue{}
+	for lease := uint64(0); lease <= queueNamedMax; lease++ {
+		queue.tickets = append(queue.tickets, &ticket{lease: lease})
+	}
+	latest := queue.tickets[queueNamedMax]
+	latest.status.isFirst = true
+	request := f.waitQueues.nextRequest("displaced", queue, []uint64{latest.lease}, func() {})
+	f.equal(request.Leaving, []uint64{latest.lease})
+	f.equal(latest.status.isFirst, false)
+}
+
 func TestTheCallsOnALease(t *testing.T) {
 	f := newFixture(t)
 	id := must(f.Grant(background, time.Hour))

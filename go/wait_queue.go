@@ -96,6 +96,18 @@ func (q *waitQueue) changeAt(lease uint64) int {
 	return index
 }
 
+// tell gives a waiter its status, unless it has left.
+func (q *waitQueue) tell(lease uint64, status waiterStatus) {
+	if index := q.find(lease); index < len(q.tickets) && q.tickets[index].lease == lease {
+		t := q.tickets[index]
+		t.status, t.isTold = status, true
+		select {
+		case t.news <- struct{}{}:
+		default:
+		}
+	}
+}
+
 // await waits for a time to be first, and in any case for one answer.
 func (t *ticket) await(ctx context.Context, patience time.Duration) (isFirst bool, err *Error) {
 	timer := time.NewTimer(patience)
@@ -164,6 +176,8 @@ func (qs *waitQueues) nextRequest(
 	for _, lease := range before {
 		if !contains(request.Waiting, lease) {
 			request.Leaving = append(request.Leaving, lease)
+			// Earlier waiters may have displaced the first one, and no further answer names it.
+			q.tell(lease, waiterStatus{})
 		}
 	}
 	return request
@@ -195,14 +209,7 @@ func (qs *waitQueues) tell(q *waitQueue, leases []uint64, statuses []waiterStatu
 	mayWait = qs.waitingCalls < queueWaitingCallsMax
 	for i, lease := range leases {
 		mayWait = mayWait && statuses[i] == waiterStatus{}
-		if index := q.find(lease); index < len(q.tickets) && q.tickets[index].lease == lease {
-			t := q.tickets[index]
-			t.status, t.isTold = statuses[i], true
-			select {
-			case t.news <- struct{}{}:
-			default:
-			}
-		}
+		q.tell(lease, statuses[i])
 	}
 	return mayWait
 }

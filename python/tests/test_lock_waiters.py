@@ -58,6 +58,20 @@ def test_nobody_passes_the_waiter_of_another_client(address):
         waiter.result(PATIENCE_SECONDS).release()
 
 
+def test_a_first_waiter_learns_that_many_earlier_ones_have_come(address):
+    async def displace(queues, earlier, latest):
+        with contextlib.ExitStack() as stack:
+            ticket = stack.enter_context(queues.enter(b"line/displaced", latest))
+            assert await ticket.is_first(PATIENCE_SECONDS)
+            tickets = [stack.enter_context(queues.enter(b"line/displaced", it)) for it in earlier]
+            assert await tickets[0].is_first(PATIENCE_SECONDS)
+            assert not await ticket.is_first(0)
+
+    with kv.Client(address, **PATIENT) as client:
+        *earlier, latest = [client.grant_lease(LONG) for _ in range(17)]
+        asyncio.run(run_async(displace(client._inner._wait_queues, earlier, latest)))
+
+
 def test_a_try_passes_silent_waiters_which_keep_their_positions(address):
     key = b"line/silent"
     with ThreadPoolExecutor() as threads, kv.Client(address, **PATIENT) as client:

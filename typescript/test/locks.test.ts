@@ -5,6 +5,9 @@ import { after, before, test, type TestContext } from "node:test";
 
 import * as kv from "pinion-kv";
 
+import { WaitQueues } from "#internal/locks/wait-queue";
+import { Deadline } from "#internal/transport/deadline";
+
 import { PATIENT, runScript, Store, until } from "./support";
 
 /** No lease of a test ends by itself. */
@@ -48,6 +51,21 @@ test("a lock has one holder at a time, and its fencing numbers grow", async (t) 
   };
   await Promise.all(Array.from({ length: 40 }, hold));
   assert.ok(fences.every((fence, index) => index === 0 || fence > fences[index - 1]));
+});
+
+test("a first waiter learns that many earlier ones have come", async (t) => {
+  const client = connect(t);
+  const enter = t.mock.method(WaitQueues.prototype, "enter");
+  for (let index = 0; index < 17; index++) await client.lock(`displacing/${index}`, LONG);
+  const queues = enter.mock.calls[0].this as WaitQueues;
+  const leases = enter.mock.calls.map((call) => call.arguments[1]);
+  const name = Buffer.from("displaced");
+  const latest = queues.enter(name, leases[16]);
+  assert.ok(await latest.isFirst(new Deadline(LONG.ttlMs)));
+  const earlier = leases.slice(0, 16).map((lease) => queues.enter(name, lease));
+  assert.ok(await earlier[0].isFirst(new Deadline(LONG.ttlMs)));
+  assert.equal(await latest.isFirst(new Deadline(0)), false);
+  for (const ticket of [latest, ...earlier]) ticket.leave();
 });
 
 test("a wait ends with its time, its signal or its client, and leaves the line", async (t) => {

@@ -126,6 +126,9 @@ class WaitQueues:
         while named or queue.leases:
             before, named, queue.changed = named, queue.leases[:_NAMED_MAX], asyncio.Future()
             leaving = [lease for lease in before if lease not in named]
+            # Earlier waiters may have displaced the first one, and no further answer names it.
+            for displaced in filter(None, map(queue.tickets.get, leaving)):
+                displaced.tell(False)
             request = {"key": key, "waiting": named, "leaving": leaving}
             # A call with news neither waits nor is given up, so constant changes starve nobody.
             if may_wait and named == before:

@@ -180,6 +180,8 @@ class WaitQueue {
   /** This call neither waits nor is given up, so constant changes starve no waiter. */
   private announce(named: Ticket[], earlier: Ticket[]): Promise<Status[]> {
     const leaving = earlier.filter((ticket) => !named.includes(ticket));
+    // Earlier waiters may have displaced the first one, and no further answer names it.
+    for (const ticket of leaving) ticket.tell(false);
     const request = toRequest(this.name, leasesOf(named), leasesOf(leaving), WAIT_MS_MIN);
     const deadline = new Deadline(this.waitQueues.context.timeoutMs, undefined, true);
     const asked = this.waitQueues.ask(request, deadline);
