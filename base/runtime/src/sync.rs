@@ -1,9 +1,12 @@
 //! [`Notify`] and [`Semaphore`], for the tasks of one core. Any wait may be cancelled.
 
+mod semaphore;
+
+pub use semaphore::{Semaphore, SemaphorePermit};
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 /// Wakes tasks when something has changed.
@@ -24,7 +27,7 @@ impl Notify {
         if let Some(consumer) = self.consumer.take() {
             consumer.wake();
         }
-        if !self.observers.wakers.borrow().is_empty() {
+        if !self.observers.is_empty() {
             self.observers.wake_all();
         }
     }
@@ -50,66 +53,8 @@ impl Notify {
     }
 }
 
-/// Gives out at most `PERMITS` permits at a time, in the order of the requests.
-#[derive(Default)]
-pub struct Semaphore<const PERMITS: usize = { usize::MAX }>(Rc<Permits>);
-
-/// Returns to its [`Semaphore`] when it is dropped.
-#[must_use]
-pub struct SemaphorePermit(Rc<Permits>);
-
-#[derive(Default)]
-struct Permits {
-    taken: Cell<usize>,
-    queue: WaitQueue,
-}
-
-impl<const PERMITS: usize> Semaphore<PERMITS> {
-    /// The number of permits in use.
-    pub fn taken(&self) -> usize {
-        self.0.taken.get()
-    }
-
-    /// A permit, if one is free and no task waits for it.
-    pub fn try_acquire(&self) -> Option<SemaphorePermit> {
-        self.is_free_for(u64::MAX).then(|| self.take())
-    }
-
-    /// Waits for a permit.
-    pub async fn acquire(&self) -> SemaphorePermit {
-        let waiter = self.0.queue.waiter();
-        poll_fn(|context| waiter.poll(context, self.is_free_for(waiter.ticket))).await;
-        self.take()
-    }
-
-    fn is_free_for(&self, ticket: u64) -> bool {
-        self.taken() < PERMITS && self.0.queue.wakers.borrow().range(..ticket).next().is_none()
-    }
-
-    fn take(&self) -> SemaphorePermit {
-        self.0.taken.set(self.taken() + 1);
-        SemaphorePermit(self.0.clone())
-    }
-}
-
-impl Semaphore {
-    /// A permit of a semaphore without a bound, which only counts.
-    #[inline]
-    pub fn enter(&self) -> SemaphorePermit {
-        self.take()
-    }
-}
-
-impl Drop for SemaphorePermit {
-    #[inline]
-    fn drop(&mut self) {
-        self.0.taken.set(self.0.taken.get() - 1);
-        self.0.queue.wake_first();
-    }
-}
-
 /// At most one waker for each [`Waiter`], by ticket.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct WaitQueue {
     wakers: RefCell<BTreeMap<u64, Waker>>,
     next_ticket: Cell<u64>,
@@ -121,6 +66,10 @@ impl WaitQueue {
     }
 
     #[inline]
+    fn is_empty(&self) -> bool {
+        self.wakers.borrow().is_empty()
+    }
+
     fn wake_first(&self) {
         let first = self.wakers.borrow().first_key_value().map(|(_, waker)| waker.clone());
         if let Some(waker) = first {
@@ -140,6 +89,10 @@ struct Waiter<'a> {
 }
 
 impl Waiter<'_> {
+    fn is_first(&self) -> bool {
+        self.queue.wakers.borrow().range(..self.ticket).next().is_none()
+    }
+
     fn poll(&self, context: &Context<'_>, is_ready: bool) -> Poll<()> {
         if is_ready {
             return Poll::Ready(());
@@ -162,6 +115,7 @@ impl Drop for Waiter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::FutureExt as _;
     use std::pin::{Pin, pin};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -209,5 +163,38 @@ mod tests {
         drop(first);
         assert!(woken.0.load(Relaxed) && pending(second).is_none());
         assert!(semaphore.try_acquire().is_some());
+    }
+
+    #[test]
+    fn a_large_request_is_not_passed_by_and_fits_when_it_is_alone() {
+        let semaphore = Semaphore::new(10);
+        let small = semaphore.try_acquire_many(1).unwrap();
+        let later = semaphore.take(0);
+        let mut waiting = Box::pin(semaphore.acquire_many(100));
+        let woken = pending(waiting.as_mut()).unwrap();
+        assert!(!later.may_grow_to(1) && semaphore.try_acquire_many(1).is_none());
+        assert!(pending(pin!(later.wait_for(1))).is_some());
+        assert!(small.may_grow_to(10));
+        woken.0.store(false, Relaxed);
+        small.resize(0);
+        assert!(woken.0.load(Relaxed));
+        let large = waiting.now_or_never().unwrap();
+        assert_eq!(semaphore.taken(), 100);
+        large.resize(9);
+        assert!(later.may_grow_to(1) && !later.may_grow_to(2));
+        assert!(semaphore.is_free(0, 1) && !semaphore.is_free(1, 1));
+    }
+
+    #[test]
+    fn each_part_of_a_permit_returns_its_own_units() {
+        let semaphore = Semaphore::new(10);
+        let whole = semaphore.take(15);
+        let parts = [whole.split_off(6), whole.split_off(20)];
+        assert_eq!([whole.units(), parts[0].units(), parts[1].units()], [0, 6, 9]);
+        let [first, second] = parts;
+        drop((whole, first));
+        assert_eq!(semaphore.taken(), 9);
+        drop(second);
+        assert_eq!(semaphore.taken(), 0);
     }
 }
