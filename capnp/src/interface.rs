@@ -6,8 +6,8 @@
 //! call, by which a client sends it. `pinion-capnp-server` expands it to the trait that a store
 //! implements, and to an enum by which a connection reads any of the calls.
 //!
-//! A row has the method's number, its name, and the type of its call. With `budget`, the service
-//! also gets its connection's budget for answers. After `or` stands a second call with the same
+//! A row has the method's number, its name, and the type of its call. With `call_context`, the
+//! service also gets the context of the call. After `or` stands a second call with the same
 //! number, and the function that recognizes its parameters. The braces hold the rule by which a
 //! store admits the call. Its keys come in this order, and the server's `serve/admission` defines
 //! their values:
@@ -134,7 +134,7 @@ macro_rules! number_methods {
     (
         ($interface:ident, $client:ty)
         $($(#[$doc:meta])*
-        @$number:literal $method:ident($call:ident $(, $budget:ident)?)
+        @$number:literal $method:ident($call:ident $(, $call_context:ident)?)
         $(or $second_method:ident($second:ident) if $is_second:ident)?
         $({ $($rule:tt)* })?;)*
     ) => {

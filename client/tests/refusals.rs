@@ -12,7 +12,7 @@ use pinion_capnp::txn::{
 use pinion_capnp::{Limits, RawAnswer, RawCall, RawReply, RawRequest};
 use pinion_capnp_server::server_txn::{self, Promise};
 use pinion_capnp_server::{
-    AdminService, AnswerBudget, NoLinks, NoWatches, Origin, Pool, RawService, Services, TxnService,
+    AdminService, CallContext, NoLinks, NoWatches, Origin, Pool, RawService, Services, TxnService,
     serve,
 };
 use pinion_client::security::{Rights, Secret};
@@ -162,7 +162,7 @@ impl RawService for Fake {
     fn call(
         &self,
         request: RawRequest,
-        _: AnswerBudget,
+        _: CallContext,
     ) -> impl Future<Output = RawAnswer> + 'static {
         self.0.came.borrow_mut().push(key_of(&request.call).to_vec());
         let told = self.0.told.borrow_mut().pop_front();
@@ -232,7 +232,7 @@ impl server_txn::Transaction for Fake {
 }
 
 impl TxnService for Fake {
-    fn host(&self, _: &AnswerBudget) -> Option<Rc<dyn server_txn::Host>> {
+    fn host(&self, _: &CallContext) -> Option<Rc<dyn server_txn::Host>> {
         if self.0.is_old.get() { None } else { Some(Rc::new(self.clone())) }
     }
 
@@ -243,7 +243,7 @@ impl TxnService for Fake {
     fn each(
         &self,
         call: CommandBatch,
-        _: &AnswerBudget,
+        _: &CallContext,
     ) -> impl Future<Output = Result<Vec<CommandResult>, Refusal>> {
         self.0.commands.borrow_mut().push(call.commands.len());
         let result = |command: &BatchedCommand| match command {

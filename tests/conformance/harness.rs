@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use pinion_capnp::{Context, Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
-use pinion_capnp_server::{AnswerBudget, RawService};
+use pinion_capnp_server::{CallContext, RawService};
 use pinion_engine::EngineOptions;
 use pinion_engine::log::LogConfig;
 use pinion_engine::tree::TreeOptions;
@@ -67,13 +67,13 @@ pub(crate) fn with_store_of<F: Future<Output = ()> + 'static>(
 impl Store {
     pub(crate) async fn call(&self, call: RawCall) -> RawAnswer {
         testing::raw_service(&self.shard)
-            .call(RawRequest::new(call), AnswerBudget::new(usize::MAX))
+            .call(RawRequest::new(call), CallContext::new(usize::MAX))
             .await
     }
 
     pub(crate) async fn call_in(&self, context: Context, call: RawCall) -> RawAnswer {
         let request = RawRequest { context: Some(Box::new(context)), ..RawRequest::new(call) };
-        testing::raw_service(&self.shard).call(request, AnswerBudget::new(usize::MAX)).await
+        testing::raw_service(&self.shard).call(request, CallContext::new(usize::MAX)).await
     }
 
     pub(crate) async fn put(&self, family: ColumnFamily, key: &[u8], value: &[u8]) {

@@ -7,7 +7,7 @@ use pinion_capnp::{
     Client, ClientError, Context, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Scan,
 };
 use pinion_capnp_server::{
-    AdminService, AnswerBudget, NoLinks, NoTxns, NoWatches, Origin, Pool, RawService, Services,
+    AdminService, CallContext, NoLinks, NoTxns, NoWatches, Origin, Pool, RawService, Services,
     serve,
 };
 use pinion_engine::Opening;
@@ -119,7 +119,7 @@ fn test_raftstore_err_to_pb_error() {
 struct RefusingStore(RefCell<VecDeque<Refusal>>);
 
 impl RawService for RefusingStore {
-    fn call(&self, _: RawRequest, _: AnswerBudget) -> impl Future<Output = RawAnswer> + 'static {
+    fn call(&self, _: RawRequest, _: CallContext) -> impl Future<Output = RawAnswer> + 'static {
         std::future::ready(Err(self.0.borrow_mut().pop_front().unwrap()))
     }
 }

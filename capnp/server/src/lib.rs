@@ -33,7 +33,7 @@ pub mod generated {
 pub use link::{LinkService, NoLinks};
 pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
 pub use serve::{
-    Activity, AnswerBudget, AnswerPermit, Caller, CallerId, ConnectionError, Crowded,
+    Activity, AnswerBudget, AnswerPermit, CallContext, Caller, CallerId, ConnectionError, Crowded,
     FallbackReason, HeldBack, Origin, PointGet, PointQueue, PointRequests, Pool, Presence,
     Services, Tickets, Traffic, Weight, reject_connection, serve,
 };

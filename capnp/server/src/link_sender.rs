@@ -123,7 +123,7 @@ impl State {
         self.queue.bytes() + self.in_flight_bytes
     }
 
-    fn update_account(&mut self) {
+    fn update_account(&self) {
         self.account.hold(self.held_bytes());
     }
 

@@ -25,6 +25,7 @@ mod acknowledgements;
 mod admission;
 mod backlog;
 mod budget;
+mod call_context;
 mod caller;
 mod calls;
 mod clipped;
@@ -52,6 +53,7 @@ use crate::{AdminService, LinkService, RawService, TxnService, WatchService};
 pub use admission::{Activity, HeldBack};
 use admission::{Admission, guard};
 pub use budget::{AnswerBudget, AnswerPermit};
+pub use call_context::CallContext;
 pub use caller::{Caller, CallerId};
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
@@ -181,19 +183,20 @@ where
     T: TxnService,
     W: WatchService,
 {
-    let budget = AnswerBudget::new(limits.answer_bytes_max);
-    budget.presence().caller().connect(address, store);
-    budget.presence().caller().identify(session.as_ref());
-    let start = |question, task| work::start(&services, &budget, question, task);
+    let call_context = CallContext::new(limits.answer_bytes_max);
+    call_context.presence().caller().connect(address, store);
+    call_context.presence().caller().identify(session.as_ref());
+    let start = |question, task| work::start(&services, &call_context, question, task);
     let judge = |hello: &LinkHello, known_formats: u64| {
         services.link.hello(hello)?;
         services.link.compare_formats(hello.from, known_formats)
     };
-    let points = queue::QueueEnd::new(services.clone(), budget.clone());
-    let membership = pool.join(&budget);
-    let mut connection = Connection::new(stream, limits, membership, &budget, points, start, judge);
+    let points = queue::QueueEnd::new(services.clone(), call_context.clone());
+    let membership = pool.join(&call_context);
+    let mut connection =
+        Connection::new(stream, limits, membership, &call_context, points, start, judge);
     connection.admission = Admission::new(session);
-    connection.exports.host = services.txn.host(&budget);
+    connection.exports.host = services.txn.host(&call_context);
     let services = services.clone();
     let addresses: Addresses = Rc::new(move |store| services.raw.address_of(store));
     let ended = poll_fn(|context| addresses::lend(&addresses, || connection.poll(context))).await;

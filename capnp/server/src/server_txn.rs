@@ -3,8 +3,8 @@
 
 mod progress;
 
-pub use progress::Progress;
 pub(crate) use progress::Stage;
+pub use progress::{PROGRESS_LASTS, Progress};
 
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::txn::server_txn::{Begin, ServerTxnResult, Single, Step};

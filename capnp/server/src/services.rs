@@ -26,7 +26,7 @@ macro_rules! service {
             pub trait $service:ident by $calls:ident in $module:ident { $($more:tt)* }
         }
         $($(#[$method_doc:meta])*
-        @$number:literal $method:ident($call:ident $(, $budget:ident)?)
+        @$number:literal $method:ident($call:ident $(, $call_context:ident)?)
         $(or $second_method:ident($second:ident) if $is_second:ident)?
         $({ $($rule:tt)* })?;)*
     ) => {
@@ -36,9 +36,9 @@ macro_rules! service {
             fn $method(
                 &self,
                 call: $module::$call,
-                $($budget: &$crate::AnswerBudget,)?
+                $($call_context: &$crate::CallContext,)?
             ) -> impl Future<Output = pinion_capnp::interface::AnswerOf<$module::$call>> {
-                let _ = (call, $($budget)?);
+                let _ = (call, $($call_context)?);
                 std::future::ready(Err($crate::services::not_served(stringify!($method))))
             })*
 
@@ -87,15 +87,15 @@ macro_rules! service {
                 self,
                 question: u32,
                 service: &'a impl $service,
-                budget: &'a $crate::AnswerBudget,
+                call_context: &'a $crate::CallContext,
             ) -> futures_util::future::LocalBoxFuture<'a, pinion_capnp::interface::Message> {
                 use pinion_capnp::interface::write_answer;
                 // Some interfaces have no call that needs it.
-                let _ = budget;
+                let _ = call_context;
                 match self {
                     $(Self::$call(call) => pinion_runtime::boxed(|| async move {
-                        $(let $budget = budget;)?
-                        let answer = service.$method(call $(, $budget)?).await;
+                        $(let $call_context = call_context;)?
+                        let answer = service.$method(call $(, $call_context)?).await;
                         write_answer(question, &answer)
                     }),)*
                     $($(Self::$second(call) => pinion_runtime::boxed(|| async move {

@@ -150,7 +150,7 @@ macro_rules! admin_methods {
             /// Pins the raw keys of a range within one region, as they are now.
             @27 open_raw_cursor(OpenRawCursor) { need: Admin, audit: raw_cursor };
             /// Reads the next page of those keys.
-            @28 read_raw_cursor(ReadRawCursor, budget) { need: Admin, hold: Long, audit: never };
+            @28 read_raw_cursor(ReadRawCursor, call_context) { need: Admin, hold: Long, audit: never };
             /// Changes users, roles or tokens. All of them, if the store leads the system region.
             @29 access(ChangeAccess) { need: Admin, audit: access };
             /// How the store is secured.
@@ -170,7 +170,7 @@ macro_rules! admin_methods {
             /// The connections of the store's cores.
             @37 clients(ListClients) { need: Monitor, audit: never };
             /// Closes connections, but not the caller's.
-            @38 close_clients(CloseClients, budget) { need: Admin, audit: close_clients };
+            @38 close_clients(CloseClients, call_context) { need: Admin, audit: close_clients };
             /// The settings that are in effect on the store.
             @39 store_settings(AskStoreSettings) { need: Monitor, audit: never };
             /// Lets the store read its file of settings again.

@@ -110,9 +110,9 @@ macro_rules! txn_kv_methods {
         $expand! {
             $header
             /// Reads keys.
-            @0 get(Get, budget) { need: AllKeys, hold: Step, cancel: Always };
+            @0 get(Get, call_context) { need: AllKeys, hold: Step, cancel: Always };
             /// Reads a range of keys.
-            @1 scan(ScanCall, budget) { need: AllKeys, hold: Long, cancel: Always };
+            @1 scan(ScanCall, call_context) { need: AllKeys, hold: Long, cancel: Always };
             /// Locks the keys that a transaction changes, or changes them at once.
             @2 prewrite(Prewrite) { need: AllKeys, hold: Long };
             /// Makes a transaction's locks visible.
@@ -133,7 +133,7 @@ macro_rules! txn_kv_methods {
             /// Changes keys without a transaction. When that was committed.
             @10 atomic_write(AtomicWrite) { need: AllKeys, hold: Long };
             /// The locks in a range of keys.
-            @11 scan_locks(Locks, budget) { need: AllKeys, cancel: Always };
+            @11 scan_locks(Locks, call_context) { need: AllKeys, cancel: Always };
             /// Issues timestamps.
             @12 get_timestamps(GetTimestamps) { need: AllKeys, cancel: Always };
             /// Which transactions and snapshots are still served.
@@ -141,15 +141,15 @@ macro_rules! txn_kv_methods {
             /// Keeps what is visible at a timestamp.
             @14 set_gc_barrier(GcBarrier) { need: AllKeys };
             /// Reads keys, each at its own timestamp. Skips those that it would have to wait for.
-            @15 get_each(GetBatch, budget) { need: AllKeys, hold: Step, cancel: Always };
+            @15 get_each(GetBatch, call_context) { need: AllKeys, hold: Step, cancel: Always };
             /// The timestamp of an earlier state, if the store leads the system region.
             @16 timestamp_ago(TimestampAgo) { need: AllKeys };
             /// Trouble with the stores' clocks, if the store leads the system region.
             @17 clock_report(AskClocks) { need: Monitor };
             /// Runs commands of many regions concurrently.
-            @18 each(CommandBatch, budget) { need: AllKeys, hold: Long };
+            @18 each(CommandBatch, call_context) { need: AllKeys, hold: Long };
             /// Waits for a command that `each` has left pending.
-            @19 outcome(Ticket, budget) { need: AllKeys, is_continuing: true };
+            @19 outcome(Ticket, call_context) { need: AllKeys, is_continuing: true };
             /// Takes pessimistic locks, and reads the newest versions.
             @20 lock_keys(LockKeys) { need: AllKeys, hold: Step, cancel: Always };
             /// Prolongs a transaction's pessimistic locks in a region.

@@ -29,9 +29,9 @@ macro_rules! watch_methods {
         $expand! {
             $header
             /// The next changes of a range.
-            @0 next(Next, budget) { need: SomeKey(Read), counted: Watch, cancel: Always };
+            @0 next(Next, call_context) { need: SomeKey(Read), counted: Watch, cancel: Always };
             /// The next changes of pieces.
-            @1 read(ReadPieces, budget) { need: AllKeys, hold: Long, cancel: Always };
+            @1 read(ReadPieces, call_context) { need: AllKeys, hold: Long, cancel: Always };
             /// Waits until one of some pieces has something to read.
             @2 wait(WaitForPieces) { need: AllKeys, cancel: Always };
         }

@@ -2,88 +2,97 @@
 //! reached a bound answers `serverBusy` at once instead of queueing the call.
 
 use crate::options::AdmissionLimits;
+use pinion_runtime::{Semaphore, SemaphorePermit};
 use std::cell::Cell;
-use std::rc::Rc;
 
 /// Counts the calls in progress on a core.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    limits: Cell<AdmissionLimits>,
-    calls: Cell<usize>,
-    bytes: Cell<usize>,
+    calls: Semaphore,
+    bytes: Semaphore,
     /// The calls since the core began.
     admitted: Cell<u64>,
 }
 
-/// A call that was admitted. It counts until this is dropped.
+/// Calls that were admitted. They count until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Admitted {
-    admission: Rc<Admission>,
-    calls: usize,
-    bytes: usize,
+    calls: SemaphorePermit,
+    bytes: SemaphorePermit,
 }
 
 impl Admission {
     /// A counter without calls.
-    pub(crate) fn new(limits: AdmissionLimits) -> Rc<Self> {
-        let limits = Cell::new(limits);
-        Rc::new(Self { limits, calls: Cell::new(0), bytes: Cell::new(0), admitted: Cell::new(0) })
+    pub(crate) fn new(limits: AdmissionLimits) -> Self {
+        Self {
+            calls: Semaphore::new(limits.calls_max),
+            bytes: Semaphore::new(limits.bytes_max),
+            admitted: Cell::new(0),
+        }
     }
 
     pub(crate) fn limits(&self) -> AdmissionLimits {
-        self.limits.get()
+        AdmissionLimits { calls_max: self.calls.capacity(), bytes_max: self.bytes.capacity() }
     }
 
     /// Changes the bounds for further calls.
     pub(crate) fn set_limits(&self, limits: AdmissionLimits) {
-        self.limits.set(limits);
+        self.calls.set_capacity(limits.calls_max);
+        self.bytes.set_capacity(limits.bytes_max);
     }
 
     /// Admits a call of `bytes`. Returns `None` if the core is busy.
-    pub(crate) fn admit(self: &Rc<Self>, bytes: usize) -> Option<Admitted> {
+    pub(crate) fn admit(&self, bytes: usize) -> Option<Admitted> {
         self.admit_within(bytes, 1)
     }
 
     /// The same, with so many times the bounds.
-    pub(crate) fn admit_within(self: &Rc<Self>, bytes: usize, times: usize) -> Option<Admitted> {
-        self.count(bytes, times).then(|| Admitted { admission: self.clone(), calls: 1, bytes })
+    pub(crate) fn admit_within(&self, bytes: usize, times: usize) -> Option<Admitted> {
+        let take = || Admitted { calls: self.calls.take(1), bytes: self.bytes.take(bytes) };
+        self.count(bytes, times).then(take)
     }
 
-    /// Counts a call, if it is within so many times the bounds.
+    /// Adds one more call to those that this has admitted, within so many times the bounds.
+    #[inline]
+    pub(crate) fn add(&self, admitted: &Admitted, bytes: usize, times: usize) -> bool {
+        let is_admitted = self.count(bytes, times);
+        if is_admitted {
+            admitted.calls.add(1);
+            admitted.bytes.add(bytes);
+        }
+        is_admitted
+    }
+
+    /// Counts a call, if it is within so many times the bounds. Even a call that is alone must be.
     #[inline]
     fn count(&self, bytes: usize, times: usize) -> bool {
-        let calls = self.calls.get() + 1;
-        let total = self.bytes.get() + bytes;
-        if calls > self.limits().calls_max.saturating_mul(times)
-            || total > self.limits().bytes_max.saturating_mul(times)
-        {
-            return false;
-        }
-        self.calls.set(calls);
-        self.bytes.set(total);
-        self.admitted.set(self.admitted.get() + 1);
-        true
+        let fits = |bound: &Semaphore, units: usize| {
+            bound.taken() + units <= bound.capacity().saturating_mul(times)
+        };
+        let is_admitted = fits(&self.calls, 1) && fits(&self.bytes, bytes);
+        self.admitted.update(|admitted| admitted + u64::from(is_admitted));
+        is_admitted
     }
 
     /// Whether less than half of both bounds is taken.
     pub(crate) fn is_below_half(&self) -> bool {
-        2 * self.calls.get() < self.limits().calls_max
-            && 2 * self.bytes.get() < self.limits().bytes_max
+        let is_below = |bound: &Semaphore| 2 * bound.taken() < bound.capacity();
+        is_below(&self.calls) && is_below(&self.bytes)
     }
 
     /// Whether more than half of either bound is taken.
     pub(crate) fn is_half_full(&self) -> bool {
-        self.calls.get() > self.limits().calls_max / 2
-            || self.bytes.get() > self.limits().bytes_max / 2
+        let is_above = |bound: &Semaphore| bound.taken() > bound.capacity() / 2;
+        is_above(&self.calls) || is_above(&self.bytes)
     }
 
     /// The calls in progress.
     pub(crate) fn calls(&self) -> usize {
-        self.calls.get()
+        self.calls.taken()
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes.get()
+        self.bytes.taken()
     }
 
     /// How many calls were admitted since the core began.
@@ -93,41 +102,14 @@ impl Admission {
 }
 
 impl Admitted {
-    /// Admits one more call, within so many times the bounds. It counts until this is dropped.
-    #[inline]
-    pub(crate) fn add(&mut self, bytes: usize, times: usize) -> bool {
-        let is_admitted = self.admission.count(bytes, times);
-        if is_admitted {
-            self.calls += 1;
-            self.bytes += bytes;
-        }
-        is_admitted
-    }
-
     /// Moves one of the calls, of `bytes`, to an admission of its own.
-    pub(crate) fn split_off(&mut self, bytes: usize) -> Self {
-        let part = Self {
-            admission: self.admission.clone(),
-            calls: self.calls.min(1),
-            bytes: self.bytes.min(bytes),
-        };
-        self.calls -= part.calls;
-        self.bytes -= part.bytes;
-        part
+    pub(crate) fn split_off(&self, bytes: usize) -> Self {
+        Self { calls: self.calls.split_off(1), bytes: self.bytes.split_off(bytes) }
     }
 
     /// Gives back all but `bytes` of the call's memory.
-    pub(crate) fn shrink_to(&mut self, bytes: usize) {
-        let freed = self.bytes.saturating_sub(bytes);
-        self.bytes -= freed;
-        self.admission.bytes.update(|total| total - freed);
-    }
-}
-
-impl Drop for Admitted {
-    fn drop(&mut self) {
-        self.admission.calls.set(self.admission.calls.get() - self.calls);
-        self.admission.bytes.set(self.admission.bytes.get() - self.bytes);
+    pub(crate) fn shrink_to(&self, bytes: usize) {
+        self.bytes.resize(self.bytes.units().min(bytes));
     }
 }
 

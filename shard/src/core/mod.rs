@@ -67,7 +67,7 @@ pub(crate) struct Inner {
     engine: Engine,
     limits: ShardLimits,
     live: LiveState,
-    admission: Rc<Admission>,
+    admission: Admission,
     regions: Regions,
     repair: Repair,
     work_queue: WorkQueue,
@@ -169,7 +169,7 @@ impl Core {
         &self.live
     }
 
-    pub(crate) fn admission(&self) -> &Rc<Admission> {
+    pub(crate) fn admission(&self) -> &Admission {
         &self.admission
     }
 

@@ -116,8 +116,9 @@ impl Metrics {
             }
             return;
         }
-        let budget = self.connections().and_then(|pool| pool.budget_of(call.waits.caller));
-        let caller = budget.as_ref().map(|budget| budget.presence().caller());
+        let call_context =
+            self.connections().and_then(|pool| pool.call_context_of(call.waits.caller));
+        let caller = call_context.as_ref().map(|it| it.presence().caller());
         if !log.take_line(caller.is_none_or(|caller| caller.store().is_some())) {
             return;
         }

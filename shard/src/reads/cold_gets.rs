@@ -133,7 +133,7 @@ impl ColdGets {
         begun: Instant,
         waits: Waits,
     ) {
-        let is_lone = calls.with_budget(index, |budget| budget.presence().has_lone_call());
+        let is_lone = calls.with_call_context(index, |it| it.presence().has_lone_call());
         let waits = waits.by(calls.caller_id(index));
         calls.deadline(index).inspect(|deadline| self.newest_deadline.set(*deadline));
         let is_added = self.add(is_lone, || {

@@ -6,8 +6,7 @@
 //! only when the connection has space for it.
 
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, Semaphore, SemaphorePermit, now};
 use pinion_types::Refusal;
 use std::cell::Cell;
 use std::time::Duration;
@@ -37,27 +36,16 @@ const SCANS_IN_CONNECTIONS_MAX: usize = 4;
 const SCANS_IN_TASKS_MAX: usize = 8;
 
 /// The memory and the permits that a core's reads share.
+#[derive(Default)]
 pub(crate) struct ReadBudgets {
     /// Reads from disk that calls wait for.
-    disk_reads: AnswerBudget,
-    held_answers: AnswerBudget,
-    facts: AnswerBudget,
+    disk_reads: Semaphore<DISK_READS_BYTES_MAX>,
+    held_answers: Semaphore<HELD_ANSWERS_BYTES_MAX>,
+    facts: Semaphore<FACTS_BYTES_MAX>,
     /// The permits of raw scans. A connection may never give its permit back, so a scan that finds
     /// none there does not wait for one: it runs in a task.
-    in_connections: AnswerBudget,
-    in_tasks: AnswerBudget,
-}
-
-impl Default for ReadBudgets {
-    fn default() -> Self {
-        Self {
-            disk_reads: AnswerBudget::new(DISK_READS_BYTES_MAX),
-            held_answers: AnswerBudget::new(HELD_ANSWERS_BYTES_MAX),
-            facts: AnswerBudget::new(FACTS_BYTES_MAX),
-            in_connections: AnswerBudget::new(SCANS_IN_CONNECTIONS_MAX),
-            in_tasks: AnswerBudget::new(SCANS_IN_TASKS_MAX),
-        }
-    }
+    in_connections: Semaphore<SCANS_IN_CONNECTIONS_MAX>,
+    in_tasks: Semaphore<SCANS_IN_TASKS_MAX>,
 }
 
 /// A raw call runs in its connection or in a task. That decides whether it may read from disk, and
@@ -133,9 +121,13 @@ impl Execution {
 
     /// Waits for a permit in a task. Fails if the call has to run again there, or if its deadline
     /// has passed.
-    async fn acquire(&self, budget: &AnswerBudget, amount: usize) -> Result<AnswerPermit, Refusal> {
+    async fn acquire<const CAPACITY: usize>(
+        &self,
+        budget: &Semaphore<CAPACITY>,
+        units: usize,
+    ) -> Result<SemaphorePermit, Refusal> {
         let ExecutionMode::Task(deadline) = self.mode else { return Err(self.give_up(0)) };
-        let permit = budget.take(amount).await;
+        let permit = budget.acquire_many(units).await;
         // The caller may have gone while this read waited.
         match deadline.is_some_and(|deadline| now() >= deadline) {
             true => Err(Refusal::TimedOut),
@@ -151,27 +143,27 @@ impl Execution {
 
 impl ReadBudgets {
     /// Waits until a batch may hold a large answer while it writes.
-    pub(crate) async fn hold_answer(&self, bytes: usize) -> AnswerPermit {
-        self.held_answers.take(bytes).await
+    pub(crate) async fn hold_answer(&self, bytes: usize) -> SemaphorePermit {
+        self.held_answers.acquire_many(bytes).await
     }
 
-    /// The budget for the versions and locks that commands of transactions have read.
-    pub(crate) fn facts(&self) -> &AnswerBudget {
-        &self.facts
+    /// Waits until a command of a transaction may hold so many bytes of versions and locks.
+    pub(crate) async fn hold_facts(&self, bytes: usize) -> SemaphorePermit {
+        self.facts.acquire_many(bytes).await
     }
 
     /// Waits until a call may read so many transactional keys. A read of one key takes no permit:
     /// it runs in its connection, which might never give the permit back.
-    pub(crate) async fn permit_to_read_versions(&self, keys: usize) -> Option<AnswerPermit> {
+    pub(crate) async fn permit_to_read_versions(&self, keys: usize) -> Option<SemaphorePermit> {
         match keys {
             0 | 1 => None,
-            _ => Some(self.disk_reads.take(GET_BYTES.max(keys * VERSIONS_BYTES)).await),
+            _ => Some(self.disk_reads.acquire_many(GET_BYTES.max(keys * VERSIONS_BYTES)).await),
         }
     }
 
     /// Waits until a task may read one record of a transactional key from disk.
-    pub(crate) async fn permit_to_read_record(&self) -> AnswerPermit {
-        self.disk_reads.take(GET_BYTES).await
+    pub(crate) async fn permit_to_read_record(&self) -> SemaphorePermit {
+        self.disk_reads.acquire_many(GET_BYTES).await
     }
 
     /// Waits until a call may read from disk. Fails if it has to be executed again in a task, or if
@@ -180,7 +172,7 @@ impl ReadBudgets {
         &self,
         execution: &Execution,
         bytes: usize,
-    ) -> Result<AnswerPermit, Refusal> {
+    ) -> Result<SemaphorePermit, Refusal> {
         execution.acquire(&self.disk_reads, bytes).await
     }
 
@@ -188,10 +180,10 @@ impl ReadBudgets {
     pub(crate) async fn permit_to_scan(
         &self,
         execution: &Execution,
-    ) -> Result<AnswerPermit, Refusal> {
+    ) -> Result<SemaphorePermit, Refusal> {
         let Self { in_connections, in_tasks, .. } = self;
         if execution.is_in_connection()
-            && let Some(permit) = in_connections.try_take(1)
+            && let Some(permit) = in_connections.try_acquire()
         {
             return Ok(permit);
         }

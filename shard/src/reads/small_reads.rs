@@ -4,9 +4,9 @@
 //! never give its permits back, so nobody waits for one: without a permit, a call reads in a task
 //! and one key after the other (see [`disk_reads`](super::disk_reads)).
 
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{HeldBlocks, SmallRead, Tree};
+use pinion_runtime::{Semaphore, SemaphorePermit};
 use pinion_types::ColumnFamily;
 
 /// Keys of one call that are read together.
@@ -16,21 +16,16 @@ pub(crate) const KEYS_TOGETHER: usize = 32;
 const KEYS_MAX: usize = 8 * KEYS_TOGETHER;
 
 /// The blocks of some keys, and the permits that allow a call to hold them.
-pub(crate) type Held = (HeldBlocks, AnswerPermit);
+pub(crate) type Held = (HeldBlocks, SemaphorePermit);
 
 /// The permits of a core's small reads.
-pub(crate) struct SmallReads(AnswerBudget);
-
-impl Default for SmallReads {
-    fn default() -> Self {
-        Self(AnswerBudget::new(KEYS_MAX))
-    }
-}
+#[derive(Default)]
+pub(crate) struct SmallReads(Semaphore<KEYS_MAX>);
 
 impl SmallReads {
     /// The stored value of a key, if there is a permit and the block has the answer.
     pub(crate) async fn get(&self, read: &SmallRead) -> Option<Option<Value>> {
-        let _permit = self.0.try_take(1)?;
+        let _permit = self.0.try_acquire()?;
         read.get().await
     }
 
@@ -43,7 +38,7 @@ impl SmallReads {
         if keys.len() < 2 {
             return None;
         }
-        let permits = self.0.try_take(keys.len())?;
+        let permits = self.0.try_acquire_many(keys.len())?;
         Some((Box::pin(tree.read_ahead(keys)).await, permits))
     }
 }

@@ -2,7 +2,7 @@
 //! real store days.
 
 use pinion_capnp::{Limits, RawCall, RawRequest};
-use pinion_capnp_server::{AnswerBudget, RawService};
+use pinion_capnp_server::{CallContext, RawService};
 use pinion_engine::log::LogConfig;
 use pinion_engine::tree::TreeOptions;
 use pinion_engine::{EngineOptions, Statistics};
@@ -318,7 +318,7 @@ impl Store for LocalCore {
             // What is in memory is answered at once, and a caller that never waits would never let
             // go.
             pinion_runtime::sleep(CALL_TAKES).await;
-            conclude(service.call(RawRequest::new(call), AnswerBudget::new(usize::MAX)).await)
+            conclude(service.call(RawRequest::new(call), CallContext::new(usize::MAX)).await)
         }
     }
 }

@@ -4,44 +4,39 @@
 //! each link may still hold an equal part of it, so a store that does not read starves no other
 //! one. Together the links hold less than twice the budget, and a few messages each.
 
-use std::cell::Cell;
-use std::rc::Rc;
+use pinion_runtime::{Semaphore, SemaphorePermit};
 
 /// The least part of a link. A receiver delays its acknowledgement of less than half of this.
 const PART_BYTES_MIN: usize = 256 << 10;
 
 /// The budget of a core's links, at first without a bound. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct LinkBudget(Rc<Sum>);
+pub struct LinkBudget {
+    bytes: Semaphore,
+    links: Semaphore,
+}
 
-#[derive(Debug, Default)]
-struct Sum {
-    bytes: Cell<usize>,
-    bytes_max: Cell<Option<usize>>,
-    links: Cell<usize>,
+/// The part of the budget that one link holds, until this is dropped.
+pub(super) struct Account {
+    budget: LinkBudget,
+    bytes: SemaphorePermit,
+    _link: SemaphorePermit,
 }
 
 impl LinkBudget {
     /// Sets the bound.
     pub fn set_bytes_max(&self, bytes_max: usize) {
-        self.0.bytes_max.set(Some(bytes_max));
+        self.bytes.set_capacity(bytes_max);
     }
 
     /// Bytes of the messages that wait or are not yet acknowledged.
     pub fn bytes(&self) -> usize {
-        self.0.bytes.get()
+        self.bytes.taken()
     }
 
     pub(super) fn join(&self) -> Account {
-        self.0.links.update(|links| links + 1);
-        Account { sum: self.0.clone(), bytes: 0 }
+        Account { budget: self.clone(), bytes: self.bytes.take(0), _link: self.links.enter() }
     }
-}
-
-/// What one link holds of the budget, until it is dropped.
-pub(super) struct Account {
-    sum: Rc<Sum>,
-    bytes: usize,
 }
 
 impl Default for Account {
@@ -51,23 +46,15 @@ impl Default for Account {
 }
 
 impl Account {
-    /// Notes what the link holds now.
-    pub(super) fn hold(&mut self, bytes: usize) {
-        self.sum.bytes.update(|sum| sum - self.bytes + bytes);
-        self.bytes = bytes;
+    /// Notes the bytes that the link holds now.
+    pub(super) fn hold(&self, bytes: usize) {
+        self.bytes.resize(bytes);
     }
 
     /// Whether a link that holds so many bytes may take more.
-    pub(super) fn allows_more_than(&self, bytes: usize) -> bool {
-        self.sum.bytes_max.get().is_none_or(|max| {
-            self.sum.bytes.get() < max || bytes < PART_BYTES_MIN.max(max / self.sum.links.get())
-        })
-    }
-}
-
-impl Drop for Account {
-    fn drop(&mut self) {
-        self.hold(0);
-        self.sum.links.update(|links| links - 1);
+    pub(super) fn allows_more_than(&self, held_bytes: usize) -> bool {
+        let LinkBudget { bytes, links } = &self.budget;
+        bytes.taken() < bytes.capacity()
+            || held_bytes < PART_BYTES_MIN.max(bytes.capacity() / links.taken())
     }
 }

@@ -44,7 +44,7 @@ pub struct CallerId {
     pub core: Option<CoreId>,
 }
 
-/// These are boxed because each budget has a caller, and most budgets have no connection.
+/// These are boxed because each call context has a caller, and most have no connection.
 #[derive(Debug, Default)]
 struct Names {
     address: Option<SocketAddr>,
@@ -81,13 +81,13 @@ impl Caller {
         Some(self.store.get()).filter(|store| *store != StoreId(0))
     }
 
-    /// The connection that the budget's calls have come from.
+    /// The connection that the context's calls have come from.
     #[inline]
     pub fn id(&self) -> CallerId {
         self.id.get()
     }
 
-    /// Says which connection the budget's calls have come from.
+    /// Says which connection the context's calls have come from.
     #[inline]
     pub fn set_id(&self, id: CallerId) {
         self.id.set(id);

@@ -13,7 +13,7 @@ use super::acknowledgements::Acknowledgements;
 use super::admission::Admission;
 use super::admission::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX};
 use super::admission::methods::Rule;
-use super::budget::AnswerBudget;
+use super::call_context::CallContext;
 use super::calls::Calls;
 use super::cork::Cork;
 use super::exports::Exports;
@@ -80,8 +80,8 @@ pub(super) struct Connection<S, F: Future, M, J> {
     pub(super) admission: Admission,
     watch: Watch,
     pub(super) membership: Membership,
-    /// The memory budget for the answers that other cores send.
-    pub(super) budget: AnswerBudget,
+    /// The state that the connection shares with its calls.
+    pub(super) call_context: CallContext,
     unsent: Unsent,
     acknowledgements: Acknowledgements,
     cork: Cork,
@@ -99,7 +99,7 @@ where
         stream: S,
         limits: Rc<Limits>,
         membership: Membership,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
         points: QueueEnd,
         start: M,
         judge: J,
@@ -130,7 +130,7 @@ where
                 unsent_since: None,
             },
             membership,
-            budget: budget.clone(),
+            call_context: call_context.clone(),
             unsent: Unsent::default(),
             limits,
             acknowledgements: Acknowledgements::default(),
@@ -142,7 +142,7 @@ where
     /// Runs one iteration. Ready when the connection is over.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let now = now();
-        let _sight = self.admission.begin_iteration(self.budget.presence(), now);
+        let _sight = self.admission.begin_iteration(self.call_context.presence(), now);
         let membership = self.membership.check(context);
         if self.membership.update_limits(&mut self.limits) {
             self.watch.check = now;
@@ -223,8 +223,8 @@ where
     fn set_bounds(&mut self, allowance: usize) {
         self.bytes_in_flight_max = self.limits.bytes_in_flight_max.min(allowance);
         self.answer_bytes_max = self.limits.answer_bytes_max.min(allowance / ANSWERS_PART);
-        self.budget.set_ready_max(self.answer_bytes_max);
-        self.budget.presence().set_memory_short(self.membership.is_pool_tight());
+        self.call_context.budget().set_allowance(self.answer_bytes_max);
+        self.call_context.presence().set_memory_short(self.membership.is_pool_tight());
     }
 
     fn is_to_stop(&self) -> bool {
@@ -240,7 +240,7 @@ where
     fn has_ended_session(&self, now: Instant) -> bool {
         self.admission.guard().ending_since().is_some_and(|since| {
             let holds_nothing =
-                !self.exports.has_opened() && self.budget.tickets().held_bytes() == 0;
+                !self.exports.has_opened() && self.call_context.tickets().held_bytes() == 0;
             let is_late = now.since(since) >= ENDING_MAX && !self.has_point_work();
             is_late || (self.is_quiet() && holds_nothing)
         })
@@ -319,13 +319,13 @@ where
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<bool, ConnectionError> {
-        self.budget.presence().set_full(self.is_full(), now);
+        self.call_context.presence().set_full(self.is_full(), now);
         let holds_too_much =
             self.admission.waiting_bytes() >= self.bytes_in_flight_max || self.waits_for_grant();
         if self.is_at_bound() || holds_too_much {
             // A peer that is not read is not silent.
             if self.has_used_allowance() || holds_too_much {
-                self.budget.presence().hear(now);
+                self.call_context.presence().hear(now);
             }
             self.watch.held_back = now;
             return Ok(self.uploads.is_some() && self.judge_filling(now)?);
@@ -342,11 +342,11 @@ where
             }
             Poll::Ready(Ok((count, read_at))) => {
                 self.receive.filled(count);
-                self.budget.presence().set_backlog(now.since(read_at.unwrap_or(now)));
+                self.call_context.presence().set_backlog(now.since(read_at.unwrap_or(now)));
                 self.membership.received(count);
                 self.admission.count_bytes(count);
                 self.watch.received = now;
-                self.budget.presence().hear(now);
+                self.call_context.presence().hear(now);
                 Ok(true)
             }
             Poll::Ready(Err(error)) => Err(error.into()),
@@ -371,9 +371,9 @@ where
             + self.ahead.held_bytes()
             + self.send.capacity().saturating_sub(self.unsent.bytes())
             + (self.calls.held_bytes() - uncounted)
-            + self.budget.bytes()
+            + self.call_context.budget().charged_bytes()
             + self.admission.waiting_bytes()
-            + self.budget.tickets().held_bytes()
+            + self.call_context.tickets().held_bytes()
             + self.points.inbox.borrow().held_bytes()
     }
 
@@ -392,7 +392,7 @@ where
 
     fn is_full(&self) -> bool {
         self.calls_in_flight()
-            >= self.limits.calls_in_flight_max + self.budget.presence().queued_calls().get()
+            >= self.limits.calls_in_flight_max + self.call_context.presence().queued_calls().get()
             || self.calls.bytes() + self.points.inbox.borrow().bytes()
                 >= self.limits.bytes_in_flight_max
     }
@@ -517,7 +517,7 @@ where
                 break;
             };
             answered.push_to(&mut self.send, question);
-            if let Some(permit) = self.budget.take_kept() {
+            if let Some(permit) = self.call_context.take_kept() {
                 self.unsent.keep(permit, self.send.len(), now());
             }
             self.cork.answers += 1;

@@ -311,11 +311,12 @@ where
             (Target::Pinion, (PINION, PINION_LOGIN)) => {
                 let login = read_call(id, params, limits)?;
                 self.admission
-                    .try_token(self.budget.presence(), |guard| guard.log_in(id, &login))?
+                    .try_token(self.call_context.presence(), |guard| guard.log_in(id, &login))?
             }
             (Target::Pinion, (PINION, PINION_ENROLL)) => {
                 let call = read_call(id, params, limits)?;
-                self.admission.try_token(self.budget.presence(), |guard| guard.enroll(id, call))?
+                self.admission
+                    .try_token(self.call_context.presence(), |guard| guard.enroll(id, call))?
             }
             (Target::Pinion, (PINION, method)) => return self.hand_out(id, method, params),
             (Target::Raw, (RAW, BULK_LOAD)) => {
@@ -419,7 +420,7 @@ where
                 0
             }
             RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => self
-                .budget
+                .call_context
                 .for_new_call()
                 .answer_limit()
                 .map_or(scan.bytes_max, |limit| limit.min(scan.bytes_max)),
@@ -456,11 +457,11 @@ where
                     params.get_as().map_err(|error| rpc::malformed(question, &error))?;
                 // Earlier gets that fall back from the queue now start without this limit.
                 self.collect_points();
-                self.budget.limit_later_answers(params.get_bytes_max());
+                self.call_context.limit_later_answers(params.get_bytes_max());
                 self.send.push(&rpc::empty(question));
             }
             PINION_DESCRIBE => {
-                let caller = self.budget.presence().caller();
+                let caller = self.call_context.presence().caller();
                 let described = caller.read_description(params, &self.admission.guard().rights());
                 described.map_err(|error| rpc::malformed(question, &error))?;
                 self.send.push(&rpc::empty(question));
@@ -506,7 +507,7 @@ where
             self.failed.note(question, &rpc::refusal(question, refusal), true);
         }
         self.grant(question, Grant::Link(judged?));
-        self.budget.presence().caller().mark_as_link(StoreId(hello.get_from_store_id()));
+        self.call_context.presence().caller().mark_as_link(StoreId(hello.get_from_store_id()));
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 //! Any task of the core writes results here. Refusals wait for the connection's iteration, because
 //! their text depends on its rights. All deadlines of a connection share one timer.
 
-use super::{AnswerBudget, FallbackReason};
+use super::{CallContext, FallbackReason};
 use pinion_capnp::frame::SendBuffer;
 use pinion_capnp::raw::RegionOperations;
 use pinion_capnp::raw::method::RawMethod;
@@ -42,8 +42,8 @@ pub(super) struct Inbox {
     pub(super) forwarded: usize,
     /// Gets that wait for the disk.
     pub(super) on_disk: usize,
-    /// The connection's answer budget.
-    pub(super) budget: Option<AnswerBudget>,
+    /// The context of the connection's calls.
+    pub(super) call_context: Option<CallContext>,
     /// These calls are in flight until the connection takes them.
     returned: Vec<(CallId, Returned)>,
     has_returned_write: bool,
@@ -231,8 +231,13 @@ impl Inbox {
     /// Forgets all calls, and gives the memory back.
     pub(super) fn reset(&mut self) {
         let Self { last_serial, forwarded, on_disk, .. } = *self;
-        *self =
-            Self { last_serial, forwarded, on_disk, budget: self.budget.take(), ..Self::default() };
+        *self = Self {
+            last_serial,
+            forwarded,
+            on_disk,
+            call_context: self.call_context.take(),
+            ..Self::default()
+        };
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) use pace::Run;
 
 use super::admission::FairQueue;
 use super::caller::Meter;
-use super::{AnswerBudget, CallerId, ConnectionError, HeldBack};
+use super::{CallContext, CallerId, ConnectionError, HeldBack};
 use closed::Closed;
 use pinion_runtime::{Instant, now, wall_clock};
 use std::cell::{Cell, RefCell};
@@ -98,7 +98,7 @@ struct Member {
     /// Why the connection is to end.
     ends: Cell<Option<CloseReason>>,
     task: RefCell<Option<Waker>>,
-    budget: AnswerBudget,
+    call_context: CallContext,
     meter: Meter,
 }
 
@@ -225,12 +225,12 @@ impl Pool {
         pinion_runtime::sleep(CLOSE_WAIT).await;
     }
 
-    pub(super) fn join(self: &Rc<Self>, budget: &AnswerBudget) -> Membership {
+    pub(super) fn join(self: &Rc<Self>, call_context: &CallContext) -> Membership {
         if self.next.get() == 0 {
             self.next.set(u64::try_from(wall_clock().as_micros()).unwrap_or(0).max(1));
         }
         let id = self.next.replace(self.next.get() + 1);
-        budget.presence().caller().set_id(CallerId { number: id, core: None });
+        call_context.presence().caller().set_id(CallerId { number: id, core: None });
         let member = Rc::new(Member {
             opened: now(),
             called: Cell::new(None),
@@ -238,7 +238,7 @@ impl Pool {
             granted_bytes: Cell::new(0),
             ends: Cell::new(None),
             task: RefCell::default(),
-            budget: budget.clone(),
+            call_context: call_context.clone(),
             meter: Meter::default(),
         });
         self.members.borrow_mut().insert(id, member.clone());
@@ -411,7 +411,7 @@ impl Drop for Membership {
         self.hold_as_link(0);
         self.pool.members.borrow_mut().remove(&self.id);
         let Self { pool, id, member, .. } = self;
-        let is_client = member.budget.presence().caller().store().is_none();
+        let is_client = member.call_context.presence().caller().store().is_none();
         if is_client
             && member.meter.total().calls > 0
             && member.ends.get() != Some(CloseReason::Closed)
@@ -435,7 +435,7 @@ mod tests {
     }
 
     fn join(pool: &Rc<Pool>) -> Membership {
-        pool.join(&AnswerBudget::new(0))
+        pool.join(&CallContext::new(0))
     }
 
     #[test]

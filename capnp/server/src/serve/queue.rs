@@ -6,7 +6,7 @@
 //! that it answers later. Every other call goes back to its connection as an ordinary call.
 
 use super::inbox::{CallId, Inbox, Returned};
-use super::{AnswerBudget, CallerId, FallbackReason};
+use super::{CallContext, CallerId, FallbackReason};
 use crate::RawService;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use pinion_capnp::{Context, Operation, OperationKind, RawCall, RawRequest, Refusal};
@@ -125,16 +125,17 @@ impl PointRequests {
         RawRequest { context, deadline: caller.deadline, call: operations.call(index) }
     }
 
-    /// Shows `look` the answer budget of the call's connection.
+    /// Shows `look` the context of a call.
     #[inline]
-    pub fn with_budget<T>(&self, index: usize, look: impl FnOnce(&AnswerBudget) -> T) -> T {
-        look(self.callers[index].inbox.borrow().budget.as_ref().expect("a connection has a budget"))
+    pub fn with_call_context<T>(&self, index: usize, look: impl FnOnce(&CallContext) -> T) -> T {
+        let inbox = self.callers[index].inbox.borrow();
+        look(inbox.call_context.as_ref().expect("a connection has a context"))
     }
 
     /// The call's connection.
     #[inline]
     pub fn caller_id(&self, index: usize) -> CallerId {
-        self.with_budget(index, |budget| budget.presence().caller().id())
+        self.with_call_context(index, |it| it.presence().caller().id())
     }
 
     /// Whether the batch still has to end the call.
@@ -327,9 +328,9 @@ pub(super) struct QueueEnd {
 }
 
 impl QueueEnd {
-    pub(super) fn new(service: Rc<dyn Runner>, budget: AnswerBudget) -> Self {
+    pub(super) fn new(service: Rc<dyn Runner>, call_context: CallContext) -> Self {
         let inbox = Rc::<RefCell<Inbox>>::default();
-        inbox.borrow_mut().budget = Some(budget);
+        inbox.borrow_mut().call_context = Some(call_context);
         Self { service, inbox, queued_at: None }
     }
 

@@ -1,6 +1,6 @@
 //! What a connection has in flight: calls to the services, each as one future.
 
-use super::budget::AnswerBudget;
+use super::call_context::CallContext;
 use super::inbox::push_answer;
 use super::page_answer::PageAnswer;
 use super::{Services, clipped};
@@ -203,7 +203,7 @@ impl ChunkOrder {
 /// The future of the call `question`. It is polled after all calls that came with it are started.
 pub(super) fn start<R, A, L, T, W>(
     services: &Rc<Services<R, A, L, T, W>>,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
     question: u32,
     task: Task,
 ) -> Pin<Box<impl Future<Output = Answered> + use<R, A, L, T, W>>>
@@ -220,8 +220,8 @@ where
         services.txn.expect_read(header, key);
     }
     let services = services.clone();
-    let budget = budget.for_new_call();
-    boxed(|| run(services, budget, question, task))
+    let call_context = call_context.for_new_call();
+    boxed(|| run(services, call_context, question, task))
 }
 
 /// Does the call `question`: the message that answers it.
@@ -230,7 +230,7 @@ where
 /// this future is as large as the largest one in it.
 async fn run<R, A, L, T, W>(
     services: Rc<Services<R, A, L, T, W>>,
-    budget: AnswerBudget,
+    call_context: CallContext,
     question: u32,
     task: Task,
 ) -> Answered
@@ -244,7 +244,7 @@ where
     Answered::Message(match task {
         Task::Raw { method, request } => {
             let deadline = request.deadline;
-            let call = pin!(services.raw.call(request, budget));
+            let call = pin!(services.raw.call(request, call_context));
             let answer = match deadline {
                 None => call.await,
                 Some(deadline) => within(deadline, call).await,
@@ -263,18 +263,18 @@ where
             }
         }
         Task::Batch(call) => {
-            let answer = boxed(|| services.raw.run_batch(*call, &budget)).await;
+            let answer = boxed(|| services.raw.run_batch(*call, &call_context)).await;
             if let Ok(answer) = &answer {
-                budget.presence().note_skipped_parts(&answer.progress);
+                call_context.presence().note_skipped_parts(&answer.progress);
             }
             write_answer(question, &answer)
         }
         Task::Outcome(ticket) => {
-            write_answer::<()>(question, &budget.tickets().redeem(ticket).await.flatten())
+            write_answer::<()>(question, &call_context.tickets().redeem(ticket).await.flatten())
         }
         Task::Chunk { loader, mut order, operations } => {
             order.wait().await;
-            match Box::pin(write_chunk(&services.raw, &budget, &loader, operations)).await {
+            match Box::pin(write_chunk(&services.raw, &call_context, &loader, operations)).await {
                 Ok(()) => rpc::empty(question),
                 Err(refusal) => rpc::refusal(question, &refusal),
             }
@@ -285,21 +285,21 @@ where
         }
         Task::ServerTxn(answer) => return answer.await,
         Task::Guarded(call) => boxed(|| call.run(question, &services.admin)).await,
-        Task::Admin(call) => call.run(question, &services.admin, &budget).await,
-        Task::Link(call) => call.run(question, &services.link, &budget).await,
-        Task::Watch(call) => call.run(question, &services.watch, &budget).await,
+        Task::Admin(call) => call.run(question, &services.admin, &call_context).await,
+        Task::Link(call) => call.run(question, &services.link, &call_context).await,
+        Task::Watch(call) => call.run(question, &services.watch, &call_context).await,
         Task::Txn(call) => {
             if let TxnCall::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)
-                && budget.check_answer(found.value.as_ref().map_or(0, Bytes::len)).is_ok()
+                && call_context.check_answer(found.value.as_ref().map_or(0, Bytes::len)).is_ok()
             {
                 let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
                 return Answered::Message(write_answer(question, &answer));
             }
             if matches!(*call, TxnCall::ScanCall(_)) {
-                return boxed(|| scan(&services.txn, &budget, question, call)).await;
+                return boxed(|| scan(&services.txn, &call_context, question, call)).await;
             }
-            call.run(question, &services.txn, &budget).await
+            call.run(question, &services.txn, &call_context).await
         }
     })
 }
@@ -307,12 +307,12 @@ where
 /// Does the call `TxnKv.scan`.
 async fn scan(
     service: &impl TxnService,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
     question: u32,
     call: Box<TxnCall>,
 ) -> Answered {
     let TxnCall::ScanCall(call) = *call else { unreachable!("the call is a scan") };
-    let refused: AnswerOf<ScanCall> = match service.scan(call, budget).await {
+    let refused: AnswerOf<ScanCall> = match service.scan(call, call_context).await {
         Ok(Ok(page)) => return Answered::Page(Box::new(PageAnswer::of_region(page))),
         Ok(Err(refusal)) => Ok(Err(refusal)),
         Err(refusal) => Err(refusal),
@@ -342,7 +342,7 @@ async fn within(deadline: Instant, call: impl Future<Output = RawAnswer>) -> Raw
 /// Writes a chunk, waiting while the store is busy; keeps the stream's first failure.
 async fn write_chunk<R: RawService>(
     raw: &R,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
     loader: &Loader,
     operations: Operations,
 ) -> Result<(), Refusal> {
@@ -353,7 +353,7 @@ async fn write_chunk<R: RawService>(
         let call =
             RawCall::Batch { operations: operations.clone(), atomicity: Atomicity::PerRegion };
         tries += 1;
-        match chunk_outcome(raw.call(RawRequest::new(call), budget.clone()).await) {
+        match chunk_outcome(raw.call(RawRequest::new(call), call_context.clone()).await) {
             Err(Refusal::ServerBusy { retry_after }) if tries < BUSY_TRIES_MAX => {
                 sleep(retry_after).await;
             }

@@ -5,6 +5,11 @@ use pinion_runtime::Instant;
 use std::cell::Cell;
 use std::time::Duration;
 
+/// For so long after a write, a large transaction counts as making progress, and younger ones wait
+/// for it. Shorter: transactions whose callers compute between writes grow in step, or are refused.
+/// Longer: an idle one holds up the others.
+pub const PROGRESS_LASTS: Duration = Duration::from_millis(500);
+
 /// The transaction writes this, and its connection reads it.
 #[derive(Debug)]
 pub struct Progress {

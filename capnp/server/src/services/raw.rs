@@ -1,6 +1,6 @@
 //! The service of the interface `Raw`.
 
-use crate::{AnswerBudget, FallbackReason, PointQueue, PointRequests};
+use crate::{CallContext, FallbackReason, PointQueue, PointRequests};
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
 use pinion_capnp::{RawAnswer, RawRequest, Refusal};
 
@@ -11,11 +11,11 @@ use pinion_capnp::{RawAnswer, RawRequest, Refusal};
 /// answers in one send all that are ready.
 pub trait RawService: 'static {
     /// Does the call and answers it with the reply that belongs to it. A large answer that another
-    /// core sends needs `budget` first.
+    /// core sends needs a permit of the context's budget first.
     fn call(
         &self,
         request: RawRequest,
-        budget: AnswerBudget,
+        call_context: CallContext,
     ) -> impl Future<Output = RawAnswer> + 'static;
 
     /// Runs operations of many regions. The default skips them all. The ticket of a pending write
@@ -23,9 +23,9 @@ pub trait RawService: 'static {
     fn run_batch(
         &self,
         call: OperationBatch,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> impl Future<Output = Result<OperationBatchAnswer, Refusal>> {
-        let _ = budget;
+        let _ = call_context;
         std::future::ready(Ok(OperationBatchAnswer::skipped(call.operations.len())))
     }
 

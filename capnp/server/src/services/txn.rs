@@ -1,7 +1,7 @@
 //! The service of the interface `TxnKv`.
 
 use super::service;
-use crate::{AnswerBudget, server_txn};
+use crate::{CallContext, server_txn};
 use pinion_capnp::txn::{self, Found, Get, Header, InRegion};
 use pinion_txn::{Key, Mutation};
 use std::rc::Rc;
@@ -14,9 +14,9 @@ pinion_capnp::txn_kv_methods!(service, {
     /// The calls of transactions, as a store serves them. The inner error says that a rule of
     /// transactions refused the call; the outer one, that the store did.
     pub trait TxnService by TxnCall in txn {
-        /// Serves the interface `Txn` to the connection that has this budget, if the store can.
-        fn host(&self, budget: &AnswerBudget) -> Option<Rc<dyn server_txn::Host>> {
-            let _ = budget;
+        /// Serves the interface `Txn` to the connection that has this context, if the store can.
+        fn host(&self, call_context: &CallContext) -> Option<Rc<dyn server_txn::Host>> {
+            let _ = call_context;
             None
         }
 

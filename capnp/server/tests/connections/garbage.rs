@@ -19,7 +19,7 @@ use pinion_capnp::interface::Call as _;
 use pinion_capnp::{Limits, RawCall, RawRequest};
 use pinion_capnp_server::generated::link_capnp::link;
 use pinion_capnp_server::link::{Frame, RegionMessage};
-use pinion_capnp_server::{AnswerBudget, Origin, Pool, RawService, serve};
+use pinion_capnp_server::{CallContext, Origin, Pool, RawService, serve};
 use pinion_raft::{Entry, Message, MessageKind};
 use pinion_runtime::executor::block_on;
 use pinion_types::{ColumnFamily, PeerId};
@@ -206,7 +206,7 @@ fn damaged_messages_end_their_connection_or_are_answered() {
         }
         assert!(closed > seed / 10 && refused > seed / 10, "{closed} closed, {refused} refused");
         let get = RawCall::Get { family: ColumnFamily::Default, key: b"key".to_vec() };
-        assert!(memory.call(RawRequest::new(get), AnswerBudget::new(usize::MAX)).await.is_ok());
+        assert!(memory.call(RawRequest::new(get), CallContext::new(usize::MAX)).await.is_ok());
         assert_eq!(memory.running(), 0);
         assert_ne!(receiver.take_messages(), []);
     })

@@ -13,7 +13,7 @@ use pinion_capnp::{
     PeerChangeKind, RawAnswer, RawCall, RawReply, RawRequest, Refusal, RegionInfo, RegionPage,
     Remaining, Results, Scan, StoreInfo, StoreRecord,
 };
-use pinion_capnp_server::{AdminService, AnswerBudget, RawService};
+use pinion_capnp_server::{AdminService, CallContext, RawService};
 use pinion_runtime::{Instant, now};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Epoch, Peer, PeerId, PeerRole, Region, RegionId, StoreId};
@@ -310,7 +310,7 @@ impl RawService for Memory {
     fn call(
         &self,
         request: RawRequest,
-        _: AnswerBudget,
+        _: CallContext,
     ) -> impl Future<Output = RawAnswer> + 'static {
         let memory = self.clone();
         let running = Running(self.0.clone());

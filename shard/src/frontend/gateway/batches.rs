@@ -15,7 +15,7 @@ use crate::frontend::gateway::{Gateway, follower_terms, raw, refusal};
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use pinion_capnp::{Operation, OperationKind, RawRequest};
-use pinion_capnp_server::{AnswerBudget, FallbackReason, PointRequests};
+use pinion_capnp_server::{CallContext, FallbackReason, PointRequests};
 use pinion_client::batcher::{Batch, Departure, Destination, Entry, Kind, UnfinishedOperation};
 use pinion_client::{Cluster, Refusal};
 use pinion_runtime::{Instant, now, spawn_in_order};
@@ -55,12 +55,12 @@ impl Gateway {
         index: usize,
         stored_key: &[u8],
     ) -> Option<()> {
-        let client = calls.with_budget(index, |budget| self.client_of(budget));
+        let client = calls.with_call_context(index, |call_context| self.client_of(call_context));
         let cluster = client.borrow(&self.core)?;
         let (store, region) = cluster.known_leader(stored_key)?;
         let operation = calls.operation(index);
         let WriteClass { traffic_class, in_flight } =
-            calls.with_budget(index, |budget| class_of(operation, budget))?;
+            calls.with_call_context(index, |call_context| class_of(operation, call_context))?;
         let is_get = operation.kind == OperationKind::Get;
         let kind = if is_get { Kind::ForwardedGets } else { Kind::ForwardedWrites };
         // This core has the same connections for all cores of the store.
@@ -87,14 +87,18 @@ impl Gateway {
 
 /// `None` for a get whose value is likely too large for a batch.
 #[inline]
-fn class_of(operation: Operation<'_>, budget: &AnswerBudget) -> Option<WriteClass> {
+fn class_of(operation: Operation<'_>, call_context: &CallContext) -> Option<WriteClass> {
     if operation.kind != OperationKind::Get {
         let is_its_key = |key: &[u8]| key == operation.key;
-        return Some(Origin::of(budget).write_class(budget, Some(operation.key), is_its_key));
+        return Some(Origin::of(call_context).write_class(
+            call_context,
+            Some(operation.key),
+            is_its_key,
+        ));
     }
-    let traffic_class = read_class(budget, 0);
+    let traffic_class = read_class(call_context, 0);
     if traffic_class == TrafficClass::Bulk
-        && Origin::of(budget).last_answer_bytes(ReadKind::Key) > SMALL_BYTES_MAX
+        && Origin::of(call_context).last_answer_bytes(ReadKind::Key) > SMALL_BYTES_MAX
     {
         return None;
     }
@@ -115,12 +119,12 @@ impl Batch for ForwardBatch {
         }
         // But such a get waits for a round, which a batch with the follower's term does not.
         let has_terms = !calls.batch().follower_terms.is_empty();
-        let is_faster_alone = |budget: &AnswerBudget| {
+        let is_faster_alone = |call_context: &CallContext| {
             let is_small =
-                || Origin::of(budget).last_answer_bytes(ReadKind::Key) <= SMALL_BYTES_MAX;
-            budget.presence().has_lone_call() && !(has_terms && is_small())
+                || Origin::of(call_context).last_answer_bytes(ReadKind::Key) <= SMALL_BYTES_MAX;
+            call_context.presence().has_lone_call() && !(has_terms && is_small())
         };
-        if calls.count() == 1 && calls.with_budget(0, is_faster_alone) {
+        if calls.count() == 1 && calls.with_call_context(0, is_faster_alone) {
             return calls.fall_back(0, FallbackReason::Remote);
         }
         for may_repeat in [true, false] {

@@ -11,10 +11,8 @@
 //! Connections with several calls in flight get half of the core's budget, which leaves the rest to
 //! callers that ask for one value at a time.
 
-mod quota;
-
-use self::quota::{Quota, Share};
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
+use pinion_capnp_server::CallContext;
+use pinion_runtime::{Semaphore, SemaphorePermit};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -34,10 +32,10 @@ const WINDOW_PART_MAX: usize = 4;
 
 /// The budget that the connections of a core share.
 pub(crate) struct CoreBudget {
-    all: Rc<Quota>,
+    all: Semaphore,
     /// The part for connections with several calls in flight.
-    pipelined: Rc<Quota>,
-    expected: Rc<Cell<usize>>,
+    pipelined: Semaphore,
+    expected: Semaphore,
 }
 
 /// The budget of one connection.
@@ -45,28 +43,28 @@ pub(crate) struct CoreBudget {
 pub(crate) struct ConnectionBudget {
     /// For small answers that are asked for again, and for those that arrive at the first try. A
     /// call may keep the latter while it waits for further regions, so no call waits for them.
-    small: Rc<Quota>,
-    unreserved: Rc<Quota>,
-    window: Rc<Quota>,
+    small: Semaphore,
+    unreserved: Semaphore,
+    window: Semaphore,
     /// Bytes of the large answers that have gone to the connection.
     delivered: Cell<usize>,
-    expected: Rc<Cell<usize>>,
-    expected_small: Rc<Cell<usize>>,
+    expected: Semaphore,
+    expected_small: Semaphore,
 }
 
 /// Counts an answer that was asked for without a reservation, because it is likely to fit. It holds
 /// nothing: it only keeps further calls from counting on the same bytes.
 pub(crate) struct Expectation {
-    counters: [Option<Rc<Cell<usize>>>; 2],
-    bytes: usize,
+    _of_core: Option<SemaphorePermit>,
+    _of_connection: SemaphorePermit,
 }
 
 /// The memory that is reserved for one call's answer.
 pub(crate) struct Reservation {
-    small: Share,
-    window: Share,
-    pipelined: Option<Share>,
-    core: Share,
+    small: SemaphorePermit,
+    window: SemaphorePermit,
+    pipelined: Option<SemaphorePermit>,
+    core: SemaphorePermit,
 }
 
 /// The reservation of an answer that is on its way to its connection.
@@ -74,14 +72,18 @@ pub(crate) struct KeptReservation {
     reservation: Reservation,
     connection: Rc<ConnectionBudget>,
     /// The pool of the core's connections counts what the core's budget does not.
-    _charge: Option<AnswerPermit>,
+    _charge: Option<SemaphorePermit>,
 }
 
 impl CoreBudget {
     /// The budget is two thirds of what the core's connections may hold.
     pub(crate) fn new(connections_bytes_max: usize) -> Self {
         let bytes = connections_bytes_max / 3 * 2;
-        Self { all: Quota::new(bytes), pipelined: Quota::new(bytes / 2), expected: Rc::default() }
+        Self {
+            all: Semaphore::new(bytes),
+            pipelined: Semaphore::new(bytes / 2),
+            expected: Semaphore::default(),
+        }
     }
 
     pub(crate) fn taken_bytes(&self) -> usize {
@@ -92,18 +94,18 @@ impl CoreBudget {
     pub(crate) fn reserve(
         &self,
         connection: &ConnectionBudget,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> Reservation {
-        connection.small.set_max(budget.allowance());
-        connection.unreserved.set_max(budget.allowance());
+        connection.small.set_capacity(call_context.budget().allowance());
+        connection.unreserved.set_capacity(call_context.budget().allowance());
         let window = (connection.delivered.get() / WINDOW_GROWTH_PART).max(WINDOW_BYTES_MIN);
-        connection.window.set_max(window.min(self.all.max() / WINDOW_PART_MAX));
-        let is_pipelined = !budget.presence().has_lone_call();
+        connection.window.set_capacity(window.min(self.all.capacity() / WINDOW_PART_MAX));
+        let is_pipelined = !call_context.presence().has_lone_call();
         Reservation {
-            small: Share::empty(&connection.unreserved),
-            window: Share::empty(&connection.window),
-            pipelined: is_pipelined.then(|| Share::empty(&self.pipelined)),
-            core: Share::empty(&self.all),
+            small: connection.unreserved.take(0),
+            window: connection.window.take(0),
+            pipelined: is_pipelined.then(|| self.pipelined.take(0)),
+            core: self.all.take(0),
         }
     }
 
@@ -115,43 +117,31 @@ impl CoreBudget {
         reservation: &Reservation,
         bytes: usize,
     ) -> Option<Expectation> {
-        let is_free = connection.window.is_free(connection.expected.get(), bytes)
+        let is_free = connection.window.is_free(connection.expected.taken(), bytes)
             && (reservation.pipelined.is_none()
-                || self.pipelined.is_free(self.expected.get(), bytes))
-            && self.all.is_free(self.expected.get(), bytes);
-        let counters = || [Some(self.expected.clone()), Some(connection.expected.clone())];
-        is_free.then(|| Expectation::new(counters(), bytes))
+                || self.pipelined.is_free(self.expected.taken(), bytes))
+            && self.all.is_free(self.expected.taken(), bytes);
+        is_free.then(|| Expectation {
+            _of_core: Some(self.expected.take(bytes)),
+            _of_connection: connection.expected.take(bytes),
+        })
     }
 }
 
 impl ConnectionBudget {
     /// Expects a small answer of `bytes`, if that would fit beside the other expected ones.
     pub(crate) fn expect_small(&self, bytes: usize) -> Option<Expectation> {
-        let is_free = self.unreserved.is_free(self.expected_small.get(), bytes);
-        is_free.then(|| Expectation::new([Some(self.expected_small.clone()), None], bytes))
-    }
-}
-
-impl Expectation {
-    fn new(counters: [Option<Rc<Cell<usize>>>; 2], bytes: usize) -> Self {
-        for counter in counters.iter().flatten() {
-            counter.update(|expected| expected + bytes);
-        }
-        Self { counters, bytes }
-    }
-}
-
-impl Drop for Expectation {
-    fn drop(&mut self) {
-        for counter in self.counters.iter().flatten() {
-            counter.update(|expected| expected - self.bytes);
-        }
+        let is_free = self.unreserved.is_free(self.expected_small.taken(), bytes);
+        is_free.then(|| Expectation {
+            _of_core: None,
+            _of_connection: self.expected_small.take(bytes),
+        })
     }
 }
 
 impl Reservation {
     pub(crate) fn bytes(&self) -> usize {
-        self.small.bytes().max(self.core.bytes()).max(FREE_BYTES_MAX)
+        self.small.units().max(self.core.units()).max(FREE_BYTES_MAX)
     }
 
     pub(crate) fn needs_core_budget(bytes: usize) -> bool {
@@ -159,7 +149,7 @@ impl Reservation {
     }
 
     pub(crate) fn has_core_budget(&self) -> bool {
-        self.core.bytes() > 0
+        self.core.units() > 0
     }
 
     /// Waits until an empty reservation has `bytes`. Gives up when a wait ends and the bytes are
@@ -171,12 +161,12 @@ impl Reservation {
         is_wanted: &dyn Fn() -> bool,
     ) -> bool {
         if bytes <= OWN_BYTES_MAX {
-            self.small = Share::empty(&connection.small);
+            self.small = connection.small.take(0);
             self.small.wait_for(bytes).await;
             return is_wanted();
         }
-        for share in self.large_shares() {
-            share.wait_for(bytes).await;
+        for permit in self.large_permits() {
+            permit.wait_for(bytes).await;
             if !is_wanted() {
                 return false;
             }
@@ -192,7 +182,7 @@ impl Reservation {
         let has_budget = if bytes <= OWN_BYTES_MAX {
             self.small.may_grow_to(bytes)
         } else {
-            self.large_shares().all(|share| share.may_grow_to(bytes))
+            self.large_permits().all(|permit| permit.may_grow_to(bytes))
         };
         if has_budget {
             self.set(bytes);
@@ -202,17 +192,23 @@ impl Reservation {
 
     /// Covers an answer of `bytes` that is in memory whether or not it fits. It takes no more of
     /// the core's budget than it has, and charges the connection for the rest.
-    pub(crate) fn cover(&mut self, bytes: usize, budget: &AnswerBudget) -> Option<AnswerPermit> {
-        self.set(bytes.min(self.core.bytes().max(OWN_BYTES_MAX)));
-        (bytes > self.core.bytes().max(FREE_BYTES_MAX))
-            .then(|| budget.charge(bytes - self.core.bytes()))
+    pub(crate) fn cover(
+        &mut self,
+        bytes: usize,
+        call_context: &CallContext,
+    ) -> Option<SemaphorePermit> {
+        self.set(bytes.min(self.core.units().max(OWN_BYTES_MAX)));
+        (bytes > self.core.units().max(FREE_BYTES_MAX))
+            .then(|| call_context.budget().charge(bytes - self.core.units()))
     }
 
     /// Changes to `bytes`, whether or not they fit.
     pub(crate) fn set(&mut self, bytes: usize) {
         let is_large = bytes > OWN_BYTES_MAX;
-        self.small.set(if is_large || bytes <= FREE_BYTES_MAX { 0 } else { bytes });
-        self.large_shares().for_each(|share| share.set(if is_large { bytes } else { 0 }));
+        self.small.resize(if is_large || bytes <= FREE_BYTES_MAX { 0 } else { bytes });
+        for permit in self.large_permits() {
+            permit.resize(if is_large { bytes } else { 0 });
+        }
     }
 
     /// Shrinks to an answer of `bytes`, which is complete.
@@ -220,28 +216,26 @@ impl Reservation {
         mut self,
         bytes: usize,
         connection: Rc<ConnectionBudget>,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> KeptReservation {
-        let charge = self.cover(bytes, budget);
+        let charge = self.cover(bytes, call_context);
         KeptReservation { reservation: self, connection, _charge: charge }
     }
 
-    /// All callers take them in this order, so none waits for a share of a caller behind it.
-    fn large_shares(&mut self) -> impl Iterator<Item = &mut Share> {
-        [Some(&mut self.window), self.pipelined.as_mut(), Some(&mut self.core)]
-            .into_iter()
-            .flatten()
+    /// All callers take them in this order, so none waits for a permit of a caller behind it.
+    fn large_permits(&self) -> impl Iterator<Item = &SemaphorePermit> {
+        [Some(&self.window), self.pipelined.as_ref(), Some(&self.core)].into_iter().flatten()
     }
 }
 
 impl KeptReservation {
     /// Gives the reservation to the connection, which keeps it until the answer is sent. The call
     /// must return its answer in the same poll.
-    pub(crate) fn hand_over(self, budget: &AnswerBudget) {
-        let bytes = self.reservation.core.bytes();
+    pub(crate) fn hand_over(self, call_context: &CallContext) {
+        let bytes = self.reservation.core.units();
         if bytes > 0 {
             self.connection.delivered.update(|delivered| delivered.saturating_add(bytes));
-            budget.keep_until_sent(bytes, Box::new(self.reservation));
+            call_context.keep_until_sent(bytes, Box::new(self.reservation));
         }
     }
 }

@@ -73,10 +73,14 @@ impl ForwardPermit {
 
     /// Admits a further call of the same class.
     #[inline]
-    pub(crate) fn add(&mut self, gateway: &Gateway, bytes: usize) -> bool {
+    pub(crate) fn add(&self, gateway: &Gateway, bytes: usize) -> bool {
         let is_admitted = !gateway.forwarding.is_closed.get()
-            && self.admitted.add(bytes, bound_times(&self.class, false))
-            && self.in_class.add(bytes, usize::MAX);
+            && gateway.forwarding.admission.add(
+                &self.admitted,
+                bytes,
+                bound_times(&self.class, false),
+            )
+            && self.class.add(&self.in_class, bytes, usize::MAX);
         if is_admitted {
             gateway.core.regions().roster().work().count_passed_on();
         }
@@ -85,7 +89,7 @@ impl ForwardPermit {
 
     /// Gives one of the calls, of `bytes`, a permit of its own.
     #[must_use]
-    pub(crate) fn split_off(&mut self, gateway: &Gateway, bytes: usize) -> Self {
+    pub(crate) fn split_off(&self, gateway: &Gateway, bytes: usize) -> Self {
         Self {
             admitted: self.admitted.split_off(bytes),
             in_class: self.in_class.split_off(bytes),
@@ -180,7 +184,7 @@ pub(crate) fn bytes_max(gateway: &Gateway) -> usize {
 pub(crate) struct Forwarding {
     /// Separate from that of the core's own calls. Otherwise two cores that are full of calls for
     /// each other would refuse them all.
-    admission: Rc<Admission>,
+    admission: Admission,
     classes: RefCell<BTreeMap<WaitsFor, Rc<Admission>>>,
     is_closed: Cell<bool>,
     forwarded: Cell<u64>,
@@ -203,14 +207,15 @@ impl Forwarding {
 
     /// Follows a change of the core's own bounds.
     pub(crate) fn set_limits(&self, own: AdmissionLimits) {
-        for admission in self.classes.borrow().values().chain([&self.admission]) {
+        for admission in self.classes.borrow().values().map(Rc::as_ref).chain([&self.admission]) {
             admission.set_limits(forwarded_limits(own));
         }
     }
 
     fn class(&self, waits_for: WaitsFor) -> Rc<Admission> {
         let mut classes = self.classes.borrow_mut();
-        classes.entry(waits_for).or_insert_with(|| Admission::new(self.admission.limits())).clone()
+        let new = || Rc::new(Admission::new(self.admission.limits()));
+        classes.entry(waits_for).or_insert_with(new).clone()
     }
 
     fn count(&self, calls: usize) {

@@ -48,7 +48,7 @@ use pinion_capnp::Limits;
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::overload::Window;
 use pinion_capnp::watch::Next;
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_capnp_server::server_txn::Host;
 use pinion_runtime::DeadlineTimer;
 use read::Leaders;
@@ -130,8 +130,8 @@ impl Gateway {
 
     /// The client for the calls of the connection that has this budget.
     #[inline]
-    fn client_of(&self, budget: &AnswerBudget) -> &Rc<LazyClient> {
-        self.client_with_priority(budget.presence().forwards_as_low())
+    fn client_of(&self, call_context: &CallContext) -> &Rc<LazyClient> {
+        self.client_with_priority(call_context.presence().forwards_as_low())
     }
 
     #[inline]
@@ -149,16 +149,16 @@ impl Gateway {
     }
 
     /// Runs the server-side transactions of the connection that has this budget.
-    pub(super) fn txn_session(&self, budget: AnswerBudget) -> Rc<dyn Host> {
-        Rc::new(server_txn::TxnSession::new(self.clone(), budget))
+    pub(super) fn txn_session(&self, call_context: CallContext) -> Rc<dyn Host> {
+        Rc::new(server_txn::TxnSession::new(self.clone(), call_context))
     }
 
     /// Reads the next changes of a watch, for the connection that has this budget.
     pub(super) fn watch(
         &self,
         next: Next,
-        budget: AnswerBudget,
+        call_context: CallContext,
     ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
-        Box::pin(watch::next(self, self.client_of(&budget), next, budget))
+        Box::pin(watch::next(self, self.client_of(&call_context), next, call_context))
     }
 }

@@ -7,7 +7,7 @@
 
 use crate::frontend::gateway::budget::ConnectionBudget;
 use pinion_capnp::client::scope::TrafficClass;
-use pinion_capnp_server::{AnswerBudget, Weight};
+use pinion_capnp_server::{CallContext, Weight};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
@@ -53,8 +53,8 @@ pub(crate) struct WriteClass {
 }
 
 impl Origin {
-    pub(crate) fn of(budget: &AnswerBudget) -> Rc<Self> {
-        budget.caller(Self::default)
+    pub(crate) fn of(call_context: &CallContext) -> Rc<Self> {
+        call_context.forwarder_state(Self::default)
     }
 
     pub(crate) fn last_answer_bytes(&self, kind: ReadKind) -> usize {
@@ -74,7 +74,7 @@ impl Origin {
     #[inline]
     pub(crate) fn write_class(
         &self,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
         small_key: Option<&[u8]>,
         writes_key: impl FnOnce(&[u8]) -> bool,
     ) -> WriteClass {
@@ -85,7 +85,7 @@ impl Origin {
                 in_flight: lone.in_flight.upgrade(),
             };
         }
-        let presence = budget.presence();
+        let presence = call_context.presence();
         let Some(key) = small_key.filter(|_| presence.has_lone_call()) else {
             return WriteClass { traffic_class: TrafficClass::Writes, in_flight: None };
         };
@@ -103,8 +103,8 @@ impl Origin {
 
 /// The traffic class of a read of `request_bytes` that expects a small answer.
 #[inline]
-pub(crate) fn read_class(budget: &AnswerBudget, request_bytes: usize) -> TrafficClass {
-    match budget.presence().weight() {
+pub(crate) fn read_class(call_context: &CallContext, request_bytes: usize) -> TrafficClass {
+    match call_context.presence().weight() {
         _ if request_bytes > SMALL_BYTES_MAX => TrafficClass::Bulk,
         Weight::Light => TrafficClass::Light,
         Weight::Bulky => TrafficClass::Bulk,
@@ -113,8 +113,8 @@ pub(crate) fn read_class(budget: &AnswerBudget, request_bytes: usize) -> Traffic
 }
 
 /// The traffic class of the calls with which a transaction writes `bytes`. They need no order.
-pub(crate) fn commit_class(budget: Option<&AnswerBudget>, bytes: usize) -> TrafficClass {
-    match budget.map(|budget| budget.presence().weight()) {
+pub(crate) fn commit_class(call_context: Option<&CallContext>, bytes: usize) -> TrafficClass {
+    match call_context.map(|it| it.presence().weight()) {
         _ if bytes > SMALL_BYTES_MAX => TrafficClass::Writes,
         Some(Weight::Light) => TrafficClass::Light,
         _ => TrafficClass::Shared,

@@ -16,7 +16,7 @@ use pinion_capnp::raw::RegionOperations;
 use pinion_capnp::{
     OperationKind, OperationResult, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Results,
 };
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_client::batcher::Kind;
 use pinion_client::{Cluster, Error};
 use pinion_runtime::{Instant, boxed, now, spawn_in_order};
@@ -35,17 +35,17 @@ impl Gateway {
     pub(crate) fn raw(
         &self,
         request: RawRequest,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> LocalBoxFuture<'static, RawAnswer> {
-        let client = self.client_of(budget).clone();
+        let client = self.client_of(call_context).clone();
         // A write must not overtake the open batches.
         if request.call.is_write()
             && let Some(cluster) = client.borrow(&self.core)
         {
             cluster.send_now(|to| matches!(to.kind, Kind::ForwardedGets | Kind::ForwardedWrites));
         }
-        let budget = budget.clone();
-        let write = request.call.is_write().then(|| write_class(&request.call, &budget));
+        let call_context = call_context.clone();
+        let write = request.call.is_write().then(|| write_class(&request.call, &call_context));
         let stored_key = Zone::Raw.stored(request.call.first_key());
         forwarding::note_region(&self.core, client.region_of(&self.core, &stored_key));
         // The task stops waiting for budget when this is dropped with the call.
@@ -53,7 +53,7 @@ impl Gateway {
         let call = ForwardedRawCall {
             gateway: self.clone(),
             client,
-            budget: budget.clone(),
+            call_context: call_context.clone(),
             write,
             wanted: Rc::downgrade(&wanted),
         };
@@ -63,14 +63,14 @@ impl Gateway {
             drop(wanted);
             let (reply, kept) = outcome?;
             if let Some(kept) = kept {
-                kept.hand_over(&budget);
+                kept.hand_over(&call_context);
             }
             Ok(reply)
         })
     }
 }
 
-fn write_class(call: &RawCall, budget: &AnswerBudget) -> WriteClass {
+fn write_class(call: &RawCall, call_context: &CallContext) -> WriteClass {
     let has_one_key = !matches!(call, RawCall::Batch { .. } | RawCall::DeleteRange { .. });
     let is_small = has_one_key && request_bytes(call) <= SMALL_BYTES_MAX;
     let writes_key = |key: &[u8]| match call {
@@ -80,13 +80,17 @@ fn write_class(call: &RawCall, budget: &AnswerBudget) -> WriteClass {
         }
         _ => call.first_key() == key,
     };
-    Origin::of(budget).write_class(budget, is_small.then(|| call.first_key()), writes_key)
+    Origin::of(call_context).write_class(
+        call_context,
+        is_small.then(|| call.first_key()),
+        writes_key,
+    )
 }
 
 struct ForwardedRawCall {
     gateway: Gateway,
     client: Rc<LazyClient>,
-    budget: AnswerBudget,
+    call_context: CallContext,
     write: Option<WriteClass>,
     wanted: Weak<()>,
 }
@@ -109,8 +113,9 @@ impl ForwardedRawCall {
         let _permit = ForwardPermit::new(&self.gateway, bytes, WaitsFor::Leader(leader))?;
         forwarding::count(&self.gateway);
         let traffic_class = self.write.as_ref().map(|write| write.traffic_class);
-        let traffic_class = traffic_class
-            .unwrap_or_else(|| crate::frontend::gateway::origin::read_class(&self.budget, bytes));
+        let traffic_class = traffic_class.unwrap_or_else(|| {
+            crate::frontend::gateway::origin::read_class(&self.call_context, bytes)
+        });
         Ok((send(&self.gateway, &self.client, request, traffic_class).await?, None))
     }
 
@@ -119,7 +124,7 @@ impl ForwardedRawCall {
         request: &RawRequest,
         stored_key: &[u8],
     ) -> Result<(RawReply, Option<KeptReservation>), Refusal> {
-        let Self { gateway, client, budget, .. } = self;
+        let Self { gateway, client, call_context, .. } = self;
         let is_write = self.write.is_some();
         let bytes = request_bytes(&request.call);
         let (shape, batch) = match &request.call {
@@ -128,14 +133,14 @@ impl ForwardedRawCall {
             }
             RawCall::Batch { operations, atomicity } => (
                 Shape::of_keys(stored_key, operations.len(), bytes),
-                Some(BatchTries::new(operations, *atomicity, is_write, budget)),
+                Some(BatchTries::new(operations, *atomicity, is_write, call_context)),
             ),
             _ => (Shape::of_keys(stored_key, 1, bytes), None),
         };
         let read = ForwardedRead {
             gateway,
             client,
-            budget,
+            call_context,
             shape: Shape {
                 write_class: self.write.as_ref().map(|write| write.traffic_class),
                 ..shape

@@ -31,7 +31,7 @@ use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX, read_c
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_client::{ClientError, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, boxed, now};
 use pinion_types::Oversized;
@@ -56,7 +56,7 @@ pub(crate) struct ForwardedRead<'a> {
     pub(crate) gateway: &'a Gateway,
     /// The client that makes the tries.
     pub(crate) client: &'a LazyClient,
-    pub(crate) budget: &'a AnswerBudget,
+    pub(crate) call_context: &'a CallContext,
     pub(crate) shape: Shape<'a>,
     pub(crate) deadline: Instant,
     /// How far the deadline may move for the time in which the call waits for budget.
@@ -129,7 +129,7 @@ impl ForwardedRead<'_> {
     }
 
     async fn run_tries(mut self, tries: &ReadTries<'_>) -> Result<KeptReservation, Error> {
-        let origin = Origin::of(self.budget);
+        let origin = Origin::of(self.call_context);
         let mut plan = Plan::First;
         let mut patience = PATIENCE;
         loop {
@@ -151,7 +151,7 @@ impl ForwardedRead<'_> {
                 }
                 Some(Ok(bytes)) if self.accepts(&current, &mut reservation, bytes) => {
                     origin.note_answer(self.shape.kind, bytes);
-                    return Ok(reservation.keep(bytes, origin.budget.clone(), self.budget));
+                    return Ok(reservation.keep(bytes, origin.budget.clone(), self.call_context));
                 }
                 Some(Ok(bytes)) => bytes.max(try_budget.used()),
                 Some(Err(Error::Failed(ClientError::NoRoom(_)))) if try_budget.missed() > 0 => {
@@ -202,7 +202,7 @@ impl ForwardedRead<'_> {
     /// Admits a try, and gives it its budget. A first try waits for nothing.
     async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<AdmittedTry, Error> {
         let core = self.gateway.core_budget();
-        let mut reservation = core.reserve(&origin.budget, self.budget);
+        let mut reservation = core.reserve(&origin.budget, self.call_context);
         let expected = origin.last_answer_bytes(self.shape.kind);
         let mut expectation = None;
         if plan == Plan::First && self.shape.write_class.is_none() && expected > SMALL_BYTES_MAX {
@@ -213,7 +213,7 @@ impl ForwardedRead<'_> {
             if Box::pin(self.wait_for_budget(origin, &mut reservation, bytes)).await? {
                 accepted = Some(bytes);
             } else {
-                reservation = core.reserve(&origin.budget, self.budget);
+                reservation = core.reserve(&origin.budget, self.call_context);
                 plan = Plan::Small;
             }
         }
@@ -226,10 +226,12 @@ impl ForwardedRead<'_> {
                     if expectation.is_some() { SMALL_BYTES_MAX } else { FREE_BYTES_MAX },
                 )
             }
-            (None, None) => (read_class(self.budget, self.shape.request_bytes), SMALL_BYTES_MAX),
+            (None, None) => {
+                (read_class(self.call_context, self.shape.request_bytes), SMALL_BYTES_MAX)
+            }
             (Some(bytes), Some(_)) => (TrafficClass::Bulk, bytes),
             (Some(bytes), None) if bytes <= SMALL_BYTES_MAX => {
-                (read_class(self.budget, self.shape.request_bytes), SMALL_BYTES_MAX)
+                (read_class(self.call_context, self.shape.request_bytes), SMALL_BYTES_MAX)
             }
             // The answer may have grown. Few different limits need few messages.
             (Some(bytes), None) => (TrafficClass::Bulk, (2 * bytes).next_power_of_two()),
@@ -241,7 +243,7 @@ impl ForwardedRead<'_> {
             try_budget: Rc::new(TryBudget::new(
                 reservation,
                 expectation,
-                self.budget.clone(),
+                self.call_context.clone(),
                 plan != Plan::Small,
             )),
             traffic_class,

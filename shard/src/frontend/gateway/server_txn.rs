@@ -54,7 +54,7 @@ use memory::SessionMemory;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Single, Source};
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_capnp_server::server_txn::{Host, Promise, Transaction};
 use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
 use pinion_runtime::{Instant, now, spawn};
@@ -85,7 +85,7 @@ pub(crate) struct TxnSession(Rc<SessionState>);
 
 struct SessionState {
     gateway: Gateway,
-    budget: AnswerBudget,
+    call_context: CallContext,
     memory: SessionMemory,
     reserved: Reserved,
     /// How many tries of its transactions have ended.
@@ -104,11 +104,11 @@ struct ReadDeadline {
 }
 
 impl TxnSession {
-    pub(crate) fn new(gateway: Gateway, budget: AnswerBudget) -> Self {
+    pub(crate) fn new(gateway: Gateway, call_context: CallContext) -> Self {
         let memory = SessionMemory::new(gateway.message_bytes_max());
         Self(Rc::new(SessionState {
             gateway,
-            budget,
+            call_context,
             memory,
             reserved: Reserved::default(),
             ends: Cell::new(0),
@@ -198,7 +198,7 @@ impl TxnSession {
                 let traffic_class = if is_keep_alive {
                     TrafficClass::Light
                 } else {
-                    commit_class(Some(&session.budget), 0)
+                    commit_class(Some(&session.call_context), 0)
                 };
                 let mut ask = Box::pin(async {
                     // Like the step of a lock's owner, a keep-alive must get past waiters that
@@ -220,7 +220,7 @@ impl TxnSession {
 
 impl SessionState {
     async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
-        self.gateway.client_of(&self.budget).get(&self.gateway, Some(deadline)).await
+        self.gateway.client_of(&self.call_context).get(&self.gateway, Some(deadline)).await
     }
 
     async fn snapshot(
@@ -262,12 +262,12 @@ impl SessionState {
         let write = async move {
             let bytes = edits.iter().map(memory::of_edit).sum();
             self.memory.check_size(bytes)?;
-            let client = self.gateway.client_of(&self.budget);
+            let client = self.gateway.client_of(&self.call_context);
             let leader = first_key(&edits).and_then(|key| client.known_leader(key));
             let _permit = ForwardPermit::new(&self.gateway, bytes, WaitsFor::Leader(leader))?;
             forwarding::count(&self.gateway);
             let cluster = self.cluster(deadline).await?;
-            let scope = Scope::new(commit_class(Some(&self.budget), bytes));
+            let scope = Scope::new(commit_class(Some(&self.call_context), bytes));
             let caller = TxnCaller::new(self, false);
             let writing = pin!(cluster.edit_for(
                 (Some(caller.clone()), &user),
@@ -369,10 +369,17 @@ impl SessionState {
         ReadDeadline { deadline, extension }: ReadDeadline,
         make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
     ) -> Option<Failure> {
-        let Self { gateway, budget, .. } = self;
-        let client = gateway.client_of(budget);
-        let read =
-            ForwardedRead { gateway, client, budget, shape, deadline, extension, wanted: None };
+        let Self { gateway, call_context, .. } = self;
+        let client = gateway.client_of(call_context);
+        let read = ForwardedRead {
+            gateway,
+            client,
+            call_context,
+            shape,
+            deadline,
+            extension,
+            wanted: None,
+        };
         let make_try = async |ReadAttempt { deadline, .. }| {
             let reply = gateway.timer.until(deadline, make_try(deadline)).await;
             reply.ok_or(Refusal::TimedOut)?
@@ -380,7 +387,7 @@ impl SessionState {
         let reading = pin!(read.run(make_try, Reply::size_bytes));
         match self.while_wanted(&mut responder, deadline + extension, reading).await {
             Ok((reply, kept)) => {
-                responder.send_with(reply, Some(kept), budget);
+                responder.send_with(reply, Some(kept), call_context);
                 None
             }
             Err(failure) => {
@@ -392,7 +399,7 @@ impl SessionState {
 
     /// The scope of a step that takes locks, and may bring small values.
     fn lock_scope(&self, request_bytes: usize) -> Scope {
-        Scope::new(read_class(&self.budget, request_bytes))
+        Scope::new(read_class(&self.call_context, request_bytes))
     }
 
     /// Runs work that changes nothing, until the deadline or the end of the connection.

@@ -18,7 +18,7 @@ use pinion_capnp::txn::{
     TxnCommand, TxnKv, answer_of,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
+use pinion_capnp_server::CallContext;
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_txn::command::{
@@ -114,12 +114,12 @@ impl ForwardedCommand for AtomicWrite {
 }
 
 impl Gateway {
-    /// Admits a call of `TxnKv`, and does it wherever its region is led. `budget` is for its
-    /// answer.
+    /// Admits a call of `TxnKv`, and does it wherever its region is led. A call whose answer
+    /// may be large needs its context.
     pub(crate) fn forward<C: ForwardedCommand>(
         &self,
         call: InRegion<C>,
-        budget: Option<AnswerPermit>,
+        call_context: Option<CallContext>,
     ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
@@ -132,9 +132,8 @@ impl Gateway {
             let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
             let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
             let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
-            let budget = budget.map(|taken| taken.budget().clone());
-            let client = match &budget {
-                Some(budget) => self.client_of(budget).clone(),
+            let client = match &call_context {
+                Some(call_context) => self.client_of(call_context).clone(),
                 None => self.client_with_priority(Scope::is_low_priority()).clone(),
             };
             let stored_key = stored_key(call.command.locator());
@@ -146,8 +145,10 @@ impl Gateway {
             let forwarded =
                 Forwarded { gateway: self.clone(), client, cluster, stored_key, bytes, deadlines };
             // In a task: a commit must end even if its connection does, or is not polled.
-            let task = match budget.clone().filter(|_| C::KIND == Relayed::Read) {
-                Some(budget) => spawn(forwarded.read(call, budget, Rc::downgrade(&wanted))),
+            let task = match call_context.clone().filter(|_| C::KIND == Relayed::Read) {
+                Some(call_context) => {
+                    spawn(forwarded.read(call, call_context, Rc::downgrade(&wanted)))
+                }
                 None => spawn(forwarded.send(call)),
             };
             let outcome = if has_timeout {
@@ -157,8 +158,8 @@ impl Gateway {
             };
             answer_of(match outcome {
                 Ok((answer, kept)) => {
-                    if let Some((kept, budget)) = kept.zip(budget) {
-                        kept.hand_over(&budget);
+                    if let Some((kept, call_context)) = kept.zip(call_context) {
+                        kept.hand_over(&call_context);
                     }
                     Ok(answer)
                 }
@@ -199,7 +200,7 @@ impl Forwarded {
     async fn read<C: ForwardedCommand>(
         self,
         call: InRegion<C>,
-        budget: AnswerBudget,
+        call_context: CallContext,
         wanted: Weak<()>,
     ) -> Result<(C::Answer, Option<KeptReservation>), Error>
     where
@@ -209,7 +210,7 @@ impl Forwarded {
         let read = ForwardedRead {
             gateway: &self.gateway,
             client: &self.client,
-            budget: &budget,
+            call_context: &call_context,
             shape: call.command.shape(&self.stored_key, self.bytes),
             deadline: self.deadlines.call,
             extension: extension_of(call.header.timeout),

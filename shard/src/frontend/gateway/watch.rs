@@ -8,7 +8,7 @@ use crate::frontend::gateway::server_txn::for_caller;
 use crate::frontend::gateway::{Gateway, forwarding, refusal};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_client::{Error, Refusal, Watcher};
 use pinion_runtime::{Instant, now, spawn, time};
 use std::pin::pin;
@@ -22,7 +22,7 @@ pub(crate) async fn next(
     gateway: &Gateway,
     client: &Rc<LazyClient>,
     next: Next,
-    budget: AnswerBudget,
+    call_context: CallContext,
 ) -> AnswerOf<Next> {
     let timeout = next.timeout.unwrap_or(TIMEOUT).min(CALL_TIMEOUT_MAX);
     let deadline = now() + timeout + next.wait;
@@ -56,13 +56,13 @@ pub(crate) async fn next(
             let read = WatchRead {
                 gateway: gateway.clone(),
                 client: client.clone(),
-                budget: budget.clone(),
+                call_context: call_context.clone(),
                 watcher,
                 hides_bounds: next.hides_bounds,
             };
             let reading = read.run(deadline, extension_of(next.timeout), Rc::downgrade(&wanted));
             spawn(reading).await.map(|(batch, kept)| {
-                kept.hand_over(&budget);
+                kept.hand_over(&call_context);
                 batch
             })
         }
@@ -79,7 +79,7 @@ pub(crate) async fn next(
 struct WatchRead {
     gateway: Gateway,
     client: Rc<LazyClient>,
-    budget: AnswerBudget,
+    call_context: CallContext,
     watcher: Watcher,
     hides_bounds: bool,
 }
@@ -91,13 +91,13 @@ impl WatchRead {
         extension: Duration,
         wanted: Weak<()>,
     ) -> Result<(WatchBatch, KeptReservation), Error> {
-        let Self { gateway, client, budget, watcher, hides_bounds } = &self;
+        let Self { gateway, client, call_context, watcher, hides_bounds } = &self;
         let shape = Shape::of_keys(watcher.first_key(), 1, REQUEST_BYTES);
         let shape = Shape { kind: ReadKind::Watch, ..shape };
         let read = ForwardedRead {
             gateway,
             client,
-            budget,
+            call_context,
             shape,
             deadline,
             extension,

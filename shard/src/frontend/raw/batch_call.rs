@@ -27,8 +27,8 @@ use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{Peer, ProposalResult, ProposalResults, ResultSender};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress, RegionOperations};
-use pinion_capnp_server::{AnswerBudget, AnswerPermit, CallerId, FallbackReason};
-use pinion_runtime::{Instant, compiled_once, now};
+use pinion_capnp_server::{CallContext, CallerId, FallbackReason};
+use pinion_runtime::{Instant, SemaphorePermit, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::LazyCell;
 use std::pin::pin;
@@ -67,12 +67,12 @@ impl RawCalls {
     pub(crate) async fn run_batch(
         &self,
         call: &OperationBatch,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
         begun: Instant,
         bounds: Bounds,
     ) -> Result<OperationBatchAnswer, Refusal> {
         let value_bytes_max =
-            budget.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
+            call_context.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
         let collected = Rc::new(Collected::new(
             call.operations.len(),
             bounds.values_bytes_max,
@@ -81,7 +81,7 @@ impl RawCalls {
         let mut running = RawBatchCall {
             raw: self,
             call,
-            budget,
+            call_context,
             begun,
             collected,
             outcomes: None,
@@ -94,11 +94,15 @@ impl RawCalls {
         };
         let (outcome, waits) = self.core.metrics().watch(begun, pin!(running.execute())).await;
         let answer = running.collected.take();
-        running.count(&answer, outcome.as_ref().err(), waits.by(budget.presence().caller().id()));
+        running.count(
+            &answer,
+            outcome.as_ref().err(),
+            waits.by(call_context.presence().caller().id()),
+        );
         outcome?;
         // Only a batch that has written nothing may be refused for the size of its answer.
         if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
-            budget.check_answer(answer.results.size_bytes())?;
+            call_context.check_answer(answer.results.size_bytes())?;
         }
         Ok(answer)
     }
@@ -107,7 +111,7 @@ impl RawCalls {
 struct RawBatchCall<'a> {
     raw: &'a RawCalls,
     call: &'a OperationBatch,
-    budget: &'a AnswerBudget,
+    call_context: &'a CallContext,
     begun: Instant,
     collected: Rc<Collected>,
     /// One for each of `started`. `None` until the first.
@@ -116,7 +120,7 @@ struct RawBatchCall<'a> {
     /// The regions whose writes would hold up the others for too long.
     slowed: Vec<RegionId>,
     /// The permit for the values while the call waits.
-    waiting_permit: Option<AnswerPermit>,
+    waiting_permit: Option<SemaphorePermit>,
     bounds: Bounds,
     from_disk: Option<Rc<DiskGets>>,
     counts: Counts,
@@ -188,10 +192,10 @@ impl RawBatchCall<'_> {
         if self.waiting_permit.is_some() {
             return;
         }
-        let spare = self.budget.try_take_spare(INITIAL_BUDGET_BYTES);
+        let spare = self.call_context.budget().try_take_spare(INITIAL_BUDGET_BYTES);
         let bytes = if spare.is_some() { INITIAL_BUDGET_BYTES } else { SMALL_ANSWER_BYTES_MAX };
         self.collected.bytes_max.update(|bytes_max| bytes_max.min(bytes));
-        self.waiting_permit = Some(spare.unwrap_or_else(|| self.budget.charge(0)));
+        self.waiting_permit = Some(spare.unwrap_or_else(|| self.call_context.budget().charge(0)));
     }
 
     /// Looks up the local gets, and proposes the parts that have waited for them.
@@ -221,7 +225,7 @@ impl RawBatchCall<'_> {
 
     /// Starts the reads of the missed gets, unless the other callers should not wait for them.
     fn read_from_disk(&mut self, missed: MissedGets) {
-        let Self { raw, call, budget, .. } = *self;
+        let Self { raw, call, call_context, .. } = *self;
         let is_sub_batch = may_wait_as_sub_batch(self.is_forwarded(), missed.len());
         let all = call.operations.len() - if is_sub_batch { self.counts.remote } else { 0 };
         let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * all;
@@ -232,13 +236,13 @@ impl RawBatchCall<'_> {
         self.started.reserve(count);
         self.outcomes.get_or_insert_with(|| ProposalResults::with_capacity(count));
         let sender = || self.start(0..0, None);
-        self.from_disk = DiskGets::start(&raw.reads, (&collected, budget), missed, sender);
+        self.from_disk = DiskGets::start(&raw.reads, (&collected, call_context), missed, sender);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
     }
 
     /// Only a store that forwards limits the answers to its batches.
     fn is_forwarded(&self) -> bool {
-        self.budget.answer_limit().is_some()
+        self.call_context.answer_limit().is_some()
     }
 
     fn has_all_values(&self, part: Part) -> bool {
@@ -274,7 +278,7 @@ impl RawBatchCall<'_> {
             self.raw.core.metrics().has_waited(Stage::Read, begun);
         }
         // A store that stops waits for pending parts, and then for their callers to ask.
-        if !has_ended && !self.budget.tickets().can_issue(outcomes.open()) {
+        if !has_ended && !self.call_context.tickets().can_issue(outcomes.open()) {
             outcomes.wait(0).await;
         }
         self.raw
@@ -285,7 +289,7 @@ impl RawBatchCall<'_> {
 
     /// Sets the results of the writes. Those that are still under way get tickets, and stay
     /// admitted until they end.
-    fn take_outcomes(&mut self, outcomes: &ProposalResults, mut admitted: Admitted) {
+    fn take_outcomes(&mut self, outcomes: &ProposalResults, admitted: Admitted) {
         let Self { raw, call, begun, .. } = *self;
         let writes = || self.started.iter().enumerate().filter(|(_, it)| !it.part.is_empty());
         let admitted = LazyCell::new(|| {
@@ -303,10 +307,10 @@ impl RawBatchCall<'_> {
                 let admitted = admitted.clone();
                 let result = outcomes.forward(number);
                 let counted_as = local.map(|region| (kind, region));
-                let caller = self.budget.presence().caller().id();
+                let caller = self.call_context.presence().caller().id();
                 let write = SlowWrite { result, begun, caller, deadline: None, counted_as };
                 let raw = raw.clone();
-                let ticket = self.budget.tickets().issue(async move {
+                let ticket = self.call_context.tickets().issue(async move {
                     let _admitted = admitted;
                     write.finish(&raw.core).await
                 });
@@ -375,7 +379,7 @@ impl BatchSource for RawBatchCall<'_> {
     const WAITS_FOR_LEADERS: bool = true;
 
     fn origin(&self, _: usize) -> (CallerId, Instant) {
-        (self.budget.presence().caller().id(), self.begun)
+        (self.call_context.presence().caller().id(), self.begun)
     }
 
     #[inline]

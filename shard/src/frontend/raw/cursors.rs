@@ -7,7 +7,7 @@ use crate::reads::raw_cursors::PageLimits;
 use pinion_capnp::admin::{
     OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
 };
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, RegionId};
 
@@ -59,7 +59,7 @@ async fn open_here(
 pub(crate) async fn read(
     core: &Core,
     call: ReadRawCursor,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
 ) -> Result<RawCursorPage, Refusal> {
     if usize::from(call.cursor.core.0) >= core.cores() {
         return Err(Refusal::StaleCommand);
@@ -68,7 +68,7 @@ pub(crate) async fn read(
         0 => PAGE_BYTES_MAX,
         bytes => bytes.min(PAGE_BYTES_MAX),
     };
-    let _taken = budget.take(bytes).await;
+    let _taken = call_context.budget().take(bytes).await;
     let read = async move |raw: RawCalls| {
         let _admitted = raw.calls.admit(0)?;
         let limits = PageLimits { bytes, entries: PAGE_ENTRIES_MAX };

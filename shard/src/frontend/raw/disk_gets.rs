@@ -18,8 +18,8 @@ use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{ProposalResult, ProposalResults, ResultSender};
 use pinion_capnp::raw::OperationBatch;
 use pinion_capnp::{Context, Operations, Results};
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
-use pinion_runtime::compiled_once;
+use pinion_capnp_server::CallContext;
+use pinion_runtime::{SemaphorePermit, compiled_once};
 use pinion_types::{Outcome, RegionId};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -35,11 +35,12 @@ pub(super) struct DiskGets {
     /// The index and the result sender of each get, by its number.
     gets: RefCell<Vec<(usize, ResultSender)>>,
     answered: Cell<usize>,
+    call_context: CallContext,
     /// Charges the connection for the list of gets.
-    charge: AnswerPermit,
+    _charge: SemaphorePermit,
     /// The permits for the values beyond those of a small answer, in steps of
     /// [`INITIAL_BUDGET_BYTES`].
-    steps: RefCell<Vec<AnswerPermit>>,
+    steps: RefCell<Vec<SemaphorePermit>>,
 }
 
 impl DiskGets {
@@ -47,7 +48,7 @@ impl DiskGets {
     /// has already may not wait in memory.
     pub(super) fn start(
         reads: &Reads,
-        (collected, budget): (&Rc<Collected>, &AnswerBudget),
+        (collected, call_context): (&Rc<Collected>, &CallContext),
         missed: MissedGets,
         mut sender: impl FnMut() -> ResultSender,
     ) -> Option<Rc<Self>> {
@@ -56,7 +57,8 @@ impl DiskGets {
             unstarted: RefCell::default(),
             gets: RefCell::default(),
             answered: Cell::new(0),
-            charge: budget.charge(size_of_val(missed.as_slice())),
+            call_context: call_context.clone(),
+            _charge: call_context.budget().charge(size_of_val(missed.as_slice())),
             steps: RefCell::default(),
         };
         if !disk_gets.take_budget(0) {
@@ -82,7 +84,7 @@ impl DiskGets {
         let needed = self.collected.answer.borrow().results.size_bytes() + bytes;
         let mut steps = self.steps.borrow_mut();
         while SMALL_ANSWER_BYTES_MAX + steps.len() * INITIAL_BUDGET_BYTES < needed {
-            let Some(step) = self.charge.budget().try_take_spare(INITIAL_BUDGET_BYTES) else {
+            let Some(step) = self.call_context.budget().try_take_spare(INITIAL_BUDGET_BYTES) else {
                 return false;
             };
             steps.push(step);
@@ -128,7 +130,7 @@ pub(super) async fn get_all(
     raw: &RawCalls,
     gets: &Operations,
     context: Option<&Context>,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
 ) -> Option<Results> {
     // With a context, region 0 is no region.
     if gets.len() > OperationBatch::COUNT_MAX || context.is_some_and(|it| it.region == RegionId(0))
@@ -153,10 +155,10 @@ pub(super) async fn get_all(
     if missed.is_empty() {
         return Some(collected.take().results);
     }
-    *collected.bytes_max.get_mut() = budget.answer_limit().unwrap_or(VALUES_BYTES_MAX);
+    *collected.bytes_max.get_mut() = call_context.answer_limit().unwrap_or(VALUES_BYTES_MAX);
     let (collected, outcomes) = (Rc::new(collected), ProposalResults::with_capacity(missed.len()));
     let disk_gets =
-        DiskGets::start(&raw.reads, (&collected, budget), missed, || outcomes.sender())?;
+        DiskGets::start(&raw.reads, (&collected, call_context), missed, || outcomes.sender())?;
     raw.core.metrics().wait(Stage::Read, outcomes.wait(0)).await;
     (found + disk_gets.answered() == gets.len()).then(|| collected.take().results)
 }

@@ -13,7 +13,7 @@ use crate::frontend::raw::RawCalls;
 use crate::proposals::writers::SlowedWrite;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{Context, OperationResult, RawAnswer, RawRequest, Ticket};
-use pinion_capnp_server::{AnswerBudget, CallerId};
+use pinion_capnp_server::{CallContext, CallerId};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, spawn, spawn_in_order};
 use pinion_types::{CoreId, Refusal};
@@ -111,8 +111,8 @@ impl<R: BatchResponder> CoreBatches<R> {
         };
         // Two adjacent parts with one context would become one part.
         let previous = sub_batch.calls.operations().operations.contexts().last();
-        let is_taken =
-            !(call.is_batch && previous == Some(&context)) && sub_batch.admitted.add(bytes, 1);
+        let is_taken = !(call.is_batch && previous == Some(&context))
+            && raw.core.admission().add(&sub_batch.admitted, bytes, 1);
         if is_taken {
             batch.move_to(part, &mut sub_batch.calls, context);
         }
@@ -220,9 +220,9 @@ async fn run_sub_batch(
     bounds: Bounds,
     (caller, begun): BatchOrigin,
 ) -> CoreReply {
-    let budget = AnswerBudget::new(bounds.values_bytes_max);
-    budget.presence().caller().set_id(caller);
-    let Ok(answer) = raw.run_batch(call, &budget, begun, bounds).await else {
+    let call_context = CallContext::new(bounds.values_bytes_max);
+    call_context.presence().caller().set_id(caller);
+    let Ok(answer) = raw.run_batch(call, &call_context, begun, bounds).await else {
         return CoreReply::skipped(call.operations.len());
     };
     let mut pending = BTreeMap::new();
@@ -230,10 +230,10 @@ async fn run_sub_batch(
         let Progress::Pending(ticket) = *progress else { continue };
         pending.entry(ticket).or_insert_with(|| {
             let (sender, outcome) = oneshot::channel();
-            let budget = budget.clone();
-            spawn(
-                async move { drop(sender.send(budget.tickets().redeem(ticket).await.flatten())) },
-            );
+            let call_context = call_context.clone();
+            spawn(async move {
+                drop(sender.send(call_context.tickets().redeem(ticket).await.flatten()));
+            });
             outcome
         });
     }
@@ -244,12 +244,12 @@ async fn run_sub_batch(
 /// later writes could overtake them.
 fn start_single_writes(raw: &RawCalls, call: &OperationBatch, caller: CallerId) -> CoreReply {
     let mut reply = CoreReply::skipped(call.operations.len());
-    let budget = AnswerBudget::new(0);
-    budget.presence().caller().set_id(caller);
+    let call_context = CallContext::new(0);
+    call_context.presence().caller().set_id(caller);
     for (index, progress) in reply.answer.progress.iter_mut().enumerate() {
         let (sender, outcome) = oneshot::channel();
         let ticket = Ticket(index as u64);
-        let write = write_single(raw.clone(), call.operations.request(index), budget.clone());
+        let write = write_single(raw.clone(), call.operations.request(index), call_context.clone());
         spawn_in_order(async move { drop(sender.send(write.await.map(drop))) });
         *progress = Progress::Pending(ticket);
         reply.pending.insert(ticket, outcome);
@@ -258,12 +258,12 @@ fn start_single_writes(raw: &RawCalls, call: &OperationBatch, caller: CallerId) 
 }
 
 /// Does a write that names its region, and counts it like a call that a connection has received.
-async fn write_single(raw: RawCalls, request: RawRequest, budget: AnswerBudget) -> RawAnswer {
+async fn write_single(raw: RawCalls, request: RawRequest, call_context: CallContext) -> RawAnswer {
     let metrics = raw.core.metrics();
     let kind = CallKind::of(&request.call);
     let begun = metrics.arrived();
-    let caller = budget.presence().caller().id();
-    let (answer, waits) = metrics.watch(begun, pin!(raw.serve(request, budget))).await;
+    let caller = call_context.presence().caller().id();
+    let (answer, waits) = metrics.watch(begun, pin!(raw.serve(request, call_context))).await;
     metrics.called(kind, begun, answer.as_ref().err(), waits.by(caller));
     answer
 }

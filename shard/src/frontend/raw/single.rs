@@ -21,7 +21,7 @@ use crate::frontend::calls::routing::{
 use crate::frontend::raw::RawCalls;
 use crate::reads::disk_reads::{Answer, Execution};
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Refusal, RegionId};
 
@@ -31,26 +31,26 @@ struct Moved;
 
 impl RawCalls {
     /// Does a call on this store. The caller counts it.
-    pub(crate) async fn serve(&self, request: RawRequest, budget: AnswerBudget) -> RawAnswer {
+    pub(crate) async fn serve(&self, request: RawRequest, call_context: CallContext) -> RawAnswer {
         // Each call in flight takes as much memory as the largest future that is not boxed. So all
         // that is rarer or larger than a call for one key has a box.
         let has_context = request.context.is_some();
         let _admitted = self.calls.admit(request_bytes(&request.call))?;
         match request.call {
             RawCall::Scan(_) | RawCall::ScanWithTtls(_)
-                if has_context && budget.answer_limit().is_some() =>
+                if has_context && call_context.answer_limit().is_some() =>
             {
-                Box::pin(ranges::scan_within_limit(self, request, &budget)).await
+                Box::pin(ranges::scan_within_limit(self, request, &call_context)).await
             }
-            _ if has_context => in_region(self, &request, &budget, Answer::Sent).await,
+            _ if has_context => in_region(self, &request, &call_context, Answer::Sent).await,
             RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
-                Box::pin(ranges::scan(self, request, &budget)).await
+                Box::pin(ranges::scan(self, request, &call_context)).await
             }
             RawCall::DeleteRange { family, start, end } => {
-                Box::pin(ranges::delete(self, family, start, end, &budget)).await
+                Box::pin(ranges::delete(self, family, start, end, &call_context)).await
             }
-            RawCall::Batch { .. } => Box::pin(self.batch(request, &budget)).await,
-            _ => in_region(self, &request, &budget, Answer::Sent).await,
+            RawCall::Batch { .. } => Box::pin(self.batch(request, &call_context)).await,
+            _ => in_region(self, &request, &call_context, Answer::Sent).await,
         }
     }
 
@@ -58,9 +58,9 @@ impl RawCalls {
     pub(crate) fn serve_in_region(
         &self,
         request: &RawRequest,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> impl Future<Output = RawAnswer> {
-        in_region(self, request, budget, Answer::Sent)
+        in_region(self, request, call_context, Answer::Sent)
     }
 
     /// Whether this core leads one region that has all keys of a call. A range never counts.
@@ -82,34 +82,35 @@ impl RawCalls {
 async fn in_region(
     raw: &RawCalls,
     request: &RawRequest,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
     answer: Answer,
 ) -> RawAnswer {
     for _ in 0..ROUTE_ATTEMPTS_MAX {
         let (region, core) = locate(&raw.core, request)?;
         if (answer, core) == (Answer::Sent, raw.core.id())
             && let Some(gets) = batch::gets_for_leader(request)
-            && let Some(results) = get_all(raw, gets, request.context.as_deref(), budget).await
+            && let Some(results) =
+                get_all(raw, gets, request.context.as_deref(), call_context).await
         {
-            return check_limit(request, Ok(RawReply::Results(results)), budget);
+            return check_limit(request, Ok(RawReply::Results(results)), call_context);
         }
-        let execution = Execution::in_connection(answer, budget.answer_limit());
+        let execution = Execution::in_connection(answer, call_context.answer_limit());
         let mut outcome = None;
         if core == raw.core.id() {
             let executed = raw.execute_for(region, request, &execution).await;
             // A call that cannot finish in its connection gives up, and runs again in a task.
             match execution.given_up() {
-                Some(bytes) => budget.check_answer(bytes)?,
+                Some(bytes) => call_context.check_answer(bytes)?,
                 None => outcome = Some(executed),
             }
         }
         let outcome = match outcome {
             Some(outcome) => outcome,
-            None => Box::pin(task::execute(raw, core, region, request, budget)).await?,
+            None => Box::pin(task::execute(raw, core, region, request, call_context)).await?,
         };
         match outcome {
             Ok(Err(refusal)) if finds_new_region(request, &refusal) => {}
-            Ok(answer) => return check_limit(request, answer, budget),
+            Ok(answer) => return check_limit(request, answer, call_context),
             Err(Moved) => {}
         }
         check_may_settle(&raw.core, region)?;
@@ -150,11 +151,11 @@ fn finds_new_region(request: &RawRequest, refusal: &Refusal) -> bool {
 }
 
 /// Refuses an answer over the call's limit. A batch that writes has checked that before it wrote.
-fn check_limit(request: &RawRequest, answer: RawAnswer, budget: &AnswerBudget) -> RawAnswer {
-    if budget.answer_limit().is_some()
+fn check_limit(request: &RawRequest, answer: RawAnswer, call_context: &CallContext) -> RawAnswer {
+    if call_context.answer_limit().is_some()
         && !(matches!(request.call, RawCall::Batch { .. }) && request.call.is_write())
     {
-        budget.check_answer(answer_bytes(&answer))?;
+        call_context.check_answer(answer_bytes(&answer))?;
     }
     answer
 }

@@ -32,7 +32,7 @@ use pinion_capnp::admin::{
     UsageReport,
 };
 use pinion_capnp::identity::{Enroll, Enrolled};
-use pinion_capnp_server::{AdminService, AnswerBudget};
+use pinion_capnp_server::{AdminService, CallContext};
 use pinion_runtime::Instant;
 use pinion_runtime::time::timeout;
 use pinion_security::Table;
@@ -185,9 +185,9 @@ impl AdminService for StoreAdmin {
     async fn close_clients(
         &self,
         CloseClients(request): CloseClients,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> Result<ClientList, Refusal> {
-        Ok(clients::serve(&self.services, request, Some(budget)).await)
+        Ok(clients::serve(&self.services, request, Some(call_context)).await)
     }
 
     async fn scrub(&self, _: StartScrub) -> Result<(), Refusal> {
@@ -373,9 +373,9 @@ impl AdminService for StoreAdmin {
     async fn read_raw_cursor(
         &self,
         call: ReadRawCursor,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> Result<RawCursorPage, Refusal> {
-        cursors::read(&self.services.core, call, budget).await
+        cursors::read(&self.services.core, call, call_context).await
     }
 
     async fn check_change(&self, change: CheckChange) -> Result<u64, Refusal> {

@@ -15,7 +15,7 @@ use futures_util::future::{Either, LocalBoxFuture};
 use pinion_capnp::interface::{Answer, Call, Method};
 use pinion_capnp::txn::{InRegion, RegionLocator, TxnKv};
 use pinion_capnp::{RawAnswer, RawRequest, TxnAnswer};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_runtime::{boxed, now};
 use pinion_types::TxnRefusal;
 use std::time::Duration;
@@ -25,11 +25,11 @@ use std::time::Duration;
 const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Does a call of `TxnKv` wherever its region is led. `here` does it on this store. A call whose
-/// answer may be large needs `budget`.
+/// answer may be large needs its context.
 pub(super) fn anywhere<'a, C, F>(
     services: &'a CoreServices,
     call: InRegion<C>,
-    budget: Option<&'a AnswerBudget>,
+    call_context: Option<&'a CallContext>,
     here: impl FnOnce(InRegion<C>) -> F + 'a,
 ) -> Either<F, LocalBoxFuture<'a, TxnAnswer<C::Answer>>>
 where
@@ -50,15 +50,13 @@ where
             match here(call.clone()).await {
                 Ok(Err(TxnRefusal::Locked(_))) => {}
                 Err(refusal) if has_moved(&refusal) => {}
-                Err(refusal) if budget.is_some_and(|budget| budget.is_over_limit(&refusal)) => {}
+                Err(refusal) if call_context.is_some_and(|it| it.is_over_limit(&refusal)) => {}
                 answer => return answer,
             }
         }
-        // The gateway takes budget when it knows the size of the answer.
-        let taken = budget.map(|budget| budget.charge(0));
         call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
         call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));
-        services.gateway.forward(call, taken).await
+        services.gateway.forward(call, call_context.cloned()).await
     }))
 }
 
@@ -66,16 +64,19 @@ where
 pub(super) async fn read_anywhere<C: BudgetedRead + ForwardedCommand>(
     services: &CoreServices,
     call: InRegion<C>,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
 ) -> TxnAnswer<C::Answer>
 where
     InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     Result<C::Answer, TxnRefusal>: Answer,
 {
-    let own = call.header.context.is_none().then(|| budget_without_context(services, budget));
-    let budget = own.as_ref().unwrap_or(budget);
-    anywhere(services, call, Some(budget), |call| services.txns.read_with_budget(call, budget))
-        .await
+    let own =
+        call.header.context.is_none().then(|| limit_if_short_of_memory(services, call_context));
+    let call_context = own.as_ref().unwrap_or(call_context);
+    anywhere(services, call, Some(call_context), |call| {
+        services.txns.read_with_budget(call, call_context)
+    })
+    .await
 }
 
 fn may_be_led_here(core: &Core, locator: &RegionLocator) -> bool {
@@ -83,29 +84,30 @@ fn may_be_led_here(core: &Core, locator: &RegionLocator) -> bool {
         || matches!(locator, RegionLocator::Of(key) if serving_peer_of(core, key).is_some())
 }
 
-/// The budget of a read that names no region. If the core's connections are short of memory, a
+/// The context of a read that names no region. If the core's connections are short of memory, a
 /// store that forwards calls limits its own answers. A larger one then comes through the gateway,
 /// which waits for budget.
-pub(super) fn budget_without_context(
+pub(super) fn limit_if_short_of_memory(
     services: &CoreServices,
-    budget: &AnswerBudget,
-) -> AnswerBudget {
-    let is_limited = budget.presence().is_memory_short() && services.gateway.forwards_raw();
-    budget.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
+    call_context: &CallContext,
+) -> CallContext {
+    let is_limited = call_context.presence().is_memory_short() && services.gateway.forwards_raw();
+    call_context
+        .with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
 }
 
 /// Does a raw call here if this core leads all its keys in one region, and otherwise forwards it.
 pub(super) async fn raw_anywhere(
     services: &CoreServices,
     request: RawRequest,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
 ) -> RawAnswer {
     if services.raw.is_led_here(&request.call) {
         let _admitted = services.calls.admit(request_bytes(&request.call))?;
-        match Box::pin(services.raw.serve_in_region(&request, budget)).await {
-            Err(refusal) if has_moved(&refusal) || budget.is_over_limit(&refusal) => {}
+        match Box::pin(services.raw.serve_in_region(&request, call_context)).await {
+            Err(refusal) if has_moved(&refusal) || call_context.is_over_limit(&refusal) => {}
             answer => return answer,
         }
     }
-    services.gateway.raw(request, budget).await
+    services.gateway.raw(request, call_context).await
 }

@@ -1,12 +1,12 @@
 //! The interface `Raw` of a core. Each call goes to this store's routes, or to the gateway.
 
-use super::forward::{budget_without_context, raw_anywhere};
+use super::forward::{limit_if_short_of_memory, raw_anywhere};
 use crate::core::metrics::CallKind;
 use crate::frontend::raw::Bounds;
 use crate::frontend::services::CoreServices;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::{RawAnswer, RawRequest};
-use pinion_capnp_server::{AnswerBudget, FallbackReason, PointQueue, PointRequests, RawService};
+use pinion_capnp_server::{CallContext, FallbackReason, PointQueue, PointRequests, RawService};
 use pinion_types::Refusal;
 use std::pin::pin;
 
@@ -14,23 +14,23 @@ impl RawService for CoreServices {
     fn call(
         &self,
         request: RawRequest,
-        mut budget: AnswerBudget,
+        mut call_context: CallContext,
     ) -> impl Future<Output = RawAnswer> + 'static {
         let services = self.clone();
         async move {
             let kind = CallKind::of(&request.call);
             let begun = services.core.metrics().arrived();
-            let caller = budget.presence().caller().id();
+            let caller = call_context.presence().caller().id();
             let has_context = request.context.is_some();
             if !has_context {
-                budget = budget_without_context(&services, &budget);
+                call_context = limit_if_short_of_memory(&services, &call_context);
             }
             let (answer, waits) = if has_context || !services.gateway.forwards_raw() {
-                let serving = pin!(services.raw.serve(request, budget));
+                let serving = pin!(services.raw.serve(request, call_context));
                 services.core.metrics().watch(begun, serving).await
             } else {
                 // The box keeps this future small for the calls that are not forwarded.
-                let mut serving = Box::pin(raw_anywhere(&services, request, &budget));
+                let mut serving = Box::pin(raw_anywhere(&services, request, &call_context));
                 services.core.metrics().watch(begun, serving.as_mut()).await
             };
             services.core.metrics().called(kind, begun, answer.as_ref().err(), waits.by(caller));
@@ -41,11 +41,11 @@ impl RawService for CoreServices {
     async fn run_batch(
         &self,
         call: OperationBatch,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> Result<OperationBatchAnswer, Refusal> {
         let begun = self.core.metrics().arrived();
         let bounds = Bounds::of_a_caller(self.gateway.forwards_raw());
-        let answer = self.raw.run_batch(&call, budget, begun, bounds).await?;
+        let answer = self.raw.run_batch(&call, call_context, begun, bounds).await?;
         let skipped = answer.progress.iter().filter(|it| matches!(it, Progress::Skipped));
         self.core.metrics().count_fallbacks(FallbackReason::Skipped, skipped.count());
         Ok(answer)

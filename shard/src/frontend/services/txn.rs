@@ -15,7 +15,7 @@ use pinion_capnp::txn::{
 use pinion_capnp::{Ticket, TxnAnswer};
 use pinion_capnp_server::link::CleanReport;
 use pinion_capnp_server::server_txn::Host;
-use pinion_capnp_server::{AnswerBudget, TxnService};
+use pinion_capnp_server::{CallContext, TxnService};
 use pinion_txn::Key;
 use pinion_txn::command::{Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::compute::ComputeError;
@@ -26,12 +26,12 @@ use pinion_types::{Issued, Refusal, Timestamp};
 use std::rc::Rc;
 
 impl TxnService for CoreServices {
-    async fn get(&self, call: Get, budget: &AnswerBudget) -> TxnAnswer<Vec<Found>> {
-        read_anywhere(self, call, budget).await
+    async fn get(&self, call: Get, call_context: &CallContext) -> TxnAnswer<Vec<Found>> {
+        read_anywhere(self, call, call_context).await
     }
 
-    fn host(&self, budget: &AnswerBudget) -> Option<Rc<dyn Host>> {
-        self.gateway.is_started().then(|| self.gateway.txn_session(budget.clone()))
+    fn host(&self, call_context: &CallContext) -> Option<Rc<dyn Host>> {
+        self.gateway.is_started().then(|| self.gateway.txn_session(call_context.clone()))
     }
 
     fn expect_read(&self, header: &Header, key: &Key) {
@@ -45,14 +45,14 @@ impl TxnService for CoreServices {
     async fn get_each(
         &self,
         call: GetBatch,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> TxnAnswer<Vec<Option<Found>>> {
         // It skips the keys that do not fit a small answer.
-        read_anywhere(self, call, &budget.with_answer_limit(None)).await
+        read_anywhere(self, call, &call_context.with_answer_limit(None)).await
     }
 
-    async fn scan(&self, call: ScanCall, budget: &AnswerBudget) -> TxnAnswer<FlatPage> {
-        read_anywhere(self, call, budget).await
+    async fn scan(&self, call: ScanCall, call_context: &CallContext) -> TxnAnswer<FlatPage> {
+        read_anywhere(self, call, call_context).await
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
@@ -121,17 +121,17 @@ impl TxnService for CoreServices {
     async fn each(
         &self,
         call: CommandBatch,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> Result<Vec<CommandResult>, Refusal> {
-        Ok(self.txns.run_batch(self, call, budget).await)
+        Ok(self.txns.run_batch(self, call, call_context).await)
     }
 
     async fn outcome(
         &self,
         ticket: Ticket,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> Result<CommandResult, Refusal> {
-        budget.tickets().redeem(ticket).await
+        call_context.tickets().redeem(ticket).await
     }
 
     async fn heartbeat(&self, call: Heartbeat) -> TxnAnswer<u64> {
@@ -146,8 +146,8 @@ impl TxnService for CoreServices {
         anywhere(self, call, None, |call| self.txns.atomic_write(call)).await
     }
 
-    async fn scan_locks(&self, call: Locks, budget: &AnswerBudget) -> TxnAnswer<LockPage> {
-        read_anywhere(self, call, budget).await
+    async fn scan_locks(&self, call: Locks, call_context: &CallContext) -> TxnAnswer<LockPage> {
+        read_anywhere(self, call, call_context).await
     }
 
     async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {

@@ -3,23 +3,23 @@
 use crate::frontend::services::CoreServices;
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{Next, ReadPieces, WaitForPieces};
-use pinion_capnp_server::{AnswerBudget, WatchService};
+use pinion_capnp_server::{CallContext, WatchService};
 use pinion_types::Refusal;
 
 impl WatchService for CoreServices {
-    async fn next(&self, next: Next, budget: &AnswerBudget) -> AnswerOf<Next> {
+    async fn next(&self, next: Next, call_context: &CallContext) -> AnswerOf<Next> {
         if !self.gateway.is_started() {
             return Err(Refusal::invalid("this store forwards no calls"));
         }
-        self.gateway.watch(next, budget.clone()).await
+        self.gateway.watch(next, call_context.clone()).await
     }
 
     fn read(
         &self,
         call: ReadPieces,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> impl Future<Output = AnswerOf<ReadPieces>> {
-        self.watches.read(call, budget)
+        self.watches.read(call, call_context)
     }
 
     fn wait(&self, call: WaitForPieces) -> impl Future<Output = AnswerOf<WaitForPieces>> {

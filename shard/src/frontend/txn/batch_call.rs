@@ -16,7 +16,7 @@ use crate::frontend::txn::Transactions;
 use crate::replica::{ProposalResult, ProposalResults};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult};
-use pinion_capnp_server::{AnswerBudget, CallerId, TxnService};
+use pinion_capnp_server::{CallContext, CallerId, TxnService};
 use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
@@ -46,7 +46,7 @@ impl Transactions {
         &self,
         service: &(impl TxnService + Clone),
         call: CommandBatch,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> Vec<CommandResult> {
         let (metrics, count) = (self.core.metrics(), call.commands.len());
         let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
@@ -65,15 +65,16 @@ impl Transactions {
             has_ended
         };
         let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
-        running.take_outcomes(waits, budget.presence().caller().id());
+        running.take_outcomes(waits, call_context.presence().caller().id());
         // A store that stops may be gone before the caller uses its tickets.
-        if !has_ended && (self.core.shutdown().is_draining() || !budget.tickets().can_issue(count))
+        if !has_ended
+            && (self.core.shutdown().is_draining() || !call_context.tickets().can_issue(count))
         {
             running.wait(0).await;
         }
         let result = |part| match part {
             PartState::Done(result) => result,
-            PartState::Running(rest) => CommandResult::Pending(budget.tickets().issue(rest)),
+            PartState::Running(rest) => CommandResult::Pending(call_context.tickets().issue(rest)),
             PartState::Proposed(_) => unreachable!("the outcomes were taken"),
         };
         running.parts.into_iter().map(result).collect()

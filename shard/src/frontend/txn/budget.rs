@@ -13,7 +13,8 @@ use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand,
 };
 use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
+use pinion_capnp_server::CallContext;
+use pinion_runtime::SemaphorePermit;
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
 /// By how much the budget of a scan grows with each attempt at least, because its later pairs may
@@ -79,12 +80,14 @@ impl Transactions {
     pub(crate) async fn read_with_budget<C: BudgetedRead>(
         &self,
         mut call: InRegion<C>,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> TxnAnswer<C::Answer> {
         let home = self.core.id();
         let deadline = call.header.timeout.map(|timeout| self.core.metrics().arrived() + timeout);
-        let limit = budget.answer_limit().unwrap_or(usize::MAX);
-        let (mut taken, budget_bytes) = first_permit(budget, call.command.bytes_bound());
+        let limit = call_context.answer_limit().unwrap_or(usize::MAX);
+        let budget = call_context.budget();
+        let (mut spare, budget_bytes) = first_permit(call_context, call.command.bytes_bound());
+        let mut taken = None;
         let mut charged =
             (budget_bytes > INITIAL_BUDGET_BYTES).then(|| budget.charge(budget_bytes));
         let mut bytes_max = budget_bytes.min(limit);
@@ -116,10 +119,10 @@ impl Transactions {
                     // The wanted budget is an estimate, so the answer may still be within the
                     // limit.
                     if bytes_max == limit {
-                        budget.check_answer(bytes)?;
+                        call_context.check_answer(bytes)?;
                     }
                     let bytes = bytes.min(limit);
-                    drop((taken.take(), charged.take()));
+                    drop((spare.take(), charged.take(), taken.take()));
                     let waited = match deadline {
                         Some(deadline) => {
                             self.core.timer().until(deadline, budget.take(bytes)).await
@@ -141,7 +144,7 @@ impl Transactions {
         command: &C,
         bytes_max: usize,
     ) -> Result<TxnTaskAnswer<C>, TxnRefusal> {
-        let budget = match command.run(self, header, bytes_max).await {
+        let bytes_wanted = match command.run(self, header, bytes_max).await {
             Ok(answer) => match C::answer_bytes(&answer) {
                 bytes if bytes > bytes_max => command.budget_after(&answer, bytes),
                 _ => return Ok(TxnTaskAnswer::Answer(answer)),
@@ -149,16 +152,19 @@ impl Transactions {
             Err(refusal) => command.budget_wanted(&refusal).ok_or(refusal)?,
         };
         let call = InRegion { header: header.clone(), command: command.clone() };
-        Ok(TxnTaskAnswer::TooLarge(budget, Box::new(call)))
+        Ok(TxnTaskAnswer::TooLarge(bytes_wanted, Box::new(call)))
     }
 }
 
 /// Takes spare budget for a first attempt. Also returns how large its answer may be. A gateway
 /// raises its limit on answers only when it expects a large one, which is then read only once.
-fn first_permit(budget: &AnswerBudget, bytes_bound: usize) -> (Option<AnswerPermit>, usize) {
-    let limit = budget.answer_limit().filter(|_| !budget.presence().is_memory_short());
+fn first_permit(
+    call_context: &CallContext,
+    bytes_bound: usize,
+) -> (Option<SemaphorePermit>, usize) {
+    let limit = call_context.answer_limit().filter(|_| !call_context.presence().is_memory_short());
     let bytes_expected = limit.unwrap_or(0).min(bytes_bound);
-    let take = |bytes: usize| Some((Some(budget.try_take_spare(bytes)?), bytes));
+    let take = |bytes: usize| Some((Some(call_context.budget().try_take_spare(bytes)?), bytes));
     let taken =
         take(bytes_expected.max(INITIAL_BUDGET_BYTES)).or_else(|| take(INITIAL_BUDGET_BYTES));
     taken.unwrap_or((None, SMALL_ANSWER_BYTES_MAX))
@@ -182,8 +188,8 @@ impl BudgetedRead for GetKeys {
         };
         let (got, limit) = (usize::try_from(*got).ok()?, read_bytes_max(self.keys.len()));
         // The keys that were not read yet may have large values too.
-        let budget = (got * self.keys.len().min(GET_BUDGET_FACTOR)).min(limit);
-        (has_read_too_much(refusal) && got <= limit).then_some(budget)
+        let wanted = (got * self.keys.len().min(GET_BUDGET_FACTOR)).min(limit);
+        (has_read_too_much(refusal) && got <= limit).then_some(wanted)
     }
 
     fn needs_task(&self) -> bool {

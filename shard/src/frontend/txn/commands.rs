@@ -18,10 +18,9 @@ use crate::core::checks;
 use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Leadership, Peer, Proposal, ProposalResult};
 use pinion_capnp::txn::Header;
-use pinion_capnp_server::AnswerPermit;
-use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, SemaphorePermit};
 use pinion_txn::Key;
 use pinion_txn::command::{Command, Undecided};
 use pinion_txn::latches::LatchGuard;
@@ -49,7 +48,7 @@ pub(super) enum Started<A> {
         answer: A,
         result: oneshot::Receiver<ProposalResult>,
         /// The permit for the values that were read. The entry has a copy of them.
-        permit: Option<AnswerPermit>,
+        permit: Option<SemaphorePermit>,
     },
 }
 

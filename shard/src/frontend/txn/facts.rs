@@ -14,9 +14,9 @@ use crate::error::ShardError;
 use crate::frontend::txn::Transactions;
 use crate::reads::disk_reads::FACTS_BYTES_MAX;
 use crate::replica::Peer;
-use pinion_capnp_server::AnswerPermit;
 use pinion_engine::table::Value;
 use pinion_engine::tree::Probe;
+use pinion_runtime::SemaphorePermit;
 use pinion_txn::command::{Command, Facts};
 use pinion_txn::reader::Entry;
 use pinion_txn::{LockTable, Reader};
@@ -37,9 +37,10 @@ impl Transactions {
         &self,
         peer: &Peer,
         command: &impl Command,
-    ) -> Result<(Vec<Facts<Value>>, Option<AnswerPermit>), Refusal> {
+    ) -> Result<(Vec<Facts<Value>>, Option<SemaphorePermit>), Refusal> {
         let keys = command.keys().count();
-        let (mut bytes_max, mut taken) = (FREE_BYTES + keys * FREE_KEY_BYTES, None::<AnswerPermit>);
+        let (mut bytes_max, mut taken) =
+            (FREE_BYTES + keys * FREE_KEY_BYTES, None::<SemaphorePermit>);
         self.prefetch_expected();
         PeerReader(peer).prefetch(command.keys());
         let list = || command.keys().cloned().collect();
@@ -51,7 +52,7 @@ impl Transactions {
             };
             match read {
                 Ok(facts) => {
-                    if let Some(taken) = &mut taken {
+                    if let Some(taken) = &taken {
                         taken.resize(got);
                     }
                     return Ok((facts, taken));
@@ -63,7 +64,7 @@ impl Transactions {
             check_read_bytes(got, limit).map_err(|error| error.refusal())?;
             bytes_max = (2 * got + keys * KEY_BYTES).min(limit);
             let budget = bytes_max.min(FACTS_BYTES_MAX / 2).max(bytes_max / 2);
-            taken = Some(self.reads.budgets().facts().take(budget).await);
+            taken = Some(self.reads.budgets().hold_facts(budget).await);
         }
     }
 }

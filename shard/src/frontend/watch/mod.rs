@@ -28,7 +28,7 @@ use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::watch::{
     Advanced, Event, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces,
 };
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_runtime::Semaphore;
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{CoreId, Refusal, RegionId};
@@ -86,14 +86,14 @@ impl Watches {
     pub(super) async fn read(
         &self,
         call: ReadPieces,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> AnswerOf<ReadPieces> {
-        let _permit = budget.take(call.2).await;
+        let _permit = call_context.budget().take(call.2).await;
         let _admitted = self.calls.admit(call.2)?;
         let core = self.core_of(&call.1);
         let read = async move |watches: Watches| read::read(&watches, call).await;
         let results = self.on_core(core, read).await?;
-        budget.check_answer(results.1.iter().map(Event::byte_len).sum())?;
+        call_context.check_answer(results.1.iter().map(Event::byte_len).sum())?;
         Ok(results)
     }
 

@@ -18,7 +18,7 @@ macro_rules! audits {
     (
         $function:ident
         $($(#[$doc:meta])*
-        @$number:literal $method:ident($call:ident $(, $budget:ident)?)
+        @$number:literal $method:ident($call:ident $(, $call_context:ident)?)
         $(or $second_method:ident($second:ident) if $is_second:ident)?
         {
             need: $need:ident $(($access:ident))?

@@ -122,7 +122,7 @@ impl Priority {
         (bursts, forwards): (&Rc<Bursts>, bool),
         start: impl FnOnce(Task) -> Pin<Box<F>>,
     ) -> Task {
-        // The writes of `TxnKv` get no answer budget, by which a forwarder would know their caller.
+        // The writes of `TxnKv` get no call context, by which a forwarder would know their caller.
         let needs_scope = task.takes_latches() && forwards;
         if claim.is_none() && !needs_scope {
             return task;

@@ -34,7 +34,7 @@ where
     #[inline(never)]
     pub(super) fn end_limited_iteration(&mut self, context: &mut Context<'_>, now: Instant) {
         let load = (self.calls_in_flight(), self.is_at_bound());
-        let reports = (self.budget.presence(), &self.membership);
+        let reports = (self.call_context.presence(), &self.membership);
         self.admission.end_limited_iteration(reports, load, context, now);
     }
 
@@ -42,7 +42,7 @@ where
     pub(in crate::serve) fn review_priority(&mut self) {
         let has_forwarded = || has_forwarded(&self.points, &self.calls);
         let fair_queue = self.membership.fair_queue();
-        if self.admission.review_priority(self.budget.presence(), fair_queue, has_forwarded) {
+        if self.admission.review_priority(self.call_context.presence(), fair_queue, has_forwarded) {
             self.bytes_in_flight_max = 0;
         }
     }
@@ -50,7 +50,7 @@ where
     #[inline]
     pub(super) fn poll_priority_change(&mut self, context: &mut Context<'_>) {
         let has_forwarded = || has_forwarded(&self.points, &self.calls);
-        self.admission.poll_priority_change(self.budget.presence(), has_forwarded, context);
+        self.admission.poll_priority_change(self.call_context.presence(), has_forwarded, context);
     }
 
     /// The future of a call, which has this question, so many bytes and this rule.

@@ -57,7 +57,7 @@ where
         if self.exports.has_link() {
             return Ok(Next::Go);
         }
-        let is_store = self.budget.presence().caller().store().is_some();
+        let is_store = self.call_context.presence().caller().store().is_some();
         let new = || Box::new(Uploads::new(self.membership.grants(is_store).clone()));
         if !self.uploads.get_or_insert_with(new).has_upload() {
             if !receive.has_head(length) {

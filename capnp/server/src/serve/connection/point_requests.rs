@@ -35,7 +35,7 @@ where
                 return Err(FallbackReason::Order);
             }
             self.cork.is_reading = false;
-        } else if self.budget.limits_later_answers() {
+        } else if self.call_context.limits_later_answers() {
             // The queue does not keep a call's limit.
             return Err(FallbackReason::Admission);
         }
@@ -71,7 +71,7 @@ where
     pub(super) fn offer_space(&self) {
         let space_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
         self.points.inbox.borrow_mut().space_bytes = space_bytes;
-        self.budget.presence().set_load(self.admission.weight(), self.calls_in_flight());
+        self.call_context.presence().set_load(self.admission.weight(), self.calls_in_flight());
     }
 
     /// Runs the queue, takes the answers to point requests, and starts those that have fallen back.

@@ -5,7 +5,7 @@
 //! a restart. Connections of stores come after those of clients: one of them carries the calls of
 //! many clients, and would always be first.
 
-use super::{AnswerBudget, CallerId, CloseReason, Member, Pool};
+use super::{CallContext, CallerId, CloseReason, Member, Pool};
 use pinion_capnp::admin::{ClientInfo, ClientList, ListClients};
 use pinion_runtime::{Instant, now};
 use pinion_types::CoreId;
@@ -46,7 +46,7 @@ impl Pool {
         }
         list.sort_and_cut(request);
         for info in &mut list.clients {
-            members[&info.number].budget.presence().caller().report(info);
+            members[&info.number].call_context.presence().caller().report(info);
         }
         if request.with_closed && request.connection.is_none() && !closes {
             let programs = self.closed.borrow().list(request, now);
@@ -63,15 +63,15 @@ impl Pool {
         CallerId { number: self.running.get(), core: None }
     }
 
-    /// The answer budget of a connection of this pool, while it is open.
-    pub fn budget_of(&self, id: CallerId) -> Option<AnswerBudget> {
-        self.members.borrow().get(&id.number).map(|member| member.budget.clone())
+    /// The context of the calls on a connection of this pool, while it is open.
+    pub fn call_context_of(&self, id: CallerId) -> Option<CallContext> {
+        self.members.borrow().get(&id.number).map(|member| member.call_context.clone())
     }
 }
 
 impl Member {
     fn matches(&self, number: u64, request: &ListClients) -> bool {
-        let caller = self.budget.presence().caller();
+        let caller = self.call_context.presence().caller();
         let is_chosen = match request.connection {
             Some((_, named)) => named == number,
             None => request.with_stores || caller.store().is_none(),
@@ -83,7 +83,7 @@ impl Member {
 
     /// The connection without its texts, which cost far more.
     fn figures(&self, now: Instant) -> ClientInfo {
-        let presence = self.budget.presence();
+        let presence = self.call_context.presence();
         let age = now.since(self.opened);
         let (total, rates) = (self.meter.total(), self.meter.rates(now, age));
         ClientInfo {

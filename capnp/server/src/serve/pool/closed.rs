@@ -35,7 +35,7 @@ struct Program {
 impl Closed {
     /// Notes that the connection with this number has closed.
     pub(super) fn add(&mut self, number: u64, member: &Member, now: Instant) {
-        let presence = member.budget.presence();
+        let presence = member.call_context.presence();
         let mut info = ClientInfo { number, ..ClientInfo::default() };
         presence.caller().report(&mut info);
         let address = presence.caller().with_names(|address, _, _| address);

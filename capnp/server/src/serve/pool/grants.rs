@@ -6,7 +6,8 @@
 //! loses the reserve, because it may be waiting for somebody in the queue.
 
 use super::pace::Pace;
-use pinion_runtime::Instant;
+use crate::server_txn::PROGRESS_LASTS;
+use pinion_runtime::{Instant, Semaphore, SemaphorePermit};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,9 +17,6 @@ use std::time::Duration;
 /// The shared memory is one part in so many of the pool, and the reserve is as large. A pool has
 /// memory for so many of the largest messages.
 const SHARED_PART: usize = 3;
-/// How long an owner keeps the reserve without progress. Shorter: transactions whose callers
-/// compute between writes grow in step. Longer: an idle one holds up the others.
-const RESERVE_KEPT: Duration = Duration::from_millis(500);
 /// The queue is stuck if no memory is granted or freed for so long.
 pub(in crate::serve) const STUCK_AFTER: Duration = Duration::from_secs(2);
 
@@ -36,8 +34,8 @@ pub(in crate::serve) enum Rank {
 
 /// The granted memory, and the connections that wait for some.
 pub(in crate::serve) struct Grants {
-    shared_bytes_max: usize,
-    bytes: Cell<usize>,
+    /// Its capacity is the shared part. Requests wait by rank, so they do not use its queue.
+    bytes: Semaphore,
     ages: Cell<u64>,
     waiters: RefCell<BTreeMap<Rank, Waker>>,
     /// Whether the first waiter lacks memory. It may also wait for the [`Pace`].
@@ -61,15 +59,14 @@ pub(in crate::serve) struct Request {
 /// Memory that is granted until this is dropped.
 pub(in crate::serve) struct Grant {
     grants: Rc<Grants>,
-    bytes: usize,
+    bytes: SemaphorePermit,
 }
 
 impl Grants {
     /// The grants of a pool of so many bytes.
     pub(super) fn new(pool_bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
-            shared_bytes_max: pool_bytes_max / SHARED_PART,
-            bytes: Cell::new(0),
+            bytes: Semaphore::new(pool_bytes_max / SHARED_PART),
             ages: Cell::new(0),
             waiters: RefCell::default(),
             is_short: Cell::new(false),
@@ -97,7 +94,7 @@ impl Grants {
     /// Whether the core has enough large calls to work on. It copies each of them several times on
     /// its way to the log, so more would exceed its memory, and would end no sooner.
     pub(in crate::serve) fn has_enough_calls(&self, now: Instant) -> bool {
-        self.pace.is_working_on(self.shared_bytes_max, now)
+        self.pace.is_working_on(self.bytes.capacity(), now)
     }
 
     /// Whether requests wait, and no memory is to be expected for them.
@@ -145,13 +142,12 @@ impl Request {
         now: Instant,
     ) -> Option<Grant> {
         let (Self { grants, bytes, .. }, age) = (self, self.age());
-        let fits = grants.bytes.get() + bytes <= grants.shared_bytes_max;
+        let fits = grants.bytes.taken() + bytes <= grants.bytes.capacity();
         if grants.is_owner(age) || (self.is_first() && (fits || self.take_reserve(held_bytes, now)))
         {
             grants.note_progress(age, now);
-            grants.bytes.update(|granted| granted + bytes);
             grants.moves.update(|moves| moves + 1);
-            return Some(Grant { grants: grants.clone(), bytes: *bytes });
+            return Some(Grant { grants: grants.clone(), bytes: grants.bytes.take(*bytes) });
         }
         if self.is_first() {
             let was_short = grants.is_short.replace(true) && grants.has_waiters();
@@ -190,9 +186,9 @@ impl Request {
 
     fn take_reserve(&self, held_bytes: usize, now: Instant) -> bool {
         let grants = &self.grants;
-        let is_free = grants.reserve.get().is_none_or(|(_, at)| now.since(at) >= RESERVE_KEPT);
-        let others = grants.bytes.get() - held_bytes;
-        let fits = others == 0 || others + self.bytes <= 2 * grants.shared_bytes_max;
+        let is_free = grants.reserve.get().is_none_or(|(_, at)| now.since(at) >= PROGRESS_LASTS);
+        let others = grants.bytes.taken() - held_bytes;
+        let fits = others == 0 || others + self.bytes <= 2 * grants.bytes.capacity();
         // Holders that wait for each other free nothing until one of them has finished.
         let may_take = is_free && (fits || (held_bytes > 0 && grants.is_stuck(now)));
         if may_take {
@@ -210,21 +206,20 @@ impl Drop for Request {
 
 impl Grant {
     pub(in crate::serve) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes.units()
     }
 
     /// Takes over another grant, and frees what exceeds `bytes_max`.
-    pub(in crate::serve) fn merge(&mut self, mut other: Self, bytes_max: usize) {
-        let taken = other.bytes.min(bytes_max.saturating_sub(self.bytes));
-        self.bytes += taken;
-        other.bytes -= taken;
+    pub(in crate::serve) fn merge(&self, other: Self, bytes_max: usize) {
+        let moved = other.bytes.split_off(bytes_max.saturating_sub(self.bytes()));
+        self.bytes.add(moved.units());
+        drop(other);
     }
 }
 
 impl Drop for Grant {
     fn drop(&mut self) {
-        if self.bytes > 0 {
-            self.grants.bytes.update(|granted| granted - self.bytes);
+        if self.bytes() > 0 {
             self.grants.moves.update(|moves| moves + 1);
             self.grants.wake_first();
         }
@@ -259,10 +254,10 @@ mod tests {
         let [old, young] = [5; 2].map(|bytes| grants.request(Rank::New(grants.next_age()), bytes));
         let _shared = [&old, &young].map(|it| poll(it, 0, Duration::ZERO).unwrap());
         let _reserved = poll(&old, 5, Duration::ZERO).unwrap();
-        assert!(poll(&young, 5, RESERVE_KEPT / 2).is_none());
-        let _more = poll(&old, 10, RESERVE_KEPT / 2).unwrap();
-        assert!(poll(&young, 5, RESERVE_KEPT).is_none());
-        assert!(poll(&young, 5, 2 * RESERVE_KEPT).is_some());
+        assert!(poll(&young, 5, PROGRESS_LASTS / 2).is_none());
+        let _more = poll(&old, 10, PROGRESS_LASTS / 2).unwrap();
+        assert!(poll(&young, 5, PROGRESS_LASTS).is_none());
+        assert!(poll(&young, 5, 2 * PROGRESS_LASTS).is_some());
     }
 
     #[test]
@@ -282,8 +277,8 @@ mod tests {
             [5, 15, 5].map(|bytes| grants.request(Rank::New(grants.next_age()), bytes));
         let _held = [&holder, &large].map(|it| poll(it, 0, Duration::ZERO).unwrap());
         let more = grants.request(Rank::Holder(holder.age()), 6);
-        assert!(poll(&more, 5, RESERVE_KEPT).is_none());
-        assert!(poll(&more, 5, RESERVE_KEPT + STUCK_AFTER).is_some());
+        assert!(poll(&more, 5, PROGRESS_LASTS).is_none());
+        assert!(poll(&more, 5, PROGRESS_LASTS + STUCK_AFTER).is_some());
         drop(more);
         assert!(poll(&new, 0, 2 * STUCK_AFTER).is_none());
         assert!(poll(&new, 0, 4 * STUCK_AFTER).is_none());

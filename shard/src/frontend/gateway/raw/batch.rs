@@ -6,8 +6,9 @@
 
 use crate::frontend::gateway::read::{ReadAttempt, too_many_bytes};
 use pinion_capnp::{Atomicity, OperationResult, Operations, Refusal, Results};
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
+use pinion_capnp_server::CallContext;
 use pinion_client::{ClientError, Cluster, Error};
+use pinion_runtime::SemaphorePermit;
 use pinion_types::Oversized;
 use std::cell::{Cell, RefCell};
 
@@ -15,11 +16,11 @@ pub(super) struct BatchTries<'a> {
     operations: &'a Operations,
     atomicity: Atomicity,
     is_write: bool,
-    budget: &'a AnswerBudget,
+    call_context: &'a CallContext,
     /// `None` while no operation has its result.
     finished: RefCell<Option<Finished>>,
     /// The connection is charged for the values of finished parts.
-    charge: Cell<Option<AnswerPermit>>,
+    charge: Cell<Option<SemaphorePermit>>,
 }
 
 struct Finished {
@@ -33,10 +34,10 @@ impl<'a> BatchTries<'a> {
         operations: &'a Operations,
         atomicity: Atomicity,
         is_write: bool,
-        budget: &'a AnswerBudget,
+        call_context: &'a CallContext,
     ) -> Self {
         let finished = RefCell::default();
-        Self { operations, atomicity, is_write, budget, finished, charge: Cell::default() }
+        Self { operations, atomicity, is_write, call_context, finished, charge: Cell::default() }
     }
 
     /// Runs the operations that have no result yet.
@@ -60,7 +61,7 @@ impl<'a> BatchTries<'a> {
         let missed = missed.filter(|_| !attempt.is_last);
         let finished = self.merge(&results, missed.is_some());
         let Some(bytes) = missed else { return Ok(finished.results) };
-        self.charge.set(Some(self.budget.charge(finished.results.size_bytes())));
+        self.charge.set(Some(self.call_context.budget().charge(finished.results.size_bytes())));
         self.finished.replace(Some(finished));
         Err(Error::Failed(ClientError::NoRoom(bytes)))
     }

@@ -3,17 +3,17 @@
 use crate::frontend::gateway::budget::{Expectation, Reservation};
 use pinion_capnp::client::scope::ScopeBudget;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp_server::{AnswerBudget, AnswerPermit};
-use pinion_runtime::{Instant, now};
+use pinion_capnp_server::CallContext;
+use pinion_runtime::{Instant, SemaphorePermit, now};
 use std::cell::{Cell, RefCell};
 
 pub(super) struct TryBudget {
     /// `None` once the try has ended.
     reservation: RefCell<Option<Reservation>>,
     expectation: Cell<Option<Expectation>>,
-    budget: AnswerBudget,
+    call_context: CallContext,
     /// The connection's charge for answers that had to be taken without budget.
-    charge: Cell<Option<AnswerPermit>>,
+    charge: Cell<Option<SemaphorePermit>>,
     /// Whether the try may take budget of the core that it has not reserved.
     may_take_core_budget: bool,
     used: Cell<usize>,
@@ -30,13 +30,13 @@ impl TryBudget {
     pub(super) fn new(
         reservation: Reservation,
         expectation: Option<Expectation>,
-        budget: AnswerBudget,
+        call_context: CallContext,
         may_take_core_budget: bool,
     ) -> Self {
         Self {
             reservation: RefCell::new(Some(reservation)),
             expectation: Cell::new(expectation),
-            budget,
+            call_context,
             charge: Cell::new(None),
             may_take_core_budget,
             used: Cell::new(0),
@@ -80,7 +80,7 @@ impl TryBudget {
     pub(super) fn release(&self) {
         if let Some(reservation) = &mut *self.reservation.borrow_mut() {
             reservation.set(0);
-            self.charge.set(Some(self.budget.charge(self.held())));
+            self.charge.set(Some(self.call_context.budget().charge(self.held())));
         }
     }
 
@@ -114,7 +114,7 @@ impl ScopeBudget for TryBudget {
         if let Some(reservation) = &mut *self.reservation.borrow_mut()
             && self.used() > reservation.bytes()
         {
-            self.charge.set(reservation.cover(self.held(), &self.budget));
+            self.charge.set(reservation.cover(self.held(), &self.call_context));
         }
     }
 

@@ -60,7 +60,7 @@ impl BeginPermit {
     pub(super) fn note_call(&self, session: &SessionState) {
         if let Some(count) = self.queued_calls.get().filter(|count| *count < QUEUED_CALLS_MAX) {
             self.queued_calls.set(Some(count + 1));
-            session.budget.presence().queued_calls().update(|all| all + 1);
+            session.call_context.presence().queued_calls().update(|all| all + 1);
         }
     }
 
@@ -75,7 +75,7 @@ impl BeginPermit {
     #[inline]
     fn count_calls(&self, session: &SessionState) {
         if let Some(count) = self.queued_calls.take() {
-            session.budget.presence().queued_calls().update(|all| all - count);
+            session.call_context.presence().queued_calls().update(|all| all - count);
         }
     }
 
@@ -87,7 +87,7 @@ impl BeginPermit {
         }
         let work = Work { deadline, trips: TRIPS, calls: 1 };
         let gateway = &session.gateway;
-        let connection = session.budget.presence().caller().id().number;
+        let connection = session.call_context.presence().caller().id().number;
         self.started.set(gateway.begin_window.clone().wait(connection, work, &gateway.timer).await);
         self.count_calls(session);
         // Another try within the same time would meet the same queue.
@@ -101,7 +101,7 @@ impl BeginPermit {
         let Some(started) = self.started.take() else { return };
         let window = &session.gateway.begin_window;
         if has_timestamp {
-            let presence = session.budget.presence();
+            let presence = session.call_context.presence();
             let backlog = if self.is_complete.get() { Duration::ZERO } else { presence.backlog() };
             let target = target(timeout, TRIPS);
             // One connection that has stalled by itself must not close the window for all.

@@ -47,14 +47,14 @@ impl TxnCaller {
 
 impl Caller for TxnCaller {
     fn silence(&self) -> Option<Duration> {
-        let presence = self.session.budget.presence();
+        let presence = self.session.call_context.presence();
         // A connection that does not read hears nothing.
         let heard = presence.heard().filter(|_| !presence.is_crowded());
         self.has_signs_of_life.then(|| heard.map_or(Duration::ZERO, Instant::elapsed))
     }
 
     fn is_crowded(&self) -> bool {
-        self.session.budget.presence().is_crowded()
+        self.session.call_context.presence().is_crowded()
             || forwarding::is_half_full(&self.session.gateway)
     }
 

@@ -13,7 +13,7 @@ use std::rc::Rc;
 impl SessionState {
     /// Whether the connection's last answer for so many keys would have fitted a batch.
     pub(super) fn expects_small_answer(&self, keys: usize) -> bool {
-        Origin::of(&self.budget).last_answer_bytes(ReadKind::of_keys(keys)) <= SMALL_BYTES_MAX
+        Origin::of(&self.call_context).last_answer_bytes(ReadKind::of_keys(keys)) <= SMALL_BYTES_MAX
     }
 
     /// Answers a read from batches. `end` gets what is left to do, if anything.
@@ -38,7 +38,8 @@ impl SessionState {
                 session.answer_found(read.take_found_in(0..count), read.read_ts(), responder);
             end(answered.err().map(|responder| (read, responder)));
         };
-        Scope::new(read_class(&self.budget, bytes)).enter(|| cluster.read_in_batches(read, answer));
+        Scope::new(read_class(&self.call_context, bytes))
+            .enter(|| cluster.read_in_batches(read, answer));
     }
 
     /// Answers a read that has found all versions, if there is budget for them now.
@@ -52,19 +53,19 @@ impl SessionState {
         let kind = ReadKind::of_keys(found.len());
         let reply = Reply::Found(found, read_ts);
         let bytes = reply.size_bytes();
-        let origin = Origin::of(&self.budget);
+        let origin = Origin::of(&self.call_context);
         origin.note_answer(kind, bytes);
         let mut kept: Option<KeptReservation> = None;
         if bytes > FREE_BYTES_MAX {
             let core = self.gateway.core_budget();
-            let mut reservation = core.reserve(&origin.budget, &self.budget);
+            let mut reservation = core.reserve(&origin.budget, &self.call_context);
             if !reservation.try_grow(bytes) {
                 return Err(responder);
             }
-            kept = Some(reservation.keep(bytes, origin.budget.clone(), &self.budget));
+            kept = Some(reservation.keep(bytes, origin.budget.clone(), &self.call_context));
         }
         forwarding::count(&self.gateway);
-        responder.send_with(reply, kept, &self.budget);
+        responder.send_with(reply, kept, &self.call_context);
         Ok(())
     }
 }

@@ -2,10 +2,14 @@
 //!
 //! A write that does not fit waits, but only while another large transaction makes progress: that
 //! one may be waiting for this one, in a caller that nests them.
+//!
+//! The core's grants order the connections, and cannot do this as well. They hold back a whole
+//! connection, and the later writes of its oldest transaction are behind the write that waits.
 
 use super::memory::{BUSY, TxnMemory};
 use crate::frontend::gateway::forwarding::{self, ForwardPermit};
 use futures_channel::oneshot;
+use pinion_capnp_server::server_txn::PROGRESS_LASTS;
 use pinion_client::{Refusal, TxnRefusal};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep};
@@ -15,9 +19,6 @@ use std::time::Duration;
 
 /// A transaction is large beyond so many bytes.
 pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
-/// A transaction makes progress for so long after a step. Shorter: waiters are refused beside a
-/// caller who computes between writes. Longer: a nested one waits longer for its refusal.
-const PATIENCE: Duration = Duration::from_millis(500);
 /// How long a transaction with locks waits at most. The commit of another one may wait for those.
 const HOLDER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often the first waiter looks at the others.
@@ -91,7 +92,7 @@ impl MemoryQueue {
             let is_writing = |it: &LargeTxn| it.moved.is_some() && it.makes_progress();
             let is_behind = txns.range(..age).any(|(_, txn)| is_writing(txn));
             let own = txns.entry(age).or_insert_with(LargeTxn::new);
-            if !is_behind || own.yields_since.get_or_insert_with(now).elapsed() >= PATIENCE {
+            if !is_behind || own.yields_since.get_or_insert_with(now).elapsed() >= PROGRESS_LASTS {
                 return QueueDecision::Go;
             }
         } else if is_first {
@@ -111,7 +112,7 @@ impl MemoryQueue {
         }
         let (wake, woken) = oneshot::channel();
         txns.entry(age).or_insert_with(LargeTxn::new).wake = Some(wake);
-        QueueDecision::Wait(if is_first { LOOK_EVERY } else { PATIENCE }, woken)
+        QueueDecision::Wait(if is_first { LOOK_EVERY } else { PROGRESS_LASTS }, woken)
     }
 
     fn stop_waiting(&self, age: u64) {
@@ -136,7 +137,7 @@ impl LargeTxn {
     }
 
     fn makes_progress(&self) -> bool {
-        !self.is_waiting && self.moved.is_none_or(|moved| moved.elapsed() < PATIENCE)
+        !self.is_waiting && self.moved.is_none_or(|moved| moved.elapsed() < PROGRESS_LASTS)
     }
 
     fn refuse(&mut self) {
@@ -194,7 +195,7 @@ impl TxnMemory {
             match queue.look(
                 age,
                 self.has_budget(bytes),
-                self.caller.session.budget.presence().is_full(),
+                self.caller.session.call_context.presence().is_full(),
             ) {
                 QueueDecision::Refused => return Err(BUSY.into()),
                 QueueDecision::Wait(time, woken) if now() < end => {

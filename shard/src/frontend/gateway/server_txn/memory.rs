@@ -4,8 +4,8 @@ use super::caller::TxnCaller;
 use super::large::{MemoryQueue, SMALL_BYTES_MAX};
 use crate::options::ShardLimits;
 use pinion_capnp::txn::{LeasedEdit, ScanKeys};
-use pinion_capnp_server::AnswerPermit;
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
+use pinion_runtime::SemaphorePermit;
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::Oversized;
@@ -36,7 +36,7 @@ pub(super) struct TxnMemory {
     /// Further bytes, for [its reads](super::reads) under snapshot isolation.
     pub(super) read_bytes: Cell<usize>,
     /// The connection is charged for all, so the core's bound on its connections includes them.
-    charge: Cell<Option<AnswerPermit>>,
+    charge: Cell<Option<SemaphorePermit>>,
 }
 
 impl SessionMemory {
@@ -132,7 +132,7 @@ impl TxnMemory {
         self.bytes.update(|own| own + bytes);
         self.all().bytes.update(|all| all + bytes);
         let charged = self.bytes() + self.read_bytes.get();
-        self.charge.set(Some(self.caller.session.budget.charge(charged)));
+        self.charge.set(Some(self.caller.session.call_context.budget().charge(charged)));
         if self.bytes() > SMALL_BYTES_MAX {
             self.all().queue.note_progress(self.caller.age);
         }

@@ -3,7 +3,7 @@
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::gateway::budget::KeptReservation;
 use pinion_capnp::txn::server_txn::{Reply, ServerTxnResult};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_capnp_server::server_txn::Promise;
 use pinion_client::Refusal;
 use std::cell::Cell;
@@ -24,7 +24,7 @@ struct AnswerFuture {
 struct AnswerSlot {
     answer: Cell<Option<ServerTxnResult>>,
     /// A large answer keeps its budget until it is written.
-    kept: Cell<Option<Box<(KeptReservation, AnswerBudget)>>>,
+    kept: Cell<Option<Box<(KeptReservation, CallContext)>>>,
     /// Each end wakes the other when it is dropped.
     connection: Cell<Option<Waker>>,
     worker: Cell<Option<Waker>>,
@@ -46,9 +46,9 @@ impl Responder {
         self,
         reply: Reply,
         kept: Option<KeptReservation>,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) {
-        self.0.kept.set(kept.map(|kept| Box::new((kept, budget.clone()))));
+        self.0.kept.set(kept.map(|kept| Box::new((kept, call_context.clone()))));
         self.send(Ok(reply));
     }
 

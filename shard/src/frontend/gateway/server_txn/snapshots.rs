@@ -50,7 +50,7 @@ type TakenSnapshot = Option<(Timestamp, bool)>;
 impl SessionState {
     /// Starts a get.
     pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, options: GetOptions) -> Promise {
-        let client = self.gateway.client_of(&self.budget);
+        let client = self.gateway.client_of(&self.call_context);
         let known = |key: &Key| client.known_region(&self.gateway.core, key.stored());
         let first = keys.first().and_then(known);
         let region = first.map_or_else(|| self.region_of(keys.first()), |(_, it)| it.region);
@@ -139,9 +139,9 @@ impl SnapshotGet {
         keys: Vec<Key>,
         (leader, common_leader): (Option<StoreId>, Option<StoreId>),
     ) {
-        let SessionState { gateway, budget, .. } = &*self.session;
+        let SessionState { gateway, call_context, .. } = &*self.session;
         let bytes = memory::of_keys(&keys);
-        let traffic_class = read_class(budget, bytes);
+        let traffic_class = read_class(call_context, bytes);
         let deadline = self.options.limit.deadline;
         let new = || {
             let permit = ForwardPermit::new(gateway, bytes, WaitsFor::Leader(leader)).ok()?;

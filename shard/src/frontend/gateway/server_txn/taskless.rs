@@ -13,9 +13,8 @@ use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::server_txn::{Reply, Step, is_retryable};
-use pinion_capnp_server::AnswerPermit;
 use pinion_client::{Cluster, Draft, Read, Timestamp, Transaction, TxnOptions, TxnRefusal};
-use pinion_runtime::{Instant, now, spawn};
+use pinion_runtime::{Instant, SemaphorePermit, now, spawn};
 use pinion_txn::{Key, Mutation};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -36,7 +35,6 @@ struct RunnerState {
     steps: VecDeque<Queued>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "most transactions are open for most of their time")]
 enum TxnStage {
     /// It waits for its timestamp, or for the end of its commit.
     Waiting,
@@ -57,7 +55,7 @@ struct TasklessTxn {
     needs_task: bool,
     /// Whether a batch has skipped the next read.
     was_skipped: bool,
-    _charge: AnswerPermit,
+    _charge: SemaphorePermit,
 }
 
 /// A transaction that has no timestamp yet.
@@ -69,7 +67,6 @@ struct Opening {
 }
 
 /// A step that must start without a borrow of the state, because it may end at once.
-#[expect(clippy::large_enum_variant, reason = "it is only returned")]
 enum NextStep {
     Read(Cluster, Read, Responder),
     Commit(TasklessTxn, ForwardPermit, Responder),
@@ -115,7 +112,8 @@ impl TxnRunner {
     fn take_start(self: &Rc<Self>, opening: Opening) {
         let TxnSettings { caller, options, deadline, .. } = &self.settings;
         let session: &SessionState = &caller.session;
-        let cluster = session.gateway.client_of(&session.budget).connected(&session.gateway.core);
+        let cluster =
+            session.gateway.client_of(&session.call_context).connected(&session.gateway.core);
         let admit =
             |cluster| Some((cluster, forwarding::admit(&session.gateway, TASK_BYTES).ok()?));
         let Some((cluster, permit)) = cluster.and_then(admit) else {
@@ -187,7 +185,7 @@ impl TxnRunner {
             reads: 0,
             needs_task: false,
             was_skipped: false,
-            _charge: session.budget.charge(TASK_BYTES),
+            _charge: session.call_context.budget().charge(TASK_BYTES),
         });
         session.expiries.add(self);
         begun.send(Ok(Reply::Done));
@@ -300,7 +298,7 @@ impl TxnRunner {
         if !cluster.try_observe(caller.observed_ts.get()) {
             draft.make_strict();
         }
-        let scope = Scope::new(commit_class(Some(&caller.session.budget), memory.bytes()));
+        let scope = Scope::new(commit_class(Some(&caller.session.call_context), memory.bytes()));
         let runner = self.clone();
         let end = move |end: Result<Timestamp, Box<Transaction>>| match end {
             Ok(commit_ts) => {

@@ -122,7 +122,7 @@ impl SessionState {
 
     fn region_of_stored(&self, key: Option<&[u8]>) -> RegionId {
         key.map_or_default(|key| {
-            self.gateway.client_of(&self.budget).region_of(&self.gateway.core, key)
+            self.gateway.client_of(&self.call_context).region_of(&self.gateway.core, key)
         })
     }
 }

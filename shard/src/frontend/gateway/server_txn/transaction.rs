@@ -90,12 +90,13 @@ pub(super) fn spawn_task(settings: TxnSettings, first: FirstTry) -> UnboundedSen
     drop(spawn(async move {
         let TxnSettings { caller, .. } = &settings;
         let session = &*caller.session;
-        let _charge = session.budget.charge(TASK_BYTES);
+        let _charge = session.call_context.budget().charge(TASK_BYTES);
         let mut next = Some((first, None));
         while let Some((first, footprint)) = next {
             caller.ended_as.set(None);
-            let _kept =
-                footprint.as_ref().map(|it: &Footprint| session.budget.charge(it.byte_len()));
+            let _kept = footprint
+                .as_ref()
+                .map(|it: &Footprint| session.call_context.budget().charge(it.byte_len()));
             let opened = match first {
                 FirstTry::Begin(begun, read) => {
                     TaskTxn::begin(&settings, begun, read, footprint).await
@@ -141,7 +142,10 @@ impl Ended {
         session: &SessionState,
         steps: &mut UnboundedReceiver<Queued>,
     ) -> Option<(Responder, Option<Footprint>)> {
-        let _charge = self.footprint.as_ref().map(|kept| session.budget.charge(kept.byte_len()));
+        let _charge = self
+            .footprint
+            .as_ref()
+            .map(|kept| session.call_context.budget().charge(kept.byte_len()));
         while self.restart.is_none() {
             match steps.next().await? {
                 Ok((Step::Restart, responder)) if self.footprint.is_some() => {
@@ -507,7 +511,7 @@ impl<'a> TaskTxn<'a> {
         let caller: &TxnCaller = &self.memory.caller;
         self.transaction.follow_commit(caller.observed_ts.get());
         self.session.memory.queue.note_commit(caller.age);
-        let scope = Scope::new(commit_class(Some(&self.session.budget), self.memory.bytes()));
+        let scope = Scope::new(commit_class(Some(&self.session.call_context), self.memory.bytes()));
         match scope.run(pin!(self.transaction.commit_or_footprint())).await {
             Ok(commit_ts) => {
                 Ended::new(TxnRefusal::Committed(commit_ts).into(), Footprint::default)

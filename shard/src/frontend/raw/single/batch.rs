@@ -18,7 +18,7 @@ use pinion_capnp::{
     Atomicity, Operation, OperationKind, OperationResult, Operations, RawAnswer, RawCall, RawReply,
     RawRequest, ReadFrom, Results,
 };
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::Instant;
 use pinion_types::key::Zone;
@@ -29,9 +29,9 @@ use std::rc::Rc;
 impl RawCalls {
     /// Executes a batch: as a whole if all its keys are in one region, otherwise region by region
     /// if the caller allows that.
-    pub(super) async fn batch(&self, request: RawRequest, budget: &AnswerBudget) -> RawAnswer {
+    pub(super) async fn batch(&self, request: RawRequest, call_context: &CallContext) -> RawAnswer {
         if self.is_of_one_region(&request.call) {
-            let answer = in_region(self, &request, budget, Answer::Sent).await;
+            let answer = in_region(self, &request, call_context, Answer::Sent).await;
             if !is_border_moved(&answer) {
                 return answer;
             }
@@ -39,7 +39,7 @@ impl RawCalls {
         let RawCall::Batch { operations, atomicity } = request.call else {
             return Err(Refusal::Internal("a batch was something else".to_owned()));
         };
-        self.batch_by_region(&operations, atomicity, budget).await
+        self.batch_by_region(&operations, atomicity, call_context).await
     }
 
     /// Whether all keys of a batch are in one region, as far as this core knows.
@@ -61,14 +61,14 @@ impl RawCalls {
         &self,
         operations: &Operations,
         atomicity: Atomicity,
-        budget: &AnswerBudget,
+        call_context: &CallContext,
     ) -> RawAnswer {
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
-        if !writes && let Some(results) = get_all(self, operations, None, budget).await {
+        if !writes && let Some(results) = get_all(self, operations, None, call_context).await {
             return Ok(RawReply::Results(results));
         }
         let mut results = Results::new(operations.len());
-        let mut charge = budget.charge(0);
+        let mut charge = call_context.budget().charge(0);
         let mut rest: Vec<usize> = (0..operations.len()).collect();
         for _ in 0..ROUTE_ATTEMPTS_MAX {
             let parts = self.by_region(operations, &rest)?;
@@ -80,7 +80,7 @@ impl RawCalls {
                 if pinion_runtime::should_yield() {
                     pinion_runtime::yield_now().await;
                 }
-                (in_region(self, &RawRequest::new(call), budget, Answer::Kept).await, indexes)
+                (in_region(self, &RawRequest::new(call), call_context, Answer::Kept).await, indexes)
             };
             let mut answers: FuturesUnordered<_> = parts.into_iter().map(execute).collect();
             rest.clear();
@@ -93,7 +93,10 @@ impl RawCalls {
                 } else {
                     merge(&mut results, &indexes, answer);
                 }
-                drop(std::mem::replace(&mut charge, budget.charge(results.size_bytes())));
+                drop(std::mem::replace(
+                    &mut charge,
+                    call_context.budget().charge(results.size_bytes()),
+                ));
             }
             if rest.is_empty() {
                 return Ok(RawReply::Results(results));

@@ -8,7 +8,7 @@ use crate::frontend::calls::routing::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::frontend::raw::RawCalls;
 use crate::reads::disk_reads::Answer;
 use pinion_capnp::{Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_runtime::{now, sleep};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Refusal};
@@ -22,22 +22,26 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 pub(super) async fn scan_within_limit(
     raw: &RawCalls,
     mut request: RawRequest,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
 ) -> RawAnswer {
     let (RawCall::Scan(scan) | RawCall::ScanWithTtls(scan)) = &mut request.call else {
         unreachable!("the call is a scan")
     };
     let Scan { limit: pairs_max, bytes_max, .. } = *scan;
-    scan.bytes_max = bytes_max.min(budget.answer_limit().unwrap_or(usize::MAX));
-    let reply = in_region(raw, &request, budget, Answer::Sent).await?;
+    scan.bytes_max = bytes_max.min(call_context.answer_limit().unwrap_or(usize::MAX));
+    let reply = in_region(raw, &request, call_context, Answer::Sent).await?;
     if matches!(&reply, RawReply::Page(it) if it.resume.is_some() && it.pairs.len() < pairs_max) {
-        budget.check_answer(bytes_max)?;
+        call_context.check_answer(bytes_max)?;
     }
     Ok(reply)
 }
 
 /// Scans one region after the other until a limit or the end of the range is reached.
-pub(super) async fn scan(raw: &RawCalls, request: RawRequest, budget: &AnswerBudget) -> RawAnswer {
+pub(super) async fn scan(
+    raw: &RawCalls,
+    request: RawRequest,
+    call_context: &CallContext,
+) -> RawAnswer {
     let RawRequest { call, deadline, .. } = request;
     let with_ttls = call.wants_ttls();
     let (RawCall::Scan(mut scan) | RawCall::ScanWithTtls(mut scan)) = call else {
@@ -60,7 +64,7 @@ pub(super) async fn scan(raw: &RawCalls, request: RawRequest, budget: &AnswerBud
         }
         let request =
             RawRequest { context: None, deadline, call: RawCall::of_scan(part, with_ttls) };
-        let got = match in_region(raw, &request, budget, Answer::Sent).await {
+        let got = match in_region(raw, &request, call_context, Answer::Sent).await {
             Ok(RawReply::Page(got)) => got,
             Ok(_) => {
                 return Err(Refusal::Internal("a scan was answered with something else".into()));
@@ -94,7 +98,7 @@ pub(super) async fn delete(
     family: ColumnFamily,
     start: Vec<u8>,
     end: Vec<u8>,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
 ) -> RawAnswer {
     let mut rest = Scan { family, start, end, ..Scan::default() };
     let mut attempts = 0;
@@ -103,7 +107,7 @@ pub(super) async fn delete(
         let is_last = ends_at(&rest, &border);
         let end = if is_last { rest.end.clone() } else { border.clone() };
         let call = RawCall::DeleteRange { family, start: rest.start.clone(), end };
-        match in_region(raw, &RawRequest::new(call), budget, Answer::Sent).await {
+        match in_region(raw, &RawRequest::new(call), call_context, Answer::Sent).await {
             Ok(_) if is_last => return Ok(RawReply::Done),
             Ok(_) => rest.start = border,
             Err(refusal) => wait_after_split(refusal, &mut attempts).await?,

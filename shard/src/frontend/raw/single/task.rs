@@ -9,7 +9,7 @@ use crate::frontend::calls::raw_requests::request_bytes;
 use crate::frontend::raw::RawCalls;
 use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::{RawAnswer, RawCall, RawRequest};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_types::{CoreId, Refusal, RegionId};
 
 /// The message in which the core of a region answers a call.
@@ -26,21 +26,22 @@ pub(super) async fn execute(
     core: CoreId,
     region: RegionId,
     request: &RawRequest,
-    budget: &AnswerBudget,
+    call_context: &CallContext,
 ) -> Result<Result<RawAnswer, Moved>, Refusal> {
     let is_write = request.call.is_write();
-    let (mut taken, charged) = match &request.call {
+    let (mut spare, charged) = match &request.call {
         // The connection was charged when the scan came. Its one last pair may be larger.
         RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => (None, scan.bytes_max),
         RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::DeleteRange { .. } => (None, 0),
-        _ => (budget.try_take_spare(INITIAL_BUDGET_BYTES), 0),
+        _ => (call_context.budget().try_take_spare(INITIAL_BUDGET_BYTES), 0),
     };
     let budget_bytes =
-        if taken.is_some() { INITIAL_BUDGET_BYTES } else { charged + SMALL_ANSWER_BYTES_MAX };
-    let mut bytes_max = budget_bytes.min(budget.answer_limit().unwrap_or(usize::MAX));
+        if spare.is_some() { INITIAL_BUDGET_BYTES } else { charged + SMALL_ANSWER_BYTES_MAX };
+    let mut bytes_max = budget_bytes.min(call_context.answer_limit().unwrap_or(usize::MAX));
     // The other core admits a write too. Otherwise only the number of cores would bound the writes
     // that wait there.
     let needs_admission = is_write && core != raw.core.id();
+    let mut taken = None;
     loop {
         let request = request.clone();
         let sent = raw.core.call(core, async move |raw: RawCalls| {
@@ -71,9 +72,9 @@ pub(super) async fn execute(
         match sent.await.map_err(refusal)? {
             RawTaskAnswer::Answer(answer) => return Ok(answer),
             RawTaskAnswer::TooLarge(bytes) => {
-                budget.check_answer(bytes)?;
-                drop(taken.take());
-                taken = Some(budget.take_for_ready(bytes).await);
+                call_context.check_answer(bytes)?;
+                drop((spare.take(), taken.take()));
+                taken = Some(call_context.budget().take_for_ready(bytes).await);
                 bytes_max = bytes;
             }
         }

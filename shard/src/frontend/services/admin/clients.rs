@@ -3,7 +3,7 @@
 use crate::frontend::services::CoreServices;
 use futures_util::future::join_all;
 use pinion_capnp::admin::{ClientList, ListClients};
-use pinion_capnp_server::AnswerBudget;
+use pinion_capnp_server::CallContext;
 use pinion_runtime::{compiled_once, now};
 use pinion_types::CoreId;
 use std::time::Duration;
@@ -16,10 +16,10 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 pub(super) async fn serve(
     services: &CoreServices,
     request: ListClients,
-    closed_by: Option<&AnswerBudget>,
+    closed_by: Option<&CallContext>,
 ) -> ClientList {
     let closes = closed_by.is_some();
-    let own = closed_by.map(|budget| budget.presence().caller().id().number);
+    let own = closed_by.map(|it| it.presence().caller().id().number);
     let mut all = of_core(services, &request, closes, own);
     let deadline = now() + ANSWER_MAX;
     let ask = async |core: CoreId| {
