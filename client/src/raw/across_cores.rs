@@ -12,8 +12,8 @@
 //!   When that call is overdue, the core is behind, and the gets go to their own cores. The writes
 //!   must wait, because they may be done.
 //!
-//! A short list is not sent in this way. When the store is the limit, turns are short, and a list
-//! would cost it a message between cores for nearly each call.
+//! A few parts do not share a call. When the store is the limit, turns are short, and a shared call
+//! would cost it a message between cores for nearly each part.
 
 use super::batched::CoreBatch;
 use crate::batcher::{Destination, Kind};

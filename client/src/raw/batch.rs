@@ -1,4 +1,4 @@
-//! Lists of operations: parted by region, sent together, put together again.
+//! A caller's batch of operations. It has a part for each region, and the parts run side by side.
 
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -12,7 +12,7 @@ use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
 use std::rc::Rc;
 
-/// Operations of one region, by their indexes in the list.
+/// Operations of one region, by their indexes in the batch.
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
 
 impl Cluster {
@@ -62,7 +62,8 @@ impl Cluster {
     }
 
     /// Like [`run_batch`](Self::run_batch), with the results of the wire. A part that was not done
-    /// has the reason in its operations' results, so check each. Gets do not see the list's writes.
+    /// has the reason in its operations' results, so check each. Gets do not see the batch's
+    /// writes.
     pub async fn send_batch(
         &self,
         operations: Operations,
@@ -117,7 +118,7 @@ impl Cluster {
         let mut unasked = Some(indexes.clone());
         for index in indexes {
             let stored = Zone::Raw.stored_in(operations.at(index).key, &mut buffer);
-            // Neighbours in a list are often neighbours in the keyspace.
+            // Neighbours in a batch are often neighbours in the keyspace.
             if !parts.get(last).is_some_and(|(entry, _)| entry.region.contains(stored)) {
                 let stored_key = |index| Zone::Raw.stored(operations.at(index).key);
                 let all = || unasked.take().into_iter().flatten().map(stored_key).collect();

@@ -86,7 +86,7 @@ pub(super) struct CoreBatch {
     parts_max: usize,
     pub(super) bytes_max: usize,
     begun: Instant,
-    /// The places of the new work in the window, and its shortest timeout.
+    /// The permits of the new work in the window, and its shortest timeout.
     admitted: Admitted,
     timeout: Duration,
 }

@@ -57,7 +57,7 @@ struct Group<'p> {
 }
 
 impl Cluster {
-    /// Runs the parts of a list side by side, those that were not done again until the deadline.
+    /// Runs the parts of a batch side by side, those that were not done again until the deadline.
     #[compiled_once(?Send)]
     pub(super) async fn run_parts(
         &self,
@@ -156,13 +156,13 @@ impl<'p> Round<'_, 'p> {
         let (answer, mut judge) =
             self.cluster.try_operations(departure, &self.call_of(group)).await;
         let mut finishing = Vec::new();
-        let mut places = 0..0;
+        let mut range = 0..0;
         for &part in &group.parts {
-            places = places.end..places.end + part.1.len();
-            let reply = answer.as_ref().map(|it| Reply::of_operations(it, places.clone()));
+            range = range.end..range.end + part.1.len();
+            let reply = answer.as_ref().map(|it| Reply::of_operations(it, range.clone()));
             // The results of pending writes say `Done` until they fail.
             if let (Some(answer), Some(Reply::Done(_) | Reply::Pending(_))) = (&answer, &reply) {
-                self.merge(&part.1, places.clone().map(|place| answer.results.at(place)));
+                self.merge(&part.1, range.clone().map(|index| answer.results.at(index)));
             }
             if let Err(unfinished) = judge.verdict(&part.0, reply) {
                 finishing.push(self.finish(part, unfinished));
@@ -210,7 +210,7 @@ impl<'p> Round<'_, 'p> {
         self.failures.borrow_mut().push((indexes, failure));
     }
 
-    /// Copies the results of a part to their places in the batch.
+    /// Copies the results of a part to their indexes in the batch.
     fn merge<'r>(&self, indexes: &[usize], part: impl Iterator<Item = OperationResult<'r>>) {
         let mut results = self.results.borrow_mut();
         for (&index, result) in indexes.iter().zip(part) {
@@ -233,7 +233,7 @@ fn set_errors(results: &mut Results, indexes: &[usize], error: &Refusal) {
     }
 }
 
-/// An error in the words of a list of results.
+/// Converts an error into the refusal that a batch's results can carry.
 fn wire_error(error: Error) -> Refusal {
     match error {
         Error::Refused(refused)

@@ -1,7 +1,7 @@
 //! The usual steps of many transactions, as the parts of batches.
 //!
-//! A step is a *row*, with a part for each key or region, and a function that takes its end. After
-//! any answer but success, or none in time, the row hands its step back.
+//! A *step* is one read or one commit. It has a part for each key or region, and a function that
+//! takes its result. After any answer but success, or none in time, it returns to its caller.
 //!
 //! The function may be called before the step has joined, so its caller must hold no borrow.
 
@@ -23,7 +23,7 @@ use std::cell::Cell;
 /// A core of a store.
 pub(super) type Core = (StoreId, CoreId);
 
-/// A function that is called once, and lies in the memory of its row.
+/// A function that is called once, and lies in the memory of its step.
 trait End<T> {
     fn call(&self, value: T);
 }

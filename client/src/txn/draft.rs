@@ -1,4 +1,4 @@
-//! A small optimistic transaction that runs without a task. Its steps are items of
+//! A small optimistic transaction that runs without a task. Its steps run in
 //! [batches](super::batches).
 //!
 //! A draft refuses nothing. It only says that it does not take a step, and then becomes the

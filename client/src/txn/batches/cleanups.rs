@@ -27,19 +27,19 @@ const HOLD_MAX: Duration = Duration::from_millis(5);
 /// The cleanups that one client holds.
 #[derive(Default)]
 pub(crate) struct Cleanups {
-    /// One list for each core at most.
-    held: RefCell<Vec<List>>,
+    /// One batch for each core at most.
+    held: RefCell<Vec<HeldBatch>>,
     /// Counts the starts and the ends of commits.
     events: Cell<u64>,
 }
 
-struct List {
+struct HeldBatch {
     core: Core,
-    /// Those of its first row's client. Whoever lets it leave may have almost no time.
+    /// The options of its first part. The caller that releases it may have almost no time.
     options: Rc<Options>,
     /// When it leaves at the latest.
     due: Instant,
-    rows: Vec<Cleanup>,
+    parts: Vec<Cleanup>,
 }
 
 /// Cleanups that are held no longer.
@@ -86,74 +86,77 @@ impl Cleanups {
         self.events.replace(self.events.get() + 1)
     }
 
-    fn take(&self, is_wanted: impl Fn(&List) -> bool) -> Option<List> {
+    fn take(&self, is_wanted: impl Fn(&HeldBatch) -> bool) -> Option<HeldBatch> {
         let mut held = self.held.borrow_mut();
-        let place: usize = held.iter().position(is_wanted)?;
-        Some(held.swap_remove(place))
+        let index: usize = held.iter().position(is_wanted)?;
+        Some(held.swap_remove(index))
     }
 }
 
 impl Cluster {
-    /// Adds a cleanup to its core's list, which then leaves within `hold_max`.
+    /// Adds a cleanup to its core's batch, which then leaves within `hold_max`.
     pub(in crate::txn) fn hold_cleanup(&self, core: Core, cleanup: Cleanup, hold_max: Duration) {
         self.known.cleanups.update(|count| count + 1);
         let due: Instant = now() + hold_max;
         let mut held = self.held_cleanups.held.borrow_mut();
-        let list: &mut List = match held.iter().position(|list| list.core == core) {
-            Some(place) => &mut held[place],
-            None => {
-                held.push_mut(List { core, options: self.options.clone(), due, rows: Vec::new() })
-            }
+        let batch: &mut HeldBatch = match held.iter().position(|batch| batch.core == core) {
+            Some(index) => &mut held[index],
+            None => held.push_mut(HeldBatch {
+                core,
+                options: self.options.clone(),
+                due,
+                parts: Vec::new(),
+            }),
         };
-        if list.rows.is_empty() || due < list.due {
-            list.due = due;
+        if batch.parts.is_empty() || due < batch.due {
+            batch.due = due;
             spawn(self.clone().release_after(hold_max, core, due));
         }
-        list.rows.push(cleanup);
+        batch.parts.push(cleanup);
         drop(held);
-        self.release(|list| list.rows.len() == CommandBatch::COUNT_MAX);
+        self.release(|batch| batch.parts.len() == CommandBatch::COUNT_MAX);
     }
 
     /// Lets all cleanups for a core leave.
     pub(in crate::txn) fn release_cleanups(&self, core: Core) {
-        self.release(|list| list.core == core);
+        self.release(|batch| batch.core == core);
     }
 
     /// Lets the cleanups leave that a call in this region could wait for.
     pub(in crate::txn) fn release_cleanups_in(&self, region: RegionId) {
-        self.release(|list| list.rows.iter().any(|row| row.entry.region.id == region));
+        self.release(|batch| batch.parts.iter().any(|part| part.entry.region.id == region));
     }
 
     /// Lets the cleanup of this key leave.
     pub(in crate::txn) fn release_cleanup_of(&self, core: Core, key: &Key) {
         let has_key = |Cleanup { keys: [first, last], .. }: &Cleanup| first <= key && key <= last;
-        self.release(|list| list.core == core && list.rows.iter().any(has_key));
+        self.release(|batch| batch.core == core && batch.parts.iter().any(has_key));
     }
 
-    fn release(&self, is_wanted: impl Fn(&List) -> bool) {
-        let Some(list) = self.held_cleanups.take(is_wanted) else { return };
-        let cluster: Self = Self { options: list.options, ..self.clone() };
-        let (store, core) = list.core;
+    fn release(&self, is_wanted: impl Fn(&HeldBatch) -> bool) {
+        let Some(batch) = self.held_cleanups.take(is_wanted) else { return };
+        let cluster: Self = Self { options: batch.options, ..self.clone() };
+        let (store, core) = batch.core;
         let to =
             Destination { store, core, traffic_class: TrafficClass::Shared, kind: Kind::Cleanups };
         // A prewrite or a get that overtook the cleanup of its key would meet the lock.
-        cluster.send_first(to, Released(list.rows));
+        cluster.send_first(to, Released(batch.parts));
     }
 
     async fn release_after(self, hold: Duration, core: Core, due: Instant) {
         if !hold.is_zero() {
             sleep(hold).await;
         }
-        // The list may have left, and a later one may have more time.
-        self.release(|list| list.core == core && list.due <= due);
+        // The batch may have left, and a later one may have more time.
+        self.release(|batch| batch.core == core && batch.due <= due);
     }
 
-    async fn clean_up_alone(self, row: Cleanup, unfinished: Option<Unfinished>) {
+    async fn clean_up_alone(self, part: Cleanup, unfinished: Option<Unfinished>) {
         let unfinished = unfinished.unwrap_or(Unfinished::Untried);
-        let settled = self.settle(&row.entry, unfinished, &self.retry(), outcome_of_command).await;
+        let settled = self.settle(&part.entry, unfinished, &self.retry(), outcome_of_command).await;
         if !settled.ok().flatten().as_ref().is_some_and(is_done) {
-            let ResolveLocks { start_ts, commit_ts } = row.command;
-            self.resolve_region(start_ts, commit_ts, &row.keys[0]).await;
+            let ResolveLocks { start_ts, commit_ts } = part.command;
+            self.resolve_region(start_ts, commit_ts, &part.keys[0]).await;
         }
         self.known.cleanups.update(|count| count - 1);
     }
@@ -161,26 +164,26 @@ impl Cluster {
 
 impl Batch for Released {
     async fn send(self, cluster: &Cluster, to: Destination) {
-        let Self(rows) = self;
+        let Self(parts) = self;
         // A lone cleanup does not depart, because a call of its own is never skipped.
-        let is_batch = rows.len() > 1 && cluster.pool.batcher.may_batch(to);
+        let is_batch = parts.len() > 1 && cluster.pool.batcher.may_batch(to);
         let deadline = now() + cluster.options.call_timeout;
-        let parts = rows.iter().filter(|_| is_batch).map(|row| (&row.entry, deadline));
+        let departing = parts.iter().filter(|_| is_batch).map(|part| (&part.entry, deadline));
         let send = async |connection: &Connection, _: &Entry, retry: &Retry| {
-            let command = |row: &Cleanup| {
-                let header = cluster.txn_header(&row.entry, retry, Duration::ZERO);
-                BatchedCommand::ResolveLock(InRegion { header, command: row.command })
+            let command = |part: &Cleanup| {
+                let header = cluster.txn_header(&part.entry, retry, Duration::ZERO);
+                BatchedCommand::ResolveLock(InRegion { header, command: part.command })
             };
-            let call = CommandBatch::of_cleanups(rows.iter().map(command).collect());
+            let call = CommandBatch::of_cleanups(parts.iter().map(command).collect());
             connection.each_command(&call).await
         };
-        let departure = Departure::new(to).with(parts);
+        let departure = Departure::new(to).with(departing);
         let (results, mut judge) = cluster.try_batch(departure, send, |_, _| None).await;
         let mut replies = results.into_iter().flatten().map(Reply::of_command);
-        for row in rows {
-            match judge.verdict(&row.entry, replies.next()) {
+        for part in parts {
+            match judge.verdict(&part.entry, replies.next()) {
                 Ok(result) if is_done(&result) => cluster.known.cleanups.update(|count| count - 1),
-                verdict => drop(spawn(cluster.clone().clean_up_alone(row, verdict.err()))),
+                verdict => drop(spawn(cluster.clone().clean_up_alone(part, verdict.err()))),
             }
         }
     }

@@ -1,6 +1,6 @@
-//! A small optimistic commit is a row, with a prewrite for each of its regions.
+//! A small optimistic commit is a step whose parts are the prewrites for its regions.
 //!
-//! A row counts the answers. If they are those of a one-phase or an async commit that has
+//! The step counts the answers. If they are those of a one-phase or an async commit that has
 //! succeeded, it holds the cleanups and ends. Otherwise it hands all answers to the slow route.
 
 use super::cleanups::{Cleanup, CommitStart};
@@ -26,7 +26,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a row waits for its answers. Only the slow route keeps locks alive. It is a little
+/// How long a step waits for its answers. Only the slow route keeps locks alive. It is a little
 /// longer than a call waits before it doubts its leader.
 const WAIT_MAX: Duration = Duration::from_millis(1250);
 
@@ -54,10 +54,10 @@ pub(in crate::txn) struct Unfinished {
 
 type Outcome = Result<Timestamp, Box<Unfinished>>;
 
-/// A row, and the place of one of its parts.
-pub(super) struct RowPart(Rc<Row>, usize);
+/// A step, and the index of one of its parts.
+pub(super) struct StepPart(Rc<Step>, usize);
 
-struct Row<E: ?Sized = dyn End<Outcome>> {
+struct Step<E: ?Sized = dyn End<Outcome>> {
     /// `None` once it has ended.
     state: RefCell<Option<State>>,
     late_at: Instant,
@@ -81,7 +81,7 @@ struct Part {
 }
 
 impl Commit {
-    /// Keys of a row at most, and their bytes with those of values and conditions.
+    /// Keys of a step at most, and their bytes with those of values and conditions.
     pub(in crate::txn) const KEYS_MAX: usize = 32;
     pub(in crate::txn) const BYTES_MAX: usize = 8 << 10;
 
@@ -110,8 +110,8 @@ impl Cluster {
         match self.plan(commit) {
             Ok(state) => {
                 let state = RefCell::new(Some(state));
-                self.add_commit_row(
-                    &(Rc::new(Row { state, late_at, end: Cell::new(Some(end)) }) as _),
+                self.add_commit_step(
+                    &(Rc::new(Step { state, late_at, end: Cell::new(Some(end)) }) as _),
                 );
             }
             Err(unsent) => end(Err(unsent)),
@@ -140,7 +140,7 @@ impl Cluster {
     /// Parts sorted changes by region, if all regions and their leaders are known.
     fn known_parts(&self, mutations: &[Mutation]) -> Option<Vec<Part>> {
         let mut parts: Vec<Part> = Vec::with_capacity(mutations.len().min(2));
-        for (place, mutation) in mutations.iter().enumerate() {
+        for (index, mutation) in mutations.iter().enumerate() {
             let stored: &[u8] = mutation.key.stored();
             if let Some(part) = parts.last_mut().filter(|it| it.entry.region.contains(stored)) {
                 part.range.end += 1;
@@ -148,19 +148,19 @@ impl Cluster {
             }
             let (core, entry) = self.known_core(stored)?;
             let counted = Admitted::default();
-            parts.push(Part { range: place..place + 1, entry, core, counted, answer: None });
+            parts.push(Part { range: index..index + 1, entry, core, counted, answer: None });
         }
         Some(parts)
     }
 
-    fn add_commit_row(&self, row: &Rc<Row>) {
-        let mut state = row.state.borrow_mut();
+    fn add_commit_step(&self, step: &Rc<Step>) {
+        let mut state = step.state.borrow_mut();
         let Some(State { commit, path, parts, .. }) = &mut *state else { return };
         let retry: Retry = Retry::until(self.options.call_timeout, commit.deadline);
         let primary = primary_of(&commit.mutations);
         let ttl_ms: u64 = ttl_ms(commit.begun);
         let age = commit.begun.elapsed();
-        for (place, part) in parts.iter_mut().enumerate() {
+        for (index, part) in parts.iter_mut().enumerate() {
             self.release_cleanups(part.core);
             if commit.read_ts.is_some() {
                 part.counted = self.count_commit(part.core);
@@ -178,14 +178,14 @@ impl Cluster {
                 mutations: mutations.to_vec(),
                 path: path_of_part(path, primary, mutations),
             };
-            let owner = Owner::Row(RowPart(row.clone(), place));
+            let owner = Owner::Step(StepPart(step.clone(), index));
             let call = InRegion { header, command };
-            self.add_prewrite(part.core, call, (part.entry.clone(), row.late_at, owner));
+            self.add_prewrite(part.core, call, (part.entry.clone(), step.late_at, owner));
         }
     }
 
-    /// Notes the answer to a row's prewrite. Without one, the prewrite goes on in a task.
-    pub(super) fn complete_part(&self, part: RowPart, call: Prewrite, verdict: Verdict) {
+    /// Notes the answer to a step's prewrite. Without one, the prewrite goes on in a task.
+    pub(super) fn complete_part(&self, part: StepPart, call: Prewrite, verdict: Verdict) {
         let scope = Scope::new(Scope::traffic_class());
         match verdict {
             Ok(CommandResult::Prewrite(answer)) => self.note_prewrite(&part, Ok(answer)),
@@ -194,7 +194,7 @@ impl Cluster {
         }
     }
 
-    async fn prewrite_alone(self, part: RowPart, scope: Scope, call: Prewrite, verdict: Verdict) {
+    async fn prewrite_alone(self, part: StepPart, scope: Scope, call: Prewrite, verdict: Verdict) {
         let Some((entry, deadline)) = part.entry_and_deadline() else { return };
         let late_at = part.0.late_at;
         let retry = Retry::until(self.options.call_timeout, deadline);
@@ -208,21 +208,21 @@ impl Cluster {
         drop(asking.await);
     }
 
-    fn note_prewrite(&self, RowPart(row, place): &RowPart, answer: PrewriteAnswer) {
-        let mut open = row.state.borrow_mut();
+    fn note_prewrite(&self, StepPart(step, index): &StepPart, answer: PrewriteAnswer) {
+        let mut open = step.state.borrow_mut();
         let Some(State { commit, parts, .. }) = &mut *open else { return };
-        let counted: Admitted = std::mem::take(&mut parts[*place].counted);
+        let counted: Admitted = std::mem::take(&mut parts[*index].counted);
         if matches!(answer, Ok(Ok(_))) {
             counted.answer(commit.deadline.since(commit.begun));
         }
-        parts[*place].answer = Some(answer);
+        parts[*index].answer = Some(answer);
         let Some(state) = open.take_if(|it| it.parts.iter().all(|part| part.answer.is_some()))
         else {
             return;
         };
         drop(open);
         let Some(commit_ts) = state.commit_ts() else {
-            return row.end.call(Err(state.unfinished()));
+            return step.end.call(Err(state.unfinished()));
         };
         self.known.clocks.observe(commit_ts);
         if let Some(start) = state.start {
@@ -234,24 +234,24 @@ impl Cluster {
                 self.hold_cleanup(core, cleanup, hold_max);
             }
         }
-        row.end.call(Ok(commit_ts));
+        step.end.call(Ok(commit_ts));
     }
 }
 
-impl RowPart {
-    /// `None` if the row has ended.
+impl StepPart {
+    /// `None` if the step has ended.
     fn entry_and_deadline(&self) -> Option<(Rc<Entry>, Instant)> {
         let state = self.0.state.borrow();
         state.as_ref().map(|it| (it.parts[self.1].entry.clone(), it.commit.deadline))
     }
 
-    /// Hands the row over if it is late. Returns when it will be, if it goes on.
+    /// Hands the step over if it is late. Returns when it will be, if it goes on.
     pub(super) fn end_if_late(&self, now: Instant) -> Option<Instant> {
-        let row = &self.0;
-        if now < row.late_at {
-            return row.state.borrow().is_some().then_some(row.late_at);
+        let step = &self.0;
+        if now < step.late_at {
+            return step.state.borrow().is_some().then_some(step.late_at);
         }
-        row.end.call(Err(row.state.take()?.unfinished()));
+        step.end.call(Err(step.state.take()?.unfinished()));
         None
     }
 }

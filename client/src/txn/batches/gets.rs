@@ -41,7 +41,7 @@ pub struct Read {
     was_batched: bool,
 }
 
-/// Why the first tries of some keys have failed, with the places of the keys.
+/// Why the first tries of some keys have failed, with the indexes of the keys.
 #[doc(hidden)]
 #[derive(Default)]
 pub struct Failures(pub(in crate::txn) Vec<(usize, Failure)>);
@@ -61,14 +61,14 @@ struct Gets {
     parts: Vec<Part>,
 }
 
-/// One key of a row.
+/// One key of a step.
 struct Part {
-    row: Rc<Row>,
-    place: usize,
+    step: Rc<Step>,
+    index: usize,
     entry: Rc<Entry>,
 }
 
-struct Row<E: ?Sized = dyn End<(Read, Failures)>> {
+struct Step<E: ?Sized = dyn End<(Read, Failures)>> {
     /// `None` once it has ended.
     state: RefCell<Option<(Read, Failures)>>,
     /// Its parts without an answer.
@@ -124,9 +124,9 @@ impl Read {
         self.was_batched
     }
 
-    /// Takes the versions of the keys at these places, if all of them are known.
-    pub fn take_found_in(&mut self, places: Range<usize>) -> Option<Vec<Found>> {
-        let slots: &mut [(Key, Option<Found>)] = &mut self.slots[places];
+    /// Takes the versions of the keys at these indexes, if all of them are known.
+    pub fn take_found_in(&mut self, indexes: Range<usize>) -> Option<Vec<Found>> {
+        let slots: &mut [(Key, Option<Found>)] = &mut self.slots[indexes];
         let is_complete: bool = slots.iter().all(|(_, found)| found.is_some());
         is_complete.then(|| slots.iter_mut().map(|it| it.1.take().unwrap_or_default()).collect())
     }
@@ -151,7 +151,7 @@ impl Read {
     }
 }
 
-impl Row {
+impl Step {
     fn note(&self, change: impl FnOnce(&mut Read, &mut Failures)) {
         if let Some((read, failures)) = &mut *self.state.borrow_mut() {
             change(read, failures);
@@ -171,7 +171,7 @@ impl Row {
         }
     }
 
-    /// Ends the row if it is late. Returns its deadline if it goes on.
+    /// Ends the step if it is late. Returns its deadline if it goes on.
     fn end_if_late(&self, now: Instant) -> Option<Instant> {
         if now < self.deadline {
             return self.state.borrow().is_some().then_some(self.deadline);
@@ -179,7 +179,7 @@ impl Row {
         self.note(|read, failures| {
             let late = Failure::Again(ClientError::TimedOut(read.timeout), Pause::None);
             let open = read.slots.iter().enumerate().filter(|(_, (_, found))| found.is_none());
-            failures.0.extend(open.map(|(place, _)| (place, late.clone())));
+            failures.0.extend(open.map(|(index, _)| (index, late.clone())));
         });
         self.finish();
         None
@@ -197,10 +197,10 @@ impl Cluster {
             return end(read, Failures::default());
         }
         let first = read.slots.iter().position(|(_, found)| found.is_none());
-        let Some((beginning, place)) = read.beginning.take().zip(first) else {
+        let Some((beginning, index)) = read.beginning.take().zip(first) else {
             return self.read_admitted(read, begun..deadline, Admitted::default(), end);
         };
-        if let Some(admitted) = self.admit_key_at_once(&read.slots[place].0, beginning) {
+        if let Some(admitted) = self.admit_key_at_once(&read.slots[index].0, beginning) {
             return self.read_admitted(read, begun..deadline, admitted, end);
         }
         let cluster = self.clone();
@@ -208,7 +208,7 @@ impl Cluster {
         // This task waits in the window. It is far smaller than that of a read.
         spawn(async move {
             let waiting = pin!(async {
-                let entry = cluster.known.cache.borrow().find(read.slots[place].0.stored());
+                let entry = cluster.known.cache.borrow().find(read.slots[index].0.stored());
                 let admitted = match entry {
                     Some(it) => {
                         cluster
@@ -219,7 +219,7 @@ impl Cluster {
                 };
                 match admitted {
                     Ok(admitted) => cluster.read_admitted(read, begun..deadline, admitted, end),
-                    Err(error) => end(read, Failures(vec![(place, Failure::Final(error))])),
+                    Err(error) => end(read, Failures(vec![(index, Failure::Final(error))])),
                 }
             });
             scope.run(waiting).await;
@@ -252,18 +252,18 @@ impl Cluster {
     ) {
         let state = RefCell::new(Some((read, Failures::default())));
         let end = Cell::new(Some(end));
-        self.add_get_row(&(Rc::new(Row { state, open: Cell::new(1), deadline, lone, end }) as _));
+        self.add_get_step(&(Rc::new(Step { state, open: Cell::new(1), deadline, lone, end }) as _));
     }
 
-    fn add_get_row(&self, row: &Rc<Row>) {
+    fn add_get_step(&self, step: &Rc<Step>) {
         // A batch takes a class of small messages.
         let traffic_class = match Scope::traffic_class() {
             TrafficClass::Bulk => None,
             TrafficClass::Light => Some(TrafficClass::Light),
             _ => Some(TrafficClass::Shared),
         };
-        row.note(|read, _| {
-            for (place, (key, _)) in read.slots.iter().enumerate().filter(|it| it.1.1.is_none()) {
+        step.note(|read, _| {
+            for (index, (key, _)) in read.slots.iter().enumerate().filter(|it| it.1.1.is_none()) {
                 let Some((core, entry)) = self.known_core(key.stored()) else { continue };
                 self.release_cleanup_of(core, key);
                 let Some(traffic_class) = traffic_class else { continue };
@@ -271,13 +271,13 @@ impl Cluster {
                 let takes = |batch: &Gets| batch.gets.len() < KeysAt::COUNT_MAX;
                 if let Some(mut batch) = self.open_batch(to, takes, || Some(Gets::default())) {
                     batch.gets.push((key.clone(), read.at));
-                    batch.parts.push(Part { row: row.clone(), place, entry });
-                    row.open.update(|open| open + 1);
+                    batch.parts.push(Part { step: step.clone(), index, entry });
+                    step.open.update(|open| open + 1);
                     read.was_batched = true;
                 }
             }
         });
-        row.close_part();
+        step.close_part();
     }
 
     /// Tries a batch of gets once. Returns the reply to each, if there is an answer.
@@ -302,24 +302,24 @@ impl Batch for Gets {
     async fn send(self, cluster: &Cluster, to: Destination) {
         let Self { gets, parts } = self;
         if let [only] = parts.as_slice()
-            && only.row.lone == Lone::HandedBack
+            && only.step.lone == Lone::HandedBack
         {
-            return only.row.close_part();
+            return only.step.close_part();
         }
         let departure =
-            Departure::new(to).with(parts.iter().map(|it| (&it.entry, it.row.deadline)));
+            Departure::new(to).with(parts.iter().map(|it| (&it.entry, it.step.deadline)));
         let end_late =
-            |time, _: &Failure| parts.iter().filter_map(|it| it.row.end_if_late(time)).min();
+            |time, _: &Failure| parts.iter().filter_map(|it| it.step.end_if_late(time)).min();
         let (mut replies, mut judge) = cluster.try_gets(departure, gets, end_late).await;
-        for Part { row, place, entry } in &parts {
+        for Part { step, index, entry } in &parts {
             match judge.verdict(entry, replies.next()) {
-                Ok(found) => row.note(|read, _| read.slots[*place].1 = Some(found)),
+                Ok(found) => step.note(|read, _| read.slots[*index].1 = Some(found)),
                 Err(Unfinished::Failed(failure @ Failure::Again(..))) => {
-                    row.note(|_, failures| failures.0.push((*place, failure)));
+                    step.note(|_, failures| failures.0.push((*index, failure)));
                 }
                 Err(_) => {}
             }
-            row.close_part();
+            step.close_part();
         }
     }
 }

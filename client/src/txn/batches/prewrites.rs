@@ -1,7 +1,7 @@
 //! Small prewrites share a `TxnKv.each` for each core.
 
 use super::Core;
-use super::commits::RowPart;
+use super::commits::StepPart;
 use crate::batcher::verdict::{Reply, Unfinished, outcome_of_command};
 use crate::batcher::{Batch, Departure, Destination, Entry, Kind};
 use crate::cluster::Cluster;
@@ -25,7 +25,7 @@ pub(super) type Verdict = Result<CommandResult, Unfinished>;
 
 /// The end of a prewrite goes to this.
 pub(super) enum Owner {
-    Row(RowPart),
+    Step(StepPart),
     Caller(oneshot::Sender<Verdict>),
 }
 
@@ -83,7 +83,7 @@ impl Cluster {
         self.at_leader(entry, false, retry, ask).await
     }
 
-    /// Adds a prewrite to the batch of its core. The owner of a row is not called before this ends.
+    /// Adds a prewrite to the batch of its core. It calls the end of no step before it returns.
     pub(super) fn add_prewrite(
         &self,
         core: Core,
@@ -108,7 +108,7 @@ impl Cluster {
 impl Owner {
     fn complete(self, cluster: &Cluster, call: Prewrite, verdict: Verdict) {
         match self {
-            Self::Row(part) => cluster.complete_part(part, call, verdict),
+            Self::Step(part) => cluster.complete_part(part, call, verdict),
             Self::Caller(sender) => drop(sender.send(verdict)),
         }
     }
@@ -126,7 +126,7 @@ impl Batch for Prewrites {
         };
         let end_late = |time, _: &Failure| {
             let ends = parts.iter().filter_map(|(.., owner)| match owner {
-                Owner::Row(part) => part.end_if_late(time),
+                Owner::Step(part) => part.end_if_late(time),
                 Owner::Caller(_) => None,
             });
             ends.min()

@@ -38,20 +38,20 @@ impl Cluster {
 
 impl Batch for Beginnings {
     async fn send(self, cluster: &Cluster, _: Destination) {
-        let mut rows = self.0;
-        let count = u32::try_from(rows.len()).expect("a question has few timestamps");
-        let latest = rows.iter().map(|row| row.0).fold(now(), Instant::max);
+        let mut parts = self.0;
+        let count = u32::try_from(parts.len()).expect("a question has few timestamps");
+        let latest = parts.iter().map(|part| part.0).fold(now(), Instant::max);
         let mut asking = pin!(cluster.first_of(count, latest));
         let first = loop {
             let time = now();
-            rows.extract_if(.., |row| row.0 <= time).for_each(|(_, end)| end(None));
-            let Some(due) = rows.iter().map(|row| row.0).min() else { return };
+            parts.extract_if(.., |part| part.0 <= time).for_each(|(_, end)| end(None));
+            let Some(due) = parts.iter().map(|part| part.0).min() else { return };
             if let Some(first) = cluster.known.timer.until(due, asking.as_mut()).await {
                 break first;
             }
         };
-        for (place, (_, end)) in (0..).zip(rows) {
-            end(Some(first.clone().map(|first| Timestamp(first.0 + place))));
+        for (index, (_, end)) in (0..).zip(parts) {
+            end(Some(first.clone().map(|first| Timestamp(first.0 + index))));
         }
     }
 }
