@@ -14,7 +14,7 @@
 //! # Ok(()) });
 //! ```
 
-pub use crate::recover::{RegionRemains, Remains, uncovered_ranges};
+pub use crate::admin::{RegionRemains, Remains, uncovered_ranges};
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, ContendedKey,
     CoreLoad, DefectInfo, Drain, DrainStore, Explained, GcHolder, HotKey, LabelStore, Load,

@@ -73,51 +73,21 @@
 
 pub mod administration;
 pub mod advanced;
-#[doc(hidden)]
-pub mod batcher;
 pub mod security;
 pub mod tuple;
 
-// The documentation of `Client` lists its methods in the order of these groups.
-mod handle;
-
-mod time;
-mod txn;
-
-mod attempt;
-mod by_names;
-mod cache;
-mod cluster;
-mod connections;
-mod discovery;
-mod elections;
-mod error;
-mod error_kind;
-mod given;
-mod health;
-mod holding;
-mod lease;
-mod lookup;
-mod options;
-mod pool;
-mod raw;
-mod read_budget;
-mod replacement;
-mod retry;
-mod store_list;
-mod unlocated;
-mod usage;
-mod via_gateway;
-mod watch;
-mod windows;
-mod within;
-
-mod access;
 mod admin;
-mod merge;
+mod call;
+mod cluster;
+mod error;
+mod handle;
+mod lease;
 mod notices;
-mod recover;
-mod restores;
+mod options;
+mod raw;
+mod routing;
+mod txn;
+mod watch;
 
 #[doc(no_inline)]
 pub use administration::*;
@@ -126,8 +96,7 @@ pub use advanced::*;
 /// The type of the values that reads return.
 #[doc(no_inline)]
 pub use bytes::Bytes;
-pub use error::{BatchError, Error};
-pub use error_kind::ErrorKind;
+pub use error::{BatchError, Error, ErrorKind};
 pub use handle::{
     Blocking, BlockingReader, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder,
     LoadError, LoadOptions, Reader, ScanIter, ScanStream, SendSnapshot, SendTransaction,
@@ -151,13 +120,13 @@ pub use watch::{Commit, Commits};
 // Only Pinion's own crates use these. They may change in any release.
 #[doc(hidden)]
 pub use {
-    health::Verdict,
+    admin::Verdict,
+    cluster::{ExpiryClock, batcher},
     lease::LockObstacle,
     pinion_capnp::admin::{SplitCause, UsageReport},
     pinion_txn::lease::{
         KEYS_AT_ONCE_MAX as LEASE_KEYS_AT_ONCE_MAX, check_ttl as check_lease_ttl,
         fence as lease_fence, record as lease_record,
     },
-    time::ExpiryClock,
     txn::{Caller, Draft, Failures, OpenScan, Read},
 };

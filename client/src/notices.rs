@@ -1,6 +1,7 @@
 //! A client logs its failovers, lost leases and unknown outcomes, at the level `info`.
 
-use crate::{Cluster, Error};
+use crate::cluster::Cluster;
+use crate::error::Error;
 use pinion_runtime::{Instant, now};
 use pinion_txn::lease::LeaseId;
 use pinion_types::StoreId;

@@ -1,7 +1,7 @@
 //! Batches of raw keys that may fail in part.
 
 use super::{Client, blocking_calls};
-use crate::raw::outcome::Contents;
+use crate::raw::Contents;
 use crate::{Atomicity, ColumnFamily, Error, Operations, Results};
 
 /// # Batches of raw keys

@@ -1,8 +1,8 @@
 //! Connecting by host names.
 
 use super::{Client, block_on};
-use crate::given::Given;
-use crate::{Cluster, Credentials, Error, Options, Refusal, by_names};
+use crate::routing::{Seeds, connect_to_seeds};
+use crate::{Cluster, Credentials, Error, Options, Refusal};
 use pinion_runtime::{now, sleep};
 use std::time::Duration;
 
@@ -117,9 +117,9 @@ impl ClientBuilder {
     /// Connects on the client's thread.
     pub(super) async fn reach(&self, is_canceled: impl Fn() -> bool) -> Result<Cluster, Error> {
         let begun = now();
-        let given = Given::new(&self.stores);
+        let seeds = Seeds::new(&self.stores);
         loop {
-            let connected = self.connect_to(&given).await;
+            let connected = self.connect_to(&seeds).await;
             let left = self.wait.saturating_sub(begun.elapsed());
             let is_away =
                 matches!(connected, Err(Error::Unreachable { .. } | Error::Resolve { .. }));
@@ -131,12 +131,12 @@ impl ClientBuilder {
     }
 
     pub(super) async fn connect_once(&self) -> Result<Cluster, Error> {
-        self.connect_to(&Given::new(&self.stores)).await
+        self.connect_to(&Seeds::new(&self.stores)).await
     }
 
-    async fn connect_to(&self, given: &Given) -> Result<Cluster, Error> {
-        let connected = by_names::connect(given, &self.options, &self.credentials).await;
-        for error in given.errors() {
+    async fn connect_to(&self, seeds: &Seeds) -> Result<Cluster, Error> {
+        let connected = connect_to_seeds(seeds, &self.options, &self.credentials).await;
+        for error in seeds.errors() {
             log::warn!("{error}");
         }
         connected

@@ -5,7 +5,7 @@
 
 use super::ClientBuilder;
 use crate::Cluster;
-use crate::watch::replaced::by_another;
+use crate::routing::find_replacement;
 use pinion_runtime::compiled_once;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -43,7 +43,7 @@ impl Current {
     /// Moves to another cluster if only its stores answer.
     #[compiled_once(?Send)]
     pub(super) async fn follow(&self) {
-        if by_another(&self.get()).await.is_some()
+        if find_replacement(&self.get()).await.is_some()
             && let Ok(cluster) = self.0.builder.connect_once().await
             // Another task may have moved meanwhile.
             && cluster.id() != self.get().id()

@@ -1,6 +1,7 @@
 //! Held leases and locks for any executor, and for programs without one.
 
 use super::{BlockingTransaction, Client, SendTransaction, block_on, blocking_calls};
+use crate::lease::ThreadGuard;
 use crate::{Error, Lease, Lock, LockOptions};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -32,8 +33,8 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let client = Some(self.clone());
-        let hold = async move |cluster| Lease::hold(&cluster, ttl, client).await;
+        let thread = Some(self.thread_guard());
+        let hold = async move |cluster| Lease::hold(&cluster, ttl, thread).await;
         self.without_timeout().run(hold).await
     }
 
@@ -65,16 +66,22 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
-        let (name, client) = (name.to_vec(), Some(self.clone()));
+        let name = name.to_vec();
+        let thread = Some(self.thread_guard());
         let (mut caller, taken) = oneshot::channel();
         let wait = async move |cluster| {
-            let lock = pin!(Lock::acquire(&cluster, &name, options, client));
+            let lock = pin!(Lock::acquire(&cluster, &name, options, thread));
             if let Either::Left((lock, _)) = select(lock, caller.cancellation()).await {
                 drop(caller.send(lock));
             }
         };
         self.spawn(wait).await;
         taken.await.map_err(|_| Error::Ended)?
+    }
+
+    /// The thread ends when the last sender of its queue is dropped.
+    fn thread_guard(&self) -> ThreadGuard {
+        self.queue.clone()
     }
 }
 
@@ -106,4 +113,26 @@ impl BlockingTransaction {
 blocking_calls! {
     hold_lease(ttl: Duration) -> Lease;
     lock(name: &[u8], options: LockOptions) -> Lock;
+}
+
+impl Lease {
+    /// Like [`Self::revoke`], for a lease of a [`Client`]. It blocks the thread.
+    #[inline]
+    pub fn revoke_blocking(self) -> Result<(), Error> {
+        block_on(self.revoke())
+    }
+}
+
+impl Lock {
+    /// Like [`Self::proclaim`], for a lock of a [`Client`]. It blocks the thread.
+    #[inline]
+    pub fn proclaim_blocking(&self, value: &[u8]) -> Result<(), Error> {
+        block_on(self.proclaim(value))
+    }
+
+    /// Like [`Self::release`], for a lock of a [`Client`]. It blocks the thread.
+    #[inline]
+    pub fn release_blocking(self) -> Result<(), Error> {
+        block_on(self.release())
+    }
 }

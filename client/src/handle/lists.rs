@@ -4,7 +4,7 @@
 
 use super::deadline::Deadline;
 use super::serving::Permits;
-use crate::raw::batched::{Outcome, Outcomes};
+use crate::raw::{Outcome, Outcomes};
 use crate::{Cluster, Error, Operations};
 use pinion_capnp::Operation;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};

@@ -1,13 +1,13 @@
 //! The client's thread: it connects, and starts the calls of the queue.
 
-use super::ClientBuilder;
 use super::deadline::Deadline;
 use super::following::Current;
 use super::inner::OwnThread;
 use super::lists::List;
 use super::queue::{Item, Receiver};
-use super::transaction::StepReceiver;
-use crate::{Error, discovery};
+use super::{ClientBuilder, StepReceiver};
+use crate::Error;
+use crate::routing::follow_stores;
 use futures_channel::oneshot;
 use futures_util::future::select;
 use pinion_runtime::{executor, spawn, spawn_in_order};
@@ -55,7 +55,7 @@ pub(super) fn run(
                 let _own = OwnThread::enter(queue.id(), &current);
                 spawn(steps.run(current.clone()));
                 let of_discovery = current.clone();
-                spawn(discovery::run(move || of_discovery.get()));
+                spawn(follow_stores(move || of_discovery.get()));
                 let serving = pin!(serve(&current, &queue, calls_max));
                 select(serving, pin!(queue.look_after_waiters(end_late))).await;
                 // Locks that stay after this expire.

@@ -1,6 +1,7 @@
 //! Watches for any executor, and for programs without one.
 
-use super::{Blocking, Client, block_on, catch_panic};
+use super::{Blocking, Client, block_on};
+use crate::error::catch_panic;
 use crate::{Cluster, Error, Timestamp, WatchBatch, WatchFrom, WatchRange};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};

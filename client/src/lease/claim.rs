@@ -7,14 +7,15 @@
 //! good after a proclamation.
 
 use super::leader::version;
-use crate::txn::WaitPolicy;
-use crate::{At, Cluster, Error, LeaseError, LeaseId, Transaction, TxnOptions};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::txn::{At, Transaction, TxnOptions, WaitPolicy};
 use bytes::Bytes;
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::{compiled_once, now};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::record::Record;
-use pinion_txn::lease::{KEY_BYTES_MAX, fence};
+use pinion_txn::lease::{KEY_BYTES_MAX, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Timestamp, TxnRefusal};
 use std::sync::atomic::{AtomicU64, Ordering};

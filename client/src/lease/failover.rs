@@ -4,7 +4,8 @@
 //! give up a store that has lost power: one for the direct connection, and one for a tunnel.
 
 use super::lock_queues::PAUSE;
-use crate::{Cluster, Error, Zone};
+use crate::cluster::Cluster;
+use crate::error::Error;
 use futures_util::future::{Either, select};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::FindRegion;
@@ -13,6 +14,7 @@ use pinion_runtime::{compiled_once, now, sleep};
 use pinion_txn::Key;
 use pinion_txn::lease::record::Record;
 use pinion_txn::lease::wait_queue::WAIT_MAX;
+use pinion_types::key::Zone;
 use std::pin::pin;
 use std::time::Duration;
 

@@ -5,8 +5,9 @@
 
 use super::holder::KeyReads;
 use super::keep_alive::{self, LastConnection};
-use crate::handle::block_on;
-use crate::{Client, Cluster, Error, notices};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::notices;
 use futures_channel::oneshot;
 use futures_util::future::{OptionFuture, Shared};
 use futures_util::{FutureExt as _, select_biased};
@@ -28,6 +29,9 @@ const SLEEP_MAX: Duration = Duration::from_millis(500);
 type Revoked = oneshot::Sender<Result<LeaseInfo, Error>>;
 /// Ends when a lease is lost. It is `Ok` if its holder has given it up.
 pub(super) type Loss = Shared<oneshot::Receiver<()>>;
+
+/// Keeps the thread of a [`Client`](crate::Client) running until it is dropped.
+pub(crate) type ThreadGuard = Arc<dyn Send + Sync>;
 
 /// A lease that is kept alive until it is lost, revoked or dropped. Any thread may use it.
 ///
@@ -83,19 +87,19 @@ impl Cluster {
 }
 
 impl Lease {
-    /// The thread of `client` runs until the lease is revoked.
+    /// The `thread` runs until the lease is revoked.
     pub(crate) async fn hold(
         cluster: &Cluster,
         ttl: Duration,
-        client: Option<Client>,
+        thread: Option<ThreadGuard>,
     ) -> Result<Self, Error> {
-        Self::open(cluster, Origin::Grant(ttl), client).await
+        Self::open(cluster, Origin::Grant(ttl), thread).await
     }
 
     pub(super) async fn open(
         cluster: &Cluster,
         origin: Origin,
-        client: Option<Client>,
+        thread: Option<ThreadGuard>,
     ) -> Result<Self, Error> {
         let ((caller, granted), cluster) = (oneshot::channel(), cluster.clone());
         // The task also revokes a lease whose caller has gone during the grant.
@@ -106,7 +110,7 @@ impl Lease {
                 Err(error) => drop(caller.send(Err(error))),
             }
             cluster.known.cleanups.update(|count| count - 1);
-            drop(client);
+            drop(thread);
         }));
         granted.await.map_err(|_| Error::Ended)?
     }
@@ -160,12 +164,6 @@ impl Lease {
         let (caller, done) = oneshot::channel();
         drop(self.revoke.send(caller));
         done.await.map_err(|_| Error::Ended)?
-    }
-
-    /// The same for a lease of a [`Client`], blocking the thread.
-    #[inline]
-    pub fn revoke_blocking(self) -> Result<(), Error> {
-        block_on(self.revoke())
     }
 }
 

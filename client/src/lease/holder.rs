@@ -4,11 +4,13 @@
 //! A client reads the keys of all its locks together, once a second. A lock joins after half a
 //! second, so a short hold costs no call.
 
-use super::Lease;
 use super::claim::Claim;
 use super::held::Loss;
 use super::release::Cleanup;
-use crate::{At, Client, Cluster, Error};
+use super::{Lease, ThreadGuard};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::txn::At;
 use futures_channel::{mpsc, oneshot};
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
 use pinion_capnp::txn::Found;
@@ -51,12 +53,12 @@ enum End {
 #[derive(Default)]
 pub(super) struct KeyReads(RefCell<Vec<(Key, oneshot::Sender<Found>)>>);
 
-/// Starts the task, which ends with the lock. The thread of `client` runs until then.
+/// Starts the task, which ends with the lock. The `thread` runs until then.
 pub(super) fn start(
     cluster: &Cluster,
     claim: Arc<Claim>,
     lease: &mut Lease,
-    client: Option<Client>,
+    thread: Option<ThreadGuard>,
 ) -> mpsc::UnboundedSender<Request> {
     let cluster = cluster.clone();
     let (lost, take_away) = lease.share_loss();
@@ -75,14 +77,14 @@ pub(super) fn start(
                     let result = deleted.and_then(|it| it.ok_or_else(|| claim.lost()));
                     drop(caller.map(|caller| caller.send(result)));
                 };
-                Cleanup::new(&cluster, client).release(&claim, report).await;
+                Cleanup::new(&cluster, thread).release(&claim, report).await;
             }
             End::GivenUp(_) => {}
             End::TakenAway(caller) => {
                 let mut revocation = pin!(cluster.revoke_lease(claim.lease));
                 let is_pending = !claim.is_shared
                     && timeout(REVOCATION_WAIT_MAX, &mut revocation).await.is_none();
-                drop((take_away, requests, client));
+                drop((take_away, requests, thread));
                 // The lease's task drops the sender.
                 let _ = lost.await;
                 drop(caller.map(|caller| caller.send(Err(claim.lost()))));

@@ -6,14 +6,16 @@
 //! ordinary call runs beside it.
 
 use super::{check_count, failover};
-use crate::{ClientError, Cluster, Error, Zone};
+use crate::cluster::Cluster;
+use crate::error::Error;
 use futures_channel::oneshot;
 use futures_util::future::{LocalBoxFuture, select_ok};
-use pinion_capnp::Client as Connection;
 use pinion_capnp::txn::server_txn::{Reply, Single};
+use pinion_capnp::{Client as Connection, ClientError};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, boxed, now};
 use pinion_txn::lease::{AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseId, LeaseState};
+use pinion_types::key::Zone;
 use pinion_types::{RegionId, StoreId};
 use std::cell::RefCell;
 use std::time::Duration;

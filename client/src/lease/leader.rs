@@ -1,13 +1,14 @@
 //! The value of a lock: reading it with the fencing number, and changing it.
 
 use super::claim::Claim;
-use crate::handle::handles;
-use crate::{At, Cluster, Error, LeaseId, Snapshot, Transaction, TxnOptions};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::txn::{At, Snapshot, Transaction, TxnOptions};
 use bytes::Bytes;
 use pinion_capnp::txn::Found;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
-use pinion_txn::lease::{KEY_BYTES_MAX, fence};
+use pinion_txn::lease::{KEY_BYTES_MAX, LeaseId, fence};
 use pinion_types::Timestamp;
 
 /// The holder of a lock, as others see it.
@@ -18,24 +19,6 @@ pub struct Leader {
     pub value: Bytes,
     /// Its [fencing number](crate::Lock::fence).
     pub fence: u64,
-}
-
-handles! {
-    //! # Elections
-
-    /// Returns the present holder of a lock, or `None` if it is free.
-    ///
-    /// # Examples
-    /// ```
-    /// use pinion_client::LockOptions;
-    ///
-    /// # pinion_client_tests::example(async |client| {
-    /// let lock = client.lock(b"primary", LockOptions::default().value(b"db-1:5432")).await?;
-    /// let leader = client.leader(b"primary").await?.unwrap();
-    /// assert_eq!((leader.value, leader.fence), ("db-1:5432".into(), lock.fence()));
-    /// # Ok(()) });
-    /// ```
-    leader(name: &[u8] => name.to_vec(), &name) -> Option<Leader>;
 }
 
 impl Cluster {

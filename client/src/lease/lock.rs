@@ -1,11 +1,12 @@
 //! Locks and elections. The holder has put the key of that name with a lease: one of its own, which
 //! a release revokes, or a shared one, which outlives the lock.
 
-use super::Lease;
 use super::claim::Claim;
 use super::holder::{self, Request};
-use crate::handle::block_on;
-use crate::{Client, Cluster, Error, Transaction};
+use super::{Lease, ThreadGuard};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::txn::Transaction;
 use futures_channel::{mpsc, oneshot};
 use std::sync::Arc;
 
@@ -46,12 +47,6 @@ impl Lock {
         done.await.map_err(|_| self.claim.lost())?
     }
 
-    /// The same for a lock of a [`Client`], blocking the thread.
-    #[inline]
-    pub fn proclaim_blocking(&self, value: &[u8]) -> Result<(), Error> {
-        block_on(self.proclaim(value))
-    }
-
     /// Revokes its lease, or only deletes its key if the lease is shared.
     ///
     /// # Errors
@@ -74,20 +69,14 @@ impl Lock {
         if was_lost { Err(claim.lost()) } else { Ok(()) }
     }
 
-    /// The same for a lock of a [`Client`], blocking the thread.
-    #[inline]
-    pub fn release_blocking(self) -> Result<(), Error> {
-        block_on(self.release())
-    }
-
     pub(super) fn new(
         cluster: &Cluster,
         claim: Claim,
         mut lease: Lease,
-        client: Option<Client>,
+        thread: Option<ThreadGuard>,
     ) -> Self {
         let claim = Arc::new(claim);
-        let requests = holder::start(cluster, claim.clone(), &mut lease, client);
+        let requests = holder::start(cluster, claim.clone(), &mut lease, thread);
         Self { lease, claim, requests }
     }
 }

@@ -3,8 +3,9 @@
 //!
 //! The task names only the earliest waiters, so the cost of a call does not grow with the crowd.
 
-use crate::pool::Pool;
-use crate::{Cluster, Error};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::routing::Pool;
 use futures_util::future::{Either, select};
 use pinion_runtime::spawn;
 use pinion_runtime::time::timeout;

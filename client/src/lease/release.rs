@@ -1,21 +1,25 @@
 //! Frees a lock whose lease is shared. No expiry would do that, so each step is repeated in the
 //! background until it succeeds or the client ends.
 
+use super::ThreadGuard;
 use super::claim::Claim;
 use super::lock_queues::PAUSE;
-use crate::{Client, Cluster, Error, ErrorKind, LeaseId, Timestamp};
+use crate::cluster::Cluster;
+use crate::error::{Error, ErrorKind};
 use pinion_runtime::sleep;
+use pinion_txn::lease::LeaseId;
+use pinion_types::Timestamp;
 
 /// Work that [`Cluster::finish_cleanups`] waits for, and that keeps the thread of a client running.
 pub(super) struct Cleanup {
     cluster: Cluster,
-    _client: Option<Client>,
+    _thread: Option<ThreadGuard>,
 }
 
 impl Cleanup {
-    pub(super) fn new(cluster: &Cluster, client: Option<Client>) -> Self {
+    pub(super) fn new(cluster: &Cluster, thread: Option<ThreadGuard>) -> Self {
         cluster.known.cleanups.update(|count| count + 1);
-        Self { cluster: cluster.clone(), _client: client }
+        Self { cluster: cluster.clone(), _thread: thread }
     }
 
     /// Deletes the key of a lock. `report` gets the result of the first try.

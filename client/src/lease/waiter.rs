@@ -9,17 +9,19 @@ use super::held::Origin;
 use super::leader::version;
 use super::lock_queues::{IsFirst, LockTicket, PAUSE, is_first_for_try};
 use super::release::Cleanup;
-use super::{Lease, Lock};
-use crate::txn::WaitPolicy;
-use crate::{
-    At, Client, Cluster, Error, LeaseError, LeaseId, Refusal, Timestamp, Transaction, TxnOptions,
-    WatchFrom, WatchRange, Watcher,
-};
+use super::{Lease, Lock, ThreadGuard};
+use crate::cluster::Cluster;
+use crate::error::{Error, ErrorKind};
+use crate::txn::{At, Transaction, TxnOptions, WaitPolicy};
+use crate::watch::Watcher;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
+use pinion_capnp::Refusal;
+use pinion_capnp::watch::{WatchFrom, WatchRange};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, compiled_once, now, sleep, spawn};
-use pinion_txn::lease::TTL_MAX;
+use pinion_txn::lease::{LeaseError, LeaseId, TTL_MAX};
+use pinion_types::Timestamp;
 use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
@@ -108,9 +110,9 @@ impl Lock {
         cluster: &Cluster,
         name: &[u8],
         options: LockOptions,
-        client: Option<Client>,
+        thread: Option<ThreadGuard>,
     ) -> Result<Self, Error> {
-        let lock = Self::wait_for(cluster, name, options, client).await?;
+        let lock = Self::wait_for(cluster, name, options, thread).await?;
         lock.map_err(|_| Error::LockHeld(name.to_vec()))
     }
 
@@ -119,13 +121,13 @@ impl Lock {
         cluster: &Cluster,
         name: &[u8],
         options: LockOptions,
-        client: Option<Client>,
+        thread: Option<ThreadGuard>,
     ) -> Result<Result<Self, LockObstacle>, Error> {
         if options.ttl.is_some() && options.lease.is_some() {
             let why = "a lock with an existing lease has that lease's time to live, and no other";
             return Err(Refusal::invalid(why).into());
         }
-        let waiter = Waiter { cluster, name, options, client, begun: now() };
+        let waiter = Waiter { cluster, name, options, thread, begun: now() };
         if let Some(shared) = waiter.options.lease {
             return Box::pin(waiter.acquire_shared(shared)).await;
         }
@@ -147,7 +149,7 @@ struct Waiter<'a> {
     cluster: &'a Cluster,
     name: &'a [u8],
     options: LockOptions,
-    client: Option<Client>,
+    thread: Option<ThreadGuard>,
     begun: Instant,
 }
 
@@ -173,7 +175,7 @@ impl Waiter<'_> {
             Either::Right(_) => return Err(LeaseError::Ended(id).into()),
         };
         let claim = tried.map(|fence| Claim::shared(self.name, id, fence));
-        let lock = claim.map(|claim| Lock::new(self.cluster, claim, shared, self.client.clone()));
+        let lock = claim.map(|claim| Lock::new(self.cluster, claim, shared, self.thread.clone()));
         // The caller's next try must not find this lease in the queue.
         drop(timeout(REVOCATION_WAIT_MAX, position.revoke()).await);
         Ok(lock)
@@ -196,7 +198,7 @@ impl Waiter<'_> {
 
     /// The first try has its whole time. Later ones end with the wait.
     async fn hold(&self, origin: Origin) -> Result<Lease, Error> {
-        let hold = || Lease::open(self.cluster, origin, self.client.clone());
+        let hold = || Lease::open(self.cluster, origin, self.thread.clone());
         let mut granted = hold().await;
         while granted.as_ref().is_err_and(|error| self.outlasts(error)) {
             let again = async {
@@ -261,7 +263,7 @@ impl Waiter<'_> {
         let cluster = self.cluster.clone();
         let name = self.name.to_vec();
         let value = self.options.value.clone();
-        let cleanup = Cleanup::new(&cluster, self.client.clone());
+        let cleanup = Cleanup::new(&cluster, self.thread.clone());
         let (caller, answer) = oneshot::channel();
         let (accept, accepted) = oneshot::channel();
         // A task of its own goes on when the caller's future is dropped.
@@ -326,7 +328,7 @@ async fn change(
 /// Whether nothing was put, and a later try with the same lease may succeed.
 fn keeps_lease(error: &Error) -> bool {
     error.is_retryable()
-        || error.kind() == crate::ErrorKind::TooOld
+        || error.kind() == ErrorKind::TooOld
         || matches!(error, Error::TimedOut { .. } | Error::Unreachable { .. })
 }
 

@@ -15,8 +15,8 @@
 //! A few parts do not share a call. When the store is the limit, turns are short, and a shared call
 //! would cost it a message between cores for nearly each part.
 
-use super::batched::CoreBatch;
-use crate::batcher::{Destination, Kind};
+use super::core_batch::CoreBatch;
+use crate::call::{Destination, Kind};
 use crate::cluster::Cluster;
 use pinion_capnp::raw::OperationBatch;
 use pinion_runtime::{Instant, now};

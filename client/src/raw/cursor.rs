@@ -1,10 +1,10 @@
 //! Reading the raw keys of one region as they were at one moment.
 
+use crate::call::{Failure, Pause};
 use crate::cluster::Cluster;
-use crate::retry::{Failure, Pause};
-use crate::{ClientError, Error, RawCursorPage, Refusal};
-use pinion_capnp::Client as Connection;
-use pinion_capnp::admin::{OpenRawCursor, OpenedRawCursor, ReadRawCursor};
+use crate::error::Error;
+use pinion_capnp::admin::{OpenRawCursor, OpenedRawCursor, RawCursorPage, ReadRawCursor};
+use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::now;
 use pinion_types::key::Zone;
 

@@ -1,18 +1,16 @@
 //! Calls for a range of keys: region after region.
 
-use crate::cache::Entry;
+use super::mismatch;
+use crate::call::{Beginning, Failure, NextRegion, Pause, Retry};
 use crate::cluster::Cluster;
-use crate::holding::NextRegion;
-use crate::raw::mismatch;
-use crate::retry::{Failure, Pause, Retry};
-use crate::windows::Beginning;
-use crate::{ClientError, ColumnFamily, Error, Page, Refusal, Scan};
+use crate::error::Error;
+use crate::routing::Entry;
 use pinion_capnp::txn::RegionLocator;
-use pinion_capnp::{RawCall, RawReply, RawRequest};
+use pinion_capnp::{ClientError, Page, RawCall, RawReply, RawRequest, Refusal, Scan};
 use pinion_runtime::compiled_once;
 use pinion_security::Access;
-use pinion_types::Region;
 use pinion_types::key::Zone;
+use pinion_types::{ColumnFamily, Region};
 use std::rc::Rc;
 use std::time::Duration;
 

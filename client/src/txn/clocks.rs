@@ -1,7 +1,7 @@
 //! Timestamps of the past, and trouble with the stores' wall clocks.
 
-use crate::Error;
 use crate::cluster::Cluster;
+use crate::error::Error;
 use pinion_capnp::txn::{AskClocks, ClockReport, TimestampAgo};
 use pinion_types::Timestamp;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Calls for keys of one region, and how a list of keys is parted by region.
 
-use crate::cache::Entry;
+use crate::call::{Failure, Retry};
 use crate::cluster::Cluster;
-use crate::retry::{Failure, Retry};
+use crate::error::Error;
+use crate::routing::Entry;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{Header, InRegion, RegionLocator, TxnKv, TxnReport};
 use pinion_runtime::now;
@@ -62,12 +63,12 @@ impl Cluster {
     }
 
     /// Does a call at the region of a stored key, until it is answered or the time is over.
-    pub(super) async fn txn_at<C, A>(
+    pub(crate) async fn txn_at<C, A>(
         &self,
         stored: &[u8],
         retry: &mut Retry,
         command: &C,
-    ) -> Result<Result<A, TxnRefusal>, crate::Error>
+    ) -> Result<Result<A, TxnRefusal>, Error>
     where
         C: Clone,
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,

@@ -1,14 +1,14 @@
 //! Calls of `TxnKv` that a client makes for somebody who does not know where regions are.
 
 use super::is_alive;
-use crate::cache::Entry;
+use crate::call::{Failure, Retry};
 use crate::cluster::Cluster;
-use crate::retry::{Failure, Retry};
-use crate::{ClientError, Error};
+use crate::error::Error;
+use crate::routing::Entry;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{InRegion, TxnCommand, TxnKv};
-use pinion_capnp::{Client as Connection, Context};
+use pinion_capnp::{Client as Connection, ClientError, Context};
 use pinion_runtime::{Instant, now};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 use std::rc::Rc;

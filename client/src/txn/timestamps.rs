@@ -1,9 +1,9 @@
 //! Timestamps of the oracle. One request is under way for all of a client's transactions that wait
 //! for one. A transaction that begins after the request was sent waits for the next one.
 
-use crate::Error;
+use crate::call::PAUSE_MAX;
 use crate::cluster::Cluster;
-use crate::retry::PAUSE_MAX;
+use crate::error::Error;
 use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX};
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Issued, Refusal, Timestamp};

@@ -2,20 +2,22 @@
 //!
 //! A round works on a copy of the position. So a round that is dropped has delivered nothing.
 
-use crate::cache::Entry;
-use crate::retry::{Failure, Pause, Retry};
-use crate::{ClientError, Cluster, Error, TxnOutcome};
+use crate::call::{Failure, Pause, Retry};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::routing::Entry;
+use crate::txn::TxnOutcome;
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream::{self, FuturesUnordered};
+use pinion_capnp::ClientError;
 use pinion_capnp::interface::Method;
 use pinion_capnp::watch::{
     Advanced, Event, PIECES_MAX, Piece, PieceResults, Pieces, Position, ReadPieces, Stop,
     WaitForPieces, Watch,
 };
-use pinion_runtime::compiled_once;
-use pinion_runtime::random_u64;
 use pinion_runtime::time::timeout;
+use pinion_runtime::{compiled_once, random_u64};
 use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, LockInfo, Refusal, StoreId, Timestamp, TxnRefusal};
 use std::cell::Cell;

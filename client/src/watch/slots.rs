@@ -3,7 +3,7 @@
 //! A call takes its slot before it connects. So a crowd of calls opens all the connections that it
 //! needs at once, and a connection serves later calls for as long as any call uses it.
 
-use crate::pool::Pool;
+use crate::routing::Pool;
 use pinion_types::StoreId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -4,11 +4,12 @@
 //! Requests do not pass the client's queue: that may be full of calls which wait for this
 //! transaction's locks. Each has a caller that waits for it, and that bounds them.
 
+use super::Try;
 use super::buffer::Buffer;
-use super::route::Try;
-use crate::handle::catch_panic;
-use crate::txn::{Caller, WaitPolicy};
-use crate::{Client, ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
+use crate::error::catch_panic;
+use crate::handle::Client;
+use crate::txn::WaitPolicy;
+use crate::{Caller, ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
 use futures_channel::{mpsc, oneshot};
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;

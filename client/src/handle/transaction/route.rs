@@ -3,10 +3,12 @@
 
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
+use super::NextTry;
 use super::buffer::Buffer;
-use super::owner::{self, NextTry, Owner, Terms};
+use super::owner::{self, Owner, Terms};
 use super::steps::Step;
-use crate::{Client, Draft, Error, Read, Timestamp, TxnOptions, notices};
+use crate::handle::Client;
+use crate::{Draft, Error, Read, Timestamp, TxnOptions, notices};
 use futures_channel::oneshot;
 use pinion_txn::{Change, Key, Mutation};
 use std::sync::{Mutex, OnceLock, PoisonError};

@@ -5,9 +5,9 @@
 
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
-use super::owner::{self, FirstTry, NextTry, Requests, Terms};
-use super::route::Try;
-use crate::handle::catch_panic;
+use super::owner::{self, FirstTry, Requests, Terms};
+use super::{NextTry, Try};
+use crate::error::catch_panic;
 use crate::handle::following::Current;
 use crate::{Cluster, Draft, Error, Read, TxnOptions};
 use futures_channel::oneshot;

@@ -5,12 +5,12 @@
 //! no longer than its commit took, and not at all after a lone commit.
 
 use super::Core;
-use crate::Options;
-use crate::batcher::verdict::{Reply, Unfinished, outcome_of_command};
-use crate::batcher::{Batch, Departure, Destination, Kind};
-use crate::cache::Entry;
+use crate::call::{
+    Batch, Departure, Destination, Kind, Reply, Retry, Unfinished, outcome_of_command,
+};
 use crate::cluster::Cluster;
-use crate::retry::Retry;
+use crate::options::Options;
+use crate::routing::Entry;
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, ResolveLocks};

@@ -3,16 +3,15 @@
 //! The step counts the answers. If they are those of a one-phase or an async commit that has
 //! succeeded, it holds the cleanups and ends. Otherwise it hands all answers to the slow route.
 
-use super::cleanups::{Cleanup, CommitStart};
+use super::cleanups::CommitStart;
 use super::prewrites::{Owner, Verdict};
-use super::{Core, End};
-use crate::batcher::verdict;
-use crate::cache::Entry;
+use super::{Cleanup, Core, End};
+use crate::call::{Admitted, Failure, Pause, Retry, Unfinished};
 use crate::cluster::Cluster;
-use crate::retry::{Failure, Pause, Retry};
+use crate::routing::Entry;
 use crate::txn::commit::{PrewriteAnswer, async_path, path_of_part, primary_of, ttl_ms};
-use crate::txn::mutations::condition_bytes;
-use crate::windows::Admitted;
+use crate::txn::value_len;
+use crate::txn::write::condition_bytes;
 use pinion_capnp::ClientError;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::{CommandResult, InRegion, Prewrite};
@@ -45,14 +44,14 @@ pub(in crate::txn) struct Commit {
 }
 
 /// A commit that goes on by the slow route.
-pub(in crate::txn) struct Unfinished {
+pub(in crate::txn) struct UnfinishedCommit {
     pub(in crate::txn) commit: Commit,
     pub(in crate::txn) path: CommitPath,
     /// The answer for each range of the mutations. There are none if nothing was sent.
     pub(in crate::txn) answers: Vec<(Range<usize>, PrewriteAnswer)>,
 }
 
-type Outcome = Result<Timestamp, Box<Unfinished>>;
+type Outcome = Result<Timestamp, Box<UnfinishedCommit>>;
 
 /// A step, and the index of one of its parts.
 pub(super) struct StepPart(Rc<Step>, usize);
@@ -87,13 +86,13 @@ impl Commit {
 
     pub(in crate::txn) fn bytes_of(mutations: &[Mutation]) -> usize {
         let bytes = |Mutation { key, change, condition }: &Mutation| {
-            key.stored().len() + crate::txn::value_len(change) + condition_bytes(condition.as_ref())
+            key.stored().len() + value_len(change) + condition_bytes(condition.as_ref())
         };
         mutations.iter().map(bytes).sum()
     }
 }
 
-impl Unfinished {
+impl UnfinishedCommit {
     pub(in crate::txn) fn unsent(commit: Commit) -> Box<Self> {
         Box::new(Self { commit, path: CommitPath::OnePhase, answers: Vec::new() })
     }
@@ -118,7 +117,7 @@ impl Cluster {
         }
     }
 
-    fn plan(&self, commit: Commit) -> Result<State, Box<Unfinished>> {
+    fn plan(&self, commit: Commit) -> Result<State, Box<UnfinishedCommit>> {
         let mutations: &[Mutation] = &commit.mutations;
         let is_small: bool =
             mutations.len() <= Commit::KEYS_MAX && Commit::bytes_of(mutations) <= Commit::BYTES_MAX;
@@ -131,7 +130,7 @@ impl Cluster {
             )),
         });
         let Some((path, parts)) = planned else {
-            return Err(Unfinished::unsent(commit));
+            return Err(UnfinishedCommit::unsent(commit));
         };
         let start = (parts.len() > 1).then(|| self.held_cleanups.begin_commit());
         Ok(State { commit, path, parts, start })
@@ -189,7 +188,7 @@ impl Cluster {
         let scope = Scope::new(Scope::traffic_class());
         match verdict {
             Ok(CommandResult::Prewrite(answer)) => self.note_prewrite(&part, Ok(answer)),
-            Err(verdict::Unfinished::Failed(failure)) => self.note_prewrite(&part, Err(failure)),
+            Err(Unfinished::Failed(failure)) => self.note_prewrite(&part, Err(failure)),
             _ => drop(spawn(self.clone().prewrite_alone(part, scope, call, verdict))),
         }
     }
@@ -268,12 +267,12 @@ impl State {
     }
 
     /// A prewrite without an answer is in doubt.
-    fn unfinished(self) -> Box<Unfinished> {
+    fn unfinished(self) -> Box<UnfinishedCommit> {
         let silence =
             || Failure::Again(ClientError::TimedOut(self.commit.begun.elapsed()), Pause::Growing);
         let answer = |part: Part| (part.range, part.answer.unwrap_or_else(|| Err(silence())));
         let answers: Vec<(Range<usize>, PrewriteAnswer)> =
             self.parts.into_iter().map(answer).collect();
-        Box::new(Unfinished { commit: self.commit, path: self.path, answers })
+        Box::new(UnfinishedCommit { commit: self.commit, path: self.path, answers })
     }
 }

@@ -5,12 +5,13 @@
 //! the first try of all the gets.
 
 use super::End;
-use crate::batcher::verdict::{Reply, Unfinished};
-use crate::batcher::{Batch, Departure, Destination, Judge, Kind};
-use crate::cache::Entry;
+use crate::call::{
+    Admitted, Batch, Beginning, Departure, Destination, Failure, Judge, Kind, Pause, Reply, Retry,
+    Unfinished,
+};
 use crate::cluster::Cluster;
-use crate::retry::{Failure, Pause, Retry};
-use crate::windows::{Admitted, Beginning};
+use crate::routing::Entry;
+use crate::txn::TxnOptions;
 use bytes::Bytes;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::{Found, InRegion, KeysAt};
@@ -84,7 +85,7 @@ impl Read {
 
     /// The read of a snapshot that has no transaction.
     pub fn new(keys: impl IntoIterator<Item = Key>, at: Timestamp, deadline: Instant) -> Self {
-        let options = crate::TxnOptions::default();
+        let options = TxnOptions::default();
         Self {
             deadline: Some(deadline),
             beginning: Some(Beginning::Read),
@@ -95,7 +96,7 @@ impl Read {
     pub(in crate::txn) fn of(
         slots: Vec<(Key, Option<Found>)>,
         at: Timestamp,
-        options: &crate::TxnOptions,
+        options: &TxnOptions,
     ) -> Self {
         Self {
             slots,

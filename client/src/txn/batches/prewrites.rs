@@ -2,10 +2,12 @@
 
 use super::Core;
 use super::commits::StepPart;
-use crate::batcher::verdict::{Reply, Unfinished, outcome_of_command};
-use crate::batcher::{Batch, Departure, Destination, Entry, Kind};
+use crate::call::{
+    Batch, Departure, Destination, Failure, Kind, Pause, Reply, Retry, Unfinished,
+    outcome_of_command,
+};
 use crate::cluster::Cluster;
-use crate::retry::{Failure, Pause, Retry};
+use crate::routing::Entry;
 use crate::txn::commit::PrewriteAnswer;
 use pinion_capnp::interface::Call as _;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, Prewrite};

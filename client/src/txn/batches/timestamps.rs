@@ -1,7 +1,8 @@
 //! The beginnings of one turn take their timestamps from one question, which is asked after them.
 
-use crate::batcher::{Batch, Destination, Kind};
-use crate::{Cluster, Error};
+use crate::call::{Batch, Destination, Kind};
+use crate::cluster::Cluster;
+use crate::error::Error;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::TIMESTAMPS_MAX;
 use pinion_runtime::{Instant, now};

@@ -1,7 +1,7 @@
 //! A prewrite that meets a lock: the commit resolves it, waits for it, or gives way.
 
 use super::Committer;
-use crate::Error;
+use crate::error::Error;
 use crate::txn::{Transaction, is_alive};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;

@@ -9,13 +9,12 @@
 //! If the snapshot moves, they are measured again. Two commits thus never count the same value.
 
 use super::{Committer, KEYS_AT_ONCE_MAX};
-use crate::Error;
-use crate::retry::Failure;
+use crate::call::Failure;
+use crate::error::Error;
 use crate::txn::Snapshot;
 use pinion_capnp::txn::GetKeys;
-use pinion_txn::compute;
 use pinion_txn::lease::record;
-use pinion_txn::{Change, Key, Mutation};
+use pinion_txn::{Change, Key, Mutation, compute};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 
 /// Bytes of the longest number as text.

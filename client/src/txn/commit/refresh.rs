@@ -2,9 +2,9 @@
 //! reads of a serializable transaction and the grants of leases.
 
 use super::Committer;
-use crate::Error;
-use crate::txn::refresh::{AtLock, Refresh};
-use crate::txn::{ReadSet, Transaction};
+use crate::error::Error;
+use crate::txn::Transaction;
+use crate::txn::read::{AtLock, ReadSet, Refresh};
 use pinion_txn::{Change, Key};
 use pinion_types::TxnRefusal;
 

@@ -1,11 +1,11 @@
 //! Prepares a commit, and gives it to the batches or to the slow route.
 
 use super::{Answered, Committer};
-use crate::Error;
-use crate::retry::Retry;
-use crate::txn::batches::{Commit, Unfinished};
-use crate::txn::{ReadSet, Transaction};
-use crate::windows::{Admitted, NewWork};
+use crate::call::{Admitted, NewWork, Retry};
+use crate::error::Error;
+use crate::txn::batches::Commit;
+use crate::txn::read::ReadSet;
+use crate::txn::{Transaction, UnfinishedCommit};
 use futures_channel::oneshot;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
@@ -123,8 +123,8 @@ impl Transaction {
 
     /// Goes on with a commit whose first prewrites a batch has sent.
     #[compiled_once(?Send)]
-    async fn finish_commit(&self, unfinished: Box<Unfinished>) -> Result<Timestamp, Error> {
-        let Unfinished { commit: whole, path, answers } = *unfinished;
+    async fn finish_commit(&self, unfinished: Box<UnfinishedCommit>) -> Result<Timestamp, Error> {
+        let UnfinishedCommit { commit: whole, path, answers } = *unfinished;
         let may_have_locks = Cell::new(path != CommitPath::OnePhase);
         let mut commit = Committer::new(self, &whole, &may_have_locks);
         commit.path = path;

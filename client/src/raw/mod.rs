@@ -1,0 +1,213 @@
+//! Calls of the interface `Raw`: those for one key here, the other ones in modules of their own.
+
+mod across_cores;
+mod batch;
+mod core_batch;
+mod cursor;
+mod range;
+
+pub(crate) use across_cores::AcrossCores;
+pub(crate) use batch::Contents;
+pub(crate) use core_batch::{Outcome, Outcomes, RecentSizes};
+pub use cursor::RawCursor;
+
+use crate::call::{
+    Admitted, Beginning, Failure, Retry, Unfinished, large_write, outcome_of_operations,
+};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::routing::Entry;
+use bytes::Bytes;
+use core_batch::{Handover, Limit, Tried};
+use futures_util::future::OptionFuture;
+use pinion_capnp::{
+    ClientError, Operation, OperationKind, RawCall, RawReply, RawRequest, Remaining,
+};
+use pinion_runtime::compiled_once;
+use pinion_types::ColumnFamily;
+use pinion_types::key::Zone;
+use std::rc::Rc;
+use std::time::Duration;
+
+impl Cluster {
+    /// The value of a key; `None` when it is not there.
+    pub async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.operate(Operation { family, key, kind: OperationKind::Get }).await
+    }
+
+    /// Writes a key. With a `ttl`, it expires after that time.
+    pub async fn put(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        value: &[u8],
+        ttl: Option<Duration>,
+    ) -> Result<(), Error> {
+        let kind = OperationKind::Put { value, ttl };
+        self.operate(Operation { family, key, kind }).await.map(drop)
+    }
+
+    /// Removes a key.
+    pub async fn delete(&self, family: ColumnFamily, key: &[u8]) -> Result<(), Error> {
+        self.operate(Operation { family, key, kind: OperationKind::Delete }).await.map(drop)
+    }
+
+    /// Writes a key if its value is `expected`. Whether it did, and the value before.
+    pub async fn compare_and_swap(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        expected: Option<&[u8]>,
+        value: &[u8],
+        ttl: Option<Duration>,
+    ) -> Result<(bool, Option<Bytes>), Error> {
+        let expected = expected.map(<[u8]>::to_vec);
+        let call = RawCall::CompareAndSwap {
+            family,
+            key: key.to_vec(),
+            expected,
+            value: value.to_vec(),
+            ttl,
+        };
+        match self.key_call(call, None).await? {
+            RawReply::Swap { swapped, previous } => Ok((swapped, previous)),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// How long a key has still to live.
+    pub async fn time_to_live(&self, family: ColumnFamily, key: &[u8]) -> Result<Remaining, Error> {
+        match self.key_call(RawCall::TimeToLive { family, key: key.to_vec() }, None).await? {
+            RawReply::TimeToLive(remaining) => Ok(remaining),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// Does any raw call, whichever regions it is for.
+    pub async fn call(&self, call: RawCall) -> Result<RawReply, Error> {
+        match call {
+            RawCall::Batch { operations, atomicity } => {
+                self.send_batch(operations, atomicity).await.map(RawReply::Results)
+            }
+            RawCall::Scan(scan) => self.scan(scan).await.map(RawReply::Page),
+            RawCall::ScanWithTtls(scan) => self.scan_with_ttls(scan).await.map(RawReply::Page),
+            RawCall::DeleteRange { family, start, end } => {
+                self.delete_range(family, &start, &end).await.map(|()| RawReply::Done)
+            }
+            RawCall::Get { .. }
+            | RawCall::Put { .. }
+            | RawCall::Delete { .. }
+            | RawCall::CompareAndSwap { .. }
+            | RawCall::TimeToLive { .. } => self.key_call(call, None).await,
+        }
+    }
+
+    /// Does a get, a put or a delete. Usually it is one part of a batch, and nothing else.
+    #[inline]
+    async fn operate(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
+        let route = self.known_route(operation.key);
+        let limit = Limit::Timeout(self.options.call_timeout);
+        let handover = match route.and_then(|it| self.add_waiter(it, operation, limit)) {
+            Some(waiter) => match waiter.await {
+                Ok(value) => return Ok(value),
+                Err(handover) => Some(handover),
+            },
+            None => None,
+        };
+        self.operate_alone(operation.to_call(), handover).await
+    }
+
+    /// Does an operation that has to wait, or that its batch has handed over.
+    #[compiled_once(?Send)]
+    async fn operate_alone(
+        &self,
+        call: RawCall,
+        handover: Option<Box<Handover>>,
+    ) -> Result<Option<Bytes>, Error> {
+        match self.key_call(call, handover).await? {
+            RawReply::Value(value) => Ok(value),
+            RawReply::Done => Ok(None),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// Does a call for one key, with all its tries. A `handover` has the first one.
+    async fn key_call(
+        &self,
+        call: RawCall,
+        mut handover: Option<Box<Handover>>,
+    ) -> Result<RawReply, Error> {
+        let timeout = self.options.call_timeout;
+        let mut retry =
+            handover.as_ref().map_or_else(|| self.retry(), |it| Retry::since(timeout, it.begun));
+        let stored = Zone::Raw.stored(call.first_key());
+        let mut request = RawRequest::new(call);
+        let make_try =
+            async |retry: &Retry| self.try_key(&stored, &mut request, retry, handover.take()).await;
+        retry.run(make_try).await
+    }
+
+    async fn try_key(
+        &self,
+        stored: &[u8],
+        request: &mut RawRequest,
+        retry: &Retry,
+        handover: Option<Box<Handover>>,
+    ) -> Result<RawReply, Failure> {
+        let is_write = request.call.is_write();
+        let (entry, admitted, tried) = if let Some(mut handover) = handover {
+            (handover.entry.clone(), std::mem::take(&mut handover.admitted), Some(Err(handover)))
+        } else {
+            let entry = self.locate(stored).await?;
+            let beginning = if is_write { Beginning::Write } else { Beginning::Get };
+            let admitted = match large_write(request) {
+                // Its try waits in a window of its own.
+                Some(_) => Admitted::default(),
+                None => {
+                    self.admit_raw(&entry, beginning.into(), retry).await.map_err(Failure::Final)?
+                }
+            };
+            let tried = self.try_as_part(&entry, &request.call, retry).await?;
+            (entry, admitted, tried)
+        };
+        let reply = match tried {
+            Some(Ok(_)) if is_write => RawReply::Done,
+            Some(Ok(value)) => RawReply::Value(value),
+            Some(Err(handover)) => {
+                let Handover { unfinished, behind: _behind, .. } = *handover;
+                let settle = |it| Box::pin(self.settle(&entry, it, retry, outcome_of_operations));
+                let is_done = !matches!(unfinished, Unfinished::Untried)
+                    && settle(unfinished).await?.is_some();
+                match is_done {
+                    true => RawReply::Done,
+                    false => self.try_raw(&entry, request, retry).await?,
+                }
+            }
+            None => self.try_raw(&entry, request, retry).await?,
+        };
+        admitted.answer(retry.time());
+        Ok(reply)
+    }
+
+    /// Tries a call in a batch, if it may join one. That also holds while the leader is in doubt,
+    /// because calls of their own would add to the load that has caused the doubt.
+    async fn try_as_part(
+        &self,
+        entry: &Rc<Entry>,
+        call: &RawCall,
+        retry: &Retry,
+    ) -> Result<Option<Tried>, Failure> {
+        let operation = call.as_operation().filter(|it| self.may_be_part(*it));
+        let Some(operation) = operation.filter(|_| !retry.has_doubts()) else { return Ok(None) };
+        let (store, ..) = self.reach_leader(entry, None, call.is_write(), retry).await?;
+        let limit = Limit::Deadline(retry.deadline);
+        Ok(OptionFuture::from(self.add_waiter((store, entry.clone()), operation, limit)).await)
+    }
+}
+
+/// An answer of another kind than the call's.
+pub(crate) fn mismatch(reply: &RawReply) -> Error {
+    Error::Failed(ClientError::Protocol(format!(
+        "an answer of another kind than the call's: {reply:?}"
+    )))
+}

@@ -1,0 +1,111 @@
+//! The first connection of a client that was given names.
+//!
+//! The names that resolve promptly are tried in their order. Each later answer starts an attempt
+//! beside those under way, so a slow or silent name delays no other.
+
+use super::seeds::LOOKUP_WAIT_MAX;
+use super::{Dialer, Seeds};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::options::Options;
+use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use pinion_capnp::ClientError;
+use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, compiled_once, now};
+use pinion_security::Credentials;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
+
+/// While a lookup is under way, the addresses that have failed are tried again after this pause.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+impl Cluster {
+    /// Like [`Self::connect_with`], but each store is `HOST:PORT`. The lookups count toward
+    /// [`Options::call_timeout`].
+    #[doc(hidden)]
+    pub fn connect_by_names(
+        names: &[&str],
+        options: Options,
+        credentials: Credentials,
+    ) -> LocalBoxFuture<'static, Result<Self, Error>> {
+        let seeds = Seeds::new(names);
+        Box::pin(async move { connect_to_seeds(&seeds, &options, &credentials).await })
+    }
+}
+
+/// Connects to the first store that can be reached.
+#[compiled_once(?Send)]
+pub(crate) async fn connect_to_seeds(
+    seeds: &Seeds,
+    options: &Options,
+    credentials: &Credentials,
+) -> Result<Cluster, Error> {
+    let deadline = now() + options.call_timeout;
+    seeds.refresh(LOOKUP_WAIT_MAX.min(options.call_timeout / 4)).await;
+    let attempt = |addresses: Vec<SocketAddr>, deadline: Option<Instant>| {
+        connect_to(addresses, deadline, seeds, options, credentials).boxed_local()
+    };
+    let mut attempts = FuturesUnordered::new();
+    let mut tried = seeds.addresses();
+    if !tried.is_empty() {
+        attempts.push(attempt(tried.clone(), None));
+    }
+    let mut failure = None;
+    loop {
+        let left = deadline.since(now());
+        let expects_answer = seeds.is_looking_up() && !left.is_zero();
+        let ended = if !expects_answer {
+            attempts.next().await
+        } else if attempts.is_empty() {
+            timeout(RETRY_PAUSE.min(left), seeds.next_answer()).await;
+            if matches!(failure, Some(Error::Unreachable { .. })) {
+                tried.clear();
+            }
+            None
+        } else {
+            match select(attempts.next(), pin!(seeds.next_answer())).await {
+                Either::Left((ended, _)) => ended,
+                Either::Right(_) => None,
+            }
+        };
+        match ended {
+            Some(Ok(cluster)) => return Ok(cluster),
+            // What a store has answered says more than an address where nobody listens.
+            Some(Err(error)) if matches!(failure, None | Some(Error::Unreachable { .. })) => {
+                failure = Some(error);
+            }
+            _ => {}
+        }
+        let mut untried = seeds.addresses();
+        untried.retain(|address| !tried.contains(address));
+        if !untried.is_empty() && now() < deadline {
+            tried.extend(&untried);
+            attempts.push(attempt(untried, Some(deadline)));
+        }
+        let is_denied = matches!(failure, Some(Error::Denied(_)));
+        if attempts.is_empty() && (is_denied || !seeds.is_looking_up() || now() >= deadline) {
+            let last = ClientError::Closed("no address is given".to_owned());
+            let empty = Error::Unreachable { addresses: Vec::new(), last };
+            return Err(failure.or_else(|| seeds.errors().next()).unwrap_or(empty));
+        }
+    }
+}
+
+/// Tries addresses in their order. An attempt that begins late has a deadline.
+async fn connect_to(
+    addresses: Vec<SocketAddr>,
+    deadline: Option<Instant>,
+    seeds: &Seeds,
+    options: &Options,
+    credentials: &Credentials,
+) -> Result<Cluster, Error> {
+    let dialer = Dialer { credentials: credentials.clone().routing(), ..Dialer::default() };
+    let connecting = Cluster::connect_to_first(&addresses, seeds.clone(), options.clone(), dialer);
+    let Some(deadline) = deadline else { return connecting.await };
+    let connected = timeout(deadline.since(now()), connecting).await;
+    let last = ClientError::TimedOut(options.call_timeout);
+    connected.unwrap_or(Err(Error::Unreachable { addresses, last }))
+}

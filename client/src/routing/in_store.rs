@@ -1,0 +1,117 @@
+//! A client that runs on a core of a store.
+//!
+//! It has one connection to each other store, to the core of its own number. It reaches its own
+//! store through its own core, without a socket. The core at the other end passes calls on. The
+//! store opens these connections, because it knows by which route it reaches each other store.
+
+use super::{Dialer, STEP_MAX, Seeds, dial};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::options::Options;
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::{Client as Connection, ClientError, tunnel};
+use pinion_security::Credentials;
+use pinion_types::{CoreId, StoreId};
+use std::cell::{Cell, OnceCell};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+
+/// Stands for the address of a store to which the client's home connects. Nothing listens on
+/// port 0.
+pub(crate) const OWN_CORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+
+type Open = dyn Fn(StoreId) -> LocalBoxFuture<'static, Result<Connection, ClientError>>;
+
+/// Where the client runs, and how it connects to that core.
+#[derive(Clone)]
+pub(crate) struct Home {
+    pub(crate) location: (StoreId, CoreId),
+    pub(crate) open: Rc<Open>,
+    /// Grows when the route to another store changes. If it is set, `open` connects to all stores.
+    pub(crate) routes: Option<Rc<Cell<u64>>>,
+}
+
+impl Home {
+    /// Whether [`Self::open`] connects to this store.
+    pub(crate) fn opens(&self, store: StoreId) -> bool {
+        self.routes.is_some() || store == self.location.0
+    }
+}
+
+/// Which stores the client's home knows to be silent. Their connections may still be open, and a
+/// write that is sent there would end with an unknown outcome.
+#[derive(Default)]
+pub(crate) struct SilentStores {
+    is_silent: OnceCell<Box<dyn Fn(StoreId) -> bool>>,
+    is_cut_off: OnceCell<Box<dyn Fn() -> bool>>,
+}
+
+impl SilentStores {
+    /// Whether so many are silent that the callers should use another store.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.get().is_some_and(|is_cut_off| is_cut_off())
+    }
+
+    pub(crate) fn check(&self, store: StoreId) -> Result<(), ClientError> {
+        if self.is_silent.get().is_some_and(|is_silent| is_silent(store)) {
+            return Err(ClientError::Closed(format!("store {store} does not answer")));
+        }
+        Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// Sends nothing to a store while `is_silent` says so. Call it once.
+    pub fn avoid_stores(&self, is_silent: Box<dyn Fn(StoreId) -> bool>) {
+        self.known.silent_stores.is_silent.get_or_init(|| is_silent);
+    }
+
+    /// While `is_cut_off` says so, a call that finds no leader times out at once. Call it once.
+    pub fn give_up_while(&self, is_cut_off: Box<dyn Fn() -> bool>) {
+        self.known.silent_stores.is_cut_off.get_or_init(|| is_cut_off);
+    }
+
+    /// Connects from a core of one of the cluster's stores. `open` connects to that core. With
+    /// `routes`, which counts their changes, it also connects to the other stores.
+    pub fn within(
+        location: (StoreId, CoreId),
+        open: Rc<Open>,
+        routes: Option<Rc<Cell<u64>>>,
+        credentials: Credentials,
+    ) -> LocalBoxFuture<'static, Result<Self, Error>> {
+        let home = Some(Home { location, open, routes });
+        let dialer = Dialer { credentials, home, ..Dialer::default() };
+        Box::pin(Self::connect_to_first(
+            &[OWN_CORE],
+            Seeds::new([OWN_CORE]),
+            Options::default(),
+            dialer,
+        ))
+    }
+
+    /// Connects to a store through another one. Only a client does so that runs in a store, and
+    /// does not have that store's routes.
+    pub(crate) async fn connect_by_tunnel(&self, store: StoreId) -> Option<Connection> {
+        let dialer = &self.known.dialer;
+        let home = dialer.home.as_ref().filter(|home| !home.opens(store))?;
+        let others = self.known.stores.borrow().stores();
+        for other in others.into_iter().filter(|other| *other != store && !home.opens(*other)) {
+            let addresses = self.known.stores.borrow().addresses(other, CoreId(0));
+            let open = |address| Some((address, self.pool.ready(other, address)?));
+            let Some((address, helper)) = addresses.into_iter().find_map(open) else { continue };
+            let helper = helper.with_timeout(STEP_MAX);
+            let Some(credentials) = tunnel::through(&helper, store, &dialer.credentials).await
+            else {
+                continue;
+            };
+            let through = Dialer { credentials, ..dialer.clone() };
+            if let Ok((connection, info)) = dial(address, None, STEP_MAX, &through).await
+                && (info.cluster, info.store) == (self.id(), store)
+            {
+                return Some(connection);
+            }
+        }
+        None
+    }
+}

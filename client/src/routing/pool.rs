@@ -1,0 +1,225 @@
+//! Connections: one to each address, made when it is first wanted. The client of a gateway has one
+//! for each [`TrafficClass`].
+
+use super::in_store::{Home, OWN_CORE};
+use super::replacement::OtherStore;
+use crate::call::{Batcher, Windows};
+use crate::raw::{AcrossCores, RecentSizes};
+use futures_util::FutureExt as _;
+use futures_util::future::{LocalBoxFuture, Shared};
+use pinion_capnp::client::scope::{Scope, TrafficClass};
+use pinion_capnp::identity::Identity;
+use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo, admin};
+use pinion_runtime::{DeadlineTimer, compiled_once, now, spawn};
+use pinion_security::{Credentials, Prefixes, Rights};
+use pinion_types::StoreId;
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long each round trip of connecting may take, and how many of them there are at most.
+pub(crate) const STEP_MAX: Duration = Duration::from_secs(1);
+const STEPS_MAX: u32 = 8;
+/// The pause before the next try, if a store cannot check users.
+const LOGIN_PAUSE: Duration = Duration::from_millis(200);
+
+type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>>>;
+
+/// The connections. Two stores of the list may have the same address, if one has replaced the
+/// other. A connection to one of them must not be taken for a connection to the other.
+#[derive(Default)]
+pub(crate) struct Pool {
+    slots: RefCell<BTreeMap<(StoreId, TrafficClass, SocketAddr), ConnectionSlot>>,
+    /// The count of [`Home::routes`] when the connections were made.
+    routes: Cell<u64>,
+    pub(crate) batcher: Batcher,
+    pub(crate) recent_sizes: RecentSizes,
+    pub(crate) across_cores: AcrossCores,
+    pub(crate) windows: Windows,
+}
+
+enum ConnectionSlot {
+    Ready(Connection),
+    /// Whoever wants the connection waits for the same attempt.
+    Connecting(Connecting),
+}
+
+/// Opens connections with a client's credentials.
+#[derive(Clone, Default)]
+pub(crate) struct Dialer {
+    pub(crate) credentials: Credentials,
+    /// The client's name and rights, as a store last reported them.
+    pub(crate) identity: Rc<RefCell<Option<Identity>>>,
+    /// Whether stores run the client's transactions and watches.
+    pub(crate) is_confined: Rc<Cell<bool>>,
+    pub(crate) timer: DeadlineTimer,
+    pub(crate) home: Option<Home>,
+    pub(crate) other_store: OtherStore,
+}
+
+impl Dialer {
+    pub(crate) fn note(&self, identity: Option<&Identity>) {
+        self.identity.replace(identity.cloned());
+        self.is_confined.set(match identity.map(|identity| &identity.rights) {
+            // The cluster may change to TLS while a transaction or a watch is under way.
+            None | Some(Rights::Unchecked) => self.credentials.is_of_user(),
+            Some(rights) => rights.prefixes().is_some(),
+        });
+    }
+
+    /// The client's keys. `None` if it has all.
+    pub(crate) fn prefixes(&self) -> Option<Ref<'_, Prefixes>> {
+        Ref::filter_map(self.identity.borrow(), |it| it.as_ref()?.rights.prefixes()).ok()
+    }
+}
+
+/// The store to which a connection must lead.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExpectedStore {
+    pub(crate) cluster: u64,
+    pub(crate) store: StoreId,
+}
+
+impl Pool {
+    /// Lets go of all connections if the routes of the client's home have changed. Calls that are
+    /// under way keep theirs.
+    pub(crate) fn follow_routes(&self, dialer: &Dialer) {
+        let Some(routes) = dialer.home.as_ref().and_then(|home| home.routes.as_ref()) else {
+            return;
+        };
+        if self.routes.replace(routes.get()) != routes.get() {
+            self.slots.take();
+        }
+    }
+
+    /// The connection to the store at an address, if one is open.
+    pub(crate) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
+        match self.slots.borrow().get(&(store, Scope::traffic_class(), address))? {
+            ConnectionSlot::Ready(connection) if !connection.is_closed() => {
+                Some(connection.clone())
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn has_open_connection(&self) -> bool {
+        let is_open =
+            |slot: &ConnectionSlot| matches!(slot, ConnectionSlot::Ready(it) if !it.is_closed());
+        self.slots.borrow().values().any(is_open)
+    }
+
+    /// A connection to the store at an address that can be used now.
+    pub(crate) async fn get(
+        &self,
+        address: SocketAddr,
+        expected: ExpectedStore,
+        dialer: &Dialer,
+    ) -> Result<Connection, ClientError> {
+        if let Some(connection) = self.ready(expected.store, address) {
+            return Ok(connection);
+        }
+        let key = (expected.store, Scope::traffic_class(), address);
+        let connecting = {
+            let mut slots = self.slots.borrow_mut();
+            match slots.get(&key) {
+                Some(ConnectionSlot::Connecting(connecting)) => connecting.clone(),
+                _ => {
+                    let attempt = spawn(connect_to(address, expected, dialer.clone()));
+                    let connecting = attempt.boxed_local().shared();
+                    slots.insert(key, ConnectionSlot::Connecting(connecting.clone()));
+                    connecting
+                }
+            }
+        };
+        let connected = connecting.await;
+        let mut slots = self.slots.borrow_mut();
+        // The first of those who waited puts it in its place.
+        if let Some(ConnectionSlot::Connecting(there)) = slots.get(&key)
+            && there.peek().is_some()
+        {
+            match &connected {
+                Ok(connection) => slots.insert(key, ConnectionSlot::Ready(connection.clone())),
+                Err(_) => slots.remove(&key),
+            };
+        }
+        connected
+    }
+
+    /// Takes over a connection that was made already.
+    pub(crate) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
+        self.slots
+            .borrow_mut()
+            .insert((store, Scope::traffic_class(), address), ConnectionSlot::Ready(connection));
+    }
+
+    /// Lets go of a connection on which no answer came: the next call makes a new one.
+    pub(crate) fn forget(&self, store: StoreId, address: SocketAddr) {
+        let key = (store, Scope::traffic_class(), address);
+        let mut slots = self.slots.borrow_mut();
+        if matches!(slots.get(&key), Some(ConnectionSlot::Ready(_))) {
+            slots.remove(&key);
+        }
+    }
+}
+
+/// Connects, and asks who is there. `store` is the one that is expected, if that is known. Each
+/// round trip may take `step_max`.
+#[compiled_once(?Send)]
+pub(crate) async fn dial(
+    address: SocketAddr,
+    store: Option<StoreId>,
+    step_max: Duration,
+    dialer: &Dialer,
+) -> Result<(Connection, StoreInfo), ClientError> {
+    let (begun, timeout) = (now(), step_max.max(STEPS_MAX * STEP_MAX));
+    let credentials = dialer.credentials.clone().with_step_max(step_max);
+    let connect = async || {
+        let connection = match &dialer.home {
+            Some(home) if address == OWN_CORE => {
+                (home.open)(store.unwrap_or(home.location.0)).await?
+            }
+            _ => Connection::connect_with(address, &credentials).await?,
+        };
+        let info = credentials.step(1, connection.ask(&admin::Info)).await??;
+        connection.check_is_store(info.store)?;
+        connection.accept_store(&info)?;
+        dialer.note(connection.identity());
+        Ok((connection, info))
+    };
+    let logins_end = begun + step_max.max(2 * STEP_MAX);
+    let connecting = async {
+        loop {
+            match connect().await {
+                // A store that has just started does not know the users yet.
+                Err(ClientError::Overloaded(_) | ClientError::RightsChanged)
+                    if now() + 2 * LOGIN_PAUSE < logins_end =>
+                {
+                    pinion_runtime::sleep(LOGIN_PAUSE).await;
+                }
+                connected => return connected,
+            }
+        }
+    };
+    let late = || Err(ClientError::Io(format!("no answer within {timeout:?}")));
+    dialer.timer.until(begun + timeout, connecting).await.unwrap_or_else(late)
+}
+
+/// Connects to a store, and to no other one that may listen there by now.
+async fn connect_to(
+    address: SocketAddr,
+    expected: ExpectedStore,
+    dialer: Dialer,
+) -> Result<Connection, ClientError> {
+    let (connection, info) = dial(address, Some(expected.store), STEP_MAX, &dialer).await?;
+    if info.cluster != expected.cluster {
+        dialer.other_store.note(address, info.cluster);
+        let (requested, actual) = (expected.cluster, info.cluster);
+        return Err(Refusal::ClusterNotMatch { requested, actual }.into());
+    }
+    if info.store != expected.store {
+        return Err(Refusal::StoreNotMatch { requested: expected.store, actual: info.store }.into());
+    }
+    Ok(connection)
+}

@@ -1,0 +1,107 @@
+//! Tells the records of leases from users' keys of the same form.
+//!
+//! A version of such a key is a record if it was committed when the cluster had begun to keep
+//! leases. A client asks for that time only when it meets such a key. It never remembers the answer
+//! "not yet", which holds only for what it has read before it asked.
+//!
+//! A serializable scan does not conflict with records. Where one has changed, validation passes all
+//! keys with its kind and the first byte of its id, except those that the scan has returned. It
+//! therefore misses a new key of a user that begins with these bytes.
+
+use crate::call::Retry;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use pinion_capnp::ClientError;
+use pinion_capnp::txn::Leases;
+use pinion_runtime::{compiled_once, now};
+use pinion_txn::lease::LeaseCall;
+use pinion_txn::lease::record::{self, Since};
+use pinion_types::Timestamp;
+
+/// Which keys under the prefix of the records a client's scans and watches show.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecordVisibility {
+    /// The view of a user with prefixes.
+    Nothing,
+    /// The view of an administrator.
+    Ordinary,
+    /// The records too, which the client may also write.
+    All,
+    /// The records too, also if a store reads for the client.
+    Backup,
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// The same client, whose scans and watches pass all keys under the prefix of the records. A
+    /// store uses it for users with prefixes.
+    #[must_use]
+    pub fn without_lease_prefix(self) -> Self {
+        Self { shown: RecordVisibility::Nothing, ..self }
+    }
+
+    /// The same client, whose scans and watches are those of a backup. They have all keys and the
+    /// records of leases, and need the right to make backups.
+    #[must_use]
+    pub fn for_backup(&self) -> Self {
+        Self { shown: RecordVisibility::Backup, ..self.clone() }
+    }
+
+    pub(crate) fn is_for_backup(&self) -> bool {
+        self.shown == RecordVisibility::Backup
+    }
+
+    /// Since when the cluster keeps leases. A client with prefixes sees no records, and always gets
+    /// [`Since::NEVER`], unless it reads for a backup.
+    #[compiled_once(?Send)]
+    pub async fn leases_since(&self) -> Result<Since, Error> {
+        let known = || self.known.leases_since.get().unwrap_or(Since::NEVER);
+        if self.is_confined() && !self.is_for_backup() {
+            return Ok(Since::NEVER);
+        }
+        if known() != Since::NEVER {
+            return Ok(known());
+        }
+        let call = LeaseCall { action: Since::QUESTION, user: String::new() };
+        let Leases(states) = self.ask_scheduler(&call).await?.map_err(Error::from_txn)?;
+        let [Err(ended)] = &states[..] else {
+            let why = "the answer has no time of the first lease".to_owned();
+            return Err(Error::Failed(ClientError::Protocol(why)));
+        };
+        let since = Since(Timestamp(ended.id().into()));
+        self.known.leases_since.set(Some(known().min(since)));
+        Ok(since)
+    }
+
+    /// The same, as a step of a call.
+    pub(crate) async fn leases_since_within(&self, retry: &Retry) -> Result<Since, Error> {
+        self.with_timeout(retry.deadline.since(now())).leases_since().await
+    }
+
+    pub(crate) fn shown(&self) -> RecordVisibility {
+        if self.is_confined() && !self.is_for_backup() {
+            RecordVisibility::Nothing
+        } else {
+            self.shown
+        }
+    }
+
+    /// Whether the key may be one that this client does not show.
+    pub(crate) fn may_hide(&self, key: &[u8]) -> bool {
+        record::is_reserved(key)
+            && match self.shown() {
+                RecordVisibility::Nothing => true,
+                RecordVisibility::Ordinary => record::has_form(key),
+                RecordVisibility::All | RecordVisibility::Backup => false,
+            }
+    }
+
+    /// From which timestamp on it hides the versions of those keys.
+    #[compiled_once(?Send)]
+    pub(crate) async fn hides_from(&self, retry: &Retry) -> Result<Timestamp, Error> {
+        match self.shown() {
+            RecordVisibility::Nothing => Ok(Timestamp::ZERO),
+            _ => Ok(self.leases_since_within(retry).await?.0),
+        }
+    }
+}

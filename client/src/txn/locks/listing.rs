@@ -1,0 +1,57 @@
+//! The locks of transactions under way, for people who look for what is stuck.
+
+use crate::cluster::Cluster;
+use crate::error::Error;
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use pinion_capnp::txn::ScanLocks;
+use pinion_txn::Key;
+use pinion_types::key::Zone;
+use pinion_types::{LockInfo, Timestamp};
+
+/// Locks of a page at most. Each has two keys.
+const PAGE_LOCKS_MAX: usize = 256;
+
+impl Cluster {
+    /// Up to `limit` locks of transactions that began before a timestamp, in the order of their
+    /// keys.
+    pub async fn locks(
+        &self,
+        started_before: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<LockInfo>, Error> {
+        self.lock_stream(started_before).take(limit).try_collect().await
+    }
+
+    /// All of these locks, as a stream that holds one page. The call timeout applies to each page.
+    pub fn lock_stream(
+        &self,
+        started_before: Timestamp,
+    ) -> LocalBoxStream<'_, Result<LockInfo, Error>> {
+        // On the wire, a timestamp of 0 asks for the locks of all transactions.
+        let first = (started_before != Timestamp::ZERO).then(Vec::new);
+        let next = move |start: Option<Vec<u8>>| async move {
+            let Some(start) = start else { return Ok::<_, Error>(None) };
+            let (locks, resume) = self.page_of_locks(start, started_before).await?;
+            Ok(Some((stream::iter(locks.into_iter().map(Ok)), resume)))
+        };
+        stream::try_unfold(first, next).try_flatten().boxed_local()
+    }
+
+    /// The first locks from `start` on, and the key at which to go on.
+    async fn page_of_locks(
+        &self,
+        start: Vec<u8>,
+        started_before: Timestamp,
+    ) -> Result<(Vec<LockInfo>, Option<Vec<u8>>), Error> {
+        let stored = if start.is_empty() {
+            vec![Zone::Transactional.prefix()]
+        } else {
+            Key::new(&start).stored().to_vec()
+        };
+        let scan = ScanLocks { start, end: Vec::new(), started_before, limit: PAGE_LOCKS_MAX };
+        let page =
+            self.txn_at(&stored, &mut self.retry(), &scan).await?.map_err(Error::from_txn)?;
+        Ok((page.locks, page.resume))
+    }
+}

@@ -1,0 +1,18 @@
+//! Locks on keys: a transaction's own pessimistic ones, and those of others that are in its way.
+
+mod deadlock_report;
+mod key_queues;
+mod listing;
+mod pessimistic;
+mod renewal;
+mod resolve;
+mod skip_locked;
+mod sweep;
+mod wait_policy;
+
+pub(crate) use key_queues::KeyQueues;
+pub(super) use pessimistic::{PessimisticLocks, unasked};
+pub use resolve::TxnOutcome;
+pub(crate) use sweep::Sweeps;
+pub use wait_policy::Caller;
+pub(crate) use wait_policy::WaitPolicy;

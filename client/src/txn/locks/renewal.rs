@@ -1,0 +1,85 @@
+//! The task that prolongs a transaction's pessimistic locks, and ends them after the transaction.
+
+use crate::call::Retry;
+use crate::cluster::Cluster;
+use crate::txn::Transaction;
+use crate::txn::commit::CALLS_MAX;
+use futures_util::future::{Either, select};
+use futures_util::{StreamExt as _, stream};
+use pinion_capnp::interface::{Call, Method};
+use pinion_capnp::txn::{HeldLocks, InRegion, TxnKv};
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{now, spawn};
+use pinion_txn::Key;
+use pinion_types::{Timestamp, TxnRefusal};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often the locks are prolonged. A store keeps them three times as long.
+const RENEW_EVERY: Duration = Duration::from_secs(1);
+/// How soon a caller's heartbeat is passed on. Its locks outlast its silence by this much.
+const LISTEN_EVERY: Duration = Duration::from_millis(400);
+
+/// The keys that a transaction has asked for. Dropping this gives them up.
+pub(in crate::txn) struct HeldKeys {
+    cluster: Cluster,
+    pub(in crate::txn) keys: Rc<RefCell<BTreeSet<Key>>>,
+    _is_alive: oneshot::Sender<()>,
+}
+
+impl HeldKeys {
+    /// Starts the task. It lets the locks expire after the transaction's deadline, and while its
+    /// caller is silent.
+    pub(in crate::txn) fn new(
+        Transaction { snapshot, start_ts, wait_policy, .. }: &Transaction,
+    ) -> Self {
+        let (cluster, deadline, start_ts) =
+            (snapshot.cluster().clone(), snapshot.deadline, *start_ts);
+        let (is_alive, mut ended) = oneshot::channel();
+        let held = Self { cluster: cluster.clone(), keys: Rc::default(), _is_alive: is_alive };
+        let (keys, caller) = (held.keys.clone(), wait_policy.caller.clone());
+        let silence = move || caller.as_ref()?.silence();
+        let every = if silence().is_some() { LISTEN_EVERY } else { RENEW_EVERY };
+        drop(spawn(async move {
+            let mut looked = now();
+            while cluster.known.timer.until(now() + every, &mut ended).await.is_none() {
+                let is_heard = silence() <= Some(std::mem::replace(&mut looked, now()).elapsed());
+                if is_heard && deadline.is_none_or(|deadline| now() < deadline) {
+                    let keys = keys.borrow().iter().cloned().collect();
+                    let renewal = Box::pin(tell::<false>(&cluster, start_ts, keys));
+                    // A region that does not answer must not delay the end of the locks in others.
+                    if let Either::Left(_) = select(&mut ended, renewal).await {
+                        break;
+                    }
+                }
+            }
+            let keys: Vec<Key> = keys.take().into_iter().collect();
+            if !keys.is_empty() {
+                Box::pin(tell::<true>(&cluster, start_ts, keys)).await;
+            }
+            cluster.known.cleanups.update(|count| count - 1);
+        }));
+        held
+    }
+}
+
+impl Drop for HeldKeys {
+    fn drop(&mut self) {
+        self.cluster.known.cleanups.update(|count| count + 1);
+    }
+}
+
+/// Tells each region of the keys. Failures do not matter: the locks prove nothing, and expire.
+async fn tell<const ENDS: bool>(cluster: &Cluster, start_ts: Timestamp, keys: Vec<Key>)
+where
+    InRegion<HeldLocks<ENDS>>: Method<TxnKv> + Call<Answer = Result<(), TxnRefusal>>,
+{
+    let parts = cluster.part_by_region(keys, Key::stored).await.unwrap_or_default();
+    let calls = parts.iter().map(async |(_, keys)| {
+        let held = HeldLocks::<ENDS> { start_ts, key: keys[0].clone() };
+        drop(cluster.txn_at(keys[0].stored(), &mut Retry::new(RENEW_EVERY), &held).await);
+    });
+    stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
+}

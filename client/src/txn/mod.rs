@@ -1,0 +1,406 @@
+//! Transactions over all regions, with snapshot isolation or serializable.
+//!
+//! A [`Transaction`] reads one snapshot and its own writes, and keeps the writes until it commits.
+//! [`Cluster::transact`] runs one until it commits. [`Cluster::snapshot`] reads without writing.
+//!
+//! - `timestamps`: one request to the oracle for all who wait;
+//! - `region`: a call for keys of one region, and of several;
+//! - `locks`: the locks of transactions under way;
+//! - `resolve`: what became of a transaction whose lock is in the way;
+//! - `snapshot`: reads;
+//! - `range`: scans; `open_scans`: the writes that they see; `lineage`: the scan of a range;
+//! - `open_steps`: the steps that a caller has dropped;
+//! - `mutations`: versions of keys, and changes with conditions;
+//! - `atomic_write`: changes of one region without a transaction;
+//! - `relay`: calls that are made for others;
+//! - `thin`: transactions that a store runs;
+//! - `confined`: the steps of a client with prefixes, whose transactions a store runs;
+//! - `batches`: one call for the same step of many transactions; `by_core`: for one caller's keys;
+//! - `draft`: a small transaction that runs without a task;
+//! - `versions`: which versions are kept, and what they are;
+//! - `pessimistic`: waiting in the queues of keys; `held`: keeping those locks, and giving them up;
+//! - `key_queues`: the waiters of one client; `caller`: when a store stops waiting for somebody;
+//! - `free`: locking the first free keys of a range;
+//! - `leased`: keys with leases, and demands that leases live;
+//! - `obstacles`: what the lease keeper would have to wait for;
+//! - `limits`: how much a transaction may write;
+//! - `outcome`: whether a transaction is committed, by its name;
+//! - `tries`: running a transaction until it commits;
+//! - `computed`: changes that the store computes;
+//! - `reads`: what was read; `refresh`: whether that is still the same later;
+//! - `delete_range`: deleting a range, a page at a time;
+//! - `commit`: the ways to commit, and how a transaction is given up.
+
+mod batches;
+mod clocks;
+mod commit;
+mod gateway;
+mod leases;
+mod locks;
+mod open_steps;
+mod read;
+mod region;
+mod relay;
+mod timestamps;
+mod tries;
+mod write;
+
+pub(crate) use batches::Cleanups;
+pub use batches::{Draft, Failures, Read};
+pub use gateway::{ThinClient, ThinTransaction};
+pub(crate) use leases::{
+    Capacity, LOOKUPS_MAX, Member, MemberPage, RecordVisibility, Source, key_of, parse_count,
+};
+pub use locks::{Caller, TxnOutcome};
+pub(crate) use locks::{KeyQueues, Sweeps, WaitPolicy};
+pub(crate) use open_steps::OpenSteps;
+pub(crate) use read::Replicas;
+pub use read::{At, OpenScan, Snapshot, SnapshotHold, TxnRange, TxnScan, Version};
+pub use relay::Relayed;
+pub(crate) use timestamps::Clocks;
+pub use tries::Footprint;
+pub use write::Changes;
+pub(crate) use write::{Size, check_size};
+
+use crate::call::Beginning;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use batches::UnfinishedCommit;
+use bytes::Bytes;
+use gateway::ServerTxn;
+use leases::NamedLeases;
+use locks::PessimisticLocks;
+use pinion_txn::compute::Operation;
+use pinion_txn::read::Fate;
+use pinion_txn::{Change, Condition, Key, ValueBuffer};
+use pinion_types::Timestamp;
+use read::{OpenScans, TrackedReads};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+use tries::UsedKeys;
+
+/// How transactions run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TxnOptions {
+    /// Whether the transaction comes after everything that was committed before its commit began,
+    /// by whomever. Default false: then this holds for what was committed before the transaction
+    /// began, and for what its own client has seen. True costs one more round trip.
+    pub strict: bool,
+    /// How long all tries together may take. Default 10 s. Too short: transactions fail while a
+    /// region elects a leader. Too long: a caller waits long for a cluster that is gone.
+    pub timeout: Duration,
+    /// How often [`Cluster::transact`] runs a transaction at most. By default only the timeout
+    /// ends the tries.
+    pub tries_max: u32,
+    /// How long a store lets a call wait for the lock of another transaction before the client asks
+    /// what became of that one. Default 10 ms. Shorter: more questions. Longer: a reader waits
+    /// longer for a transaction whose client is gone.
+    pub lock_wait: Duration,
+}
+
+impl Default for TxnOptions {
+    fn default() -> Self {
+        Self {
+            strict: false,
+            timeout: Duration::from_secs(10),
+            tries_max: u32::MAX,
+            lock_wait: Duration::from_millis(10),
+        }
+    }
+}
+
+impl Cluster {
+    /// Begins a transaction. Dropping it leaves nothing behind.
+    pub async fn begin(&self, options: TxnOptions) -> Result<Transaction, Error> {
+        self.begin_until(options, None).await
+    }
+
+    /// The same, until a deadline. A store that runs the transaction is told of it.
+    #[doc(hidden)]
+    pub async fn begin_until(
+        &self,
+        options: TxnOptions,
+        deadline: Option<pinion_runtime::Instant>,
+    ) -> Result<Transaction, Error> {
+        let (server_txn, start_ts) = match self.is_confined() {
+            true => {
+                ServerTxn::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?
+            }
+            false => {
+                let deadline = deadline.unwrap_or_else(|| pinion_runtime::now() + options.timeout);
+                (None, self.timestamp_until(deadline).await?)
+            }
+        };
+        let mut transaction = self.transaction_at(start_ts, options);
+        transaction.snapshot.server_txn = server_txn.map(Box::new);
+        Ok(transaction)
+    }
+
+    /// A transaction that has done nothing.
+    fn transaction_at(&self, start_ts: Timestamp, options: TxnOptions) -> Transaction {
+        let mut snapshot = Snapshot::new(self.clone(), start_ts, &options);
+        snapshot.beginning = Beginning::Transaction;
+        Transaction {
+            start_ts,
+            begun: pinion_runtime::now(),
+            wait_policy: WaitPolicy::default(),
+            has_next_try: false,
+            leasing: NamedLeases::default(),
+            snapshot,
+            options,
+            writes: RefCell::default(),
+            scans: RefCell::default(),
+            conditions: RefCell::default(),
+            values: RefCell::default(),
+            size: Cell::default(),
+            seen: RefCell::default(),
+            computed: RefCell::default(),
+            is_serializable: Cell::new(false),
+            is_bulk: Cell::new(false),
+            has_lease_records: Cell::new(false),
+            locking: PessimisticLocks::default(),
+            footprint: RefCell::default(),
+            unfinished: RefCell::default(),
+            open_steps: OpenSteps::default(),
+        }
+    }
+}
+
+/// A transaction on the client's thread. It reads the snapshot of its beginning and its own writes.
+/// Most programs want [`SendTransaction`](crate::SendTransaction).
+///
+/// If the future of a get, a scan or a lock is dropped before its end, the commit fails with
+/// [`Error::StepDropped`].
+pub struct Transaction {
+    start_ts: Timestamp,
+    begun: pinion_runtime::Instant,
+    wait_policy: WaitPolicy,
+    /// Whether it surely runs again if it gives way.
+    has_next_try: bool,
+    leasing: NamedLeases,
+    snapshot: Snapshot,
+    options: TxnOptions,
+    /// What it does to keys.
+    writes: RefCell<BTreeMap<Key, Change>>,
+    /// The undo log that shows each open scan the writes as they were when it began.
+    scans: RefCell<OpenScans>,
+    /// What must hold of some of these keys when it commits.
+    conditions: RefCell<BTreeMap<Key, Condition>>,
+    /// The memory of the values in `writes`.
+    values: RefCell<ValueBuffer>,
+    size: Cell<Size>,
+    /// What it has read, to find out whether others have changed it.
+    seen: RefCell<TrackedReads>,
+    /// What the store is to compute. Each of these keys has a check in `writes`.
+    computed: RefCell<BTreeMap<Key, Vec<Operation>>>,
+    is_serializable: Cell<bool>,
+    /// Whether a one-phase commit may have any size.
+    is_bulk: Cell<bool>,
+    /// Whether its commit has checked the caller's keys, and added the records of its leases.
+    has_lease_records: Cell<bool>,
+    locking: PessimisticLocks,
+    /// What earlier tries have used, and a commit that has failed.
+    footprint: RefCell<UsedKeys>,
+    /// The commit that a batch has begun for its draft.
+    unfinished: RefCell<Option<Box<UnfinishedCommit>>>,
+    open_steps: OpenSteps,
+}
+
+impl Transaction {
+    /// The timestamp that identifies the transaction. Its outcome can be asked for by this.
+    pub fn start_ts(&self) -> Timestamp {
+        self.start_ts
+    }
+
+    /// The same transaction, whose reads and commit are not tried again after a deadline.
+    #[must_use]
+    pub fn with_deadline(self, deadline: pinion_runtime::Instant) -> Self {
+        Self { snapshot: self.snapshot.with_deadline(deadline), ..self }
+    }
+
+    /// Lets its calls go before new work, because it was admitted elsewhere.
+    #[doc(hidden)]
+    pub fn wait_in_no_window(&self) {
+        self.snapshot.has_begun.set(true);
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        self.snapshot.cluster()
+    }
+
+    /// Fails if it has a deadline, and that has passed.
+    pub(crate) fn check_deadline(&self) -> Result<(), Error> {
+        match self.snapshot.deadline.is_some_and(|deadline| pinion_runtime::now() >= deadline) {
+            true => Err(Error::timed_out(self.options.timeout)),
+            false => Ok(()),
+        }
+    }
+
+    /// The timestamp of its snapshot. That moves forward when it locks a key that has changed.
+    pub fn read_ts(&self) -> Timestamp {
+        self.snapshot.read_ts()
+    }
+
+    /// Whether the commit fails if others have changed a key or a range that the transaction has
+    /// read. By default only changes of the keys that it writes make it fail.
+    ///
+    /// Call it before the first read. If the reads were too many to track by then, a change of a
+    /// key between them can fail the commit too.
+    pub fn set_serializable(&self, is_serializable: bool) {
+        self.seen.borrow_mut().set_keeps_all(is_serializable);
+        self.is_serializable.set(is_serializable);
+    }
+
+    /// Whether followers answer its reads; see [`Snapshot::set_from_replicas`].
+    pub fn set_from_replicas(&self, from_replicas: bool) {
+        self.snapshot.set_from_replicas(from_replicas);
+    }
+
+    /// A key's value.
+    pub fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, Error>> {
+        self.open_steps.track(async move {
+            let key = Key::new(key);
+            if self.reads_slowly() {
+                return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
+            }
+            match self.writes.borrow().get(&key) {
+                Some(Change::Put(value)) => return Ok(Some(value.clone())),
+                Some(Change::Delete) => return Ok(None),
+                Some(Change::Check) | None => {}
+            }
+            let read_ts = self.read_ts();
+            let value = self.snapshot.find_one(key.clone()).await?.value;
+            if self.read_ts() != read_ts {
+                return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
+            }
+            self.seen.borrow_mut().add_key(key);
+            Ok(value)
+        })
+    }
+
+    /// The values of several keys, in their order. Those of one region take one call.
+    pub fn batch_get(
+        &self,
+        keys: &[Vec<u8>],
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> {
+        self.open_steps.track(async move {
+            let keys = keys.iter().map(|key| Key::new(key)).collect();
+            self.snapshot.values_of(self.versions(keys).await?)
+        })
+    }
+
+    /// The pairs of a range, in ascending order, up to `scan.limit`. They show the transaction's
+    /// writes as they are at this call.
+    pub fn scan(
+        &self,
+        scan: TxnScan,
+    ) -> impl Future<Output = Result<Vec<(Vec<u8>, Bytes)>, Error>> {
+        let open = self.begin_scan(&scan.start, &scan.end);
+        self.open_steps.track(async move {
+            let mut retry = self.snapshot.retry();
+            let read = async |range: &TxnRange| {
+                self.page(range, Some(&open), &mut retry).await.map(Into::into)
+            };
+            TxnRange::from(scan).collect(read).await
+        })
+    }
+
+    /// Gives a key a value when the transaction commits.
+    ///
+    /// # Errors
+    /// At once if the key, the value or the transaction is too large.
+    pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.write(key, (value.len(), 0), |others| {
+            Change::Put(match others {
+                Some(others) => self.values.borrow_mut().copy(value, others),
+                // A value that is replaced again and again must not fill shared memory.
+                None => Bytes::copy_from_slice(value),
+            })
+        })
+    }
+
+    /// Deletes a key when the transaction commits.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
+        self.write(key, (0, 0), |_| Change::Delete)
+    }
+
+    /// Demands that nobody else changes a key between the transaction's snapshot and its commit.
+    /// Two transactions that each read what the other writes could otherwise both commit. A key
+    /// that the transaction writes has this anyway.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub fn check(&self, key: &[u8]) -> Result<(), Error> {
+        let is_written = self.writes.borrow().contains_key(&Key::new(key));
+        if !is_written {
+            self.write(key, (0, 0), |_| Change::Check)?;
+        }
+        self.note_checked(Key::new(key));
+        Ok(())
+    }
+
+    /// Writes a value of `bytes`, and counts `more` besides. `change` gets the number of keys
+    /// written so far, or `None` if this key is among them.
+    fn write(
+        &self,
+        key: &[u8],
+        (bytes, more): (usize, usize),
+        change: impl FnOnce(Option<usize>) -> Change,
+    ) -> Result<(), Error> {
+        let mut writes = self.writes.borrow_mut();
+        let count = writes.len();
+        let entry = writes.entry(Key::new(key));
+        let replaced = if let Entry::Occupied(it) = &entry { Some(it.get()) } else { None };
+        let before = replaced.map(value_len);
+        self.size.set(self.size.get().with_write(key, before, bytes)?.with_bytes(more)?);
+        self.save_for_scans(entry.key(), replaced);
+        self.computed.borrow_mut().remove(entry.key());
+        self.leasing.detach(entry.key());
+        entry.insert_entry(change(before.is_none().then_some(count)));
+        Ok(())
+    }
+
+    /// Takes changes whose keys and sizes are checked already. A check replaces nothing.
+    pub(crate) fn take_over(&self, changes: BTreeMap<Key, Change>) {
+        let mut writes = self.writes.borrow_mut();
+        for (key, change) in changes {
+            let before = writes.get(&key).map(value_len);
+            if before.is_some() && change == Change::Check {
+                continue;
+            }
+            let (key_len, bytes) = (key.caller_key_inline().len(), value_len(&change));
+            self.size.update(|size| size.unchecked(key_len, before, bytes));
+            self.save_for_scans(&key, writes.get(&key));
+            self.computed.borrow_mut().remove(&key);
+            self.leasing.detach(&key);
+            writes.insert(key, change);
+        }
+    }
+
+    /// Counts a key as read, because the caller has checked it.
+    pub(crate) fn note_checked(&self, key: Key) {
+        if let Some(server_txn) = &self.snapshot.server_txn {
+            server_txn.checked.borrow_mut().insert(key.clone());
+        }
+        self.seen.borrow_mut().add_key(key);
+    }
+
+    /// Gives the transaction up. Its pessimistic locks end in the background.
+    pub fn rollback(self) {
+        drop(self);
+    }
+}
+
+/// Whether a transaction may still commit.
+fn is_alive(fate: Fate) -> bool {
+    matches!(fate, Fate::NotUntil(ts) if ts < Timestamp::MAX)
+}
+
+fn value_len(change: &Change) -> usize {
+    change.value().map_or(0, <[u8]>::len)
+}

@@ -1,0 +1,83 @@
+//! The watch of a client with prefixes: its own end, and that of the store which reads for it.
+//!
+//! A position names the first key of each region, and that may be another user's. So the store
+//! replaces such a key by the range's start, and finds it again by the region's id.
+
+use super::Watcher;
+use crate::call::Retry;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use pinion_capnp::Client as Connection;
+use pinion_capnp::watch::{Next, Position, Stop, WatchBatch, WatchFrom, WatchRange};
+use pinion_runtime::{compiled_once, now};
+use pinion_types::RegionId;
+use std::time::Duration;
+
+/// Lets a store read the next changes.
+#[compiled_once(?Send)]
+pub(super) async fn next(
+    cluster: &Cluster,
+    range: &WatchRange,
+    from: WatchFrom,
+    wait: Duration,
+) -> Result<(Position, WatchBatch), Error> {
+    let timeout = cluster.options.call_timeout;
+    let mut retry = Retry::until(timeout, now() + wait + timeout);
+    retry.expect_wait();
+    let ask = async |connection: Connection, time: Duration| {
+        let mut next = Next::new(range.clone(), from.clone());
+        (next.wait, next.timeout) = (wait, Some(time.saturating_sub(wait)));
+        next.is_for_backup = cluster.is_for_backup();
+        connection.ask_watch(&next).await
+    };
+    match cluster.at_gateway(false, &mut retry, ask).await? {
+        Ok(batch) => Ok((Position::decode(&batch.position)?, batch)),
+        Err(Stop::Lost) => Err(Error::WatchLost),
+        Err(Stop::Refused(refusal)) => Err(Error::from_txn(refusal)),
+    }
+}
+
+impl Watcher {
+    /// Like [`Self::position`], without any key outside of the range.
+    pub fn position_within_range(&self) -> Vec<u8> {
+        let mut position = self.position.clone();
+        let start = position.pieces[0].start.clone();
+        for log in position.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
+            if log.region_start < start {
+                log.region_start.clone_from(&start);
+            }
+        }
+        position.encode()
+    }
+
+    /// Undoes [`Self::position_within_range`]. No key outside of the range that the position has
+    /// named counts afterwards, so a forged one reveals nothing.
+    pub async fn restore_bounds(&mut self) -> Result<(), Error> {
+        let start = self.position.pieces[0].start.clone();
+        for log in self.position.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
+            if log.region_start <= start {
+                // A region that is gone was merged into the one that has the range's start.
+                let found = start_of(&self.cluster, log.region, &start).await?;
+                log.region_start = found.filter(|it| *it < start).unwrap_or_else(|| start.clone());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The first stored key of a region, which never changes. It probably has the key `near`.
+async fn start_of(
+    cluster: &Cluster,
+    region: RegionId,
+    near: &[u8],
+) -> Result<Option<Vec<u8>>, Error> {
+    let cached = || cluster.known.cache.borrow().of(region).map(|it| it.region.start.clone());
+    if cached().is_none() {
+        drop(cluster.locate(near).await);
+    }
+    if let Some(start) = cached() {
+        return Ok(Some(start));
+    }
+    let mut regions = cluster.regions().await?.into_iter();
+    Ok(regions.find(|info| info.region.id == region).map(|info| info.region.start))
+}
