@@ -1,8 +1,9 @@
 //! Merges of regions and moves between cores that an administrator asks for.
 
-use crate::call::{Failure, Pause, Retry};
+use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::routing::{Failure, Pause};
 use pinion_capnp::admin::{BorderCauses, MergeRegions, MoveToCore, SplitCause};
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
 use pinion_types::cold_sort::ColdSort as _;
@@ -98,13 +99,4 @@ fn united(left: &RegionInfo, right: &RegionInfo) -> RegionInfo {
     merged.approximate_size_bytes += right.approximate_size_bytes;
     merged.approximate_keys += right.approximate_keys;
     merged
-}
-
-/// Removes the regions that a lagging store still lists though they are merged: a later region has
-/// their first key. The regions are in the order of their first keys.
-pub(crate) fn remove_merged(regions: &mut Vec<RegionInfo>) {
-    regions.dedup_by(|next, kept| {
-        let (version, start) = (next.region.epoch.version, &next.region.start);
-        kept.region.contains_exclusive(start) && kept.region.epoch.version > version
-    });
 }

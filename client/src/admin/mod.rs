@@ -4,50 +4,34 @@ mod connections;
 mod health;
 mod merge;
 mod recover;
-mod restores;
+mod regions;
+mod route;
 mod time;
 mod usage;
 
 pub use health::Verdict;
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
 
-use crate::call::{Failure, Pause, Retry, regions_of};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
-use merge::remove_merged;
 use pinion_capnp::admin::{
-    self, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, Explained, LabelStore,
-    MaintenanceState, OracleState, Rule, RuleCheck, RuleOptions, Scatter, SchedulerState,
-    SettingState, Spread, StoreLoad,
+    self, AskSecurity, ChangeAccess, ChangeRules, ChangeSetting, Drain, DrainStore, Explained,
+    LabelStore, MaintenanceState, OracleState, RecordRestore, Rule, RuleCheck, RuleOptions,
+    Scatter, SchedulerState, SecurityState, SettingState, Spread, StoreLoad,
 };
 use pinion_capnp::interface::Method;
-use pinion_capnp::{
-    Client as Connection, ClientError, PeerChange, Refusal, RegionInfo, StoreInfo, StoreRecord,
-};
-use pinion_runtime::{compiled_once, now};
-use pinion_types::cold_sort::ColdSort as _;
-use pinion_types::key::Zone;
+use pinion_capnp::txn::{GcBarrier, GetSafePoints, SafePointsReport};
+use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo, StoreRecord};
+use pinion_runtime::now;
+use pinion_security::Table;
+use pinion_security::table::Change;
 use pinion_types::{RegionId, StoreId, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a store may take to answer a question about itself.
 const INFO_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// The cluster's stores, in order of their ids, whether or not they can be reached.
-    pub async fn stores(&self) -> Result<Vec<StoreRecord>, Error> {
-        let ask = async |connection: &Connection| connection.ask(&admin::Stores).await;
-        let answers = self.ask_all(ask).await.map_err(Error::Failed)?;
-        let mut stores = self.known.stores.borrow_mut();
-        for record in answers.into_iter().flat_map(|(_, records)| records) {
-            stores.note(record);
-        }
-        Ok(stores.records())
-    }
-
     /// Asks a store for its id, version and uptime. Fails if the store cannot be reached.
     pub async fn store(&self, store: StoreId) -> Result<StoreInfo, Error> {
         self.ask_store(store, &admin::Info).await
@@ -76,151 +60,6 @@ impl Cluster {
         let connection = self.store_connection(store).await.map_err(Error::Failed)?;
         let info = self.known.timer.until(now() + INFO_MAX, connection.ask(call)).await;
         info.unwrap_or(Err(ClientError::TimedOut(INFO_MAX))).map_err(Error::Failed)
-    }
-
-    /// Every region of the cluster, in order of the keys: as its leader has it, else as the member
-    /// does that knows most.
-    pub async fn regions(&self) -> Result<Vec<RegionInfo>, Error> {
-        self.learn_stores().await;
-        self.retry().run(async |_| self.look_up_all().await).await
-    }
-
-    /// Every region that any store in reach has.
-    #[compiled_once(?Send)]
-    pub(crate) async fn every_region(&self) -> Result<Vec<RegionInfo>, Failure> {
-        let ask = async |connection: &Connection| regions_of(connection).await;
-        let answers = self.ask_all(ask).await;
-        let answers = answers.map_err(|error| Failure::Again(error, Pause::Growing))?;
-        let mut best: BTreeMap<RegionId, RegionInfo> = BTreeMap::new();
-        let (mut waiting, mut damaged) = (BTreeSet::new(), BTreeSet::new());
-        let rank = |info: &RegionInfo| {
-            (info.is_leader, info.term, info.region.epoch.version, info.applied)
-        };
-        for (store, regions) in answers {
-            self.known.stores.borrow_mut().note_cores(store, &regions);
-            for info in regions {
-                if info.waits_for_voters {
-                    waiting.insert(info.region.id);
-                }
-                if info.is_damaged {
-                    damaged.insert(info.region.id);
-                }
-                match best.get(&info.region.id) {
-                    Some(there) if rank(there) >= rank(&info) => {}
-                    _ => drop(best.insert(info.region.id, info)),
-                }
-            }
-        }
-        let mut regions: Vec<_> = best.into_values().collect();
-        // Any member knows it, not only the one that is shown. Once there is a leader, it is over.
-        for info in &mut regions {
-            info.waits_for_voters = !info.is_leader && waiting.contains(&info.region.id);
-            info.is_damaged = damaged.contains(&info.region.id);
-        }
-        regions.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
-        remove_merged(&mut regions);
-        Ok(regions)
-    }
-
-    /// The region that a raw key is in, as its leader has it.
-    pub async fn region(&self, key: &[u8]) -> Result<RegionInfo, Error> {
-        let call = admin::FindRegion { stored_key: Zone::Raw.stored(key) };
-        let make_try = async |retry: &Retry| {
-            let entry = self.locate(&call.stored_key).await?;
-            let ask = async |connection: &Connection| {
-                Ok(of_leader(entry.region.id, connection.ask(&call).await?)?)
-            };
-            self.at_leader(&entry, false, retry, ask).await
-        };
-        self.retry().run(make_try).await
-    }
-
-    /// Splits regions at raw keys; see [`Self::split_in`].
-    pub async fn split(&self, keys: &[Vec<u8>]) -> Result<Vec<RegionInfo>, Error> {
-        self.split_in(Zone::Raw, keys).await
-    }
-
-    /// Splits regions at callers' keys, one region after the other in order of their keys, each at
-    /// all of its keys or not at all: what was split before a refusal stays so. The regions made
-    /// and changed, in order of their keys.
-    pub async fn split_in(&self, zone: Zone, keys: &[Vec<u8>]) -> Result<Vec<RegionInfo>, Error> {
-        let mut retry = Retry::new(self.options.call_timeout);
-        let mut rest = keys.to_vec();
-        rest.cold_sort();
-        rest.dedup();
-        let mut made: BTreeMap<RegionId, RegionInfo> = BTreeMap::new();
-        if rest.is_empty() {
-            return Err(Refusal::invalid("a split takes a key at least").into());
-        }
-        while !rest.is_empty() {
-            let make_try = async |retry: &Retry| self.split_region(zone, &rest, retry).await;
-            let (done, regions) = retry.run(make_try).await?;
-            rest.drain(..done);
-            made.extend(regions.into_iter().map(|info| (info.region.id, info)));
-        }
-        let mut made: Vec<_> = made.into_values().collect();
-        made.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
-        Ok(made)
-    }
-
-    /// Splits the region of the first key, at all of the keys that are in it. How many they are,
-    /// and the regions.
-    #[compiled_once(?Send)]
-    async fn split_region(
-        &self,
-        zone: Zone,
-        keys: &[Vec<u8>],
-        retry: &Retry,
-    ) -> Result<(usize, Vec<RegionInfo>), Failure> {
-        let stored: Vec<_> = keys.iter().map(|key| zone.stored_start(key)).collect();
-        let entry = self.locate(&stored[0]).await?;
-        // A key that is a border already goes alone: the store then keeps that border for good.
-        let count = match stored[0] == entry.region.start {
-            true => 1,
-            false => stored.iter().take_while(|key| entry.region.contains(key)).count(),
-        };
-        let call = async |connection: &Connection| {
-            connection.ask(&admin::Split { keys: keys[..count].to_vec(), zone }).await
-        };
-        let regions = self.at_leader(&entry, true, retry, call).await?;
-        let mut cache = self.known.cache.borrow_mut();
-        for info in &regions {
-            cache.insert(info.region.clone(), entry.target(0));
-        }
-        Ok((count, regions))
-    }
-
-    /// Changes who keeps a region: all changes or none. The region after that. May be asked again
-    /// after an error, and then goes on.
-    pub async fn change_peers(
-        &self,
-        region: RegionId,
-        changes: &[PeerChange],
-    ) -> Result<RegionInfo, Error> {
-        let call = async |connection: &Connection| {
-            connection.ask(&admin::ChangePeers { region, changes: changes.to_vec() }).await
-        };
-        self.at_region(region, self.options.admin_timeout, call).await
-    }
-
-    /// Makes a region's peer on a store its leader, and waits until it serves. If another peer
-    /// wins the election, the transfer is repeated until the call times out.
-    pub async fn transfer_leader(&self, region: RegionId, to: StoreId) -> Result<(), Error> {
-        let call = async |connection: &Connection| {
-            connection.ask(&admin::TransferLeader { region, to }).await
-        };
-        let make_try = async |retry: &Retry| {
-            let entry = self.entry_of(region).await?;
-            let asked = entry.target(retry.tries);
-            self.at_leader(&entry, true, retry, call).await?;
-            if asked == Some(to) {
-                return Ok(());
-            }
-            // Only the new leader can confirm that it serves.
-            entry.set_leader(to);
-            Err(Failure::Again(Refusal::NotLeader { region, leader: None }.into(), Pause::Growing))
-        };
-        self.retry().run(make_try).await
     }
 
     /// Takes a store out of the cluster: its peers move to other stores, as far as there are any. A
@@ -331,21 +170,6 @@ impl Cluster {
         self.administer(!call.dry_run, &call).await
     }
 
-    /// Fails if a change would, and changes nothing. About how many regions would move because of
-    /// it.
-    pub async fn check_change(&self, change: CheckChange) -> Result<u64, Error> {
-        let region = match &change {
-            CheckChange::Peers(call) => Some(call.region),
-            CheckChange::Leader(call) => Some(call.region),
-            _ => None,
-        };
-        let ask = async |connection: &Connection| connection.ask(&change).await;
-        match region {
-            Some(region) => self.at_region(region, self.options.call_timeout, ask).await,
-            None => self.at_system_region(ask).await,
-        }
-    }
-
     /// Makes a call of `Admin` at the system region; see [`Self::change_at_system_region`].
     pub(crate) async fn administer<C: Method<admin::Admin>>(
         &self,
@@ -355,59 +179,14 @@ impl Cluster {
         self.change_at_system_region(is_change, async |it| it.ask(call).await).await
     }
 
-    /// Has the leader of the system region do something that may be done twice.
-    pub(crate) async fn at_system_region<T>(
-        &self,
-        call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
-    ) -> Result<T, Error> {
-        self.at_leader_of(&[Zone::System.prefix()], call).await
-    }
-
-    /// The same at the region of a stored key.
-    pub(crate) async fn at_leader_of<T>(
-        &self,
-        stored: &[u8],
-        call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
-    ) -> Result<T, Error> {
-        let make_try = async |retry: &Retry| {
-            self.at_leader(&self.locate(stored).await?, false, retry, &call).await
-        };
-        self.retry().run(make_try).await
-    }
-
-    /// Has a region's leader do something.
-    async fn at_region<T>(
-        &self,
-        region: RegionId,
-        timeout: Duration,
-        call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
-    ) -> Result<T, Error> {
-        let make_try = async |retry: &Retry| {
-            self.at_leader(&self.entry_of(region).await?, true, retry, &call).await
-        };
-        Retry::new(timeout).run(make_try).await
-    }
-
-    #[compiled_once(?Send)]
-    async fn entry_of(&self, region: RegionId) -> Result<Rc<Entry>, Failure> {
-        let found = self.known.cache.borrow().of(region);
-        if let Some(entry) = found {
-            return Ok(entry);
-        }
-        self.look_up_all().await?;
-        let found = self.known.cache.borrow().of(region);
-        found.ok_or(Failure::Final(Error::NoSuchRegion(region)))
-    }
-}
-
-#[doc(hidden)]
-impl Cluster {
     /// Asks a store for its settings, as JSON.
+    #[doc(hidden)]
     pub async fn store_settings(&self, store: StoreId) -> Result<String, Error> {
         Ok(self.ask_store(store, &admin::AskStoreSettings).await?.0)
     }
 
     /// Lets a store read its file of settings again. Returns the outcome as JSON.
+    #[doc(hidden)]
     pub async fn reload(&self, store: StoreId, dry_run: bool) -> Result<String, Error> {
         let connection = self.store_connection(store).await.map_err(Error::Failed)?;
         let connection = connection.with_timeout(self.options.call_timeout);
@@ -415,20 +194,51 @@ impl Cluster {
     }
 
     /// Asks a store for its counters as text. Their names are not API.
+    #[doc(hidden)]
     pub async fn store_statistics(&self, store: StoreId) -> Result<String, Error> {
         self.ask_store(store, &admin::Statistics).await
     }
-}
 
-/// What a store says of a region, if it leads it: whoever does not says how things were for it
-/// once.
-fn of_leader(asked: RegionId, info: RegionInfo) -> Result<RegionInfo, Refusal> {
-    match info {
-        info if info.is_leader => Ok(info),
-        info if info.region.id == asked => {
-            Err(Refusal::NotLeader { region: asked, leader: info.leader })
-        }
-        // It has the key in a region that is older or newer than the one that it was asked for.
-        _ => Err(Refusal::RegionNotFound(asked)),
+    /// Changes users, roles, tokens, limits or quotas, and returns all of them. The change then
+    /// holds on every store that the leader of the system region reaches.
+    pub async fn change_access(&self, change: Change) -> Result<Table, Error> {
+        self.administer(!matches!(change, Change::None), &ChangeAccess(change)).await
+    }
+
+    /// How a store is secured. It is asked once.
+    pub async fn security(&self, store: StoreId) -> Result<SecurityState, Error> {
+        let ask = async {
+            let connection = self.store_connection(store).await?;
+            connection.with_timeout(self.options.call_timeout).ask(&AskSecurity).await
+        };
+        ask.await.map_err(Error::from_failed)
+    }
+
+    /// Which transactions and snapshots are still served, and who holds old versions.
+    pub async fn safe_points(&self) -> Result<SafePointsReport, Error> {
+        self.ask_scheduler(&GetSafePoints).await
+    }
+
+    /// Keeps what is visible at a timestamp, for as long as the owner renews the barrier. A
+    /// `ttl_ms` of 0 removes it.
+    pub async fn set_gc_barrier(&self, barrier: GcBarrier) -> Result<SafePointsReport, Error> {
+        self.change_at_system_region(true, async |connection| connection.ask_txn(&barrier).await)
+            .await
+    }
+
+    /// Returns the record of each unfinished restore. It needs the rights of a monitor.
+    #[doc(hidden)]
+    pub async fn unfinished_restores(&self) -> Result<Vec<String>, Error> {
+        self.record_restore("", false).await
+    }
+
+    /// Adds or removes the record of a restore. Returns all records.
+    #[doc(hidden)]
+    pub async fn record_restore(
+        &self,
+        record: &str,
+        is_unfinished: bool,
+    ) -> Result<Vec<String>, Error> {
+        self.administer(!record.is_empty(), &RecordRestore::new(record, is_unfinished)).await
     }
 }

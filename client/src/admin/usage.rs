@@ -1,10 +1,11 @@
 //! Estimates of how much ranges of keys hold.
 
-use crate::call::{Failure, Pause, Retry};
+use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::routing::{Failure, Pause};
 use pinion_capnp::admin::{AskUsage, Usage, UsageReport};
-use pinion_capnp::{Client as Connection, ClientError, Refusal};
+use pinion_capnp::{ClientError, Refusal};
 use pinion_runtime::{Instant, compiled_once};
 use pinion_security::{Prefixes, Quota};
 use std::ops::Range;
@@ -61,13 +62,7 @@ impl Cluster {
         call: &AskUsage,
         deadline: Instant,
     ) -> Result<UsageReport, ClientError> {
-        // The answer may take seconds, so an empty call first finds a store that runs and knows it.
-        let probe = async |connection: &Connection| connection.ask(&AskUsage::default()).await;
-        let store = match &self.known.dialer.home {
-            Some(home) => home.location.0,
-            None => self.ask_around(probe, |_| true).await?.remove(0).0,
-        };
-        let connection = self.store_connection(store).await?;
+        let connection = self.store_connection(self.store_for_usage().await?).await?;
         let answer = self.known.timer.until(deadline, connection.ask(call)).await;
         let report = answer.unwrap_or(Err(ClientError::TimedOut(self.options.call_timeout)))?;
         match report.ranges.len() == call.ranges.len() {
@@ -75,11 +70,9 @@ impl Cluster {
             false => Err(ClientError::Protocol("the estimates are not those of the call".into())),
         }
     }
-}
 
-#[doc(hidden)]
-impl Cluster {
     /// The estimates, with what is missing from them, and a sample for each `sample_bytes`.
+    #[doc(hidden)]
     pub async fn usage_report(
         &self,
         ranges: Vec<Range<Vec<u8>>>,
@@ -90,6 +83,7 @@ impl Cluster {
 
     /// The estimate of a quota's prefix without what a compaction could remove now. With that,
     /// the prefix takes `bytes`.
+    #[doc(hidden)]
     pub async fn estimate_live(&self, quota: &Quota, bytes: u64) -> Result<Usage, Error> {
         let end = Prefixes::end_of(&quota.prefix).unwrap_or_default();
         let ranges = std::iter::once(quota.prefix.clone()..end).collect();

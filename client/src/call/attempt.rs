@@ -1,20 +1,16 @@
 //! One try of a call at a region's leader, and what its outcome means.
 
+use super::Retry;
 use super::retry::DOUBT_AFTER;
-use super::{Admitted, Failure, Kind, NewWork, Pause, Retry, time_for_store};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::notices;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure, Pause};
 use futures_util::FutureExt as _;
 use pinion_capnp::client::scope::Scope;
-use pinion_capnp::raw::request::request_words;
-use pinion_capnp::{
-    Client as Connection, ClientError, RawReply, RawRequest, Refusal, RegionInfo, admin,
-};
-use pinion_runtime::{boxed, compiled_once, now};
-use pinion_types::{CoreId, Region, StoreId};
-use std::cell::Cell;
+use pinion_capnp::{Client as Connection, ClientError, Refusal};
+use pinion_runtime::now;
+use pinion_types::{Region, StoreId};
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -23,84 +19,8 @@ use std::time::Duration;
 
 /// After so many tries that reached nobody, the region is looked up anew.
 const UNREACHED_MAX: u32 = 4;
-/// A user's limit refuses a call without a timeout within this time.
-const HELD_MAX: Duration = Duration::from_millis(750);
 
 impl Cluster {
-    /// Tries a raw call that is for one region, and does not overtake earlier writes.
-    pub(crate) async fn try_raw(
-        &self,
-        entry: &Rc<Entry>,
-        request: &mut RawRequest,
-        retry: &Retry,
-    ) -> Result<RawReply, Failure> {
-        request.context = Some(Box::new(entry.context()));
-        let request = &*request;
-        let large = large_write(request);
-        let admitted = match large {
-            Some(work) => {
-                boxed(|| self.admit_raw(entry, work, retry)).await.map_err(Failure::Final)?
-            }
-            None => Admitted::default(),
-        };
-        self.send_now(|to| {
-            let is_its_core = |core| core == (to.store, to.core);
-            to.kind == Kind::Writes && self.leading_core(entry).is_none_or(is_its_core)
-        });
-        let call = async |connection: &Connection| {
-            if large.is_some() {
-                // The store refuses a large write that it cannot do in time.
-                return connection.with_timeout(retry.deadline.since(now())).call(request).await;
-            }
-            if self.is_confined() && self.must_tell_timeout(connection, retry.deadline.since(now()))
-            {
-                return connection.with_timeout(time_for_store(retry.deadline)).call(request).await;
-            }
-            connection.call(request).await
-        };
-        let reply = self.at_leader(entry, request.call.is_write(), retry, call).await;
-        let reply =
-            reply.map_err(|it| if large.is_some() { retry.for_large_write(it) } else { it })?;
-        admitted.answer(retry.time());
-        Ok(reply)
-    }
-
-    /// Whether the user's limit could hold a call beyond its deadline, unless the store knows that.
-    /// A call with a timeout joins no batch, so a busy client tells it only after a refusal.
-    pub(crate) fn must_tell_timeout(&self, connection: &Connection, left: Duration) -> bool {
-        left < HELD_MAX && (self.known.was_limited.get() || connection.calls_under_way() == 0)
-    }
-
-    /// The core of a store that has a region. If that is unknown, the client asks, because a batch
-    /// asks for only one of its regions.
-    #[inline]
-    pub(crate) fn learn_core(&self, store: StoreId, entry: &Entry) -> CoreId {
-        let core = self.known.stores.borrow().known_core_of(store, entry.region.id);
-        if core.is_none() {
-            self.learn_cores(store, entry.region.id);
-        }
-        core.unwrap_or_default()
-    }
-
-    /// The core that leads a region, if its leader is known.
-    pub(crate) fn leading_core(&self, entry: &Entry) -> Option<(StoreId, CoreId)> {
-        let store = entry.leader()?;
-        Some((store, self.known.stores.borrow().core_of(store, entry.region.id)))
-    }
-
-    /// The region of a stored key and the store that leads it, if they are known without asking.
-    #[doc(hidden)]
-    pub fn known_leader(&self, stored: &[u8]) -> Option<(StoreId, Rc<Entry>)> {
-        let entry = self.known.cache.borrow().find(stored)?;
-        Some((entry.leader()?, entry))
-    }
-
-    /// The same with the core that leads it.
-    pub(crate) fn known_core(&self, stored: &[u8]) -> Option<((StoreId, CoreId), Rc<Entry>)> {
-        let entry = self.known.cache.borrow().find(stored)?;
-        Some((self.leading_core(&entry)?, entry))
-    }
-
     /// Tries a call at a region's leader.
     pub(crate) fn at_leader<T>(
         &self,
@@ -205,27 +125,6 @@ impl Cluster {
             }
             error => self.judge(entry, store, is_write, error),
         }
-    }
-
-    /// Like [`Self::at_system_region`], for a call that changes something if `is_change`. It may be
-    /// repeated. If it fails, an earlier try may be done, and may even be why the last is refused.
-    pub(crate) async fn change_at_system_region<T>(
-        &self,
-        is_change: bool,
-        call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
-    ) -> Result<T, Error> {
-        let doubt = Cell::new(None);
-        let noting = async |connection: &Connection| {
-            // This stays if the try is given up.
-            let earlier = doubt.replace(Some(ClientError::TimedOut(self.options.call_timeout)));
-            let answer = call(connection).await;
-            doubt.set(answer.as_ref().err().filter(|why| why.may_be_done()).cloned().or(earlier));
-            answer
-        };
-        self.at_system_region(noting).await.map_err(|error| match (error, doubt.take()) {
-            (_, Some(why)) if is_change => Error::Undetermined(why),
-            (error, _) => error,
-        })
     }
 
     /// Waits for the answer of a call that is sent. When it takes long, later calls ask the others;
@@ -415,22 +314,4 @@ impl Cluster {
         }
         Pause::None
     }
-}
-
-/// The work of a raw call, if it is a large write.
-pub(crate) fn large_write(request: &RawRequest) -> Option<NewWork> {
-    let work = request.call.is_write().then(|| NewWork::write(8 * request_words(request)));
-    work.filter(|work| work.is_large())
-}
-
-/// Every region of a store, page by page.
-#[compiled_once(?Send)]
-pub(crate) async fn regions_of(connection: &Connection) -> Result<Vec<RegionInfo>, ClientError> {
-    let (mut regions, mut start) = (Vec::new(), Some(Vec::new()));
-    while let Some(from) = start {
-        let page = connection.ask(&admin::Regions { start: from.clone(), limit: 0 }).await?;
-        regions.extend(page.regions);
-        start = page.resume;
-    }
-    Ok(regions)
 }

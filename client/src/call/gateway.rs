@@ -5,12 +5,14 @@
 //!
 //! - `server_txn`: a transaction that a store runs, for these clients and for thin ones.
 
-use super::{Failure, Pause, Retry};
+use super::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::notices;
+use crate::routing::{Failure, Pause};
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::{Instant, now, random_u64};
+use pinion_types::{CoreId, StoreId};
 use std::time::Duration;
 
 /// How long an answer may take beyond the time that the store was given.
@@ -87,6 +89,11 @@ impl Cluster {
             }
             error => again(error),
         })
+    }
+
+    /// The core that serves as the gateway, once a call has chosen one.
+    pub(crate) fn gateway_core(&self) -> Option<(StoreId, CoreId)> {
+        Some(self.known.stores.borrow().round_robin(self.known.gateway_cursor.get()?))
     }
 }
 

@@ -3,17 +3,18 @@
 mod attempt;
 mod batcher;
 mod gateway;
+mod leader;
 mod next_region;
 mod read_budget;
 mod retry;
 mod rights;
+mod sweeps;
 mod windows;
 
-pub(crate) use attempt::{large_write, regions_of};
 pub use batcher::{Batch, Departure, Destination, Judge, Kind, UnfinishedOperation};
 pub(crate) use batcher::{Batcher, Reply, Unfinished, outcome_of_command, outcome_of_operations};
 pub(crate) use gateway::{GRACE, may_pass, time_for_store};
 pub(crate) use next_region::NextRegion;
 pub(crate) use read_budget::{ReadBudget, ReadReservation};
-pub(crate) use retry::{Failure, PAUSE_MAX, Pause, Retry};
+pub(crate) use retry::Retry;
 pub(crate) use windows::{Admitted, Beginning, NewWork, Windows};

@@ -1,8 +1,8 @@
 //! When a call is tried again, and when it is over.
 
+use super::sweeps::Sweeps;
 use crate::error::Error;
-use crate::routing::{Election, UnlocatedKey};
-use crate::txn::Sweeps;
+use crate::routing::{Failure, PAUSE_MAX, Pause};
 use pinion_capnp::{ClientError, Refusal};
 use pinion_runtime::{Instant, compiled_once, now, random_u64, sleep};
 use std::cell::Cell;
@@ -10,7 +10,6 @@ use std::time::Duration;
 
 /// The first pause, and the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// A store may ask for a longer pause, but its user's limit may be raised meanwhile.
 const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long an answer may take before others are asked.
@@ -23,34 +22,6 @@ const AT_ONCE_MAX: u32 = 3;
 const LIMITED_TRIES_MAX: u32 = 3600;
 /// How many times its timeout a call may spend on resolving the locks of dead transactions.
 const RECOVERY_TIMEOUTS_MAX: u32 = 5;
-
-/// Why a try brought nothing.
-#[derive(Clone, Debug)]
-pub(crate) enum Failure {
-    /// Another try is no use, or must not be.
-    Final(Error),
-    /// Nothing was done; another try may succeed.
-    Again(ClientError, Pause),
-}
-
-/// How long to wait before the next try.
-#[derive(Clone, Debug)]
-pub(crate) enum Pause {
-    /// Not at all: it is known better now.
-    None,
-    /// A little, and longer each time.
-    Growing,
-    /// Until the region has a leader.
-    ForLeader(Box<Election>),
-    /// Until a store that answers has the key.
-    ForRegion(Box<UnlocatedKey>),
-    /// At least so long: the store asked for it.
-    AtLeast(Duration),
-    /// The same, and the call's time begins anew afterwards.
-    ForLimit(Duration),
-    /// There is no next try: the client runs in a store that is cut off.
-    GiveUp,
-}
 
 /// A call's tries.
 #[derive(Clone, Debug)]

@@ -1,23 +1,15 @@
 //! Users, roles, tokens, limits and quotas, and the client's own rights.
 
-use super::{Failure, Pause};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use pinion_capnp::admin::{AskSecurity, ChangeAccess, SecurityState};
+use crate::routing::{Failure, Pause};
 use pinion_capnp::identity::{AskOwnLimit, Identify, Identity};
 use pinion_capnp::prefixes::check_range;
 use pinion_capnp::{Client as Connection, ClientError};
-use pinion_security::table::{BACKUP, Change};
-use pinion_security::{Access, Certificate, Rights, Table, UserLimit};
-use pinion_types::StoreId;
+use pinion_security::table::BACKUP;
+use pinion_security::{Access, Certificate, Rights, UserLimit};
 
 impl Cluster {
-    /// Changes users, roles, tokens, limits or quotas, and returns all of them. The change then
-    /// holds on every store that the leader of the system region reaches.
-    pub async fn change_access(&self, change: Change) -> Result<Table, Error> {
-        self.administer(!matches!(change, Change::None), &ChangeAccess(change)).await
-    }
-
     /// Who this client is, and what it may do.
     pub async fn identity(&self) -> Result<Identity, Error> {
         let mut retry = self.retry();
@@ -42,15 +34,6 @@ impl Cluster {
         let mut answers = self.ask_around(ask, |_| true).await.map_err(Error::from_failed)?;
         let (_, identity) = answers.remove(0);
         Ok(identity.1)
-    }
-
-    /// How a store is secured. It is asked once.
-    pub async fn security(&self, store: StoreId) -> Result<SecurityState, Error> {
-        let ask = async {
-            let connection = self.store_connection(store).await?;
-            connection.with_timeout(self.options.call_timeout).ask(&AskSecurity).await
-        };
-        ask.await.map_err(Error::from_failed)
     }
 
     /// Fails if the client had no right to read the cluster's state when it last connected. It asks

@@ -115,20 +115,6 @@ impl Cluster {
         self.pool.windows.0.borrow_mut().entry(name).or_default().clone()
     }
 
-    /// Like [`Self::admit`], for a raw call. A store forwards no more than its connections bring,
-    /// and its batches would pass the waiters, so its calls wait in no window.
-    pub(crate) async fn admit_raw(
-        &self,
-        entry: &Entry,
-        work: NewWork,
-        retry: &Retry,
-    ) -> Result<Admitted, Error> {
-        match self.known.dialer.home {
-            Some(_) => Ok(Admitted::default()),
-            None => self.admit(entry, work, retry).await,
-        }
-    }
-
     /// Waits until a region's leader has capacity for new work.
     ///
     /// # Errors

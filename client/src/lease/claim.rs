@@ -6,7 +6,7 @@
 //! To demand a lock is to read and check its key. A condition on the key's version would fail for
 //! good after a proclamation.
 
-use super::leader::version;
+use super::version;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::txn::{At, Transaction, TxnOptions, WaitPolicy};

@@ -11,9 +11,9 @@
 //! reads the grant, and does nothing if there is one. It need not check the grant: a restore of
 //! keys that commits meanwhile writes a member or the count, which conflicts.
 
-use crate::call::{Failure, Pause};
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::routing::{Failure, Pause};
 use crate::txn::{
     At, Caller, Member, MemberPage, Source, Transaction, TxnOptions, WaitPolicy, parse_count,
 };

@@ -47,8 +47,7 @@ pub(super) async fn at_keeper<T>(
     cluster: &Cluster,
     call: impl AsyncFn(&Cluster) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    // A confined client's store makes the call for it.
-    if cluster.is_confined() {
+    if !cluster.follows_keeper() {
         return call(cluster).await;
     }
     let begun = now();

@@ -5,18 +5,16 @@
 //! over the connection that has served the last one, and stays open there. If it is overdue, an
 //! ordinary call runs beside it.
 
-use super::{check_count, failover};
+use super::failover;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::txn::check_count;
 use futures_channel::oneshot;
 use futures_util::future::{LocalBoxFuture, select_ok};
-use pinion_capnp::txn::server_txn::{Reply, Single};
-use pinion_capnp::{Client as Connection, ClientError};
+use pinion_capnp::Client as Connection;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, boxed, now};
 use pinion_txn::lease::{AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseId, LeaseState};
-use pinion_types::key::Zone;
-use pinion_types::{RegionId, StoreId};
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -39,25 +37,10 @@ type Renewed = (Instant, Vec<LeaseState>);
 
 /// Remembers the connection over which an ordinary call about leases has just succeeded.
 pub(super) fn note_connection(cluster: &Cluster) {
-    let known = &cluster.known;
-    let stores = known.stores.borrow();
-    let address = match known.gateway_cursor.get().filter(|_| cluster.is_confined()) {
-        Some(cursor) => {
-            let (store, core) = stores.round_robin(cursor);
-            Some((store, stores.addresses(store, core)))
-        }
-        None => keeper(cluster)
-            .map(|(store, region)| (store, stores.addresses(store, stores.core_of(store, region)))),
-    };
-    let open = |(store, addresses): (StoreId, Vec<_>)| {
-        addresses.into_iter().find_map(|address| cluster.pool.ready(store, address))
-    };
-    known.renewals.last.0.replace(address.and_then(open));
-}
-
-fn keeper(cluster: &Cluster) -> Option<(StoreId, RegionId)> {
-    let entry = cluster.known.cache.borrow().find(&[Zone::System.prefix()])?;
-    Some((entry.leader()?, entry.region.id))
+    let connection = cluster
+        .core_for_leases()
+        .and_then(|(store, core)| cluster.ready_connection_to_core(store, core));
+    cluster.known.renewals.last.0.replace(connection.map(|(_, connection)| connection));
 }
 
 /// Prolongs leases. The first of them ends after `left`.
@@ -93,23 +76,8 @@ async fn over_last_connection(cluster: &Cluster, ids: &[LeaseId]) -> Result<Rene
     let mut states: Vec<LeaseState> = Vec::with_capacity(ids.len());
     for ids in ids.chunks(AT_ONCE_MAX) {
         let call = LeaseCall { action: LeaseAction::KeepAlive(ids.to_vec()), user: String::new() };
-        let answer = ask(cluster, &connection, call).await.map_err(Error::Failed)?;
+        let answer = cluster.ask_over(&connection, call).await.map_err(Error::Failed)?;
         states.extend(check_count(answer.unwrap_or_default(), ids.len())?);
     }
     Ok((sent, states))
-}
-
-/// `None` if the store refuses the call.
-async fn ask(
-    cluster: &Cluster,
-    connection: &Connection,
-    call: LeaseCall,
-) -> Result<Option<Vec<LeaseState>>, ClientError> {
-    if !cluster.is_confined() {
-        return Ok(connection.ask_txn(&call).await?.ok().map(|leases| leases.0));
-    }
-    Ok(match connection.host().await?.call(Single::Lease(call)).await? {
-        Ok(Reply::Leases(leases)) => Some(leases.0),
-        _ => None,
-    })
 }

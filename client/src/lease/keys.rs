@@ -1,6 +1,6 @@
 //! Lists the keys of a lease, and finds the leases of a key.
 
-use super::leader::version;
+use super::version;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::txn::{At, Source};
@@ -39,7 +39,7 @@ pub(super) async fn candidates(cluster: &Cluster, key: &[u8]) -> Result<Vec<Leas
         return Ok(Vec::new());
     }
     let all: Vec<LeaseId> = cluster.leases().await?.iter().rev().map(|lease| lease.id).collect();
-    if cluster.is_confined() {
+    if !cluster.reads_members() {
         return Ok(all);
     }
     let snapshot = cluster.snapshot(At::Now).await?.for_begun_work();

@@ -8,8 +8,7 @@ use bytes::Bytes;
 use pinion_capnp::txn::Found;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
-use pinion_txn::lease::{KEY_BYTES_MAX, LeaseId, fence};
-use pinion_types::Timestamp;
+use pinion_txn::lease::LeaseId;
 
 /// The holder of a lock, as others see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,19 +62,9 @@ impl Snapshot {
         let Some(value) = value else { return Ok(None) };
         Ok(Some(Leader { value, fence: self.fence(name, commit_ts).await? }))
     }
-
-    /// The fencing number of a lock whose key has this version.
-    pub(crate) async fn fence(&self, name: &[u8], version: Timestamp) -> Result<u64, Error> {
-        if name.len() > KEY_BYTES_MAX {
-            return Ok(version.0);
-        }
-        let record = self.versions(&[Key::new(&fence::key(name))]).await?.remove(0);
-        let value = record.value.filter(|_| record.commit_ts >= version);
-        Ok(value.and_then(|value| fence::decode(&value)).unwrap_or(version.0))
-    }
 }
 
 #[compiled_once(?Send)]
-pub(super) async fn version(cluster: &Cluster, key: &[u8], at: At) -> Result<Found, Error> {
+pub(crate) async fn version(cluster: &Cluster, key: &[u8], at: At) -> Result<Found, Error> {
     Ok(cluster.snapshot(at).await?.for_begun_work().versions(&[Key::new(key)]).await?.remove(0))
 }

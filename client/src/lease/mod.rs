@@ -21,29 +21,27 @@ mod lock;
 mod lock_queues;
 mod obstacles;
 mod release;
+mod route;
 mod waiter;
 
 pub use held::Lease;
 pub(crate) use held::{Renewals, ThreadGuard};
 pub use leader::Leader;
+pub(crate) use leader::version;
 pub use lock::Lock;
 pub(crate) use lock_queues::LockQueues;
 pub use waiter::{LockObstacle, LockOptions};
 
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::{Caller, RecordVisibility};
-use pinion_capnp::interface::Method;
-use pinion_capnp::txn::server_txn::{Reply, Single};
-use pinion_capnp::txn::{Leases, TxnKv};
-use pinion_capnp::{ClientError, Refusal};
+use crate::txn::{Caller, check_count};
+use pinion_capnp::Refusal;
+use pinion_capnp::txn::server_txn::Single;
 use pinion_runtime::compiled_once;
-use pinion_txn::lease::record::Since;
 use pinion_txn::lease::wait_queue::QueueCall;
 use pinion_txn::lease::{
     AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState, check_ttl,
 };
-use pinion_types::TxnRefusal;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -122,17 +120,6 @@ impl Cluster {
         }
     }
 
-    async fn end_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
-        let ended = self.one_lease(LeaseAction::Revoke(id)).await;
-        // A store does not say at which step its time ran out.
-        if self.is_confined() { ended.map_err(in_doubt) } else { ended }
-    }
-
-    /// Returns `false` if a store is too old for large leases.
-    pub(crate) async fn adopt_large_leases(&self) -> Result<bool, Error> {
-        Ok(!self.own_leases(LeaseAction::AllowLarge).await?.is_empty())
-    }
-
     async fn one_lease(&self, action: LeaseAction) -> Result<LeaseInfo, Error> {
         Ok(self.own_leases(action).await?.remove(0)?)
     }
@@ -141,74 +128,31 @@ impl Cluster {
         self.lease_call(None, LeaseCall { action, user: String::new() }).await
     }
 
-    /// Returns a state for each lease that the call names or grants.
-    #[compiled_once(?Send)]
-    async fn ask_keeper(&self, call: &LeaseCall) -> Result<Vec<LeaseState>, Error> {
-        if call.action == Since::QUESTION {
-            // No lease comes after the last id.
-            return Ok(Vec::new());
-        }
-        let states = self.lease_states(call, Single::Lease).await?;
-        let wanted = match &call.action {
-            LeaseAction::Grant(_) => 1,
-            LeaseAction::ListAfter(_) | LeaseAction::AllowLarge | LeaseAction::AllowLockMarks => {
-                states.len()
-            }
-            action => action.ids().len(),
-        };
-        check_count(states, wanted)
-    }
-
-    async fn lease_states<C>(
-        &self,
-        call: &C,
-        to_single: fn(C) -> Single,
-    ) -> Result<Vec<LeaseState>, Error>
-    where
-        C: Method<TxnKv, Answer = Result<Leases, TxnRefusal>> + Clone,
-    {
-        let Leases(states) = match self.is_confined() {
-            false => self.ask_scheduler(call).await?.map_err(Error::from_txn)?,
-            true => match self.single(to_single(call.clone()), &mut self.retry()).await? {
-                Reply::Leases(leases) => leases,
-                _ => unreachable!("an answer is read by its method"),
-            },
-        };
-        Ok(states)
-    }
-}
-
-#[doc(hidden)]
-impl Cluster {
     /// Makes the keeper read the records of leases anew, after a restore has written some.
+    #[doc(hidden)]
     pub async fn reload_leases(&self) -> Result<(), Error> {
         self.own_leases(LeaseAction::Reload).await.map(drop)
     }
 
-    /// Lets members be marked as locks from now on. Returns `false` if a store is too old.
-    pub async fn ask_for_lock_marks(&self) -> Result<bool, Error> {
-        let is_adopted = &self.known.has_lock_marks;
-        if !is_adopted.get() && !self.own_leases(LeaseAction::AllowLockMarks).await?.is_empty() {
-            is_adopted.set(true);
-        }
-        Ok(is_adopted.get())
-    }
-
-    /// The same client, which sees the records of leases and may write them.
-    #[must_use]
-    pub fn with_lease_records(&self) -> Self {
-        Self { shown: RecordVisibility::All, ..self.clone() }
-    }
-
-    /// Does a call about leases for its user. A store passes the `caller` that it serves.
+    /// Returns a state for each waiter, or none if the keeper has too many queues to add one.
+    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn lease_call(
+    pub async fn queue_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
+        let pool = if call.may_wait() { &self.known.lock_queues.pool } else { &self.pool };
+        let cluster = Self { pool: pool.clone(), ..self.clone() };
+        let to_single = |call| Single::LockQueue(Box::new(call));
+        let ask = async |cluster: &Self| cluster.lease_states(&call, to_single).await;
+        let states = failover::at_keeper(&cluster, ask).await?;
+        if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }
+    }
+
+    /// Does a call whose keys the client reads or deletes itself. The keeper has only the grants.
+    async fn serve(
         &self,
         caller: Option<Rc<dyn Caller>>,
         call: LeaseCall,
     ) -> Result<Vec<LeaseState>, Error> {
         let (id, from) = match &call.action {
-            _ if self.is_confined() => return self.ask_keeper(&call).await,
             LeaseAction::Revoke(id) | LeaseAction::Describe(id) => (id, &[][..]),
             LeaseAction::DescribeFrom(id, from) => (id, &**from),
             _ => return self.ask_keeper(&call).await,
@@ -240,25 +184,6 @@ impl Cluster {
         }
         Ok(vec![state])
     }
-
-    /// Returns a state for each waiter, or none if the keeper has too many queues to add one.
-    #[compiled_once(?Send)]
-    pub async fn queue_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
-        let pool = if call.may_wait() { &self.known.lock_queues.pool } else { &self.pool };
-        let cluster = Self { pool: pool.clone(), ..self.clone() };
-        let to_single = |call| Single::LockQueue(Box::new(call));
-        let ask = async |cluster: &Self| cluster.lease_states(&call, to_single).await;
-        let states = failover::at_keeper(&cluster, ask).await?;
-        if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }
-    }
-}
-
-fn check_count(states: Vec<LeaseState>, wanted: usize) -> Result<Vec<LeaseState>, Error> {
-    if states.len() != wanted {
-        let wrong = format!("{} results for {wanted} leases", states.len());
-        return Err(Error::Failed(ClientError::Protocol(wrong)));
-    }
-    Ok(states)
 }
 
 fn in_doubt(error: Error) -> Error {

@@ -19,9 +19,9 @@ use std::time::Duration;
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 const SLOW_ANSWER_MAX: Duration = Duration::from_secs(5);
 
-#[doc(hidden)]
 impl Cluster {
     /// The lock that a commit has on a key.
+    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn prewritten_lock(
         &self,
@@ -36,6 +36,7 @@ impl Cluster {
 
     /// Fails if a key's region does not answer, or a commit under way has the key. It spends no
     /// time on an obstacle that `is_known`.
+    #[doc(hidden)]
     pub async fn check_way(
         &self,
         key: &[u8],
@@ -60,6 +61,7 @@ impl Cluster {
     /// Deletes keys and remaining records of a lease that has ended, in one transaction.
     /// Only a try in [`AttemptClass::Queued`] waits for locks. If members are left, it returns the
     /// `cursor` for the next try.
+    #[doc(hidden)]
     pub async fn try_delete_lease_keys(
         &self,
         attempt: Attempt,

@@ -6,10 +6,9 @@
 
 use super::claim::Claim;
 use super::held::Origin;
-use super::leader::version;
 use super::lock_queues::{IsFirst, LockTicket, PAUSE, is_first_for_try};
 use super::release::Cleanup;
-use super::{Lease, Lock, ThreadGuard};
+use super::{Lease, Lock, ThreadGuard, version};
 use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind};
 use crate::txn::{At, Transaction, TxnOptions, WaitPolicy};

@@ -5,13 +5,13 @@
 
 use super::across_cores::InFlight;
 use crate::call::{
-    Admitted, Batch, Beginning, Departure, Destination, Failure, Kind, Reply, Unfinished,
+    Admitted, Batch, Beginning, Departure, Destination, Kind, Reply, Unfinished,
     UnfinishedOperation,
 };
 use crate::cluster::Cluster;
 use crate::error::{Error, catch_panic};
 use crate::notices;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure};
 use bytes::Bytes;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, RegionOperations};
 use pinion_capnp::{Client as Connection, Operation, OperationKind, Operations, RawReply};
@@ -25,8 +25,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Bytes of a part at most. To copy a larger one costs more than batching saves.
-const PART_BYTES_MAX: usize = 8 << 10;
 /// The parts with which a batch is full; fewer if its values are large. More would save little, and
 /// the first would wait for the last.
 const PARTS_MAX: RangeInclusive<usize> = 64..=256;
@@ -145,19 +143,6 @@ impl Cluster {
         }
     }
 
-    /// The leader and the region of a raw key, if they are known without asking.
-    #[inline]
-    pub(super) fn known_route(&self, key: &[u8]) -> Option<(StoreId, Rc<Entry>)> {
-        let entry = self.known.cache.borrow().find_raw(key)?;
-        Some((entry.leader()?, entry))
-    }
-
-    /// A gateway has batches of its own, and keeps the order of the calls beside them.
-    #[inline]
-    pub(super) fn may_be_part(&self, operation: Operation<'_>) -> bool {
-        operation.size_bytes() <= PART_BYTES_MAX && self.known.dialer.home.is_none()
-    }
-
     /// Adds an operation to the batch of its region's core, if it can leave with that at once.
     pub(super) fn add_waiter(
         &self,
@@ -182,7 +167,7 @@ impl Cluster {
         }
         let core = (store, self.learn_core(store, &entry));
         let connection = || self.ready_connection(store, entry.region.id);
-        if self.is_confined() && self.must_tell_timeout(&connection()?, limit.left()) {
+        if self.may_have_limit() && self.must_tell_timeout(&connection()?, limit.left()) {
             return None;
         }
         let (kind, beginning) = match operation.kind {

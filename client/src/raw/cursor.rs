@@ -1,8 +1,8 @@
 //! Reading the raw keys of one region as they were at one moment.
 
-use crate::call::{Failure, Pause};
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::routing::{Failure, Pause};
 use pinion_capnp::admin::{OpenRawCursor, OpenedRawCursor, RawCursorPage, ReadRawCursor};
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::now;

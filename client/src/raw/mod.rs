@@ -5,6 +5,7 @@ mod batch;
 mod core_batch;
 mod cursor;
 mod range;
+mod route;
 
 pub(crate) use across_cores::AcrossCores;
 pub(crate) use batch::Contents;
@@ -12,18 +13,20 @@ pub(crate) use core_batch::{Outcome, Outcomes, RecentSizes};
 pub use cursor::RawCursor;
 
 use crate::call::{
-    Admitted, Beginning, Failure, Retry, Unfinished, large_write, outcome_of_operations,
+    Admitted, Beginning, Kind, NewWork, Retry, Unfinished, outcome_of_operations, time_for_store,
 };
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure};
 use bytes::Bytes;
 use core_batch::{Handover, Limit, Tried};
 use futures_util::future::OptionFuture;
+use pinion_capnp::raw::request::request_words;
 use pinion_capnp::{
-    ClientError, Operation, OperationKind, RawCall, RawReply, RawRequest, Remaining,
+    Client as Connection, ClientError, Operation, OperationKind, RawCall, RawReply, RawRequest,
+    Remaining,
 };
-use pinion_runtime::compiled_once;
+use pinion_runtime::{boxed, compiled_once, now};
 use pinion_types::ColumnFamily;
 use pinion_types::key::Zone;
 use std::rc::Rc;
@@ -203,6 +206,45 @@ impl Cluster {
         let limit = Limit::Deadline(retry.deadline);
         Ok(OptionFuture::from(self.add_waiter((store, entry.clone()), operation, limit)).await)
     }
+
+    /// Tries a raw call that is for one region, and does not overtake earlier writes.
+    pub(crate) async fn try_raw(
+        &self,
+        entry: &Rc<Entry>,
+        request: &mut RawRequest,
+        retry: &Retry,
+    ) -> Result<RawReply, Failure> {
+        request.context = Some(Box::new(entry.context()));
+        let request = &*request;
+        let large = large_write(request);
+        let admitted = match large {
+            Some(work) => {
+                boxed(|| self.admit_raw(entry, work, retry)).await.map_err(Failure::Final)?
+            }
+            None => Admitted::default(),
+        };
+        self.send_now(|to| {
+            let is_its_core = |core| core == (to.store, to.core);
+            to.kind == Kind::Writes && self.leading_core(entry).is_none_or(is_its_core)
+        });
+        let call = async |connection: &Connection| {
+            if large.is_some() {
+                // The store refuses a large write that it cannot do in time.
+                return connection.with_timeout(retry.deadline.since(now())).call(request).await;
+            }
+            if self.may_have_limit()
+                && self.must_tell_timeout(connection, retry.deadline.since(now()))
+            {
+                return connection.with_timeout(time_for_store(retry.deadline)).call(request).await;
+            }
+            connection.call(request).await
+        };
+        let reply = self.at_leader(entry, request.call.is_write(), retry, call).await;
+        let reply =
+            reply.map_err(|it| if large.is_some() { retry.for_large_write(it) } else { it })?;
+        admitted.answer(retry.time());
+        Ok(reply)
+    }
 }
 
 /// An answer of another kind than the call's.
@@ -210,4 +252,10 @@ pub(crate) fn mismatch(reply: &RawReply) -> Error {
     Error::Failed(ClientError::Protocol(format!(
         "an answer of another kind than the call's: {reply:?}"
     )))
+}
+
+/// The work of a raw call, if it is a large write.
+pub(crate) fn large_write(request: &RawRequest) -> Option<NewWork> {
+    let work = request.call.is_write().then(|| NewWork::write(8 * request_words(request)));
+    work.filter(|work| work.is_large())
 }

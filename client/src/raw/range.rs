@@ -1,17 +1,16 @@
 //! Calls for a range of keys: region after region.
 
 use super::mismatch;
-use crate::call::{Beginning, Failure, NextRegion, Pause, Retry};
+use crate::call::{Beginning, NextRegion, Retry};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::Failure;
 use pinion_capnp::txn::RegionLocator;
 use pinion_capnp::{ClientError, Page, RawCall, RawReply, RawRequest, Refusal, Scan};
 use pinion_runtime::compiled_once;
 use pinion_security::Access;
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Region};
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Bytes of a page's keys and values after which no further region is asked, where the caller sets
@@ -100,20 +99,6 @@ impl Cluster {
         }
     }
 
-    /// The region of the keys just before a stored key. Stores find regions by the keys in them, so
-    /// that all are asked for where it is not known.
-    #[compiled_once(?Send)]
-    pub(crate) async fn locate_before(&self, stored: &[u8]) -> Result<Rc<Entry>, Failure> {
-        let found = self.known.cache.borrow().find_before(stored);
-        if let Some(entry) = found {
-            return Ok(entry);
-        }
-        self.look_up_all().await?;
-        let found = self.known.cache.borrow().find_before(stored);
-        let missing = || Refusal::NoRegionForKey.into();
-        found.ok_or_else(|| Failure::Again(missing(), Pause::Growing))
-    }
-
     /// Removes every key of `[start, end)`, region by region; an empty end is no end. After an
     /// error some of the regions may be done.
     pub async fn delete_range(
@@ -158,16 +143,15 @@ impl Cluster {
         self.try_raw(&entry, &mut RawRequest::new(call), retry).await?;
         Ok(next_border(range, &entry.region))
     }
-}
 
-#[doc(hidden)]
-impl Cluster {
     /// Like [`Self::scan`], and asks for the pairs' times to live.
+    #[doc(hidden)]
     pub async fn scan_with_ttls(&self, scan: Scan) -> Result<Page, Error> {
         self.scan_regions(scan, true).await
     }
 
     /// Like [`Self::delete_range`], and counts the regions that are done before the last one.
+    #[doc(hidden)]
     pub async fn delete_range_counting(
         &self,
         family: ColumnFamily,

@@ -3,11 +3,13 @@
 //! The names that resolve promptly are tried in their order. Each later answer starts an attempt
 //! beside those under way, so a slow or silent name delays no other.
 
+use super::pool::{STEP_MAX, dial};
 use super::seeds::LOOKUP_WAIT_MAX;
-use super::{Dialer, Seeds};
-use crate::cluster::Cluster;
+use super::{Dialer, Pool, Seeds, StoreList};
+use crate::cluster::{Cluster, Known};
 use crate::error::Error;
 use crate::options::Options;
+use crate::txn::RecordVisibility;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -17,6 +19,7 @@ use pinion_runtime::{Instant, compiled_once, now};
 use pinion_security::Credentials;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// While a lookup is under way, the addresses that have failed are tried again after this pause.
@@ -33,6 +36,66 @@ impl Cluster {
     ) -> LocalBoxFuture<'static, Result<Self, Error>> {
         let seeds = Seeds::new(names);
         Box::pin(async move { connect_to_seeds(&seeds, &options, &credentials).await })
+    }
+
+    pub(crate) async fn connect_to_first(
+        addresses: &[SocketAddr],
+        seeds: Seeds,
+        options: Options,
+        dialer: Dialer,
+    ) -> Result<Self, Error> {
+        let mut last = ClientError::Closed("no address is given".to_owned());
+        let mut other = None;
+        for (index, address) in addresses.iter().enumerate() {
+            // A store that is starting answers when it has started. Where there is no other one to
+            // ask it is waited for.
+            let is_last = addresses[index + 1..].iter().all(|next| are_twins(*address, *next));
+            let step_max = if is_last { options.call_timeout } else { STEP_MAX };
+            let (connection, info) = match dial(*address, None, step_max, &dialer).await {
+                Ok(reached) => reached,
+                Err(ClientError::Denied(why)) => {
+                    other = Some(Error::Denied(why));
+                    continue;
+                }
+                // The address at which the store does not listen must not hide the other's error.
+                Err(ClientError::Io(_))
+                    if index > 0 && are_twins(addresses[index - 1], *address) =>
+                {
+                    continue;
+                }
+                Err(error) => {
+                    last = error;
+                    continue;
+                }
+            };
+            if let Some(requested) = options.cluster.filter(|id| *id != info.cluster) {
+                let actual = info.cluster;
+                other = Some(Error::OtherCluster { address: *address, requested, actual });
+                continue;
+            }
+            let known = Known {
+                id: info.cluster,
+                seeds,
+                stores: StoreList::new(dialer.home.clone()).into(),
+                timer: dialer.timer.clone(),
+                dialer,
+                ..Known::default()
+            };
+            known.stores.borrow_mut().note_itself(&info, *address);
+            let pool = Rc::new(Pool::default());
+            pool.put(info.store, *address, connection);
+            let (known, options) = (Rc::new(known), Rc::new(options));
+            let cluster = Self {
+                known,
+                pool,
+                held_cleanups: Rc::default(),
+                options,
+                shown: RecordVisibility::Ordinary,
+            };
+            cluster.learn_stores().await;
+            return Ok(cluster);
+        }
+        Err(other.unwrap_or(Error::Unreachable { addresses: addresses.to_vec(), last }))
     }
 }
 
@@ -108,4 +171,10 @@ async fn connect_to(
     let connected = timeout(deadline.since(now()), connecting).await;
     let last = ClientError::TimedOut(options.call_timeout);
     connected.unwrap_or(Err(Error::Unreachable { addresses, last }))
+}
+
+/// Whether these are the two addresses of `localhost`, which count as one store.
+fn are_twins(one: SocketAddr, other: SocketAddr) -> bool {
+    let are_loopback = one.ip().is_loopback() && other.ip().is_loopback();
+    are_loopback && one.port() == other.port() && one.is_ipv4() != other.is_ipv4()
 }

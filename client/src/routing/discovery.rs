@@ -3,7 +3,8 @@
 //! All stores that a client knows may be replaced between two of its calls. So one call always
 //! waits at a store for a change of the list (long polling).
 
-use crate::cluster::{ASK_MAX, Cluster};
+use super::stores::ASK_MAX;
+use crate::cluster::Cluster;
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::AwaitStores;
 use pinion_runtime::{now, random_u64, sleep};

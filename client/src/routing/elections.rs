@@ -11,9 +11,9 @@
 //! - After [`LOST_AFTER`] the region counts as lost, and thousands of calls may wait for it. They
 //!   make almost no tries then. The search looks the region up for them, in case it has moved.
 
-use super::Entry;
-use crate::call::{Failure, PAUSE_MAX, Pause};
-use crate::cluster::{ASK_MAX, Cluster};
+use super::stores::ASK_MAX;
+use super::{Entry, Failure, PAUSE_MAX, Pause};
+use crate::cluster::Cluster;
 use futures_util::future::{Either, select, select_all};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::{ClientError, Refusal, RegionInfo, admin};

@@ -4,7 +4,8 @@
 //! store through its own core, without a socket. The core at the other end passes calls on. The
 //! store opens these connections, because it knows by which route it reaches each other store.
 
-use super::{Dialer, STEP_MAX, Seeds, dial};
+use super::pool::{STEP_MAX, dial};
+use super::{Dialer, Seeds};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::options::Options;
@@ -60,20 +61,22 @@ impl SilentStores {
     }
 }
 
-#[doc(hidden)]
 impl Cluster {
     /// Sends nothing to a store while `is_silent` says so. Call it once.
+    #[doc(hidden)]
     pub fn avoid_stores(&self, is_silent: Box<dyn Fn(StoreId) -> bool>) {
         self.known.silent_stores.is_silent.get_or_init(|| is_silent);
     }
 
     /// While `is_cut_off` says so, a call that finds no leader times out at once. Call it once.
+    #[doc(hidden)]
     pub fn give_up_while(&self, is_cut_off: Box<dyn Fn() -> bool>) {
         self.known.silent_stores.is_cut_off.get_or_init(|| is_cut_off);
     }
 
     /// Connects from a core of one of the cluster's stores. `open` connects to that core. With
     /// `routes`, which counts their changes, it also connects to the other stores.
+    #[doc(hidden)]
     pub fn within(
         location: (StoreId, CoreId),
         open: Rc<Open>,
@@ -97,9 +100,9 @@ impl Cluster {
         let home = dialer.home.as_ref().filter(|home| !home.opens(store))?;
         let others = self.known.stores.borrow().stores();
         for other in others.into_iter().filter(|other| *other != store && !home.opens(*other)) {
-            let addresses = self.known.stores.borrow().addresses(other, CoreId(0));
-            let open = |address| Some((address, self.pool.ready(other, address)?));
-            let Some((address, helper)) = addresses.into_iter().find_map(open) else { continue };
+            let Some((address, helper)) = self.ready_connection_to_core(other, CoreId(0)) else {
+                continue;
+            };
             let helper = helper.with_timeout(STEP_MAX);
             let Some(credentials) = tunnel::through(&helper, store, &dialer.credentials).await
             else {

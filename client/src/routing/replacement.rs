@@ -2,7 +2,7 @@
 //!
 //! A client passes over the stores of another cluster, so its calls run out of time either way.
 
-use super::{STEP_MAX, dial};
+use super::pool::{STEP_MAX, dial};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use pinion_runtime::cold::join_all;

@@ -4,8 +4,9 @@
 //! A name has one lookup under way at most. The client waits for it only briefly, and keeps a late
 //! answer for its next attempt.
 
-use super::{STEP_MAX, dial};
-use crate::cluster::{ASK_MAX, Cluster};
+use super::pool::{STEP_MAX, dial};
+use super::stores::ASK_MAX;
+use crate::cluster::Cluster;
 use crate::error::Error;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared, select_all};
@@ -133,5 +134,20 @@ impl Cluster {
             stores.note(record);
         }
         Some(())
+    }
+
+    /// Notes who listens at the addresses that this client was given. The list of stores has no
+    /// address of one that is leaving.
+    #[compiled_once(?Send)]
+    pub(crate) async fn find_seeds(&self) {
+        let asked = self.known.seeds.addresses().into_iter().map(async |address| {
+            let found = dial(address, None, STEP_MAX, &self.known.dialer).await;
+            if let Ok((_, info)) = found
+                && info.cluster == self.id()
+            {
+                self.known.stores.borrow_mut().note_itself(&info, address);
+            }
+        });
+        join_all(asked).await;
     }
 }

@@ -5,7 +5,7 @@
 //! client's lookups. As soon as one call has found the region, the others go on too.
 
 use super::elections::LOST_HOLD_MAX;
-use crate::call::{PAUSE_MAX, Pause};
+use super::{PAUSE_MAX, Pause};
 use crate::cluster::Cluster;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, Notify, compiled_once, now};

@@ -32,7 +32,6 @@
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
 mod batches;
-mod clocks;
 mod commit;
 mod gateway;
 mod leases;
@@ -41,6 +40,7 @@ mod open_steps;
 mod read;
 mod region;
 mod relay;
+mod route;
 mod timestamps;
 mod tries;
 mod write;
@@ -49,10 +49,11 @@ pub(crate) use batches::Cleanups;
 pub use batches::{Draft, Failures, Read};
 pub use gateway::{ThinClient, ThinTransaction};
 pub(crate) use leases::{
-    Capacity, LOOKUPS_MAX, Member, MemberPage, RecordVisibility, Source, key_of, parse_count,
+    Capacity, LOOKUPS_MAX, Member, MemberPage, RecordVisibility, Source, check_count, key_of,
+    parse_count,
 };
 pub use locks::{Caller, TxnOutcome};
-pub(crate) use locks::{KeyQueues, Sweeps, WaitPolicy};
+pub(crate) use locks::{KeyQueues, WaitPolicy};
 pub(crate) use open_steps::OpenSteps;
 pub(crate) use read::Replicas;
 pub use read::{At, OpenScan, Snapshot, SnapshotHold, TxnRange, TxnScan, Version};
@@ -67,7 +68,6 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use batches::UnfinishedCommit;
 use bytes::Bytes;
-use gateway::ServerTxn;
 use leases::NamedLeases;
 use locks::PessimisticLocks;
 use pinion_txn::compute::Operation;
@@ -115,27 +115,6 @@ impl Cluster {
     /// Begins a transaction. Dropping it leaves nothing behind.
     pub async fn begin(&self, options: TxnOptions) -> Result<Transaction, Error> {
         self.begin_until(options, None).await
-    }
-
-    /// The same, until a deadline. A store that runs the transaction is told of it.
-    #[doc(hidden)]
-    pub async fn begin_until(
-        &self,
-        options: TxnOptions,
-        deadline: Option<pinion_runtime::Instant>,
-    ) -> Result<Transaction, Error> {
-        let (server_txn, start_ts) = match self.is_confined() {
-            true => {
-                ServerTxn::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?
-            }
-            false => {
-                let deadline = deadline.unwrap_or_else(|| pinion_runtime::now() + options.timeout);
-                (None, self.timestamp_until(deadline).await?)
-            }
-        };
-        let mut transaction = self.transaction_at(start_ts, options);
-        transaction.snapshot.server_txn = server_txn.map(Box::new);
-        Ok(transaction)
     }
 
     /// A transaction that has done nothing.
@@ -393,6 +372,16 @@ impl Transaction {
     /// Gives the transaction up. Its pessimistic locks end in the background.
     pub fn rollback(self) {
         drop(self);
+    }
+
+    /// Whether keys of one region commit in one phase, however many they are. If a store does not
+    /// take so much at once, the commit fails with `TooLarge`, and nothing is written.
+    ///
+    /// It is for loads. A one-phase commit logs each value once, and the other paths twice. Unlike
+    /// an atomic write, it may be sent again when its answer is lost.
+    #[doc(hidden)]
+    pub fn set_bulk(&self, is_bulk: bool) {
+        self.is_bulk.set(is_bulk);
     }
 }
 

@@ -1,11 +1,11 @@
 //! Calls for keys of one region, and how a list of keys is parted by region.
 
-use crate::call::{Failure, Retry};
+use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure};
 use pinion_capnp::interface::{Call, Method};
-use pinion_capnp::txn::{Header, InRegion, RegionLocator, TxnKv, TxnReport};
+use pinion_capnp::txn::{Header, InRegion, TxnKv};
 use pinion_runtime::now;
 use pinion_txn::read::KnownTransactions;
 use pinion_types::TxnRefusal;
@@ -31,18 +31,7 @@ impl Cluster {
             lock_wait,
             known: KnownTransactions::default(),
             shrunk_prefixes: Vec::new(),
-            report: TxnReport {
-                is_counted: self.known.dialer.home.is_some(),
-                ..TxnReport::default()
-            },
-        }
-    }
-
-    /// The region in which a call begins.
-    pub(super) async fn locate_by(&self, locator: &RegionLocator) -> Result<Rc<Entry>, Failure> {
-        match locator {
-            RegionLocator::Of(stored) => self.locate(stored).await,
-            RegionLocator::Before(stored) => self.locate_before(stored).await,
+            report: self.new_report(),
         }
     }
 

@@ -1,10 +1,10 @@
 //! Calls of `TxnKv` that a client makes for somebody who does not know where regions are.
 
 use super::is_alive;
-use crate::call::{Failure, Retry};
+use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{InRegion, TxnCommand, TxnKv};

@@ -1,10 +1,10 @@
 //! Timestamps of the oracle. One request is under way for all of a client's transactions that wait
 //! for one. A transaction that begins after the request was sent waits for the next one.
 
-use crate::call::PAUSE_MAX;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX};
+use crate::routing::PAUSE_MAX;
+use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX, TimestampAgo};
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Issued, Refusal, Timestamp};
 use std::cell::{Cell, RefCell};
@@ -13,6 +13,7 @@ use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 /// What a client knows of timestamps, and who waits for one.
 #[derive(Default)]
@@ -101,15 +102,6 @@ impl Cluster {
         self.timestamp_until(now() + self.options.call_timeout).await
     }
 
-    /// The same for work that has a deadline of its own.
-    pub(crate) async fn timestamp_until(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        if self.is_confined() {
-            let mut retry = self.retry();
-            return Ok(Box::pin(self.gateway_get(&[], Timestamp::ZERO, &mut retry)).await?.1);
-        }
-        self.first_of(1, deadline).await
-    }
-
     /// `count` consecutive timestamps that are issued after this call.
     ///
     /// # Errors
@@ -177,22 +169,29 @@ impl Cluster {
         self.known.clocks.note_issued(last);
         Ok(issued)
     }
-}
 
-#[doc(hidden)]
-impl Cluster {
     /// Whether the client knows that a timestamp is issued.
+    #[doc(hidden)]
     pub fn knows_as_issued(&self, ts: Timestamp) -> bool {
         ts <= self.known.clocks.issued()
     }
 
     /// Lets later commits follow a timestamp that a caller names. Fails, and returns `false`, if
     /// the timestamp may be one of the future.
+    #[doc(hidden)]
     pub fn try_observe(&self, ts: Timestamp) -> bool {
         if self.knows_as_issued(ts) {
             self.known.clocks.observe(ts);
         }
         ts <= self.known.clocks.observed()
+    }
+
+    /// The timestamp of the state as it was `age` ago.
+    #[compiled_once(?Send)]
+    pub(super) async fn timestamp_ago(&self, age: Duration) -> Result<Timestamp, Error> {
+        // Reads tell their regions of this one, to show that the earlier one is issued.
+        let latest = self.timestamp().await?;
+        Ok(self.ask_scheduler(&TimestampAgo(age)).await?.0.min(latest))
     }
 }
 

@@ -9,22 +9,23 @@
 //! - `replaced`: notices another cluster at the stores' addresses;
 //! - `commits`: whole transactions from the events.
 
+mod bounds;
 mod commits;
-mod gateway;
 mod round;
+mod route;
 mod slots;
 
 pub use commits::{Commit, Commits};
 pub(crate) use slots::Slots;
 
-use crate::call::{Failure, Pause};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::find_replacement;
+use crate::routing::{Failure, Pause, find_replacement};
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
 use pinion_runtime::compiled_once;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use round::{FENCED, WatchRound};
+use route::read_at_gateway;
 use std::time::Duration;
 
 /// How long a watcher waits while its mark is below a change that it has delivered. Shorter: more
@@ -52,10 +53,10 @@ impl Cluster {
         let cluster = Self { pool: self.known.watch_pool.clone(), ..self.clone() };
         let (start, end) = range.stored()?;
         let after = |mark| Position::new(self.id(), range.keys, Piece::new(&start, &end, mark));
-        let at_gateway = self.is_confined().then(|| (range.clone(), Duration::ZERO));
+        let at_gateway = self.watches_at_gateway().then(|| (range.clone(), Duration::ZERO));
         let position = match from {
             WatchFrom::Now | WatchFrom::After(_) if at_gateway.is_some() => {
-                gateway::next(&cluster, range, from, Duration::ZERO).await?.0
+                read_at_gateway(&cluster, range, from, Duration::ZERO).await?.0
             }
             WatchFrom::Now => start_position(&cluster, after(Timestamp::ZERO)).await?,
             WatchFrom::After(mark) if range.keys == Keys::Transactional => {
@@ -184,7 +185,7 @@ impl Watcher {
         if let Some((range, wait)) = &mut self.at_gateway {
             let (from, wait) = (WatchFrom::Position(self.position.encode()), std::mem::take(wait));
             let batch;
-            (self.position, batch) = gateway::next(&self.cluster, range, from, wait).await?;
+            (self.position, batch) = read_at_gateway(&self.cluster, range, from, wait).await?;
             return Ok(batch);
         }
         let mut retry = self.cluster.retry();

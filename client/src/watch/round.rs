@@ -2,10 +2,10 @@
 //!
 //! A round works on a copy of the position. So a round that is dropped has delivered nothing.
 
-use crate::call::{Failure, Pause, Retry};
+use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure, Pause};
 use crate::txn::TxnOutcome;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;

@@ -4,11 +4,10 @@ mod remains;
 
 pub use remains::{RegionRemains, Remains, uncovered_ranges};
 
-use crate::call::regions_of;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::options::Options;
-use crate::routing::{STEP_MAX, dial};
+use crate::routing::regions_of;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
@@ -79,21 +78,6 @@ impl Cluster {
         let left = records.iter().filter(|record| record.addresses.is_empty());
         let left = left.map(|record| record.id).collect();
         Ok(Remains { reached, missing, elsewhere, left, ..Remains::of(standings, &broken) })
-    }
-
-    /// Notes who listens at the addresses that this client was given. The list of stores has no
-    /// address of one that is leaving.
-    #[compiled_once(?Send)]
-    async fn find_seeds(&self) {
-        let asked = self.known.seeds.addresses().into_iter().map(async |address| {
-            let found = dial(address, None, STEP_MAX, &self.known.dialer).await;
-            if let Ok((_, info)) = found
-                && info.cluster == self.id()
-            {
-                self.known.stores.borrow_mut().note_itself(&info, address);
-            }
-        });
-        join_all(asked).await;
     }
 
     /// How the peers of a store stand, and which of its regions are damaged.
@@ -294,11 +278,9 @@ impl Cluster {
         let step = Recover { cluster: self.id(), to, step };
         connection.ask::<admin::Recover>(&step).await.map_err(Error::Failed)
     }
-}
 
-#[doc(hidden)]
-impl Cluster {
     /// The regions of which one store has a replica.
+    #[doc(hidden)]
     pub async fn regions_on(&self, store: StoreId) -> Result<Vec<RegionInfo>, Error> {
         self.store(store).await?;
         let connection = self.store_connection(store).await.map_err(Error::Failed)?;
@@ -306,6 +288,7 @@ impl Cluster {
     }
 
     /// Has a store do a step with which a replica gets rid of damaged tables.
+    #[doc(hidden)]
     pub async fn repair_replica(
         &self,
         step: &admin::RepairRequest,

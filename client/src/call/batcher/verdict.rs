@@ -4,10 +4,10 @@
 //! write is sent again only if this file has found that it has changed nothing.
 
 use super::{Destination, Kind};
-use crate::call::{Failure, Pause, Retry};
+use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure, Pause};
 use futures_util::FutureExt as _;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};
 use pinion_capnp::txn::CommandResult;

@@ -99,7 +99,7 @@ impl Step {
         };
         match self {
             // A store runs the transactions of such a client.
-            Self::Begin(terms, options, caller) if cluster.is_confined() => {
+            Self::Begin(terms, options, caller) if !cluster.takes_drafts() => {
                 owner::start(cluster, terms, options, Some(caller), None);
             }
             Self::Begin(terms, options, caller) => begin(cluster, terms, options, caller),

@@ -6,10 +6,9 @@ mod tries;
 pub(crate) use results::Contents;
 
 use super::mismatch;
-use crate::call::Failure;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure};
 use pinion_capnp::{
     Atomicity, OperationKind, Operations, RawCall, RawReply, RawRequest, Refusal, Results,
 };

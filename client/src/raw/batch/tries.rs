@@ -6,12 +6,12 @@
 
 use super::Part;
 use crate::call::{
-    Departure, Destination, Failure, Kind, ReadReservation, Reply, Retry, Unfinished,
-    outcome_of_operations,
+    Departure, Destination, Kind, ReadReservation, Reply, Retry, Unfinished, outcome_of_operations,
 };
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::raw::mismatch;
+use crate::routing::Failure;
 use futures_util::future::join_all;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use pinion_capnp::{

@@ -6,9 +6,9 @@
 use super::cleanups::CommitStart;
 use super::prewrites::{Owner, Verdict};
 use super::{Cleanup, Core, End};
-use crate::call::{Admitted, Failure, Pause, Retry, Unfinished};
+use crate::call::{Admitted, Retry, Unfinished};
 use crate::cluster::Cluster;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure, Pause};
 use crate::txn::commit::{PrewriteAnswer, async_path, path_of_part, primary_of, ttl_ms};
 use crate::txn::value_len;
 use crate::txn::write::condition_bytes;

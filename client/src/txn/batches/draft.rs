@@ -150,9 +150,9 @@ impl Draft {
     }
 }
 
-#[doc(hidden)]
 impl Cluster {
     /// The draft of a transaction whose timestamp was asked for at `begun`, and is issued.
+    #[doc(hidden)]
     pub fn draft(
         &self,
         (start_ts, begun): (Timestamp, Instant),
@@ -175,6 +175,7 @@ impl Cluster {
     }
 
     /// The transaction that has done the steps of a draft.
+    #[doc(hidden)]
     pub fn transaction_of(&self, draft: Draft) -> Box<Transaction> {
         let mut transaction = self.transaction_at(draft.start_ts, draft.options);
         transaction.begun = draft.begun;
@@ -188,6 +189,7 @@ impl Cluster {
 
     /// Commits a draft in batches. If that fails, `end` gets a transaction to commit instead.
     /// If that [is committing](Transaction::is_committing), nothing may come before its commit.
+    #[doc(hidden)]
     pub fn commit_draft(
         &self,
         mut draft: Draft,

@@ -6,11 +6,10 @@
 
 use super::End;
 use crate::call::{
-    Admitted, Batch, Beginning, Departure, Destination, Failure, Judge, Kind, Pause, Reply, Retry,
-    Unfinished,
+    Admitted, Batch, Beginning, Departure, Destination, Judge, Kind, Reply, Retry, Unfinished,
 };
 use crate::cluster::Cluster;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure, Pause};
 use crate::txn::TxnOptions;
 use bytes::Bytes;
 use pinion_capnp::client::scope::{Scope, TrafficClass};

@@ -3,11 +3,10 @@
 use super::Core;
 use super::commits::StepPart;
 use crate::call::{
-    Batch, Departure, Destination, Failure, Kind, Pause, Reply, Retry, Unfinished,
-    outcome_of_command,
+    Batch, Departure, Destination, Kind, Reply, Retry, Unfinished, outcome_of_command,
 };
 use crate::cluster::Cluster;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure, Pause};
 use crate::txn::commit::PrewriteAnswer;
 use pinion_capnp::interface::Call as _;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, Prewrite};

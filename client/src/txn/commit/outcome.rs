@@ -5,8 +5,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::txn::Transaction;
 use pinion_capnp::txn::ScanLocks;
-use pinion_capnp::txn::server_txn::{Reply, Single};
-use pinion_runtime::{compiled_once, now};
+use pinion_runtime::now;
 use pinion_txn::command::{
     BatchRollback, BlockedReader, CheckSecondaryLocks, CheckTxnStatus, SecondaryLocks, TxnStatus,
 };
@@ -68,28 +67,7 @@ impl Cluster {
         self.outcome_within(start_ts, Key::new(key), self.options.call_timeout).await
     }
 
-    #[compiled_once(?Send)]
-    async fn outcome_within(
-        &self,
-        start_ts: Timestamp,
-        key: Key,
-        time: Duration,
-    ) -> Result<Option<Timestamp>, Error> {
-        let mut retry = Retry::until(time, now() + time);
-        if !self.is_confined() {
-            let outcome =
-                self.known.timer.until(retry.deadline, self.outcome_at(start_ts, key, retry));
-            return outcome.await.unwrap_or(Err(Error::timed_out(time)));
-        }
-        match self.single(Single::Outcome(start_ts, key), &mut retry).await {
-            Ok(Reply::Committed(commit_ts)) => Ok(Some(commit_ts)),
-            Ok(_) => unreachable!("an answer is read by its method"),
-            Err(Error::Txn(TxnRefusal::RolledBack)) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn outcome_at(
+    pub(in crate::txn) async fn outcome_at(
         &self,
         start_ts: Timestamp,
         key: Key,

@@ -20,11 +20,6 @@ use std::time::Duration;
 const ASK_OTHERS_MIN: Duration = Duration::from_secs(2);
 
 impl Snapshot {
-    /// Whether a store does its reads.
-    pub(in crate::txn) fn uses_gateway(&self) -> bool {
-        self.server_txn.is_some() || self.cluster().is_confined()
-    }
-
     #[compiled_once(?Send)]
     pub(in crate::txn) async fn find_at_gateway(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
         let mut retry = self.retry();

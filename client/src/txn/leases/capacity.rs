@@ -16,7 +16,7 @@ use futures_util::future::Shared;
 use pinion_runtime::{compiled_once, now, random_u64, spawn};
 use pinion_txn::compute::{Edit, Operation};
 use pinion_txn::lease::record::{LOCK_MARK, Record};
-use pinion_txn::lease::{KEYS_AT_ONCE_MAX, KEYS_MAX, LeaseError, LeaseId, fence};
+use pinion_txn::lease::{KEYS_AT_ONCE_MAX, KEYS_MAX, LeaseAction, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Oversized, Refusal, Timestamp, TxnRefusal};
 use std::cell::{Cell, RefCell};
@@ -174,7 +174,7 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn ask_for_large_leases(&self) -> Result<bool, Error> {
         let allows_large = &self.known.lease_capacity.allows_large;
-        if !allows_large.get() && self.adopt_large_leases().await? {
+        if !allows_large.get() && self.adopt(LeaseAction::AllowLarge).await? {
             allows_large.set(true);
         }
         Ok(allows_large.get())

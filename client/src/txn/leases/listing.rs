@@ -28,7 +28,7 @@ impl Snapshot {
         if scan.limit == 0 {
             return Ok(TxnPage::default());
         }
-        if cluster.is_confined() {
+        if self.uses_gateway() {
             return cluster.single(Single::LeasedKeys(scan), &mut cluster.retry()).await.map(page);
         }
         let since = cluster.leases_since().await?;

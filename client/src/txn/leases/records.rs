@@ -11,11 +11,13 @@
 use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::txn::Snapshot;
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::Leases;
 use pinion_runtime::{compiled_once, now};
-use pinion_txn::lease::LeaseCall;
+use pinion_txn::Key;
 use pinion_txn::lease::record::{self, Since};
+use pinion_txn::lease::{KEY_BYTES_MAX, LeaseCall, fence};
 use pinion_types::Timestamp;
 
 /// Which keys under the prefix of the records a client's scans and watches show.
@@ -31,10 +33,10 @@ pub(crate) enum RecordVisibility {
     Backup,
 }
 
-#[doc(hidden)]
 impl Cluster {
     /// The same client, whose scans and watches pass all keys under the prefix of the records. A
     /// store uses it for users with prefixes.
+    #[doc(hidden)]
     #[must_use]
     pub fn without_lease_prefix(self) -> Self {
         Self { shown: RecordVisibility::Nothing, ..self }
@@ -42,6 +44,7 @@ impl Cluster {
 
     /// The same client, whose scans and watches are those of a backup. They have all keys and the
     /// records of leases, and need the right to make backups.
+    #[doc(hidden)]
     #[must_use]
     pub fn for_backup(&self) -> Self {
         Self { shown: RecordVisibility::Backup, ..self.clone() }
@@ -53,10 +56,11 @@ impl Cluster {
 
     /// Since when the cluster keeps leases. A client with prefixes sees no records, and always gets
     /// [`Since::NEVER`], unless it reads for a backup.
+    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn leases_since(&self) -> Result<Since, Error> {
         let known = || self.known.leases_since.get().unwrap_or(Since::NEVER);
-        if self.is_confined() && !self.is_for_backup() {
+        if self.sees_no_records() {
             return Ok(Since::NEVER);
         }
         if known() != Since::NEVER {
@@ -78,14 +82,6 @@ impl Cluster {
         self.with_timeout(retry.deadline.since(now())).leases_since().await
     }
 
-    pub(crate) fn shown(&self) -> RecordVisibility {
-        if self.is_confined() && !self.is_for_backup() {
-            RecordVisibility::Nothing
-        } else {
-            self.shown
-        }
-    }
-
     /// Whether the key may be one that this client does not show.
     pub(crate) fn may_hide(&self, key: &[u8]) -> bool {
         record::is_reserved(key)
@@ -103,5 +99,24 @@ impl Cluster {
             RecordVisibility::Nothing => Ok(Timestamp::ZERO),
             _ => Ok(self.leases_since_within(retry).await?.0),
         }
+    }
+
+    /// The same client, which sees the records of leases and may write them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lease_records(&self) -> Self {
+        Self { shown: RecordVisibility::All, ..self.clone() }
+    }
+}
+
+impl Snapshot {
+    /// The fencing number of a lock whose key has this version.
+    pub(crate) async fn fence(&self, name: &[u8], version: Timestamp) -> Result<u64, Error> {
+        if name.len() > KEY_BYTES_MAX {
+            return Ok(version.0);
+        }
+        let record = self.versions(&[Key::new(&fence::key(name))]).await?.remove(0);
+        let value = record.value.filter(|_| record.commit_ts >= version);
+        Ok(value.and_then(|value| fence::decode(&value)).unwrap_or(version.0))
     }
 }

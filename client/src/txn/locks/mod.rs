@@ -13,6 +13,5 @@ mod wait_policy;
 pub(crate) use key_queues::KeyQueues;
 pub(super) use pessimistic::{PessimisticLocks, unasked};
 pub use resolve::TxnOutcome;
-pub(crate) use sweep::Sweeps;
 pub use wait_policy::Caller;
 pub(crate) use wait_policy::WaitPolicy;

@@ -8,8 +8,9 @@
 use super::deadlock_report::ReportedWait;
 use super::key_queues::KeyWaiter;
 use super::renewal::HeldKeys;
-use crate::call::{Failure, Pause, Retry};
+use crate::call::Retry;
 use crate::error::Error;
+use crate::routing::{Failure, Pause};
 use crate::txn::commit::KEYS_AT_ONCE_MAX;
 use crate::txn::gateway::LockStep;
 use crate::txn::read::{AtLock, Refresh};

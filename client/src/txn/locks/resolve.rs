@@ -1,8 +1,9 @@
 //! What became of a transaction whose lock is in somebody's way.
 
-use crate::call::{Failure, Pause, Retry};
+use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::routing::{Failure, Pause};
 use crate::txn::batches::Cleanup;
 use crate::txn::commit::{CALLS_MAX, KEYS_AT_ONCE_MAX};
 use crate::txn::region::RegionPart;

@@ -21,42 +21,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Locks that a call's first sweep lists. Each further one lists four times as many, up to a bound.
-const LOCKS_MIN: usize = 16;
-const LOCKS_MAX: usize = 1024;
 /// Transactions that a sweep resolves at a time. Their writes share syncs.
 const TRANSACTIONS_AT_ONCE: usize = 128;
 /// How long a sweep may take. It may need regions that are down, and that its call does not need.
 const SWEEP_TIME_MAX: Duration = Duration::from_secs(1);
-/// Locks that a call resolves one by one after a sweep that has used up its time.
-const LOCKS_AFTER_DELAY: u16 = 16;
-
-/// When a call sweeps, and how much.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sweeps {
-    /// Expired locks that the call resolves one by one before its next sweep.
-    single: u16,
-    count: u8,
-}
-
-impl Default for Sweeps {
-    fn default() -> Self {
-        Self { single: 1, count: 0 }
-    }
-}
-
-impl Sweeps {
-    /// The call has met an expired lock. Returns how many locks it should list, if any.
-    fn next(&mut self) -> Option<usize> {
-        if self.single > 0 {
-            self.single -= 1;
-            return None;
-        }
-        let locks = LOCKS_MIN << (2 * self.count);
-        self.count += u8::from(locks < LOCKS_MAX);
-        Some(locks)
-    }
-}
 
 impl Cluster {
     /// Resolves expired locks in the region of `met`, a lock whose transaction is over, if the call
@@ -79,7 +47,7 @@ impl Cluster {
         };
         self.known.timer.until(deadline, sweep).await;
         if resolved.get() < TRANSACTIONS_AT_ONCE && now() + SWEEP_TIME_MAX / 4 >= deadline {
-            retry.sweeps.single = LOCKS_AFTER_DELAY;
+            retry.sweeps.postpone();
         }
         resolved.get()
     }

@@ -1,18 +1,13 @@
 //! The versions of keys: which ones are kept, and what they are.
 
 use super::Snapshot;
-use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::txn::TxnOptions;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use pinion_capnp::Client as Connection;
-use pinion_capnp::interface::Method;
-use pinion_capnp::txn::{GcBarrier, GetSafePoints, SafePointsReport, TxnKv};
 use pinion_txn::Key;
-use pinion_types::key::Zone;
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// A version of a key.
@@ -25,18 +20,6 @@ pub struct Version {
 }
 
 impl Cluster {
-    /// Which transactions and snapshots are still served, and who holds old versions.
-    pub async fn safe_points(&self) -> Result<SafePointsReport, Error> {
-        self.ask_scheduler(&GetSafePoints).await
-    }
-
-    /// Keeps what is visible at a timestamp, for as long as the owner renews the barrier. A
-    /// `ttl_ms` of 0 removes it.
-    pub async fn set_gc_barrier(&self, barrier: GcBarrier) -> Result<SafePointsReport, Error> {
-        self.change_at_system_region(true, async |connection| connection.ask_txn(&barrier).await)
-            .await
-    }
-
     /// The versions of a key that are still there, the newest first, `limit` at most.
     pub async fn history(&self, key: &[u8], limit: usize) -> Result<Vec<Version>, Error> {
         self.history_stream(key).take(limit).try_collect().await
@@ -76,21 +59,5 @@ impl Cluster {
         };
         let version = Version { commit_ts: found.commit_ts, value: found.value };
         Ok(Some(version).filter(|version| version.commit_ts != Timestamp::ZERO))
-    }
-
-    /// Asks whoever leads the system region.
-    pub(crate) async fn ask_scheduler<C: Method<TxnKv>>(
-        &self,
-        call: &C,
-    ) -> Result<C::Answer, Error> {
-        let ask = async |connection: &Connection| connection.ask_txn(call).await;
-        let make_try = async |retry: &Retry| {
-            let entry = self.locate(&[Zone::System.prefix()]).await?;
-            self.at_leader(&entry, false, retry, ask).await
-        };
-        // A leader answers at once, so the next store gets no more time than this one.
-        self.retry()
-            .run(async |retry| make_try(retry).await.inspect_err(|_| retry.answered()))
-            .await
     }
 }

@@ -1,12 +1,13 @@
 //! Reads of a snapshot.
 
 use super::TxnRange;
-use crate::call::{Admitted, Beginning, Failure, NewWork, Retry};
+use crate::call::{Admitted, Beginning, NewWork, Retry};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::Entry;
+use crate::routing::{Entry, Failure};
 use crate::txn::batches::Lone;
-use crate::txn::{Failures, Read, ServerTxn, TxnOptions};
+use crate::txn::gateway::ServerTxn;
+use crate::txn::{Failures, Read, TxnOptions};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::try_join_all;

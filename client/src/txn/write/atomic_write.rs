@@ -1,8 +1,9 @@
 //! Changes of one region's keys in one request, without a transaction.
 
-use crate::call::{Failure, NewWork};
+use crate::call::NewWork;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::routing::Failure;
 use crate::txn::batches::Commit;
 use crate::txn::leases::of_record_form;
 use crate::txn::{TxnOptions, is_alive, value_len};
@@ -78,6 +79,10 @@ impl Changes {
         let given = |edit| if let Edit::Given(mutation) = edit { Some(mutation) } else { None };
         Ok(self.0.into_iter().filter_map(given).collect())
     }
+
+    pub(in crate::txn) fn into_edits(self) -> Vec<Edit> {
+        self.0
+    }
 }
 
 impl Cluster {
@@ -90,10 +95,7 @@ impl Cluster {
     /// computed run as a transaction, and may be in any regions.
     pub async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
         let timeout = self.options.call_timeout;
-        if self.is_confined() {
-            return Box::pin(self.edit_all(&changes.0, timeout, timeout)).await;
-        }
-        let mutations = match changes.given() {
+        let mutations = match self.for_leader(changes) {
             Ok(mutations) => Mutation::normalized(mutations).map_err(Error::from_txn)?,
             Err(edits) => return Box::pin(self.edit_all(&edits, timeout, timeout)).await,
         };

@@ -1,7 +1,6 @@
 //! The changes that a transaction buffers, and calls that change keys without an explicit one.
 
 mod atomic_write;
-mod bulk;
 mod computed;
 mod delete_range;
 mod limits;

@@ -1,11 +1,8 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
-use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::gateway::committed;
 use crate::txn::{Caller, Read, Snapshot, Transaction, TxnOptions, WaitPolicy, value_len};
-use pinion_capnp::txn::server_txn::Single;
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
@@ -166,21 +163,6 @@ impl Cluster {
     ) -> Result<Timestamp, Error> {
         let edits: Vec<Edit> = mutations.iter().cloned().map(Edit::Given).collect();
         self.edit_all(&edits, timeout, lock_wait).await
-    }
-
-    /// Like [`Self::write_all`], with changes that the store computes.
-    pub async fn edit_all(
-        &self,
-        edits: &[Edit],
-        timeout: Duration,
-        lock_wait: Duration,
-    ) -> Result<Timestamp, Error> {
-        if self.is_confined() && !edits.is_empty() {
-            let call = Single::AtomicEdit(edits.to_vec());
-            return Box::pin(self.single(call, &mut Retry::new(timeout))).await.map(committed);
-        }
-        let edits: Vec<LeasedEdit> = edits.iter().cloned().map(LeasedEdit::from).collect();
-        self.edit_for((None, ""), &edits, timeout, lock_wait).await
     }
 
     /// Like [`Self::edit_all`], for a caller of a store and its user.

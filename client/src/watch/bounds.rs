@@ -1,41 +1,12 @@
-//! The watch of a client with prefixes: its own end, and that of the store which reads for it.
+//! The positions that a store gives to a client with prefixes, for which it reads a watch.
 //!
 //! A position names the first key of each region, and that may be another user's. So the store
 //! replaces such a key by the range's start, and finds it again by the region's id.
 
 use super::Watcher;
-use crate::call::Retry;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use pinion_capnp::Client as Connection;
-use pinion_capnp::watch::{Next, Position, Stop, WatchBatch, WatchFrom, WatchRange};
-use pinion_runtime::{compiled_once, now};
 use pinion_types::RegionId;
-use std::time::Duration;
-
-/// Lets a store read the next changes.
-#[compiled_once(?Send)]
-pub(super) async fn next(
-    cluster: &Cluster,
-    range: &WatchRange,
-    from: WatchFrom,
-    wait: Duration,
-) -> Result<(Position, WatchBatch), Error> {
-    let timeout = cluster.options.call_timeout;
-    let mut retry = Retry::until(timeout, now() + wait + timeout);
-    retry.expect_wait();
-    let ask = async |connection: Connection, time: Duration| {
-        let mut next = Next::new(range.clone(), from.clone());
-        (next.wait, next.timeout) = (wait, Some(time.saturating_sub(wait)));
-        next.is_for_backup = cluster.is_for_backup();
-        connection.ask_watch(&next).await
-    };
-    match cluster.at_gateway(false, &mut retry, ask).await? {
-        Ok(batch) => Ok((Position::decode(&batch.position)?, batch)),
-        Err(Stop::Lost) => Err(Error::WatchLost),
-        Err(Stop::Refused(refusal)) => Err(Error::from_txn(refusal)),
-    }
-}
 
 impl Watcher {
     /// Like [`Self::position`], without any key outside of the range.

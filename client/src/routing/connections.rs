@@ -1,0 +1,103 @@
+//! Finds a connection to the core of a store: an open one, a new one, or one through a tunnel.
+
+use super::StoreList;
+use super::pool::ExpectedStore;
+use crate::cluster::Cluster;
+use futures_util::FutureExt as _;
+use pinion_capnp::dial::connect_any;
+use pinion_capnp::{Client as Connection, ClientError};
+use pinion_runtime::compiled_once;
+use pinion_types::{CoreId, RegionId, StoreId};
+use std::net::SocketAddr;
+
+impl Cluster {
+    /// A connection for a region of a store, to the right core where that is known.
+    pub(crate) async fn connection(
+        &self,
+        store: StoreId,
+        region: RegionId,
+    ) -> Result<(SocketAddr, Connection), ClientError> {
+        self.known.silent_stores.check(store)?;
+        self.pool.follow_routes(&self.known.dialer);
+        let address = self.known.stores.borrow().first_address(store, region);
+        match address.and_then(|address| Some((address, self.pool.ready(store, address)?))) {
+            Some(open) => Ok(open),
+            // This future is large, and would be part of every call's.
+            None => self.open_connection(store, region).await,
+        }
+    }
+
+    /// The same, if it is open.
+    pub(crate) fn ready_connection(&self, store: StoreId, region: RegionId) -> Option<Connection> {
+        self.pool.ready(store, self.known.stores.borrow().first_address(store, region)?)
+    }
+
+    #[compiled_once(?Send)]
+    async fn open_connection(
+        &self,
+        store: StoreId,
+        region: RegionId,
+    ) -> Result<(SocketAddr, Connection), ClientError> {
+        self.connect_to_core(store, |stores| stores.core_of(store, region)).await
+    }
+
+    /// A connection to the core of a store that `choose` names.
+    pub(crate) async fn connect_to_core(
+        &self,
+        store: StoreId,
+        choose: impl FnOnce(&StoreList) -> CoreId,
+    ) -> Result<(SocketAddr, Connection), ClientError> {
+        self.known.silent_stores.check(store)?;
+        self.pool.follow_routes(&self.known.dialer);
+        let core = choose(&self.known.stores.borrow());
+        let mut last = ClientError::Closed(format!("no address of store {store} is known"));
+        let (mut ways, mut endpoints) = (Vec::new(), None);
+        for is_repeated in [false, true] {
+            if is_repeated {
+                self.learn_stores().await;
+            }
+            endpoints = self.known.stores.borrow().endpoints(store);
+            let has_way = !self.known.stores.borrow().ways(store, core).is_empty();
+            if let Some(endpoints) = &endpoints
+                && let Err(error) = endpoints.refresh_beside(has_way).await
+            {
+                last = error;
+            }
+            ways = self.known.stores.borrow().ways(store, core);
+            if !ways.is_empty() {
+                break;
+            }
+        }
+        let expected = ExpectedStore { cluster: self.known.id, store };
+        let connect = |address| self.pool.get(address, expected, &self.known.dialer).boxed_local();
+        for way in &ways {
+            match connect_any(way, connect).await {
+                Ok((address, connection)) => {
+                    endpoints.inspect(|endpoints| endpoints.prefer(address));
+                    return Ok((address, connection));
+                }
+                Err(error) => last = error,
+            }
+        }
+        let Some(&address) = ways.first().and_then(|way| way.first()) else { return Err(last) };
+        let connection = Box::pin(self.connect_by_tunnel(store)).await.ok_or(last)?;
+        self.pool.put(store, address, connection.clone());
+        Ok((address, connection))
+    }
+
+    /// A connection to a store, for what concerns all of it.
+    #[compiled_once(?Send)]
+    pub(crate) async fn store_connection(&self, store: StoreId) -> Result<Connection, ClientError> {
+        self.connection(store, RegionId(0)).await.map(|(_, connection)| connection)
+    }
+
+    /// An open connection to any of a core's addresses.
+    pub(crate) fn ready_connection_to_core(
+        &self,
+        store: StoreId,
+        core: CoreId,
+    ) -> Option<(SocketAddr, Connection)> {
+        let addresses = self.known.stores.borrow().addresses(store, core);
+        addresses.into_iter().find_map(|address| Some((address, self.pool.ready(store, address)?)))
+    }
+}
