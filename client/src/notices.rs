@@ -1,6 +1,5 @@
 //! A client logs its failovers, lost leases and unknown outcomes, at the level `info`.
 
-use crate::cluster::Cluster;
 use crate::error::Error;
 use pinion_runtime::{Instant, now};
 use pinion_txn::lease::LeaseId;
@@ -17,15 +16,14 @@ const REPEAT_AFTER: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Failovers(RefCell<SmallMap<StoreId, Instant>>);
 
-/// Reports that calls leave a store. A store's own client is silent: its probes report the same.
-#[cold]
-pub(crate) fn failover(cluster: &Cluster, store: StoreId, why: &dyn Display) {
-    let mut reported = cluster.known.failovers.0.borrow_mut();
-    let is_known = reported.get(&store).is_some_and(|at| at.elapsed() < REPEAT_AFTER);
-    if cluster.known.dialer.home.is_none() && !is_known {
-        reported.insert(store, now());
-        drop(reported);
-        log::info!("failover from store {store}: {why}");
+impl Failovers {
+    pub(crate) fn report(&self, store: StoreId, why: &dyn Display) {
+        let mut reported = self.0.borrow_mut();
+        if reported.get(&store).is_none_or(|at| at.elapsed() >= REPEAT_AFTER) {
+            reported.insert(store, now());
+            drop(reported);
+            log::info!("failover from store {store}: {why}");
+        }
     }
 }
 

@@ -1,16 +1,15 @@
 //! Lists and closes the connections of a store.
 
-use crate::cluster::Cluster;
+use super::AdminClient;
 use crate::error::Error;
 use pinion_capnp::admin::{ClientList, CloseClients, ListClients};
 use pinion_runtime::compiled_once;
 use pinion_types::StoreId;
 
-impl Cluster {
+impl AdminClient<'_> {
     /// The connections of a store that match. With `closes`, the store closes them.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn store_clients(
+    pub(crate) async fn store_clients(
         &self,
         store: StoreId,
         request: &ListClients,
@@ -19,8 +18,9 @@ impl Cluster {
         let answer = match closes {
             true => {
                 // The answer may wait until thousands of connections have ended.
-                let connection = self.store_connection(store).await.map_err(Error::Failed)?;
-                let connection = connection.with_timeout(self.options.call_timeout);
+                let connection =
+                    self.router.store_connection(store).await.map_err(Error::Failed)?;
+                let connection = connection.with_timeout(self.calls.timeout());
                 connection.ask(&CloseClients(request.clone())).await.map_err(Error::Failed)
             }
             false => self.ask_store(store, request).await,

@@ -1,6 +1,6 @@
 //! The [judgement](pinion_types::health) of a whole cluster, as a client reaches it.
 
-use crate::cluster::Cluster;
+use super::AdminClient;
 use crate::error::Error;
 use pinion_capnp::admin::AskHealth;
 use pinion_capnp::{ClientError, RegionInfo};
@@ -22,11 +22,14 @@ pub struct Verdict {
     pub judgement: Judgement,
 }
 
-impl Cluster {
+impl AdminClient<'_> {
     /// Asks the `present` stores for their faults, and judges the regions. Stores that are not
     /// among them count as absent.
-    #[doc(hidden)]
-    pub async fn judge_health(&self, present: &[StoreId], regions: &[RegionInfo]) -> Verdict {
+    pub(crate) async fn judge_health(
+        &self,
+        present: &[StoreId],
+        regions: &[RegionInfo],
+    ) -> Verdict {
         let ask = async |store: &StoreId| {
             let faults = match self.ask_store(*store, &AskHealth::default()).await {
                 Ok(report) => report.faults,

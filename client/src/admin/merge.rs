@@ -1,7 +1,7 @@
 //! Merges of regions and moves between cores that an administrator asks for.
 
+use super::AdminClient;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::admin::{BorderCauses, MergeRegions, MoveToCore, SplitCause};
@@ -13,11 +13,10 @@ use std::time::Duration;
 /// The pause between two tries of a merge. Each lists all regions.
 const MERGE_AGAIN: Pause = Pause::AtLeast(Duration::from_millis(100));
 
-impl Cluster {
-    /// Merges two neighbouring regions. If their replicas are on different stores, those of the
-    /// smaller one move first. Returns the merged region, which has the id of the left one.
-    pub async fn merge(&self, call: MergeRegions) -> Result<RegionInfo, Error> {
-        let regions = self.regions().await?;
+impl AdminClient<'_> {
+    /// Merges two neighbouring regions.
+    pub(crate) async fn merge(&self, call: MergeRegions) -> Result<RegionInfo, Error> {
+        let regions = self.calls.regions().await?;
         let find = |id| regions.iter().find(|it| it.region.id == id).ok_or(Error::NoSuchRegion(id));
         let mut both = [find(call.regions[0])?, find(call.regions[1])?];
         both.cold_sort_by_key(|info| &info.region.start);
@@ -28,14 +27,14 @@ impl Cluster {
             )) => Ok(Some(refusal)),
             answer => answer.map(|()| None),
         };
-        let mut retry = Retry::new(self.options.admin_timeout);
+        let mut retry = Retry::new(self.calls.options().admin_timeout);
         loop {
-            let refusal = self.change_at_system_region(!call.dry_run, ask).await?;
+            let refusal = self.calls.change_at_system_region(!call.dry_run, ask).await?;
             if refusal.is_none() && call.dry_run {
                 return Ok(united(left, right));
             }
             // A try whose answer was lost may have merged them.
-            let regions = self.regions().await?;
+            let regions = self.calls.regions().await?;
             let find = |id| regions.iter().find(|it| it.region.id == id);
             match (find(left.region.id), find(right.region.id), refusal) {
                 (Some(merged), None, _) | (Some(merged), _, None) => return Ok(merged.clone()),
@@ -49,8 +48,7 @@ impl Cluster {
 
     /// Why the borders were made at which these regions begin; `None` for one that stays. With
     /// `set`, they first get that cause.
-    #[doc(hidden)]
-    pub async fn border_causes(
+    pub(crate) async fn border_causes(
         &self,
         regions: &[RegionId],
         set: Option<SplitCause>,
@@ -63,24 +61,23 @@ impl Cluster {
     }
 
     /// Moves a store's replica of a region to another core of that store, while the region serves.
-    /// The store leaves it there for an hour. Returns the region as that store has it.
-    pub async fn move_to_core(
+    pub(crate) async fn move_to_core(
         &self,
         store: StoreId,
         call: MoveToCore,
     ) -> Result<RegionInfo, Error> {
-        if !self.stores().await?.iter().any(|record| record.id == store) {
+        if !self.router.stores().await?.iter().any(|record| record.id == store) {
             return Err(Error::NoSuchStore(store));
         }
-        let mut retry = self.retry();
+        let mut retry = self.calls.retry();
         loop {
             let mut is_sent = false;
             let asked = async {
-                let connection = self.store_connection(store).await?;
+                let connection = self.router.store_connection(store).await?;
                 is_sent = true;
                 connection.ask(&call).await
             };
-            let answer = self.known.timer.until(retry.deadline, asked).await;
+            let answer = self.router.timer().until(retry.deadline, asked).await;
             match answer.unwrap_or(Err(ClientError::TimedOut(retry.timeout))) {
                 Ok(info) => return Ok(info),
                 Err(busy @ ClientError::Refused(Refusal::ServerBusy { .. })) => {

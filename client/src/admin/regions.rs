@@ -1,7 +1,7 @@
 //! Splits regions, and changes their members and leaders.
 
+use super::AdminClient;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::admin::{self, CheckChange};
@@ -13,30 +13,28 @@ use pinion_types::{RegionId, StoreId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-impl Cluster {
+impl AdminClient<'_> {
     /// The region that a raw key is in, as its leader has it.
-    pub async fn region(&self, key: &[u8]) -> Result<RegionInfo, Error> {
+    pub(crate) async fn region(&self, key: &[u8]) -> Result<RegionInfo, Error> {
         let call = admin::FindRegion { stored_key: Zone::Raw.stored(key) };
         let make_try = async |retry: &Retry| {
-            let entry = self.locate(&call.stored_key).await?;
+            let entry = self.router.locate(&call.stored_key).await?;
             let ask = async |connection: &Connection| {
                 Ok(of_leader(entry.region.id, connection.ask(&call).await?)?)
             };
-            self.at_leader(&entry, false, retry, ask).await
+            self.calls.at_leader(&entry, false, retry, ask).await
         };
-        self.retry().run(make_try).await
-    }
-
-    /// Splits regions at raw keys; see [`Self::split_in`].
-    pub async fn split(&self, keys: &[Vec<u8>]) -> Result<Vec<RegionInfo>, Error> {
-        self.split_in(Zone::Raw, keys).await
+        self.calls.retry().run(make_try).await
     }
 
     /// Splits regions at callers' keys, one region after the other in order of their keys, each at
-    /// all of its keys or not at all: what was split before a refusal stays so. The regions made
-    /// and changed, in order of their keys.
-    pub async fn split_in(&self, zone: Zone, keys: &[Vec<u8>]) -> Result<Vec<RegionInfo>, Error> {
-        let mut retry = Retry::new(self.options.call_timeout);
+    /// all of its keys or not at all: what was split before a refusal stays so.
+    pub(crate) async fn split_in(
+        &self,
+        zone: Zone,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<RegionInfo>, Error> {
+        let mut retry = Retry::new(self.calls.timeout());
         let mut rest = keys.to_vec();
         rest.cold_sort();
         rest.dedup();
@@ -65,7 +63,7 @@ impl Cluster {
         retry: &Retry,
     ) -> Result<(usize, Vec<RegionInfo>), Failure> {
         let stored: Vec<_> = keys.iter().map(|key| zone.stored_start(key)).collect();
-        let entry = self.locate(&stored[0]).await?;
+        let entry = self.router.locate(&stored[0]).await?;
         // A key that is a border already goes alone: the store then keeps that border for good.
         let count = match stored[0] == entry.region.start {
             true => 1,
@@ -74,17 +72,15 @@ impl Cluster {
         let call = async |connection: &Connection| {
             connection.ask(&admin::Split { keys: keys[..count].to_vec(), zone }).await
         };
-        let regions = self.at_leader(&entry, true, retry, call).await?;
-        let mut cache = self.known.cache.borrow_mut();
+        let regions = self.calls.at_leader(&entry, true, retry, call).await?;
         for info in &regions {
-            cache.insert(info.region.clone(), entry.target(0));
+            self.router.note_region(info.region.clone(), entry.target(0));
         }
         Ok((count, regions))
     }
 
-    /// Changes who keeps a region: all changes or none. The region after that. May be asked again
-    /// after an error, and then goes on.
-    pub async fn change_peers(
+    /// Changes who keeps a region: all changes or none.
+    pub(crate) async fn change_peers(
         &self,
         region: RegionId,
         changes: &[PeerChange],
@@ -92,19 +88,18 @@ impl Cluster {
         let call = async |connection: &Connection| {
             connection.ask(&admin::ChangePeers { region, changes: changes.to_vec() }).await
         };
-        self.at_region(region, self.options.admin_timeout, call).await
+        self.at_region(region, self.calls.options().admin_timeout, call).await
     }
 
-    /// Makes a region's peer on a store its leader, and waits until it serves. If another peer
-    /// wins the election, the transfer is repeated until the call times out.
-    pub async fn transfer_leader(&self, region: RegionId, to: StoreId) -> Result<(), Error> {
+    /// Makes a region's peer on a store its leader, and waits until it serves.
+    pub(crate) async fn transfer_leader(&self, region: RegionId, to: StoreId) -> Result<(), Error> {
         let call = async |connection: &Connection| {
             connection.ask(&admin::TransferLeader { region, to }).await
         };
         let make_try = async |retry: &Retry| {
-            let entry = self.entry_of(region).await?;
+            let entry = self.router.entry_of(region).await?;
             let asked = entry.target(retry.tries);
-            self.at_leader(&entry, true, retry, call).await?;
+            self.calls.at_leader(&entry, true, retry, call).await?;
             if asked == Some(to) {
                 return Ok(());
             }
@@ -112,12 +107,11 @@ impl Cluster {
             entry.set_leader(to);
             Err(Failure::Again(Refusal::NotLeader { region, leader: None }.into(), Pause::Growing))
         };
-        self.retry().run(make_try).await
+        self.calls.retry().run(make_try).await
     }
 
-    /// Fails if a change would, and changes nothing. About how many regions would move because of
-    /// it.
-    pub async fn check_change(&self, change: CheckChange) -> Result<u64, Error> {
+    /// Fails if a change would, and changes nothing.
+    pub(crate) async fn check_change(&self, change: CheckChange) -> Result<u64, Error> {
         let region = match &change {
             CheckChange::Peers(call) => Some(call.region),
             CheckChange::Leader(call) => Some(call.region),
@@ -125,8 +119,8 @@ impl Cluster {
         };
         let ask = async |connection: &Connection| connection.ask(&change).await;
         match region {
-            Some(region) => self.at_region(region, self.options.call_timeout, ask).await,
-            None => self.at_system_region(ask).await,
+            Some(region) => self.at_region(region, self.calls.timeout(), ask).await,
+            None => self.calls.at_system_region(ask).await,
         }
     }
 
@@ -138,7 +132,7 @@ impl Cluster {
         call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
         let make_try = async |retry: &Retry| {
-            self.at_leader(&self.entry_of(region).await?, true, retry, &call).await
+            self.calls.at_leader(&self.router.entry_of(region).await?, true, retry, &call).await
         };
         Retry::new(timeout).run(make_try).await
     }

@@ -1,27 +1,23 @@
 //! Asks the stores for the cluster's time, by which raw keys and tokens expire.
 
+use super::AdminClient;
 use super::usage::failure_of;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
-use pinion_capnp::admin::AskCalendar;
-use pinion_capnp::txn::{AskClocks, ClockReport};
 use pinion_runtime::{now, sleep};
 use pinion_types::TimeBounds;
-use pinion_types::time::Calendar;
 use std::time::Duration;
 
 /// How long a doubt may last that ends by itself, as after a pause of all machines.
 const DOUBT_MAX: Duration = Duration::from_secs(8);
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-impl Cluster {
+impl AdminClient<'_> {
     /// The cluster's time, by which raw keys and tokens expire. Every user may ask.
-    #[doc(hidden)]
-    pub async fn time(&self) -> Result<TimeBounds, Error> {
+    pub(crate) async fn time(&self) -> Result<TimeBounds, Error> {
         let make_try =
             async |retry: &Retry| self.try_time(retry.deadline).await.map_err(failure_of);
-        self.retry().run(make_try).await
+        self.calls.retry().run(make_try).await
     }
 
     /// The same, after a few seconds' wait for a doubt to end. A lasting doubt is no error.
@@ -34,16 +30,5 @@ impl Cluster {
             }
             sleep(ASK_EVERY).await;
         }
-    }
-
-    /// When the timestamps were issued, from the GC safe point up to this call.
-    #[doc(hidden)]
-    pub async fn calendar(&self) -> Result<Calendar, Error> {
-        self.administer(false, &AskCalendar).await
-    }
-
-    /// Recent jumps of the stores' wall clocks, and clocks that are far from the oracle's time.
-    pub async fn clock_report(&self) -> Result<ClockReport, Error> {
-        self.ask_scheduler(&AskClocks).await
     }
 }

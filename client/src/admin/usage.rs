@@ -1,7 +1,7 @@
 //! Estimates of how much ranges of keys hold.
 
+use super::AdminClient;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::admin::{AskUsage, Usage, UsageReport};
@@ -16,16 +16,22 @@ const SAMPLES_IN_QUOTA: u64 = 128;
 /// A prefix far above its quota has larger samples, so that it does not delay the other verdicts.
 const SAMPLES_MAX: u64 = 8 * SAMPLES_IN_QUOTA;
 
-impl Cluster {
+impl AdminClient<'_> {
     /// About how many bytes and keys one replica of each range `[start, end)` holds, raw and
-    /// transactional keys together. An empty end is no end.
-    pub async fn estimate(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<Usage>, Error> {
+    /// transactional keys together.
+    pub(crate) async fn estimate(
+        &self,
+        ranges: &[(Vec<u8>, Vec<u8>)],
+    ) -> Result<Vec<Usage>, Error> {
         let ranges = ranges.iter().map(|(start, end)| start.clone()..end.clone()).collect();
         Ok(self.usage_report(ranges, 0).await?.ranges)
     }
 
     /// The same for the keys with each prefix.
-    pub async fn estimate_prefixes(&self, prefixes: &[Vec<u8>]) -> Result<Vec<Usage>, Error> {
+    pub(crate) async fn estimate_prefixes(
+        &self,
+        prefixes: &[Vec<u8>],
+    ) -> Result<Vec<Usage>, Error> {
         let range = |prefix: &Vec<u8>| prefix.clone()..Prefixes::end_of(prefix).unwrap_or_default();
         Ok(self.usage_report(prefixes.iter().map(range).collect(), 0).await?.ranges)
     }
@@ -46,7 +52,7 @@ impl Cluster {
             let make_try = async |retry: &Retry| {
                 self.try_usage(&call, retry.deadline).await.map_err(failure_of)
             };
-            let mut report = self.retry().run(make_try).await?;
+            let mut report = self.calls.retry().run(make_try).await?;
             all.ranges.append(&mut report.ranges);
             all.samples.append(&mut report.samples);
             if all.missing.is_empty() {
@@ -62,9 +68,9 @@ impl Cluster {
         call: &AskUsage,
         deadline: Instant,
     ) -> Result<UsageReport, ClientError> {
-        let connection = self.store_connection(self.store_for_usage().await?).await?;
-        let answer = self.known.timer.until(deadline, connection.ask(call)).await;
-        let report = answer.unwrap_or(Err(ClientError::TimedOut(self.options.call_timeout)))?;
+        let connection = self.router.store_connection(self.store_for_usage().await?).await?;
+        let answer = self.router.timer().until(deadline, connection.ask(call)).await;
+        let report = answer.unwrap_or(Err(ClientError::TimedOut(self.calls.timeout())))?;
         match report.ranges.len() == call.ranges.len() {
             true => Ok(report),
             false => Err(ClientError::Protocol("the estimates are not those of the call".into())),
@@ -72,8 +78,7 @@ impl Cluster {
     }
 
     /// The estimates, with what is missing from them, and a sample for each `sample_bytes`.
-    #[doc(hidden)]
-    pub async fn usage_report(
+    pub(crate) async fn usage_report(
         &self,
         ranges: Vec<Range<Vec<u8>>>,
         sample_bytes: u64,
@@ -81,10 +86,9 @@ impl Cluster {
         self.ask_usage(AskUsage { ranges, sample_bytes, ..AskUsage::default() }).await
     }
 
-    /// The estimate of a quota's prefix without what a compaction could remove now. With that,
-    /// the prefix takes `bytes`.
-    #[doc(hidden)]
-    pub async fn estimate_live(&self, quota: &Quota, bytes: u64) -> Result<Usage, Error> {
+    /// The estimate of a quota's prefix without what a compaction could remove now. With that, the
+    /// prefix takes `bytes`.
+    pub(crate) async fn estimate_live(&self, quota: &Quota, bytes: u64) -> Result<Usage, Error> {
         let end = Prefixes::end_of(&quota.prefix).unwrap_or_default();
         let ranges = std::iter::once(quota.prefix.clone()..end).collect();
         let waste_sample_bytes =
@@ -94,7 +98,7 @@ impl Cluster {
     }
 }
 
-pub(crate) fn failure_of(error: ClientError) -> Failure {
+pub(super) fn failure_of(error: ClientError) -> Failure {
     match error {
         ClientError::Refused(
             Refusal::ServerBusy { retry_after } | Refusal::RateLimited { retry_after },

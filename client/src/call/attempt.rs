@@ -1,10 +1,8 @@
 //! One try of a call at a region's leader, and what its outcome means.
 
-use super::Retry;
 use super::retry::DOUBT_AFTER;
-use crate::cluster::Cluster;
+use super::{Calls, Retry};
 use crate::error::Error;
-use crate::notices;
 use crate::routing::{Entry, Failure, Pause};
 use futures_util::FutureExt as _;
 use pinion_capnp::client::scope::Scope;
@@ -20,7 +18,7 @@ use std::time::Duration;
 /// After so many tries that reached nobody, the region is looked up anew.
 const UNREACHED_MAX: u32 = 4;
 
-impl Cluster {
+impl Calls {
     /// Tries a call at a region's leader.
     pub(crate) fn at_leader<T>(
         &self,
@@ -57,7 +55,7 @@ impl Cluster {
         match answer {
             Ok(value) => {
                 entry.note_answer(store, Scope::traffic_class());
-                self.learn_cores(store, entry.region.id);
+                self.router().learn_cores(store, entry.region.id);
                 Ok(value)
             }
             Err(error) => Err(self.judge_try(entry, store, is_write, retry, error)),
@@ -73,18 +71,21 @@ impl Cluster {
         retry: &Retry,
     ) -> Result<(StoreId, SocketAddr, Connection), Failure> {
         let Some(store) = chosen.or_else(|| entry.target(retry.tries)) else {
-            self.known.cache.borrow_mut().remove(entry);
+            self.router().forget_region(entry);
             return Err(Failure::Again(
                 Refusal::RegionNotFound(entry.region.id).into(),
                 Pause::Growing,
             ));
         };
-        if self.known.is_leaving(store) {
+        if self.router().is_leaving(store) {
             entry.is_not_leader(store);
-            return Err(Failure::Again(Refusal::ShuttingDown.into(), self.pause_for_leader(entry)));
+            return Err(Failure::Again(
+                Refusal::ShuttingDown.into(),
+                self.router().pause_for_leader(entry),
+            ));
         }
         let is_write_in_time = is_write && now() < retry.deadline;
-        let (address, connection) = match self.connection(store, entry.region.id).await {
+        let (address, connection) = match self.router().connection(store, entry.region.id).await {
             Ok((_, connection)) if connection.is_closed() => {
                 let error = ClientError::Closed("it closed before the call was sent".to_owned());
                 return Err(self.not_reached(entry, store, retry, error));
@@ -104,7 +105,7 @@ impl Cluster {
     }
 
     /// Like [`Self::judge`], for a call that [`Self::wait`] has waited for.
-    pub(crate) fn judge_try(
+    pub(super) fn judge_try(
         &self,
         entry: &Rc<Entry>,
         store: StoreId,
@@ -153,12 +154,13 @@ impl Cluster {
         retry: &Retry,
         mut call: Pin<&mut (dyn Future<Output = Result<(), ClientError>> + '_)>,
     ) -> Result<(), ClientError> {
-        let forget_connection = || address.into_iter().for_each(|it| self.pool.forget(store, it));
+        let forget_connection =
+            || address.into_iter().for_each(|it| self.router().forget_connection(store, it));
         let begun = now();
         let mut doubt_at = retry.doubt_at(begun);
         loop {
             let answers = entry.answers();
-            if let Some(answer) = self.known.timer.until(doubt_at, call.as_mut()).await {
+            if let Some(answer) = self.router().timer().until(doubt_at, call.as_mut()).await {
                 retry.answered();
                 // A connection whose rights have changed takes no call, and stays while one waits.
                 if matches!(answer, Err(ClientError::Overloaded(_) | ClientError::RightsChanged)) {
@@ -179,9 +181,9 @@ impl Cluster {
         }
         entry.is_not_leader(store);
         forget_connection();
-        notices::failover(self, store, &ClientError::TimedOut(begun.elapsed()));
+        self.router().note_failover(store, &ClientError::TimedOut(begun.elapsed()));
         let answer = match is_write {
-            true => self.known.timer.until(retry.deadline, call).await,
+            true => self.router().timer().until(retry.deadline, call).await,
             false => None,
         };
         answer.unwrap_or_else(|| Err(ClientError::TimedOut(begun.elapsed())))
@@ -196,18 +198,18 @@ impl Cluster {
     ) -> Failure {
         if entry.leader() == Some(store) {
             entry.is_not_leader(store);
-            self.known.cache.borrow().avoid(store);
-            notices::failover(self, store, &error);
+            self.router().cache().avoid(store);
+            self.router().note_failover(store, &error);
         } else if entry.leader().is_none() && now() >= retry.deadline {
             // The next call would begin with the same member, and have no time for another.
             entry.guess_after(store);
         }
         if retry.tries % UNREACHED_MAX == UNREACHED_MAX - 1 {
-            self.known.cache.borrow_mut().remove(entry);
+            self.router().forget_region(entry);
         }
         // It may have come back at another address.
-        self.learn_stores_soon();
-        Failure::Again(error, self.pause_for_leader(entry))
+        self.router().learn_stores_soon();
+        Failure::Again(error, self.router().pause_for_leader(entry))
     }
 
     /// What the failure of a call that was sent means for it, and for what is known of the region.
@@ -227,7 +229,7 @@ impl Cluster {
         );
         if is_lost {
             entry.is_not_leader(store);
-            notices::failover(self, store, &error);
+            self.router().note_failover(store, &error);
         }
         if is_write && error.may_be_done() {
             return Failure::Final(Error::Undetermined(error));
@@ -237,7 +239,7 @@ impl Cluster {
             ClientError::TooManyCalls(_)
             | ClientError::Overloaded(_)
             | ClientError::RightsChanged => Failure::Again(error, Pause::Growing),
-            _ if is_lost => Failure::Again(error, self.pause_for_leader(entry)),
+            _ if is_lost => Failure::Again(error, self.router().pause_for_leader(entry)),
             other => Failure::Final(Error::from_failed(other)),
         }
     }
@@ -251,31 +253,31 @@ impl Cluster {
                         entry.set_leader(leader);
                         Pause::None
                     }
-                    None => self.pause_for_leader(entry),
+                    None => self.router().pause_for_leader(entry),
                 }
             }
             Refusal::CutOff => {
                 entry.is_not_leader(store);
-                self.pause_for_leader(entry)
+                self.router().pause_for_leader(entry)
             }
             Refusal::EpochNotMatch { current } => self.learn_regions(entry, store, current),
             Refusal::KeyNotInRegion { .. } => {
-                self.known.cache.borrow_mut().remove(entry);
+                self.router().forget_region(entry);
                 Pause::None
             }
             Refusal::RegionNotFound(_)
             | Refusal::NoRegionForKey
             | Refusal::StoreNotMatch { .. } => {
-                self.known.cache.borrow_mut().remove(entry);
+                self.router().forget_region(entry);
                 Pause::Growing
             }
             Refusal::ServerBusy { retry_after } => self.pause_for_busy(*retry_after, false),
             Refusal::RateLimited { retry_after } => self.pause_for_busy(*retry_after, true),
             Refusal::ShuttingDown => {
-                self.known.leaves(store);
-                notices::failover(self, store, &refused);
+                self.router().note_leaving(store);
+                self.router().note_failover(store, &refused);
                 entry.is_not_leader(store);
-                self.pause_for_leader(entry)
+                self.router().pause_for_leader(entry)
             }
             Refusal::StaleCommand | Refusal::TimedOut | Refusal::Undetermined => Pause::Growing,
             _ => return Failure::Final(Error::Refused(refused)),
@@ -284,9 +286,9 @@ impl Cluster {
     }
 
     /// Counts a `serverBusy`, and returns the pause after it.
-    pub(crate) fn pause_for_busy(&self, retry_after: Duration, is_rate_limited: bool) -> Pause {
-        self.known.busy.update(|count| count + 1);
-        self.known.was_limited.set(is_rate_limited);
+    pub(super) fn pause_for_busy(&self, retry_after: Duration, is_rate_limited: bool) -> Pause {
+        self.inner.common.busy.update(|count| count + 1);
+        self.inner.common.was_limited.set(is_rate_limited);
         if self.waits_for_limit() {
             Pause::ForLimit(retry_after)
         } else {
@@ -299,7 +301,7 @@ impl Cluster {
     fn learn_regions(&self, entry: &Rc<Entry>, store: StoreId, current: &[Region]) -> Pause {
         if current.is_empty() {
             // A user with prefixes is not shown a region that has lost all of its keys.
-            self.known.cache.borrow_mut().remove(entry);
+            self.router().forget_region(entry);
         }
         let before = entry.region.epoch;
         let is_news = current.iter().any(|region| before.version < region.epoch.version);
@@ -307,10 +309,9 @@ impl Cluster {
             entry.is_not_leader(store);
             return Pause::Growing;
         }
-        let mut cache = self.known.cache.borrow_mut();
         for region in current {
             let leader = region.peer_on(store).map(|_| store);
-            cache.insert(region.clone(), leader);
+            self.router().note_region(region.clone(), leader);
         }
         Pause::None
     }

@@ -5,10 +5,8 @@
 //!
 //! - `server_txn`: a transaction that a store runs, for these clients and for thin ones.
 
-use super::Retry;
-use crate::cluster::Cluster;
+use super::{Calls, Retry};
 use crate::error::Error;
-use crate::notices;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::{Instant, now, random_u64};
@@ -20,7 +18,7 @@ pub(crate) const GRACE: Duration = Duration::from_millis(500);
 /// A `serverBusy` within this time comes from load or from the user's limit. The store stays.
 const PROMPT_MAX: Duration = Duration::from_millis(750);
 
-impl Cluster {
+impl Calls {
     /// Makes a call at the hosting store, and again at others while nothing was done. `call` gets
     /// the time that the store has.
     pub(crate) async fn at_gateway<T>(
@@ -30,8 +28,8 @@ impl Cluster {
         call: impl AsyncFn(Connection, Duration) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
         loop {
-            let cursor = self.known.gateway_cursor.get().unwrap_or_else(random_u64);
-            self.known.gateway_cursor.set(Some(cursor));
+            let cursor = self.inner.common.gateway_cursor.get().unwrap_or_else(random_u64);
+            self.inner.common.gateway_cursor.set(Some(cursor));
             let failure = match self.try_gateway(cursor, is_write, retry, &call).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
@@ -39,10 +37,10 @@ impl Cluster {
             if let Failure::Again(why, Pause::Growing) | Failure::Final(Error::Undetermined(why)) =
                 &failure
             {
-                let store = self.known.stores.borrow().round_robin(cursor).0;
-                notices::failover(self, store, why);
-                self.known.gateway_cursor.set(Some(cursor.wrapping_add(1)));
-                self.learn_stores().await;
+                let store = self.router().store_list().round_robin(cursor).0;
+                self.router().note_failover(store, why);
+                self.inner.common.gateway_cursor.set(Some(cursor.wrapping_add(1)));
+                self.router().learn_stores().await;
             }
             retry.after(failure).await?;
         }
@@ -56,8 +54,8 @@ impl Cluster {
         call: impl AsyncFn(Connection, Duration) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         let again = |error| Failure::Again(error, Pause::Growing);
-        let (store, core) = self.known.stores.borrow().round_robin(cursor);
-        let connected = self.connect_to_core(store, |_| core).await;
+        let (store, core) = self.router().store_list().round_robin(cursor);
+        let connected = self.router().connect_to_core(store, |_| core).await;
         let (address, connection) = connected.map_err(again)?;
         // A store that hangs must not use up the time of a call that can go to another one.
         let until = if is_write { retry.deadline } else { retry.doubt_at(now()) };
@@ -65,9 +63,9 @@ impl Cluster {
         if time.is_zero() {
             return Err(again(ClientError::TimedOut(retry.timeout)));
         }
-        let answer = self.known.timer.until(until + GRACE, call(connection, time)).await;
+        let answer = self.router().timer().until(until + GRACE, call(connection, time)).await;
         let answer = answer.unwrap_or_else(|| {
-            self.pool.forget(store, address);
+            self.router().forget_connection(store, address);
             Err(ClientError::TimedOut(time))
         });
         let is_prompt = now().since(until - time) < PROMPT_MAX.min(time * 3 / 4);
@@ -93,7 +91,7 @@ impl Cluster {
 
     /// The core that serves as the gateway, once a call has chosen one.
     pub(crate) fn gateway_core(&self) -> Option<(StoreId, CoreId)> {
-        Some(self.known.stores.borrow().round_robin(self.known.gateway_cursor.get()?))
+        Some(self.router().store_list().round_robin(self.inner.common.gateway_cursor.get()?))
     }
 }
 

@@ -1,8 +1,7 @@
 //! Calls at the leader of a key's region, with all their tries. The leader of the system region
 //! has the timestamp oracle, the scheduler and the lease keeper.
 
-use super::Retry;
-use crate::cluster::Cluster;
+use super::{Calls, Retry};
 use crate::error::Error;
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::TxnKv;
@@ -10,7 +9,7 @@ use pinion_capnp::{Client as Connection, ClientError, RegionInfo};
 use pinion_types::key::Zone;
 use std::cell::Cell;
 
-impl Cluster {
+impl Calls {
     /// The same at the region of a stored key.
     pub(crate) async fn at_leader_of<T>(
         &self,
@@ -18,7 +17,7 @@ impl Cluster {
         call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
         let make_try = async |retry: &Retry| {
-            self.at_leader(&self.locate(stored).await?, false, retry, &call).await
+            self.at_leader(&self.router().locate(stored).await?, false, retry, &call).await
         };
         self.retry().run(make_try).await
     }
@@ -41,7 +40,7 @@ impl Cluster {
         let doubt = Cell::new(None);
         let noting = async |connection: &Connection| {
             // This stays if the try is given up.
-            let earlier = doubt.replace(Some(ClientError::TimedOut(self.options.call_timeout)));
+            let earlier = doubt.replace(Some(ClientError::TimedOut(self.timeout())));
             let answer = call(connection).await;
             doubt.set(answer.as_ref().err().filter(|why| why.may_be_done()).cloned().or(earlier));
             answer
@@ -59,7 +58,7 @@ impl Cluster {
     ) -> Result<C::Answer, Error> {
         let ask = async |connection: &Connection| connection.ask_txn(call).await;
         let make_try = async |retry: &Retry| {
-            let entry = self.locate(&[Zone::System.prefix()]).await?;
+            let entry = self.router().locate(&[Zone::System.prefix()]).await?;
             self.at_leader(&entry, false, retry, ask).await
         };
         // A leader answers at once, so the next store gets no more time than this one.
@@ -70,8 +69,8 @@ impl Cluster {
 
     /// Every region of the cluster, in order of the keys: as its leader has it, else as the member
     /// does that knows most.
-    pub async fn regions(&self) -> Result<Vec<RegionInfo>, Error> {
-        self.learn_stores().await;
-        self.retry().run(async |_| self.look_up_all().await).await
+    pub(crate) async fn regions(&self) -> Result<Vec<RegionInfo>, Error> {
+        self.router().learn_stores().await;
+        self.retry().run(async |_| self.router().look_up_all().await).await
     }
 }

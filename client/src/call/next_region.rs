@@ -1,8 +1,7 @@
 //! A gateway's read over several regions must not wait long for one of them while it holds the
 //! large values of others. Their memory is what the reads for healthy regions need.
 
-use super::Retry;
-use crate::cluster::Cluster;
+use super::{Calls, Retry};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::RegionLocator;
 use pinion_runtime::now;
@@ -23,7 +22,7 @@ pub(crate) enum NextRegion {
     Later,
 }
 
-impl Cluster {
+impl Calls {
     /// How a scan whose page has `bytes` goes on in the region that `next` returns.
     pub(crate) fn next_region(
         &self,
@@ -34,7 +33,7 @@ impl Cluster {
         if bytes <= SMALL_PAGE_BYTES_MAX || !Scope::is_limited() {
             return NextRegion::AsUsual;
         }
-        let cache = self.known.cache.borrow();
+        let cache = self.router().cache();
         let entry = next().and_then(|locator| match locator {
             RegionLocator::Of(key) => cache.find(&key),
             RegionLocator::Before(key) => cache.find_before(&key),

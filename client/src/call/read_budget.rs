@@ -1,6 +1,5 @@
 //! A bound on the values that reads over several regions hold while they wait for further regions.
 
-use crate::cluster::Cluster;
 use pinion_capnp::Refusal;
 use pinion_types::Oversized;
 use std::cell::Cell;
@@ -23,21 +22,15 @@ pub(crate) struct ReadReservation<'a> {
     bytes: Cell<usize>,
 }
 
-impl Cluster {
-    /// Bounds the bytes that unfinished reads over several regions hold, for all clones. Further
-    /// values are refused with [`Refusal::ServerBusy`]. A read that is alone may hold more.
-    pub fn limit_gathered_bytes(&self, bytes_max: usize) {
-        self.known.read_budget.bytes_max.set(Some(bytes_max));
-    }
-
-    /// Bounds the bytes of the values of one get of several transactional keys, for all clones. A
-    /// get that finds more fails with [`Refusal::TooLarge`].
-    pub fn limit_batch_get_bytes(&self, bytes_max: usize) {
-        self.known.read_budget.values_bytes_max.set(Some(bytes_max));
-    }
-}
-
 impl ReadBudget {
+    pub(crate) fn limit_bytes(&self, bytes_max: usize) {
+        self.bytes_max.set(Some(bytes_max));
+    }
+
+    pub(crate) fn limit_values_bytes(&self, bytes_max: usize) {
+        self.values_bytes_max.set(Some(bytes_max));
+    }
+
     pub(crate) fn begin(&self) -> ReadReservation<'_> {
         ReadReservation { all: self, bytes: Cell::new(0) }
     }

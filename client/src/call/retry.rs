@@ -13,7 +13,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// A store may ask for a longer pause, but its user's limit may be raised meanwhile.
 const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long an answer may take before others are asked.
-pub(crate) const DOUBT_AFTER: Duration = Duration::from_secs(1);
+pub(super) const DOUBT_AFTER: Duration = Duration::from_secs(1);
 /// How long a store that is cut off keeps a call. Its clients connect anew after each refusal.
 const GIVE_UP_AFTER: Duration = Duration::from_millis(50);
 /// Tries in a row without a pause: each follows a refusal that said who to ask instead.
@@ -116,7 +116,7 @@ impl Retry {
 
     /// Until when an answer is waited for before others are asked who leads; longer each time, so
     /// that what takes long is answered too.
-    pub(crate) fn doubt_at(&self, sent: Instant) -> Instant {
+    pub(super) fn doubt_at(&self, sent: Instant) -> Instant {
         let doubts = self.doubts.replace(self.doubts.get() + 1);
         self.deadline.min(sent + DOUBT_AFTER * (1 << doubts.min(4)))
     }
@@ -127,7 +127,7 @@ impl Retry {
     }
 
     /// An answer came before that.
-    pub(crate) fn answered(&self) {
+    pub(super) fn answered(&self) {
         self.doubts.set(self.doubts.get().saturating_sub(1));
     }
 

@@ -1,24 +1,24 @@
 //! Users, roles, tokens, limits and quotas, and the client's own rights.
 
-use crate::cluster::Cluster;
+use super::Calls;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::identity::{AskOwnLimit, Identify, Identity};
 use pinion_capnp::prefixes::check_range;
 use pinion_capnp::{Client as Connection, ClientError};
 use pinion_security::table::BACKUP;
-use pinion_security::{Access, Certificate, Rights, UserLimit};
+use pinion_security::{Access, Rights, UserLimit};
 
-impl Cluster {
+impl Calls {
     /// Who this client is, and what it may do.
-    pub async fn identity(&self) -> Result<Identity, Error> {
+    pub(crate) async fn identity(&self) -> Result<Identity, Error> {
         let mut retry = self.retry();
         loop {
             let ask = async |connection: &Connection| connection.ask_bootstrap(&Identify).await;
-            match self.ask_around(ask, |_| true).await {
+            match self.router().ask_around(ask, |_| true).await {
                 Ok(mut answers) => {
                     let (_, identity) = answers.remove(0);
-                    self.known.dialer.note(Some(&identity));
+                    self.router().note_identity(Some(&identity));
                     return Ok(identity);
                 }
                 Err(error @ ClientError::Unimplemented(_)) => return Err(Error::Failed(error)),
@@ -28,18 +28,17 @@ impl Cluster {
     }
 
     /// The limit that applies to this client. It is asked for once.
-    #[doc(hidden)]
-    pub async fn own_limit(&self) -> Result<UserLimit, Error> {
+    pub(crate) async fn own_limit(&self) -> Result<UserLimit, Error> {
         let ask = async |connection: &Connection| connection.ask_bootstrap(&AskOwnLimit).await;
-        let mut answers = self.ask_around(ask, |_| true).await.map_err(Error::from_failed)?;
+        let mut answers =
+            self.router().ask_around(ask, |_| true).await.map_err(Error::from_failed)?;
         let (_, identity) = answers.remove(0);
         Ok(identity.1)
     }
 
-    /// Fails if the client had no right to read the cluster's state when it last connected. It asks
-    /// no store, so it also works while stores are away.
-    pub fn check_is_monitor(&self) -> Result<(), Error> {
-        match &*self.known.dialer.identity.borrow() {
+    /// Fails if the client had no right to read the cluster's state when it last connected.
+    pub(crate) fn check_is_monitor(&self) -> Result<(), Error> {
+        match &*self.router().known_identity() {
             Some(Identity { name, rights }) if !rights.is_monitor() => Err(Error::Denied(format!(
                 "{name} may not read the cluster's state, which needs the role monitor"
             ))),
@@ -48,9 +47,8 @@ impl Cluster {
     }
 
     /// Fails if the client had no right to make backups when it last connected. It asks no store.
-    #[doc(hidden)]
-    pub fn check_makes_backups(&self) -> Result<(), Error> {
-        match &*self.known.dialer.identity.borrow() {
+    pub(crate) fn check_makes_backups(&self) -> Result<(), Error> {
+        match &*self.router().known_identity() {
             Some(Identity { name, rights: Rights::User { keys, .. } }) if !keys.makes_backups() => {
                 let why = format!("{name} may not make backups, which needs the role {BACKUP}");
                 Err(Error::Denied(why))
@@ -59,28 +57,16 @@ impl Cluster {
         }
     }
 
-    /// The client's own certificate, if it has one.
-    pub fn certificate(&self) -> Option<Certificate> {
-        self.known.dialer.credentials.certificate()
-    }
-
-    /// Whether the client has the right to only some prefixes, or is a user without TLS so far.
-    /// A store then runs its transactions.
-    pub fn is_confined(&self) -> bool {
-        self.known.dialer.is_confined.get()
-    }
-
     /// Refuses a range that the client has no right to. It sends ranges in parts, and the stores
     /// would do the permitted ones.
-    #[doc(hidden)]
-    pub async fn check_permitted(
+    pub(crate) async fn check_permitted(
         &self,
         access: Access,
         start: &[u8],
         end: &[u8],
     ) -> Result<(), Error> {
         let check = || {
-            let keys = self.known.dialer.prefixes();
+            let keys = self.router().prefixes();
             keys.as_ref().map_or(Ok(()), |keys| check_range(keys, access, start, end))
         };
         if check().is_ok() {

@@ -1,8 +1,7 @@
 //! New work waits in the client while its core is overloaded. A store cannot see for how long a
 //! call has been in a socket, so it could not tell which calls are still in time.
 
-use super::Retry;
-use crate::cluster::Cluster;
+use super::{Calls, Retry};
 use crate::error::Error;
 use crate::routing::Entry;
 use pinion_capnp::Refusal;
@@ -86,7 +85,7 @@ impl Beginning {
     }
 }
 
-impl Cluster {
+impl Calls {
     /// Counts a prewrite of a transaction that has begun with a read.
     pub(crate) fn count_commit(&self, core: (StoreId, CoreId)) -> Admitted {
         let window = self.window(core, Beginning::Transaction);
@@ -107,12 +106,12 @@ impl Cluster {
 
     /// Admits a call for a key, if its leader is known and has capacity.
     pub(crate) fn admit_key_at_once(&self, key: &Key, beginning: Beginning) -> Option<Admitted> {
-        self.admit_at_once(self.known_core(key.stored())?.0, beginning)
+        self.admit_at_once(self.router().known_core(key.stored())?.0, beginning)
     }
 
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {
         let name = (store, core, Scope::traffic_class(), beginning);
-        self.pool.windows.0.borrow_mut().entry(name).or_default().clone()
+        self.inner.windows.0.borrow_mut().entry(name).or_default().clone()
     }
 
     /// Waits until a region's leader has capacity for new work.
@@ -127,12 +126,12 @@ impl Cluster {
     ) -> Result<Admitted, Error> {
         // Timeouts put a leader in doubt, which must not end the bound on its calls.
         let Some(store) = entry.last_leader() else { return Ok(Admitted::default()) };
-        let core = self.known.stores.borrow().core_of(store, entry.region.id);
+        let core = self.router().store_list().core_of(store, entry.region.id);
         let window = self.window((store, core), beginning);
         let mut started = window.try_start(calls);
         if started.is_none() {
             let work = Work { deadline: retry.deadline, trips: beginning.trips(), calls };
-            started = window.clone().wait(entry.region.id.0, work, &self.known.timer).await;
+            started = window.clone().wait(entry.region.id.0, work, self.router().timer()).await;
         }
         let Some(started) = started else {
             let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };

@@ -33,7 +33,7 @@ impl ExpiryClock {
         let time = if self.is_in_doubt.get() {
             cluster.time().await?
         } else {
-            cluster.settled_time().await?
+            cluster.admin().settled_time().await?
         };
         self.is_in_doubt.set(!time.is_certain());
         let undecided = expiries.iter().filter(|expiry| **expiry <= time.latest).max();

@@ -1,103 +1,38 @@
-//! A cluster as its client sees it: regions, stores, connections; and how any of them is found.
+//! [`Cluster`] assembles the parts of a client, and passes each of its methods on to one of them.
+//!
+//! A method for raw keys or for transactions returns its part's future, so it adds no state machine
+//! to those paths.
 
+mod admin;
 pub mod batcher;
 mod expiry_clock;
+mod in_store;
+mod lease;
+mod raw;
+mod txn;
 
 pub use expiry_clock::ExpiryClock;
 
-use crate::call::{ReadBudget, Retry};
+use crate::admin::AdminClient;
+use crate::call::Calls;
 use crate::error::Error;
-use crate::lease::{LockQueues, Renewals};
-use crate::notices::Failovers;
+use crate::lease::LeaseClient;
 use crate::options::Options;
-use crate::routing::{
-    Cache, Dialer, Elections, Pool, Seeds, SilentStores, StoreList, UnlocatedCalls,
-};
-use crate::txn::{Capacity, Cleanups, Clocks, KeyQueues, RecordVisibility, Replicas};
-use crate::watch::Slots;
+use crate::raw::RawClient;
+use crate::routing::{Router, Seeds, connect_to_seeds};
+use crate::txn::{RecordVisibility, TxnClient};
+use crate::watch::WatchClient;
 use futures_util::future::LocalBoxFuture;
-use pinion_runtime::{DeadlineTimer, Instant, now};
-use pinion_security::Credentials;
-use pinion_txn::lease::record::Since;
-use pinion_types::StoreId;
-use pinion_types::small_map::SmallMap;
-use std::cell::{Cell, RefCell};
+use pinion_security::{Certificate, Credentials};
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
-
-/// How long after a store has said that it stops no call is sent to it.
-const LEAVES_WITHIN: Duration = Duration::from_secs(1);
 
 /// A cluster. Clones share what they know and their connections; runs on `pinion_runtime`.
 #[derive(Clone)]
 pub struct Cluster {
-    pub(crate) known: Rc<Known>,
-    pub(crate) pool: Rc<Pool>,
-    pub(crate) held_cleanups: Rc<Cleanups>,
-    pub(crate) options: Rc<Options>,
-    pub(crate) shown: RecordVisibility,
-}
-
-/// What is known of the cluster.
-#[derive(Default)]
-pub(crate) struct Known {
-    pub(crate) id: u64,
-    /// The addresses that the client was given.
-    pub(crate) seeds: Seeds,
-    pub(crate) cache: RefCell<Cache>,
-    pub(crate) stores: RefCell<StoreList>,
-    pub(crate) timer: DeadlineTimer,
-    pub(crate) dialer: Dialer,
-    /// Which core runs the transactions of a client with prefixes; see [`crate::via_gateway`].
-    pub(crate) gateway_cursor: Cell<Option<u64>>,
-
-    pub(crate) stores_asked: Cell<Option<Instant>>,
-    /// Stores that said that they stop, and when.
-    pub(crate) leaving: RefCell<SmallMap<StoreId, Instant>>,
-    pub(crate) silent_stores: SilentStores,
-    pub(crate) elections: Elections,
-    pub(crate) unlocated: UnlocatedCalls,
-    pub(crate) failovers: Failovers,
-    /// How often a store said that it was busy.
-    pub(crate) busy: Cell<u64>,
-    /// See [`Cluster::set_waits_for_limit`].
-    pub(crate) waits_for_limit: Cell<bool>,
-    /// Whether the user's limit has caused the last `serverBusy`.
-    pub(crate) was_limited: Cell<bool>,
-    pub(crate) clocks: Clocks,
-    /// Tasks that remove the locks of transactions which are over.
-    pub(crate) cleanups: Cell<usize>,
-    pub(crate) read_budget: ReadBudget,
-    pub(crate) replicas: Replicas,
-    pub(crate) key_queues: KeyQueues,
-    pub(crate) renewals: Renewals,
-    pub(crate) leases_since: Cell<Option<Since>>,
-    pub(crate) lease_capacity: Capacity,
-    /// Whether the cluster is known to have adopted the marks of locks.
-    pub(crate) has_lock_marks: Cell<bool>,
-    pub(crate) lock_queues: LockQueues,
-    /// The connections of watches. Their calls wait, and would use up those of other calls.
-    pub(crate) watch_pool: Rc<Pool>,
-    pub(crate) watch_slots: Slots,
-}
-
-impl Known {
-    /// A store said that it stops.
-    pub(crate) fn leaves(&self, store: StoreId) {
-        self.leaving.borrow_mut().insert(store, now());
-    }
-
-    /// Whether a store said so a short while ago. What is sent to it now could be cut off without
-    /// an answer.
-    pub(crate) fn is_leaving(&self, store: StoreId) -> bool {
-        self.leaving.borrow().get(&store).is_some_and(|told| told.elapsed() < LEAVES_WITHIN)
-    }
-
-    /// A store that has started since it said that it stops takes calls again.
-    pub(crate) fn note_uptime(&self, store: StoreId, uptime: Duration) {
-        self.leaving.borrow_mut().retain(|id, told| *id != store || told.elapsed() <= uptime);
-    }
+    raw: RawClient,
+    /// It holds the watches, and through them all lower parts.
+    leases: LeaseClient,
 }
 
 impl Cluster {
@@ -118,48 +53,153 @@ impl Cluster {
         options: Options,
         credentials: Credentials,
     ) -> LocalBoxFuture<'_, Result<Self, Error>> {
-        let dialer = Dialer { credentials: credentials.routing(), ..Dialer::default() };
-        Box::pin(Self::connect_to_first(addresses, Seeds::new(addresses), options, dialer))
+        Box::pin(async move {
+            let router = Router::connect(addresses, &options, credentials).await?;
+            Ok(Self::new(router, options))
+        })
+    }
+
+    /// Like [`Self::connect_with`], but each store is `HOST:PORT`. The lookups count toward
+    /// [`Options::call_timeout`].
+    #[doc(hidden)]
+    pub fn connect_by_names(
+        names: &[&str],
+        options: Options,
+        credentials: Credentials,
+    ) -> LocalBoxFuture<'static, Result<Self, Error>> {
+        let seeds = Seeds::new(names);
+        Box::pin(async move {
+            let router = connect_to_seeds(&seeds, &options, &credentials).await?;
+            Ok(Self::new(router, options))
+        })
     }
 
     /// The cluster's id.
     pub fn id(&self) -> u64 {
-        self.known.id
+        self.router().id()
     }
 
     /// How often a store said that it was busy, and was asked again later.
     pub fn busy_count(&self) -> u64 {
-        self.known.busy.get()
+        self.calls().busy_count()
     }
 
     /// The same client with another limit on the time of each call.
     #[must_use]
     pub fn with_timeout(&self, call_timeout: Duration) -> Self {
-        let options = Options { call_timeout, ..(*self.options).clone() };
-        Self { options: Rc::new(options), ..self.clone() }
+        self.with_txns(self.txns().with_timeout(call_timeout))
     }
 
     /// The same client with connections of its own: what goes over one connection is handled in
     /// turn.
     #[must_use]
     pub fn with_own_connections(&self) -> Self {
-        Self { pool: Rc::default(), held_cleanups: Rc::default(), ..self.clone() }
+        let txns = self.txns().with_own_connections();
+        Self { raw: RawClient::new(txns.calls().clone()), leases: self.leases.with_txns(txns) }
     }
 
-    pub(crate) fn retry(&self) -> Retry {
-        Retry::new(self.options.call_timeout)
+    /// Whether the client has the right to only some prefixes, or is a user without TLS so far.
+    /// A store then runs its transactions.
+    pub fn is_confined(&self) -> bool {
+        self.router().is_confined()
+    }
+
+    /// The client's own certificate, if it has one.
+    pub fn certificate(&self) -> Option<Certificate> {
+        self.router().credentials().certificate()
     }
 
     /// While this is set, the time in which stores answer `serverBusy` does not count towards a
     /// call's timeout. It is for bulk work of a user who has a limit.
     #[doc(hidden)]
     pub fn set_waits_for_limit(&self, waits: bool) {
-        self.known.waits_for_limit.set(waits);
+        self.calls().set_waits_for_limit(waits);
     }
 
     /// See [`Self::set_waits_for_limit`].
     #[doc(hidden)]
     pub fn waits_for_limit(&self) -> bool {
-        self.known.waits_for_limit.get()
+        self.calls().waits_for_limit()
+    }
+
+    /// The same client, which sees the records of leases and may write them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lease_records(&self) -> Self {
+        self.with_txns(self.txns().with_lease_records())
+    }
+
+    /// The same client, whose scans and watches pass all keys under the prefix of the records. A
+    /// store uses it for users with prefixes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_lease_prefix(self) -> Self {
+        self.with_txns(self.txns().showing(RecordVisibility::Nothing))
+    }
+
+    /// The same client, whose scans and watches are those of a backup. They have all keys and the
+    /// records of leases, and need the right to make backups.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_backup(&self) -> Self {
+        self.with_txns(self.txns().showing(RecordVisibility::Backup))
+    }
+
+    /// The largest message that all reachable stores take, in bytes.
+    pub async fn message_bytes_max(&self) -> Result<Option<usize>, Error> {
+        self.router().message_bytes_max().await
+    }
+
+    /// Whether the client is of a user who is no administrator.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_have_limit(&self) -> bool {
+        self.raw.may_have_limit()
+    }
+}
+
+impl Cluster {
+    pub(crate) fn new(router: Router, options: Options) -> Self {
+        let calls = Calls::new(router, options);
+        let raw = RawClient::new(calls.clone());
+        Self { raw, leases: LeaseClient::new(WatchClient::new(TxnClient::new(calls))) }
+    }
+
+    /// The same client with other options, or another view of the records of leases.
+    fn with_txns(&self, txns: TxnClient) -> Self {
+        Self { raw: self.raw.with_calls(txns.calls().clone()), leases: self.leases.with_txns(txns) }
+    }
+
+    #[inline]
+    pub(crate) fn router(&self) -> &Router {
+        self.txns().router()
+    }
+
+    #[inline]
+    fn calls(&self) -> &Calls {
+        self.txns().calls()
+    }
+
+    #[inline]
+    pub(crate) fn raw(&self) -> &RawClient {
+        &self.raw
+    }
+
+    #[inline]
+    pub(crate) fn txns(&self) -> &TxnClient {
+        self.watches().txns()
+    }
+
+    #[inline]
+    pub(crate) fn watches(&self) -> &WatchClient {
+        self.leases.watches()
+    }
+
+    pub(crate) fn lease_client(&self) -> &LeaseClient {
+        &self.leases
+    }
+
+    fn admin(&self) -> AdminClient<'_> {
+        AdminClient::new(self.txns())
     }
 }

@@ -139,6 +139,6 @@ impl ClientBuilder {
         for error in seeds.errors() {
             log::warn!("{error}");
         }
-        connected
+        Ok(Cluster::new(connected?, self.options.clone()))
     }
 }

@@ -5,7 +5,8 @@
 
 use super::ClientBuilder;
 use crate::Cluster;
-use crate::routing::find_replacement;
+use crate::routing::{Router, find_replacement};
+use crate::txn::TxnClient;
 use pinion_runtime::compiled_once;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -29,21 +30,30 @@ impl Current {
         self.0.cluster.borrow().clone()
     }
 
+    pub(super) fn router(&self) -> Router {
+        self.0.cluster.borrow().router().clone()
+    }
+
+    pub(super) fn txns(&self) -> TxnClient {
+        self.0.cluster.borrow().txns().clone()
+    }
+
     /// The cluster with this id, in which some work has begun.
-    pub(super) fn with_id(&self, id: u64) -> Cluster {
-        let former = self.0.former.borrow().iter().find(|cluster| cluster.id() == id).cloned();
-        former.unwrap_or_else(|| self.get())
+    pub(super) fn txns_of(&self, id: u64) -> TxnClient {
+        let former = self.0.former.borrow();
+        let found = former.iter().find(|cluster| cluster.id() == id);
+        found.map_or_else(|| self.txns(), |cluster| cluster.txns().clone())
     }
 
     /// Whether [`Self::follow`] is due before a new call.
     pub(super) fn may_be_replaced(&self) -> bool {
-        self.0.builder.follows && !self.0.cluster.borrow().pool.has_open_connection()
+        self.0.builder.follows && !self.0.cluster.borrow().router().has_open_connection()
     }
 
     /// Moves to another cluster if only its stores answer.
     #[compiled_once(?Send)]
     pub(super) async fn follow(&self) {
-        if find_replacement(&self.get()).await.is_some()
+        if find_replacement(&self.router()).await.is_some()
             && let Ok(cluster) = self.0.builder.connect_once().await
             // Another task may have moved meanwhile.
             && cluster.id() != self.get().id()

@@ -2,7 +2,7 @@
 
 use super::{BlockingTransaction, Client, SendTransaction, block_on, blocking_calls};
 use crate::lease::ThreadGuard;
-use crate::{Error, Lease, Lock, LockOptions};
+use crate::{Cluster, Error, Lease, Lock, LockOptions};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use std::pin::pin;
@@ -34,7 +34,8 @@ impl Client {
     /// ```
     pub async fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let thread = Some(self.thread_guard());
-        let hold = async move |cluster| Lease::hold(&cluster, ttl, thread).await;
+        let hold =
+            async move |cluster: Cluster| Lease::hold(cluster.lease_client(), ttl, thread).await;
         self.without_timeout().run(hold).await
     }
 
@@ -69,8 +70,8 @@ impl Client {
         let name = name.to_vec();
         let thread = Some(self.thread_guard());
         let (mut caller, taken) = oneshot::channel();
-        let wait = async move |cluster| {
-            let lock = pin!(Lock::acquire(&cluster, &name, options, thread));
+        let wait = async move |cluster: Cluster| {
+            let lock = pin!(Lock::acquire(cluster.lease_client(), &name, options, thread));
             if let Either::Left((lock, _)) = select(lock, caller.cancellation()).await {
                 drop(caller.send(lock));
             }

@@ -4,8 +4,8 @@
 
 use super::deadline::Deadline;
 use super::serving::Permits;
-use crate::raw::{Outcome, Outcomes};
-use crate::{Cluster, Error, Operations};
+use crate::raw::{Outcome, Outcomes, RawClient};
+use crate::{Error, Operations};
 use pinion_capnp::Operation;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
 use std::mem::replace;
@@ -47,7 +47,7 @@ pub(super) struct Answer {
 
 /// Operations that have started together. Dropping it fails those without an answer.
 struct Started {
-    cluster: Cluster,
+    raw: RawClient,
     slots: Arc<Slots>,
     indexes: Range<usize>,
     permits: Permits,
@@ -86,12 +86,11 @@ impl List {
     }
 
     /// Starts an operation for each of the places.
-    pub(super) fn start(&mut self, cluster: Cluster, permits: Permits) {
+    pub(super) fn start(&mut self, raw: RawClient, permits: Permits) {
         let indexes: Range<usize> = self.started..self.started + permits.count();
         self.started = indexes.end;
-        let started =
-            Started { cluster, slots: self.slots.clone(), indexes: indexes.clone(), permits };
-        Cluster::start_operations(&self.operations, indexes, &(Rc::new(started) as _));
+        let started = Started { raw, slots: self.slots.clone(), indexes: indexes.clone(), permits };
+        RawClient::start_operations(&self.operations, indexes, &(Rc::new(started) as _));
     }
 
     /// Fails the operations that have not started.
@@ -108,8 +107,8 @@ impl Drop for List {
 }
 
 impl Outcomes for Started {
-    fn cluster(&self) -> &Cluster {
-        &self.cluster
+    fn raw(&self) -> &RawClient {
+        &self.raw
     }
 
     fn deliver(&self, outcomes: &mut dyn Iterator<Item = (usize, Outcome)>) {

@@ -173,7 +173,7 @@ impl Client {
                     Ok(cluster) => {
                         let own = cluster.clone();
                         let result = catch_panic(async move { work(own).await }).await;
-                        result.map_err(|error| cluster.explain(error))
+                        result.map_err(|error| cluster.router().explain(error))
                     }
                     Err(error) => Err(error),
                 };

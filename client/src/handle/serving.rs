@@ -55,7 +55,7 @@ pub(super) fn run(
                 let _own = OwnThread::enter(queue.id(), &current);
                 spawn(steps.run(current.clone()));
                 let of_discovery = current.clone();
-                spawn(follow_stores(move || of_discovery.get()));
+                spawn(follow_stores(move || of_discovery.get().watches().waiting_router().clone()));
                 let serving = pin!(serve(&current, &queue, calls_max));
                 select(serving, pin!(queue.look_after_waiters(end_late))).await;
                 // Locks that stay after this expire.
@@ -103,12 +103,12 @@ async fn start_list(mut list: List, running: &Rc<Running>) {
         let free = match list.deadline {
             None => running.free_permits().await,
             Some(Deadline { at, .. }) => {
-                let free = cluster.known.timer.until(at, running.free_permits()).await;
+                let free = cluster.router().timer().until(at, running.free_permits()).await;
                 free.unwrap_or(0)
             }
         };
         match Deadline::limit(list.deadline, &cluster) {
-            Ok(cluster) => list.start(cluster, running.add(list.left().min(free))),
+            Ok(cluster) => list.start(cluster.raw().clone(), running.add(list.left().min(free))),
             Err(error) => return list.fail(&error),
         }
     }
@@ -127,7 +127,7 @@ impl Running {
     /// Waits until a permit is free, and returns how many are.
     async fn free_permits(&self) -> usize {
         self.until(|| {
-            let waiting = self.current.get().known.elections.calls_for_lost_regions();
+            let waiting = self.current.router().calls_for_lost_regions();
             let more = waiting.min(self.count_max.saturating_mul(WAITING_TIMES_MAX));
             let free = self.count_max.saturating_add(more).saturating_sub(self.count.get());
             (free > 0).then_some(free)
@@ -141,7 +141,7 @@ impl Running {
                 return Poll::Ready(found);
             }
             self.waker.set(Some(context.waker().clone()));
-            self.current.get().known.elections.wake_at_next_lost_call(context.waker());
+            self.current.router().wake_at_next_lost_call(context.waker());
             Poll::Pending
         })
         .await

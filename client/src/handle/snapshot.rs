@@ -81,8 +81,8 @@ impl Client {
         let snapshot = self.snapshot(at).await?;
         let (hold, renewer) = snapshot.clone().read(async |it| it.take_hold().await).await?;
         let client = self.clone();
-        let renew = async move |cluster| {
-            renewer.run(cluster).await;
+        let renew = async move |cluster: Cluster| {
+            renewer.run(cluster.txns().clone()).await;
             // The client's thread runs until the hold is released.
             drop(client);
         };

@@ -6,10 +6,9 @@
 //! To demand a lock is to read and check its key. A condition on the key's version would fail for
 //! good after a proclamation.
 
-use super::version;
-use crate::cluster::Cluster;
+use super::leader::version;
 use crate::error::Error;
-use crate::txn::{At, Transaction, TxnOptions, WaitPolicy};
+use crate::txn::{At, Transaction, TxnClient, TxnOptions, WaitPolicy};
 use bytes::Bytes;
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::{compiled_once, now};
@@ -58,8 +57,8 @@ impl Claim {
 
     /// Whether the lock is still held. Its key may have a newer version than the known one.
     #[compiled_once(?Send)]
-    pub(super) async fn holds(&self, cluster: &Cluster) -> Result<bool, Error> {
-        let snapshot = cluster.snapshot(At::Now).await?.for_begun_work();
+    pub(crate) async fn holds(&self, txns: &TxnClient) -> Result<bool, Error> {
+        let snapshot = txns.snapshot(At::Now).await?.for_begun_work();
         let found = snapshot.versions(&[Key::new(&self.name)]).await?.remove(0);
         if found.value.is_none() || found.commit_ts <= self.version() {
             return Ok(found.value.is_some());
@@ -67,8 +66,8 @@ impl Claim {
         let holds = if self.is_shared {
             snapshot.fence(&self.name, found.commit_ts).await? == self.fence.0
         } else {
-            !self.was_deleted(cluster, found.commit_ts).await?
-                && self.is_member(cluster, found.commit_ts).await?
+            !self.was_deleted(txns, found.commit_ts).await?
+                && self.is_member(txns, found.commit_ts).await?
         };
         if holds {
             self.advance(found.commit_ts);
@@ -93,26 +92,26 @@ impl Claim {
         // Unlike a condition, this lets the transaction run again after a proclamation.
         transaction.check(&self.name)?;
         let found = transaction.versions(vec![Key::new(&self.name)]).await?.remove(0);
-        let holds = self.is_unchanged(&found) || self.holds(transaction.cluster()).await?;
+        let holds = self.is_unchanged(&found) || self.holds(transaction.txns()).await?;
         if holds { Ok(()) } else { Err(self.lost()) }
     }
 
     /// Changes the value. Returns false if the lock is lost.
-    pub(super) async fn proclaim(&self, cluster: &Cluster, value: &[u8]) -> Result<bool, Error> {
-        self.change(cluster, Change::Put(Bytes::copy_from_slice(value))).await
+    pub(super) async fn proclaim(&self, txns: &TxnClient, value: &[u8]) -> Result<bool, Error> {
+        self.change(txns, Change::Put(Bytes::copy_from_slice(value))).await
     }
 
     /// Deletes the key, and never that of a later holder. Returns false if the lock is lost.
-    pub(super) async fn delete(&self, cluster: &Cluster) -> Result<bool, Error> {
-        match self.change(cluster, Change::Delete).await {
+    pub(super) async fn delete(&self, txns: &TxnClient) -> Result<bool, Error> {
+        match self.change(txns, Change::Delete).await {
             Err(Error::Lease(_)) => Ok(false),
             deleted => deleted,
         }
     }
 
     #[compiled_once(?Send)]
-    async fn change(&self, cluster: &Cluster, change: Change) -> Result<bool, Error> {
-        let retry = cluster.retry();
+    async fn change(&self, txns: &TxnClient, change: Change) -> Result<bool, Error> {
+        let retry = txns.calls().retry();
         let attached = matches!(change, Change::Put(_)).then_some(self.lease);
         while now() < retry.deadline {
             let write = async |transaction: &Transaction| {
@@ -126,7 +125,7 @@ impl Claim {
             };
             let timeout = retry.deadline.since(now());
             let options = TxnOptions { timeout, ..TxnOptions::default() };
-            match cluster.run_until_committed(options, WaitPolicy::default(), write).await {
+            match txns.run_until_committed(options, WaitPolicy::default(), write).await {
                 Err(Error::Txn(TxnRefusal::ConditionFailed(_))) => {}
                 Err(error) => return Err(error),
                 Ok(((), commit_ts)) => {
@@ -136,7 +135,7 @@ impl Claim {
                     return Ok(true);
                 }
             }
-            if !self.holds(cluster).await? {
+            if !self.holds(txns).await? {
                 return Ok(false);
             }
         }
@@ -144,10 +143,10 @@ impl Claim {
     }
 
     /// Whether others could take the lock between the known version and a later one.
-    async fn was_deleted(&self, cluster: &Cluster, mut later: Timestamp) -> Result<bool, Error> {
+    async fn was_deleted(&self, txns: &TxnClient, mut later: Timestamp) -> Result<bool, Error> {
         for _ in 0..VERSIONS_MAX {
             let before = At::Timestamp(Timestamp(later.0.saturating_sub(1)));
-            match version(cluster, &self.name, before).await {
+            match version(txns, &self.name, before).await {
                 Err(Error::Txn(TxnRefusal::TooOld(_))) => break,
                 Ok(earlier) if earlier.commit_ts <= self.version() => break,
                 Ok(Found { value: None, .. }) => return Ok(true),
@@ -158,12 +157,11 @@ impl Claim {
     }
 
     /// Whether this version of the key, or a later one, was put with the lease.
-    pub(super) async fn is_member(&self, cluster: &Cluster, put: Timestamp) -> Result<bool, Error> {
+    pub(super) async fn is_member(&self, txns: &TxnClient, put: Timestamp) -> Result<bool, Error> {
         if self.name.len() > KEY_BYTES_MAX {
             return Ok(false);
         }
-        let member =
-            version(cluster, &Record::Member(self.lease, &self.name).key(), At::Now).await?;
+        let member = version(txns, &Record::Member(self.lease, &self.name).key(), At::Now).await?;
         Ok(member.value.is_some() && member.commit_ts >= put)
     }
 

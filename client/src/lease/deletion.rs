@@ -11,11 +11,11 @@
 //! reads the grant, and does nothing if there is one. It need not check the grant: a restore of
 //! keys that commits meanwhile writes a member or the count, which conflicts.
 
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use crate::txn::{
-    At, Caller, Member, MemberPage, Source, Transaction, TxnOptions, WaitPolicy, parse_count,
+    At, Caller, Member, MemberPage, Source, Transaction, TxnClient, TxnOptions, WaitPolicy,
+    parse_count,
 };
 use futures_util::future::try_join;
 use pinion_capnp::Refusal;
@@ -80,11 +80,11 @@ pub(crate) async fn finish(
 /// steps. Returns the keys, unless it had no members, they are not known, or it is restored.
 #[compiled_once(?Send)]
 pub(super) async fn delete_for(
-    cluster: &Cluster,
+    txns: &TxnClient,
     id: LeaseId,
     caller: Option<Rc<dyn Caller>>,
 ) -> Result<Option<Vec<Vec<u8>>>, Error> {
-    if cluster.leases_since().await? == Since::NEVER {
+    if txns.leases_since().await? == Since::NEVER {
         return Ok(None);
     }
     let work = async |transaction: &Transaction| {
@@ -97,12 +97,12 @@ pub(super) async fn delete_for(
         let counted = remove(transaction, id, &members, Progress::Complete).await?;
         Ok(Some(counted.map_or_default(|counted| (members, counted))))
     };
-    let records = cluster.with_lease_records();
-    let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
+    let records = txns.with_lease_records();
+    let options = TxnOptions { timeout: txns.calls().timeout(), ..TxnOptions::default() };
     let wait_policy = caller.clone().map_or_default(WaitPolicy::of);
     let (deleted, _) = records.run_until_committed(options, wait_policy, work).await?;
     let Some((mut members, counted)) = deleted else {
-        return wait_until_deleted(cluster, id, caller).await.map(|()| None);
+        return wait_until_deleted(txns, id, caller).await.map(|()| None);
     };
     // The keeper was faster.
     if members.is_empty() && counted > Timestamp::ZERO {
@@ -114,21 +114,21 @@ pub(super) async fn delete_for(
 /// Waits until the keeper has deleted the keys of a lease. The caller must not delete those of a
 /// lease that the keeper does not know: they may belong to one that is being restored.
 pub(super) async fn wait_until_deleted(
-    cluster: &Cluster,
+    txns: &TxnClient,
     id: LeaseId,
     caller: Option<Rc<dyn Caller>>,
 ) -> Result<(), Error> {
-    let mut retry = cluster.retry();
+    let mut retry = txns.calls().retry();
     let keys = [Record::Epoch, Record::Grant(id), Record::Count(id)].map(Record::key);
     while let [Some(_), None, Some(_)] =
-        cluster.snapshot(At::Now).await?.for_begun_work().batch_get(&keys).await?[..]
+        txns.snapshot(At::Now).await?.for_begun_work().batch_get(&keys).await?[..]
     {
         // Before the first lease, these keys are a user's.
-        if cluster.leases_since().await? == Since::NEVER {
+        if txns.leases_since().await? == Since::NEVER {
             break;
         }
         if caller.as_ref().is_some_and(|caller| caller.is_crowded()) {
-            return Err(Error::timed_out(cluster.options.call_timeout));
+            return Err(Error::timed_out(txns.calls().timeout()));
         }
         let why = Refusal::invalid("they may be many or locked, or their region unavailable");
         retry.after(Failure::Again(why.into(), Pause::Growing)).await?;
@@ -136,7 +136,7 @@ pub(super) async fn wait_until_deleted(
     Ok(())
 }
 
-async fn members_at(records: &Cluster, id: LeaseId, at: Timestamp) -> Result<Vec<Member>, Error> {
+async fn members_at(records: &TxnClient, id: LeaseId, at: Timestamp) -> Result<Vec<Member>, Error> {
     let past = records.snapshot(At::Timestamp(at)).await?.for_begun_work();
     let source = Source::Past(&past);
     source.look_up(&source.page(id, b"").await?).await

@@ -3,8 +3,8 @@
 //! A new keeper waits 1.5 s for the waiters of the former one. An ordinary call may need 2 s to
 //! give up a store that has lost power: one for the direct connection, and one for a tunnel.
 
+use super::LeaseClient;
 use super::lock_queues::PAUSE;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use futures_util::future::{Either, select};
 use pinion_capnp::Client as Connection;
@@ -25,12 +25,11 @@ const OVERDUE_AFTER: Duration = WAIT_MAX.saturating_add(PAUSE);
 /// that store would take.
 const SEARCHES_MAX: usize = 10;
 
-impl Cluster {
+impl LeaseClient {
     /// Finds the leaders of the timestamps and of the leases' records. A new keeper does so first,
     /// because the cached ones may have failed together with the former keeper.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn find_leaders_of_leases(&self) {
+    pub(crate) async fn find_leaders_of_leases(&self) {
         let records = Key::new(&Record::Epoch.key());
         for stored_key in [&[Zone::System.prefix()][..], records.stored()] {
             for _ in 0..SEARCHES_MAX {
@@ -44,35 +43,35 @@ impl Cluster {
 
 /// Makes a call. If it is overdue, it is made again as soon as some store leads the system region.
 pub(super) async fn at_keeper<T>(
-    cluster: &Cluster,
-    call: impl AsyncFn(&Cluster) -> Result<T, Error>,
+    leases: &LeaseClient,
+    call: impl AsyncFn(&LeaseClient) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    if !cluster.follows_keeper() {
-        return call(cluster).await;
+    if !leases.follows_keeper() {
+        return call(leases).await;
     }
     let begun = now();
     let overdue = async {
         sleep(OVERDUE_AFTER).await;
-        while !find_leader(cluster, &[Zone::System.prefix()]).await {
+        while !find_leader(leases, &[Zone::System.prefix()]).await {
             sleep(PAUSE).await;
         }
     };
-    if let Either::Left((answer, _)) = select(pin!(call(cluster)), pin!(overdue)).await {
+    if let Either::Left((answer, _)) = select(pin!(call(leases)), pin!(overdue)).await {
         return answer;
     }
-    let left = cluster.options.call_timeout.saturating_sub(begun.elapsed());
-    call(&cluster.with_timeout(left.max(OVERDUE_AFTER))).await
+    let left = leases.calls().timeout().saturating_sub(begun.elapsed());
+    call(&leases.with_timeout(left.max(OVERDUE_AFTER))).await
 }
 
 /// Asks all stores at once, and returns whether one of them leads the region of a key.
 #[compiled_once(?Send)]
-async fn find_leader(cluster: &Cluster, stored_key: &[u8]) -> bool {
+async fn find_leader(leases: &LeaseClient, stored_key: &[u8]) -> bool {
     let find = FindRegion { stored_key: stored_key.to_vec() };
     let ask = async |connection: &Connection| connection.ask(&find).await;
-    let answers = cluster.ask_around(ask, |info| info.is_leader).await.unwrap_or_default();
+    let answers = leases.router().ask_around(ask, |info| info.is_leader).await.unwrap_or_default();
     let Some((store, info)) = answers.into_iter().find(|(_, info)| info.is_leader) else {
         return false;
     };
-    cluster.known.cache.borrow_mut().insert(info.region, Some(store));
+    leases.router().note_region(info.region, Some(store));
     true
 }

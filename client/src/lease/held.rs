@@ -3,9 +3,9 @@
 //! A lock *joins* an existing lease: it gets a handle of its own, which never revokes the lease.
 //! That handle is also lost with the *owner*, the handle that has granted the lease.
 
+use super::LeaseClient;
 use super::holder::KeyReads;
 use super::keep_alive::{self, LastConnection};
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::notices;
 use futures_channel::oneshot;
@@ -79,37 +79,30 @@ pub(super) enum Origin {
     Join(LeaseId),
 }
 
-impl Cluster {
-    /// Grants a lease of a second to 30 days, and prolongs it after each third of that time.
-    pub async fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        Lease::hold(self, ttl, None).await
-    }
-}
-
 impl Lease {
     /// The `thread` runs until the lease is revoked.
     pub(crate) async fn hold(
-        cluster: &Cluster,
+        leases: &LeaseClient,
         ttl: Duration,
         thread: Option<ThreadGuard>,
     ) -> Result<Self, Error> {
-        Self::open(cluster, Origin::Grant(ttl), thread).await
+        Self::open(leases, Origin::Grant(ttl), thread).await
     }
 
     pub(super) async fn open(
-        cluster: &Cluster,
+        leases: &LeaseClient,
         origin: Origin,
         thread: Option<ThreadGuard>,
     ) -> Result<Self, Error> {
-        let ((caller, granted), cluster) = (oneshot::channel(), cluster.clone());
+        let ((caller, granted), leases) = (oneshot::channel(), leases.clone());
         // The task also revokes a lease whose caller has gone during the grant.
-        cluster.known.cleanups.update(|count| count + 1);
+        leases.txns().begin_cleanup();
         drop(spawn(async move {
-            match obtain(&cluster, origin).await {
-                Ok(lease) => tend(&cluster, lease, origin, caller).await,
+            match obtain(&leases, origin).await {
+                Ok(lease) => tend(&leases, lease, origin, caller).await,
                 Err(error) => drop(caller.send(Err(error))),
             }
-            cluster.known.cleanups.update(|count| count - 1);
+            leases.txns().end_cleanup();
             drop(thread);
         }));
         granted.await.map_err(|_| Error::Ended)?
@@ -184,25 +177,28 @@ impl Expiry {
 }
 
 /// Returns a lease, its time to live, and from when on it has that time.
-async fn obtain(cluster: &Cluster, origin: Origin) -> Result<(LeaseId, Duration, Instant), Error> {
+async fn obtain(
+    leases: &LeaseClient,
+    origin: Origin,
+) -> Result<(LeaseId, Duration, Instant), Error> {
     let mut asked = now();
     let (id, ttl) = match origin {
-        Origin::Grant(ttl) => (cluster.grant_lease(ttl).await?, ttl),
-        Origin::Join(id) => (id, cluster.keep_alive(&[id]).await?.remove(0)?.ttl),
+        Origin::Grant(ttl) => (leases.grant_lease(ttl).await?, ttl),
+        Origin::Join(id) => (id, leases.keep_alive(&[id]).await?.remove(0)?.ttl),
     };
     // The call may have waited for an election.
     if asked.elapsed() > ttl / 3 {
         asked = now();
-        cluster.keep_alive(&[id]).await?.remove(0)?;
+        leases.keep_alive(&[id]).await?.remove(0)?;
     }
-    keep_alive::note_connection(cluster);
+    keep_alive::note_connection(leases);
     Ok((id, ttl, asked))
 }
 
 /// Hands a lease to its caller, keeps it alive, and revokes it unless it was joined. It counts as a
 /// cleanup, except while the caller has the lease.
 async fn tend(
-    cluster: &Cluster,
+    leases: &LeaseClient,
     (id, ttl, since): (LeaseId, Duration, Instant),
     origin: Origin,
     caller: oneshot::Sender<Result<Lease, Error>>,
@@ -210,7 +206,7 @@ async fn tend(
     let ((is_held, lost), (revoke, mut revoked)) = (oneshot::channel(), oneshot::channel());
     let expiry = Arc::new(Expiry(AtomicU64::new((since + ttl).as_nanos())));
     let ((take_away, mut key_gone), lost) = (oneshot::channel(), lost.shared());
-    let owners = &cluster.known.renewals.owners;
+    let owners = &leases.inner.renewals.owners;
     let is_owner = matches!(origin, Origin::Grant(_));
     let owner_lost = owners.borrow().get(&id).cloned();
     if is_owner {
@@ -225,13 +221,13 @@ async fn tend(
         revoke,
         lose: Some(take_away),
     })));
-    cluster.known.cleanups.update(|count| count - 1);
+    leases.txns().end_cleanup();
     // A receiver whose sender is gone counts as terminated, and would not be polled.
     let caller = select_biased! {
         caller = (&mut revoked).fuse() => Some(caller),
         _ = OptionFuture::from(owner_lost) => Some(Err(oneshot::Canceled)),
         _ = (&mut key_gone).fuse() => None,
-        () = keep(cluster, id, ttl, since, &expiry).fuse() => None,
+        () = keep(leases, id, ttl, since, &expiry).fuse() => None,
     };
     if caller.is_none() {
         let notify = if is_owner { notices::lost_lease } else { notices::lost_lock };
@@ -244,21 +240,27 @@ async fn tend(
         drop(is_held);
     }
     if !is_owner {
-        return cluster.known.cleanups.update(|count| count + 1);
+        return leases.txns().begin_cleanup();
     }
     owners.borrow_mut().remove(&id);
     let caller = if let Some(caller) = caller { caller } else { revoked.await };
-    cluster.known.cleanups.update(|count| count + 1);
-    let done = cluster.end_lease(id).await;
+    leases.txns().begin_cleanup();
+    let done = leases.end_lease(id).await;
     drop(caller.map(|caller| caller.send(done)));
 }
 
 /// Prolongs a lease until it is lost. It lives for `ttl` from `since` on.
-async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant, expiry: &Expiry) {
-    let _awake = stay_awake(cluster);
+async fn keep(
+    leases: &LeaseClient,
+    id: LeaseId,
+    ttl: Duration,
+    mut since: Instant,
+    expiry: &Expiry,
+) {
+    let _awake = stay_awake(leases);
     loop {
         sleep((since + ttl / 3).since(now())).await;
-        match timeout((since + ttl).since(now()), renew(cluster, id, since + ttl)).await {
+        match timeout((since + ttl).since(now()), renew(leases, id, since + ttl)).await {
             Some(Ok(Some(sent))) if expiry.prolong(sent + ttl) => since = sent,
             Some(Err(_)) if since.elapsed() < ttl => {}
             _ => return,
@@ -268,43 +270,43 @@ async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant,
 
 /// Wakes the thread regularly until the result is dropped. The system's timers may stand still
 /// during a suspension, so a long sleep would end long after the lease.
-fn stay_awake(cluster: &Cluster) -> Rc<()> {
-    let renewals = &cluster.known.renewals;
+fn stay_awake(leases: &LeaseClient) -> Rc<()> {
+    let renewals = &leases.inner.renewals;
     let running = renewals.awake.borrow().upgrade();
     running.unwrap_or_else(|| {
         let awake = Rc::new(());
         let wanted = Rc::downgrade(&awake);
         renewals.awake.replace(wanted.clone());
-        let known = Rc::downgrade(&cluster.known);
+        let inner = Rc::downgrade(&leases.inner);
         drop(spawn(async move {
             while wanted.strong_count() > 0 {
                 sleep(SLEEP_MAX).await;
             }
             // No lease needs the connection any more, unless a new one is held by now.
-            if let Some(known) = known.upgrade()
-                && known.renewals.awake.borrow().strong_count() == 0
+            if let Some(inner) = inner.upgrade()
+                && inner.renewals.awake.borrow().strong_count() == 0
             {
-                known.renewals.last.forget();
+                inner.renewals.last.forget();
             }
         }));
         awake
     })
 }
 
-fn renew(cluster: &Cluster, id: LeaseId, end: Instant) -> oneshot::Receiver<Option<Instant>> {
+fn renew(leases: &LeaseClient, id: LeaseId, end: Instant) -> oneshot::Receiver<Option<Instant>> {
     let (sender, renewed) = oneshot::channel();
-    let mut due = cluster.known.renewals.due.borrow_mut();
+    let mut due = leases.inner.renewals.due.borrow_mut();
     due.push((id, sender));
-    let (is_first, cluster) = (due.len() == 1, cluster.clone());
+    let (is_first, leases) = (due.len() == 1, leases.clone());
     drop(due);
-    cluster.known.renewals.first_end.update(|first| if is_first { end } else { first.min(end) });
+    leases.inner.renewals.first_end.update(|first| if is_first { end } else { first.min(end) });
     if is_first {
         drop(spawn(async move {
             sleep(GATHER_FOR).await;
             let (ids, senders): (Vec<_>, Vec<_>) =
-                cluster.known.renewals.due.take().into_iter().unzip();
-            let left = cluster.known.renewals.first_end.get().since(now());
-            let (sent, states) = keep_alive::send(&cluster, &ids, left).await.unwrap_or_default();
+                leases.inner.renewals.due.take().into_iter().unzip();
+            let left = leases.inner.renewals.first_end.get().since(now());
+            let (sent, states) = keep_alive::send(&leases, &ids, left).await.unwrap_or_default();
             for (sender, state) in senders.into_iter().zip(states) {
                 // The lease may have been dropped.
                 let _ = sender.send(state.is_ok().then_some(sent));

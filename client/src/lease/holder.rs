@@ -7,8 +7,7 @@
 use super::claim::Claim;
 use super::held::Loss;
 use super::release::Cleanup;
-use super::{Lease, ThreadGuard};
-use crate::cluster::Cluster;
+use super::{Lease, LeaseClient, ThreadGuard};
 use crate::error::Error;
 use crate::txn::At;
 use futures_channel::{mpsc, oneshot};
@@ -55,17 +54,17 @@ pub(super) struct KeyReads(RefCell<Vec<(Key, oneshot::Sender<Found>)>>);
 
 /// Starts the task, which ends with the lock. The `thread` runs until then.
 pub(super) fn start(
-    cluster: &Cluster,
+    leases: &LeaseClient,
     claim: Arc<Claim>,
     lease: &mut Lease,
     thread: Option<ThreadGuard>,
 ) -> mpsc::UnboundedSender<Request> {
-    let cluster = cluster.clone();
+    let leases = leases.clone();
     let (lost, take_away) = lease.share_loss();
     let owner_lost = lease.owner_lost();
     let (sender, mut requests) = mpsc::unbounded();
     drop(spawn(async move {
-        match serve(&cluster, &claim, &mut requests, lost.clone()).await {
+        match serve(&leases, &claim, &mut requests, lost.clone()).await {
             End::GivenUp(caller) if claim.is_shared => {
                 drop(requests);
                 // A revocation deletes the key together with the lease's others. A lease that is
@@ -77,11 +76,11 @@ pub(super) fn start(
                     let result = deleted.and_then(|it| it.ok_or_else(|| claim.lost()));
                     drop(caller.map(|caller| caller.send(result)));
                 };
-                Cleanup::new(&cluster, thread).release(&claim, report).await;
+                Cleanup::new(leases.txns(), thread).release(&claim, report).await;
             }
             End::GivenUp(_) => {}
             End::TakenAway(caller) => {
-                let mut revocation = pin!(cluster.revoke_lease(claim.lease));
+                let mut revocation = pin!(leases.revoke_lease(claim.lease));
                 let is_pending = !claim.is_shared
                     && timeout(REVOCATION_WAIT_MAX, &mut revocation).await.is_none();
                 drop((take_away, requests, thread));
@@ -98,7 +97,7 @@ pub(super) fn start(
 }
 
 async fn serve(
-    cluster: &Cluster,
+    leases: &LeaseClient,
     claim: &Claim,
     requests: &mut mpsc::UnboundedReceiver<Request>,
     mut lost: Loss,
@@ -107,26 +106,26 @@ async fn serve(
         let request = select_biased! {
             _ = lost => None,
             request = requests.next() => request,
-            () = taken_away(cluster, claim).fuse() => return End::TakenAway(None),
+            () = taken_away(leases, claim).fuse() => return End::TakenAway(None),
         };
         let (value, caller) = match request {
             Some(Request::Proclaim(value, caller)) => (value, caller),
             Some(Request::Release(caller)) => return End::GivenUp(Some(caller)),
             None => return End::GivenUp(None),
         };
-        match claim.proclaim(cluster, &value).await {
+        match claim.proclaim(leases.txns(), &value).await {
             Ok(false) | Err(Error::Lease(_)) => return End::TakenAway(Some(caller)),
             done => drop(caller.send(done.map(drop))),
         }
     }
 }
 
-async fn taken_away(cluster: &Cluster, claim: &Claim) {
+async fn taken_away(leases: &LeaseClient, claim: &Claim) {
     loop {
         sleep(HALF_PERIOD).await;
-        if let Ok(found) = read(cluster, Key::new(&claim.name)).await
+        if let Ok(found) = read(leases, Key::new(&claim.name)).await
             && !claim.is_unchanged(&found)
-            && let Ok(false) | Err(Error::Lease(_)) = claim.holds(cluster).await
+            && let Ok(false) | Err(Error::Lease(_)) = claim.holds(leases.txns()).await
         {
             return;
         }
@@ -134,18 +133,18 @@ async fn taken_away(cluster: &Cluster, claim: &Claim) {
 }
 
 /// The receiver gets nothing if the read fails.
-fn read(cluster: &Cluster, key: Key) -> oneshot::Receiver<Found> {
-    let ((sender, found), due) = (oneshot::channel(), &cluster.known.renewals.key_reads.0);
+fn read(leases: &LeaseClient, key: Key) -> oneshot::Receiver<Found> {
+    let ((sender, found), due) = (oneshot::channel(), &leases.inner.renewals.key_reads.0);
     due.borrow_mut().push((key, sender));
     if due.borrow().len() == 1 {
-        drop(spawn(read_due(cluster.clone())));
+        drop(spawn(read_due(leases.clone())));
     }
     found
 }
 
-async fn read_due(cluster: Cluster) {
+async fn read_due(leases: LeaseClient) {
     sleep(HALF_PERIOD).await;
-    let (mut due, mut parts) = (cluster.known.renewals.key_reads.0.take(), Vec::new());
+    let (mut due, mut parts) = (leases.inner.renewals.key_reads.0.take(), Vec::new());
     due.retain(|(_, sender)| !sender.is_canceled());
     due.cold_sort_by(|a, b| a.0.cmp(&b.0));
     while !due.is_empty() {
@@ -153,7 +152,7 @@ async fn read_due(cluster: Cluster) {
     }
     let reads = parts.into_iter().map(async |part| {
         let (keys, senders): (Vec<_>, Vec<_>) = part.into_iter().unzip();
-        let Ok(snapshot) = cluster.snapshot(At::Now).await else { return };
+        let Ok(snapshot) = leases.txns().snapshot(At::Now).await else { return };
         let snapshot = snapshot.for_begun_work();
         let versions = snapshot.versions(&keys).await.unwrap_or_default();
         for (sender, found) in senders.into_iter().zip(versions) {

@@ -5,8 +5,7 @@
 //! over the connection that has served the last one, and stays open there. If it is overdue, an
 //! ordinary call runs beside it.
 
-use super::failover;
-use crate::cluster::Cluster;
+use super::{LeaseClient, failover};
 use crate::error::Error;
 use crate::txn::check_count;
 use futures_channel::oneshot;
@@ -36,22 +35,22 @@ impl LastConnection {
 type Renewed = (Instant, Vec<LeaseState>);
 
 /// Remembers the connection over which an ordinary call about leases has just succeeded.
-pub(super) fn note_connection(cluster: &Cluster) {
-    let connection = cluster
+pub(super) fn note_connection(leases: &LeaseClient) {
+    let connection = leases
         .core_for_leases()
-        .and_then(|(store, core)| cluster.ready_connection_to_core(store, core));
-    cluster.known.renewals.last.0.replace(connection.map(|(_, connection)| connection));
+        .and_then(|(store, core)| leases.router().ready_connection_to_core(store, core));
+    leases.inner.renewals.last.0.replace(connection.map(|(_, connection)| connection));
 }
 
 /// Prolongs leases. The first of them ends after `left`.
 pub(super) async fn send(
-    cluster: &Cluster,
+    leases: &LeaseClient,
     ids: &[LeaseId],
     left: Duration,
 ) -> Result<Renewed, Error> {
     let (has_failed, failure) = oneshot::channel::<()>();
     let patient: LocalBoxFuture<'_, Result<Renewed, Error>> = boxed(|| async move {
-        let renewed = over_last_connection(cluster, ids).await;
+        let renewed = over_last_connection(leases, ids).await;
         drop(has_failed);
         renewed
     });
@@ -59,24 +58,24 @@ pub(super) async fn send(
         timeout((left / OVERDUE_PARTS).min(OVERDUE_MAX), failure).await;
         let sent = now();
         // The shared connections may be full of the client's own writes.
-        let cluster = &cluster.with_own_connections();
-        let ask = async |cluster: &Cluster| cluster.keep_alive(ids).await;
-        let states = failover::at_keeper(cluster, ask).await?;
-        note_connection(cluster);
+        let leases = &leases.with_txns(leases.txns().with_own_connections());
+        let ask = async |leases: &LeaseClient| leases.keep_alive(ids).await;
+        let states = failover::at_keeper(leases, ask).await?;
+        note_connection(leases);
         Ok((sent, states))
     });
     Ok(select_ok([patient, ordinary]).await?.0)
 }
 
-async fn over_last_connection(cluster: &Cluster, ids: &[LeaseId]) -> Result<Renewed, Error> {
-    let last = cluster.known.renewals.last.0.borrow().clone();
+async fn over_last_connection(leases: &LeaseClient, ids: &[LeaseId]) -> Result<Renewed, Error> {
+    let last = leases.inner.renewals.last.0.borrow().clone();
     let connection = last.ok_or(Error::Ended)?;
-    let connection = connection.with_timeout(cluster.options.call_timeout);
+    let connection = connection.with_timeout(leases.calls().timeout());
     let sent = now();
     let mut states: Vec<LeaseState> = Vec::with_capacity(ids.len());
     for ids in ids.chunks(AT_ONCE_MAX) {
         let call = LeaseCall { action: LeaseAction::KeepAlive(ids.to_vec()), user: String::new() };
-        let answer = cluster.ask_over(&connection, call).await.map_err(Error::Failed)?;
+        let answer = leases.ask_over(&connection, call).await.map_err(Error::Failed)?;
         states.extend(check_count(answer.unwrap_or_default(), ids.len())?);
     }
     Ok((sent, states))

@@ -1,9 +1,9 @@
 //! The value of a lock: reading it with the fencing number, and changing it.
 
+use super::LeaseClient;
 use super::claim::Claim;
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::{At, Snapshot, Transaction, TxnOptions};
+use crate::txn::{At, Snapshot, Transaction, TxnClient, TxnOptions};
 use bytes::Bytes;
 use pinion_capnp::txn::Found;
 use pinion_runtime::compiled_once;
@@ -20,28 +20,30 @@ pub struct Leader {
     pub fence: u64,
 }
 
-impl Cluster {
-    /// The present holder of a lock.
-    pub async fn leader(&self, name: &[u8]) -> Result<Option<Leader>, Error> {
-        self.snapshot(At::Now).await?.leader(name).await
-    }
-
+impl LeaseClient {
     /// Like [`crate::Lock::proclaim`], for a caller that has only the lease's id. Returns false if
     /// the key does not belong to the lease.
-    #[doc(hidden)]
-    pub async fn proclaim(&self, name: &[u8], lease: LeaseId, value: &[u8]) -> Result<bool, Error> {
-        let found = version(self, name, At::Now).await?;
+    pub(crate) async fn proclaim(
+        &self,
+        name: &[u8],
+        lease: LeaseId,
+        value: &[u8],
+    ) -> Result<bool, Error> {
+        let found = version(self.txns(), name, At::Now).await?;
         let claim = Claim::new(name, lease, found.commit_ts);
-        if found.value.is_none() || !claim.is_member(self, found.commit_ts).await? {
+        if found.value.is_none() || !claim.is_member(self.txns(), found.commit_ts).await? {
             // A transaction that only demands the lease tells why it cannot be used.
             let demand = async |transaction: &Transaction| {
                 transaction.demand_lease(lease);
                 Ok(false)
             };
-            let timeout = self.options.call_timeout;
-            return self.transact(TxnOptions { timeout, ..TxnOptions::default() }, demand).await;
+            let timeout = self.calls().timeout();
+            return self
+                .txns()
+                .transact(TxnOptions { timeout, ..TxnOptions::default() }, demand)
+                .await;
         }
-        claim.proclaim(self, value).await
+        claim.proclaim(self.txns(), value).await
     }
 }
 
@@ -50,7 +52,7 @@ impl Transaction {
     pub async fn leader(&self, name: &[u8]) -> Result<Option<Leader>, Error> {
         // The read may move the snapshot. A user with prefixes gets fence records only outside it.
         self.get(name).await?;
-        let snapshot = self.cluster().snapshot(At::Timestamp(self.read_ts())).await?;
+        let snapshot = self.txns().snapshot(At::Timestamp(self.read_ts())).await?;
         snapshot.for_begun_work().leader(name).await
     }
 }
@@ -65,6 +67,6 @@ impl Snapshot {
 }
 
 #[compiled_once(?Send)]
-pub(crate) async fn version(cluster: &Cluster, key: &[u8], at: At) -> Result<Found, Error> {
-    Ok(cluster.snapshot(at).await?.for_begun_work().versions(&[Key::new(key)]).await?.remove(0))
+pub(crate) async fn version(txns: &TxnClient, key: &[u8], at: At) -> Result<Found, Error> {
+    Ok(txns.snapshot(at).await?.for_begun_work().versions(&[Key::new(key)]).await?.remove(0))
 }

@@ -3,8 +3,7 @@
 
 use super::claim::Claim;
 use super::holder::{self, Request};
-use super::{Lease, ThreadGuard};
-use crate::cluster::Cluster;
+use super::{Lease, LeaseClient, ThreadGuard};
 use crate::error::Error;
 use crate::txn::Transaction;
 use futures_channel::{mpsc, oneshot};
@@ -70,21 +69,14 @@ impl Lock {
     }
 
     pub(super) fn new(
-        cluster: &Cluster,
+        leases: &LeaseClient,
         claim: Claim,
         mut lease: Lease,
         thread: Option<ThreadGuard>,
     ) -> Self {
         let claim = Arc::new(claim);
-        let requests = holder::start(cluster, claim.clone(), &mut lease, thread);
+        let requests = holder::start(leases, claim.clone(), &mut lease, thread);
         Self { lease, claim, requests }
-    }
-}
-
-impl Cluster {
-    /// Reads whether the key of a lock is still this holder's, as the lock does once a second.
-    pub async fn holds_lock(&self, lock: &Lock) -> Result<bool, Error> {
-        lock.claim.holds(self).await
     }
 }
 

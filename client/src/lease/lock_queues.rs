@@ -3,9 +3,8 @@
 //!
 //! The task names only the earliest waiters, so the cost of a call does not grow with the crowd.
 
-use crate::cluster::Cluster;
+use super::LeaseClient;
 use crate::error::Error;
-use crate::routing::Pool;
 use futures_util::future::{Either, select};
 use pinion_runtime::spawn;
 use pinion_runtime::time::timeout;
@@ -29,8 +28,6 @@ pub(super) type IsFirst = Result<bool, Error>;
 #[derive(Default)]
 pub(crate) struct LockQueues {
     by_key: RefCell<BTreeMap<Vec<u8>, Rc<LockQueue>>>,
-    /// The connections of the calls that wait, which would use up those of other calls.
-    pub(super) pool: Rc<Pool>,
 }
 
 /// A lease's position in a queue. Dropping it leaves the queue.
@@ -52,11 +49,11 @@ struct WaiterState {
 }
 
 impl LockTicket {
-    pub(super) fn new(cluster: &Cluster, key: &[u8], id: LeaseId) -> Self {
-        let mut queues = cluster.known.lock_queues.by_key.borrow_mut();
+    pub(super) fn new(leases: &LeaseClient, key: &[u8], id: LeaseId) -> Self {
+        let mut queues = leases.inner.lock_queues.by_key.borrow_mut();
         let queue = queues.entry(key.to_vec()).or_insert_with(|| {
             let queue = Rc::new(LockQueue::default());
-            drop(spawn(queue.clone().run(cluster.clone(), key.to_vec())));
+            drop(spawn(queue.clone().run(leases.clone(), key.to_vec())));
             queue
         });
         let mut waiters = queue.waiters.borrow_mut();
@@ -86,15 +83,15 @@ impl Drop for LockTicket {
 }
 
 /// Asks whether a lease is first among the waiters that have asked lately.
-pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId) -> IsFirst {
+pub(super) async fn is_first_for_try(leases: &LeaseClient, key: &[u8], id: LeaseId) -> IsFirst {
     let call = QueueCall { key: key.to_vec(), waiting: vec![id], ..QueueCall::default() };
-    let states = cluster.queue_call(call).await?;
+    let states = leases.queue_call(call).await?;
     // The answer is empty if the keeper has too many queues.
     states.into_iter().next().map_or(Ok(true), |state| Ok(state?.is_first))
 }
 
 impl LockQueue {
-    async fn run(self: Rc<Self>, cluster: Cluster, key: Vec<u8>) {
+    async fn run(self: Rc<Self>, leases: LeaseClient, key: Vec<u8>) {
         let (mut named, mut is_behind) = (Vec::new(), false);
         while !named.is_empty() || !self.waiters.borrow().is_empty() {
             let waiting = self.earliest();
@@ -104,7 +101,7 @@ impl LockQueue {
             leaving.retain(|id| !waiting.contains(id));
             let wait = if waits { WAIT_MAX } else { WAIT_MIN };
             let call = QueueCall { key: key.clone(), waiting, leaving, wait, user: String::new() };
-            let patient = cluster.with_timeout(cluster.options.call_timeout.saturating_add(wait));
+            let patient = leases.with_timeout(leases.calls().timeout().saturating_add(wait));
             let ask = pin!(patient.queue_call(call));
             let answer = match select(ask, pin!(self.changed(&named))).await {
                 Either::Left((answer, _)) => answer,
@@ -116,7 +113,7 @@ impl LockQueue {
                 timeout(if answer.is_ok() { WAIT_MAX } else { PAUSE }, self.changed(&named)).await;
             }
         }
-        cluster.known.lock_queues.by_key.borrow_mut().remove(&key);
+        leases.inner.lock_queues.by_key.borrow_mut().remove(&key);
     }
 
     fn earliest(&self) -> Vec<LeaseId> {

@@ -1,13 +1,13 @@
-//! Leases. The lease keeper, on the store that leads the system region, grants and ends them.
+//! Leases, and the locks and elections that build on them. The lease keeper, on the store that
+//! leads the system region, grants and ends leases. Their records belong to `txn::leases`.
 //!
-//! - `records`: which keys are the records of leases;
-//! - `members`: the keys of a lease; `capacity`: their number; `deletion`: their end;
+//! - `route`: whether a call goes to the keeper, or to a gateway; `failover`: finding a new keeper;
+//! - `keys`: the keys of a lease; `deletion`: their end; `obstacles`: what delays that;
 //! - `held`: a lease that the client keeps alive; `keep_alive`: its calls;
-//! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
-//! - `claim`: whether a lock is still held; `release`: freeing one whose lease is shared;
-//! - `lock`: locks and elections;
-//! - `waiter`: how one caller takes a lock;
-//! - `lock_queues`: the order of the waiters; `failover`: their way to a new keeper.
+//! - `lock`: locks and elections; `leader`: a lock's value and its fencing number;
+//! - `waiter`: how one caller takes a lock; `lock_queues`: the order of the waiters;
+//! - `holder`: the task of a held lock; `claim`: whether a lock is still held;
+//! - `release`: freeing a lock whose lease is shared.
 
 mod claim;
 mod deletion;
@@ -25,16 +25,18 @@ mod route;
 mod waiter;
 
 pub use held::Lease;
-pub(crate) use held::{Renewals, ThreadGuard};
+pub(crate) use held::ThreadGuard;
 pub use leader::Leader;
-pub(crate) use leader::version;
 pub use lock::Lock;
-pub(crate) use lock_queues::LockQueues;
 pub use waiter::{LockObstacle, LockOptions};
 
-use crate::cluster::Cluster;
+use crate::call::Calls;
 use crate::error::Error;
-use crate::txn::{Caller, check_count};
+use crate::routing::Router;
+use crate::txn::{Caller, TxnClient, check_count};
+use crate::watch::WatchClient;
+use held::Renewals;
+use lock_queues::LockQueues;
 use pinion_capnp::Refusal;
 use pinion_capnp::txn::server_txn::Single;
 use pinion_runtime::compiled_once;
@@ -48,16 +50,60 @@ use std::time::Duration;
 /// Keys in the answer to a revocation at most. A store reserves no memory for that answer.
 const REVOKED_KEYS_MAX: usize = 16;
 
-impl Cluster {
-    /// Grants a lease of a second to 30 days. It ends unless [`Self::keep_alive`] prolongs it;
-    /// [`Self::hold_lease`] does that by itself.
-    pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, Error> {
+/// Grants and ends leases, and has what the client's held leases and waiters share.
+#[derive(Clone)]
+pub(crate) struct LeaseClient {
+    watches: WatchClient,
+    inner: Rc<Inner>,
+}
+
+struct Inner {
+    renewals: Renewals,
+    lock_queues: LockQueues,
+    /// The connections of the calls that wait in a queue, which would use up those of other calls.
+    waiting: Calls,
+}
+
+impl LeaseClient {
+    pub(crate) fn new(watches: WatchClient) -> Self {
+        let waiting = watches.txns().calls().with_own_connections();
+        let inner =
+            Inner { renewals: Renewals::default(), lock_queues: LockQueues::default(), waiting };
+        Self { watches, inner: Rc::new(inner) }
+    }
+
+    pub(crate) fn with_txns(&self, txns: TxnClient) -> Self {
+        Self { watches: self.watches.with_txns(txns), inner: self.inner.clone() }
+    }
+
+    fn with_timeout(&self, call_timeout: Duration) -> Self {
+        self.with_txns(self.txns().with_timeout(call_timeout))
+    }
+
+    #[inline]
+    pub(crate) fn watches(&self) -> &WatchClient {
+        &self.watches
+    }
+
+    fn txns(&self) -> &TxnClient {
+        self.watches.txns()
+    }
+
+    fn calls(&self) -> &Calls {
+        self.txns().calls()
+    }
+
+    fn router(&self) -> &Router {
+        self.txns().router()
+    }
+
+    /// Grants a lease of a second to 30 days.
+    pub(crate) async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, Error> {
         Ok(self.one_lease(LeaseAction::Grant(check_ttl(ttl)?)).await?.id)
     }
 
-    /// Prolongs leases, and returns their states in the same order. Each that lives has its time
-    /// to live from when this call began, unless it is revoked.
-    pub async fn keep_alive(
+    /// Prolongs leases, and returns their states in the same order.
+    pub(crate) async fn keep_alive(
         &self,
         ids: &[LeaseId],
     ) -> Result<Vec<Result<LeaseInfo, LeaseError>>, Error> {
@@ -69,16 +115,12 @@ impl Cluster {
     }
 
     /// Ends a lease and deletes its keys.
-    ///
-    /// # Errors
-    /// [`Error::Lease`] if it has ended before and its keys are gone, or if it is another user's.
-    /// After [`Error::Undetermined`] it may have ended with keys left. The call may be repeated.
-    pub async fn revoke_lease(&self, id: LeaseId) -> Result<(), Error> {
+    pub(crate) async fn revoke_lease(&self, id: LeaseId) -> Result<(), Error> {
         self.end_lease(id).await.map(drop)
     }
 
-    /// The lease to which a key belongs, among those that the client may use. It searches them all.
-    pub async fn lease_of(&self, key: &[u8]) -> Result<Option<LeaseInfo>, Error> {
+    /// The lease to which a key belongs, among those that the client may use.
+    pub(crate) async fn lease_of(&self, key: &[u8]) -> Result<Option<LeaseInfo>, Error> {
         for id in keys::candidates(self, key).await? {
             match self.one_lease(LeaseAction::DescribeFrom(id, key.into())).await {
                 Ok(page) if page.keys.iter().any(|it| it == key) => {
@@ -94,8 +136,8 @@ impl Cluster {
         Ok(None)
     }
 
-    /// A lease with its keys. Beyond 1,024 keys, they are not those of one moment.
-    pub async fn describe_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
+    /// A lease with its keys.
+    pub(crate) async fn describe_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
         let mut lease = self.one_lease(LeaseAction::DescribeFrom(id, [0].into())).await?;
         while let Some(from) = lease.resume_key.take() {
             let mut page = self.one_lease(LeaseAction::DescribeFrom(id, from.into())).await?;
@@ -108,7 +150,7 @@ impl Cluster {
 
     /// The leases that the client may use, without their keys: a user's own, and all for an
     /// administrator.
-    pub async fn leases(&self) -> Result<Vec<LeaseInfo>, Error> {
+    pub(crate) async fn leases(&self) -> Result<Vec<LeaseInfo>, Error> {
         let mut all = Vec::<LeaseInfo>::new();
         loop {
             let after = all.last().map_or_default(|last| last.id);
@@ -124,25 +166,18 @@ impl Cluster {
         Ok(self.own_leases(action).await?.remove(0)?)
     }
 
-    async fn own_leases(&self, action: LeaseAction) -> Result<Vec<LeaseState>, Error> {
+    pub(crate) async fn own_leases(&self, action: LeaseAction) -> Result<Vec<LeaseState>, Error> {
         self.lease_call(None, LeaseCall { action, user: String::new() }).await
     }
 
-    /// Makes the keeper read the records of leases anew, after a restore has written some.
-    #[doc(hidden)]
-    pub async fn reload_leases(&self) -> Result<(), Error> {
-        self.own_leases(LeaseAction::Reload).await.map(drop)
-    }
-
     /// Returns a state for each waiter, or none if the keeper has too many queues to add one.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn queue_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
-        let pool = if call.may_wait() { &self.known.lock_queues.pool } else { &self.pool };
-        let cluster = Self { pool: pool.clone(), ..self.clone() };
+    pub(crate) async fn queue_call(&self, call: QueueCall) -> Result<Vec<LeaseState>, Error> {
+        let calls = if call.may_wait() { &self.inner.waiting } else { self.calls() };
+        let leases = self.with_txns(self.txns().with_connections_of(calls));
         let to_single = |call| Single::LockQueue(Box::new(call));
-        let ask = async |cluster: &Self| cluster.lease_states(&call, to_single).await;
-        let states = failover::at_keeper(&cluster, ask).await?;
+        let ask = async |leases: &Self| leases.txns().lease_states(&call, to_single).await;
+        let states = failover::at_keeper(&leases, ask).await?;
         if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }
     }
 
@@ -155,19 +190,19 @@ impl Cluster {
         let (id, from) = match &call.action {
             LeaseAction::Revoke(id) | LeaseAction::Describe(id) => (id, &[][..]),
             LeaseAction::DescribeFrom(id, from) => (id, &**from),
-            _ => return self.ask_keeper(&call).await,
+            _ => return self.txns().ask_keeper(&call).await,
         };
         let is_revocation = matches!(call.action, LeaseAction::Revoke(_));
         // A revocation that is sent twice would find the lease ended.
         let look = LeaseCall { action: LeaseAction::Describe(*id), user: call.user.clone() };
-        let mut state = self.ask_keeper(&look).await?.remove(0);
+        let mut state = self.txns().ask_keeper(&look).await?.remove(0);
         match &mut state {
             Ok(info) if !is_revocation => {
                 (info.keys, info.resume_key) = keys::of_lease(self, *id, from).await?;
             }
             Ok(info) => {
-                self.ask_keeper(&call).await.map_err(in_doubt)?;
-                let keys = deletion::delete_for(self, *id, caller)
+                self.txns().ask_keeper(&call).await.map_err(in_doubt)?;
+                let keys = deletion::delete_for(self.txns(), *id, caller)
                     .await
                     .map_err(|it| keys_left(*id, &it))?;
                 if let Some(keys) = keys.filter(|keys| keys.len() <= REVOKED_KEYS_MAX) {
@@ -176,7 +211,7 @@ impl Cluster {
             }
             // The caller may repeat a revocation that has not deleted the keys in time.
             Err(LeaseError::Ended(_)) if is_revocation => {
-                deletion::wait_until_deleted(self, *id, caller)
+                deletion::wait_until_deleted(self.txns(), *id, caller)
                     .await
                     .map_err(|it| keys_left(*id, &it))?;
             }

@@ -1,8 +1,7 @@
 //! The lease keeper's tries, which name what is in their way instead of waiting for it.
 
-use super::deletion;
+use super::{LeaseClient, deletion};
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::txn::{LOOKUPS_MAX, Transaction, TxnOptions, TxnOutcome, WaitPolicy, key_of};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -19,56 +18,54 @@ use std::time::Duration;
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 const SLOW_ANSWER_MAX: Duration = Duration::from_secs(5);
 
-impl Cluster {
+impl LeaseClient {
     /// The lock that a commit has on a key.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn prewritten_lock(
+    pub(crate) async fn prewritten_lock(
         &self,
         key: &[u8],
         timeout: Duration,
     ) -> Result<Option<LockInfo>, Error> {
         let (start, end) = (key.to_vec(), [key, &[0]].concat());
         let scan = ScanLocks { start, end, started_before: Timestamp::MAX, limit: 1 };
-        let page = self.txn_at(Key::new(key).stored(), &mut Retry::new(timeout), &scan).await?;
+        let page =
+            self.txns().txn_at(Key::new(key).stored(), &mut Retry::new(timeout), &scan).await?;
         Ok(page.map_err(Error::from_txn)?.locks.pop())
     }
 
     /// Fails if a key's region does not answer, or a commit under way has the key. It spends no
     /// time on an obstacle that `is_known`.
-    #[doc(hidden)]
-    pub async fn check_way(
+    pub(crate) async fn check_way(
         &self,
         key: &[u8],
         attempt: Attempt,
         is_known: &dyn Fn(Obstacle) -> bool,
     ) -> Result<(), Obstacle> {
         let unless_known = |obstacle| if is_known(obstacle) { Err(obstacle) } else { Ok(obstacle) };
-        let entry = self.answer(attempt, self.locate(Key::new(key).stored())).await;
+        let entry = self.answer(attempt, self.router().locate(Key::new(key).stored())).await;
         let entry = entry.ok_or(Obstacle::Other(attempt.id))?;
         let region = unless_known(Obstacle::Region(entry.region.id))?;
         let lock = self.answer(attempt, self.prewritten_lock(key, SLOW_ANSWER_MAX)).await;
         let Some(lock) = lock.ok_or(region)? else { return Ok(()) };
         let owner = unless_known(Obstacle::Lock(lock.start_ts))?;
         let outcome = unless_known(Obstacle::Outcome(lock.start_ts))?;
-        match self.answer(attempt, self.resolve(&lock)).await {
+        match self.answer(attempt, self.txns().resolve(&lock)).await {
             None => Err(outcome),
             Some(TxnOutcome::Alive) if attempt.class != AttemptClass::Queued => Err(owner),
             Some(_) => Ok(()),
         }
     }
 
-    /// Deletes keys and remaining records of a lease that has ended, in one transaction.
-    /// Only a try in [`AttemptClass::Queued`] waits for locks. If members are left, it returns the
-    /// `cursor` for the next try.
-    #[doc(hidden)]
-    pub async fn try_delete_lease_keys(
+    /// Deletes keys and remaining records of a lease that has ended, in one transaction. Only a try
+    /// in [`AttemptClass::Queued`] waits for locks. If members are left, it returns the `cursor`
+    /// for the next try.
+    pub(crate) async fn try_delete_lease_keys(
         &self,
         attempt: Attempt,
         cursor: &Cursor,
         is_known: &dyn Fn(Obstacle) -> bool,
     ) -> Result<Option<Cursor>, Obstacle> {
-        let (id, timeout, met) = (attempt.id, self.options.call_timeout, Cell::new(None));
+        let (id, timeout, met) = (attempt.id, self.calls().timeout(), Cell::new(None));
         let work = async |transaction: &Transaction| {
             let step = self.answer(attempt, deletion::begin(transaction, id, cursor)).await;
             let step = step.ok_or(Error::timed_out(timeout))?;
@@ -92,7 +89,7 @@ impl Cluster {
             ),
         };
         let deleted =
-            self.with_lease_records().run_until_committed(options, wait_policy, work).await;
+            self.txns().with_lease_records().run_until_committed(options, wait_policy, work).await;
         let deleted = deleted.map(|(cursor, _)| cursor);
         deleted.map_err(|error| met.get().unwrap_or_else(|| obstacle_of(&error, id)))
     }
@@ -103,7 +100,7 @@ impl Cluster {
         call: impl Future<Output = Result<T, E>>,
     ) -> Option<T> {
         let wait = if attempt.class == AttemptClass::Slow { SLOW_ANSWER_MAX } else { ANSWER_MAX };
-        self.known.timer.until(now() + wait, call).await?.ok()
+        self.router().timer().until(now() + wait, call).await?.ok()
     }
 }
 

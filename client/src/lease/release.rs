@@ -4,36 +4,36 @@
 use super::ThreadGuard;
 use super::claim::Claim;
 use super::lock_queues::PAUSE;
-use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind};
+use crate::txn::TxnClient;
 use pinion_runtime::sleep;
 use pinion_txn::lease::LeaseId;
 use pinion_types::Timestamp;
 
 /// Work that [`Cluster::finish_cleanups`] waits for, and that keeps the thread of a client running.
 pub(super) struct Cleanup {
-    cluster: Cluster,
+    txns: TxnClient,
     _thread: Option<ThreadGuard>,
 }
 
 impl Cleanup {
-    pub(super) fn new(cluster: &Cluster, thread: Option<ThreadGuard>) -> Self {
-        cluster.known.cleanups.update(|count| count + 1);
-        Self { cluster: cluster.clone(), _thread: thread }
+    pub(super) fn new(txns: &TxnClient, thread: Option<ThreadGuard>) -> Self {
+        txns.begin_cleanup();
+        Self { txns: txns.clone(), _thread: thread }
     }
 
     /// Deletes the key of a lock. `report` gets the result of the first try.
     pub(super) async fn release(self, claim: &Claim, report: impl FnOnce(Result<bool, Error>)) {
-        let cluster = self.cluster.clone();
-        self.persist(async || claim.delete(&cluster).await, report).await;
+        let txns = self.txns.clone();
+        self.persist(async || claim.delete(&txns).await, report).await;
     }
 
     /// Takes back the put of a lock's key by a transaction whose caller has not got the lock. The
     /// question for the outcome bars a commit that is still on its way.
     pub(super) async fn take_back(self, name: &[u8], lease: LeaseId, start_ts: Timestamp) {
-        let cluster = self.cluster.clone();
-        let undo = async || match cluster.commit_outcome(start_ts, name).await? {
-            Some(fence) => Claim::shared(name, lease, fence).delete(&cluster).await,
+        let txns = self.txns.clone();
+        let undo = async || match txns.commit_outcome(start_ts, name).await? {
+            Some(fence) => Claim::shared(name, lease, fence).delete(&txns).await,
             None => Ok(false),
         };
         self.persist(undo, drop).await;
@@ -67,6 +67,6 @@ fn may_pass(error: &Error) -> bool {
 
 impl Drop for Cleanup {
     fn drop(&mut self) {
-        self.cluster.known.cleanups.update(|count| count - 1);
+        self.txns.end_cleanup();
     }
 }

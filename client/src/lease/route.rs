@@ -1,8 +1,7 @@
 //! Decides for each kind of call about leases whether the client asks the keeper and reads the
 //! records itself, or leaves that to a gateway. A client with prefixes sees no records.
 
-use super::in_doubt;
-use crate::cluster::Cluster;
+use super::{LeaseClient, in_doubt};
 use crate::error::Error;
 use crate::txn::Caller;
 use pinion_capnp::txn::server_txn::{Reply, Single};
@@ -13,17 +12,16 @@ use pinion_types::key::Zone;
 use pinion_types::{CoreId, StoreId};
 use std::rc::Rc;
 
-impl Cluster {
+impl LeaseClient {
     /// Does a call about leases for its user. A store passes the `caller` that it serves.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn lease_call(
+    pub(crate) async fn lease_call(
         &self,
         caller: Option<Rc<dyn Caller>>,
         call: LeaseCall,
     ) -> Result<Vec<LeaseState>, Error> {
-        if self.is_confined() {
-            self.ask_keeper(&call).await
+        if self.router().is_confined() {
+            self.txns().ask_keeper(&call).await
         } else {
             self.serve(caller, call).await
         }
@@ -32,23 +30,23 @@ impl Cluster {
     pub(super) async fn end_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
         let ended = self.one_lease(LeaseAction::Revoke(id)).await;
         // A store does not say at which step its time ran out.
-        if self.is_confined() { ended.map_err(in_doubt) } else { ended }
+        if self.router().is_confined() { ended.map_err(in_doubt) } else { ended }
     }
 
     /// Whether the client may read the members of leases.
     pub(super) fn reads_members(&self) -> bool {
-        !self.is_confined()
+        !self.router().is_confined()
     }
 
     /// Whether the client must find a new keeper itself. A gateway does that for its callers.
     pub(super) fn follows_keeper(&self) -> bool {
-        !self.is_confined()
+        !self.router().is_confined()
     }
 
     /// The core to which calls about leases go, as far as it is known.
     pub(super) fn core_for_leases(&self) -> Option<(StoreId, CoreId)> {
-        let gateway = self.gateway_core().filter(|_| self.is_confined());
-        gateway.or_else(|| Some(self.known_core(&[Zone::System.prefix()])?.0))
+        let gateway = self.calls().gateway_core().filter(|_| self.router().is_confined());
+        gateway.or_else(|| Some(self.router().known_core(&[Zone::System.prefix()])?.0))
     }
 
     /// Sends a call over a connection to that core. Returns `None` if the store refuses it.
@@ -57,7 +55,7 @@ impl Cluster {
         connection: &Connection,
         call: LeaseCall,
     ) -> Result<Option<Vec<LeaseState>>, ClientError> {
-        if !self.is_confined() {
+        if !self.router().is_confined() {
             return Ok(connection.ask_txn(&call).await?.ok().map(|states| states.0));
         }
         Ok(match connection.host().await?.call(Single::Lease(call)).await? {

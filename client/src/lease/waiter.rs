@@ -6,10 +6,10 @@
 
 use super::claim::Claim;
 use super::held::Origin;
+use super::leader::version;
 use super::lock_queues::{IsFirst, LockTicket, PAUSE, is_first_for_try};
 use super::release::Cleanup;
-use super::{Lease, Lock, ThreadGuard, version};
-use crate::cluster::Cluster;
+use super::{Lease, LeaseClient, Lock, ThreadGuard};
 use crate::error::{Error, ErrorKind};
 use crate::txn::{At, Transaction, TxnOptions, WaitPolicy};
 use crate::watch::Watcher;
@@ -81,43 +81,20 @@ pub enum LockObstacle {
 /// The fencing number of a lock that was taken, or why it was not.
 type Tried = Result<Timestamp, LockObstacle>;
 
-impl Cluster {
-    /// Waits until the transactional key `name` is absent, and puts it with a lease. As an
-    /// election, the key's value names the leader: others get or watch it. Waiters are served in
-    /// the order of their arrival, and outlast times in which the cluster is away. Nothing else may
-    /// change the key: to break a lock, revoke its lease.
-    ///
-    /// # Errors
-    /// [`Error::LockHeld`] if the time to wait is over.
-    pub async fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
-        Lock::acquire(self, name, options, None).await
-    }
-
-    /// Like [`Self::lock`], but it returns the cause in the place of [`Error::LockHeld`].
-    #[doc(hidden)]
-    pub async fn lock_or_obstacle(
-        &self,
-        name: &[u8],
-        options: LockOptions,
-    ) -> Result<Result<Lock, LockObstacle>, Error> {
-        Lock::wait_for(self, name, options, None).await
-    }
-}
-
 impl Lock {
     pub(crate) async fn acquire(
-        cluster: &Cluster,
+        leases: &LeaseClient,
         name: &[u8],
         options: LockOptions,
         thread: Option<ThreadGuard>,
     ) -> Result<Self, Error> {
-        let lock = Self::wait_for(cluster, name, options, thread).await?;
+        let lock = Self::wait_for(leases, name, options, thread).await?;
         lock.map_err(|_| Error::LockHeld(name.to_vec()))
     }
 
     #[compiled_once(?Send)]
-    async fn wait_for(
-        cluster: &Cluster,
+    pub(crate) async fn wait_for(
+        leases: &LeaseClient,
         name: &[u8],
         options: LockOptions,
         thread: Option<ThreadGuard>,
@@ -126,14 +103,14 @@ impl Lock {
             let why = "a lock with an existing lease has that lease's time to live, and no other";
             return Err(Refusal::invalid(why).into());
         }
-        let waiter = Waiter { cluster, name, options, thread, begun: now() };
+        let waiter = Waiter { leases, name, options, thread, begun: now() };
         if let Some(shared) = waiter.options.lease {
             return Box::pin(waiter.acquire_shared(shared)).await;
         }
         let (lease, tried) = waiter.queue().await?;
         match tried {
             Ok(fence) => {
-                Ok(Ok(Self::new(cluster, Claim::new(name, lease.id(), fence), lease, None)))
+                Ok(Ok(Self::new(leases, Claim::new(name, lease.id(), fence), lease, None)))
             }
             Err(obstacle) => {
                 drop(lease.revoke().await);
@@ -145,7 +122,7 @@ impl Lock {
 
 /// One caller's attempts to take a lock.
 struct Waiter<'a> {
-    cluster: &'a Cluster,
+    leases: &'a LeaseClient,
     name: &'a [u8],
     options: LockOptions,
     thread: Option<ThreadGuard>,
@@ -174,7 +151,7 @@ impl Waiter<'_> {
             Either::Right(_) => return Err(LeaseError::Ended(id).into()),
         };
         let claim = tried.map(|fence| Claim::shared(self.name, id, fence));
-        let lock = claim.map(|claim| Lock::new(self.cluster, claim, shared, self.thread.clone()));
+        let lock = claim.map(|claim| Lock::new(self.leases, claim, shared, self.thread.clone()));
         // The caller's next try must not find this lease in the queue.
         drop(timeout(REVOCATION_WAIT_MAX, position.revoke()).await);
         Ok(lock)
@@ -197,7 +174,7 @@ impl Waiter<'_> {
 
     /// The first try has its whole time. Later ones end with the wait.
     async fn hold(&self, origin: Origin) -> Result<Lease, Error> {
-        let hold = || Lease::open(self.cluster, origin, self.thread.clone());
+        let hold = || Lease::open(self.leases, origin, self.thread.clone());
         let mut granted = hold().await;
         while granted.as_ref().is_err_and(|error| self.outlasts(error)) {
             let again = async {
@@ -211,7 +188,7 @@ impl Waiter<'_> {
 
     /// Returns an obstacle only when the wait is over.
     async fn wait_in_queue(&self, lease: &Lease) -> Result<Tried, Error> {
-        let (ticket, mut watcher) = (LockTicket::new(self.cluster, self.name, lease.id()), None);
+        let (ticket, mut watcher) = (LockTicket::new(self.leases, self.name, lease.id()), None);
         let is_due =
             |is_first: &IsFirst| is_first.as_ref().map_or_else(|it| !keeps_lease(it), |it| *it);
         loop {
@@ -231,7 +208,7 @@ impl Waiter<'_> {
             match tried {
                 _ if self.left().is_zero() => return tried,
                 Ok(Err(_)) => {
-                    let changed = change(self.cluster, self.name, &mut watcher);
+                    let changed = change(self.leases, self.name, &mut watcher);
                     if let Some(Err(_)) = timeout(self.left().min(self.ttl()), changed).await {
                         watcher = None;
                         sleep(PAUSE).await;
@@ -245,10 +222,10 @@ impl Waiter<'_> {
 
     /// Takes a free lock if all earlier waiters have stopped asking for it.
     async fn last_try(&self, lease: LeaseId) -> Result<Tried, Error> {
-        if version(self.cluster, self.name, At::Now).await?.value.is_some() {
+        if version(self.leases.txns(), self.name, At::Now).await?.value.is_some() {
             return Ok(Err(LockObstacle::Holder));
         }
-        if !is_first_for_try(self.cluster, self.name, lease).await? {
+        if !is_first_for_try(self.leases, self.name, lease).await? {
             return Ok(Err(LockObstacle::Waiters));
         }
         self.take(lease).await
@@ -257,18 +234,18 @@ impl Waiter<'_> {
     /// Puts the key with the shared lease, or else with the waiter's own.
     async fn take(&self, own: LeaseId) -> Result<Tried, Error> {
         let Some(shared) = self.options.lease else {
-            return put(self.cluster, self.name, &self.options.value, own, &Cell::default()).await;
+            return put(self.leases, self.name, &self.options.value, own, &Cell::default()).await;
         };
-        let cluster = self.cluster.clone();
+        let leases = self.leases.clone();
         let name = self.name.to_vec();
         let value = self.options.value.clone();
-        let cleanup = Cleanup::new(&cluster, self.thread.clone());
+        let cleanup = Cleanup::new(leases.txns(), self.thread.clone());
         let (caller, answer) = oneshot::channel();
         let (accept, accepted) = oneshot::channel();
         // A task of its own goes on when the caller's future is dropped.
         drop(spawn(async move {
             let start_ts = Cell::default();
-            let tried = put(&cluster, &name, &value, shared, &start_ts).await;
+            let tried = put(&leases, &name, &value, shared, &start_ts).await;
             let has_failed = tried.is_err();
             drop(caller.send(tried));
             if let Some(start_ts) = start_ts.get()
@@ -288,7 +265,7 @@ impl Waiter<'_> {
 /// gets the start of the last try that was about to commit.
 #[compiled_once(?Send)]
 async fn put(
-    cluster: &Cluster,
+    leases: &LeaseClient,
     name: &[u8],
     value: &[u8],
     lease: LeaseId,
@@ -302,15 +279,15 @@ async fn put(
         start_ts.set(Some(transaction.start_ts()));
         Ok(true)
     };
-    let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
+    let options = TxnOptions { timeout: leases.calls().timeout(), ..TxnOptions::default() };
     let (is_put, commit_ts) =
-        cluster.run_until_committed(options, WaitPolicy::default(), put).await?;
+        leases.txns().run_until_committed(options, WaitPolicy::default(), put).await?;
     Ok(is_put.then_some(commit_ts).ok_or(LockObstacle::Holder))
 }
 
 /// Waits until the key may have changed. It may have before a new watch.
 async fn change(
-    cluster: &Cluster,
+    leases: &LeaseClient,
     name: &[u8],
     watcher: &mut Option<Watcher>,
 ) -> Result<(), Error> {
@@ -318,7 +295,7 @@ async fn change(
         Some(watcher) => while watcher.next().await?.events.is_empty() {},
         None => {
             let range = WatchRange::txn(name, &[name, &[0]].concat());
-            *watcher = Some(cluster.watch(&range, WatchFrom::Now).await?);
+            *watcher = Some(leases.watches.watch(&range, WatchFrom::Now).await?);
         }
     }
     Ok(())

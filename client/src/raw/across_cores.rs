@@ -15,9 +15,9 @@
 //! A few parts do not share a call. When the store is the limit, turns are short, and a shared call
 //! would cost it a message between cores for nearly each part.
 
+use super::RawClient;
 use super::core_batch::CoreBatch;
 use crate::call::{Destination, Kind};
-use crate::cluster::Cluster;
 use pinion_capnp::raw::OperationBatch;
 use pinion_runtime::{Instant, now};
 use pinion_types::small_map::SmallMap;
@@ -67,7 +67,7 @@ pub(super) struct InFlight {
     is_shared: bool,
 }
 
-impl Cluster {
+impl RawClient {
     /// Adds the open batches for other cores to the one that leaves, if that pays. `None` if the
     /// store has few cores.
     pub(super) fn take_along(
@@ -90,20 +90,22 @@ impl Cluster {
         if is_free && may_join(to, first) {
             let mut open = parts;
             let mut joining = parts;
-            self.pool.batcher.for_each(|other, batch: &CoreBatch| {
+            self.calls.batcher().for_each(|other, batch: &CoreBatch| {
                 open += if other.store == to.store { batch.operations.len() } else { 0 };
                 joining += if may_join(other, batch) { batch.operations.len() } else { 0 };
             });
             let fitting =
-                if to.kind == Kind::Gets { self.pool.recent_sizes.gets_max() } else { usize::MAX };
+                if to.kind == Kind::Gets { self.inner.recent_sizes.gets_max() } else { usize::MAX };
             let wanted = store.parts_of_call(open, joining, fitting);
-            while let Some((other, batch)) = self.pool.batcher.take(|other, batch: &CoreBatch| {
-                let more = batch.operations.len();
-                parts + more / 2 < wanted
-                    && parts + more <= OperationBatch::COUNT_MAX
-                    && batch.operations.message_bytes() <= room
-                    && may_join(other, batch)
-            }) {
+            while let Some((other, batch)) =
+                self.calls.batcher().take(|other, batch: &CoreBatch| {
+                    let more = batch.operations.len();
+                    parts + more / 2 < wanted
+                        && parts + more <= OperationBatch::COUNT_MAX
+                        && batch.operations.message_bytes() <= room
+                        && may_join(other, batch)
+                })
+            {
                 parts += batch.operations.len();
                 room -= batch.operations.message_bytes();
                 batches.push((other.core, batch));
@@ -118,11 +120,11 @@ impl Cluster {
     }
 
     fn store_of_many_cores(&self, id: StoreId) -> Option<Rc<Store>> {
-        let cores = self.known.stores.borrow().cores_addressed(id);
+        let cores = self.router().store_list().cores_addressed(id);
         if cores < CORES_MIN {
             return None;
         }
-        let mut all = self.pool.across_cores.0.borrow_mut();
+        let mut all = self.inner.across_cores.0.borrow_mut();
         let store = all.entry(id).or_insert_with(|| Store::new(cores));
         if store.cores.len() != cores {
             *store = Store::new(cores);

@@ -3,12 +3,12 @@
 //! A part costs no task, timer or reading of the clock. Its time begins when its batch opens, and
 //! the parts that have not waited for their window count in it together.
 
+use super::RawClient;
 use super::across_cores::InFlight;
 use crate::call::{
     Admitted, Batch, Beginning, Departure, Destination, Kind, Reply, Unfinished,
     UnfinishedOperation,
 };
-use crate::cluster::Cluster;
 use crate::error::{Error, catch_panic};
 use crate::notices;
 use crate::routing::{Entry, Failure};
@@ -44,7 +44,7 @@ type Verdict = Result<Option<Bytes>, Unfinished>;
 /// Takes the outcomes of operations, each with its index in their list.
 pub(crate) trait Outcomes {
     /// The client of these operations.
-    fn cluster(&self) -> &Cluster;
+    fn raw(&self) -> &RawClient;
 
     fn deliver(&self, outcomes: &mut dyn Iterator<Item = (usize, Outcome)>);
 }
@@ -112,7 +112,7 @@ pub(super) struct Waiter {
 
 /// The batches that one call carries. The first one is for the core that gets the call.
 struct Flight<'a> {
-    cluster: &'a Cluster,
+    raw: &'a RawClient,
     call: &'a OperationBatch,
     batches: Vec<(CoreId, CoreBatch)>,
     across_cores: Option<InFlight>,
@@ -124,20 +124,20 @@ enum Answer {
     Each(OperationBatchAnswer),
 }
 
-impl Cluster {
+impl RawClient {
     /// Starts the operations with these indexes.
     pub(crate) fn start_operations(
         operations: &Operations,
         indexes: Range<usize>,
         outcomes: &Rc<dyn Outcomes>,
     ) {
-        let cluster = outcomes.cluster();
-        let limit = Limit::Timeout(cluster.options.call_timeout);
+        let raw = outcomes.raw();
+        let limit = Limit::Timeout(raw.calls.timeout());
         for index in indexes {
             let operation = operations.at(index);
-            let route = cluster.known_route(operation.key);
+            let route = raw.router().known_route(operation.key);
             let slot = Completion::Slot(outcomes.clone(), index);
-            if route.and_then(|it| cluster.add_part(it, operation, limit, slot)).is_none() {
+            if route.and_then(|it| raw.add_part(it, operation, limit, slot)).is_none() {
                 go_on_alone(outcomes.clone(), index, operation, None);
             }
         }
@@ -165,8 +165,8 @@ impl Cluster {
         if !self.may_be_part(operation) {
             return None;
         }
-        let core = (store, self.learn_core(store, &entry));
-        let connection = || self.ready_connection(store, entry.region.id);
+        let core = (store, self.router().learn_core(store, &entry));
+        let connection = || self.router().ready_connection(store, entry.region.id);
         if self.may_have_limit() && self.must_tell_timeout(&connection()?, limit.left()) {
             return None;
         }
@@ -176,10 +176,10 @@ impl Cluster {
         };
         let takes = |batch: &CoreBatch| batch.takes(operation);
         let new =
-            || Some(CoreBatch::new(&self.pool.recent_sizes, &connection()?, kind)).filter(takes);
-        let mut batch = self.open_batch(Destination::new(core, kind), takes, new)?;
+            || Some(CoreBatch::new(&self.inner.recent_sizes, &connection()?, kind)).filter(takes);
+        let mut batch = self.calls.open_batch(self, Destination::new(core, kind), takes, new)?;
         if let Limit::Timeout(timeout) = limit {
-            batch.admitted.add(|| self.admit_at_once(core, beginning))?;
+            batch.admitted.add(|| self.calls.admit_at_once(core, beginning))?;
             batch.timeout = batch.timeout.min(timeout);
         }
         batch.operations.push(entry.context(), operation);
@@ -197,9 +197,9 @@ fn go_on_alone(
 ) {
     let call = operation.to_call();
     spawn_in_order(async move {
-        let cluster = outcomes.cluster();
-        let outcome = catch_panic(cluster.operate_alone(call, handover)).await;
-        let outcome = outcome.map_err(|error| Box::new(cluster.explain(error)));
+        let raw = outcomes.raw();
+        let outcome = catch_panic(raw.operate_alone(call, handover)).await;
+        let outcome = outcome.map_err(|error| Box::new(raw.router().explain(error)));
         notices::if_undetermined(outcome.as_ref().err().map(Box::as_ref));
         outcomes.deliver(&mut std::iter::once((index, outcome)));
     });
@@ -259,27 +259,29 @@ impl CoreBatch {
 }
 
 impl Batch for CoreBatch {
-    async fn send(self, cluster: &Cluster, to: Destination) {
+    type Owner = RawClient;
+
+    async fn send(self, raw: &RawClient, to: Destination) {
         let operations = self.operations.operations();
         // The window has refused the part that opened it.
         if operations.is_empty() {
             return;
         }
-        cluster.pool.recent_sizes.batch.set((operations.len(), operations.size_bytes()));
+        raw.inner.recent_sizes.batch.set((operations.len(), operations.size_bytes()));
         let mut batches = vec![(to.core, self)];
-        let across_cores = cluster.take_along(to, &mut batches);
+        let across_cores = raw.take_along(to, &mut batches);
         let mut operations = take(&mut batches[0].1.operations);
         for (_, other) in &mut batches[1..] {
             operations.append(&take(&mut other.operations));
         }
         let call = OperationBatch::of_callers(operations);
-        Flight { cluster, call: &call, batches, across_cores }.run(to).await;
+        Flight { raw, call: &call, batches, across_cores }.run(to).await;
     }
 }
 
 impl Flight<'_> {
     async fn run(mut self, to: Destination) {
-        let Self { cluster, call, .. } = self;
+        let Self { raw, call, .. } = self;
         let departure = self.batches.iter().fold(Departure::new(to), |departure, (_, batch)| {
             let parts = batch.parts.borrow();
             departure.with(parts.iter().map(|it| (&it.entry, it.limit.deadline(batch.begun))))
@@ -289,7 +291,7 @@ impl Flight<'_> {
             _ => connection.each(call).await.map(Answer::Each),
         };
         let end_late = |time, failure: &Failure| self.end_late(time, failure);
-        let (mut answer, mut judge) = cluster.try_batch(departure, send, end_late).await;
+        let (mut answer, mut judge) = raw.calls.try_batch(departure, send, end_late).await;
         let mut done = 0;
         let mut bytes = 0;
         self.end_parts(|part, _, index, is_passed_on| {
@@ -316,7 +318,7 @@ impl Flight<'_> {
             return;
         }
         if to.kind == Kind::Gets {
-            cluster.pool.recent_sizes.note_values(done, bytes);
+            raw.inner.recent_sizes.note_values(done, bytes);
             self.across_cores.iter().for_each(InFlight::note_answer);
         }
         for (_, batch) in self.batches {

@@ -1,6 +1,7 @@
 //! Reading the raw keys of one region as they were at one moment.
 
-use crate::cluster::Cluster;
+use super::RawClient;
+use crate::call::Calls;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::admin::{OpenRawCursor, OpenedRawCursor, RawCursorPage, ReadRawCursor};
@@ -11,24 +12,23 @@ use pinion_types::key::Zone;
 /// The raw keys of a range within one region, in all families, as they were when the cursor was
 /// opened. The store closes a cursor that is not read for a minute.
 pub struct RawCursor {
-    cluster: Cluster,
+    calls: Calls,
     connection: Connection,
     opened: OpenedRawCursor,
     /// The number of the next page; `None` after the last one.
     page: Option<u64>,
 }
 
-impl Cluster {
-    /// Opens a cursor over `[start, end)`, as far as the region of `start` reaches. An empty `end`
-    /// is no end.
-    pub async fn raw_cursor(&self, start: &[u8], end: &[u8]) -> Result<RawCursor, Error> {
+impl RawClient {
+    /// Opens a cursor over `[start, end)`, as far as the region of `start` reaches.
+    pub(crate) async fn raw_cursor(&self, start: &[u8], end: &[u8]) -> Result<RawCursor, Error> {
         let (call, stored) = (OpenRawCursor::new(start, end), Zone::Raw.stored(start));
         let open = async |connection: &Connection| {
             let opened = connection.ask(&call).await?;
             Ok((connection.clone(), opened))
         };
-        let (connection, opened) = self.at_leader_of(&stored, open).await?;
-        Ok(RawCursor { cluster: self.clone(), connection, opened, page: Some(0) })
+        let (connection, opened) = self.calls.at_leader_of(&stored, open).await?;
+        Ok(RawCursor { calls: self.calls.clone(), connection, opened, page: Some(0) })
     }
 }
 
@@ -47,9 +47,9 @@ impl RawCursor {
     pub async fn next_page(&mut self, bytes_max: u32) -> Result<Option<RawCursorPage>, Error> {
         let Some(number) = self.page else { return Ok(None) };
         let call = ReadRawCursor::new(self.opened.cursor, number, bytes_max);
-        let mut retry = self.cluster.retry();
+        let mut retry = self.calls.retry();
         loop {
-            let (timer, begun) = (&self.cluster.known.timer, now());
+            let (timer, begun) = (self.calls.router().timer(), now());
             let answer = timer.until(retry.deadline, self.connection.ask(&call)).await;
             match answer.unwrap_or_else(|| Err(ClientError::TimedOut(begun.elapsed()))) {
                 Ok(page) => {

@@ -1,4 +1,4 @@
-//! Calls of the interface `Raw`: those for one key here, the other ones in modules of their own.
+//! The calls for raw keys. Those for one key are here, and usually are the parts of a shared batch.
 
 mod across_cores;
 mod batch;
@@ -7,24 +7,23 @@ mod cursor;
 mod range;
 mod route;
 
-pub(crate) use across_cores::AcrossCores;
 pub(crate) use batch::Contents;
-pub(crate) use core_batch::{Outcome, Outcomes, RecentSizes};
+pub(crate) use core_batch::{Outcome, Outcomes};
 pub use cursor::RawCursor;
 
 use crate::call::{
-    Admitted, Beginning, Kind, NewWork, Retry, Unfinished, outcome_of_operations, time_for_store,
+    Admitted, Beginning, Calls, Kind, NewWork, Retry, Unfinished, outcome_of_operations,
+    time_for_store,
 };
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::routing::{Entry, Failure};
+use crate::routing::{Entry, Failure, Router};
+use across_cores::AcrossCores;
 use bytes::Bytes;
-use core_batch::{Handover, Limit, Tried};
+use core_batch::{Handover, Limit, RecentSizes, Tried};
 use futures_util::future::OptionFuture;
 use pinion_capnp::raw::request::request_words;
 use pinion_capnp::{
-    Client as Connection, ClientError, Operation, OperationKind, RawCall, RawReply, RawRequest,
-    Remaining,
+    Client as Connection, ClientError, Operation, RawCall, RawReply, RawRequest, Remaining,
 };
 use pinion_runtime::{boxed, compiled_once, now};
 use pinion_types::ColumnFamily;
@@ -32,31 +31,37 @@ use pinion_types::key::Zone;
 use std::rc::Rc;
 use std::time::Duration;
 
-impl Cluster {
-    /// The value of a key; `None` when it is not there.
-    pub async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.operate(Operation { family, key, kind: OperationKind::Get }).await
+/// Makes the calls for raw keys.
+#[derive(Clone)]
+pub(crate) struct RawClient {
+    calls: Calls,
+    inner: Rc<Inner>,
+}
+
+/// What is known of the batches on one pool of connections.
+#[derive(Default)]
+struct Inner {
+    recent_sizes: RecentSizes,
+    across_cores: AcrossCores,
+}
+
+impl RawClient {
+    pub(crate) fn new(calls: Calls) -> Self {
+        Self { calls, inner: Rc::default() }
     }
 
-    /// Writes a key. With a `ttl`, it expires after that time.
-    pub async fn put(
-        &self,
-        family: ColumnFamily,
-        key: &[u8],
-        value: &[u8],
-        ttl: Option<Duration>,
-    ) -> Result<(), Error> {
-        let kind = OperationKind::Put { value, ttl };
-        self.operate(Operation { family, key, kind }).await.map(drop)
+    /// The same client with other options. `calls` must have the same pool.
+    pub(crate) fn with_calls(&self, calls: Calls) -> Self {
+        Self { calls, inner: self.inner.clone() }
     }
 
-    /// Removes a key.
-    pub async fn delete(&self, family: ColumnFamily, key: &[u8]) -> Result<(), Error> {
-        self.operate(Operation { family, key, kind: OperationKind::Delete }).await.map(drop)
+    #[inline]
+    fn router(&self) -> &Router {
+        self.calls.router()
     }
 
-    /// Writes a key if its value is `expected`. Whether it did, and the value before.
-    pub async fn compare_and_swap(
+    /// Writes a key if its value is `expected`.
+    pub(crate) async fn compare_and_swap(
         &self,
         family: ColumnFamily,
         key: &[u8],
@@ -79,7 +84,11 @@ impl Cluster {
     }
 
     /// How long a key has still to live.
-    pub async fn time_to_live(&self, family: ColumnFamily, key: &[u8]) -> Result<Remaining, Error> {
+    pub(crate) async fn time_to_live(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+    ) -> Result<Remaining, Error> {
         match self.key_call(RawCall::TimeToLive { family, key: key.to_vec() }, None).await? {
             RawReply::TimeToLive(remaining) => Ok(remaining),
             other => Err(mismatch(&other)),
@@ -87,13 +96,13 @@ impl Cluster {
     }
 
     /// Does any raw call, whichever regions it is for.
-    pub async fn call(&self, call: RawCall) -> Result<RawReply, Error> {
+    pub(crate) async fn call(&self, call: RawCall) -> Result<RawReply, Error> {
         match call {
             RawCall::Batch { operations, atomicity } => {
                 self.send_batch(operations, atomicity).await.map(RawReply::Results)
             }
-            RawCall::Scan(scan) => self.scan(scan).await.map(RawReply::Page),
-            RawCall::ScanWithTtls(scan) => self.scan_with_ttls(scan).await.map(RawReply::Page),
+            RawCall::Scan(scan) => self.scan_regions(scan, false).await.map(RawReply::Page),
+            RawCall::ScanWithTtls(scan) => self.scan_regions(scan, true).await.map(RawReply::Page),
             RawCall::DeleteRange { family, start, end } => {
                 self.delete_range(family, &start, &end).await.map(|()| RawReply::Done)
             }
@@ -107,9 +116,9 @@ impl Cluster {
 
     /// Does a get, a put or a delete. Usually it is one part of a batch, and nothing else.
     #[inline]
-    async fn operate(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
-        let route = self.known_route(operation.key);
-        let limit = Limit::Timeout(self.options.call_timeout);
+    pub(crate) async fn operate(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
+        let route = self.router().known_route(operation.key);
+        let limit = Limit::Timeout(self.calls.timeout());
         let handover = match route.and_then(|it| self.add_waiter(it, operation, limit)) {
             Some(waiter) => match waiter.await {
                 Ok(value) => return Ok(value),
@@ -140,9 +149,10 @@ impl Cluster {
         call: RawCall,
         mut handover: Option<Box<Handover>>,
     ) -> Result<RawReply, Error> {
-        let timeout = self.options.call_timeout;
-        let mut retry =
-            handover.as_ref().map_or_else(|| self.retry(), |it| Retry::since(timeout, it.begun));
+        let timeout = self.calls.timeout();
+        let mut retry = handover
+            .as_ref()
+            .map_or_else(|| self.calls.retry(), |it| Retry::since(timeout, it.begun));
         let stored = Zone::Raw.stored(call.first_key());
         let mut request = RawRequest::new(call);
         let make_try =
@@ -161,7 +171,7 @@ impl Cluster {
         let (entry, admitted, tried) = if let Some(mut handover) = handover {
             (handover.entry.clone(), std::mem::take(&mut handover.admitted), Some(Err(handover)))
         } else {
-            let entry = self.locate(stored).await?;
+            let entry = self.router().locate(stored).await?;
             let beginning = if is_write { Beginning::Write } else { Beginning::Get };
             let admitted = match large_write(request) {
                 // Its try waits in a window of its own.
@@ -178,7 +188,8 @@ impl Cluster {
             Some(Ok(value)) => RawReply::Value(value),
             Some(Err(handover)) => {
                 let Handover { unfinished, behind: _behind, .. } = *handover;
-                let settle = |it| Box::pin(self.settle(&entry, it, retry, outcome_of_operations));
+                let settle =
+                    |it| Box::pin(self.calls.settle(&entry, it, retry, outcome_of_operations));
                 let is_done = !matches!(unfinished, Unfinished::Untried)
                     && settle(unfinished).await?.is_some();
                 match is_done {
@@ -202,13 +213,13 @@ impl Cluster {
     ) -> Result<Option<Tried>, Failure> {
         let operation = call.as_operation().filter(|it| self.may_be_part(*it));
         let Some(operation) = operation.filter(|_| !retry.has_doubts()) else { return Ok(None) };
-        let (store, ..) = self.reach_leader(entry, None, call.is_write(), retry).await?;
+        let (store, ..) = self.calls.reach_leader(entry, None, call.is_write(), retry).await?;
         let limit = Limit::Deadline(retry.deadline);
         Ok(OptionFuture::from(self.add_waiter((store, entry.clone()), operation, limit)).await)
     }
 
     /// Tries a raw call that is for one region, and does not overtake earlier writes.
-    pub(crate) async fn try_raw(
+    async fn try_raw(
         &self,
         entry: &Rc<Entry>,
         request: &mut RawRequest,
@@ -223,9 +234,9 @@ impl Cluster {
             }
             None => Admitted::default(),
         };
-        self.send_now(|to| {
+        self.calls.send_now(|to| {
             let is_its_core = |core| core == (to.store, to.core);
-            to.kind == Kind::Writes && self.leading_core(entry).is_none_or(is_its_core)
+            to.kind == Kind::Writes && self.router().leading_core(entry).is_none_or(is_its_core)
         });
         let call = async |connection: &Connection| {
             if large.is_some() {
@@ -239,7 +250,7 @@ impl Cluster {
             }
             connection.call(request).await
         };
-        let reply = self.at_leader(entry, request.call.is_write(), retry, call).await;
+        let reply = self.calls.at_leader(entry, request.call.is_write(), retry, call).await;
         let reply =
             reply.map_err(|it| if large.is_some() { retry.for_large_write(it) } else { it })?;
         admitted.answer(retry.time());
@@ -255,7 +266,7 @@ pub(crate) fn mismatch(reply: &RawReply) -> Error {
 }
 
 /// The work of a raw call, if it is a large write.
-pub(crate) fn large_write(request: &RawRequest) -> Option<NewWork> {
+fn large_write(request: &RawRequest) -> Option<NewWork> {
     let work = request.call.is_write().then(|| NewWork::write(8 * request_words(request)));
     work.filter(|work| work.is_large())
 }

@@ -1,8 +1,7 @@
 //! Calls for a range of keys: region after region.
 
-use super::mismatch;
+use super::{RawClient, mismatch};
 use crate::call::{Beginning, NextRegion, Retry};
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::Failure;
 use pinion_capnp::txn::RegionLocator;
@@ -19,24 +18,21 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The same of the time that a page has taken: regions may be full of deleted keys.
 const PAGE_TIME: Duration = Duration::from_secs(2);
 
-impl Cluster {
-    /// Part of a range, across regions; each region's part is as it was at one moment. `bytes_max`
-    /// 0 leaves the bound to the stores. A page may be short, or empty, where many keys were
-    /// deleted: the range has no more only if `resume` is `None`.
-    pub async fn scan(&self, scan: Scan) -> Result<Page, Error> {
-        self.scan_regions(scan, false).await
-    }
-
-    async fn scan_regions(&self, mut scan: Scan, with_ttls: bool) -> Result<Page, Error> {
+impl RawClient {
+    pub(crate) async fn scan_regions(
+        &self,
+        mut scan: Scan,
+        with_ttls: bool,
+    ) -> Result<Page, Error> {
         check_range(&scan.start, &scan.end)?;
-        self.check_permitted(Access::Read, &scan.start, &scan.end).await?;
-        let mut retry = self.retry();
+        self.calls.check_permitted(Access::Read, &scan.start, &scan.end).await?;
+        let mut retry = self.calls.retry();
         let (mut page, begun) = (Page::default(), pinion_runtime::now());
         let bytes_max = scan.bytes_max;
         while scan.limit > 0 {
             let make_try = async |retry: &Retry| self.scan_region(&scan, with_ttls, retry).await;
             let locator = || Some(locator_of(&scan));
-            let got = match self.next_region(page.pairs.size_bytes(), locator, &retry) {
+            let got = match self.calls.next_region(page.pairs.size_bytes(), locator, &retry) {
                 NextRegion::AsUsual => Some(retry.run(make_try).await?),
                 NextRegion::Briefly(mut retry) => match retry.run(make_try).await {
                     Err(error @ Error::Failed(ClientError::NoRoom(_))) => return Err(error),
@@ -80,8 +76,8 @@ impl Cluster {
         retry: &Retry,
     ) -> Result<(Region, Page), Failure> {
         let entry = match scan.reverse {
-            true => self.locate_before(&stored_end(&scan.end)).await?,
-            false => self.locate(&Zone::Raw.stored(&scan.start)).await?,
+            true => self.router().locate_before(&stored_end(&scan.end)).await?,
+            false => self.router().locate(&Zone::Raw.stored(&scan.start)).await?,
         };
         let part = Scan {
             start: clip_start(&scan.start, &entry.region),
@@ -99,9 +95,8 @@ impl Cluster {
         }
     }
 
-    /// Removes every key of `[start, end)`, region by region; an empty end is no end. After an
-    /// error some of the regions may be done.
-    pub async fn delete_range(
+    /// Removes every key of `[start, end)`, region by region; an empty end is no end.
+    pub(crate) async fn delete_range(
         &self,
         family: ColumnFamily,
         start: &[u8],
@@ -110,8 +105,12 @@ impl Cluster {
         self.delete_range_counting(family, start, end, &mut 0).await
     }
 
-    /// Removes every key with a prefix, as [`Self::delete_range`] does. It refuses an empty one.
-    pub async fn delete_prefix(&self, family: ColumnFamily, prefix: &[u8]) -> Result<(), Error> {
+    /// Removes every key with a prefix, as [`Self::delete_range`] does.
+    pub(crate) async fn delete_prefix(
+        &self,
+        family: ColumnFamily,
+        prefix: &[u8],
+    ) -> Result<(), Error> {
         if prefix.is_empty() {
             let why = "the prefix to delete is empty; `delete_all` deletes all keys";
             return Err(Refusal::invalid(why).into());
@@ -122,11 +121,6 @@ impl Cluster {
         self.delete_range(family, prefix, &end.unwrap_or_default()).await
     }
 
-    /// Removes every key of a family, as [`Self::delete_range`] does.
-    pub async fn delete_all(&self, family: ColumnFamily) -> Result<(), Error> {
-        self.delete_range(family, &[], &[]).await
-    }
-
     /// Removes the range's keys of its first region. Where the next one begins.
     #[compiled_once(?Send)]
     async fn delete_in_region(
@@ -134,7 +128,7 @@ impl Cluster {
         range: &Scan,
         retry: &Retry,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let entry = self.locate(&Zone::Raw.stored(&range.start)).await?;
+        let entry = self.router().locate(&Zone::Raw.stored(&range.start)).await?;
         let call = RawCall::DeleteRange {
             family: range.family,
             start: range.start.clone(),
@@ -144,15 +138,8 @@ impl Cluster {
         Ok(next_border(range, &entry.region))
     }
 
-    /// Like [`Self::scan`], and asks for the pairs' times to live.
-    #[doc(hidden)]
-    pub async fn scan_with_ttls(&self, scan: Scan) -> Result<Page, Error> {
-        self.scan_regions(scan, true).await
-    }
-
     /// Like [`Self::delete_range`], and counts the regions that are done before the last one.
-    #[doc(hidden)]
-    pub async fn delete_range_counting(
+    pub(crate) async fn delete_range_counting(
         &self,
         family: ColumnFamily,
         start: &[u8],
@@ -160,10 +147,10 @@ impl Cluster {
         regions: &mut usize,
     ) -> Result<(), Error> {
         check_range(start, end)?;
-        self.check_permitted(Access::Write, start, end).await?;
+        self.calls.check_permitted(Access::Write, start, end).await?;
         let mut range =
             Scan { family, start: start.to_vec(), end: end.to_vec(), ..Scan::default() };
-        let mut retry = self.retry();
+        let mut retry = self.calls.retry();
         while let Some(next) = retry.run(async |it| self.delete_in_region(&range, it).await).await?
         {
             range.start = next;

@@ -1,16 +1,14 @@
-//! The first connection of a client that was given names.
+//! The first connection of a client, to one of the addresses or names that it was given.
 //!
 //! The names that resolve promptly are tried in their order. Each later answer starts an attempt
 //! beside those under way, so a slow or silent name delays no other.
 
 use super::pool::{STEP_MAX, dial};
 use super::seeds::LOOKUP_WAIT_MAX;
-use super::{Dialer, Pool, Seeds, StoreList};
-use crate::cluster::{Cluster, Known};
+use super::{Dialer, Inner, Router, Seeds, StoreList};
 use crate::error::Error;
 use crate::options::Options;
-use crate::txn::RecordVisibility;
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_capnp::ClientError;
@@ -25,23 +23,21 @@ use std::time::Duration;
 /// While a lookup is under way, the addresses that have failed are tried again after this pause.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-impl Cluster {
-    /// Like [`Self::connect_with`], but each store is `HOST:PORT`. The lookups count toward
-    /// [`Options::call_timeout`].
-    #[doc(hidden)]
-    pub fn connect_by_names(
-        names: &[&str],
-        options: Options,
+impl Router {
+    /// Connects to the first of these stores that can be reached. Each is tried once.
+    pub(crate) async fn connect(
+        addresses: &[SocketAddr],
+        options: &Options,
         credentials: Credentials,
-    ) -> LocalBoxFuture<'static, Result<Self, Error>> {
-        let seeds = Seeds::new(names);
-        Box::pin(async move { connect_to_seeds(&seeds, &options, &credentials).await })
+    ) -> Result<Self, Error> {
+        let dialer = Dialer { credentials: credentials.routing(), ..Dialer::default() };
+        Self::connect_to_first(addresses, Seeds::new(addresses), options, dialer).await
     }
 
-    pub(crate) async fn connect_to_first(
+    pub(super) async fn connect_to_first(
         addresses: &[SocketAddr],
         seeds: Seeds,
-        options: Options,
+        options: &Options,
         dialer: Dialer,
     ) -> Result<Self, Error> {
         let mut last = ClientError::Closed("no address is given".to_owned());
@@ -73,27 +69,19 @@ impl Cluster {
                 other = Some(Error::OtherCluster { address: *address, requested, actual });
                 continue;
             }
-            let known = Known {
+            let mut stores = StoreList::new(dialer.home.clone());
+            stores.note_itself(&info, *address);
+            let inner = Inner {
                 id: info.cluster,
                 seeds,
-                stores: StoreList::new(dialer.home.clone()).into(),
-                timer: dialer.timer.clone(),
                 dialer,
-                ..Known::default()
+                stores: stores.into(),
+                ..Inner::default()
             };
-            known.stores.borrow_mut().note_itself(&info, *address);
-            let pool = Rc::new(Pool::default());
-            pool.put(info.store, *address, connection);
-            let (known, options) = (Rc::new(known), Rc::new(options));
-            let cluster = Self {
-                known,
-                pool,
-                held_cleanups: Rc::default(),
-                options,
-                shown: RecordVisibility::Ordinary,
-            };
-            cluster.learn_stores().await;
-            return Ok(cluster);
+            let router = Self { inner: Rc::new(inner), pool: Rc::default() };
+            router.pool.put(info.store, *address, connection);
+            router.learn_stores().await;
+            return Ok(router);
         }
         Err(other.unwrap_or(Error::Unreachable { addresses: addresses.to_vec(), last }))
     }
@@ -105,7 +93,7 @@ pub(crate) async fn connect_to_seeds(
     seeds: &Seeds,
     options: &Options,
     credentials: &Credentials,
-) -> Result<Cluster, Error> {
+) -> Result<Router, Error> {
     let deadline = now() + options.call_timeout;
     seeds.refresh(LOOKUP_WAIT_MAX.min(options.call_timeout / 4)).await;
     let attempt = |addresses: Vec<SocketAddr>, deadline: Option<Instant>| {
@@ -135,7 +123,7 @@ pub(crate) async fn connect_to_seeds(
             }
         };
         match ended {
-            Some(Ok(cluster)) => return Ok(cluster),
+            Some(Ok(router)) => return Ok(router),
             // What a store has answered says more than an address where nobody listens.
             Some(Err(error)) if matches!(failure, None | Some(Error::Unreachable { .. })) => {
                 failure = Some(error);
@@ -164,9 +152,9 @@ async fn connect_to(
     seeds: &Seeds,
     options: &Options,
     credentials: &Credentials,
-) -> Result<Cluster, Error> {
+) -> Result<Router, Error> {
     let dialer = Dialer { credentials: credentials.clone().routing(), ..Dialer::default() };
-    let connecting = Cluster::connect_to_first(&addresses, seeds.clone(), options.clone(), dialer);
+    let connecting = Router::connect_to_first(&addresses, seeds.clone(), options, dialer);
     let Some(deadline) = deadline else { return connecting.await };
     let connected = timeout(deadline.since(now()), connecting).await;
     let last = ClientError::TimedOut(options.call_timeout);

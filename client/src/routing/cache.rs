@@ -95,7 +95,7 @@ impl Entry {
     }
 
     /// Notes the term of a leader, and returns whether it is a new one.
-    pub(crate) fn note_term(&self, term: Term) -> bool {
+    pub(super) fn note_term(&self, term: Term) -> bool {
         self.term.replace(term.max(self.term.get())) < term
     }
 }
@@ -136,7 +136,7 @@ impl Cache {
 
     /// The region of a raw key.
     #[inline]
-    pub(crate) fn find_raw(&self, key: &[u8]) -> Option<Rc<Entry>> {
+    pub(super) fn find_raw(&self, key: &[u8]) -> Option<Rc<Entry>> {
         self.find(Zone::Raw.stored_in(key, &mut self.stored_key.borrow_mut()))
     }
 

@@ -1,8 +1,7 @@
 //! Finds a connection to the core of a store: an open one, a new one, or one through a tunnel.
 
-use super::StoreList;
 use super::pool::ExpectedStore;
-use crate::cluster::Cluster;
+use super::{Router, StoreList};
 use futures_util::FutureExt as _;
 use pinion_capnp::dial::connect_any;
 use pinion_capnp::{Client as Connection, ClientError};
@@ -10,16 +9,16 @@ use pinion_runtime::compiled_once;
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::net::SocketAddr;
 
-impl Cluster {
+impl Router {
     /// A connection for a region of a store, to the right core where that is known.
     pub(crate) async fn connection(
         &self,
         store: StoreId,
         region: RegionId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
-        self.known.silent_stores.check(store)?;
-        self.pool.follow_routes(&self.known.dialer);
-        let address = self.known.stores.borrow().first_address(store, region);
+        self.inner.silent_stores.check(store)?;
+        self.pool.follow_routes(&self.inner.dialer);
+        let address = self.inner.stores.borrow().first_address(store, region);
         match address.and_then(|address| Some((address, self.pool.ready(store, address)?))) {
             Some(open) => Ok(open),
             // This future is large, and would be part of every call's.
@@ -29,7 +28,7 @@ impl Cluster {
 
     /// The same, if it is open.
     pub(crate) fn ready_connection(&self, store: StoreId, region: RegionId) -> Option<Connection> {
-        self.pool.ready(store, self.known.stores.borrow().first_address(store, region)?)
+        self.pool.ready(store, self.inner.stores.borrow().first_address(store, region)?)
     }
 
     #[compiled_once(?Send)]
@@ -47,29 +46,29 @@ impl Cluster {
         store: StoreId,
         choose: impl FnOnce(&StoreList) -> CoreId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
-        self.known.silent_stores.check(store)?;
-        self.pool.follow_routes(&self.known.dialer);
-        let core = choose(&self.known.stores.borrow());
+        self.inner.silent_stores.check(store)?;
+        self.pool.follow_routes(&self.inner.dialer);
+        let core = choose(&self.inner.stores.borrow());
         let mut last = ClientError::Closed(format!("no address of store {store} is known"));
         let (mut ways, mut endpoints) = (Vec::new(), None);
         for is_repeated in [false, true] {
             if is_repeated {
                 self.learn_stores().await;
             }
-            endpoints = self.known.stores.borrow().endpoints(store);
-            let has_way = !self.known.stores.borrow().ways(store, core).is_empty();
+            endpoints = self.inner.stores.borrow().endpoints(store);
+            let has_way = !self.inner.stores.borrow().ways(store, core).is_empty();
             if let Some(endpoints) = &endpoints
                 && let Err(error) = endpoints.refresh_beside(has_way).await
             {
                 last = error;
             }
-            ways = self.known.stores.borrow().ways(store, core);
+            ways = self.inner.stores.borrow().ways(store, core);
             if !ways.is_empty() {
                 break;
             }
         }
-        let expected = ExpectedStore { cluster: self.known.id, store };
-        let connect = |address| self.pool.get(address, expected, &self.known.dialer).boxed_local();
+        let expected = ExpectedStore { cluster: self.inner.id, store };
+        let connect = |address| self.pool.get(address, expected, &self.inner.dialer).boxed_local();
         for way in &ways {
             match connect_any(way, connect).await {
                 Ok((address, connection)) => {
@@ -97,7 +96,16 @@ impl Cluster {
         store: StoreId,
         core: CoreId,
     ) -> Option<(SocketAddr, Connection)> {
-        let addresses = self.known.stores.borrow().addresses(store, core);
+        let addresses = self.inner.stores.borrow().addresses(store, core);
         addresses.into_iter().find_map(|address| Some((address, self.pool.ready(store, address)?)))
+    }
+
+    /// Lets go of a connection on which no answer came. The next call makes a new one.
+    pub(crate) fn forget_connection(&self, store: StoreId, address: SocketAddr) {
+        self.pool.forget(store, address);
+    }
+
+    pub(crate) fn has_open_connection(&self) -> bool {
+        self.pool.has_open_connection()
     }
 }

@@ -12,8 +12,7 @@
 //!   make almost no tries then. The search looks the region up for them, in case it has moved.
 
 use super::stores::ASK_MAX;
-use super::{Entry, Failure, PAUSE_MAX, Pause};
-use crate::cluster::Cluster;
+use super::{Entry, Failure, PAUSE_MAX, Pause, Router};
 use futures_util::future::{Either, select, select_all};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::{ClientError, Refusal, RegionInfo, admin};
@@ -39,7 +38,7 @@ const AGE_PARTS: u32 = 128;
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// The age of a search from which on that time is [`LOST_HOLD_MAX`].
 const LOST_AFTER: Duration = Duration::from_secs(2);
-pub(crate) const LOST_HOLD_MAX: Duration = Duration::from_secs(10);
+pub(super) const LOST_HOLD_MAX: Duration = Duration::from_secs(10);
 
 /// The searches of a client.
 #[derive(Default)]
@@ -56,7 +55,7 @@ struct LostCall<'a>(&'a Elections);
 /// The region whose leader a call lacks.
 #[derive(Clone)]
 pub(crate) struct Election {
-    cluster: Cluster,
+    router: Router,
     entry: Rc<Entry>,
     may_hold: bool,
 }
@@ -80,45 +79,47 @@ enum SearchOutcome {
     Released,
 }
 
-impl Cluster {
+impl Router {
+    /// How many calls wait for a region that counts as lost.
+    #[inline]
+    pub(crate) fn calls_for_lost_regions(&self) -> usize {
+        self.inner.elections.lost_calls.get()
+    }
+
+    /// Wakes a task when a further call begins to wait for such a region.
+    pub(crate) fn wake_at_next_lost_call(&self, waker: &Waker) {
+        self.inner.elections.admitter.set(Some(waker.clone()));
+    }
+
     /// The pause of a call that has not found the leader of this region.
     pub(crate) fn pause_for_leader(&self, entry: &Rc<Entry>) -> Pause {
-        if self.known.silent_stores.is_cut_off() {
+        if self.is_cut_off() {
             return Pause::GiveUp;
         }
         if entry.region.peers.is_empty() {
             return Pause::Growing;
         }
-        let election = Election { cluster: self.clone(), entry: entry.clone(), may_hold: true };
+        let election = Election { router: self.clone(), entry: entry.clone(), may_hold: true };
         Pause::ForLeader(Box::new(election))
     }
 
     /// No store that answers has the key. If calls wait for its region, further ones join them.
-    pub(crate) fn after_failed_lookup(
+    pub(super) fn after_failed_lookup(
         &self,
         stored: &[u8],
         error: ClientError,
     ) -> Result<Rc<Entry>, Failure> {
-        if self.known.silent_stores.is_cut_off() {
+        if self.is_cut_off() {
             return Err(Failure::Again(error, Pause::GiveUp));
         }
-        let searches = self.known.elections.searches.borrow();
+        let searches = self.inner.elections.searches.borrow();
         let found = searches.values().find(|it| it.entry.region.contains(stored) && it.is_lost());
         let search = found.ok_or_else(|| Failure::Again(error, self.pause_for_region(stored)))?;
-        Ok(self.known.cache.borrow_mut().insert(search.entry.region.clone(), None))
+        Ok(self.inner.cache.borrow_mut().insert(search.entry.region.clone(), None))
     }
 }
 
 impl Elections {
-    #[inline]
-    pub(crate) fn calls_for_lost_regions(&self) -> usize {
-        self.lost_calls.get()
-    }
-
-    pub(crate) fn wake_at_next_lost_call(&self, waker: &Waker) {
-        self.admitter.set(Some(waker.clone()));
-    }
-
     fn count_lost_call(&self) -> LostCall<'_> {
         self.lost_calls.update(|count| count + 1);
         self.admitter.take().into_iter().for_each(Waker::wake);
@@ -142,7 +143,7 @@ impl Election {
     #[compiled_once(?Send)]
     pub(crate) async fn wait(&self, pause: Duration, deadline: Instant) {
         let search = self.join_search();
-        let lost = search.is_lost().then(|| self.cluster.known.elections.count_lost_call());
+        let lost = search.is_lost().then(|| self.router.inner.elections.count_lost_call());
         let hold_max = if lost.is_some() { LOST_HOLD_MAX } else { HOLD_MAX };
         let hold = hold_max.min(deadline.since(now()).saturating_sub(PAUSE_MAX));
         let is_elected = timeout(pause, search.until(Search::has_elected)).await.is_some();
@@ -152,7 +153,7 @@ impl Election {
     }
 
     fn join_search(&self) -> Rc<Search> {
-        let mut searches = self.cluster.known.elections.searches.borrow_mut();
+        let mut searches = self.router.inner.elections.searches.borrow_mut();
         let region = self.entry.region.id;
         if let Some(search) = searches.get(&region) {
             return search.clone();
@@ -167,7 +168,7 @@ impl Election {
         });
         searches.insert(region, search.clone());
         // A task asks, because a caller may be dropped, or not polled for a long time.
-        let prober = Prober { cluster: self.cluster.clone(), search: search.clone() };
+        let prober = Prober { router: self.router.clone(), search: search.clone() };
         let scope = Scope::new(Scope::traffic_class());
         drop(spawn(async move { scope.run(pin!(prober.run())).await }));
         search
@@ -211,7 +212,7 @@ impl Search {
 
 /// The task of a search.
 struct Prober {
-    cluster: Cluster,
+    router: Router,
     search: Rc<Search>,
 }
 
@@ -224,7 +225,7 @@ impl Prober {
             Either::Left(((outcome, ..), _)) => outcome,
             Either::Right(_) => SearchOutcome::Released,
         };
-        self.cluster.known.elections.searches.borrow_mut().remove(&region.id);
+        self.router.inner.elections.searches.borrow_mut().remove(&region.id);
         self.search.outcome.set(Some(outcome));
         self.search.changed.notify();
     }
@@ -233,7 +234,7 @@ impl Prober {
     async fn until_moved(&self) {
         let known = &self.search.entry.region;
         sleep(LOST_AFTER).await;
-        while !self.cluster.look_up(&known.start).await.is_ok_and(|it| it.region != *known) {
+        while !self.router.look_up(&known.start).await.is_ok_and(|it| it.region != *known) {
             sleep(HOLD_MAX).await;
         }
     }
@@ -244,10 +245,10 @@ impl Prober {
         let mut has_failed = false;
         loop {
             sleep(pause).await;
-            if !self.has_waiters() || self.cluster.known.silent_stores.is_cut_off() {
+            if !self.has_waiters() || self.router.is_cut_off() {
                 return SearchOutcome::Released;
             }
-            let answer = self.cluster.known.timer.until(now() + ASK_MAX, self.probe(store)).await;
+            let answer = self.router.timer().until(now() + ASK_MAX, self.probe(store)).await;
             if let Some(Err(ClientError::Denied(_))) = answer {
                 self.search.is_blind.set(true);
             }
@@ -259,7 +260,7 @@ impl Prober {
             }
             if has_failed {
                 // It may have come back at another address.
-                self.cluster.learn_stores_soon();
+                self.router.learn_stores_soon();
             }
             pause = (2 * pause).min(if has_failed { PAUSE_MAX } else { self.usual_pause() });
         }
@@ -271,19 +272,19 @@ impl Prober {
     }
 
     fn usual_pause(&self) -> Duration {
-        let searches = self.cluster.known.elections.searches.borrow().len();
+        let searches = self.router.inner.elections.searches.borrow().len();
         let shared = PROBE_PAUSE_PER_SEARCH * u32::try_from(searches).unwrap_or(u32::MAX);
         shared.max(self.search.begun.elapsed() / AGE_PARTS).clamp(PROBE_PAUSE, PAUSE_MAX)
     }
 
     async fn probe(&self, store: StoreId) -> Result<RegionInfo, ClientError> {
-        let known = &self.cluster.known;
+        let router = &self.router;
         let region = &self.search.entry.region;
-        let (_, connection) = self.cluster.connection(store, region.id).await?;
-        if known.is_leaving(store) {
-            known.note_uptime(store, connection.ask(&admin::Info).await?.uptime);
+        let (_, connection) = router.connection(store, region.id).await?;
+        if router.is_leaving(store) {
+            router.note_uptime(store, connection.ask(&admin::Info).await?.uptime);
         }
-        if known.is_leaving(store) {
+        if router.is_leaving(store) {
             return Err(Refusal::ShuttingDown.into());
         }
         connection.ask(&admin::FindRegion { stored_key: region.start.clone() }).await
@@ -295,13 +296,13 @@ impl Prober {
         let order = |epoch: pinion_types::Epoch| (epoch.version, epoch.conf_ver);
         let is_newer = order(info.region.epoch) > order(known.epoch);
         if info.is_leader && info.region.epoch.version >= known.epoch.version {
-            self.cluster.known.cache.borrow_mut().insert(info.region, Some(store));
+            self.router.inner.cache.borrow_mut().insert(info.region, Some(store));
             self.search.entry.set_leader(store);
             let is_new = self.search.entry.note_term(info.term);
             return Some(if is_new { SearchOutcome::Elected } else { SearchOutcome::Released });
         }
         if is_newer {
-            self.cluster.known.cache.borrow_mut().insert(info.region, None);
+            self.router.inner.cache.borrow_mut().insert(info.region, None);
             return Some(SearchOutcome::Released);
         }
         // This member has not applied yet the change that has added the leader.

@@ -5,8 +5,7 @@
 //! store opens these connections, because it knows by which route it reaches each other store.
 
 use super::pool::{STEP_MAX, dial};
-use super::{Dialer, Seeds};
-use crate::cluster::Cluster;
+use super::{Dialer, Router, Seeds};
 use crate::error::Error;
 use crate::options::Options;
 use futures_util::future::LocalBoxFuture;
@@ -19,22 +18,31 @@ use std::rc::Rc;
 
 /// Stands for the address of a store to which the client's home connects. Nothing listens on
 /// port 0.
-pub(crate) const OWN_CORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+pub(super) const OWN_CORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-type Open = dyn Fn(StoreId) -> LocalBoxFuture<'static, Result<Connection, ClientError>>;
+/// Connects to a store.
+pub(crate) type Open = dyn Fn(StoreId) -> LocalBoxFuture<'static, Result<Connection, ClientError>>;
 
 /// Where the client runs, and how it connects to that core.
 #[derive(Clone)]
 pub(crate) struct Home {
-    pub(crate) location: (StoreId, CoreId),
-    pub(crate) open: Rc<Open>,
+    pub(super) location: (StoreId, CoreId),
+    pub(super) open: Rc<Open>,
     /// Grows when the route to another store changes. If it is set, `open` connects to all stores.
-    pub(crate) routes: Option<Rc<Cell<u64>>>,
+    pub(super) routes: Option<Rc<Cell<u64>>>,
 }
 
 impl Home {
+    pub(crate) fn new(
+        location: (StoreId, CoreId),
+        open: Rc<Open>,
+        routes: Option<Rc<Cell<u64>>>,
+    ) -> Self {
+        Self { location, open, routes }
+    }
+
     /// Whether [`Self::open`] connects to this store.
-    pub(crate) fn opens(&self, store: StoreId) -> bool {
+    pub(super) fn opens(&self, store: StoreId) -> bool {
         self.routes.is_some() || store == self.location.0
     }
 }
@@ -48,11 +56,6 @@ pub(crate) struct SilentStores {
 }
 
 impl SilentStores {
-    /// Whether so many are silent that the callers should use another store.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.is_cut_off.get().is_some_and(|is_cut_off| is_cut_off())
-    }
-
     pub(crate) fn check(&self, store: StoreId) -> Result<(), ClientError> {
         if self.is_silent.get().is_some_and(|is_silent| is_silent(store)) {
             return Err(ClientError::Closed(format!("store {store} does not answer")));
@@ -61,44 +64,36 @@ impl SilentStores {
     }
 }
 
-impl Cluster {
-    /// Sends nothing to a store while `is_silent` says so. Call it once.
-    #[doc(hidden)]
-    pub fn avoid_stores(&self, is_silent: Box<dyn Fn(StoreId) -> bool>) {
-        self.known.silent_stores.is_silent.get_or_init(|| is_silent);
-    }
-
-    /// While `is_cut_off` says so, a call that finds no leader times out at once. Call it once.
-    #[doc(hidden)]
-    pub fn give_up_while(&self, is_cut_off: Box<dyn Fn() -> bool>) {
-        self.known.silent_stores.is_cut_off.get_or_init(|| is_cut_off);
-    }
-
-    /// Connects from a core of one of the cluster's stores. `open` connects to that core. With
-    /// `routes`, which counts their changes, it also connects to the other stores.
-    #[doc(hidden)]
-    pub fn within(
-        location: (StoreId, CoreId),
-        open: Rc<Open>,
-        routes: Option<Rc<Cell<u64>>>,
+impl Router {
+    /// Connects from a core of a store, through its `home`.
+    pub(crate) async fn connect_within(
+        home: Home,
+        options: &Options,
         credentials: Credentials,
-    ) -> LocalBoxFuture<'static, Result<Self, Error>> {
-        let home = Some(Home { location, open, routes });
-        let dialer = Dialer { credentials, home, ..Dialer::default() };
-        Box::pin(Self::connect_to_first(
-            &[OWN_CORE],
-            Seeds::new([OWN_CORE]),
-            Options::default(),
-            dialer,
-        ))
+    ) -> Result<Self, Error> {
+        let dialer = Dialer { credentials, home: Some(home), ..Dialer::default() };
+        Self::connect_to_first(&[OWN_CORE], Seeds::new([OWN_CORE]), options, dialer).await
+    }
+
+    pub(crate) fn avoid_stores(&self, is_silent: Box<dyn Fn(StoreId) -> bool>) {
+        self.inner.silent_stores.is_silent.get_or_init(|| is_silent);
+    }
+
+    pub(crate) fn give_up_while(&self, is_cut_off: Box<dyn Fn() -> bool>) {
+        self.inner.silent_stores.is_cut_off.get_or_init(|| is_cut_off);
+    }
+
+    /// Whether so many stores are silent that the callers should use another store.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.inner.silent_stores.is_cut_off.get().is_some_and(|is_cut_off| is_cut_off())
     }
 
     /// Connects to a store through another one. Only a client does so that runs in a store, and
     /// does not have that store's routes.
-    pub(crate) async fn connect_by_tunnel(&self, store: StoreId) -> Option<Connection> {
-        let dialer = &self.known.dialer;
+    pub(super) async fn connect_by_tunnel(&self, store: StoreId) -> Option<Connection> {
+        let dialer = &self.inner.dialer;
         let home = dialer.home.as_ref().filter(|home| !home.opens(store))?;
-        let others = self.known.stores.borrow().stores();
+        let others = self.inner.stores.borrow().stores();
         for other in others.into_iter().filter(|other| *other != store && !home.opens(*other)) {
             let Some((address, helper)) = self.ready_connection_to_core(other, CoreId(0)) else {
                 continue;

@@ -5,8 +5,7 @@
 //! once, and up to [`LOOKUPS_MAX`] lookups share a round trip.
 
 use super::stores::ASK_MAX;
-use super::{Entry, Failure, Pause};
-use crate::cluster::Cluster;
+use super::{Entry, Failure, Pause, Router};
 use crate::error::Error;
 use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
@@ -26,11 +25,11 @@ const LOOKUPS_MAX: usize = 128;
 
 type Keys<'a> = &'a [Vec<u8>];
 
-impl Cluster {
+impl Router {
     /// The region of a stored key, from memory or from a store.
     pub(crate) async fn locate(&self, stored: &[u8]) -> Result<Rc<Entry>, Failure> {
         // The borrow ends before anything waits.
-        let found = self.known.cache.borrow().find(stored);
+        let found = self.inner.cache.borrow().find(stored);
         match found {
             Some(entry) => Ok(entry),
             None => self.look_up(stored).await,
@@ -41,12 +40,12 @@ impl Cluster {
     /// that all are asked for where it is not known.
     #[compiled_once(?Send)]
     pub(crate) async fn locate_before(&self, stored: &[u8]) -> Result<Rc<Entry>, Failure> {
-        let found = self.known.cache.borrow().find_before(stored);
+        let found = self.inner.cache.borrow().find_before(stored);
         if let Some(entry) = found {
             return Ok(entry);
         }
         self.look_up_all().await?;
-        let found = self.known.cache.borrow().find_before(stored);
+        let found = self.inner.cache.borrow().find_before(stored);
         let missing = || Refusal::NoRegionForKey.into();
         found.ok_or_else(|| Failure::Again(missing(), Pause::Growing))
     }
@@ -67,7 +66,7 @@ impl Cluster {
         others: impl FnOnce() -> Vec<Vec<u8>>,
     ) -> Result<Rc<Entry>, Failure> {
         // The borrow ends before anything waits.
-        let found = self.known.cache.borrow().find(stored);
+        let found = self.inner.cache.borrow().find(stored);
         if let Some(entry) = found {
             return Ok(entry);
         }
@@ -78,7 +77,7 @@ impl Cluster {
     /// Brings the regions of these stored keys into the cache.
     fn look_up_many(&self, mut keys: Vec<Vec<u8>>) -> LocalBoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
-            keys.retain(|key| self.known.cache.borrow().find(key).is_none());
+            keys.retain(|key| self.inner.cache.borrow().find(key).is_none());
             keys.sort_unstable();
             let (mut lists, mut asked) = (vec![&keys[..]], FuturesUnordered::new());
             loop {
@@ -133,10 +132,10 @@ impl Cluster {
             let Some((store, info)) = best else {
                 return Err(Failure::Again(Refusal::NoRegionForKey.into(), Pause::Growing));
             };
-            self.known.stores.borrow_mut().note_core(store, info.region.id, info.core);
+            self.inner.stores.borrow_mut().note_core(store, info.region.id, info.core);
             let leader =
                 if info.is_leader { Some(store) } else { info.leader.map(|leader| leader.store) };
-            Ok(self.known.cache.borrow_mut().insert(info.region, leader))
+            Ok(self.inner.cache.borrow_mut().insert(info.region, leader))
         })
     }
 
@@ -146,14 +145,14 @@ impl Cluster {
         let regions = self.every_region().await?;
         for info in &regions {
             let leader = info.leader.map(|leader| leader.store);
-            self.known.cache.borrow_mut().insert(info.region.clone(), leader);
+            self.inner.cache.borrow_mut().insert(info.region.clone(), leader);
         }
         Ok(regions)
     }
 
     /// Every region that any store in reach has.
     #[compiled_once(?Send)]
-    pub(crate) async fn every_region(&self) -> Result<Vec<RegionInfo>, Failure> {
+    async fn every_region(&self) -> Result<Vec<RegionInfo>, Failure> {
         let ask = async |connection: &Connection| regions_of(connection).await;
         let answers = self.ask_all(ask).await;
         let answers = answers.map_err(|error| Failure::Again(error, Pause::Growing))?;
@@ -163,7 +162,7 @@ impl Cluster {
             (info.is_leader, info.term, info.region.epoch.version, info.applied)
         };
         for (store, regions) in answers {
-            self.known.stores.borrow_mut().note_cores(store, &regions);
+            self.inner.stores.borrow_mut().note_cores(store, &regions);
             for info in regions {
                 if info.waits_for_voters {
                     waiting.insert(info.region.id);
@@ -190,46 +189,45 @@ impl Cluster {
 
     #[compiled_once(?Send)]
     pub(crate) async fn entry_of(&self, region: RegionId) -> Result<Rc<Entry>, Failure> {
-        let found = self.known.cache.borrow().of(region);
+        let found = self.inner.cache.borrow().of(region);
         if let Some(entry) = found {
             return Ok(entry);
         }
         self.look_up_all().await?;
-        let found = self.known.cache.borrow().of(region);
+        let found = self.inner.cache.borrow().of(region);
         found.ok_or(Failure::Final(Error::NoSuchRegion(region)))
     }
 
     /// The region of a stored key and the store that leads it, if they are known without asking.
-    #[doc(hidden)]
-    pub fn known_leader(&self, stored: &[u8]) -> Option<(StoreId, Rc<Entry>)> {
-        let entry = self.known.cache.borrow().find(stored)?;
+    pub(crate) fn known_leader(&self, stored: &[u8]) -> Option<(StoreId, Rc<Entry>)> {
+        let entry = self.inner.cache.borrow().find(stored)?;
         Some((entry.leader()?, entry))
     }
 
     /// The same with the core that leads it.
     pub(crate) fn known_core(&self, stored: &[u8]) -> Option<((StoreId, CoreId), Rc<Entry>)> {
-        let entry = self.known.cache.borrow().find(stored)?;
+        let entry = self.inner.cache.borrow().find(stored)?;
         Some((self.leading_core(&entry)?, entry))
     }
 
     /// The leader and the region of a raw key, if they are known without asking.
     #[inline]
     pub(crate) fn known_route(&self, key: &[u8]) -> Option<(StoreId, Rc<Entry>)> {
-        let entry = self.known.cache.borrow().find_raw(key)?;
+        let entry = self.inner.cache.borrow().find_raw(key)?;
         Some((entry.leader()?, entry))
     }
 
     /// The core that leads a region, if its leader is known.
     pub(crate) fn leading_core(&self, entry: &Entry) -> Option<(StoreId, CoreId)> {
         let store = entry.leader()?;
-        Some((store, self.known.stores.borrow().core_of(store, entry.region.id)))
+        Some((store, self.inner.stores.borrow().core_of(store, entry.region.id)))
     }
 
     /// The core of a store that has a region. If that is unknown, the client asks, because a batch
     /// asks for only one of its regions.
     #[inline]
     pub(crate) fn learn_core(&self, store: StoreId, entry: &Entry) -> CoreId {
-        let core = self.known.stores.borrow().known_core_of(store, entry.region.id);
+        let core = self.inner.stores.borrow().known_core_of(store, entry.region.id);
         if core.is_none() {
             self.learn_cores(store, entry.region.id);
         }
@@ -238,17 +236,17 @@ impl Cluster {
 
     /// Asks a store, now and then and beside the calls, on which cores its regions are.
     pub(crate) fn learn_cores(&self, store: StoreId, region: RegionId) {
-        if !self.known.stores.borrow_mut().try_begin_refresh(store, region) {
+        if !self.inner.stores.borrow_mut().try_begin_refresh(store, region) {
             return;
         }
         // The traffic class of the call that raised the question has a connection already.
-        let (cluster, scope) = (self.clone(), Scope::new(Scope::traffic_class()));
+        let (router, scope) = (self.clone(), Scope::new(Scope::traffic_class()));
         drop(spawn(async move {
-            let asked = pin!(async { regions_of(&cluster.store_connection(store).await?).await });
+            let asked = pin!(async { regions_of(&router.store_connection(store).await?).await });
             let asked = scope.run(asked);
-            let regions = cluster.known.timer.until(now() + ASK_MAX, asked).await;
+            let regions = router.timer().until(now() + ASK_MAX, asked).await;
             if let Some(Ok(regions)) = regions {
-                cluster.known.stores.borrow_mut().note_cores(store, &regions);
+                router.inner.stores.borrow_mut().note_cores(store, &regions);
             }
         }));
     }
@@ -268,7 +266,7 @@ pub(crate) async fn regions_of(connection: &Connection) -> Result<Vec<RegionInfo
 
 /// Removes the regions that a lagging store still lists though they are merged: a later region has
 /// their first key. The regions are in the order of their first keys.
-pub(crate) fn remove_merged(regions: &mut Vec<RegionInfo>) {
+fn remove_merged(regions: &mut Vec<RegionInfo>) {
     regions.dedup_by(|next, kept| {
         let (version, start) = (next.region.epoch.version, &next.region.start);
         kept.region.contains_exclusive(start) && kept.region.epoch.version > version

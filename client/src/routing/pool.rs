@@ -1,26 +1,25 @@
 //! Connections: one to each address, made when it is first wanted. The client of a gateway has one
 //! for each [`TrafficClass`].
 
-use super::in_store::{Home, OWN_CORE};
+use super::Home;
+use super::in_store::OWN_CORE;
 use super::replacement::OtherStore;
-use crate::call::{Batcher, Windows};
-use crate::raw::{AcrossCores, RecentSizes};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo, admin};
 use pinion_runtime::{DeadlineTimer, compiled_once, now, spawn};
-use pinion_security::{Credentials, Prefixes, Rights};
+use pinion_security::{Credentials, Rights};
 use pinion_types::StoreId;
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How long each round trip of connecting may take, and how many of them there are at most.
-pub(crate) const STEP_MAX: Duration = Duration::from_secs(1);
+pub(super) const STEP_MAX: Duration = Duration::from_secs(1);
 const STEPS_MAX: u32 = 8;
 /// The pause before the next try, if a store cannot check users.
 const LOGIN_PAUSE: Duration = Duration::from_millis(200);
@@ -34,10 +33,6 @@ pub(crate) struct Pool {
     slots: RefCell<BTreeMap<(StoreId, TrafficClass, SocketAddr), ConnectionSlot>>,
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
-    pub(crate) batcher: Batcher,
-    pub(crate) recent_sizes: RecentSizes,
-    pub(crate) across_cores: AcrossCores,
-    pub(crate) windows: Windows,
 }
 
 enum ConnectionSlot {
@@ -48,19 +43,19 @@ enum ConnectionSlot {
 
 /// Opens connections with a client's credentials.
 #[derive(Clone, Default)]
-pub(crate) struct Dialer {
-    pub(crate) credentials: Credentials,
+pub(super) struct Dialer {
+    pub(super) credentials: Credentials,
     /// The client's name and rights, as a store last reported them.
-    pub(crate) identity: Rc<RefCell<Option<Identity>>>,
+    pub(super) identity: Rc<RefCell<Option<Identity>>>,
     /// Whether stores run the client's transactions and watches.
-    pub(crate) is_confined: Rc<Cell<bool>>,
-    pub(crate) timer: DeadlineTimer,
-    pub(crate) home: Option<Home>,
-    pub(crate) other_store: OtherStore,
+    pub(super) is_confined: Rc<Cell<bool>>,
+    pub(super) timer: DeadlineTimer,
+    pub(super) home: Option<Home>,
+    pub(super) other_store: OtherStore,
 }
 
 impl Dialer {
-    pub(crate) fn note(&self, identity: Option<&Identity>) {
+    pub(super) fn note(&self, identity: Option<&Identity>) {
         self.identity.replace(identity.cloned());
         self.is_confined.set(match identity.map(|identity| &identity.rights) {
             // The cluster may change to TLS while a transaction or a watch is under way.
@@ -68,24 +63,19 @@ impl Dialer {
             Some(rights) => rights.prefixes().is_some(),
         });
     }
-
-    /// The client's keys. `None` if it has all.
-    pub(crate) fn prefixes(&self) -> Option<Ref<'_, Prefixes>> {
-        Ref::filter_map(self.identity.borrow(), |it| it.as_ref()?.rights.prefixes()).ok()
-    }
 }
 
 /// The store to which a connection must lead.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ExpectedStore {
-    pub(crate) cluster: u64,
-    pub(crate) store: StoreId,
+pub(super) struct ExpectedStore {
+    pub(super) cluster: u64,
+    pub(super) store: StoreId,
 }
 
 impl Pool {
     /// Lets go of all connections if the routes of the client's home have changed. Calls that are
     /// under way keep theirs.
-    pub(crate) fn follow_routes(&self, dialer: &Dialer) {
+    pub(super) fn follow_routes(&self, dialer: &Dialer) {
         let Some(routes) = dialer.home.as_ref().and_then(|home| home.routes.as_ref()) else {
             return;
         };
@@ -95,7 +85,7 @@ impl Pool {
     }
 
     /// The connection to the store at an address, if one is open.
-    pub(crate) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
+    pub(super) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
         match self.slots.borrow().get(&(store, Scope::traffic_class(), address))? {
             ConnectionSlot::Ready(connection) if !connection.is_closed() => {
                 Some(connection.clone())
@@ -104,14 +94,14 @@ impl Pool {
         }
     }
 
-    pub(crate) fn has_open_connection(&self) -> bool {
+    pub(super) fn has_open_connection(&self) -> bool {
         let is_open =
             |slot: &ConnectionSlot| matches!(slot, ConnectionSlot::Ready(it) if !it.is_closed());
         self.slots.borrow().values().any(is_open)
     }
 
     /// A connection to the store at an address that can be used now.
-    pub(crate) async fn get(
+    pub(super) async fn get(
         &self,
         address: SocketAddr,
         expected: ExpectedStore,
@@ -148,14 +138,14 @@ impl Pool {
     }
 
     /// Takes over a connection that was made already.
-    pub(crate) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
+    pub(super) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
         self.slots
             .borrow_mut()
             .insert((store, Scope::traffic_class(), address), ConnectionSlot::Ready(connection));
     }
 
     /// Lets go of a connection on which no answer came: the next call makes a new one.
-    pub(crate) fn forget(&self, store: StoreId, address: SocketAddr) {
+    pub(super) fn forget(&self, store: StoreId, address: SocketAddr) {
         let key = (store, Scope::traffic_class(), address);
         let mut slots = self.slots.borrow_mut();
         if matches!(slots.get(&key), Some(ConnectionSlot::Ready(_))) {
@@ -167,7 +157,7 @@ impl Pool {
 /// Connects, and asks who is there. `store` is the one that is expected, if that is known. Each
 /// round trip may take `step_max`.
 #[compiled_once(?Send)]
-pub(crate) async fn dial(
+pub(super) async fn dial(
     address: SocketAddr,
     store: Option<StoreId>,
     step_max: Duration,

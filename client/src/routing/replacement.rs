@@ -2,8 +2,8 @@
 //!
 //! A client passes over the stores of another cluster, so its calls run out of time either way.
 
+use super::Router;
 use super::pool::{STEP_MAX, dial};
-use crate::cluster::Cluster;
 use crate::error::Error;
 use pinion_runtime::cold::join_all;
 use pinion_runtime::{Instant, compiled_once, now};
@@ -22,15 +22,15 @@ const RECENT_FOR: Duration = Duration::from_secs(5);
 pub(crate) struct OtherStore(Rc<Cell<Option<(SocketAddr, u64, Instant)>>>);
 
 impl OtherStore {
-    pub(crate) fn note(&self, address: SocketAddr, cluster: u64) {
-        self.0.set(Some((address, cluster, now())));
+    pub(crate) fn note(&self, address: SocketAddr, router: u64) {
+        self.0.set(Some((address, router, now())));
     }
 }
 
-impl Cluster {
+impl Router {
     /// Replaces a timeout by [`Error::OtherCluster`] if only stores of another cluster answer.
     pub(crate) fn explain(&self, error: Error) -> Error {
-        match (&error, self.known.dialer.other_store.0.get()) {
+        match (&error, self.inner.dialer.other_store.0.get()) {
             (Error::TimedOut { .. }, Some((address, actual, answered)))
                 if answered.elapsed() < RECENT_FOR && !self.pool.has_open_connection() =>
             {
@@ -43,8 +43,8 @@ impl Cluster {
 
 /// The error for a client that reaches a store of another cluster, and none of its own.
 #[compiled_once(?Send)]
-pub(crate) async fn find_replacement(cluster: &Cluster) -> Option<Error> {
-    let known = &cluster.known;
+pub(crate) async fn find_replacement(router: &Router) -> Option<Error> {
+    let known = &router.inner;
     let mut addresses: SmallSet<_> = known.seeds.addresses().into_iter().collect();
     for store in known.stores.borrow().stores() {
         addresses.extend(known.stores.borrow().first_address(store, RegionId(0)));
@@ -55,7 +55,7 @@ pub(crate) async fn find_replacement(cluster: &Cluster) -> Option<Error> {
     };
     let answers: Vec<_> =
         join_all(addresses.into_iter().map(ask)).await.into_iter().flatten().collect();
-    let (&(address, actual), requested) = (answers.first()?, cluster.id());
+    let (&(address, actual), requested) = (answers.first()?, router.id());
     let is_gone = answers.iter().all(|(_, id)| *id != requested);
     is_gone.then_some(Error::OtherCluster { address, requested, actual })
 }

@@ -4,9 +4,9 @@
 //! A name has one lookup under way at most. The client waits for it only briefly, and keeps a late
 //! answer for its next attempt.
 
+use super::Router;
 use super::pool::{STEP_MAX, dial};
 use super::stores::ASK_MAX;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared, select_all};
@@ -22,7 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a slow name may delay the use of the addresses that are known.
-pub(crate) const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(250);
+pub(super) const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Retry delay while the process has too many lookups under way.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(5);
 
@@ -76,12 +76,12 @@ impl Seeds {
         }
     }
 
-    pub(crate) fn is_looking_up(&self) -> bool {
+    pub(super) fn is_looking_up(&self) -> bool {
         self.0.iter().any(|name| name.lookup.borrow().is_some())
     }
 
     /// Waits until one of the lookups that are under way has ended.
-    pub(crate) async fn next_answer(&self) {
+    pub(super) async fn next_answer(&self) {
         let lookups = self.lookups();
         if !lookups.is_empty() {
             select_all(lookups).await;
@@ -109,26 +109,26 @@ impl Name {
     }
 }
 
-impl Cluster {
+impl Router {
     #[compiled_once(?Send)]
-    pub(crate) async fn learn_stores_from_seeds(&self) {
-        self.known.seeds.refresh(LOOKUP_WAIT_MAX).await;
-        let addresses: SmallSet<SocketAddr> = self.known.seeds.addresses().into_iter().collect();
+    pub(super) async fn learn_stores_from_seeds(&self) {
+        self.inner.seeds.refresh(LOOKUP_WAIT_MAX).await;
+        let addresses: SmallSet<SocketAddr> = self.inner.seeds.addresses().into_iter().collect();
         join_all(addresses.into_iter().map(|address| self.learn_stores_at(address))).await;
     }
 
     async fn learn_stores_at(&self, address: SocketAddr) -> Option<()> {
         let ask = async {
-            let connecting = dial(address, None, STEP_MAX, &self.known.dialer);
+            let connecting = dial(address, None, STEP_MAX, &self.inner.dialer);
             let (connection, info) = connecting.await.ok()?;
             if info.cluster != self.id() {
-                self.known.dialer.other_store.note(address, info.cluster);
+                self.inner.dialer.other_store.note(address, info.cluster);
                 return None;
             }
             Some((info, connection.ask(&admin::Stores).await.ok()?))
         };
-        let (info, records) = self.known.timer.until(now() + ASK_MAX, ask).await??;
-        let mut stores = self.known.stores.borrow_mut();
+        let (info, records) = self.timer().until(now() + ASK_MAX, ask).await??;
+        let mut stores = self.inner.stores.borrow_mut();
         stores.note_itself(&info, address);
         for record in records {
             stores.note(record);
@@ -140,12 +140,12 @@ impl Cluster {
     /// address of one that is leaving.
     #[compiled_once(?Send)]
     pub(crate) async fn find_seeds(&self) {
-        let asked = self.known.seeds.addresses().into_iter().map(async |address| {
-            let found = dial(address, None, STEP_MAX, &self.known.dialer).await;
+        let asked = self.inner.seeds.addresses().into_iter().map(async |address| {
+            let found = dial(address, None, STEP_MAX, &self.inner.dialer).await;
             if let Ok((_, info)) = found
                 && info.cluster == self.id()
             {
-                self.known.stores.borrow_mut().note_itself(&info, address);
+                self.inner.stores.borrow_mut().note_itself(&info, address);
             }
         });
         join_all(asked).await;

@@ -1,6 +1,7 @@
 //! What is known of stores: where each listens, and on which of its cores each region is.
 
-use super::in_store::{Home, OWN_CORE};
+use super::Home;
+use super::in_store::OWN_CORE;
 use pinion_capnp::dial::Endpoints;
 use pinion_capnp::{RegionInfo, StoreInfo, StoreRecord};
 use pinion_runtime::{Instant, now};
@@ -90,12 +91,12 @@ impl StoreList {
     }
 
     /// Where a store listens, unless the client's home connects to it.
-    pub(crate) fn endpoints(&self, store: StoreId) -> Option<Endpoints> {
+    pub(super) fn endpoints(&self, store: StoreId) -> Option<Endpoints> {
         Some(self.known.get(&store).filter(|_| !self.is_home(store))?.endpoints.clone())
     }
 
     /// Notes what a store says of itself, and where it was asked.
-    pub(crate) fn note_itself(&mut self, info: &StoreInfo, at: SocketAddr) {
+    pub(super) fn note_itself(&mut self, info: &StoreInfo, at: SocketAddr) {
         let addresses = info.addresses.clone();
         self.note(StoreRecord { id: info.store, addresses, ..StoreRecord::default() });
         if let Some(known) = self.known.get_mut(&info.store) {
@@ -134,7 +135,7 @@ impl StoreList {
 
     /// The same in groups. The addresses of a group lead to the same core, and an earlier group is
     /// better.
-    pub(crate) fn ways(&self, store: StoreId, core: CoreId) -> Vec<Vec<SocketAddr>> {
+    pub(super) fn ways(&self, store: StoreId, core: CoreId) -> Vec<Vec<SocketAddr>> {
         if self.is_home(store) {
             return vec![vec![OWN_CORE]];
         }
@@ -166,7 +167,7 @@ impl StoreList {
 
     /// The same; `None` if the store has several cores, and has not named the region's.
     #[inline]
-    pub(crate) fn known_core_of(&self, store: StoreId, region: RegionId) -> Option<CoreId> {
+    pub(super) fn known_core_of(&self, store: StoreId, region: RegionId) -> Option<CoreId> {
         match self.known.get(&store) {
             Some(known) if known.endpoints.names().len() > 1 => known.cores.get(&region).copied(),
             _ => Some(CoreId(0)),
@@ -180,7 +181,7 @@ impl StoreList {
     }
 
     /// Whether it is time to ask a store for its regions' cores. Who is told so does ask.
-    pub(crate) fn try_begin_refresh(&mut self, store: StoreId, region: RegionId) -> bool {
+    pub(super) fn try_begin_refresh(&mut self, store: StoreId, region: RegionId) -> bool {
         let Some(known) = self.known.get_mut(&store) else { return false };
         // A store of one core has nothing to tell.
         if known.endpoints.names().len() < 2 {
@@ -196,7 +197,7 @@ impl StoreList {
     }
 
     /// Notes the cores of all of a store's regions.
-    pub(crate) fn note_cores(&mut self, store: StoreId, regions: &[RegionInfo]) {
+    pub(super) fn note_cores(&mut self, store: StoreId, regions: &[RegionInfo]) {
         if let Some(known) = self.known.get_mut(&store) {
             for info in regions {
                 known.note_change(info.region.id, info.core);

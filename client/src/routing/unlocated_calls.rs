@@ -5,8 +5,7 @@
 //! client's lookups. As soon as one call has found the region, the others go on too.
 
 use super::elections::LOST_HOLD_MAX;
-use super::{PAUSE_MAX, Pause};
-use crate::cluster::Cluster;
+use super::{PAUSE_MAX, Pause, Router};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, Notify, compiled_once, now};
 use std::fmt;
@@ -23,14 +22,14 @@ pub(crate) struct UnlocatedCalls(Rc<Notify>);
 /// The stored key whose region a call lacks.
 #[derive(Clone)]
 pub(crate) struct UnlocatedKey {
-    cluster: Cluster,
+    router: Router,
     stored: Vec<u8>,
 }
 
-impl Cluster {
+impl Router {
     /// The pause of a call that has not found the region of a stored key.
-    pub(crate) fn pause_for_region(&self, stored: &[u8]) -> Pause {
-        Pause::ForRegion(Box::new(UnlocatedKey { cluster: self.clone(), stored: stored.to_vec() }))
+    pub(super) fn pause_for_region(&self, stored: &[u8]) -> Pause {
+        Pause::ForRegion(Box::new(UnlocatedKey { router: self.clone(), stored: stored.to_vec() }))
     }
 }
 
@@ -38,7 +37,7 @@ impl UnlocatedKey {
     /// Waits in place of a `pause`. The call keeps the time for a last try before its `deadline`.
     #[compiled_once(?Send)]
     pub(crate) async fn wait(&self, pause: Duration, deadline: Instant) {
-        let found = self.cluster.known.unlocated.0.clone();
+        let found = self.router.inner.unlocated.0.clone();
         let calls = u32::try_from(Rc::strong_count(&found) - 1).unwrap_or(u32::MAX);
         let hold_max = LOST_HOLD_MAX.min(deadline.since(now()).saturating_sub(PAUSE_MAX));
         let hold = (PAUSE_PER_CALL * calls).min(hold_max).max(pause);
@@ -54,7 +53,7 @@ impl UnlocatedKey {
     }
 
     fn is_located(&self) -> bool {
-        self.cluster.known.cache.borrow().find(&self.stored).is_some()
+        self.router.inner.cache.borrow().find(&self.stored).is_some()
     }
 }
 

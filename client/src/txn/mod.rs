@@ -1,35 +1,19 @@
-//! Transactions over all regions, with snapshot isolation or serializable.
+//! Transactions over all regions, with snapshot isolation or serializable, after Percolator.
 //!
 //! A [`Transaction`] reads one snapshot and its own writes, and keeps the writes until it commits.
-//! [`Cluster::transact`] runs one until it commits. [`Cluster::snapshot`] reads without writing.
+//! A [`Snapshot`] reads without writing. The [`TxnClient`] makes both.
 //!
-//! - `timestamps`: one request to the oracle for all who wait;
-//! - `region`: a call for keys of one region, and of several;
-//! - `locks`: the locks of transactions under way;
-//! - `resolve`: what became of a transaction whose lock is in the way;
-//! - `snapshot`: reads;
-//! - `range`: scans; `open_scans`: the writes that they see; `lineage`: the scan of a range;
-//! - `open_steps`: the steps that a caller has dropped;
-//! - `mutations`: versions of keys, and changes with conditions;
-//! - `atomic_write`: changes of one region without a transaction;
-//! - `relay`: calls that are made for others;
-//! - `thin`: transactions that a store runs;
-//! - `confined`: the steps of a client with prefixes, whose transactions a store runs;
-//! - `batches`: one call for the same step of many transactions; `by_core`: for one caller's keys;
-//! - `draft`: a small transaction that runs without a task;
-//! - `versions`: which versions are kept, and what they are;
-//! - `pessimistic`: waiting in the queues of keys; `held`: keeping those locks, and giving them up;
-//! - `key_queues`: the waiters of one client; `caller`: when a store stops waiting for somebody;
-//! - `free`: locking the first free keys of a range;
-//! - `leased`: keys with leases, and demands that leases live;
-//! - `obstacles`: what the lease keeper would have to wait for;
-//! - `limits`: how much a transaction may write;
-//! - `outcome`: whether a transaction is committed, by its name;
-//! - `tries`: running a transaction until it commits;
-//! - `computed`: changes that the store computes;
-//! - `reads`: what was read; `refresh`: whether that is still the same later;
-//! - `delete_range`: deleting a range, a page at a time;
-//! - `commit`: the ways to commit, and how a transaction is given up.
+//! | module | content |
+//! | --- | --- |
+//! | `route` | whether a call is routed, or left to a gateway |
+//! | `timestamps`, `region` | one request to the oracle for all who wait; a call for one region |
+//! | `read`, `write` | gets, scans and the read set; buffered changes and atomic writes |
+//! | `commit`, `tries` | the paths of a commit and its outcome; running until it commits |
+//! | `locks` | pessimistic locks, and resolving the locks of others |
+//! | `batches` | one call for the same step of many small transactions |
+//! | `leases` | the records of leases |
+//! | `gateway` | transactions that a store runs for this client |
+//! | `relay` | calls that a store makes for others |
 
 mod batches;
 mod commit;
@@ -45,40 +29,39 @@ mod timestamps;
 mod tries;
 mod write;
 
-pub(crate) use batches::Cleanups;
 pub use batches::{Draft, Failures, Read};
 pub use gateway::{ThinClient, ThinTransaction};
 pub(crate) use leases::{
-    Capacity, LOOKUPS_MAX, Member, MemberPage, RecordVisibility, Source, check_count, key_of,
-    parse_count,
+    LOOKUPS_MAX, Member, MemberPage, RecordVisibility, Source, check_count, key_of, parse_count,
 };
+pub(crate) use locks::WaitPolicy;
 pub use locks::{Caller, TxnOutcome};
-pub(crate) use locks::{KeyQueues, WaitPolicy};
 pub(crate) use open_steps::OpenSteps;
-pub(crate) use read::Replicas;
 pub use read::{At, OpenScan, Snapshot, SnapshotHold, TxnRange, TxnScan, Version};
 pub use relay::Relayed;
-pub(crate) use timestamps::Clocks;
 pub use tries::Footprint;
 pub use write::Changes;
 pub(crate) use write::{Size, check_size};
 
-use crate::call::Beginning;
-use crate::cluster::Cluster;
+use crate::call::{Beginning, Calls};
 use crate::error::Error;
-use batches::UnfinishedCommit;
+use crate::routing::Router;
+use batches::{Cleanups, UnfinishedCommit};
 use bytes::Bytes;
-use leases::NamedLeases;
-use locks::PessimisticLocks;
+use leases::{Capacity, NamedLeases};
+use locks::{KeyQueues, PessimisticLocks};
 use pinion_txn::compute::Operation;
+use pinion_txn::lease::record::Since;
 use pinion_txn::read::Fate;
 use pinion_txn::{Change, Condition, Key, ValueBuffer};
 use pinion_types::Timestamp;
-use read::{OpenScans, TrackedReads};
+use read::{OpenScans, Replicas, TrackedReads};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::rc::Rc;
 use std::time::Duration;
+use timestamps::Clocks;
 use tries::UsedKeys;
 
 /// How transactions run.
@@ -111,10 +94,71 @@ impl Default for TxnOptions {
     }
 }
 
-impl Cluster {
-    /// Begins a transaction. Dropping it leaves nothing behind.
-    pub async fn begin(&self, options: TxnOptions) -> Result<Transaction, Error> {
-        self.begin_until(options, None).await
+/// Begins transactions and snapshots, and has what they share.
+#[derive(Clone)]
+pub(crate) struct TxnClient {
+    calls: Calls,
+    inner: Rc<Inner>,
+    /// They leave with the next prewrite, so each pool for commits has its own.
+    held_cleanups: Rc<Cleanups>,
+    shown: RecordVisibility,
+}
+
+#[derive(Default)]
+struct Inner {
+    clocks: Clocks,
+    /// How many tasks are removing what finished transactions and dropped leases have left.
+    cleanups: Cell<usize>,
+    replicas: Replicas,
+    key_queues: KeyQueues,
+    /// Since when the cluster keeps leases, once that is known.
+    leases_since: Cell<Option<Since>>,
+    lease_capacity: Capacity,
+    /// Whether the cluster is known to have adopted the marks of locks.
+    has_lock_marks: Cell<bool>,
+}
+
+impl TxnClient {
+    pub(crate) fn new(calls: Calls) -> Self {
+        let shown = RecordVisibility::Ordinary;
+        Self { calls, inner: Rc::default(), held_cleanups: Rc::default(), shown }
+    }
+
+    fn with_calls(&self, calls: Calls) -> Self {
+        let held_cleanups = self.held_cleanups.clone();
+        Self { calls, inner: self.inner.clone(), held_cleanups, shown: self.shown }
+    }
+
+    pub(crate) fn with_timeout(&self, call_timeout: Duration) -> Self {
+        self.with_calls(self.calls.with_timeout(call_timeout))
+    }
+
+    pub(crate) fn with_own_connections(&self) -> Self {
+        Self { held_cleanups: Rc::default(), ..self.with_calls(self.calls.with_own_connections()) }
+    }
+
+    /// The same client, with its own options, on the connections of `other`.
+    pub(crate) fn with_connections_of(&self, other: &Calls) -> Self {
+        self.with_calls(other.with_options(self.calls.options().clone()))
+    }
+
+    #[inline]
+    pub(crate) fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
+    #[inline]
+    pub(crate) fn router(&self) -> &Router {
+        self.calls.router()
+    }
+
+    /// Counts background work for which [`Self::finish_cleanups`] waits.
+    pub(crate) fn begin_cleanup(&self) {
+        self.inner.cleanups.update(|count| count + 1);
+    }
+
+    pub(crate) fn end_cleanup(&self) {
+        self.inner.cleanups.update(|count| count - 1);
     }
 
     /// A transaction that has done nothing.
@@ -205,8 +249,8 @@ impl Transaction {
         self.snapshot.has_begun.set(true);
     }
 
-    pub(crate) fn cluster(&self) -> &Cluster {
-        self.snapshot.cluster()
+    pub(crate) fn txns(&self) -> &TxnClient {
+        self.snapshot.txns()
     }
 
     /// Fails if it has a deadline, and that has passed.

@@ -1,7 +1,7 @@
 //! Calls for keys of one region, and how a list of keys is parted by region.
 
+use super::TxnClient;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Entry, Failure};
 use pinion_capnp::interface::{Call, Method};
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Things of one region.
 pub(super) type RegionPart<T> = (Rc<Entry>, Vec<T>);
 
-impl Cluster {
+impl TxnClient {
     /// The header of a call for a region. The store waits for other transactions' locks for
     /// `lock_wait`, so the cleanups that this client holds for the region leave now.
     pub(super) fn txn_header(&self, entry: &Entry, retry: &Retry, lock_wait: Duration) -> Header {
@@ -25,8 +25,8 @@ impl Cluster {
         }
         Header {
             context: Some(Box::new(entry.context())),
-            observed_ts: self.known.clocks.observed(),
-            issued_ts: self.known.clocks.issued(),
+            observed_ts: self.inner.clocks.observed(),
+            issued_ts: self.inner.clocks.issued(),
             timeout: Some(retry.deadline.since(now())),
             lock_wait,
             known: KnownTransactions::default(),
@@ -48,7 +48,7 @@ impl Cluster {
     {
         let call = InRegion { header, command };
         let ask = async |connection: &pinion_capnp::Client| connection.ask_txn(&call).await;
-        self.at_leader(entry, false, retry, ask).await
+        self.calls.at_leader(entry, false, retry, ask).await
     }
 
     /// Does a call at the region of a stored key, until it is answered or the time is over.
@@ -63,7 +63,7 @@ impl Cluster {
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,
     {
         let make_try = async |retry: &Retry| {
-            let entry = self.locate(stored).await?;
+            let entry = self.router().locate(stored).await?;
             let header = self.txn_header(&entry, retry, Duration::ZERO);
             self.try_txn(&entry, retry, header, command.clone()).await
         };
@@ -86,7 +86,7 @@ impl Cluster {
                     true => Vec::new(),
                     false => things.as_slice().iter().map(|it| stored(it).to_vec()).collect(),
                 };
-                let entry = self.locate_among(key, rest).await?;
+                let entry = self.router().locate_among(key, rest).await?;
                 last = *part_indexes.entry(Rc::as_ptr(&entry)).or_insert(parts.len());
                 if last == parts.len() {
                     parts.push((entry, Vec::new()));

@@ -1,8 +1,7 @@
 //! Calls of `TxnKv` that a client makes for somebody who does not know where regions are.
 
-use super::is_alive;
+use super::{TxnClient, is_alive};
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Entry, Failure};
 use futures_util::future::LocalBoxFuture;
@@ -29,14 +28,10 @@ pub enum Relayed {
     Rollback,
 }
 
-impl Cluster {
+impl TxnClient {
     /// Sends a call to the leader of its first key, and removes the locks of transactions that have
-    /// ended or expired. The client learns no timestamp from the call, which may be made up.
-    ///
-    /// # Errors
-    /// [`TxnRefusal::Locked`] if a living transaction's lock outlasts the header's `lock_wait`, and
-    /// [`Refusal::KeyNotInRegion`] if the keys are in several regions.
-    pub async fn relay<C: TxnCommand>(
+    /// ended or expired.
+    pub(crate) async fn relay<C: TxnCommand>(
         &self,
         call: &mut InRegion<C>,
         kind: Relayed,
@@ -50,7 +45,7 @@ impl Cluster {
         let mut retry = Retry::until(deadline.since(now()), deadline);
         let waits_until = now() + call.header.lock_wait;
         loop {
-            let answer = match self.locate_by(&locator).await {
+            let answer = match self.router().locate_by(&locator).await {
                 Ok(entry) => {
                     // Without an epoch the leader refuses a range that leaves its region.
                     let context = Context { region: entry.region.id, ..Context::default() };
@@ -60,7 +55,7 @@ impl Cluster {
                     let ask = async |connection: &Connection| {
                         connection.ask_txn(&*call).await.or_else(|it| if_final(&entry, it).map(Err))
                     };
-                    self.at_leader(&entry, kind != Relayed::Read, &retry, ask).await
+                    self.calls.at_leader(&entry, kind != Relayed::Read, &retry, ask).await
                 }
                 Err(failure) => Err::<_, Failure>(failure),
             };
@@ -84,7 +79,8 @@ impl Cluster {
         retry: &'a mut Retry,
     ) -> LocalBoxFuture<'a, bool> {
         Box::pin(async move {
-            let fate = self.known.timer.until(retry.deadline, self.get_past(lock, None, retry));
+            let fate =
+                self.router().timer().until(retry.deadline, self.get_past(lock, None, retry));
             match fate.await {
                 // A dead lock may still be there, so there is a pause after it too.
                 Some(Ok(fate)) if !is_alive(fate) || now() < waits_until => {

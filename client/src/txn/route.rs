@@ -5,9 +5,8 @@
 //! begins, and its steps follow the `server_txn` of its snapshot.
 
 use super::gateway::{ServerTxn, committed};
-use super::{Changes, RecordVisibility, Snapshot, Transaction, TxnOptions};
+use super::{Changes, RecordVisibility, Snapshot, Transaction, TxnClient, TxnOptions};
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::server_txn::{Reply, Single};
@@ -19,20 +18,19 @@ use pinion_txn::{Key, Mutation};
 use pinion_types::{Timestamp, TxnRefusal};
 use std::time::Duration;
 
-impl Cluster {
+impl TxnClient {
     /// The same, until a deadline. A store that runs the transaction is told of it.
-    #[doc(hidden)]
-    pub async fn begin_until(
+    pub(crate) async fn begin_until(
         &self,
         options: TxnOptions,
-        deadline: Option<pinion_runtime::Instant>,
+        deadline: Option<Instant>,
     ) -> Result<Transaction, Error> {
-        let (server_txn, start_ts) = match self.is_confined() {
+        let (server_txn, start_ts) = match self.router().is_confined() {
             true => {
                 ServerTxn::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?
             }
             false => {
-                let deadline = deadline.unwrap_or_else(|| pinion_runtime::now() + options.timeout);
+                let deadline = deadline.unwrap_or_else(|| now() + options.timeout);
                 (None, self.timestamp_until(deadline).await?)
             }
         };
@@ -43,26 +41,26 @@ impl Cluster {
 
     /// Whether a transaction may begin as a [`Draft`](super::Draft), whose steps the client routes.
     pub(crate) fn takes_drafts(&self) -> bool {
-        !self.is_confined()
+        !self.router().is_confined()
     }
 
     /// The same for work that has a deadline of its own.
-    pub(crate) async fn timestamp_until(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        if self.is_confined() {
-            let mut retry = self.retry();
+    pub(super) async fn timestamp_until(&self, deadline: Instant) -> Result<Timestamp, Error> {
+        if self.router().is_confined() {
+            let mut retry = self.calls.retry();
             return Ok(Box::pin(self.gateway_get(&[], Timestamp::ZERO, &mut retry)).await?.1);
         }
         self.first_of(1, deadline).await
     }
 
     /// Like [`Self::write_all`], with changes that the store computes.
-    pub async fn edit_all(
+    pub(crate) async fn edit_all(
         &self,
         edits: &[Edit],
         timeout: Duration,
         lock_wait: Duration,
     ) -> Result<Timestamp, Error> {
-        if self.is_confined() && !edits.is_empty() {
+        if self.router().is_confined() && !edits.is_empty() {
             let call = Single::AtomicEdit(edits.to_vec());
             return Box::pin(self.single(call, &mut Retry::new(timeout))).await.map(committed);
         }
@@ -73,7 +71,7 @@ impl Cluster {
     /// The changes of an atomic write if the client sends them to their region's leader. Otherwise
     /// they are the error, and go to [`Self::edit_all`].
     pub(super) fn for_leader(&self, changes: Changes) -> Result<Vec<Mutation>, Vec<Edit>> {
-        if self.is_confined() { Err(changes.into_edits()) } else { changes.given() }
+        if self.router().is_confined() { Err(changes.into_edits()) } else { changes.given() }
     }
 
     #[compiled_once(?Send)]
@@ -84,9 +82,9 @@ impl Cluster {
         time: Duration,
     ) -> Result<Option<Timestamp>, Error> {
         let mut retry = Retry::until(time, now() + time);
-        if !self.is_confined() {
+        if !self.router().is_confined() {
             let outcome =
-                self.known.timer.until(retry.deadline, self.outcome_at(start_ts, key, retry));
+                self.router().timer().until(retry.deadline, self.outcome_at(start_ts, key, retry));
             return outcome.await.unwrap_or(Err(Error::timed_out(time)));
         }
         match self.single(Single::Outcome(start_ts, key), &mut retry).await {
@@ -97,12 +95,11 @@ impl Cluster {
         }
     }
 
-    /// How many of these ascending transactional keys are in the region of the first one, as far
-    /// as this client knows.
-    #[doc(hidden)]
-    pub async fn count_in_first_region(&self, keys: &[&[u8]]) -> Option<usize> {
-        let first = Key::new(keys.first().filter(|_| !self.is_confined())?);
-        let entry = self.locate(first.stored()).await.ok()?;
+    /// How many of these ascending transactional keys are in the region of the first one, as far as
+    /// this client knows.
+    pub(crate) async fn count_in_first_region(&self, keys: &[&[u8]]) -> Option<usize> {
+        let first = Key::new(keys.first().filter(|_| !self.router().is_confined())?);
+        let entry = self.router().locate(first.stored()).await.ok()?;
         Some(keys.partition_point(|key| entry.region.contains(Key::new(key).stored())))
     }
 
@@ -114,9 +111,9 @@ impl Cluster {
     where
         C: Method<TxnKv, Answer = Result<Leases, TxnRefusal>> + Clone,
     {
-        let Leases(states) = match self.is_confined() {
-            false => self.ask_scheduler(call).await?.map_err(Error::from_txn)?,
-            true => match self.single(to_single(call.clone()), &mut self.retry()).await? {
+        let Leases(states) = match self.router().is_confined() {
+            false => self.calls.ask_scheduler(call).await?.map_err(Error::from_txn)?,
+            true => match self.single(to_single(call.clone()), &mut self.calls.retry()).await? {
                 Reply::Leases(leases) => leases,
                 _ => unreachable!("an answer is read by its method"),
             },
@@ -124,25 +121,25 @@ impl Cluster {
         Ok(states)
     }
 
-    pub(crate) fn shown(&self) -> RecordVisibility {
+    pub(super) fn shown(&self) -> RecordVisibility {
         if self.sees_no_records() { RecordVisibility::Nothing } else { self.shown }
     }
 
     /// Whether the store that reads for the client hides the records of leases from it.
     pub(super) fn sees_no_records(&self) -> bool {
-        self.is_confined() && !self.is_for_backup()
+        self.router().is_confined() && !self.is_for_backup()
     }
 
     /// The report in the header of a call. A store's own client marks it as counted.
     #[inline]
     pub(super) fn new_report(&self) -> TxnReport {
-        TxnReport { is_counted: self.known.dialer.home.is_some(), ..TxnReport::default() }
+        TxnReport { is_counted: self.router().own_store().is_some(), ..TxnReport::default() }
     }
 }
 
 impl Snapshot {
     /// Whether a store does its reads.
     pub(super) fn uses_gateway(&self) -> bool {
-        self.server_txn.is_some() || self.cluster().is_confined()
+        self.server_txn.is_some() || self.txns().router().is_confined()
     }
 }

@@ -1,7 +1,7 @@
 //! Timestamps of the oracle. One request is under way for all of a client's transactions that wait
 //! for one. A transaction that begins after the request was sent waits for the next one.
 
-use crate::cluster::Cluster;
+use super::TxnClient;
 use crate::error::Error;
 use crate::routing::PAUSE_MAX;
 use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX, TimestampAgo};
@@ -96,19 +96,16 @@ impl Clocks {
     }
 }
 
-impl Cluster {
+impl TxnClient {
     /// A timestamp that is issued after this call.
-    pub async fn timestamp(&self) -> Result<Timestamp, Error> {
-        self.timestamp_until(now() + self.options.call_timeout).await
+    pub(crate) async fn timestamp(&self) -> Result<Timestamp, Error> {
+        self.timestamp_until(now() + self.calls.timeout()).await
     }
 
     /// `count` consecutive timestamps that are issued after this call.
-    ///
-    /// # Errors
-    /// At once unless `count` is 1 to 65,536.
-    pub async fn timestamps(&self, count: u32) -> Result<RangeInclusive<Timestamp>, Error> {
+    pub(crate) async fn timestamps(&self, count: u32) -> Result<RangeInclusive<Timestamp>, Error> {
         let count = GetTimestamps::checked(count)?.count;
-        let first = self.first_of(count, now() + self.options.call_timeout).await?;
+        let first = self.first_of(count, now() + self.calls.timeout()).await?;
         Ok(first..=Timestamp(first.0 + u64::from(count) - 1))
     }
 
@@ -129,9 +126,9 @@ impl Cluster {
     ) -> Result<Timestamp, Error> {
         while matches!(error, Error::TimedOut { .. })
             && now() + PAUSE_MAX < deadline
-            && !self.known.silent_stores.is_cut_off()
+            && !self.router().is_cut_off()
         {
-            match self.known.timer.until(deadline, self.await_request(count)).await {
+            match self.router().timer().until(deadline, self.await_request(count)).await {
                 Some(Err(next)) => error = next,
                 Some(first) => return first,
                 None => break,
@@ -141,8 +138,8 @@ impl Cluster {
     }
 
     async fn await_request(&self, count: u32) -> Result<Timestamp, Error> {
-        let (request, slot, before) = self.known.clocks.join_request(count);
-        if !self.known.clocks.is_asking.replace(true) {
+        let (request, slot, before) = self.inner.clocks.join_request(count);
+        if !self.inner.clocks.is_asking.replace(true) {
             drop(pinion_runtime::spawn(self.clone().ask_for_all()));
         }
         let first = poll_fn(|cx| request.poll(slot, cx)).await?;
@@ -151,8 +148,8 @@ impl Cluster {
 
     async fn ask_for_all(self) {
         loop {
-            let Some(request) = self.known.clocks.unsent.borrow_mut().pop_front() else {
-                return self.known.clocks.is_asking.set(false);
+            let Some(request) = self.inner.clocks.unsent.borrow_mut().pop_front() else {
+                return self.inner.clocks.is_asking.set(false);
             };
             let issued = self.get_timestamps(request.count.get()).await;
             request.end(issued);
@@ -161,29 +158,27 @@ impl Cluster {
 
     /// Asks the store that leads the system region, where the oracle is.
     async fn get_timestamps(&self, count: u32) -> Result<Issued, Error> {
-        let issued = self.ask_scheduler(&GetTimestamps { count }).await?;
+        let issued = self.calls.ask_scheduler(&GetTimestamps { count }).await?;
         if issued.first == Timestamp::ZERO {
             return Err(Refusal::Internal("a timestamp of 0".to_owned()).into());
         }
         let last = Timestamp(issued.first.0 + u64::from(count) - 1);
-        self.known.clocks.note_issued(last);
+        self.inner.clocks.note_issued(last);
         Ok(issued)
     }
 
     /// Whether the client knows that a timestamp is issued.
-    #[doc(hidden)]
-    pub fn knows_as_issued(&self, ts: Timestamp) -> bool {
-        ts <= self.known.clocks.issued()
+    pub(crate) fn knows_as_issued(&self, ts: Timestamp) -> bool {
+        ts <= self.inner.clocks.issued()
     }
 
     /// Lets later commits follow a timestamp that a caller names. Fails, and returns `false`, if
     /// the timestamp may be one of the future.
-    #[doc(hidden)]
-    pub fn try_observe(&self, ts: Timestamp) -> bool {
+    pub(crate) fn try_observe(&self, ts: Timestamp) -> bool {
         if self.knows_as_issued(ts) {
-            self.known.clocks.observe(ts);
+            self.inner.clocks.observe(ts);
         }
-        ts <= self.known.clocks.observed()
+        ts <= self.inner.clocks.observed()
     }
 
     /// The timestamp of the state as it was `age` ago.
@@ -191,7 +186,7 @@ impl Cluster {
     pub(super) async fn timestamp_ago(&self, age: Duration) -> Result<Timestamp, Error> {
         // Reads tell their regions of this one, to show that the earlier one is issued.
         let latest = self.timestamp().await?;
-        Ok(self.ask_scheduler(&TimestampAgo(age)).await?.0.min(latest))
+        Ok(self.calls.ask_scheduler(&TimestampAgo(age)).await?.0.min(latest))
     }
 }
 

@@ -3,8 +3,7 @@
 //! A position names the first key of each region, and that may be another user's. So the store
 //! replaces such a key by the range's start, and finds it again by the region's id.
 
-use super::Watcher;
-use crate::cluster::Cluster;
+use super::{WatchClient, Watcher};
 use crate::error::Error;
 use pinion_types::RegionId;
 
@@ -28,7 +27,7 @@ impl Watcher {
         for log in self.position.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
             if log.region_start <= start {
                 // A region that is gone was merged into the one that has the range's start.
-                let found = start_of(&self.cluster, log.region, &start).await?;
+                let found = start_of(&self.watches, log.region, &start).await?;
                 log.region_start = found.filter(|it| *it < start).unwrap_or_else(|| start.clone());
             }
         }
@@ -38,17 +37,17 @@ impl Watcher {
 
 /// The first stored key of a region, which never changes. It probably has the key `near`.
 async fn start_of(
-    cluster: &Cluster,
+    watches: &WatchClient,
     region: RegionId,
     near: &[u8],
 ) -> Result<Option<Vec<u8>>, Error> {
-    let cached = || cluster.known.cache.borrow().of(region).map(|it| it.region.start.clone());
+    let cached = || watches.router().cache().of(region).map(|it| it.region.start.clone());
     if cached().is_none() {
-        drop(cluster.locate(near).await);
+        drop(watches.router().locate(near).await);
     }
     if let Some(start) = cached() {
         return Ok(Some(start));
     }
-    let mut regions = cluster.regions().await?.into_iter();
+    let mut regions = watches.calls().regions().await?.into_iter();
     Ok(regions.find(|info| info.region.id == region).map(|info| info.region.start))
 }

@@ -3,10 +3,8 @@
 //! A watcher divides its range into pieces by region, and reads them in rounds, with one call for
 //! each core. Between two rounds it waits at all cores until one has something.
 //!
-//! - `round`: the calls of one round;
-//! - `slots`: the connections of those calls;
-//! - `confined`: the watch of a client with prefixes, which a store reads for it;
-//! - `replaced`: notices another cluster at the stores' addresses;
+//! - `route`: the watch of a client with prefixes, which a store reads; `bounds`: its positions;
+//! - `round`: the calls of one round; `slots`: their connections;
 //! - `commits`: whole transactions from the events.
 
 mod bounds;
@@ -16,26 +14,41 @@ mod route;
 mod slots;
 
 pub use commits::{Commit, Commits};
-pub(crate) use slots::Slots;
 
-use crate::cluster::Cluster;
+use crate::call::Calls;
 use crate::error::Error;
-use crate::routing::{Failure, Pause, find_replacement};
+use crate::routing::{Failure, Pause, Router, find_replacement};
+use crate::txn::TxnClient;
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
 use pinion_runtime::compiled_once;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use round::{FENCED, WatchRound};
 use route::read_at_gateway;
+use slots::Slots;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a watcher waits while its mark is below a change that it has delivered. Shorter: more
 /// calls while a transaction is slow. Longer: whole transactions come later.
 const MARK_WAIT: Duration = Duration::from_millis(10);
 
+/// Begins watches, and has the connections that they share.
+#[derive(Clone)]
+pub(crate) struct WatchClient {
+    txns: TxnClient,
+    inner: Rc<Inner>,
+}
+
+struct Inner {
+    /// The connections of watches. Their calls wait, and would use up those of other calls.
+    waiting: Calls,
+    slots: Slots,
+}
+
 /// A watch. It has no session in the stores; dropping it ends it. A call that is dropped or fails
 /// delivers nothing, and the next one goes on from the same position.
 pub struct Watcher {
-    cluster: Cluster,
+    watches: WatchClient,
     position: Position,
     /// If a store reads for it: the range, and how long its next read may wait.
     at_gateway: Option<(WatchRange, Duration)>,
@@ -43,24 +56,52 @@ pub struct Watcher {
     bytes_max: Option<usize>,
 }
 
-impl Cluster {
-    /// Begins to watch a range of keys. With [`WatchFrom::Now`], every change that is made after
-    /// this returns is delivered.
-    ///
-    /// # Errors
-    /// [`Refusal::InvalidArgument`] for a position of another range or cluster.
-    pub async fn watch(&self, range: &WatchRange, from: WatchFrom) -> Result<Watcher, Error> {
-        let cluster = Self { pool: self.known.watch_pool.clone(), ..self.clone() };
+impl WatchClient {
+    pub(crate) fn new(txns: TxnClient) -> Self {
+        let inner = Inner { waiting: txns.calls().with_own_connections(), slots: Slots::default() };
+        Self { txns, inner: Rc::new(inner) }
+    }
+
+    pub(crate) fn with_txns(&self, txns: TxnClient) -> Self {
+        Self { txns, inner: self.inner.clone() }
+    }
+
+    #[inline]
+    pub(crate) fn txns(&self) -> &TxnClient {
+        &self.txns
+    }
+
+    /// The router whose connections are for calls that wait.
+    pub(crate) fn waiting_router(&self) -> &Router {
+        self.inner.waiting.router()
+    }
+
+    fn calls(&self) -> &Calls {
+        self.txns.calls()
+    }
+
+    fn router(&self) -> &Router {
+        self.txns.router()
+    }
+
+    /// Begins to watch a range of keys.
+    pub(crate) async fn watch(
+        &self,
+        range: &WatchRange,
+        from: WatchFrom,
+    ) -> Result<Watcher, Error> {
+        let watches = self.with_txns(self.txns.with_connections_of(&self.inner.waiting));
         let (start, end) = range.stored()?;
-        let after = |mark| Position::new(self.id(), range.keys, Piece::new(&start, &end, mark));
+        let after =
+            |mark| Position::new(self.router().id(), range.keys, Piece::new(&start, &end, mark));
         let at_gateway = self.watches_at_gateway().then(|| (range.clone(), Duration::ZERO));
         let position = match from {
             WatchFrom::Now | WatchFrom::After(_) if at_gateway.is_some() => {
-                read_at_gateway(&cluster, range, from, Duration::ZERO).await?.0
+                read_at_gateway(&watches, range, from, Duration::ZERO).await?.0
             }
-            WatchFrom::Now => start_position(&cluster, after(Timestamp::ZERO)).await?,
+            WatchFrom::Now => start_position(&watches, after(Timestamp::ZERO)).await?,
             WatchFrom::After(mark) if range.keys == Keys::Transactional => {
-                let issued = self.timestamp().await?;
+                let issued = self.txns.timestamp().await?;
                 if mark > issued {
                     return Err(Error::Txn(TxnRefusal::FromFuture(issued)));
                 }
@@ -72,34 +113,34 @@ impl Cluster {
             }
             _ => return Err(Refusal::invalid("raw keys have no timestamps to begin at").into()),
         };
-        Ok(Watcher { cluster, position, at_gateway, bytes_max: None })
+        Ok(Watcher { watches, position, at_gateway, bytes_max: None })
     }
 }
 
 /// Gives all pieces of a new watch the present ends of their logs, and their first mark.
 #[compiled_once(?Send)]
-async fn start_position(cluster: &Cluster, position: Position) -> Result<Position, Error> {
-    let mut position = read_while(cluster, position, false, |piece| piece.log.is_none()).await?;
+async fn start_position(watches: &WatchClient, position: Position) -> Result<Position, Error> {
+    let mut position = read_while(watches, position, false, |piece| piece.log.is_none()).await?;
     if position.keys == Keys::Transactional {
         // Everything before those ends was committed at this timestamp or earlier.
-        let mark = cluster.timestamp().await?;
+        let mark = watches.txns.timestamp().await?;
         position.pieces.iter_mut().for_each(|piece| piece.mark = mark);
         // A leader that has not heard of the timestamp could still commit below it.
-        read_while(cluster, position.clone(), true, |piece| piece.mark != FENCED).await?;
+        read_while(watches, position.clone(), true, |piece| piece.mark != FENCED).await?;
     }
     Ok(position)
 }
 
 /// Reads the pieces that `is_left` accepts, until there are none, and discards their events.
 async fn read_while(
-    cluster: &Cluster,
+    watches: &WatchClient,
     mut position: Position,
     notes_fences: bool,
     is_left: impl Fn(&Piece) -> bool,
 ) -> Result<Position, Error> {
-    let mut retry = cluster.retry();
+    let mut retry = watches.calls().retry();
     while position.pieces.iter().any(&is_left) {
-        let mut round = WatchRound::new(cluster, &position, &retry);
+        let mut round = WatchRound::new(watches, &position, &retry);
         round.notes_fences = notes_fences;
         round.read(&is_left).await?;
         let failure = round.failure.take();
@@ -163,7 +204,8 @@ impl Watcher {
         }
         let is_behind = self.mark() < self.position.newest_ts;
         if !self.position.is_busy {
-            let mut round = WatchRound::new(&self.cluster, &self.position, &self.cluster.retry());
+            let mut round =
+                WatchRound::new(&self.watches, &self.position, &self.watches.calls().retry());
             round.wait(time.min(if is_behind { MARK_WAIT } else { WAIT_MAX })).await;
             self.position = round.finish().0;
         }
@@ -174,7 +216,7 @@ impl Watcher {
     pub async fn read(&mut self) -> Result<WatchBatch, Error> {
         match self.read_changes().await {
             Err(error @ (Error::TimedOut { .. } | Error::Refused(_))) => {
-                Err(find_replacement(&self.cluster).await.unwrap_or(error))
+                Err(find_replacement(self.watches.router()).await.unwrap_or(error))
             }
             read => read,
         }
@@ -185,22 +227,22 @@ impl Watcher {
         if let Some((range, wait)) = &mut self.at_gateway {
             let (from, wait) = (WatchFrom::Position(self.position.encode()), std::mem::take(wait));
             let batch;
-            (self.position, batch) = read_at_gateway(&self.cluster, range, from, wait).await?;
+            (self.position, batch) = read_at_gateway(&self.watches, range, from, wait).await?;
             return Ok(batch);
         }
-        let mut retry = self.cluster.retry();
+        let mut retry = self.watches.calls().retry();
         loop {
-            let mut round = WatchRound::new(&self.cluster, &self.position, &retry);
+            let mut round = WatchRound::new(&self.watches, &self.position, &retry);
             round.bytes_max = round.bytes_max.min(self.bytes_max.unwrap_or(usize::MAX));
             round.read(|_| true).await?;
             let failure = round.failure.take();
             let (position, mut events) = round.finish();
-            let cluster = &self.cluster;
+            let watches = &self.watches;
             if position.keys == Keys::Transactional
-                && events.iter().any(|it| cluster.may_hide(&it.key))
+                && events.iter().any(|it| watches.txns.may_hide(&it.key))
             {
-                let from = cluster.hides_from(&retry).await?;
-                events.retain(|it| it.commit_ts < from || !cluster.may_hide(&it.key));
+                let from = watches.txns.hides_from(&retry).await?;
+                events.retain(|it| it.commit_ts < from || !watches.txns.may_hide(&it.key));
             }
             self.position = position;
             match failure.filter(|_| events.is_empty()) {
@@ -226,9 +268,9 @@ impl Watcher {
     /// Another watcher at the same position.
     #[must_use]
     pub fn duplicate(&self) -> Self {
-        let Self { cluster, position, at_gateway, .. } = self;
+        let Self { watches, position, at_gateway, .. } = self;
         Self {
-            cluster: cluster.clone(),
+            watches: watches.clone(),
             position: position.clone(),
             at_gateway: at_gateway.clone(),
             ..*self

@@ -2,8 +2,8 @@
 //!
 //! A round works on a copy of the position. So a round that is dropped has delivered nothing.
 
+use super::WatchClient;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Entry, Failure, Pause};
 use crate::txn::TxnOutcome;
@@ -40,7 +40,7 @@ pub(super) const FENCED: Timestamp = Timestamp::MAX;
 
 /// A round under way.
 pub(super) struct WatchRound<'a> {
-    cluster: &'a Cluster,
+    watches: &'a WatchClient,
     position: Position,
     /// What stands for the piece of each index, as far as answers have come.
     advanced: BTreeMap<usize, Vec<Piece>>,
@@ -62,11 +62,11 @@ struct PieceGroup {
 }
 
 impl<'a> WatchRound<'a> {
-    pub(super) fn new(cluster: &'a Cluster, position: &Position, retry: &Retry) -> Self {
+    pub(super) fn new(watches: &'a WatchClient, position: &Position, retry: &Retry) -> Self {
         let mut position = position.clone();
         position.is_busy = false;
         Self {
-            cluster,
+            watches,
             position,
             advanced: BTreeMap::new(),
             events: Vec::new(),
@@ -81,7 +81,7 @@ impl<'a> WatchRound<'a> {
     /// Reads the pieces that `is_meant` accepts.
     pub(super) async fn read(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Result<(), Error> {
         let groups = self.groups(is_meant).await;
-        let (cluster, keys, answer_max) = (self.cluster, self.position.keys, self.answer_max);
+        let (watches, keys, answer_max) = (self.watches, self.position.keys, self.answer_max);
         let bytes = Cell::new(0);
         let bytes_max = self.bytes_max;
         // The calls that are under way together share a bound that is smaller than usual.
@@ -91,7 +91,7 @@ impl<'a> WatchRound<'a> {
         let reads = groups.into_iter().map(async |mut group| {
             let call = ReadPieces(keys, std::mem::take(&mut group.pieces), call_bytes_max);
             match bytes.get() < bytes_max {
-                true => Some((group.ask(cluster, &call, answer_max).await, group)),
+                true => Some((group.ask(watches, &call, answer_max).await, group)),
                 false => None,
             }
         });
@@ -111,10 +111,10 @@ impl<'a> WatchRound<'a> {
             return Err(error.clone());
         }
         self.position.is_busy |= !self.events.is_empty();
-        let cluster = cluster.with_timeout(answer_max);
+        let txns = watches.txns.with_timeout(answer_max);
         let locks = self.locks.iter().take(LOCKS_MAX);
         // A lock that stays is reported again.
-        let resolved = join_all(locks.map(|lock| cluster.resolve(lock))).await;
+        let resolved = join_all(locks.map(|lock| txns.resolve(lock))).await;
         self.position.is_busy |=
             resolved.iter().any(|it| it.as_ref().is_ok_and(|it| *it != TxnOutcome::Alive));
         Ok(())
@@ -124,11 +124,11 @@ impl<'a> WatchRound<'a> {
     #[compiled_once(?Send)]
     pub(super) async fn wait(&mut self, time: Duration) {
         let groups = self.groups(|_| true).await;
-        let (cluster, keys, answer_max) =
-            (self.cluster, self.position.keys, self.answer_max + time);
+        let (watches, keys, answer_max) =
+            (self.watches, self.position.keys, self.answer_max + time);
         let waits = groups.into_iter().map(async |mut group| {
             let call = WaitForPieces(keys, std::mem::take(&mut group.pieces), time);
-            (group.ask(cluster, &call, answer_max).await, group)
+            (group.ask(watches, &call, answer_max).await, group)
         });
         let mut answers: FuturesUnordered<_> = waits.collect();
         while !self.position.is_busy
@@ -180,9 +180,9 @@ impl<'a> WatchRound<'a> {
         rest.reverse();
         while let Some(mut piece) = rest.pop() {
             let key = piece.routing_key();
-            let mut entry = self.cluster.known.cache.borrow().find(key);
+            let mut entry = self.watches.router().cache().find(key);
             if entry.is_none() && may_ask && is_meant(&piece) {
-                entry = self.cluster.locate(key).await.map_err(|why| self.fail(why)).ok();
+                entry = self.watches.router().locate(key).await.map_err(|why| self.fail(why)).ok();
                 may_ask = entry.is_some();
             }
             if let Some(entry) = entry.filter(|_| is_meant(&piece)) {
@@ -209,11 +209,11 @@ impl<'a> WatchRound<'a> {
         for (index, entry) in located {
             let region = entry.region.id;
             let Some(store) = entry.target(random) else {
-                self.cluster.known.cache.borrow_mut().remove(&entry);
+                self.watches.router().forget_region(&entry);
                 self.fail(Failure::Again(Refusal::RegionNotFound(region).into(), Pause::Growing));
                 continue;
             };
-            let core = self.cluster.known.stores.borrow().core_of(store, region);
+            let core = self.watches.router().store_list().core_of(store, region);
             let group_index = open.entry((store, core)).or_insert(groups.len());
             if groups.get(*group_index).is_none_or(|group| group.members.len() == PIECES_MAX) {
                 *group_index = groups.len();
@@ -231,12 +231,12 @@ impl<'a> WatchRound<'a> {
         group: &PieceGroup,
         answer: Result<PieceResults, ClientError>,
     ) -> Result<(), Error> {
-        let (cluster, store) = (self.cluster, group.store);
+        let (watches, store) = (self.watches, group.store);
         let PieceResults(results, events) = match answer {
             Ok(results) => results,
             Err(error) => {
                 for (_, entry) in &group.members {
-                    self.fail(cluster.judge(entry, store, false, error.clone()));
+                    self.fail(watches.calls().judge(entry, store, false, error.clone()));
                 }
                 return Ok(());
             }
@@ -253,13 +253,13 @@ impl<'a> WatchRound<'a> {
                         }
                     }
                     entry.set_leader(store);
-                    cluster.known.stores.borrow_mut().note_core(store, entry.region.id, core);
+                    watches.router().note_core(store, entry.region.id, core);
                     self.advanced.insert(*index, pieces);
                     self.locks.extend(expired_lock);
                     self.position.is_busy |= has_more;
                 }
                 Err(Stop::Refused(TxnRefusal::Store(refusal))) => {
-                    self.fail(cluster.judge(entry, store, false, refusal.into()));
+                    self.fail(watches.calls().judge(entry, store, false, refusal.into()));
                 }
                 Err(Stop::Refused(refusal)) => self.fail(Failure::Final(Error::Txn(refusal))),
                 Err(Stop::Lost) => self.fail(Failure::Final(Error::WatchLost)),
@@ -273,15 +273,15 @@ impl<'a> WatchRound<'a> {
 impl PieceGroup {
     async fn ask<C: Method<Watch, Answer = PieceResults>>(
         &self,
-        cluster: &Cluster,
+        watches: &WatchClient,
         call: &C,
         answer_max: Duration,
     ) -> Result<PieceResults, ClientError> {
         let region = self.members[0].1.region.id;
-        let address = cluster.known.stores.borrow().first_address(self.store, region);
-        let slot = cluster.known.watch_slots.take((self.store, address));
-        let extra = slot.extra_pool.clone().map(|pool| Cluster { pool, ..cluster.clone() });
-        let caller = extra.as_ref().unwrap_or(cluster);
+        let address = watches.router().store_list().first_address(self.store, region);
+        let slot = watches.inner.slots.take((self.store, address));
+        let extra = slot.extra_pool.clone().map(|pool| watches.router().with_pool(pool));
+        let caller = extra.as_ref().unwrap_or(watches.router());
         let mut reached = None;
         let asked = async {
             let (address, connection) = caller.connection(self.store, region).await?;
@@ -290,14 +290,14 @@ impl PieceGroup {
         };
         let answer = timeout(answer_max, asked).await;
         match (&answer, reached) {
-            (None, Some(address)) => caller.pool.forget(self.store, address),
+            (None, Some(address)) => caller.forget_connection(self.store, address),
             (Some(_), Some(_)) => {}
             // The regions may have left the store, and it may have come back at another address.
             (_, None) => {
                 for (_, entry) in &self.members {
-                    cluster.known.cache.borrow_mut().remove(entry);
+                    watches.router().forget_region(entry);
                 }
-                cluster.learn_stores_soon();
+                watches.router().learn_stores_soon();
             }
         }
         match answer.unwrap_or(Err(ClientError::TimedOut(answer_max)))? {

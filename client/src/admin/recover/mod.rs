@@ -4,7 +4,7 @@ mod remains;
 
 pub use remains::{RegionRemains, Remains, uncovered_ranges};
 
-use crate::cluster::Cluster;
+use super::AdminClient;
 use crate::error::Error;
 use crate::options::Options;
 use crate::routing::regions_of;
@@ -17,6 +17,7 @@ use pinion_runtime::{compiled_once, now};
 use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How long a store may take to list its regions.
@@ -48,11 +49,67 @@ struct Recovery {
     stores: Vec<(StoreId, u64)>,
 }
 
-impl Cluster {
+/// The stores that go on, and how a new client connects to them.
+pub(crate) struct Survivors {
+    pub(crate) stores: Vec<StoreId>,
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) options: Options,
+}
+
+impl AdminClient<'_> {
+    /// Gives the stores that are left their new cluster id. This client cannot call them afterwards.
+    pub(crate) async fn begin_recovery(&self, lost: &[StoreId]) -> Result<Survivors, Error> {
+        let Recovery { cluster, ids_from, stores } = self.plan_recovery(lost).await?;
+        for (store, now) in &stores {
+            let step = RecoverStep::NewCluster { id: cluster, ids_from };
+            self.ask_directly(Recover { cluster: *now, to: *store, step }).await?;
+        }
+        let stores: Vec<StoreId> = stores.into_iter().map(|(store, _)| store).collect();
+        let addresses: Vec<_> = {
+            let known = self.router.store_list();
+            stores.iter().flat_map(|store| known.addresses(*store, CoreId(0))).collect()
+        };
+        let options = Options { cluster: Some(cluster), ..Options::clone(self.calls.options()) };
+        Ok(Survivors { stores, addresses, options })
+    }
+
+    /// Lets the regions go on at these stores. The client must have connected to their new id.
+    pub(crate) async fn finish_recovery(
+        &self,
+        stores: Vec<StoreId>,
+        lost: &[StoreId],
+    ) -> Result<(), Error> {
+        self.go_on(&stores).await?;
+        let listed = self.router.stores().await?;
+        let is_listed = |store: &StoreId| listed.iter().any(|record| record.id == *store);
+        for store in stores.into_iter().filter(|store| !is_listed(store)) {
+            // What is left of the list of stores may not have those that joined last.
+            let info = self.store(store).await?;
+            let there = admin::Announce { store, addresses: info.addresses, leaves: false };
+            self.calls.at_system_region(async |connection| connection.ask(&there).await).await?;
+        }
+        for store in lost {
+            self.remove_store(*store).await?;
+        }
+        // The stored bound of timestamps may be an old one. Only until they restart do the stores
+        // know to pass it at once.
+        self.txns.timestamp().await?;
+        let begun = now();
+        while !uncovered_ranges(self.calls.regions().await?.iter().filter(|it| it.is_leader))
+            .is_empty()
+        {
+            if begun.elapsed() > FAILS_MAX {
+                return Err(Refusal::invalid("some regions have no leader after recovery").into());
+            }
+            pinion_runtime::sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+
     /// What the stores that answer have, whether or not the regions can serve.
-    pub async fn remains(&self) -> Result<Remains, Error> {
-        let records = self.stores().await?;
-        self.find_seeds().await;
+    pub(crate) async fn remains(&self) -> Result<Remains, Error> {
+        let records = self.router.stores().await?;
+        self.router.find_seeds().await;
         // One that is leaving may still have replicas.
         let listed = records.iter().filter(|record| !record.is_removed);
         let asked = listed.map(async |record| (record.id, self.standings(record.id).await));
@@ -93,75 +150,27 @@ impl Cluster {
             error => ClientError::Closed(error.to_string()),
         })?;
         let asked = async {
-            let connection = self.store_connection(store).await?.with_timeout(LIST_MAX);
+            let connection = self.router.store_connection(store).await?.with_timeout(LIST_MAX);
             let regions = regions_of(&connection).await?;
             let damaged =
                 regions.iter().filter(|it| it.is_damaged).map(|it| it.region.id).collect();
             let regions = regions.into_iter().map(|info| info.region.id).collect();
-            let call = AskStandings { cluster: self.id(), to: store, regions };
+            let call = AskStandings { cluster: self.router.id(), to: store, regions };
             Ok((connection.ask(&call).await?, damaged))
         };
-        let answer = self.known.timer.until(now() + LIST_MAX, asked).await;
+        let answer = self.router.timer().until(now() + LIST_MAX, asked).await;
         answer.unwrap_or(Err(ClientError::TimedOut(LIST_MAX)))
     }
 
-    /// Lets the cluster go on without stores that are lost for good. Acknowledged writes may be
-    /// missing afterwards in the regions that had no majority. The stores that are left get a new
-    /// cluster id, so that the lost ones can't disturb them if they come back. Without lost stores
-    /// the id stays, and the regions go on that damage has stopped.
-    ///
-    /// # Errors
-    /// If every region can serve, if a store answers that is said to be lost, or if one does not
-    /// answer that is not; nothing has changed then. After another error ask again, at a store that
-    /// has the new id.
-    pub async fn recover(&self, lost: &[StoreId]) -> Result<Self, Error> {
-        let Recovery { cluster, ids_from, stores } = self.plan_recovery(lost).await?;
-        for (store, now) in &stores {
-            let step = RecoverStep::NewCluster { id: cluster, ids_from };
-            self.ask_directly(Recover { cluster: *now, to: *store, step }).await?;
-        }
-        let stores: Vec<StoreId> = stores.into_iter().map(|(store, _)| store).collect();
-        let addresses: Vec<_> = {
-            let known = self.known.stores.borrow();
-            stores.iter().flat_map(|store| known.addresses(*store, CoreId(0))).collect()
-        };
-        let options = Options { cluster: Some(cluster), ..(*self.options).clone() };
-        let rest =
-            Self::connect_with(&addresses, options, self.known.dialer.credentials.clone()).await?;
-        rest.go_on(&stores).await?;
-        let listed = rest.stores().await?;
-        let is_listed = |store: &StoreId| listed.iter().any(|record| record.id == *store);
-        for store in stores.into_iter().filter(|store| !is_listed(store)) {
-            // What is left of the list of stores may not have those that joined last.
-            let info = rest.store(store).await?;
-            let there = admin::Announce { store, addresses: info.addresses, leaves: false };
-            rest.at_system_region(async |connection| connection.ask(&there).await).await?;
-        }
-        for store in lost {
-            rest.remove_store(*store).await?;
-        }
-        // The stored bound of timestamps may be an old one. Only until they restart do the stores
-        // know to pass it at once.
-        rest.timestamp().await?;
-        let begun = now();
-        while !uncovered_ranges(rest.regions().await?.iter().filter(|it| it.is_leader)).is_empty() {
-            if begun.elapsed() > FAILS_MAX {
-                return Err(Refusal::invalid("some regions have no leader after recovery").into());
-            }
-            pinion_runtime::sleep(LOOK_EVERY).await;
-        }
-        Ok(rest)
-    }
-
     /// Fails if [`Self::recover`] would refuse, and changes nothing.
-    pub async fn check_recovery(&self, lost: &[StoreId]) -> Result<(), Error> {
+    pub(crate) async fn check_recovery(&self, lost: &[StoreId]) -> Result<(), Error> {
         self.plan_recovery(lost).await.map(drop)
     }
 
     #[compiled_once(?Send)]
     async fn plan_recovery(&self, lost: &[StoreId]) -> Result<Recovery, Error> {
         let mut remains = self.remains().await?;
-        let id = self.id();
+        let id = self.router.id();
         // An earlier attempt may have ended halfway: some stores have the new id, and others not.
         let others = || remains.elsewhere.iter().map(|(_, other)| *other);
         let is_ahead = others().any(|other| leads_to(other, id, lost));
@@ -179,16 +188,16 @@ impl Cluster {
 
     /// Has a store do a step, whichever cluster it belongs to by now.
     async fn ask_directly(&self, step: Recover) -> Result<(), Error> {
-        let addresses = self.known.stores.borrow().addresses(step.to, CoreId(0));
+        let addresses = self.router.store_list().addresses(step.to, CoreId(0));
         let mut last = ClientError::Closed(format!("no address of store {} is known", step.to));
         for address in addresses {
             let asked = async {
-                let credentials = &self.known.dialer.credentials;
+                let credentials = self.router.credentials();
                 let connection = Connection::connect_with(address, credentials).await?;
                 connection.check_is_store(step.to)?;
                 connection.with_timeout(LIST_MAX).ask(&step).await
             };
-            match self.known.timer.until(now() + LIST_MAX, asked).await {
+            match self.router.timer().until(now() + LIST_MAX, asked).await {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(error)) => last = error,
                 None => last = ClientError::TimedOut(LIST_MAX),
@@ -273,27 +282,25 @@ impl Cluster {
     }
 
     async fn recover_step(&self, to: StoreId, step: RecoverStep) -> Result<(), Error> {
-        let connection = self.store_connection(to).await.map_err(Error::Failed)?;
+        let connection = self.router.store_connection(to).await.map_err(Error::Failed)?;
         let connection = connection.with_timeout(RECOVER_MAX);
-        let step = Recover { cluster: self.id(), to, step };
+        let step = Recover { cluster: self.router.id(), to, step };
         connection.ask::<admin::Recover>(&step).await.map_err(Error::Failed)
     }
 
     /// The regions of which one store has a replica.
-    #[doc(hidden)]
-    pub async fn regions_on(&self, store: StoreId) -> Result<Vec<RegionInfo>, Error> {
+    pub(crate) async fn regions_on(&self, store: StoreId) -> Result<Vec<RegionInfo>, Error> {
         self.store(store).await?;
-        let connection = self.store_connection(store).await.map_err(Error::Failed)?;
+        let connection = self.router.store_connection(store).await.map_err(Error::Failed)?;
         regions_of(&connection.with_timeout(LIST_MAX)).await.map_err(answered)
     }
 
     /// Has a store do a step with which a replica gets rid of damaged tables.
-    #[doc(hidden)]
-    pub async fn repair_replica(
+    pub(crate) async fn repair_replica(
         &self,
         step: &admin::RepairRequest,
     ) -> Result<admin::RepairAnswer, Error> {
-        let connection = self.store_connection(step.to).await.map_err(Error::Failed)?;
+        let connection = self.router.store_connection(step.to).await.map_err(Error::Failed)?;
         let connection = connection.with_timeout(RECOVER_MAX);
         let mut answer = std::pin::pin!(connection.ask(step));
         loop {

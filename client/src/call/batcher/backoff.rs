@@ -26,7 +26,7 @@ impl Backoff {
 
     /// Notes the outcome of a batch. The pause doubles with each call in vain. Calls that were
     /// under way when a pause began do not count.
-    pub(crate) fn note_outcome(&self, asked: usize, answered: usize) {
+    pub(super) fn note_outcome(&self, asked: usize, answered: usize) {
         if self.pause.get() > 0 {
             return;
         }

@@ -14,7 +14,7 @@ mod verdict;
 pub use verdict::{Departure, Judge, UnfinishedOperation};
 pub(crate) use verdict::{Reply, Unfinished, outcome_of_command, outcome_of_operations};
 
-use crate::cluster::Cluster;
+use super::Calls;
 use backoff::Backoff;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -69,9 +69,12 @@ pub struct Destination {
 }
 
 /// Parts with their completions.
-pub trait Batch: 'static {
+pub(crate) trait Batch: 'static {
+    /// The client that sends it. An open batch holds a clone, which keeps its batcher alive.
+    type Owner: Clone;
+
     /// Sends the parts, and completes each of them. It runs in the scope of its traffic class.
-    fn send(self, cluster: &Cluster, to: Destination) -> impl Future<Output = ()>;
+    fn send(self, owner: &Self::Owner, to: Destination) -> impl Future<Output = ()>;
 }
 
 /// The batches for the connections of a pool.
@@ -94,10 +97,15 @@ struct Queue {
 
 struct OpenBatch {
     to: Destination,
-    cluster: Cluster,
+    /// An [`Owned`].
     batch: Box<dyn Any>,
     /// Knows the type of the batch.
     send: fn(Self) -> LocalBoxFuture<'static, ()>,
+}
+
+struct Owned<B: Batch> {
+    owner: B::Owner,
+    batch: B,
 }
 
 /// The task's hold on the queue. An open batch keeps its batcher alive, so it must not outlive the
@@ -118,21 +126,21 @@ impl Destination {
     }
 }
 
-impl Cluster {
+impl Calls {
     /// The newest open batch for a destination if it `takes` another part, or else a new one.
     /// `None` if the caller has to make a call of its own.
-    #[doc(hidden)]
     #[inline]
-    pub fn open_batch<B: Batch>(
+    pub(crate) fn open_batch<B: Batch>(
         &self,
+        owner: &B::Owner,
         to: Destination,
         takes: impl FnOnce(&B) -> bool,
         new: impl FnOnce() -> Option<B>,
     ) -> Option<RefMut<'_, B>> {
-        let batcher = &self.pool.batcher;
+        let batcher = &self.inner.batcher;
         let newest = RefMut::filter_map(batcher.queue.open.borrow_mut(), |open| {
             let newest = open.iter_mut().rfind(|it| it.to == to)?;
-            newest.batch.downcast_mut().filter(|batch| takes(batch))
+            newest.get_mut().filter(|batch| takes(batch))
         });
         if let Ok(batch) = newest {
             return Some(batch);
@@ -141,22 +149,21 @@ impl Cluster {
         if !batcher.may_batch(to) {
             return None;
         }
-        let batch = OpenBatch::new(self, to, new()?);
+        let batch = OpenBatch::new(owner, to, new()?);
         batcher.wake();
         let open = batcher.queue.open.borrow_mut();
-        RefMut::filter_map(open, |open| open.push_back_mut(batch).batch.downcast_mut()).ok()
+        RefMut::filter_map(open, |open| open.push_back_mut(batch).get_mut()).ok()
     }
 
     /// Lets a complete batch leave ahead of the open ones.
-    pub(crate) fn send_first(&self, to: Destination, batch: impl Batch) {
-        self.pool.batcher.wake();
-        self.pool.batcher.queue.open.borrow_mut().push_front(OpenBatch::new(self, to, batch));
+    pub(crate) fn send_first<B: Batch>(&self, owner: &B::Owner, to: Destination, batch: B) {
+        self.inner.batcher.wake();
+        self.inner.batcher.queue.open.borrow_mut().push_front(OpenBatch::new(owner, to, batch));
     }
 
     /// Sends some open batches at once, so that the caller's next call does not overtake them.
-    #[doc(hidden)]
-    pub fn send_now(&self, is_wanted: impl Fn(Destination) -> bool) {
-        while let Some(open) = self.pool.batcher.queue.take(|it| is_wanted(it.to)) {
+    pub(crate) fn send_now(&self, is_wanted: impl Fn(Destination) -> bool) {
+        while let Some(open) = self.inner.batcher.queue.take(|it| is_wanted(it.to)) {
             Scope::default().enter(|| spawn_in_order((open.send)(open)));
         }
     }
@@ -171,7 +178,7 @@ impl Batcher {
     /// Shows `look` the open batches of a type.
     pub(crate) fn for_each<B: Batch>(&self, mut look: impl FnMut(Destination, &B)) {
         for open in &*self.queue.open.borrow() {
-            open.batch.downcast_ref().into_iter().for_each(|batch| look(open.to, batch));
+            open.get().into_iter().for_each(|batch| look(open.to, batch));
         }
     }
 
@@ -180,10 +187,8 @@ impl Batcher {
         &self,
         mut is_wanted: impl FnMut(Destination, &B) -> bool,
     ) -> Option<(Destination, B)> {
-        let open = self
-            .queue
-            .take(|it| it.batch.downcast_ref().is_some_and(|batch| is_wanted(it.to, batch)))?;
-        Some((open.to, *open.batch.downcast().ok()?))
+        let open = self.queue.take(|it| it.get().is_some_and(|batch| is_wanted(it.to, batch)))?;
+        Some((open.to, open.batch.downcast::<Owned<B>>().ok()?.batch))
     }
 
     fn wake(&self) {
@@ -214,13 +219,24 @@ impl Queue {
 }
 
 impl OpenBatch {
-    fn new<B: Batch>(cluster: &Cluster, to: Destination, batch: B) -> Self {
-        let send = |Self { to, cluster, batch, .. }| {
-            let batch: Box<B> = batch.downcast().expect("a batch keeps its type");
-            async move { Scope::new(to.traffic_class).run(pin!(batch.send(&cluster, to))).await }
-                .boxed_local()
+    fn new<B: Batch>(owner: &B::Owner, to: Destination, batch: B) -> Self {
+        let send = |Self { to, batch, .. }| {
+            let held: Box<Owned<B>> = batch.downcast().expect("a batch keeps its type");
+            async move {
+                Scope::new(to.traffic_class).run(pin!(held.batch.send(&held.owner, to))).await;
+            }
+            .boxed_local()
         };
-        Self { to, cluster: cluster.clone(), batch: Box::new(batch), send }
+        Self { to, batch: Box::new(Owned { owner: owner.clone(), batch }), send }
+    }
+
+    /// The batch, if it is of this type.
+    fn get<B: Batch>(&self) -> Option<&B> {
+        self.batch.downcast_ref().map(|owned: &Owned<B>| &owned.batch)
+    }
+
+    fn get_mut<B: Batch>(&mut self) -> Option<&mut B> {
+        self.batch.downcast_mut().map(|owned: &mut Owned<B>| &mut owned.batch)
     }
 }
 

@@ -4,8 +4,7 @@
 //! write is sent again only if this file has found that it has changed nothing.
 
 use super::{Destination, Kind};
-use crate::call::Retry;
-use crate::cluster::Cluster;
+use crate::call::{Calls, Retry};
 use crate::error::Error;
 use crate::routing::{Entry, Failure, Pause};
 use futures_util::FutureExt as _;
@@ -53,7 +52,7 @@ pub struct Departure<'r> {
 
 /// Gives each part of a batch its verdict, and corrects the cache of regions.
 pub struct Judge<'a> {
-    cluster: &'a Cluster,
+    calls: &'a Calls,
     to: Destination,
     ending: Ending,
     /// The parts of an answer that were judged, and those of them that were skipped.
@@ -156,7 +155,7 @@ impl<'r> Departure<'r> {
     }
 }
 
-impl Cluster {
+impl Calls {
     /// Tries a batch once. `send` also gets the region that the call may name, and its time.
     ///
     /// `end_late` ends the parts that are late at the given time with the given failure, and
@@ -167,11 +166,10 @@ impl Cluster {
         send: impl AsyncFnOnce(&Connection, &Entry, &Retry) -> Result<A, ClientError>,
         mut end_late: impl FnMut(Instant, &Failure) -> Option<Instant>,
     ) -> (Option<A>, Judge<'_>) {
-        let judge =
-            |ending| Judge { cluster: self, to: departure.to, ending, judged: 0, skipped: 0 };
+        let judge = |ending| Judge { calls: self, to: departure.to, ending, judged: 0, skipped: 0 };
         let Some(named) = &departure.named else { return (None, judge(Ending::Untried)) };
         let is_write = departure.to.kind.is_write();
-        let own_retry = Retry::until(self.options.call_timeout, departure.last_deadline);
+        let own_retry = Retry::until(self.timeout(), departure.last_deadline);
         let retry = departure.retry.unwrap_or(&own_retry);
         let store = Some(departure.to.store);
         let sent_on = OnceCell::new();
@@ -194,7 +192,7 @@ impl Cluster {
             };
             // Without any part, the call still judges its leader.
             let Some(due) = end_late(time, &late) else { break asking.await };
-            if let Some(outcome) = self.known.timer.until(due, asking.as_mut()).await {
+            if let Some(outcome) = self.router().timer().until(due, asking.as_mut()).await {
                 break outcome;
             }
             // A write that has never left is surely not done.
@@ -213,8 +211,7 @@ impl Cluster {
     }
 
     /// Tries a batch whose parts nobody ends before its last deadline.
-    #[doc(hidden)]
-    pub async fn try_operations(
+    pub(crate) async fn try_operations(
         &self,
         departure: Departure<'_>,
         call: &OperationBatch,
@@ -244,12 +241,25 @@ impl Cluster {
             Unfinished::Pending(to, connection, ticket) => (to, connection, ticket),
         };
         let Destination { store, kind, traffic_class, .. } = to;
-        let address = self.known.stores.borrow().first_address(store, entry.region.id);
+        let address = self.router().store_list().first_address(store, entry.region.id);
         let asking = ask(&connection, ticket);
         let outcome = self.wait(entry, store, address, kind.is_write(), retry, asking).await;
         outcome
             .inspect(|_| entry.note_answer(store, traffic_class))
             .map_err(|error| self.judge_try(entry, store, kind.is_write(), retry, error))
+    }
+
+    /// Waits for an operation that a gateway has forwarded. Returns whether a write is done.
+    pub(crate) async fn settle_operation(
+        &self,
+        operation: UnfinishedOperation,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let retry = Retry::until(self.timeout(), deadline);
+        match self.settle(&operation.0, operation.1, &retry, outcome_of_operations).await {
+            Err(Failure::Final(error)) if error.is_undetermined() => Err(error),
+            settled => Ok(matches!(settled, Ok(Some(())))),
+        }
     }
 }
 
@@ -274,20 +284,6 @@ pub(crate) async fn outcome_of_command(
         CommandResult::Refused(refusal) => Err(refusal.into()),
         CommandResult::Skipped | CommandResult::Pending(_) => Ok(None),
         result => Ok(Some(result)),
-    }
-}
-
-impl UnfinishedOperation {
-    /// Returns whether a write is done. If not, it has changed nothing.
-    ///
-    /// # Errors
-    /// If it may be done.
-    pub async fn settle(self, cluster: &Cluster, deadline: Instant) -> Result<bool, Error> {
-        let retry = Retry::until(cluster.options.call_timeout, deadline);
-        match cluster.settle(&self.0, self.1, &retry, outcome_of_operations).await {
-            Err(Failure::Final(error)) if error.is_undetermined() => Err(error),
-            settled => Ok(matches!(settled, Ok(Some(())))),
-        }
     }
 }
 
@@ -336,7 +332,7 @@ impl Judge<'_> {
     }
 
     fn unfinished(&mut self, entry: &Rc<Entry>, reply: Reply<()>) -> Unfinished {
-        let Self { cluster, to, .. } = *self;
+        let Self { calls, to, .. } = *self;
         self.judged += usize::from(matches!(self.ending, Ending::Answered(_) | Ending::Skipped));
         match (&self.ending, reply) {
             (Ending::Untried, _) => Unfinished::Untried,
@@ -347,7 +343,7 @@ impl Judge<'_> {
                 }
                 Unfinished::Failed(match failure.clone() {
                     Failure::Again(why, Pause::ForLeader(_)) => {
-                        Failure::Again(why, cluster.pause_for_leader(entry))
+                        Failure::Again(why, calls.router().pause_for_leader(entry))
                     }
                     failure => failure,
                 })
@@ -357,7 +353,7 @@ impl Judge<'_> {
             }
             (_, Reply::Refused(refusal)) => {
                 let is_write = to.kind.is_write();
-                Unfinished::Failed(cluster.judge(entry, to.store, is_write, refusal.into()))
+                Unfinished::Failed(calls.judge(entry, to.store, is_write, refusal.into()))
             }
             _ => {
                 self.skipped += 1;
@@ -371,7 +367,7 @@ impl Drop for Judge<'_> {
     fn drop(&mut self) {
         // A lone part says nothing about batches.
         if self.judged > 1 {
-            let mut backoffs = self.cluster.pool.batcher.backoffs.borrow_mut();
+            let mut backoffs = self.calls.inner.batcher.backoffs.borrow_mut();
             backoffs
                 .entry(self.to)
                 .or_default()

@@ -8,8 +8,8 @@ use super::Try;
 use super::buffer::Buffer;
 use crate::error::catch_panic;
 use crate::handle::Client;
-use crate::txn::WaitPolicy;
-use crate::{Caller, ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
+use crate::txn::{TxnClient, WaitPolicy};
+use crate::{Caller, ClientError, Error, Timestamp, Transaction, TxnOptions};
 use futures_channel::{mpsc, oneshot};
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
@@ -81,7 +81,7 @@ impl Owner {
         let request = Request::Read(Box::new(move |transaction| {
             let read = catch_panic(async {
                 transaction.check_deadline()?;
-                read(transaction).await.map_err(|error| transaction.cluster().explain(error))
+                read(transaction).await.map_err(|error| transaction.txns().router().explain(error))
             });
             answer_unless_dropped(answer, read).boxed_local()
         }));
@@ -117,25 +117,25 @@ pub(super) async fn answer_unless_dropped<T>(
 
 /// Starts the task. A `caller` waits for the next try or for the end.
 pub(super) fn start(
-    cluster: &Cluster,
+    txns: &TxnClient,
     terms: Terms,
     options: TxnOptions,
     caller: Option<oneshot::Sender<NextTry>>,
     first: Option<FirstTry>,
 ) {
-    let cluster = cluster.clone();
+    let txns = txns.clone();
     spawn(async move {
         let caller = Rc::new(WaitingCaller(RefCell::new(caller)));
-        let done = catch_panic(run(&cluster, options, terms.repeats, &caller, first)).await;
+        let done = catch_panic(run(&txns, options, terms.repeats, &caller, first)).await;
         if let Some(caller) = caller.0.take() {
-            drop(caller.send(NextTry::Done(done.map_err(|error| cluster.explain(error)))));
+            drop(caller.send(NextTry::Done(done.map_err(|error| txns.router().explain(error)))));
         }
         drop(terms);
     });
 }
 
 async fn run(
-    cluster: &Cluster,
+    txns: &TxnClient,
     options: TxnOptions,
     repeats: bool,
     caller: &Rc<WaitingCaller>,
@@ -154,13 +154,14 @@ async fn run(
     };
     if repeats {
         let wait_policy = WaitPolicy::of(caller.clone());
-        return Ok(cluster.go_on_until_committed(first, options, wait_policy, work).await?.1);
+        return Ok(txns.go_on_until_committed(first, options, wait_policy, work).await?.1);
     }
     let timeout = options.timeout;
     let transaction = match first {
         Some(first) => *first,
         None => {
-            let begun = cluster.known.timer.until(now() + timeout, cluster.begin(options)).await;
+            let beginning = txns.begin_until(options, None);
+            let begun = txns.router().timer().until(now() + timeout, beginning).await;
             begun.ok_or(Error::timed_out(timeout))??
         }
     };

@@ -9,7 +9,8 @@ use super::owner::{self, FirstTry, Requests, Terms};
 use super::{NextTry, Try};
 use crate::error::catch_panic;
 use crate::handle::following::Current;
-use crate::{Cluster, Draft, Error, Read, TxnOptions};
+use crate::txn::TxnClient;
+use crate::{Draft, Error, Read, TxnOptions};
 use futures_channel::oneshot;
 use futures_util::TryFutureExt as _;
 use pinion_runtime::{now, spawn, yield_now};
@@ -92,22 +93,22 @@ impl Drop for StepReceiver {
 impl Step {
     /// A caller may be gone, so sending to it may fail.
     fn start(self, current: &Current) {
-        let cluster: &Cluster = &match &self {
-            Self::Begin(..) => current.get(),
-            Self::Read(id, ..) => current.with_id(*id),
-            Self::Commit(terms, ..) | Self::HandOver(terms, ..) => current.with_id(terms.cluster),
+        let txns: &TxnClient = &match &self {
+            Self::Begin(..) => current.txns(),
+            Self::Read(id, ..) => current.txns_of(*id),
+            Self::Commit(terms, ..) | Self::HandOver(terms, ..) => current.txns_of(terms.cluster),
         };
         match self {
             // A store runs the transactions of such a client.
-            Self::Begin(terms, options, caller) if !cluster.takes_drafts() => {
-                owner::start(cluster, terms, options, Some(caller), None);
+            Self::Begin(terms, options, caller) if !txns.takes_drafts() => {
+                owner::start(txns, terms, options, Some(caller), None);
             }
-            Self::Begin(terms, options, caller) => begin(cluster, terms, options, caller),
-            Self::Read(_, read, caller) => start_read(cluster, read, caller),
+            Self::Begin(terms, options, caller) => begin(txns, terms, options, caller),
+            Self::Read(_, read, caller) => start_read(txns, read, caller),
             Self::Commit(terms, draft, caller) => {
                 let options = draft.options().clone();
-                let own = cluster.clone();
-                cluster.commit_draft(draft, move |end| match end {
+                let own = txns.clone();
+                txns.commit_draft(draft, move |end| match end {
                     Ok(commit_ts) => drop(caller.send(NextTry::Done(Ok(commit_ts)))),
                     Err(transaction) => {
                         let first = FirstTry { transaction, requests: None };
@@ -117,40 +118,40 @@ impl Step {
             }
             Self::HandOver(terms, draft, requests) => {
                 let options = draft.options().clone();
-                let transaction = cluster.transaction_of(draft);
+                let transaction = txns.transaction_of(draft);
                 let first = FirstTry { transaction, requests: Some(requests) };
-                owner::start(cluster, terms, options, None, Some(first));
+                owner::start(txns, terms, options, None, Some(first));
             }
         }
     }
 }
 
-fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::Sender<NextTry>) {
-    let terms = Terms { cluster: cluster.id(), ..terms };
+fn begin(txns: &TxnClient, terms: Terms, options: TxnOptions, caller: oneshot::Sender<NextTry>) {
+    let terms = Terms { cluster: txns.router().id(), ..terms };
     let begun = now();
     let deadline = begun + options.timeout;
-    let own = cluster.clone();
-    cluster.timestamp_in_batch(deadline, move |issued| {
+    let own = txns.clone();
+    txns.timestamp_in_batch(deadline, move |issued| {
         let issued = issued.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
         drop(caller.send(match issued {
             Ok(start_ts) => {
                 let deadline = terms.repeats.then_some(deadline);
                 NextTry::Try(Try::of_draft(terms, own.draft((start_ts, begun), options, deadline)))
             }
-            Err(error) => NextTry::Done(Err(own.explain(error))),
+            Err(error) => NextTry::Done(Err(own.router().explain(error))),
         }));
     });
 }
 
-fn start_read(cluster: &Cluster, read: Read, caller: oneshot::Sender<Result<Read, Error>>) {
-    let own = cluster.clone();
-    cluster.read_in_batches(read, move |read, failures| {
+fn start_read(txns: &TxnClient, read: Read, caller: oneshot::Sender<Result<Read, Error>>) {
+    let own = txns.clone();
+    txns.read_in_batches(read, move |read, failures| {
         if read.is_complete() && !read.is_late() {
             return drop(caller.send(Ok(read)));
         }
         spawn(async move {
             let reading =
-                catch_panic(own.finish_read(read, failures)).map_err(|it| own.explain(it));
+                catch_panic(own.finish_read(read, failures)).map_err(|it| own.router().explain(it));
             owner::answer_unless_dropped(caller, reading).await;
         });
     });

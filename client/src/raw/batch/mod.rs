@@ -5,8 +5,7 @@ mod tries;
 
 pub(crate) use results::Contents;
 
-use super::mismatch;
-use crate::cluster::Cluster;
+use super::{RawClient, mismatch};
 use crate::error::Error;
 use crate::routing::{Entry, Failure};
 use pinion_capnp::{
@@ -20,15 +19,9 @@ use std::rc::Rc;
 /// Operations of one region, by their indexes in the batch.
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
 
-impl Cluster {
-    /// Runs gets, puts and deletes of any raw keys, as [`Client::batch`](crate::Client::batch)
-    /// does. It fails with [`Error::Batch`] if some of them have failed.
-    pub async fn batch(&self, operations: Operations) -> Result<Results, Error> {
-        self.run_batch(operations, Atomicity::PerRegion).await
-    }
-
+impl RawClient {
     /// The values of several keys, one result for each.
-    pub async fn batch_get(
+    pub(crate) async fn batch_get(
         &self,
         family: ColumnFamily,
         keys: &[Vec<u8>],
@@ -40,14 +33,12 @@ impl Cluster {
         self.send_batch(operations, Atomicity::Whole).await
     }
 
-    /// Writes several keys of one region, all or nothing. `operations` are puts of one family and
-    /// one time to live.
-    pub async fn batch_put(&self, operations: Operations) -> Result<(), Error> {
-        self.run_batch(operations, Atomicity::Whole).await.map(drop)
-    }
-
     /// Removes several keys of one region, all or nothing.
-    pub async fn batch_delete(&self, family: ColumnFamily, keys: &[Vec<u8>]) -> Result<(), Error> {
+    pub(crate) async fn batch_delete(
+        &self,
+        family: ColumnFamily,
+        keys: &[Vec<u8>],
+    ) -> Result<(), Error> {
         let mut operations = Operations::default();
         for key in keys {
             operations.delete(family, key);
@@ -55,9 +46,8 @@ impl Cluster {
         self.run_batch(operations, Atomicity::Whole).await.map(drop)
     }
 
-    /// Like [`batch`](Self::batch), with a choice of what is atomic. Writes that are to be one
-    /// whole are of one region, or refused with `BatchSpansRegions`.
-    pub async fn run_batch(
+    /// Like [`batch`](Self::batch), with a choice of what is atomic.
+    pub(crate) async fn run_batch(
         &self,
         operations: Operations,
         atomicity: Atomicity,
@@ -66,10 +56,8 @@ impl Cluster {
         contents.finish(self.send_batch(operations, atomicity).await?)
     }
 
-    /// Like [`run_batch`](Self::run_batch), with the results of the wire. A part that was not done
-    /// has the reason in its operations' results, so check each. Gets do not see the batch's
-    /// writes.
-    pub async fn send_batch(
+    /// Like [`run_batch`](Self::run_batch), with the results of the wire.
+    pub(crate) async fn send_batch(
         &self,
         operations: Operations,
         atomicity: Atomicity,
@@ -79,7 +67,7 @@ impl Cluster {
         }
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
         let mut request = RawRequest::new(RawCall::Batch { operations, atomicity });
-        let mut retry = self.retry();
+        let mut retry = self.calls.retry();
         let mut is_looked_up = false;
         loop {
             let RawCall::Batch { operations, .. } = &request.call else {
@@ -93,9 +81,8 @@ impl Cluster {
                             return Err(Refusal::BatchSpansRegions.into());
                         }
                         // The regions may have merged since they were cached.
-                        let mut cache = self.known.cache.borrow_mut();
                         for (entry, _) in &parts {
-                            cache.remove(entry);
+                            self.router().forget_region(entry);
                         }
                         continue;
                     }
@@ -112,7 +99,7 @@ impl Cluster {
     }
 
     /// The operations with these indexes, by the region of their keys.
-    pub(super) async fn by_region(
+    async fn by_region(
         &self,
         operations: &Operations,
         indexes: impl Iterator<Item = usize> + Clone,
@@ -127,7 +114,7 @@ impl Cluster {
             if !parts.get(last).is_some_and(|(entry, _)| entry.region.contains(stored)) {
                 let stored_key = |index| Zone::Raw.stored(operations.at(index).key);
                 let all = || unasked.take().into_iter().flatten().map(stored_key).collect();
-                let entry = self.locate_among(stored, all).await?;
+                let entry = self.router().locate_among(stored, all).await?;
                 last = *part_indexes.entry(entry.region.id).or_insert(parts.len());
                 if last == parts.len() {
                     parts.push((entry, Vec::new()));

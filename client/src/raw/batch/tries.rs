@@ -8,9 +8,8 @@ use super::Part;
 use crate::call::{
     Departure, Destination, Kind, ReadReservation, Reply, Retry, Unfinished, outcome_of_operations,
 };
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::raw::mismatch;
+use crate::raw::{RawClient, mismatch};
 use crate::routing::Failure;
 use futures_util::future::join_all;
 use pinion_capnp::raw::{OperationBatch, RegionOperations};
@@ -41,7 +40,7 @@ type Failed<'p> = (&'p [usize], Failure);
 
 /// One try of some parts of a batch.
 struct Round<'a, 'p> {
-    cluster: &'a Cluster,
+    raw: &'a RawClient,
     operations: &'a Operations,
     atomicity: Atomicity,
     retry: &'a Retry,
@@ -59,10 +58,10 @@ struct Group<'p> {
     bytes: usize,
 }
 
-impl Cluster {
+impl RawClient {
     /// Runs the parts of a batch side by side, those that were not done again until the deadline.
     #[compiled_once(?Send)]
-    pub(in crate::raw) async fn run_parts(
+    pub(super) async fn run_parts(
         &self,
         operations: &Operations,
         atomicity: Atomicity,
@@ -70,12 +69,12 @@ impl Cluster {
         mut retry: Retry,
     ) -> Results {
         let mut results = Results::new(operations.len());
-        let reservation = self.known.read_budget.begin();
+        let reservation = self.calls.read_budget().begin();
         let second_try = SECOND_TRY_TIME.min(retry.timeout / SECOND_TRY_PART_MAX);
         let early_deadline = now() + retry.timeout.saturating_sub(second_try);
         loop {
             let round = Round {
-                cluster: self,
+                raw: self,
                 operations,
                 atomicity,
                 retry: &retry,
@@ -126,7 +125,7 @@ impl<'p> Round<'_, 'p> {
             let operations = indexes.iter().map(|&index| self.operations.at(index));
             let is_write = operations.clone().any(|operation| operation.kind != OperationKind::Get);
             let bytes: usize = operations.map(RegionOperations::message_bytes_of).sum();
-            let (core, count) = (self.cluster.leading_core(entry), indexes.len());
+            let (core, count) = (self.raw.router().leading_core(entry), indexes.len());
             match groups.iter_mut().rfind(|group| (group.core, group.is_write) == (core, is_write))
             {
                 Some(group)
@@ -148,16 +147,17 @@ impl<'p> Round<'_, 'p> {
     async fn run_group(&self, group: &Group<'p>) {
         let kind = if group.is_write { Kind::Writes } else { Kind::Gets };
         let to = group.core.filter(|_| group.parts.len() > 1).map(|it| Destination::new(it, kind));
-        let Some(to) = to.filter(|to| self.cluster.pool.batcher.may_batch(*to)) else {
+        let Some(to) = to.filter(|to| self.raw.calls.batcher().may_batch(*to)) else {
             join_all(group.parts.iter().map(|part| self.finish(part, Unfinished::Untried))).await;
             return;
         };
         let parts = group.parts.iter().map(|(entry, _)| (entry, self.retry.deadline));
         let departure = Departure::new(to).with(parts).after(self.retry);
-        self.cluster
+        self.raw
+            .calls
             .send_now(|it| (it.store, it.core, it.kind) == (to.store, to.core, Kind::Writes));
         let (answer, mut judge) =
-            self.cluster.try_operations(departure, &self.call_of(group)).await;
+            self.raw.calls.try_operations(departure, &self.call_of(group)).await;
         let mut finishing = Vec::new();
         let mut range = 0..0;
         for &part in &group.parts {
@@ -187,7 +187,7 @@ impl<'p> Round<'_, 'p> {
 
     async fn finish(&self, part: &'p Part, unfinished: Unfinished) {
         let retry = self.retry.clone();
-        match self.cluster.settle(&part.0, unfinished, &retry, outcome_of_operations).await {
+        match self.raw.calls.settle(&part.0, unfinished, &retry, outcome_of_operations).await {
             Ok(Some(())) => {}
             Ok(None) => self.run_alone(part).await,
             Err(failure) => self.failures.borrow_mut().push((&part.1, failure)),
@@ -201,7 +201,7 @@ impl<'p> Round<'_, 'p> {
             operations.push(self.operations.at(index));
         }
         let mut request = RawRequest::new(RawCall::Batch { operations, atomicity: self.atomicity });
-        let failure = match self.cluster.try_raw(entry, &mut request, self.retry).await {
+        let failure = match self.raw.try_raw(entry, &mut request, self.retry).await {
             // An answer to writes alone may carry no results: all of them were done.
             Ok(RawReply::Results(part)) => {
                 return self

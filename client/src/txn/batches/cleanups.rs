@@ -8,9 +8,9 @@ use super::Core;
 use crate::call::{
     Batch, Departure, Destination, Kind, Reply, Retry, Unfinished, outcome_of_command,
 };
-use crate::cluster::Cluster;
 use crate::options::Options;
 use crate::routing::Entry;
+use crate::txn::TxnClient;
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, ResolveLocks};
@@ -93,17 +93,17 @@ impl Cleanups {
     }
 }
 
-impl Cluster {
+impl TxnClient {
     /// Adds a cleanup to its core's batch, which then leaves within `hold_max`.
     pub(in crate::txn) fn hold_cleanup(&self, core: Core, cleanup: Cleanup, hold_max: Duration) {
-        self.known.cleanups.update(|count| count + 1);
+        self.begin_cleanup();
         let due: Instant = now() + hold_max;
         let mut held = self.held_cleanups.held.borrow_mut();
         let batch: &mut HeldBatch = match held.iter().position(|batch| batch.core == core) {
             Some(index) => &mut held[index],
             None => held.push_mut(HeldBatch {
                 core,
-                options: self.options.clone(),
+                options: self.calls.options().clone(),
                 due,
                 parts: Vec::new(),
             }),
@@ -135,12 +135,12 @@ impl Cluster {
 
     fn release(&self, is_wanted: impl Fn(&HeldBatch) -> bool) {
         let Some(batch) = self.held_cleanups.take(is_wanted) else { return };
-        let cluster: Self = Self { options: batch.options, ..self.clone() };
+        let txns = self.with_calls(self.calls.with_options(batch.options));
         let (store, core) = batch.core;
         let to =
             Destination { store, core, traffic_class: TrafficClass::Shared, kind: Kind::Cleanups };
         // A prewrite or a get that overtook the cleanup of its key would meet the lock.
-        cluster.send_first(to, Released(batch.parts));
+        txns.calls.send_first(&txns, to, Released(batch.parts));
     }
 
     async fn release_after(self, hold: Duration, core: Core, due: Instant) {
@@ -153,37 +153,42 @@ impl Cluster {
 
     async fn clean_up_alone(self, part: Cleanup, unfinished: Option<Unfinished>) {
         let unfinished = unfinished.unwrap_or(Unfinished::Untried);
-        let settled = self.settle(&part.entry, unfinished, &self.retry(), outcome_of_command).await;
+        let settled = self
+            .calls
+            .settle(&part.entry, unfinished, &self.calls.retry(), outcome_of_command)
+            .await;
         if !settled.ok().flatten().as_ref().is_some_and(is_done) {
             let ResolveLocks { start_ts, commit_ts } = part.command;
             self.resolve_region(start_ts, commit_ts, &part.keys[0]).await;
         }
-        self.known.cleanups.update(|count| count - 1);
+        self.end_cleanup();
     }
 }
 
 impl Batch for Released {
-    async fn send(self, cluster: &Cluster, to: Destination) {
+    type Owner = TxnClient;
+
+    async fn send(self, txns: &TxnClient, to: Destination) {
         let Self(parts) = self;
         // A lone cleanup does not depart, because a call of its own is never skipped.
-        let is_batch = parts.len() > 1 && cluster.pool.batcher.may_batch(to);
-        let deadline = now() + cluster.options.call_timeout;
+        let is_batch = parts.len() > 1 && txns.calls.batcher().may_batch(to);
+        let deadline = now() + txns.calls.timeout();
         let departing = parts.iter().filter(|_| is_batch).map(|part| (&part.entry, deadline));
         let send = async |connection: &Connection, _: &Entry, retry: &Retry| {
             let command = |part: &Cleanup| {
-                let header = cluster.txn_header(&part.entry, retry, Duration::ZERO);
+                let header = txns.txn_header(&part.entry, retry, Duration::ZERO);
                 BatchedCommand::ResolveLock(InRegion { header, command: part.command })
             };
             let call = CommandBatch::of_cleanups(parts.iter().map(command).collect());
             connection.each_command(&call).await
         };
         let departure = Departure::new(to).with(departing);
-        let (results, mut judge) = cluster.try_batch(departure, send, |_, _| None).await;
+        let (results, mut judge) = txns.calls.try_batch(departure, send, |_, _| None).await;
         let mut replies = results.into_iter().flatten().map(Reply::of_command);
         for part in parts {
             match judge.verdict(&part.entry, replies.next()) {
-                Ok(result) if is_done(&result) => cluster.known.cleanups.update(|count| count - 1),
-                verdict => drop(spawn(cluster.clone().clean_up_alone(part, verdict.err()))),
+                Ok(result) if is_done(&result) => txns.end_cleanup(),
+                verdict => drop(spawn(txns.clone().clean_up_alone(part, verdict.err()))),
             }
         }
     }

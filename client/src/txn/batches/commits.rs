@@ -7,11 +7,10 @@ use super::cleanups::CommitStart;
 use super::prewrites::{Owner, Verdict};
 use super::{Cleanup, Core, End};
 use crate::call::{Admitted, Retry, Unfinished};
-use crate::cluster::Cluster;
 use crate::routing::{Entry, Failure, Pause};
 use crate::txn::commit::{PrewriteAnswer, async_path, path_of_part, primary_of, ttl_ms};
-use crate::txn::value_len;
 use crate::txn::write::condition_bytes;
+use crate::txn::{TxnClient, value_len};
 use pinion_capnp::ClientError;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::{CommandResult, InRegion, Prewrite};
@@ -98,7 +97,7 @@ impl UnfinishedCommit {
     }
 }
 
-impl Cluster {
+impl TxnClient {
     /// Commits in batches. `end` gets the timestamp of the commit, or else what is left to do.
     pub(in crate::txn) fn commit_in_batches(
         &self,
@@ -145,7 +144,7 @@ impl Cluster {
                 part.range.end += 1;
                 continue;
             }
-            let (core, entry) = self.known_core(stored)?;
+            let (core, entry) = self.router().known_core(stored)?;
             let counted = Admitted::default();
             parts.push(Part { range: index..index + 1, entry, core, counted, answer: None });
         }
@@ -155,14 +154,14 @@ impl Cluster {
     fn add_commit_step(&self, step: &Rc<Step>) {
         let mut state = step.state.borrow_mut();
         let Some(State { commit, path, parts, .. }) = &mut *state else { return };
-        let retry: Retry = Retry::until(self.options.call_timeout, commit.deadline);
+        let retry: Retry = Retry::until(self.calls.timeout(), commit.deadline);
         let primary = primary_of(&commit.mutations);
         let ttl_ms: u64 = ttl_ms(commit.begun);
         let age = commit.begun.elapsed();
         for (index, part) in parts.iter_mut().enumerate() {
             self.release_cleanups(part.core);
             if commit.read_ts.is_some() {
-                part.counted = self.count_commit(part.core);
+                part.counted = self.calls.count_commit(part.core);
             }
             let mut header = self.txn_header(&part.entry, &retry, commit.lock_wait);
             header.observed_ts = commit.observed_ts;
@@ -196,10 +195,10 @@ impl Cluster {
     async fn prewrite_alone(self, part: StepPart, scope: Scope, call: Prewrite, verdict: Verdict) {
         let Some((entry, deadline)) = part.entry_and_deadline() else { return };
         let late_at = part.0.late_at;
-        let retry = Retry::until(self.options.call_timeout, deadline);
+        let retry = Retry::until(self.calls.timeout(), deadline);
         let asking = pin!(self.finish_prewrite(&entry, &call, verdict, &retry, late_at));
         let mut asking = pin!(scope.run(asking));
-        if let Some(answer) = self.known.timer.until(late_at, asking.as_mut()).await {
+        if let Some(answer) = self.router().timer().until(late_at, asking.as_mut()).await {
             return self.note_prewrite(&part, answer);
         }
         part.end_if_late(late_at);
@@ -223,7 +222,7 @@ impl Cluster {
         let Some(commit_ts) = state.commit_ts() else {
             return step.end.call(Err(state.unfinished()));
         };
-        self.known.clocks.observe(commit_ts);
+        self.inner.clocks.observe(commit_ts);
         if let Some(start) = state.start {
             let hold_max: Duration = self.held_cleanups.end_commit(start);
             for Part { range, entry, core, .. } in state.parts {

@@ -8,10 +8,9 @@
 
 use super::{Commit, Read, UnfinishedCommit};
 use crate::call::{Admitted, Beginning};
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::txn::write::version_after;
-use crate::txn::{Transaction, TxnOptions, value_len};
+use crate::txn::{Transaction, TxnClient, TxnOptions, value_len};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;
 use pinion_runtime::{Instant, now};
@@ -150,17 +149,16 @@ impl Draft {
     }
 }
 
-impl Cluster {
+impl TxnClient {
     /// The draft of a transaction whose timestamp was asked for at `begun`, and is issued.
-    #[doc(hidden)]
-    pub fn draft(
+    pub(crate) fn draft(
         &self,
         (start_ts, begun): (Timestamp, Instant),
         options: TxnOptions,
         deadline: Option<Instant>,
     ) -> Draft {
-        self.known.clocks.note_issued(start_ts);
-        self.known.clocks.observe(start_ts);
+        self.inner.clocks.note_issued(start_ts);
+        self.inner.clocks.observe(start_ts);
         Draft {
             start_ts,
             begun,
@@ -175,8 +173,7 @@ impl Cluster {
     }
 
     /// The transaction that has done the steps of a draft.
-    #[doc(hidden)]
-    pub fn transaction_of(&self, draft: Draft) -> Box<Transaction> {
+    pub(crate) fn transaction_of(&self, draft: Draft) -> Box<Transaction> {
         let mut transaction = self.transaction_at(draft.start_ts, draft.options);
         transaction.begun = draft.begun;
         transaction.snapshot.deadline = draft.deadline;
@@ -187,10 +184,9 @@ impl Cluster {
         Box::new(transaction)
     }
 
-    /// Commits a draft in batches. If that fails, `end` gets a transaction to commit instead.
-    /// If that [is committing](Transaction::is_committing), nothing may come before its commit.
-    #[doc(hidden)]
-    pub fn commit_draft(
+    /// Commits a draft in batches. If that fails, `end` gets a transaction to commit instead. If
+    /// that [is committing](Transaction::is_committing), nothing may come before its commit.
+    pub(crate) fn commit_draft(
         &self,
         mut draft: Draft,
         end: impl FnOnce(Result<Timestamp, Box<Transaction>>) + 'static,
@@ -207,43 +203,45 @@ impl Cluster {
         let mut commit = Commit {
             start_ts: draft.start_ts,
             read_ts: (!draft.seen.is_empty()).then_some(draft.start_ts),
-            observed_ts: self.known.clocks.observed(),
+            observed_ts: self.inner.clocks.observed(),
             begun: draft.begun,
             deadline,
             lock_wait: draft.options.lock_wait,
             mutations: draft.take_writes(),
         };
-        let cluster = self.clone();
+        let txns = self.clone();
         let end = move |outcome: Result<Timestamp, Box<UnfinishedCommit>>| {
             if outcome.is_ok() {
                 admitted.answer(deadline.since(sent));
             } else {
                 drop(admitted);
             }
-            end(outcome.map_err(|unfinished| cluster.resume(draft, unfinished)));
+            end(outcome.map_err(|unfinished| txns.resume(draft, unfinished)));
         };
         if !is_strict {
             return self.commit_in_batches(commit, end);
         }
         let lane = Scope::traffic_class();
-        let cluster = self.clone();
+        let txns = self.clone();
         self.timestamp_in_batch(deadline, move |issued: Option<Result<Timestamp, Error>>| {
             let Some(Ok(issued)) = issued else {
                 return end(Err(UnfinishedCommit::unsent(commit)));
             };
             commit.observed_ts = issued;
-            Scope::new(lane).enter(|| cluster.commit_in_batches(commit, end));
+            Scope::new(lane).enter(|| txns.commit_in_batches(commit, end));
         });
     }
 
     /// `None` if the commit has to wait for something, or to validate its reads.
     fn admit_draft(&self, draft: &Draft) -> Option<Admitted> {
-        let key_queues = &self.known.key_queues;
+        let key_queues = &self.inner.key_queues;
         let has_waiters =
             !key_queues.is_empty() && draft.writes.iter().any(|it| key_queues.has(&it.key));
         match draft.writes.first() {
             _ if has_waiters || draft.needs_validation() => None,
-            Some(first) if !draft.has_begun => self.admit_key_at_once(&first.key, Beginning::Write),
+            Some(first) if !draft.has_begun => {
+                self.calls.admit_key_at_once(&first.key, Beginning::Write)
+            }
             _ => Some(Admitted::default()),
         }
     }
@@ -277,6 +275,6 @@ impl Transaction {
 
     /// Lets its commit follow one that its caller names.
     pub fn follow_commit(&mut self, commit_ts: Timestamp) {
-        self.options.strict |= !self.snapshot.cluster().try_observe(commit_ts);
+        self.options.strict |= !self.snapshot.txns().try_observe(commit_ts);
     }
 }

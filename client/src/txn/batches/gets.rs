@@ -8,9 +8,8 @@ use super::End;
 use crate::call::{
     Admitted, Batch, Beginning, Departure, Destination, Judge, Kind, Reply, Retry, Unfinished,
 };
-use crate::cluster::Cluster;
 use crate::routing::{Entry, Failure, Pause};
-use crate::txn::TxnOptions;
+use crate::txn::{TxnClient, TxnOptions};
 use bytes::Bytes;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::txn::{Found, InRegion, KeysAt};
@@ -186,10 +185,13 @@ impl Step {
     }
 }
 
-impl Cluster {
+impl TxnClient {
     /// Reads keys in batches, once their window has room. `end` gets the read with what was found.
-    #[doc(hidden)]
-    pub fn read_in_batches(&self, mut read: Read, end: impl FnOnce(Read, Failures) + 'static) {
+    pub(crate) fn read_in_batches(
+        &self,
+        mut read: Read,
+        end: impl FnOnce(Read, Failures) + 'static,
+    ) {
         let begun: Instant = now();
         let deadline: Instant = read.deadline.unwrap_or(begun + read.timeout);
         read.ends_at = Some(deadline);
@@ -200,25 +202,25 @@ impl Cluster {
         let Some((beginning, index)) = read.beginning.take().zip(first) else {
             return self.read_admitted(read, begun..deadline, Admitted::default(), end);
         };
-        if let Some(admitted) = self.admit_key_at_once(&read.slots[index].0, beginning) {
+        if let Some(admitted) = self.calls.admit_key_at_once(&read.slots[index].0, beginning) {
             return self.read_admitted(read, begun..deadline, admitted, end);
         }
-        let cluster = self.clone();
+        let txns = self.clone();
         let scope = Scope::new(Scope::traffic_class());
         // This task waits in the window. It is far smaller than that of a read.
         spawn(async move {
             let waiting = pin!(async {
-                let entry = cluster.known.cache.borrow().find(read.slots[index].0.stored());
+                let entry = txns.router().cache().find(read.slots[index].0.stored());
                 let admitted = match entry {
                     Some(it) => {
-                        cluster
+                        txns.calls
                             .admit(&it, beginning.into(), &Retry::until(read.timeout, deadline))
                             .await
                     }
                     None => Ok(Admitted::default()),
                 };
                 match admitted {
-                    Ok(admitted) => cluster.read_admitted(read, begun..deadline, admitted, end),
+                    Ok(admitted) => txns.read_admitted(read, begun..deadline, admitted, end),
                     Err(error) => end(read, Failures(vec![(index, Failure::Final(error))])),
                 }
             });
@@ -264,12 +266,14 @@ impl Cluster {
         };
         step.note(|read, _| {
             for (index, (key, _)) in read.slots.iter().enumerate().filter(|it| it.1.1.is_none()) {
-                let Some((core, entry)) = self.known_core(key.stored()) else { continue };
+                let Some((core, entry)) = self.router().known_core(key.stored()) else { continue };
                 self.release_cleanup_of(core, key);
                 let Some(traffic_class) = traffic_class else { continue };
                 let to = Destination { traffic_class, ..Destination::new(core, Kind::Reads) };
                 let takes = |batch: &Gets| batch.gets.len() < KeysAt::COUNT_MAX;
-                if let Some(mut batch) = self.open_batch(to, takes, || Some(Gets::default())) {
+                if let Some(mut batch) =
+                    self.calls.open_batch(self, to, takes, || Some(Gets::default()))
+                {
                     batch.gets.push((key.clone(), read.at));
                     batch.parts.push(Part { step: step.clone(), index, entry });
                     step.open.update(|open| open + 1);
@@ -291,7 +295,7 @@ impl Cluster {
             let header = self.txn_header(entry, retry, Duration::ZERO);
             connection.ask_txn(&InRegion { header, command: KeysAt(gets) }).await
         };
-        let (answer, judge) = self.try_batch(departure, send, end_late).await;
+        let (answer, judge) = self.calls.try_batch(departure, send, end_late).await;
         // The refusal of a transaction may be about a single key.
         let found = answer.and_then(Result::ok).unwrap_or_default();
         (found.into_iter().map(|found| found.map_or(Reply::Skipped, Reply::Done)), judge)
@@ -299,7 +303,9 @@ impl Cluster {
 }
 
 impl Batch for Gets {
-    async fn send(self, cluster: &Cluster, to: Destination) {
+    type Owner = TxnClient;
+
+    async fn send(self, txns: &TxnClient, to: Destination) {
         let Self { gets, parts } = self;
         if let [only] = parts.as_slice()
             && only.step.lone == Lone::HandedBack
@@ -310,7 +316,7 @@ impl Batch for Gets {
             Departure::new(to).with(parts.iter().map(|it| (&it.entry, it.step.deadline)));
         let end_late =
             |time, _: &Failure| parts.iter().filter_map(|it| it.step.end_if_late(time)).min();
-        let (mut replies, mut judge) = cluster.try_gets(departure, gets, end_late).await;
+        let (mut replies, mut judge) = txns.try_gets(departure, gets, end_late).await;
         for Part { step, index, entry } in &parts {
             match judge.verdict(entry, replies.next()) {
                 Ok(found) => step.note(|read, _| read.slots[*index].1 = Some(found)),

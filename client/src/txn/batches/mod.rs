@@ -12,8 +12,7 @@ mod gets;
 mod prewrites;
 mod timestamps;
 
-pub(super) use cleanups::Cleanup;
-pub(crate) use cleanups::Cleanups;
+pub(super) use cleanups::{Cleanup, Cleanups};
 pub(super) use commits::{Commit, UnfinishedCommit};
 pub use draft::Draft;
 pub(super) use gets::Lone;

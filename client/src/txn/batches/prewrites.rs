@@ -5,8 +5,8 @@ use super::commits::StepPart;
 use crate::call::{
     Batch, Departure, Destination, Kind, Reply, Retry, Unfinished, outcome_of_command,
 };
-use crate::cluster::Cluster;
 use crate::routing::{Entry, Failure, Pause};
+use crate::txn::TxnClient;
 use crate::txn::commit::PrewriteAnswer;
 use pinion_capnp::interface::Call as _;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, Prewrite};
@@ -39,7 +39,7 @@ struct Prewrites {
     parts: Vec<(Rc<Entry>, Instant, Owner)>,
 }
 
-impl Cluster {
+impl TxnClient {
     /// Tries a prewrite once, in a batch if it is small.
     pub(in crate::txn) async fn try_prewrite(
         &self,
@@ -48,13 +48,14 @@ impl Cluster {
         retry: &Retry,
     ) -> PrewriteAnswer {
         let mut verdict = Err(Unfinished::Untried);
-        if let Some(core) = self.leading_core(entry).filter(|_| call.words() * 8 <= PART_BYTES_MAX)
+        if let Some(core) =
+            self.router().leading_core(entry).filter(|_| call.words() * 8 <= PART_BYTES_MAX)
         {
             let (sender, receiver) = oneshot::channel();
             let part = (entry.clone(), retry.deadline, Owner::Caller(sender));
             self.add_prewrite(core, call.clone(), part);
             let silence = Failure::Again(ClientError::TimedOut(retry.timeout), Pause::Growing);
-            let outcome = self.known.timer.until(retry.deadline, receiver).await;
+            let outcome = self.router().timer().until(retry.deadline, receiver).await;
             verdict = outcome.and_then(Result::ok).ok_or(silence)?;
         }
         self.finish_prewrite(entry, call, verdict, retry, retry.deadline).await
@@ -71,7 +72,9 @@ impl Cluster {
     ) -> PrewriteAnswer {
         let result = match verdict {
             Ok(result) => Some(result),
-            Err(unfinished) => self.settle(entry, unfinished, retry, outcome_of_command).await?,
+            Err(unfinished) => {
+                self.calls.settle(entry, unfinished, retry, outcome_of_command).await?
+            }
         };
         if let Some(CommandResult::Prewrite(answer)) = result {
             return Ok(answer);
@@ -81,7 +84,7 @@ impl Cluster {
             // Finding the leader has taken all the time.
             false => Err(Refusal::TimedOut.into()),
         };
-        self.at_leader(entry, false, retry, ask).await
+        self.calls.at_leader(entry, false, retry, ask).await
     }
 
     /// Adds a prewrite to the batch of its core. It calls the end of no step before it returns.
@@ -95,7 +98,7 @@ impl Cluster {
         let takes = |batch: &Prewrites| {
             batch.parts.len() < CommandBatch::COUNT_MAX && batch.bytes < BATCH_BYTES_MAX
         };
-        match self.open_batch(to, takes, || Some(Prewrites::default())) {
+        match self.calls.open_batch(self, to, takes, || Some(Prewrites::default())) {
             Some(mut batch) => {
                 batch.bytes += call.words() * 8;
                 batch.commands.push(BatchedCommand::Prewrite(call));
@@ -107,16 +110,18 @@ impl Cluster {
 }
 
 impl Owner {
-    fn complete(self, cluster: &Cluster, call: Prewrite, verdict: Verdict) {
+    fn complete(self, txns: &TxnClient, call: Prewrite, verdict: Verdict) {
         match self {
-            Self::Step(part) => cluster.complete_part(part, call, verdict),
+            Self::Step(part) => txns.complete_part(part, call, verdict),
             Self::Caller(sender) => drop(sender.send(verdict)),
         }
     }
 }
 
 impl Batch for Prewrites {
-    async fn send(self, cluster: &Cluster, to: Destination) {
+    type Owner = TxnClient;
+
+    async fn send(self, txns: &TxnClient, to: Destination) {
         let Self { commands, parts, .. } = self;
         let call = CommandBatch::of_callers(commands);
         // A lone prewrite does not depart, because a call of its own is never skipped.
@@ -132,12 +137,12 @@ impl Batch for Prewrites {
             });
             ends.min()
         };
-        let (results, mut judge) = cluster.try_batch(departure, send, end_late).await;
+        let (results, mut judge) = txns.calls.try_batch(departure, send, end_late).await;
         let mut replies = results.into_iter().flatten().map(Reply::of_command);
         for ((entry, _, owner), command) in parts.into_iter().zip(call.commands) {
             let verdict = judge.verdict(&entry, replies.next());
             if let BatchedCommand::Prewrite(call) = command {
-                owner.complete(cluster, call, verdict);
+                owner.complete(txns, call, verdict);
             }
         }
     }

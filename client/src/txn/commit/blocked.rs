@@ -17,7 +17,7 @@ impl Transaction {
         if self.locking.is_in_use() || self.wait_policy.is_over() || self.writes_one_region() {
             return Ok(());
         }
-        let key_queues = &self.snapshot.cluster().known.key_queues;
+        let key_queues = &self.snapshot.txns().inner.key_queues;
         let mut keys: Vec<Key> =
             self.writes.borrow().keys().filter(|key| key_queues.has(key)).cloned().collect();
         // The commit locks the other keys in their order.
@@ -31,7 +31,7 @@ impl Transaction {
         let Some((first, last)) = writes.keys().next().zip(writes.keys().next_back()) else {
             return true;
         };
-        let entry = self.snapshot.cluster().known.cache.borrow().find(first.stored());
+        let entry = self.snapshot.txns().router().cache().find(first.stored());
         entry.is_some_and(|entry| entry.region.contains(last.stored()))
     }
 }
@@ -53,14 +53,14 @@ impl Committer<'_> {
         if has_lost || lock.ttl_ms == PESSIMISTIC_TTL_MS {
             return self.wait_in_queue(lock).await;
         }
-        let fate = self.cluster.get_past(&lock, None, &mut self.retry).await;
+        let fate = self.txns.get_past(&lock, None, &mut self.retry).await;
         let is_alive = fate.map(is_alive);
         // Of two that wait for each other's locks, the younger gives way.
         let gives_way = self.has_locks() && lock.start_ts < self.transaction.start_ts;
         match is_alive {
             Ok(false) => Ok(()),
             Ok(true) if !gives_way && !self.transaction.wait_policy.is_over() => {
-                let waited = self.cluster.wait_for(&lock, &mut self.retry).await;
+                let waited = self.txns.wait_for(&lock, &mut self.retry).await;
                 waited.map_err(|_| TxnRefusal::Locked(lock))
             }
             _ => Err(TxnRefusal::Locked(lock)),

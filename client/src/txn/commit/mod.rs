@@ -22,9 +22,8 @@ mod start;
 use super::batches::Commit;
 use super::read::ReadSet;
 use super::region::RegionPart;
-use super::{Transaction, value_len};
+use super::{Transaction, TxnClient, value_len};
 use crate::call::{Admitted, Retry};
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Entry, Failure, Pause};
 use bytes::Bytes;
@@ -63,7 +62,7 @@ pub(super) const CALLS_MAX: usize = 16;
 
 /// A commit under way. The futures of its rare steps are boxed, so that its own is small.
 struct Committer<'a> {
-    cluster: &'a Cluster,
+    txns: &'a TxnClient,
     transaction: &'a Transaction,
     retry: Retry,
     path: CommitPath,
@@ -112,7 +111,7 @@ impl<'a> Committer<'a> {
         let mut retry = transaction.snapshot.retry();
         retry.deadline = commit.deadline;
         Self {
-            cluster: transaction.snapshot.cluster(),
+            txns: transaction.snapshot.txns(),
             transaction,
             retry,
             path: CommitPath::OnePhase,
@@ -132,7 +131,7 @@ impl<'a> Committer<'a> {
 
     /// The region for a one-phase commit of these sorted changes, if it is known already.
     fn only_region(&self, mutations: &[Mutation]) -> Option<Rc<Entry>> {
-        let entry = self.cluster.known.cache.borrow().find(mutations.first()?.key.stored())?;
+        let entry = self.txns.router().cache().find(mutations.first()?.key.stored())?;
         let has_all = entry.region.contains(mutations.last()?.key.stored());
         (has_all && self.fits_one_phase(mutations.len())).then_some(entry)
     }
@@ -153,7 +152,7 @@ impl<'a> Committer<'a> {
         boxed(|| async move {
             let primary = self.primary.clone();
             let heartbeats =
-                send_heartbeats(self.cluster, self.transaction, primary, self.may_have_locks);
+                send_heartbeats(self.txns, self.transaction, primary, self.may_have_locks);
             let Either::Left((committed, _)) =
                 select(pin!(self.run(mutations, first)), pin!(heartbeats)).await;
             committed.map_err(Error::in_transaction)
@@ -168,7 +167,7 @@ impl<'a> Committer<'a> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         let effects: Vec<_> = mutations.iter().map(quota::Effect::of).collect();
         let mut left = mutations;
-        let start = self.cluster.held_cleanups.begin_commit();
+        let start = self.txns.held_cleanups.begin_commit();
         while !left.is_empty() {
             let round = match first.is_empty() {
                 false => self.judge(std::mem::take(&mut first)).await,
@@ -219,10 +218,10 @@ impl<'a> Committer<'a> {
             return self.give_up(&keys, refusal).await;
         }
         let start_ts = self.transaction.start_ts;
-        let hold_max = self.cluster.held_cleanups.end_commit(start);
+        let hold_max = self.txns.held_cleanups.end_commit(start);
         // Others probably wait in the queues of keys that were locked pessimistically.
         let hold_max = if self.transaction.locking.is_in_use() { Duration::ZERO } else { hold_max };
-        self.cluster.resolve_regions_within(hold_max, start_ts, Some(self.min_commit_ts), keys);
+        self.txns.resolve_regions_within(hold_max, start_ts, Some(self.min_commit_ts), keys);
         Ok(self.min_commit_ts)
     }
 
@@ -233,10 +232,10 @@ impl<'a> Committer<'a> {
         left: &mut Vec<Mutation>,
         keys: &[Key],
     ) -> Result<Vec<RegionPart<Mutation>>, Failure> {
-        let first = self.cluster.locate(left[0].key.stored()).await?;
+        let first = self.txns.router().locate(left[0].key.stored()).await?;
         let parts = match left.iter().all(|there| first.region.contains(there.key.stored())) {
             true => vec![(first, std::mem::take(left))],
-            false => self.cluster.part_by_region(left.clone(), |there| there.key.stored()).await?,
+            false => self.txns.part_by_region(left.clone(), |there| there.key.stored()).await?,
         };
         if self.path == CommitPath::OnePhase {
             self.path = self.choose_path(parts.len(), keys);
@@ -322,14 +321,14 @@ impl<'a> Committer<'a> {
     /// Sends a prewrite once.
     async fn send(&self, (entry, command): (Rc<Entry>, command::Prewrite)) -> Answered {
         let mut counted = Admitted::default();
-        if let Some(core) = self.cluster.leading_core(&entry) {
-            self.cluster.release_cleanups(core);
+        if let Some(core) = self.txns.router().leading_core(&entry) {
+            self.txns.release_cleanups(core);
             if self.read_ts.is_some() {
-                counted = self.cluster.count_commit(core);
+                counted = self.txns.calls.count_commit(core);
             }
         }
         let lock_wait = self.transaction.options.lock_wait;
-        let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
+        let mut header = self.txns.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;
         self.transaction.complete_report(&mut header.report);
         header.shrunk_prefixes = self.shrunk_prefixes();
@@ -338,7 +337,7 @@ impl<'a> Committer<'a> {
         let retry = self.retry.clone();
         let answer = match self.has_computed(&call.command) {
             true => boxed(|| self.send_computed(&entry, &call, &retry)).await,
-            false => boxed(|| self.cluster.try_prewrite(&entry, &call, &retry)).await,
+            false => boxed(|| self.txns.try_prewrite(&entry, &call, &retry)).await,
         };
         if matches!(answer, Ok(Ok(_))) {
             counted.answer(self.whole_time());
@@ -376,7 +375,7 @@ impl<'a> Committer<'a> {
             let command = command.with_owned(&self.transaction.locking.promised.borrow());
             connection.ask_txn(&InRegion { header: header.clone(), command }).await
         };
-        match self.cluster.at_leader(entry, false, retry, ask).await? {
+        match self.txns.calls.at_leader(entry, false, retry, ask).await? {
             Ok(Ok(prewritten)) => Ok(Ok(prewritten)),
             Ok(Err(no_result)) => Err(Failure::Final(Error::Compute(no_result))),
             Err(refusal) => Ok(Err(refusal)),
@@ -475,7 +474,7 @@ impl<'a> Committer<'a> {
                 commit_ts: self.min_commit_ts,
                 keys: vec![self.primary.clone()],
             };
-            let answer = self.cluster.txn_at(self.primary.stored(), &mut self.retry, &commit).await;
+            let answer = self.txns.txn_at(self.primary.stored(), &mut self.retry, &commit).await;
             match answer {
                 Ok(Ok(())) => return Ok(Ok(())),
                 Ok(Err(TxnRefusal::CommitTsTooLow(lowest))) => self.min_commit_ts = lowest,
@@ -508,16 +507,16 @@ impl<'a> Committer<'a> {
         );
         if !self.is_doubtful && (needs_no_record || is_over_quota) {
             if self.may_have_locks.get() {
-                self.cluster.resolve_regions(start_ts, None, keys.to_vec());
+                self.txns.resolve_regions(start_ts, None, keys.to_vec());
             }
             return Err(Error::from_txn(refusal));
         }
         // One-phase and two-phase: the primary key decides. Async: any key that is not locked.
         for key in std::iter::once(&self.primary).chain(&refused).chain(keys) {
             let rollback = BatchRollback { start_ts, keys: vec![key.clone()] };
-            match Box::pin(self.cluster.txn_at(key.stored(), &mut retry, &rollback)).await {
+            match Box::pin(self.txns.txn_at(key.stored(), &mut retry, &rollback)).await {
                 Ok(Ok(())) => {
-                    self.cluster.resolve_regions(start_ts, None, keys.to_vec());
+                    self.txns.resolve_regions(start_ts, None, keys.to_vec());
                     return Err(Error::from_txn(refusal));
                 }
                 Ok(Err(TxnRefusal::Committed(commit_ts))) => return Ok(commit_ts),
@@ -535,7 +534,7 @@ impl<'a> Committer<'a> {
             }
         }
         // All keys are locked: the transaction is committed.
-        match Box::pin(self.cluster.txn_outcome(start_ts, &self.primary.caller_key())).await {
+        match Box::pin(self.txns.txn_outcome(start_ts, &self.primary.caller_key())).await {
             Ok(Some(commit_ts)) => Ok(commit_ts),
             Ok(None) => Err(Error::from_txn(refusal)),
             Err(_) => Err(self.undetermined()),
@@ -599,7 +598,7 @@ pub(super) fn ttl_ms(begun: Instant) -> u64 {
 /// Keeps the locks of a transaction alive that takes long to commit. It must be polled after each
 /// poll of the commit: nothing wakes it when `may_have_locks` is set.
 async fn send_heartbeats(
-    cluster: &Cluster,
+    txns: &TxnClient,
     transaction: &Transaction,
     primary: Key,
     may_have_locks: &Cell<bool>,
@@ -607,7 +606,7 @@ async fn send_heartbeats(
     poll_fn(|_| if may_have_locks.get() { Poll::Ready(()) } else { Poll::Pending }).await;
     loop {
         let due = now() + HEARTBEAT_EVERY;
-        cluster.known.timer.until(due, std::future::pending::<()>()).await;
+        txns.router().timer().until(due, std::future::pending::<()>()).await;
         let heartbeat = command::Heartbeat {
             start_ts: transaction.start_ts,
             primary: primary.clone(),
@@ -615,6 +614,6 @@ async fn send_heartbeats(
         };
         let mut retry = Retry::new(HEARTBEAT_EVERY);
         // If none arrives, others end the transaction, and its commit finds that.
-        drop(Box::pin(cluster.txn_at(primary.stored(), &mut retry, &heartbeat)).await);
+        drop(Box::pin(txns.txn_at(primary.stored(), &mut retry, &heartbeat)).await);
     }
 }

@@ -1,9 +1,8 @@
 //! Finds out whether a transaction is committed, by its start and one of its keys.
 
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::Transaction;
+use crate::txn::{Transaction, TxnClient};
 use pinion_capnp::txn::ScanLocks;
 use pinion_runtime::now;
 use pinion_txn::command::{
@@ -14,23 +13,23 @@ use pinion_txn::{Change, Key};
 use pinion_types::{Timestamp, TxnRefusal};
 use std::time::Duration;
 
-impl Cluster {
+impl TxnClient {
     /// What became of a transaction, by its start and its primary key, as
     /// [`Error::TxnUndetermined`] names them: when it was committed, or `None` if it was not and
     /// never will be.
-    pub async fn txn_outcome(
+    pub(crate) async fn txn_outcome(
         &self,
         start_ts: Timestamp,
         primary: &[u8],
     ) -> Result<Option<Timestamp>, Error> {
         let key = Key::new(primary);
-        let mut retry = self.retry();
+        let mut retry = self.calls.retry();
         loop {
             let question = CheckTxnStatus { start_ts, primary: key.clone(), reader: None };
             let status = self.txn_at(key.stored(), &mut retry, &question).await?;
             let lock = match status.map_err(Error::from_txn)? {
                 TxnStatus::Committed(commit_ts) => {
-                    self.known.clocks.observe(commit_ts);
+                    self.inner.clocks.observe(commit_ts);
                     return Ok(Some(commit_ts));
                 }
                 TxnStatus::RolledBack => return Ok(None),
@@ -44,7 +43,7 @@ impl Cluster {
             };
             match self.get_past(&lock, None, &mut retry).await? {
                 Fate::Committed(commit_ts) => {
-                    self.known.clocks.observe(commit_ts);
+                    self.inner.clocks.observe(commit_ts);
                     return Ok(Some(commit_ts));
                 }
                 Fate::NotUntil(Timestamp::MAX) => return Ok(None),
@@ -54,17 +53,13 @@ impl Cluster {
     }
 
     /// Like [`Self::txn_outcome`], with any key that the transaction changes, so the caller knows
-    /// both before the commit. It bars a commit that has not reached the key, and takes the right
-    /// to write that key. At another key, a committed transaction seems rolled back.
-    ///
-    /// # Errors
-    /// [`TxnRefusal::TooOld`] after the retention. No error says anything about the transaction.
-    pub async fn commit_outcome(
+    /// both before the commit.
+    pub(crate) async fn commit_outcome(
         &self,
         start_ts: Timestamp,
         key: &[u8],
     ) -> Result<Option<Timestamp>, Error> {
-        self.outcome_within(start_ts, Key::new(key), self.options.call_timeout).await
+        self.outcome_within(start_ts, Key::new(key), self.calls.timeout()).await
     }
 
     pub(in crate::txn) async fn outcome_at(
@@ -90,7 +85,7 @@ impl Cluster {
                 .map_err(Error::from_txn)?
             {
                 SecondaryLocks::Committed(commit_ts) => {
-                    self.known.clocks.observe(commit_ts);
+                    self.inner.clocks.observe(commit_ts);
                     return Ok(Some(commit_ts));
                 }
                 SecondaryLocks::RolledBack => return Ok(None),
@@ -99,8 +94,8 @@ impl Cluster {
             let page =
                 self.txn_at(key.stored(), &mut retry, &lock).await?.map_err(Error::from_txn)?;
             if let Some(lock) = page.locks.iter().find(|lock| lock.start_ts == start_ts) {
-                let cluster = self.with_timeout(retry.deadline.since(now()));
-                return cluster.txn_outcome(start_ts, &lock.primary).await;
+                let txns = self.with_timeout(retry.deadline.since(now()));
+                return txns.txn_outcome(start_ts, &lock.primary).await;
             }
         }
     }
@@ -120,7 +115,7 @@ impl Transaction {
         key: Key,
         time: Duration,
     ) -> Option<Result<Timestamp, Error>> {
-        let outcome = self.snapshot.cluster().outcome_within(self.start_ts, key, time).await;
+        let outcome = self.snapshot.txns().outcome_within(self.start_ts, key, time).await;
         Some(outcome.ok()?.ok_or(Error::Txn(TxnRefusal::RolledBack)))
     }
 }

@@ -104,7 +104,7 @@ impl Committer<'_> {
         if self.is_doubtful && self.read_ts.is_none() {
             return Err(Error::Txn(TxnRefusal::RolledBack));
         }
-        let now_ts = self.cluster.timestamp_until(self.retry.deadline).await?;
+        let now_ts = self.txns.timestamp_until(self.retry.deadline).await?;
         // A commit that has read nothing gets its snapshot now. The keys that it has locked before
         // cannot have changed since.
         let read_ts = *self.read_ts.get_or_insert(now_ts);
@@ -135,10 +135,11 @@ impl Committer<'_> {
         mut keys: &[Key],
         mut visit: impl FnMut(&Key, Option<&[u8]>) -> bool,
     ) -> Result<(), Error> {
-        let snapshot = Snapshot::new(self.cluster.clone(), read_ts, &self.transaction.options);
+        let snapshot = Snapshot::new(self.txns.clone(), read_ts, &self.transaction.options);
         let mut at_once = KEYS_AT_ONCE_MAX;
         while let Some(first) = keys.first() {
-            let entry = self.retry.run(async |_| self.cluster.locate(first.stored()).await).await?;
+            let entry =
+                self.retry.run(async |_| self.txns.router().locate(first.stored()).await).await?;
             let is_here = |key: &&Key| entry.region.contains(key.stored());
             let (part, rest) = keys.split_at(keys.iter().take(at_once).take_while(is_here).count());
             let get = GetKeys { keys: part.to_vec(), read_ts: Some(read_ts) };

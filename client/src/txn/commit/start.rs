@@ -37,7 +37,7 @@ impl Transaction {
         if self.concerns_leases() {
             return self.commit_with_leases().await;
         }
-        if !self.snapshot.cluster().known.key_queues.is_empty() {
+        if !self.snapshot.txns().inner.key_queues.is_empty() {
             self.join_queues().await?;
         }
         let locked = match self.reads_slowly() {
@@ -47,15 +47,15 @@ impl Transaction {
         if self.writes.borrow().is_empty() {
             return Ok(self.snapshot.read_ts());
         }
-        let cluster = self.snapshot.cluster();
+        let txns = self.snapshot.txns();
         let observed_ts = match self.options.strict {
             true => {
                 let Retry { deadline, timeout: after, .. } = self.snapshot.retry();
                 let issued =
-                    cluster.known.timer.until(deadline, cluster.timestamp_until(deadline)).await;
+                    txns.router().timer().until(deadline, txns.timestamp_until(deadline)).await;
                 issued.ok_or(Error::timed_out(after))??
             }
-            false => cluster.known.clocks.observed(),
+            false => txns.inner.clocks.observed(),
         };
         let reads_to_validate = self.reads_to_validate();
         let mut admitted = Admitted::default();
@@ -78,7 +78,7 @@ impl Transaction {
             return Ok(commit_ts);
         }
         let (caller, ended) = oneshot::channel();
-        cluster.commit_in_batches(commit, move |outcome| drop(caller.send(outcome)));
+        txns.commit_in_batches(commit, move |outcome| drop(caller.send(outcome)));
         match ended.await.map_err(|_| Error::Ended)? {
             Ok(commit_ts) => {
                 admitted.answer(retry.time());
@@ -117,7 +117,7 @@ impl Transaction {
         if commit.retry.tries == 0 {
             admitted.answer(commit.retry.time());
         }
-        commit.cluster.known.clocks.observe(commit_ts);
+        commit.txns.inner.clocks.observe(commit_ts);
         Ok(commit_ts)
     }
 
@@ -131,7 +131,7 @@ impl Transaction {
         let answers = answers.into_iter().map(|(range, it)| (whole.mutations[range].to_vec(), it));
         let answers: Vec<Answered> = answers.collect();
         let commit_ts = commit.go_on(whole.mutations, answers).await?;
-        commit.cluster.known.clocks.observe(commit_ts);
+        commit.txns.inner.clocks.observe(commit_ts);
         Ok(commit_ts)
     }
 

@@ -7,8 +7,8 @@ mod thin_client;
 pub(super) use server_txn::{LockStep, ServerTxn};
 pub use thin_client::{ThinClient, ThinTransaction};
 
+use super::TxnClient;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use pinion_capnp::txn::server_txn::{Reply, Single, Source};
 use pinion_capnp::txn::{Found, TxnPage};
@@ -22,7 +22,7 @@ use server_txn::flatten;
 /// Keys of one read at most: a store takes no more.
 const KEYS_AT_ONCE: usize = 256;
 
-impl Cluster {
+impl TxnClient {
     #[compiled_once(?Send)]
     pub(crate) async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
         let is_write = match &call {
@@ -46,11 +46,11 @@ impl Cluster {
             })?;
             flatten(host.call(call.clone()).await)
         };
-        self.at_gateway(is_write, retry, ask).await?.map_err(Error::from_gateway)
+        self.calls.at_gateway(is_write, retry, ask).await?.map_err(Error::from_gateway)
     }
 
     /// Reads keys at a timestamp, or at a new one if that is 0. Returns the timestamp too.
-    pub(crate) async fn gateway_get(
+    pub(super) async fn gateway_get(
         &self,
         keys: &[Key],
         at: Timestamp,
@@ -103,7 +103,7 @@ pub(crate) fn page(reply: Reply) -> TxnPage {
     page
 }
 
-pub(crate) fn committed(reply: Reply) -> Timestamp {
+pub(super) fn committed(reply: Reply) -> Timestamp {
     match reply {
         Reply::Committed(commit_ts) => commit_ts,
         other => unreachable!("an answer is read by its method, and not as {other:?}"),

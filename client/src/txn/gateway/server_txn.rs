@@ -6,9 +6,8 @@
 
 use super::{KEYS_AT_ONCE, found, in_parts};
 use crate::call::{GRACE, Retry, may_pass, time_for_store};
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::TxnOptions;
+use crate::txn::{TxnClient, TxnOptions};
 use futures_util::future::{join, join_all};
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Step, message_bytes};
@@ -75,23 +74,23 @@ impl ServerTxn {
     /// is that of the whole transaction, if it has one.
     #[compiled_once(?Send)]
     pub(crate) async fn begin(
-        cluster: &Cluster,
+        txns: &TxnClient,
         options: &TxnOptions,
         deadline: Option<Instant>,
     ) -> Result<(Self, Timestamp), Error> {
-        let mut retry = cluster.retry();
+        let mut retry = txns.calls.retry();
         retry.deadline = deadline.map_or(retry.deadline, |it| it.min(retry.deadline));
         let call = async |connection: Connection, _| {
             let mut begin =
                 Begin::within(deadline.map_or(LIFETIME_MAX, time_for_store).min(LIFETIME_MAX));
             begin.is_strict = options.strict;
             let mut server_txn =
-                Self::open((&connection, &connection.host().await?), &cluster.known.timer, begin)?;
+                Self::open((&connection, &connection.host().await?), txns.router().timer(), begin)?;
             server_txn.names_limit = deadline.is_some();
             let answer = flatten(server_txn.remote.call(&Step::Get(Vec::new())).await)?;
             Ok((server_txn, answer))
         };
-        let (server_txn, answer) = cluster.at_gateway(false, &mut retry, call).await?;
+        let (server_txn, answer) = txns.calls.at_gateway(false, &mut retry, call).await?;
         Ok((server_txn, found(answer.map_err(Error::from_gateway)?).1))
     }
 
@@ -127,7 +126,7 @@ impl ServerTxn {
     }
 
     /// Makes an error retryable after which nothing is committed, and another store may do better.
-    pub(crate) fn or_rolled_back(&self, error: Error) -> Error {
+    pub(super) fn or_rolled_back(&self, error: Error) -> Error {
         use ClientError::{Closed, Io, Overloaded, RightsChanged, StoppedDuringCall, TooManyCalls};
         match error {
             Error::Failed(
@@ -143,7 +142,7 @@ impl ServerTxn {
     }
 
     /// Begins the next try, without a round trip of its own.
-    pub(crate) fn restart(&self) {
+    pub(super) fn restart(&self) {
         self.start_heartbeats();
         drop(self.remote.call(&Step::Restart));
     }
@@ -158,7 +157,7 @@ impl ServerTxn {
 
     /// Sends changes and a step, in one round trip.
     #[compiled_once(?Send)]
-    pub(crate) async fn exchange(
+    pub(super) async fn exchange(
         &self,
         edits: Vec<LeasedEdit>,
         step: &Step,

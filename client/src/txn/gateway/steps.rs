@@ -25,7 +25,7 @@ impl Snapshot {
         let mut retry = self.retry();
         let (found, read_ts) = match &self.server_txn {
             Some(server_txn) => server_txn.get(keys, &retry).await?,
-            None => self.cluster().gateway_get(keys, self.read_ts(), &mut retry).await?,
+            None => self.txns().gateway_get(keys, self.read_ts(), &mut retry).await?,
         };
         self.read_ts.update(|known| known.max(read_ts));
         Ok(found)
@@ -42,8 +42,8 @@ impl Snapshot {
             Some(server_txn) => server_txn.step(&Step::Scan(scan), retry).await?,
             None => {
                 let mut source = Source::default();
-                source.is_for_backup = self.cluster().is_for_backup();
-                self.cluster().single(Single::Scan(scan, source), retry).await?
+                source.is_for_backup = self.txns().is_for_backup();
+                self.txns().single(Single::Scan(scan, source), retry).await?
             }
         }))
     }
@@ -70,7 +70,7 @@ impl Transaction {
 
     /// Those of the keys that the transaction may lock.
     pub fn writable(&self, mut keys: Vec<Key>) -> Vec<Key> {
-        let own = self.snapshot.cluster().known.dialer.prefixes();
+        let own = self.snapshot.txns().router().prefixes();
         let other = self.locking.rights.borrow();
         for prefixes in
             own.as_deref().into_iter().chain(other.as_deref().and_then(Rights::prefixes))

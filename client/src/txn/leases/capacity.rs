@@ -7,9 +7,8 @@
 //! lease can then exceed its limit.
 
 use super::Source;
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::{At, Snapshot, Transaction, TxnOptions, WaitPolicy};
+use crate::txn::{At, Snapshot, Transaction, TxnClient, TxnOptions, WaitPolicy};
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
@@ -72,41 +71,41 @@ impl Growth {
     /// Finds out which of these records of members are new, and makes sure that they fit. It also
     /// returns those that are marked as locks.
     #[compiled_once(?Send)]
-    pub(crate) async fn plan(
-        cluster: &Cluster,
+    pub(in crate::txn) async fn plan(
+        txns: &TxnClient,
         present: &Snapshot,
         id: LeaseId,
         members: &[Key],
     ) -> Result<(Self, Vec<Key>), Error> {
         let (mut growth, marked) = Self::read(present, id, members).await?;
         // Stale members alone must not make the cluster adopt a format.
-        if !growth.fits(cluster) && growth.new.max(growth.before()) > KEYS_AT_ONCE_MAX {
-            cluster.ask_for_large_leases().await?;
+        if !growth.fits(txns) && growth.new.max(growth.before()) > KEYS_AT_ONCE_MAX {
+            txns.ask_for_large_leases().await?;
         }
         let mut is_pruned = growth.counted.is_none() || growth.new > KEYS_MAX;
-        while !growth.fits(cluster) && !is_pruned {
+        while !growth.fits(txns) && !is_pruned {
             let pruning;
             // A pruning that was under way has not seen the caller's latest deletes.
-            (pruning, is_pruned) = start_pruning(cluster, id, Reason::Full);
+            (pruning, is_pruned) = start_pruning(txns, id, Reason::Full);
             pruning.await.map_err(|_| Error::Ended)??;
-            let present = cluster.snapshot(At::Now).await?.for_begun_work();
+            let present = txns.snapshot(At::Now).await?.for_begun_work();
             growth = Self::read(&present, id, members).await?.0;
         }
-        if !growth.fits(cluster) {
-            cluster.ask_for_large_leases().await?;
+        if !growth.fits(txns) {
+            txns.ask_for_large_leases().await?;
         }
-        if !growth.fits(cluster) {
-            return Err(growth.too_large(cluster).into());
+        if !growth.fits(txns) {
+            return Err(growth.too_large(txns).into());
         }
-        if !is_pruned && growth.is_pruning_due(cluster) {
-            drop(start_pruning(cluster, id, Reason::Routine));
+        if !is_pruned && growth.is_pruning_due(txns) {
+            drop(start_pruning(txns, id, Reason::Routine));
         }
         Ok((growth, marked))
     }
 
     /// The change of the count. It fails if other commits have filled the lease meanwhile.
-    pub(crate) fn edit(self, cluster: &Cluster) -> Edit {
-        let bounds = i64::MIN..=number(cluster.known.lease_capacity.keys_max());
+    pub(in crate::txn) fn edit(self, txns: &TxnClient) -> Edit {
+        let bounds = i64::MIN..=number(txns.inner.lease_capacity.keys_max());
         let addition = Operation::add_within(number(self.new), bounds);
         // Nobody would delete a count that comes back after the end of its lease.
         let condition = self.counted.map(|_| Condition::Exists);
@@ -115,14 +114,14 @@ impl Growth {
 
     /// Commits that change by itself. Such additions overlap, and share their syncs.
     #[compiled_once(?Send)]
-    pub(crate) async fn count(self, cluster: &Cluster, timeout: Duration) -> Result<(), Error> {
+    pub(crate) async fn count(self, txns: &TxnClient, timeout: Duration) -> Result<(), Error> {
         let add = async |transaction: &Transaction| {
             // The commit that waits for it may have the window's last slot.
             transaction.wait_in_no_window();
-            transaction.edit(self.edit(cluster))
+            transaction.edit(self.edit(txns))
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };
-        let records = cluster.with_lease_records();
+        let records = txns.with_lease_records();
         let wait_policy = WaitPolicy::until(now() + COUNT_WAIT_MAX, None);
         records.run_until_committed(options, wait_policy, add).await.map(drop)
     }
@@ -149,31 +148,30 @@ impl Growth {
         self.before().saturating_add(self.new)
     }
 
-    fn fits(self, cluster: &Cluster) -> bool {
-        self.new == 0 || self.after() <= cluster.known.lease_capacity.keys_max()
+    fn fits(self, txns: &TxnClient) -> bool {
+        self.new == 0 || self.after() <= txns.inner.lease_capacity.keys_max()
     }
 
     /// It is a matter of chance, so that clients need not agree on who prunes, and when. A lease
     /// grows by about half between two prunings, so each new member pays for two lookups.
-    fn is_pruning_due(self, cluster: &Cluster) -> bool {
+    fn is_pruning_due(self, txns: &TxnClient) -> bool {
         self.before() >= PRUNE_FROM
-            && cluster.known.lease_capacity.prunings.borrow().len() < PRUNINGS_MAX
+            && txns.inner.lease_capacity.prunings.borrow().len() < PRUNINGS_MAX
             && random_u64() % (self.before() as u64) < 2 * self.new as u64
     }
 
-    fn too_large(self, cluster: &Cluster) -> Refusal {
-        let limit = cluster.known.lease_capacity.keys_max();
+    fn too_large(self, txns: &TxnClient) -> Refusal {
+        let limit = txns.inner.lease_capacity.keys_max();
         let until = if limit < KEYS_MAX { ", until all stores are upgraded," } else { "" };
         let what = Oversized::other(format!("the number of lease {}'s keys{until}", self.id));
         Refusal::TooLarge { what, limit: limit as u64, got: self.after() as u64 }
     }
 }
 
-impl Cluster {
+impl TxnClient {
     /// Lets leases have more than 1,024 keys from now on. Returns `false` if a store is too old.
-    #[doc(hidden)]
-    pub async fn ask_for_large_leases(&self) -> Result<bool, Error> {
-        let allows_large = &self.known.lease_capacity.allows_large;
+    pub(crate) async fn ask_for_large_leases(&self) -> Result<bool, Error> {
+        let allows_large = &self.inner.lease_capacity.allows_large;
         if !allows_large.get() && self.adopt(LeaseAction::AllowLarge).await? {
             allows_large.set(true);
         }
@@ -192,27 +190,27 @@ fn number(count: usize) -> i64 {
 
 /// Joins the client's pruning of a lease, or else starts one and says so. It runs in a task,
 /// because it is of use even if the caller gives up.
-fn start_pruning(cluster: &Cluster, id: LeaseId, reason: Reason) -> (Pruning, bool) {
-    let mut prunings = cluster.known.lease_capacity.prunings.borrow_mut();
+fn start_pruning(txns: &TxnClient, id: LeaseId, reason: Reason) -> (Pruning, bool) {
+    let mut prunings = txns.inner.lease_capacity.prunings.borrow_mut();
     if let Some(pruning) = prunings.get(&id) {
         return (pruning.clone(), false);
     }
     let (sender, receiver) = oneshot::channel();
-    let records = cluster.with_lease_records();
+    let records = txns.with_lease_records();
     drop(spawn(async move {
         let outcome = prune(&records, id, reason).await.map_err(|error| match error {
             Error::Txn(TxnRefusal::ConditionFailed(_)) => LeaseError::Ended(id).into(),
             // The transactions of those who wait are not in doubt.
-            _ => Error::timed_out(records.options.call_timeout),
+            _ => Error::timed_out(records.calls.timeout()),
         });
-        records.known.lease_capacity.prunings.borrow_mut().remove(&id);
+        records.inner.lease_capacity.prunings.borrow_mut().remove(&id);
         drop(sender.send(outcome));
     }));
     (prunings.entry(id).or_insert(receiver.shared()).clone(), true)
 }
 
 #[compiled_once(?Send)]
-async fn prune(records: &Cluster, id: LeaseId, reason: Reason) -> Result<(), Error> {
+async fn prune(records: &TxnClient, id: LeaseId, reason: Reason) -> Result<(), Error> {
     let snapshot = records.snapshot(At::Now).await?.for_begun_work();
     let source = Source::Past(&snapshot);
     let before = Growth::read(&snapshot, id, &[]).await?.0.before();
@@ -244,17 +242,17 @@ async fn prune(records: &Cluster, id: LeaseId, reason: Reason) -> Result<(), Err
         change: Change::Put((found - deleted + added).to_string().into()),
         condition: Some(Condition::Exists),
     };
-    let timeout = records.options.call_timeout;
+    let timeout = records.calls.timeout();
     records.write_all(&[put], timeout, timeout).await.map(drop)
 }
 
 /// Deletes the records that still have these versions. Returns how many members it has counted off.
 async fn delete_unchanged(
-    records: &Cluster,
+    records: &TxnClient,
     id: LeaseId,
     versions: &[(Vec<u8>, Timestamp)],
 ) -> Result<usize, Error> {
-    let timeout = records.options.call_timeout;
+    let timeout = records.calls.timeout();
     let deadline = now() + timeout;
     let mut left = versions.to_vec();
     while !left.is_empty() {

@@ -167,12 +167,12 @@ impl Transaction {
         let is_changed =
             |key: &&Key| writes[*key] != Change::Check || self.computed.borrow().contains_key(*key);
         let key = of_record_form(writes.keys()).find(is_changed)?;
-        (self.snapshot.cluster().shown() != RecordVisibility::All).then(|| key.clone())
+        (self.snapshot.txns().shown() != RecordVisibility::All).then(|| key.clone())
     }
 
     /// Keeps the caller from changing records, and from using its keys as those of a lease.
     async fn check_records(&self, demanded: Option<LeaseId>) -> Result<(), Error> {
-        let has_leases = self.snapshot.cluster().leases_since().await? != Since::NEVER;
+        let has_leases = self.snapshot.txns().leases_since().await? != Since::NEVER;
         match (has_leases, self.changed_record(), demanded) {
             (true, None, _) => Ok(()),
             (true, Some(key), _) => Err(Refusal::invalid(format!(
@@ -192,13 +192,13 @@ impl Transaction {
     pub(in crate::txn) async fn commit_with_leases(&self) -> Result<Timestamp, Error> {
         let Retry { deadline, timeout, .. } = self.snapshot.retry();
         let names_leases = self.leasing.is_in_use();
-        let cluster = self.snapshot.cluster();
+        let txns = self.snapshot.txns();
         let (counted, is_counted) = oneshot::channel();
-        let prepared = cluster.known.timer.until(deadline, self.write_records(is_counted)).await;
+        let prepared = txns.router().timer().until(deadline, self.write_records(is_counted)).await;
         let growths = prepared.unwrap_or(Err(Error::timed_out(timeout)))?;
         // The counts grow while the keys are being locked.
         let count = async {
-            let counts = growths.into_iter().map(|it| it.count(cluster, deadline.since(now())));
+            let counts = growths.into_iter().map(|it| it.count(txns, deadline.since(now())));
             let counts = stream::iter(counts).buffer_unordered(CALLS_MAX);
             drop(counted.send(counts.try_collect().await));
         };
@@ -237,16 +237,16 @@ impl Transaction {
             return Ok(Vec::new());
         }
         // A lease may be younger than the transaction.
-        let cluster = self.snapshot.cluster();
-        let present = cluster.snapshot(At::Now).await?.for_begun_work();
-        cluster.known.clocks.observe(present.read_ts());
+        let txns = self.snapshot.txns();
+        let present = txns.snapshot(At::Now).await?.for_begun_work();
+        txns.inner.clocks.observe(present.read_ts());
         check_grants(&present, &demanded, &user).await?;
-        if !locks.is_empty() && !cluster.ask_for_lock_marks().await? {
+        if !locks.is_empty() && !txns.ask_for_lock_marks().await? {
             locks.clear();
         }
         let mut growths = self.write_members(&present, attached, &locks).await?;
         for first in growths.extract_if(.., |growth| growth.counted.is_none()) {
-            self.edit(first.edit(cluster))?;
+            self.edit(first.edit(txns))?;
             let key = Key::new(&Record::Grant(first.id).key());
             let condition = Some(Condition::Exists);
             self.mutate_blindly(Mutation { key, change: Change::Check, condition })?;
@@ -279,9 +279,9 @@ impl Transaction {
             self.put_member(member.clone(), locks.contains(&key))?;
             by_lease.entry(id).or_default().push(member);
         }
-        let cluster = self.snapshot.cluster();
+        let txns = self.snapshot.txns();
         let plans = by_lease.iter().map(async |(id, members)| {
-            let (growth, marked) = Growth::plan(cluster, present, *id, members).await?;
+            let (growth, marked) = Growth::plan(txns, present, *id, members).await?;
             // A lock stays one when its holder changes the value.
             marked.into_iter().try_for_each(|member| self.put_member(member, true))?;
             Ok(growth)

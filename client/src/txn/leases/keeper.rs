@@ -1,14 +1,14 @@
 //! Calls to the lease keeper, which runs on the store that leads the system region.
 
-use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::txn::TxnClient;
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::server_txn::Single;
 use pinion_runtime::compiled_once;
 use pinion_txn::lease::record::Since;
 use pinion_txn::lease::{LeaseAction, LeaseCall, LeaseState};
 
-impl Cluster {
+impl TxnClient {
     /// Returns a state for each lease that the call names or grants.
     #[compiled_once(?Send)]
     pub(crate) async fn ask_keeper(&self, call: &LeaseCall) -> Result<Vec<LeaseState>, Error> {
@@ -28,9 +28,8 @@ impl Cluster {
     }
 
     /// Lets members be marked as locks from now on. Returns `false` if a store is too old.
-    #[doc(hidden)]
-    pub async fn ask_for_lock_marks(&self) -> Result<bool, Error> {
-        let is_adopted = &self.known.has_lock_marks;
+    pub(crate) async fn ask_for_lock_marks(&self) -> Result<bool, Error> {
+        let is_adopted = &self.inner.has_lock_marks;
         if !is_adopted.get() && self.adopt(LeaseAction::AllowLockMarks).await? {
             is_adopted.set(true);
         }

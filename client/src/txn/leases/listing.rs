@@ -20,7 +20,7 @@ impl Snapshot {
     /// an empty value and the timestamp of its last such put. A later version has left its lease.
     #[doc(hidden)]
     pub async fn leased_keys(&self, range: &TxnRange) -> Result<TxnPage, Error> {
-        let cluster = self.cluster();
+        let txns = self.txns();
         let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
         if scan.is_reverse {
             return Err(Refusal::invalid("leased keys cannot be listed in reverse").into());
@@ -29,13 +29,13 @@ impl Snapshot {
             return Ok(TxnPage::default());
         }
         if self.uses_gateway() {
-            return cluster.single(Single::LeasedKeys(scan), &mut cluster.retry()).await.map(page);
+            return txns.single(Single::LeasedKeys(scan), &mut txns.calls.retry()).await.map(page);
         }
-        let since = cluster.leases_since().await?;
+        let since = txns.leases_since().await?;
         if since == Since::NEVER {
             return Ok(TxnPage::default());
         }
-        let records = cluster.with_lease_records().snapshot(At::Timestamp(scan.read_ts)).await?;
+        let records = txns.with_lease_records().snapshot(At::Timestamp(scan.read_ts)).await?;
         let (start, _) = record::members(LeaseId::from(0));
         let (end, _) = record::members(LeaseId::from(u64::MAX));
         let mut first = FirstKeys::new(scan);
@@ -46,7 +46,7 @@ impl Snapshot {
             for pair in page.pairs.iter().filter(|it| since.has_record(&it.key, it.commit_ts)) {
                 if let Some(Record::Member(lease, key)) = Record::parse(&pair.key)
                     && lease != fence::LEASE
-                    && !cluster.may_hide(key)
+                    && !txns.may_hide(key)
                 {
                     first.add(key, pair.commit_ts);
                 }

@@ -9,7 +9,8 @@ mod listing;
 mod members;
 mod records;
 
-pub(crate) use capacity::{Capacity, parse_count};
+pub(super) use capacity::Capacity;
+pub(crate) use capacity::parse_count;
 pub(super) use commit::{NamedLeases, of_record_form};
 pub(crate) use keeper::check_count;
 pub(crate) use members::{LOOKUPS_MAX, Member, MemberPage, Source, key_of};

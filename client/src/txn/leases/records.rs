@@ -9,9 +9,8 @@
 //! therefore misses a new key of a user that begins with these bytes.
 
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::Snapshot;
+use crate::txn::{Snapshot, TxnClient};
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::Leases;
 use pinion_runtime::{compiled_once, now};
@@ -33,21 +32,14 @@ pub(crate) enum RecordVisibility {
     Backup,
 }
 
-impl Cluster {
-    /// The same client, whose scans and watches pass all keys under the prefix of the records. A
-    /// store uses it for users with prefixes.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_lease_prefix(self) -> Self {
-        Self { shown: RecordVisibility::Nothing, ..self }
+impl TxnClient {
+    pub(crate) fn showing(&self, shown: RecordVisibility) -> Self {
+        Self { shown, ..self.clone() }
     }
 
-    /// The same client, whose scans and watches are those of a backup. They have all keys and the
-    /// records of leases, and need the right to make backups.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_backup(&self) -> Self {
-        Self { shown: RecordVisibility::Backup, ..self.clone() }
+    /// The same client, which sees the records of leases and may write them.
+    pub(crate) fn with_lease_records(&self) -> Self {
+        self.showing(RecordVisibility::All)
     }
 
     pub(crate) fn is_for_backup(&self) -> bool {
@@ -56,10 +48,9 @@ impl Cluster {
 
     /// Since when the cluster keeps leases. A client with prefixes sees no records, and always gets
     /// [`Since::NEVER`], unless it reads for a backup.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn leases_since(&self) -> Result<Since, Error> {
-        let known = || self.known.leases_since.get().unwrap_or(Since::NEVER);
+    pub(crate) async fn leases_since(&self) -> Result<Since, Error> {
+        let known = || self.inner.leases_since.get().unwrap_or(Since::NEVER);
         if self.sees_no_records() {
             return Ok(Since::NEVER);
         }
@@ -67,18 +58,18 @@ impl Cluster {
             return Ok(known());
         }
         let call = LeaseCall { action: Since::QUESTION, user: String::new() };
-        let Leases(states) = self.ask_scheduler(&call).await?.map_err(Error::from_txn)?;
+        let Leases(states) = self.calls.ask_scheduler(&call).await?.map_err(Error::from_txn)?;
         let [Err(ended)] = &states[..] else {
             let why = "the answer has no time of the first lease".to_owned();
             return Err(Error::Failed(ClientError::Protocol(why)));
         };
         let since = Since(Timestamp(ended.id().into()));
-        self.known.leases_since.set(Some(known().min(since)));
+        self.inner.leases_since.set(Some(known().min(since)));
         Ok(since)
     }
 
     /// The same, as a step of a call.
-    pub(crate) async fn leases_since_within(&self, retry: &Retry) -> Result<Since, Error> {
+    pub(in crate::txn) async fn leases_since_within(&self, retry: &Retry) -> Result<Since, Error> {
         self.with_timeout(retry.deadline.since(now())).leases_since().await
     }
 
@@ -99,13 +90,6 @@ impl Cluster {
             RecordVisibility::Nothing => Ok(Timestamp::ZERO),
             _ => Ok(self.leases_since_within(retry).await?.0),
         }
-    }
-
-    /// The same client, which sees the records of leases and may write them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_lease_records(&self) -> Self {
-        Self { shown: RecordVisibility::All, ..self.clone() }
     }
 }
 

@@ -52,12 +52,12 @@ impl KeyWaiter<'_> {
     }
 
     /// When a waiter of this client last got the key, or the first one came.
-    pub(in crate::txn) fn moved(&self) -> Instant {
+    pub(super) fn moved(&self) -> Instant {
         self.queue.moved.get()
     }
 
     /// Notes that the waiter has got the key.
-    pub(in crate::txn) fn arrive(self) {
+    pub(super) fn arrive(self) {
         self.queue.moved.set(now());
     }
 }

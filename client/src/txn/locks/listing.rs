@@ -1,7 +1,7 @@
 //! The locks of transactions under way, for people who look for what is stuck.
 
-use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::txn::TxnClient;
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use pinion_capnp::txn::ScanLocks;
@@ -12,19 +12,9 @@ use pinion_types::{LockInfo, Timestamp};
 /// Locks of a page at most. Each has two keys.
 const PAGE_LOCKS_MAX: usize = 256;
 
-impl Cluster {
-    /// Up to `limit` locks of transactions that began before a timestamp, in the order of their
-    /// keys.
-    pub async fn locks(
-        &self,
-        started_before: Timestamp,
-        limit: usize,
-    ) -> Result<Vec<LockInfo>, Error> {
-        self.lock_stream(started_before).take(limit).try_collect().await
-    }
-
-    /// All of these locks, as a stream that holds one page. The call timeout applies to each page.
-    pub fn lock_stream(
+impl TxnClient {
+    /// All of these locks, as a stream that holds one page.
+    pub(crate) fn lock_stream(
         &self,
         started_before: Timestamp,
     ) -> LocalBoxStream<'_, Result<LockInfo, Error>> {
@@ -51,7 +41,7 @@ impl Cluster {
         };
         let scan = ScanLocks { start, end: Vec::new(), started_before, limit: PAGE_LOCKS_MAX };
         let page =
-            self.txn_at(&stored, &mut self.retry(), &scan).await?.map_err(Error::from_txn)?;
+            self.txn_at(&stored, &mut self.calls.retry(), &scan).await?.map_err(Error::from_txn)?;
         Ok((page.locks, page.resume))
     }
 }

@@ -10,7 +10,7 @@ mod skip_locked;
 mod sweep;
 mod wait_policy;
 
-pub(crate) use key_queues::KeyQueues;
+pub(super) use key_queues::KeyQueues;
 pub(super) use pessimistic::{PessimisticLocks, unasked};
 pub use resolve::TxnOutcome;
 pub use wait_policy::Caller;

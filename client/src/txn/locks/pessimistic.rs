@@ -127,7 +127,7 @@ impl PessimisticLocks {
     }
 
     /// Notes that the transaction is going to ask for keys.
-    pub(in crate::txn) fn ask_for(&self, transaction: &Transaction, keys: &[Key]) {
+    pub(super) fn ask_for(&self, transaction: &Transaction, keys: &[Key]) {
         let mut state = self.state.borrow_mut();
         let state = state.get_or_insert_with(|| {
             Box::new(LockState {
@@ -158,7 +158,7 @@ impl PessimisticLocks {
 
     /// Notes that the caller relies on the locks of these keys. It may have waited for them before,
     /// unknown to it: what others have committed since then fails its commit too.
-    pub(in crate::txn) fn promise(&self, keys: Vec<Key>) {
+    fn promise(&self, keys: Vec<Key>) {
         let Some(state) = &*self.state.borrow() else { return };
         let since = |key| state.locked.get(&key).map(|(_, since)| (key, *since));
         self.promised.borrow_mut().extend(keys.into_iter().filter_map(since));
@@ -259,8 +259,7 @@ impl Transaction {
         if self.locking.is_in_use() || self.wait_policy.is_over() {
             return Ok(());
         }
-        let (key_queues, writes) =
-            (&self.snapshot.cluster().known.key_queues, self.writes.borrow());
+        let (key_queues, writes) = (&self.snapshot.txns().inner.key_queues, self.writes.borrow());
         match self
             .seen
             .borrow()
@@ -302,7 +301,7 @@ impl Transaction {
             refresh.run(seen, &mut waiting.retry).await?.map_err(Error::from_txn)?;
         }
         self.snapshot.read_ts.set(to_ts);
-        self.snapshot.cluster().known.clocks.observe(to_ts);
+        self.snapshot.txns().inner.clocks.observe(to_ts);
         locked
     }
 
@@ -359,7 +358,7 @@ impl<'a> LockWait<'a> {
     #[compiled_once(?Send)]
     async fn lock(&mut self, mut keys: Vec<Key>) -> Result<(), Error> {
         let Transaction { locking, snapshot, start_ts, .. } = self.transaction;
-        let cluster = snapshot.cluster();
+        let txns = snapshot.txns();
         locking.check()?;
         keys.retain(|key| !locking.has(|locked| locked.contains_key(key)));
         keys.sort_unstable();
@@ -368,7 +367,7 @@ impl<'a> LockWait<'a> {
         let mut permit = self.enter_queue(keys.first()).await?;
         while let Some(first) = rest.first() {
             locking.ask_for(self.transaction, &[]);
-            let entry = match cluster.locate(first.stored()).await {
+            let entry = match txns.router().locate(first.stored()).await {
                 Ok(entry) => entry,
                 Err(failure) => {
                     self.retry.after(failure).await?;
@@ -378,7 +377,7 @@ impl<'a> LockWait<'a> {
             let is_here = |key: &&Key| entry.region.contains(key.stored());
             let part = &rest[..rest.iter().take(at_once).take_while(is_here).count()];
             locking.ask_for(self.transaction, part);
-            let _waits = cluster.known.key_queues.enter(first);
+            let _waits = txns.inner.key_queues.enter(first);
             let has_locks = self.transaction.has_locks();
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
             // The store's answer names the lock, and must come before the deadline.
@@ -391,8 +390,8 @@ impl<'a> LockWait<'a> {
             request.keys_only = self.keys_only;
             (request.has_locks, request.report_after_ms) = (has_locks, self.report_after_ms());
             let early = wait.min(Duration::from_millis(request.report_after_ms.into()));
-            let (header, sent) = (cluster.txn_header(&entry, &self.retry, wait), now());
-            match cluster.try_txn(&entry, &self.retry, header, request).await {
+            let (header, sent) = (txns.txn_header(&entry, &self.retry, wait), now());
+            match txns.try_txn(&entry, &self.retry, header, request).await {
                 Ok(Ok(LockOutcome::Locked(newest))) => {
                     (self.in_the_way, self.first_report) = (None, None);
                     self.reported.forget();
@@ -430,11 +429,11 @@ impl<'a> LockWait<'a> {
         let Transaction { locking, snapshot, wait_policy, .. } = self.transaction;
         let Some(key) = key.filter(|_| locking.state.borrow().is_none()) else { return Ok(None) };
         locking.ask_for(self.transaction, &[]);
-        let known = &snapshot.cluster().known;
-        let waiter = &*self.waiter.insert(known.key_queues.enter(key));
+        let txns = snapshot.txns();
+        let waiter = &*self.waiter.insert(txns.inner.key_queues.enter(key));
         let (mut permit, mut look) = (pin!(waiter.acquire()), now());
         loop {
-            if let Some(permit) = known.timer.until(look, permit.as_mut()).await {
+            if let Some(permit) = txns.router().timer().until(look, permit.as_mut()).await {
                 return Ok(Some(permit));
             }
             if !wait_policy.lasts(self.begun, waiter.moved())? || now() >= self.retry.deadline {
@@ -458,7 +457,7 @@ impl<'a> LockWait<'a> {
         let first_ts = footprint.borrow().first_ts().unwrap_or(*start_ts);
         let wait = Wait { start_ts: *start_ts, owner_ts, first_ts };
         self.first_report.get_or_insert_with(now);
-        match self.reported.report(snapshot.cluster(), wait).await {
+        match self.reported.report(snapshot.txns(), wait).await {
             Some(cycle) => Err(Error::Deadlock(Deadlock { key: key.caller_key(), cycle })),
             None => Ok(()),
         }
@@ -467,8 +466,8 @@ impl<'a> LockWait<'a> {
     /// Finds a way past the prewritten lock of a key that the transaction waits for at the head of
     /// the queue.
     async fn get_past(&mut self, lock: LockInfo, pauses: bool) -> Result<(), Error> {
-        let cluster = self.transaction.snapshot.cluster();
-        if !is_alive(cluster.get_past(&lock, None, &mut self.retry).await?) {
+        let txns = self.transaction.snapshot.txns();
+        if !is_alive(txns.get_past(&lock, None, &mut self.retry).await?) {
             return Ok(());
         }
         self.behind.take_if(|(start_ts, _)| *start_ts != lock.start_ts);

@@ -1,9 +1,8 @@
 //! The task that prolongs a transaction's pessimistic locks, and ends them after the transaction.
 
 use crate::call::Retry;
-use crate::cluster::Cluster;
-use crate::txn::Transaction;
 use crate::txn::commit::CALLS_MAX;
+use crate::txn::{Transaction, TxnClient};
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::interface::{Call, Method};
@@ -24,7 +23,7 @@ const LISTEN_EVERY: Duration = Duration::from_millis(400);
 
 /// The keys that a transaction has asked for. Dropping this gives them up.
 pub(in crate::txn) struct HeldKeys {
-    cluster: Cluster,
+    txns: TxnClient,
     pub(in crate::txn) keys: Rc<RefCell<BTreeSet<Key>>>,
     _is_alive: oneshot::Sender<()>,
 }
@@ -35,20 +34,19 @@ impl HeldKeys {
     pub(in crate::txn) fn new(
         Transaction { snapshot, start_ts, wait_policy, .. }: &Transaction,
     ) -> Self {
-        let (cluster, deadline, start_ts) =
-            (snapshot.cluster().clone(), snapshot.deadline, *start_ts);
+        let (txns, deadline, start_ts) = (snapshot.txns().clone(), snapshot.deadline, *start_ts);
         let (is_alive, mut ended) = oneshot::channel();
-        let held = Self { cluster: cluster.clone(), keys: Rc::default(), _is_alive: is_alive };
+        let held = Self { txns: txns.clone(), keys: Rc::default(), _is_alive: is_alive };
         let (keys, caller) = (held.keys.clone(), wait_policy.caller.clone());
         let silence = move || caller.as_ref()?.silence();
         let every = if silence().is_some() { LISTEN_EVERY } else { RENEW_EVERY };
         drop(spawn(async move {
             let mut looked = now();
-            while cluster.known.timer.until(now() + every, &mut ended).await.is_none() {
+            while txns.router().timer().until(now() + every, &mut ended).await.is_none() {
                 let is_heard = silence() <= Some(std::mem::replace(&mut looked, now()).elapsed());
                 if is_heard && deadline.is_none_or(|deadline| now() < deadline) {
                     let keys = keys.borrow().iter().cloned().collect();
-                    let renewal = Box::pin(tell::<false>(&cluster, start_ts, keys));
+                    let renewal = Box::pin(tell::<false>(&txns, start_ts, keys));
                     // A region that does not answer must not delay the end of the locks in others.
                     if let Either::Left(_) = select(&mut ended, renewal).await {
                         break;
@@ -57,9 +55,9 @@ impl HeldKeys {
             }
             let keys: Vec<Key> = keys.take().into_iter().collect();
             if !keys.is_empty() {
-                Box::pin(tell::<true>(&cluster, start_ts, keys)).await;
+                Box::pin(tell::<true>(&txns, start_ts, keys)).await;
             }
-            cluster.known.cleanups.update(|count| count - 1);
+            txns.end_cleanup();
         }));
         held
     }
@@ -67,19 +65,19 @@ impl HeldKeys {
 
 impl Drop for HeldKeys {
     fn drop(&mut self) {
-        self.cluster.known.cleanups.update(|count| count + 1);
+        self.txns.begin_cleanup();
     }
 }
 
 /// Tells each region of the keys. Failures do not matter: the locks prove nothing, and expire.
-async fn tell<const ENDS: bool>(cluster: &Cluster, start_ts: Timestamp, keys: Vec<Key>)
+async fn tell<const ENDS: bool>(txns: &TxnClient, start_ts: Timestamp, keys: Vec<Key>)
 where
     InRegion<HeldLocks<ENDS>>: Method<TxnKv> + Call<Answer = Result<(), TxnRefusal>>,
 {
-    let parts = cluster.part_by_region(keys, Key::stored).await.unwrap_or_default();
+    let parts = txns.part_by_region(keys, Key::stored).await.unwrap_or_default();
     let calls = parts.iter().map(async |(_, keys)| {
         let held = HeldLocks::<ENDS> { start_ts, key: keys[0].clone() };
-        drop(cluster.txn_at(keys[0].stored(), &mut Retry::new(RENEW_EVERY), &held).await);
+        drop(txns.txn_at(keys[0].stored(), &mut Retry::new(RENEW_EVERY), &held).await);
     });
     stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
 }

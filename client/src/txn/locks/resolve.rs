@@ -1,9 +1,9 @@
 //! What became of a transaction whose lock is in somebody's way.
 
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
+use crate::txn::TxnClient;
 use crate::txn::batches::Cleanup;
 use crate::txn::commit::{CALLS_MAX, KEYS_AT_ONCE_MAX};
 use crate::txn::region::RegionPart;
@@ -34,13 +34,13 @@ pub enum TxnOutcome {
     Alive,
 }
 
-impl Cluster {
+impl TxnClient {
     /// Finds out what became of the transaction of a lock, and removes what it has left in the
-    /// lock's region if it is over. One that has expired, or is too old, is rolled back.
-    pub async fn resolve(&self, lock: &LockInfo) -> Result<TxnOutcome, Error> {
-        Ok(match self.get_past(lock, None, &mut self.retry()).await? {
+    /// lock's region if it is over.
+    pub(crate) async fn resolve(&self, lock: &LockInfo) -> Result<TxnOutcome, Error> {
+        Ok(match self.get_past(lock, None, &mut self.calls.retry()).await? {
             Fate::Committed(commit_ts) => {
-                self.known.clocks.observe(commit_ts);
+                self.inner.clocks.observe(commit_ts);
                 TxnOutcome::Committed(commit_ts)
             }
             Fate::NotUntil(Timestamp::MAX) => TxnOutcome::RolledBack,
@@ -50,11 +50,10 @@ impl Cluster {
 
     /// Rolls a transaction back on the key of one lock, whatever became of it elsewhere. This is
     /// for locks whose primary key is none, and breaks transactions otherwise.
-    #[doc(hidden)]
-    pub async fn roll_back_key(&self, lock: &LockInfo) -> Result<(), Error> {
+    pub(crate) async fn roll_back_key(&self, lock: &LockInfo) -> Result<(), Error> {
         let key = Key::new(&lock.key);
         let rollback = BatchRollback { start_ts: lock.start_ts, keys: vec![key.clone()] };
-        let answer = self.txn_at(key.stored(), &mut self.retry(), &rollback).await?;
+        let answer = self.txn_at(key.stored(), &mut self.calls.retry(), &rollback).await?;
         answer.map_err(Error::from_txn)
     }
 
@@ -107,7 +106,7 @@ impl Cluster {
 
     /// Asks what becomes of a lock's transaction.
     #[compiled_once(?Send)]
-    pub(in crate::txn) async fn fate_of(
+    pub(super) async fn fate_of(
         &self,
         lock: &LockInfo,
         reader: BlockedReader,
@@ -189,7 +188,7 @@ impl Cluster {
         key: &Key,
     ) {
         loop {
-            let mut retry = self.retry();
+            let mut retry = self.calls.retry();
             let resolve = ResolveLocks { start_ts, commit_ts };
             match self.txn_at(key.stored(), &mut retry, &resolve).await {
                 Ok(Ok(resolved)) if !resolved.has_more => return,
@@ -224,39 +223,34 @@ impl Cluster {
         commit_ts: Option<Timestamp>,
         keys: Vec<Key>,
     ) {
-        let cluster = self.clone();
-        self.known.cleanups.update(|count| count + 1);
+        let txns = self.clone();
+        self.begin_cleanup();
         drop(pinion_runtime::spawn(async move {
             let is_small = keys.len() <= KEYS_AT_ONCE_MAX;
-            let parts = cluster.part_by_region(keys, Key::stored).await;
+            let parts = txns.part_by_region(keys, Key::stored).await;
             let mut parts: Vec<RegionPart<Key>> = parts.unwrap_or_default();
             parts.retain(|(entry, keys)| {
-                let Some(core) = cluster.leading_core(entry).filter(|_| is_small) else {
+                let Some(core) = txns.router().leading_core(entry).filter(|_| is_small) else {
                     return true;
                 };
                 let keys = [0, keys.len() - 1].map(|index| keys[index].clone());
                 let cleanup = Cleanup::new(entry.clone(), keys, start_ts, commit_ts);
-                cluster.hold_cleanup(core, cleanup, hold_max);
+                txns.hold_cleanup(core, cleanup, hold_max);
                 false
             });
             let calls =
-                parts.iter().map(|(_, keys)| cluster.resolve_region(start_ts, commit_ts, &keys[0]));
+                parts.iter().map(|(_, keys)| txns.resolve_region(start_ts, commit_ts, &keys[0]));
             stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
-            cluster.known.cleanups.update(|count| count - 1);
+            txns.end_cleanup();
         }));
     }
 
     /// Waits for the background tasks that remove the locks of this client's finished transactions.
-    /// Call it before the program ends: otherwise the next reader of each key has to remove the
-    /// lock. A task that cannot reach its region gives up, and that is no error here.
-    ///
-    /// # Errors
-    /// [`Refusal::TimedOut`] if that takes longer than a call may. No commit is undone by that.
-    pub async fn finish_cleanups(&self) -> Result<(), Error> {
-        let deadline = self.retry().deadline;
+    pub(crate) async fn finish_cleanups(&self) -> Result<(), Error> {
+        let deadline = self.calls.retry().deadline;
         // The tasks of leases and transactions that were just dropped have yet to notice that.
         pinion_runtime::sleep(LOOK_EVERY).await;
-        while self.known.cleanups.get() > 0 {
+        while self.inner.cleanups.get() > 0 {
             if pinion_runtime::now() >= deadline {
                 return Err(Error::Refused(Refusal::TimedOut));
             }

@@ -85,7 +85,7 @@ impl Transaction {
             }
             let Some(range) = rest else { break };
             // An old snapshot would be full of keys that are gone.
-            let present = self.snapshot.cluster().snapshot(At::Now).await?;
+            let present = self.snapshot.txns().snapshot(At::Now).await?;
             present.has_begun.set(self.snapshot.has_begun.replace(true));
             at_once = at_once.min(KEYS_AT_ONCE_MAX);
             let page = present.page(&range.clone().limit(at_once), &mut retry).await?;
@@ -105,16 +105,15 @@ impl Transaction {
         count: usize,
         retry: &mut Retry,
     ) -> Result<Vec<Key>, Error> {
-        let cluster = self.snapshot.cluster();
+        let txns = self.snapshot.txns();
         let tried = async {
-            let entry = cluster.locate(candidates[0].stored()).await?;
+            let entry = txns.router().locate(candidates[0].stored()).await?;
             let here = candidates.iter().take_while(|key| entry.region.contains(key.stored()));
             let claim = Claim { start_ts: self.start_ts, keys: here.cloned().collect(), count };
             // The region must hear of the transaction's end even if the answer is lost.
             self.locking.ask_for(self, &claim.keys[..1]);
-            let (sent, header) =
-                (claim.keys.len(), cluster.txn_header(&entry, retry, Duration::ZERO));
-            Ok((sent, cluster.try_txn(&entry, retry, header, claim).await?))
+            let (sent, header) = (claim.keys.len(), txns.txn_header(&entry, retry, Duration::ZERO));
+            Ok((sent, txns.try_txn(&entry, retry, header, claim).await?))
         };
         let (sent, keys) = match tried.await {
             Ok((sent, answer)) => (sent, answer.map_err(Error::from_txn)?),

@@ -6,8 +6,8 @@
 //! sweeps grow, so that a call that meets few such locks does little work for others.
 
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::routing::Entry;
+use crate::txn::TxnClient;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::{ResolveLocks, ScanLocks};
 use pinion_runtime::cold::ColdBuffer as _;
@@ -26,7 +26,7 @@ const TRANSACTIONS_AT_ONCE: usize = 128;
 /// How long a sweep may take. It may need regions that are down, and that its call does not need.
 const SWEEP_TIME_MAX: Duration = Duration::from_secs(1);
 
-impl Cluster {
+impl TxnClient {
     /// Resolves expired locks in the region of `met`, a lock whose transaction is over, if the call
     /// has met such locks before. Returns the number of transactions that it has resolved. Failures
     /// are ignored: the call meets those locks that are in its way again.
@@ -36,7 +36,7 @@ impl Cluster {
         let deadline = retry.recovery_deadline().min(now() + SWEEP_TIME_MAX);
         let (own, resolved) = (Retry::until(SWEEP_TIME_MAX, deadline), Cell::new(0));
         let sweep = async {
-            let Ok(entry) = self.locate(Key::new(&met.key).stored()).await else { return };
+            let Ok(entry) = self.router().locate(Key::new(&met.key).stored()).await else { return };
             let locks = self.expired_locks(&entry, met, limit, &own).await;
             let resolve = |lock| self.resolve_expired(&entry, lock, own.clone());
             let mut all =
@@ -45,7 +45,7 @@ impl Cluster {
                 resolved.update(|count| count + usize::from(is_resolved));
             }
         };
-        self.known.timer.until(deadline, sweep).await;
+        self.router().timer().until(deadline, sweep).await;
         if resolved.get() < TRANSACTIONS_AT_ONCE && now() + SWEEP_TIME_MAX / 4 >= deadline {
             retry.sweeps.postpone();
         }
@@ -61,7 +61,7 @@ impl Cluster {
         mut limit: usize,
         retry: &Retry,
     ) -> Vec<LockInfo> {
-        let issued = self.known.clocks.issued();
+        let issued = self.inner.clocks.issued();
         let first = Key::parse(&entry.region.start).map(|(key, _)| key.caller_key());
         let ranges = [(met.key.clone(), Vec::new()), (first.unwrap_or_default(), met.key.clone())];
         let mut found = BTreeMap::new();

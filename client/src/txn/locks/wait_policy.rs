@@ -52,12 +52,12 @@ impl WaitPolicy {
     }
 
     /// Shortens the time until a waiter looks again, if it may soon have to give way.
-    pub(in crate::txn) fn shorten(&self, wait: Duration) -> Duration {
+    pub(super) fn shorten(&self, wait: Duration) -> Duration {
         if self.is_crowded() { wait.min(STILL_MAX) } else { wait }
     }
 
     /// Whether a wait may go on that has `begun` in a queue which has last `moved` then.
-    pub(in crate::txn) fn lasts(&self, begun: Instant, moved: Instant) -> Result<bool, Error> {
+    pub(super) fn lasts(&self, begun: Instant, moved: Instant) -> Result<bool, Error> {
         let is_gone = |caller: &Rc<dyn Caller>| {
             caller.has_given_up() || caller.silence() >= Some(Duration::from_millis(LOCK_MS))
         };

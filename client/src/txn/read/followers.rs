@@ -6,9 +6,9 @@
 
 use super::Snapshot;
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::Entry;
+use crate::txn::TxnClient;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{InRegion, TxnKv};
 use pinion_capnp::{ClientError, Context, ReadFrom};
@@ -59,14 +59,10 @@ fn mix(bits: u64) -> u64 {
     (bits ^ (bits >> 32)).wrapping_mul(ODD)
 }
 
-impl Cluster {
-    /// A snapshot that has everything which was committed until `age` ago, and perhaps more. It may
-    /// lack later commits, also those of this client.
-    ///
-    /// Such snapshots share a timestamp for up to `age`, and 10 s at most. That saves the question
-    /// to the oracle, and with [`Snapshot::set_from_replicas`] the questions to the leaders.
-    pub async fn snapshot_within(&self, age: Duration) -> Result<Snapshot, Error> {
-        let recent = &self.known.replicas.recent;
+impl TxnClient {
+    /// A snapshot that has everything which was committed until `age` ago, and perhaps more.
+    pub(crate) async fn snapshot_within(&self, age: Duration) -> Result<Snapshot, Error> {
+        let recent = &self.inner.replicas.recent;
         let read_ts = match recent.get() {
             Some((read_ts, asked)) if asked.elapsed() < age.min(AGE_MAX) => read_ts,
             _ => {
@@ -80,7 +76,7 @@ impl Cluster {
     }
 
     /// Tries a read at a follower. `None` if the caller has to ask the leader.
-    pub(in crate::txn) async fn try_follower<C, A>(
+    pub(super) async fn try_follower<C, A>(
         &self,
         entry: &Rc<Entry>,
         retry: &Retry,
@@ -89,25 +85,27 @@ impl Cluster {
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,
     {
-        let store = self.known.replicas.choose(entry)?;
+        let store = self.inner.replicas.choose(entry)?;
         let context = Context { read_from: ReadFrom::Replica, ..entry.context() };
         call.header.context = Some(Box::new(context));
-        let ask = async { self.connection(store, entry.region.id).await?.1.ask_txn(&call).await };
+        let ask = async {
+            self.router().connection(store, entry.region.id).await?.1.ask_txn(&call).await
+        };
         let begun = now();
         let ends = begun + ANSWER_MAX.min(retry.deadline.since(begun) / 2);
-        match self.known.timer.until(ends, ask).await {
+        match self.router().timer().until(ends, ask).await {
             Some(Ok(Ok(answer))) => {
-                self.learn_cores(store, entry.region.id);
+                self.router().learn_cores(store, entry.region.id);
                 return Some(answer);
             }
             Some(Err(ClientError::Refused(
                 Refusal::RegionNotFound(_) | Refusal::NoRegionForKey,
             ))) => {
-                self.known.cache.borrow_mut().remove(entry);
+                self.router().forget_region(entry);
             }
             Some(Err(ClientError::NoRoom(_))) => {}
             Some(Ok(Err(_)) | Err(ClientError::Refused(_))) if begun.elapsed() < SLOW_REFUSAL => {}
-            _ => drop(self.known.replicas.avoided.borrow_mut().insert(store, now())),
+            _ => drop(self.inner.replicas.avoided.borrow_mut().insert(store, now())),
         }
         None
     }

@@ -1,12 +1,11 @@
 //! The versions of keys: which ones are kept, and what they are.
 
 use super::Snapshot;
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::TxnOptions;
+use crate::txn::{TxnClient, TxnOptions};
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use futures_util::stream::{self, LocalBoxStream};
-use futures_util::{StreamExt as _, TryStreamExt as _};
 use pinion_txn::Key;
 use pinion_types::{Timestamp, TxnRefusal};
 
@@ -19,14 +18,9 @@ pub struct Version {
     pub value: Option<Bytes>,
 }
 
-impl Cluster {
-    /// The versions of a key that are still there, the newest first, `limit` at most.
-    pub async fn history(&self, key: &[u8], limit: usize) -> Result<Vec<Version>, Error> {
-        self.history_stream(key).take(limit).try_collect().await
-    }
-
+impl TxnClient {
     /// All of these versions, as a stream that holds one at a time.
-    pub fn history_stream<'a>(
+    pub(crate) fn history_stream<'a>(
         &'a self,
         key: &'a [u8],
     ) -> LocalBoxStream<'a, Result<Version, Error>> {

@@ -1,8 +1,8 @@
 //! One caller's read of many keys, with calls for each core, and not for each region.
 
 use crate::call::{Departure, Destination, Kind, Retry};
-use crate::cluster::Cluster;
 use crate::routing::Entry;
+use crate::txn::TxnClient;
 use futures_util::future::join_all;
 use pinion_capnp::txn::{Found, KeysAt};
 use pinion_txn::Key;
@@ -11,10 +11,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-impl Cluster {
+impl TxnClient {
     /// Reads the keys of one caller, with shared calls for each core that has them in
     /// several regions. A key gets `None` if the caller has to ask its region.
-    pub(in crate::txn) async fn get_by_core(
+    pub(super) async fn get_by_core(
         &self,
         keys: &[Key],
         at: Timestamp,
@@ -22,13 +22,13 @@ impl Cluster {
     ) -> Vec<Option<Found>> {
         let mut by_core: BTreeMap<Destination, Vec<(usize, Rc<Entry>)>> = BTreeMap::new();
         for (index, key) in keys.iter().enumerate() {
-            let Some((core, entry)) = self.known_core(key.stored()) else { continue };
+            let Some((core, entry)) = self.router().known_core(key.stored()) else { continue };
             self.release_cleanup_of(core, key);
             by_core.entry(Destination::new(core, Kind::Reads)).or_default().push((index, entry));
         }
         by_core.retain(|to, gets| {
             gets.iter().any(|(_, entry)| !Rc::ptr_eq(entry, &gets[0].1))
-                && self.pool.batcher.may_batch(*to)
+                && self.calls.batcher().may_batch(*to)
         });
         let found = RefCell::new(vec![None; keys.len()]);
         let send = async |to, gets: &[(usize, Rc<Entry>)]| {

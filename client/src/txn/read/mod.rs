@@ -11,7 +11,7 @@ mod scan_lineage;
 mod snapshot;
 mod snapshot_hold;
 
-pub(crate) use followers::Replicas;
+pub(super) use followers::Replicas;
 pub use history::Version;
 pub use open_scans::OpenScan;
 pub(super) use open_scans::OpenScans;

@@ -64,7 +64,7 @@ impl Transaction {
     }
 
     /// The same for a handle that another thread has made.
-    pub(crate) fn begin_scan_as(&self, scan: &OpenScan, start: &[u8], end: &[u8]) {
+    pub(super) fn begin_scan_as(&self, scan: &OpenScan, start: &[u8], end: &[u8]) {
         self.scans.borrow_mut().begin(scan, start, end);
     }
 
@@ -120,7 +120,7 @@ impl OpenScans {
     }
 
     /// Whether all scans see the present writes.
-    pub(in crate::txn) fn has_saved_nothing(&self) -> bool {
+    pub(super) fn has_saved_nothing(&self) -> bool {
         self.saved.is_empty()
     }
 

@@ -67,7 +67,7 @@ impl TrackedReads {
         }
     }
 
-    pub(in crate::txn) fn add_range(&mut self, (start, end): Bounds) {
+    pub(super) fn add_range(&mut self, (start, end): Bounds) {
         if let Some(outline) = &mut self.outline {
             self.count += 1;
             return outline.add_range(&start, &end);

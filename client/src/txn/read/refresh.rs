@@ -61,7 +61,7 @@ impl<'a> Refresh<'a> {
         mut left: ReadSet,
         retry: &mut Retry,
     ) -> Result<Result<(), TxnRefusal>, Error> {
-        let cluster = self.transaction.snapshot.cluster();
+        let txns = self.transaction.snapshot.txns();
         while left.has_any() {
             let pieces = self.divide(&mut left, retry).await?;
             let calls = pieces.into_iter().map(async |piece| {
@@ -74,9 +74,9 @@ impl<'a> Refresh<'a> {
                     ranges: range.iter().cloned().collect(),
                 };
                 let lock_wait = self.transaction.options.lock_wait;
-                let mut header = cluster.txn_header(entry, retry, lock_wait);
+                let mut header = txns.txn_header(entry, retry, lock_wait);
                 header.known = self.known.clone();
-                let answer = cluster.try_txn(entry, &retry.clone(), header, refresh).await;
+                let answer = txns.try_txn(entry, &retry.clone(), header, refresh).await;
                 (piece, answer)
             });
             let answers: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
@@ -114,11 +114,11 @@ impl<'a> Refresh<'a> {
     /// Takes all of `left`, and divides it into calls.
     #[compiled_once(?Send)]
     async fn divide(&self, left: &mut ReadSet, retry: &mut Retry) -> Result<Vec<Piece>, Error> {
-        let cluster = self.transaction.snapshot.cluster();
+        let txns = self.transaction.snapshot.txns();
         let mut pieces = Vec::new();
         let keys = std::mem::take(&mut left.keys);
         let divide = async |_: &Retry| {
-            cluster.part_by_region(keys.iter().cloned().collect(), Key::stored).await
+            txns.part_by_region(keys.iter().cloned().collect(), Key::stored).await
         };
         for (entry, keys) in retry.run(divide).await? {
             let piece = |keys: &[Key]| (entry.clone(), keys.to_vec(), None);
@@ -126,7 +126,7 @@ impl<'a> Refresh<'a> {
         }
         while let Some(range) = left.ranges.pop() {
             let start = Key::new(&range.0);
-            let entry = retry.run(async |_| cluster.locate(start.stored()).await).await?;
+            let entry = retry.run(async |_| txns.router().locate(start.stored()).await).await?;
             pieces.push((entry, Vec::new(), Some(range)));
         }
         Ok(pieces)
@@ -145,13 +145,13 @@ impl<'a> Refresh<'a> {
             TxnRefusal::Locked(lock) => &lock.key,
             _ => return Ok(None),
         };
-        let cluster = self.transaction.snapshot.cluster();
-        let Some(record) = Record::parse(key).filter(|_| cluster.may_hide(key)) else {
+        let txns = self.transaction.snapshot.txns();
+        let Some(record) = Record::parse(key).filter(|_| txns.may_hide(key)) else {
             return Ok(None);
         };
         // Only exact reads name the ordinary keys among the records.
         let is_exact = self.transaction.seen.borrow().exact().is_some();
-        if !is_exact || cluster.hides_from(retry).await? > self.span.end {
+        if !is_exact || txns.hides_from(retry).await? > self.span.end {
             return Ok(None);
         }
         let (first, after) = record.neighbours();
@@ -161,19 +161,19 @@ impl<'a> Refresh<'a> {
 
     /// Returns whether the refresh goes on after a lock.
     async fn get_past(&mut self, lock: &LockInfo, retry: &mut Retry) -> Result<bool, Error> {
-        let cluster = self.transaction.snapshot.cluster();
+        let txns = self.transaction.snapshot.txns();
         let gives_way = match self.at_lock {
             AtLock::Fail => return Ok(false),
             AtLock::Pass => false,
             AtLock::PassYounger => lock.start_ts < self.transaction.start_ts,
         };
-        let fate = cluster.get_past(lock, (!gives_way).then_some(self.span.end), retry).await?;
+        let fate = txns.get_past(lock, (!gives_way).then_some(self.span.end), retry).await?;
         if gives_way && is_alive(fate) {
             return Ok(false);
         }
         self.known.add(lock.start_ts, fate);
         if matches!(fate, Fate::NotUntil(ts) if ts < self.span.end) {
-            cluster.wait_for(lock, retry).await?;
+            txns.wait_for(lock, retry).await?;
         }
         Ok(true)
     }

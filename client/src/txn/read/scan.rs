@@ -218,7 +218,7 @@ impl Snapshot {
         let mut has_hidden = false;
         while let Some(part) = rest {
             let part = part.bytes_max(range.0.bytes_max - bytes);
-            let mut brief = match self.cluster().next_region(bytes, || part.0.locator(), retry) {
+            let mut brief = match self.txns().calls.next_region(bytes, || part.0.locator(), retry) {
                 NextRegion::AsUsual => None,
                 NextRegion::Briefly(retry) => Some(retry),
                 NextRegion::Later => break,
@@ -228,10 +228,10 @@ impl Snapshot {
             let found = match has_hidden && part.begins_in_lease_prefix() {
                 true => self.page_among_records(&part, retry).await,
                 false => match self.page_of_region(&part, retry).await {
-                    Ok(it) if self.cluster().shown() == RecordVisibility::Nothing => {
+                    Ok(it) if self.txns().shown() == RecordVisibility::Nothing => {
                         Ok(part.without_lease_prefix(it))
                     }
-                    Ok(it) if it.iter().any(|pair| self.cluster().may_hide(pair.key)) => {
+                    Ok(it) if it.iter().any(|pair| self.txns().may_hide(pair.key)) => {
                         has_hidden = true;
                         self.without_records(it, retry).await
                     }
@@ -254,7 +254,7 @@ impl Snapshot {
 
     #[compiled_once(?Send)]
     async fn without_records(&self, mut page: FlatPage, retry: &Retry) -> Result<FlatPage, Error> {
-        let since = self.cluster().leases_since_within(retry).await?;
+        let since = self.txns().leases_since_within(retry).await?;
         page.retain(|key| !since.has_record(key, self.read_ts()));
         Ok(page)
     }
@@ -279,12 +279,12 @@ impl Snapshot {
         }
         let locator = range.0.locator().expect("each scan begins somewhere");
         loop {
-            let answer = match self.cluster().locate_by(&locator).await {
+            let answer = match self.txns().router().locate_by(&locator).await {
                 Ok(entry) => {
                     let mut admitted = Admitted::default();
                     if self.is_new() {
                         admitted =
-                            self.cluster().admit(&entry, self.beginning.into(), retry).await?;
+                            self.txns().calls.admit(&entry, self.beginning.into(), retry).await?;
                     }
                     let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
                     let answer = self.try_read(&entry, retry, scan).await;
@@ -367,7 +367,7 @@ impl Transaction {
                 range.merge(&page, &self.changes_before(number, range, &page)?)
             };
         }
-        let shown = self.snapshot.cluster().shown();
+        let shown = self.snapshot.txns().shown();
         if shown == RecordVisibility::Ordinary {
             // A refresh of the range may pass these keys together with the records around them.
             let among = page.iter().filter(|pair| record::is_reserved(pair.key));

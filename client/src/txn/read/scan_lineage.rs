@@ -22,7 +22,7 @@ impl Lineage {
         Self { continued: Some(scan), latest: Arc::default() }
     }
 
-    pub(in crate::txn) fn continued(&self) -> Option<&OpenScan> {
+    pub(super) fn continued(&self) -> Option<&OpenScan> {
         self.continued.as_ref()
     }
 
@@ -31,7 +31,7 @@ impl Lineage {
     }
 
     /// The lineage of the rest of the range.
-    pub(in crate::txn) fn following(&self) -> Self {
+    pub(super) fn following(&self) -> Self {
         let continued = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Self { continued, latest: Arc::default() }
     }

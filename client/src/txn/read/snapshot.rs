@@ -2,12 +2,11 @@
 
 use super::TxnRange;
 use crate::call::{Admitted, Beginning, NewWork, Retry};
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Entry, Failure};
 use crate::txn::batches::Lone;
 use crate::txn::gateway::ServerTxn;
-use crate::txn::{Failures, Read, TxnOptions};
+use crate::txn::{Failures, Read, TxnClient, TxnOptions};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::try_join_all;
@@ -54,7 +53,7 @@ pub struct TxnScan {
 
 /// The state of all transactional keys at one timestamp.
 pub struct Snapshot {
-    cluster: Cluster,
+    txns: TxnClient,
     /// A transaction moves it forward when it locks a key that has changed.
     pub(in crate::txn) read_ts: Cell<Timestamp>,
     /// How long a read may take, where there is no `deadline`.
@@ -73,11 +72,10 @@ pub struct Snapshot {
     pub(in crate::txn) server_txn: Option<Box<ServerTxn>>,
 }
 
-impl Cluster {
+impl TxnClient {
     /// The snapshot at a timestamp that is issued.
-    #[doc(hidden)]
-    pub fn snapshot_at_issued(&self, read_ts: Timestamp) -> Snapshot {
-        let options = TxnOptions { timeout: self.options.call_timeout, ..TxnOptions::default() };
+    pub(crate) fn snapshot_at_issued(&self, read_ts: Timestamp) -> Snapshot {
+        let options = TxnOptions { timeout: self.calls.timeout(), ..TxnOptions::default() };
         Snapshot::new(self.clone(), read_ts, &options)
     }
 
@@ -96,8 +94,8 @@ impl Cluster {
         snapshot.find_rest((read, failures), retry, Admitted::default()).await
     }
 
-    /// Reads without writing. A state that is older than the retention is refused.
-    pub async fn snapshot(&self, at: At) -> Result<Snapshot, Error> {
+    /// Reads without writing.
+    pub(crate) async fn snapshot(&self, at: At) -> Result<Snapshot, Error> {
         let read_ts = match at {
             At::Now => self.timestamp().await?,
             At::Age(age) => self.timestamp_ago(age).await?,
@@ -120,13 +118,13 @@ impl Cluster {
 }
 
 impl Snapshot {
-    pub(crate) fn new(cluster: Cluster, read_ts: Timestamp, options: &TxnOptions) -> Self {
+    pub(crate) fn new(txns: TxnClient, read_ts: Timestamp, options: &TxnOptions) -> Self {
         // Later writes of this client commit above the snapshot, even if it has not been read yet.
-        cluster.known.clocks.observe(read_ts);
+        txns.inner.clocks.observe(read_ts);
         let (timeout, lock_wait) = (options.timeout, options.lock_wait);
         let read_ts = Cell::new(read_ts);
         Self {
-            cluster,
+            txns,
             read_ts,
             timeout,
             deadline: None,
@@ -164,21 +162,16 @@ impl Snapshot {
         work: NewWork,
         retry: &Retry,
     ) -> Result<Admitted, Error> {
-        let entry = self.is_new().then(|| self.cluster.known.cache.borrow().find(stored));
+        let entry = self.is_new().then(|| self.txns.router().cache().find(stored));
         match entry.flatten() {
-            Some(entry) => self.cluster.admit(&entry, work, retry).await,
+            Some(entry) => self.txns.calls.admit(&entry, work, retry).await,
             None => Ok(Admitted::default()),
         }
     }
 
     /// Notes the end of a read's try. Only the first one counts in the window, so a long wait for
     /// a lock or for a leader is not taken for load.
-    pub(in crate::txn) fn note_try(
-        &self,
-        is_answered: bool,
-        admitted: &mut Admitted,
-        retry: &Retry,
-    ) {
+    pub(super) fn note_try(&self, is_answered: bool, admitted: &mut Admitted, retry: &Retry) {
         let admitted = std::mem::take(admitted);
         if is_answered {
             self.has_begun.set(true);
@@ -198,11 +191,11 @@ impl Snapshot {
     {
         if self.from_replicas.get() {
             let call = InRegion { header: self.header(entry, retry), command: command.clone() };
-            if let Some(answer) = Box::pin(self.cluster.try_follower(entry, retry, call)).await {
+            if let Some(answer) = Box::pin(self.txns.try_follower(entry, retry, call)).await {
                 return Ok(Ok(answer));
             }
         }
-        self.cluster.try_txn(entry, retry, self.header(entry, retry), command).await
+        self.txns.try_txn(entry, retry, self.header(entry, retry), command).await
     }
 
     /// The same, all of whose reads together end at a deadline.
@@ -219,8 +212,8 @@ impl Snapshot {
         }
     }
 
-    pub(in crate::txn) fn cluster(&self) -> &Cluster {
-        &self.cluster
+    pub(in crate::txn) fn txns(&self) -> &TxnClient {
+        &self.txns
     }
 
     /// The snapshot's timestamp.
@@ -261,7 +254,7 @@ impl Snapshot {
         if !self.from_replicas.get() && !self.reads_next_alone.take() {
             let (caller, ended) = oneshot::channel();
             let terms = (retry.deadline, Lone::HandedBack);
-            self.cluster.get_in_batches(listed.0, terms, move |listed| drop(caller.send(listed)));
+            self.txns.get_in_batches(listed.0, terms, move |listed| drop(caller.send(listed)));
             listed = ended.await.map_err(|_| Error::Ended)?;
         }
         if listed.0.is_complete() {
@@ -319,7 +312,7 @@ impl Snapshot {
             retry.after(failure).await?;
         }
         loop {
-            let answer = match self.cluster.locate(key.stored()).await {
+            let answer = match self.txns.router().locate(key.stored()).await {
                 Ok(entry) => {
                     let get = GetKeys { keys: vec![key.clone()], read_ts: Some(self.read_ts()) };
                     self.try_read(&entry, &retry, get).await
@@ -342,7 +335,7 @@ impl Snapshot {
 
     /// The header of a read in a region.
     pub(in crate::txn) fn header(&self, entry: &Entry, retry: &Retry) -> Header {
-        let mut header = self.cluster.txn_header(entry, retry, self.lock_wait);
+        let mut header = self.txns.txn_header(entry, retry, self.lock_wait);
         header.known = self.known.borrow().clone();
         header
     }
@@ -357,7 +350,7 @@ impl Snapshot {
     pub(in crate::txn) fn values_of(&self, found: Vec<Found>) -> Result<Vec<Option<Bytes>>, Error> {
         let stored = found.iter().filter(|it| it.commit_ts != Timestamp::ZERO);
         let bytes: usize = stored.flat_map(|it| &it.value).map(Bytes::len).sum();
-        self.cluster.known.read_budget.check_values(bytes)?;
+        self.txns.calls.read_budget().check_values(bytes)?;
         Ok(found.into_iter().map(|found| found.value).collect())
     }
 
@@ -367,11 +360,11 @@ impl Snapshot {
         let Some(first) = keys.first() else { return Ok(Vec::new()) };
         let mut admitted = self.admit(first.stored(), self.beginning.into(), &retry).await?;
         let mut found = if keys.len() <= CALLS_MAX * KEYS_AT_ONCE && !self.from_replicas.get() {
-            self.cluster.get_by_core(keys, self.read_ts(), &retry).await
+            self.txns.get_by_core(keys, self.read_ts(), &retry).await
         } else {
             vec![None; keys.len()]
         };
-        let reservation = &self.cluster.known.read_budget.begin();
+        let reservation = &self.txns.calls.read_budget().begin();
         reservation.add_values(value_bytes(found.iter().flatten()))?;
         let mut keys_at_once = KEYS_AT_ONCE;
         // A gateway reserves memory for the answer only when all regions have answered.
@@ -379,7 +372,7 @@ impl Snapshot {
         while found.iter().any(Option::is_none) {
             let left =
                 keys.iter().enumerate().filter(|(index, _)| found[*index].is_none()).collect();
-            let parts = match self.cluster.part_by_region(left, |(_, key)| key.stored()).await {
+            let parts = match self.txns.part_by_region(left, |(_, key)| key.stored()).await {
                 Ok(parts) => parts,
                 Err(failure) => {
                     admitted = Admitted::default();
@@ -454,11 +447,11 @@ impl Snapshot {
             let is_step = matches!(self.beginning, Beginning::Transaction);
             return Err(if is_step { error.in_transaction() } else { error });
         };
-        let fate = self.cluster.get_past(&lock, Some(self.read_ts()), retry).await?;
+        let fate = self.txns.get_past(&lock, Some(self.read_ts()), retry).await?;
         self.known.borrow_mut().add(lock.start_ts, fate);
         match fate {
             // Its commit is above the snapshot, or known.
-            Fate::NotUntil(ts) if ts < self.read_ts() => self.cluster.wait_for(&lock, retry).await,
+            Fate::NotUntil(ts) if ts < self.read_ts() => self.txns.wait_for(&lock, retry).await,
             _ => Ok(()),
         }
     }

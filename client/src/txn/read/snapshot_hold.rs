@@ -1,8 +1,8 @@
 //! Snapshots that outlast the retention, because a task renews their holds.
 
 use super::Snapshot;
-use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::txn::TxnClient;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use pinion_capnp::txn::HoldCall;
@@ -35,13 +35,13 @@ impl Snapshot {
     /// hold, so the thread must not block.
     pub async fn hold(&self) -> Result<SnapshotHold, Error> {
         let (hold, renewer) = self.take_hold().await?;
-        drop(spawn(renewer.run(self.cluster().clone())));
+        drop(spawn(renewer.run(self.txns().clone())));
         Ok(hold)
     }
 
     pub(crate) async fn take_hold(&self) -> Result<(SnapshotHold, Renewer), Error> {
         let call = HoldCall { id: random_u64(), read_ts: self.read_ts(), ..HoldCall::default() };
-        let renew_after = send(self.cluster(), &call).await?;
+        let renew_after = send(self.txns(), &call).await?;
         let (sender, release) = oneshot::channel();
         Ok((SnapshotHold(sender), Renewer { call, renew_after, release }))
     }
@@ -60,24 +60,24 @@ impl SnapshotHold {
 
 impl Renewer {
     /// Renews the hold until it is released, or its snapshot is too old.
-    pub(crate) async fn run(self, cluster: Cluster) {
+    pub(crate) async fn run(self, txns: TxnClient) {
         let Self { mut call, renew_after, release } = self;
-        let caller = match select(release, pin!(renew(&cluster, &call, renew_after))).await {
+        let caller = match select(release, pin!(renew(&txns, &call, renew_after))).await {
             Either::Left((caller, _)) => caller,
             Either::Right(_) => return,
         };
         call.is_release = true;
-        let released = send(&cluster, &call).await.map(drop);
+        let released = send(&txns, &call).await.map(drop);
         if let Ok(caller) = caller {
             drop(caller.send(released));
         }
     }
 }
 
-async fn renew(cluster: &Cluster, call: &HoldCall, mut pause: Duration) {
+async fn renew(txns: &TxnClient, call: &HoldCall, mut pause: Duration) {
     loop {
         sleep(pause).await;
-        pause = match send(cluster, call).await {
+        pause = match send(txns, call).await {
             Ok(renew_after) => renew_after,
             Err(Error::Txn(TxnRefusal::TooOld(_))) => return,
             // Even a hold that has ended can be taken again while its snapshot is kept.
@@ -87,8 +87,8 @@ async fn renew(cluster: &Cluster, call: &HoldCall, mut pause: Duration) {
 }
 
 /// Returns the time until the next renewal.
-async fn send(cluster: &Cluster, call: &HoldCall) -> Result<Duration, Error> {
-    match cluster.single(Single::Hold(call.clone()), &mut cluster.retry()).await? {
+async fn send(txns: &TxnClient, call: &HoldCall) -> Result<Duration, Error> {
+    match txns.single(Single::Hold(call.clone()), &mut txns.calls.retry()).await? {
         Reply::Held(held) => Ok(held.renew_after.max(RETRY_AFTER)),
         other => unreachable!("an answer is read by its method, and not as {other:?}"),
     }

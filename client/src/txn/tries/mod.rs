@@ -10,9 +10,8 @@ mod report;
 use super::commit::{KEYS_AT_ONCE_MAX, refused_key};
 use super::read::ReadSet;
 use super::write::KEYS_MAX;
-use super::{Size, Transaction, TxnOptions, TxnRange, WaitPolicy};
+use super::{Size, Transaction, TxnClient, TxnOptions, TxnRange, WaitPolicy};
 use crate::call::Retry;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::ClientError;
@@ -174,19 +173,9 @@ impl Transaction {
     }
 }
 
-impl Cluster {
+impl TxnClient {
     /// Runs `work` in a transaction, and again while others are in its way, until it commits.
-    /// `work` may run several times and must have no effect but that on the transaction.
-    ///
-    /// After a conflict, the next try first waits in the queues of the keys that were written or in
-    /// the way. From the third try on, it also does for those that were only read. With
-    /// [`TxnOptions::tries_max`] or [`Transaction::set_serializable`], the second does so too.
-    ///
-    /// # Errors
-    /// Returns the error of `work`, unless another try may help ([`Error::is_retryable`]). The
-    /// client asks for the outcome of a commit whose answer was lost, so an error is undetermined
-    /// only if the cluster stays away until the timeout.
-    pub async fn transact<T>(
+    pub(crate) async fn transact<T>(
         &self,
         options: TxnOptions,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
@@ -222,7 +211,7 @@ impl Cluster {
                 Some(first) => Some(Ok(*first)),
                 None => {
                     let beginning = self.begin_until(options.clone(), Some(retry.deadline));
-                    self.known.timer.until(retry.deadline, beginning).await
+                    self.router().timer().until(retry.deadline, beginning).await
                 }
             };
             let transaction = begun.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));

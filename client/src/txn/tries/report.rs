@@ -15,7 +15,7 @@ pub(in crate::txn) struct EarlierTries {
 
 impl Transaction {
     /// Notes that this try has failed, and that another one follows.
-    pub(in crate::txn) fn note_failed_try(&self, error: &Error) {
+    pub(super) fn note_failed_try(&self, error: &Error) {
         let earlier = &mut self.footprint.borrow_mut().earlier;
         earlier.begun.get_or_insert(self.begun);
         let TxnReport { retries, lock_conflicts, deadlocks, .. } = &mut earlier.counts;

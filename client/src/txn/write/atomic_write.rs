@@ -1,12 +1,11 @@
 //! Changes of one region's keys in one request, without a transaction.
 
 use crate::call::NewWork;
-use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::Failure;
 use crate::txn::batches::Commit;
 use crate::txn::leases::of_record_form;
-use crate::txn::{TxnOptions, is_alive, value_len};
+use crate::txn::{TxnClient, TxnOptions, is_alive, value_len};
 use bytes::Bytes;
 use pinion_capnp::Client as Connection;
 use pinion_capnp::txn::{AtomicWrite, InRegion};
@@ -85,16 +84,10 @@ impl Changes {
     }
 }
 
-impl Cluster {
-    /// Changes keys of one region without a transaction, if all conditions hold. Returns the
-    /// timestamp of the commit. The region's leader takes a fresh timestamp for the write, so it
-    /// commits above all timestamps that were issued before this call.
-    ///
-    /// # Errors
-    /// [`Error::SeveralRegions`] if the keys are not in one region. Changes of which one is
-    /// computed run as a transaction, and may be in any regions.
-    pub async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
-        let timeout = self.options.call_timeout;
+impl TxnClient {
+    /// Changes keys of one region without a transaction, if all conditions hold.
+    pub(crate) async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
+        let timeout = self.calls.timeout();
         let mutations = match self.for_leader(changes) {
             Ok(mutations) => Mutation::normalized(mutations).map_err(Error::from_txn)?,
             Err(edits) => return Box::pin(self.edit_all(&edits, timeout, timeout)).await,
@@ -107,13 +100,13 @@ impl Cluster {
             return written.map_err(|error| without_transaction(error, timeout));
         }
         let stored = first.key.stored().to_vec();
-        let mut retry = self.retry();
+        let mut retry = self.calls.retry();
         loop {
             let command = command::AtomicWrite {
-                observed_ts: self.known.clocks.observed(),
+                observed_ts: self.inner.clocks.observed(),
                 mutations: mutations.clone(),
             };
-            let outcome = match self.locate(&stored).await {
+            let outcome = match self.router().locate(&stored).await {
                 Err(failure) => Err(failure),
                 Ok(entry)
                     if !command
@@ -125,17 +118,17 @@ impl Cluster {
                 }
                 Ok(entry) => {
                     let work = NewWork::write(Commit::bytes_of(&mutations));
-                    let admitted = self.admit(&entry, work, &retry).await?;
+                    let admitted = self.calls.admit(&entry, work, &retry).await?;
                     let header = self.txn_header(&entry, &retry, TxnOptions::default().lock_wait);
                     let call: AtomicWrite = InRegion { header, command };
                     let ask = async |connection: &Connection| connection.ask_txn(&call).await;
-                    let outcome = self.at_leader(&entry, true, &retry, ask).await;
+                    let outcome = self.calls.at_leader(&entry, true, &retry, ask).await;
                     outcome.inspect(|_| admitted.answer(retry.time()))
                 }
             };
             match outcome {
                 Ok(Ok(commit_ts)) => {
-                    self.known.clocks.observe(commit_ts);
+                    self.inner.clocks.observe(commit_ts);
                     return Ok(commit_ts);
                 }
                 _ if needs_transaction(&outcome, &mutations) => {

@@ -54,7 +54,7 @@ impl Size {
     }
 }
 
-pub(in crate::txn) fn check_value(bytes: usize) -> Result<(), Error> {
+pub(super) fn check_value(bytes: usize) -> Result<(), Error> {
     check_size(Oversized::BufferedValue, VALUE_BYTES_MAX, bytes)
 }
 

@@ -1,8 +1,9 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
-use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::txn::{Caller, Read, Snapshot, Transaction, TxnOptions, WaitPolicy, value_len};
+use crate::txn::{
+    Caller, Read, Snapshot, Transaction, TxnClient, TxnOptions, WaitPolicy, value_len,
+};
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
@@ -35,7 +36,7 @@ impl Transaction {
     }
 
     /// Like [`Self::versions`], but it takes no locks and computes nothing.
-    pub(in crate::txn) async fn own_or_read(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
+    pub(super) async fn own_or_read(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
         let own: Vec<_> = keys.iter().map(|key| self.own_version(key)).collect();
         let mut is_own = own.iter().map(Option::is_some);
         let mut keys = keys;
@@ -97,7 +98,7 @@ impl Transaction {
     }
 
     /// The same, and counts `more` bytes.
-    pub(in crate::txn) fn mutate_with(
+    pub(super) fn mutate_with(
         &self,
         Mutation { key, change, condition }: Mutation,
         more: usize,
@@ -152,10 +153,9 @@ pub(in crate::txn) fn condition_bytes(condition: Option<&Condition>) -> usize {
     if let Some(Condition::Equals(value)) = condition { value.len() } else { 0 }
 }
 
-impl Cluster {
+impl TxnClient {
     /// Changes keys of any regions if all conditions hold, by a transaction that reads nothing.
-    /// Returns the timestamp of the commit. It waits `lock_wait` for living transactions' locks.
-    pub async fn write_all(
+    pub(crate) async fn write_all(
         &self,
         mutations: &[Mutation],
         timeout: Duration,
@@ -166,8 +166,7 @@ impl Cluster {
     }
 
     /// Like [`Self::edit_all`], for a caller of a store and its user.
-    #[doc(hidden)]
-    pub async fn edit_for(
+    pub(crate) async fn edit_for(
         &self,
         (caller, user): (Option<Rc<dyn Caller>>, &str),
         edits: &[LeasedEdit],

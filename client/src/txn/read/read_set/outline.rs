@@ -18,7 +18,7 @@ impl Outline {
         &self.0
     }
 
-    pub(in crate::txn) fn covers(&self, key: &[u8]) -> bool {
+    pub(super) fn covers(&self, key: &[u8]) -> bool {
         let begun = self.0.partition_point(|(start, _)| start.as_slice() <= key);
         self.0[..begun].last().is_some_and(|(_, end)| end.is_empty() || key < end.as_slice())
     }
@@ -29,7 +29,7 @@ impl Outline {
         }
     }
 
-    pub(in crate::txn) fn add_range(&mut self, start: &[u8], end: &[u8]) {
+    pub(in crate::txn::read) fn add_range(&mut self, start: &[u8], end: &[u8]) {
         if !end.is_empty() && start >= end {
             return;
         }
