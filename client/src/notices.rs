@@ -1,9 +1,7 @@
 //! A client logs its failovers, lost leases and unknown outcomes, at the level `info`.
 
-use crate::error::Error;
+use crate::{Error, LeaseId, StoreId};
 use pinion_runtime::{Instant, now};
-use pinion_txn::lease::LeaseId;
-use pinion_types::StoreId;
 use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;
 use std::fmt::Display;

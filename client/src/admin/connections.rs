@@ -1,10 +1,9 @@
 //! Lists and closes the connections of a store.
 
 use super::AdminClient;
-use crate::error::Error;
+use crate::{Error, StoreId};
 use pinion_capnp::admin::{ClientList, CloseClients, ListClients};
 use pinion_runtime::compiled_once;
-use pinion_types::StoreId;
 
 impl AdminClient<'_> {
     /// The connections of a store that match. With `closes`, the store closes them.

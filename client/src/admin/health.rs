@@ -1,9 +1,8 @@
 //! The [judgement](pinion_types::health) of a whole cluster, as a client reaches it.
 
 use super::AdminClient;
-use crate::error::Error;
+use crate::{ClientError, Error, RegionInfo};
 use pinion_capnp::admin::AskHealth;
-use pinion_capnp::{ClientError, RegionInfo};
 use pinion_runtime::cold::join_all;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::health::{Cause, Fault, Judgement, spare_voters};

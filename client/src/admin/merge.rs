@@ -2,12 +2,11 @@
 
 use super::AdminClient;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::{Failure, Pause};
+use crate::{Error, RegionId, StoreId};
 use pinion_capnp::admin::{BorderCauses, MergeRegions, MoveToCore, SplitCause};
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
 use pinion_types::cold_sort::ColdSort as _;
-use pinion_types::{RegionId, StoreId};
 use std::time::Duration;
 
 /// The pause between two tries of a merge. Each lists all regions.

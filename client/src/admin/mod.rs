@@ -15,14 +15,13 @@ pub(crate) use recover::Survivors;
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
 
 use crate::call::Calls;
-use crate::error::Error;
 use crate::routing::Router;
 use crate::txn::TxnClient;
+use crate::{Error, StoreId};
 use pinion_capnp::admin::{self, AskSecurity, ChangeRules, Rule, RuleCheck, SecurityState};
 use pinion_capnp::interface::Method;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo, StoreRecord};
 use pinion_runtime::now;
-use pinion_types::StoreId;
 use std::time::Duration;
 
 /// How long a store may take to answer a question about itself.

@@ -2,14 +2,12 @@
 
 use super::AdminClient;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::{Failure, Pause};
+use crate::{Error, RegionId, StoreId, Zone};
 use pinion_capnp::admin::{self, CheckChange};
 use pinion_capnp::{Client as Connection, ClientError, PeerChange, Refusal, RegionInfo};
 use pinion_runtime::compiled_once;
 use pinion_types::cold_sort::ColdSort as _;
-use pinion_types::key::Zone;
-use pinion_types::{RegionId, StoreId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use super::AdminClient;
 use super::usage::failure_of;
+use crate::Error;
 use crate::call::Retry;
-use crate::error::Error;
 use pinion_runtime::{now, sleep};
 use pinion_types::TimeBounds;
 use std::time::Duration;

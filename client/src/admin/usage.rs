@@ -2,10 +2,9 @@
 
 use super::AdminClient;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::{Failure, Pause};
+use crate::{ClientError, Error, Refusal};
 use pinion_capnp::admin::{AskUsage, Usage, UsageReport};
-use pinion_capnp::{ClientError, Refusal};
 use pinion_runtime::{Instant, compiled_once};
 use pinion_security::{Prefixes, Quota};
 use std::ops::Range;

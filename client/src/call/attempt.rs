@@ -2,7 +2,7 @@
 
 use super::retry::DOUBT_AFTER;
 use super::{Calls, Retry};
-use crate::error::Error;
+use crate::Error;
 use crate::routing::{Entry, Failure, Pause};
 use futures_util::FutureExt as _;
 use pinion_capnp::client::scope::Scope;

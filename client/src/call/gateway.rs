@@ -6,7 +6,7 @@
 //! - `server_txn`: a transaction that a store runs, for these clients and for thin ones.
 
 use super::{Calls, Retry};
-use crate::error::Error;
+use crate::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::{Instant, now, random_u64};

@@ -2,11 +2,10 @@
 //! has the timestamp oracle, the scheduler and the lease keeper.
 
 use super::{Calls, Retry};
-use crate::error::Error;
+use crate::{Error, Zone};
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::TxnKv;
 use pinion_capnp::{Client as Connection, ClientError, RegionInfo};
-use pinion_types::key::Zone;
 use std::cell::Cell;
 
 impl Calls {

@@ -22,7 +22,7 @@ pub(crate) use read_budget::ReadReservation;
 pub(crate) use retry::Retry;
 pub(crate) use windows::{Admitted, Beginning, NewWork};
 
-use crate::options::Options;
+use crate::Options;
 use crate::routing::Router;
 use batcher::Batcher;
 use read_budget::ReadBudget;

@@ -1,9 +1,8 @@
 //! When a call is tried again, and when it is over.
 
 use super::sweeps::Sweeps;
-use crate::error::Error;
 use crate::routing::{Failure, PAUSE_MAX, Pause};
-use pinion_capnp::{ClientError, Refusal};
+use crate::{ClientError, Error, Refusal};
 use pinion_runtime::{Instant, compiled_once, now, random_u64, sleep};
 use std::cell::Cell;
 use std::time::Duration;

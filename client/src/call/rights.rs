@@ -1,7 +1,7 @@
 //! Users, roles, tokens, limits and quotas, and the client's own rights.
 
 use super::Calls;
-use crate::error::Error;
+use crate::Error;
 use crate::routing::{Failure, Pause};
 use pinion_capnp::identity::{AskOwnLimit, Identify, Identity};
 use pinion_capnp::prefixes::check_range;

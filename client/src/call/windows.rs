@@ -2,9 +2,8 @@
 //! call has been in a socket, so it could not tell which calls are still in time.
 
 use super::{Calls, Retry};
-use crate::error::Error;
 use crate::routing::Entry;
-use pinion_capnp::Refusal;
+use crate::{Error, Refusal};
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::overload::{Started, Window, Work, calls_of_write, target};
 use pinion_txn::Key;

@@ -2,8 +2,7 @@
 //! their machine's clock, which may be wrong, nor a timestamp, which may lag.
 
 use super::Cluster;
-use crate::error::Error;
-use pinion_capnp::Refusal;
+use crate::{Error, Refusal};
 use pinion_runtime::sleep;
 use pinion_types::ClusterTime;
 use std::cell::Cell;

@@ -2,12 +2,10 @@
 
 use super::Cluster;
 use crate::call::{Departure, Destination, Judge};
-use crate::error::Error;
-use crate::options::Options;
 use crate::routing::{Entry, Home, Open, Router};
+use crate::{Credentials, Error, Options};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer};
-use pinion_security::Credentials;
 use pinion_types::{CoreId, StoreId};
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,7 +1,4 @@
 //! [`Cluster`] assembles the parts of a client, and passes each of its methods on to one of them.
-//!
-//! A method for raw keys or for transactions returns its part's future, so it adds no state machine
-//! to those paths.
 
 mod admin;
 pub mod batcher;
@@ -15,13 +12,12 @@ pub use expiry_clock::ExpiryClock;
 
 use crate::admin::AdminClient;
 use crate::call::Calls;
-use crate::error::Error;
 use crate::lease::LeaseClient;
-use crate::options::Options;
 use crate::raw::RawClient;
 use crate::routing::{Router, Seeds, connect_to_seeds};
 use crate::txn::{RecordVisibility, TxnClient};
 use crate::watch::WatchClient;
+use crate::{Error, Options};
 use futures_util::future::LocalBoxFuture;
 use pinion_security::{Certificate, Credentials};
 use std::net::SocketAddr;
@@ -203,3 +199,28 @@ impl Cluster {
         AdminClient::new(self.txns())
     }
 }
+
+/// Gives [`Cluster`] asynchronous methods of its parts. Each row names the part, the method, its
+/// arguments and its output.
+///
+/// `returning` returns the part's own future, so it adds no state machine to a hot path. `awaiting`
+/// also works for a part that is made for the call.
+macro_rules! delegate {
+    (returning: $(
+        $(#[$doc:meta])* $part:ident.$name:ident($($argument:ident: $given:ty),*) -> $output:ty;
+    )*) => {$(
+        $(#[$doc])*
+        pub fn $name(&self, $($argument: $given),*) -> impl Future<Output = $output> {
+            self.$part().$name($($argument),*)
+        }
+    )*};
+    (awaiting: $(
+        $(#[$doc:meta])* $part:ident.$name:ident($($argument:ident: $given:ty),*) -> $output:ty;
+    )*) => {$(
+        $(#[$doc])*
+        pub async fn $name(&self, $($argument: $given),*) -> $output {
+            self.$part().$name($($argument),*).await
+        }
+    )*};
+}
+use delegate;

@@ -1,14 +1,12 @@
 //! The calls for raw keys.
 
-use super::Cluster;
-use crate::error::Error;
-use crate::raw::RawCursor;
+use super::{Cluster, delegate};
+use crate::{ColumnFamily, Error, RawCursor};
 use bytes::Bytes;
 use pinion_capnp::{
     Atomicity, Operation, OperationKind, Operations, Page, RawCall, RawReply, Remaining, Results,
     Scan,
 };
-use pinion_types::ColumnFamily;
 use std::time::Duration;
 
 impl Cluster {
@@ -34,30 +32,52 @@ impl Cluster {
         self.raw.operate(Operation { family, key, kind: OperationKind::Delete }).await.map(drop)
     }
 
-    /// Writes a key if its value is `expected`. Whether it did, and the value before.
-    pub fn compare_and_swap(
-        &self,
-        family: ColumnFamily,
-        key: &[u8],
-        expected: Option<&[u8]>,
-        value: &[u8],
-        ttl: Option<Duration>,
-    ) -> impl Future<Output = Result<(bool, Option<Bytes>), Error>> {
-        self.raw.compare_and_swap(family, key, expected, value, ttl)
-    }
+    delegate! {
+        returning:
 
-    /// How long a key has still to live.
-    pub fn time_to_live(
-        &self,
-        family: ColumnFamily,
-        key: &[u8],
-    ) -> impl Future<Output = Result<Remaining, Error>> {
-        self.raw.time_to_live(family, key)
-    }
+        /// Writes a key if its value is `expected`. Whether it did, and the value before.
+        raw.compare_and_swap(
+            family: ColumnFamily, key: &[u8], expected: Option<&[u8]>, value: &[u8], ttl: Option<Duration>
+        ) -> Result<(bool, Option<Bytes>), Error>;
 
-    /// Does any raw call, whichever regions it is for.
-    pub fn call(&self, call: RawCall) -> impl Future<Output = Result<RawReply, Error>> {
-        self.raw.call(call)
+        /// How long a key has still to live.
+        raw.time_to_live(family: ColumnFamily, key: &[u8]) -> Result<Remaining, Error>;
+
+        /// Does any raw call, whichever regions it is for.
+        raw.call(call: RawCall) -> Result<RawReply, Error>;
+
+        /// The values of several keys, one result for each.
+        raw.batch_get(family: ColumnFamily, keys: &[Vec<u8>]) -> Result<Results, Error>;
+
+        /// Removes several keys of one region, all or nothing.
+        raw.batch_delete(family: ColumnFamily, keys: &[Vec<u8>]) -> Result<(), Error>;
+
+        /// Like [`batch`](Self::batch), with a choice of what is atomic. Writes that are to be one
+        /// whole are of one region, or refused with `BatchSpansRegions`.
+        raw.run_batch(operations: Operations, atomicity: Atomicity) -> Result<Results, Error>;
+
+        /// Like [`run_batch`](Self::run_batch), with the results of the wire. A part that was not
+        /// done has the reason in its operations' results, so check each. Gets do not see the
+        /// batch's writes.
+        raw.send_batch(operations: Operations, atomicity: Atomicity) -> Result<Results, Error>;
+
+        /// Opens a cursor over `[start, end)`, as far as the region of `start` reaches. An empty
+        /// `end` is no end.
+        raw.raw_cursor(start: &[u8], end: &[u8]) -> Result<RawCursor, Error>;
+
+        /// Removes every key of `[start, end)`, region by region; an empty end is no end. After an
+        /// error some of the regions may be done.
+        raw.delete_range(family: ColumnFamily, start: &[u8], end: &[u8]) -> Result<(), Error>;
+
+        /// Removes every key with a prefix, as [`Self::delete_range`] does. It refuses an empty
+        /// one.
+        raw.delete_prefix(family: ColumnFamily, prefix: &[u8]) -> Result<(), Error>;
+
+        /// Like [`Self::delete_range`], and counts the regions that are done before the last one.
+        #[doc(hidden)]
+        raw.delete_range_counting(
+            family: ColumnFamily, start: &[u8], end: &[u8], regions: &mut usize
+        ) -> Result<(), Error>;
     }
 
     /// Runs gets, puts and deletes of any raw keys, as [`Client::batch`](crate::Client::batch)
@@ -66,59 +86,10 @@ impl Cluster {
         self.run_batch(operations, Atomicity::PerRegion).await
     }
 
-    /// The values of several keys, one result for each.
-    pub fn batch_get(
-        &self,
-        family: ColumnFamily,
-        keys: &[Vec<u8>],
-    ) -> impl Future<Output = Result<Results, Error>> {
-        self.raw.batch_get(family, keys)
-    }
-
     /// Writes several keys of one region, all or nothing. `operations` are puts of one family and
     /// one time to live.
     pub async fn batch_put(&self, operations: Operations) -> Result<(), Error> {
         self.run_batch(operations, Atomicity::Whole).await.map(drop)
-    }
-
-    /// Removes several keys of one region, all or nothing.
-    pub fn batch_delete(
-        &self,
-        family: ColumnFamily,
-        keys: &[Vec<u8>],
-    ) -> impl Future<Output = Result<(), Error>> {
-        self.raw.batch_delete(family, keys)
-    }
-
-    /// Like [`batch`](Self::batch), with a choice of what is atomic. Writes that are to be one
-    /// whole are of one region, or refused with `BatchSpansRegions`.
-    pub fn run_batch(
-        &self,
-        operations: Operations,
-        atomicity: Atomicity,
-    ) -> impl Future<Output = Result<Results, Error>> {
-        self.raw.run_batch(operations, atomicity)
-    }
-
-    /// Like [`run_batch`](Self::run_batch), with the results of the wire. A part that was not done
-    /// has the reason in its operations' results, so check each. Gets do not see the batch's
-    /// writes.
-    pub fn send_batch(
-        &self,
-        operations: Operations,
-        atomicity: Atomicity,
-    ) -> impl Future<Output = Result<Results, Error>> {
-        self.raw.send_batch(operations, atomicity)
-    }
-
-    /// Opens a cursor over `[start, end)`, as far as the region of `start` reaches. An empty `end`
-    /// is no end.
-    pub fn raw_cursor(
-        &self,
-        start: &[u8],
-        end: &[u8],
-    ) -> impl Future<Output = Result<RawCursor, Error>> {
-        self.raw.raw_cursor(start, end)
     }
 
     /// Part of a range, across regions; each region's part is as it was at one moment. `bytes_max`
@@ -126,26 +97,6 @@ impl Cluster {
     /// deleted: the range has no more only if `resume` is `None`.
     pub async fn scan(&self, scan: Scan) -> Result<Page, Error> {
         self.raw.scan_regions(scan, false).await
-    }
-
-    /// Removes every key of `[start, end)`, region by region; an empty end is no end. After an
-    /// error some of the regions may be done.
-    pub fn delete_range(
-        &self,
-        family: ColumnFamily,
-        start: &[u8],
-        end: &[u8],
-    ) -> impl Future<Output = Result<(), Error>> {
-        self.raw.delete_range(family, start, end)
-    }
-
-    /// Removes every key with a prefix, as [`Self::delete_range`] does. It refuses an empty one.
-    pub fn delete_prefix(
-        &self,
-        family: ColumnFamily,
-        prefix: &[u8],
-    ) -> impl Future<Output = Result<(), Error>> {
-        self.raw.delete_prefix(family, prefix)
     }
 
     /// Removes every key of a family, as [`Self::delete_range`] does.
@@ -157,17 +108,5 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn scan_with_ttls(&self, scan: Scan) -> Result<Page, Error> {
         self.raw.scan_regions(scan, true).await
-    }
-
-    /// Like [`Self::delete_range`], and counts the regions that are done before the last one.
-    #[doc(hidden)]
-    pub fn delete_range_counting(
-        &self,
-        family: ColumnFamily,
-        start: &[u8],
-        end: &[u8],
-        regions: &mut usize,
-    ) -> impl Future<Output = Result<(), Error>> {
-        self.raw.delete_range_counting(family, start, end, regions)
     }
 }

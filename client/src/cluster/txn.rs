@@ -1,10 +1,9 @@
 //! Transactions, snapshots and timestamps.
 
-use super::Cluster;
-use crate::error::Error;
-use crate::txn::{
-    At, Caller, Changes, Draft, Failures, Read, Relayed, Snapshot, Transaction, TxnOptions,
-    TxnOutcome, Version,
+use super::{Cluster, delegate};
+use crate::{
+    At, Caller, Changes, Draft, Error, Failures, LockInfo, Read, Relayed, Snapshot, Timestamp,
+    Transaction, TxnOptions, TxnOutcome, TxnRefusal, Version,
 };
 use futures_util::stream::LocalBoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -14,7 +13,6 @@ use pinion_runtime::Instant;
 use pinion_txn::Mutation;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::record::Since;
-use pinion_types::{LockInfo, Timestamp, TxnRefusal};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,63 +42,119 @@ impl Cluster {
         self.begin_until(options, None).await
     }
 
-    /// The same, until a deadline. A store that runs the transaction is told of it.
-    #[doc(hidden)]
-    pub fn begin_until(
-        &self,
-        options: TxnOptions,
-        deadline: Option<Instant>,
-    ) -> impl Future<Output = Result<Transaction, Error>> {
-        self.txns().begin_until(options, deadline)
-    }
+    delegate! {
+        returning:
 
-    /// What became of a transaction, by its start and its primary key, as
-    /// [`Error::TxnUndetermined`] names them: when it was committed, or `None` if it was not and
-    /// never will be.
-    pub fn txn_outcome(
-        &self,
-        start_ts: Timestamp,
-        primary: &[u8],
-    ) -> impl Future<Output = Result<Option<Timestamp>, Error>> {
-        self.txns().txn_outcome(start_ts, primary)
-    }
+        /// The same, until a deadline. A store that runs the transaction is told of it.
+        #[doc(hidden)]
+        txns.begin_until(options: TxnOptions, deadline: Option<Instant>)
+            -> Result<Transaction, Error>;
 
-    /// Like [`Self::txn_outcome`], with any key that the transaction changes, so the caller knows
-    /// both before the commit. It bars a commit that has not reached the key, and takes the right
-    /// to write that key. At another key, a committed transaction seems rolled back.
-    ///
-    /// # Errors
-    /// [`TxnRefusal::TooOld`] after the retention. No error says anything about the transaction.
-    pub fn commit_outcome(
-        &self,
-        start_ts: Timestamp,
-        key: &[u8],
-    ) -> impl Future<Output = Result<Option<Timestamp>, Error>> {
-        self.txns().commit_outcome(start_ts, key)
-    }
+        /// What became of a transaction, by its start and its primary key, as
+        /// [`Error::TxnUndetermined`] names them: when it was committed, or `None` if it was not
+        /// and never will be.
+        txns.txn_outcome(start_ts: Timestamp, primary: &[u8]) -> Result<Option<Timestamp>, Error>;
 
-    /// Waits for the background tasks that remove the locks of this client's finished transactions.
-    /// Call it before the program ends: otherwise the next reader of each key has to remove the
-    /// lock. A task that cannot reach its region gives up, and that is no error here.
-    ///
-    /// # Errors
-    /// [`Refusal::TimedOut`] if that takes longer than a call may. No commit is undone by that.
-    pub fn finish_cleanups(&self) -> impl Future<Output = Result<(), Error>> {
-        self.txns().finish_cleanups()
-    }
+        /// Like [`Self::txn_outcome`], with any key that the transaction changes, so the caller
+        /// knows both before the commit. It bars a commit that has not reached the key, and takes
+        /// the right to write that key. At another key, a committed transaction seems rolled back.
+        ///
+        /// # Errors
+        /// [`TxnRefusal::TooOld`] after the retention. No error says anything about the
+        /// transaction.
+        txns.commit_outcome(start_ts: Timestamp, key: &[u8]) -> Result<Option<Timestamp>, Error>;
 
-    /// Reads without writing. A state that is older than the retention is refused.
-    pub fn snapshot(&self, at: At) -> impl Future<Output = Result<Snapshot, Error>> {
-        self.txns().snapshot(at)
-    }
+        /// Waits for the background tasks that remove the locks of this client's finished
+        /// transactions. Call it before the program ends: otherwise the next reader of each key has
+        /// to remove the lock. A task that cannot reach its region gives up, and that is no error
+        /// here.
+        ///
+        /// # Errors
+        /// [`Refusal::TimedOut`] if that takes longer than a call may. No commit is undone by that.
+        txns.finish_cleanups() -> Result<(), Error>;
 
-    /// A snapshot that has everything which was committed until `age` ago, and perhaps more. It may
-    /// lack later commits, also those of this client.
-    ///
-    /// Such snapshots share a timestamp for up to `age`, and 10 s at most. That saves the question
-    /// to the oracle, and with [`Snapshot::set_from_replicas`] the questions to the leaders.
-    pub fn snapshot_within(&self, age: Duration) -> impl Future<Output = Result<Snapshot, Error>> {
-        self.txns().snapshot_within(age)
+        /// Reads without writing. A state that is older than the retention is refused.
+        txns.snapshot(at: At) -> Result<Snapshot, Error>;
+
+        /// A snapshot that has everything which was committed until `age` ago, and perhaps more. It
+        /// may lack later commits, also those of this client.
+        ///
+        /// Such snapshots share a timestamp for up to `age`, and 10 s at most. That saves the
+        /// question to the oracle, and with [`Snapshot::set_from_replicas`] the questions to the
+        /// leaders.
+        txns.snapshot_within(age: Duration) -> Result<Snapshot, Error>;
+
+        /// Changes keys of one region without a transaction, if all conditions hold. Returns the
+        /// timestamp of the commit. The region's leader takes a fresh timestamp for the write, so
+        /// it commits above all timestamps that were issued before this call.
+        ///
+        /// # Errors
+        /// [`Error::SeveralRegions`] if the keys are not in one region. Changes of which one is
+        /// computed run as a transaction, and may be in any regions.
+        txns.atomic_write(changes: Changes) -> Result<Timestamp, Error>;
+
+        /// Changes keys of any regions if all conditions hold, by a transaction that reads nothing.
+        /// Returns the timestamp of the commit. It waits `lock_wait` for living transactions'
+        /// locks.
+        txns.write_all(mutations: &[Mutation], timeout: Duration, lock_wait: Duration)
+            -> Result<Timestamp, Error>;
+
+        /// Like [`Self::write_all`], with changes that the store computes.
+        txns.edit_all(edits: &[Edit], timeout: Duration, lock_wait: Duration)
+            -> Result<Timestamp, Error>;
+
+        /// Deletes the transactional keys of `[start, end)`, and returns how many there were. An
+        /// empty `end` is the end of all keys.
+        ///
+        /// This is not atomic: each page of keys is one transaction. Others may see a part of the
+        /// range deleted, and keys that they put behind the present page stay.
+        ///
+        /// # Errors
+        /// After an error, earlier pages stay deleted. The call may be repeated.
+        txns.delete_txn_range(start: &[u8], end: &[u8]) -> Result<u64, Error>;
+
+        /// The same for a caller of a store.
+        #[doc(hidden)]
+        txns.delete_txn_page_for(
+            caller: Option<Rc<dyn Caller>>, start: &[u8], end: &[u8], timeout: Duration
+        ) -> Result<(u64, Option<Vec<u8>>), Error>;
+
+        /// A timestamp that is issued after this call.
+        txns.timestamp() -> Result<Timestamp, Error>;
+
+        /// `count` consecutive timestamps that are issued after this call.
+        ///
+        /// # Errors
+        /// At once unless `count` is 1 to 65,536.
+        txns.timestamps(count: u32) -> Result<RangeInclusive<Timestamp>, Error>;
+
+        /// Finds out what became of the transaction of a lock, and removes what it has left in the
+        /// lock's region if it is over. One that has expired, or is too old, is rolled back.
+        txns.resolve(lock: &LockInfo) -> Result<TxnOutcome, Error>;
+
+        /// Rolls a transaction back on the key of one lock, whatever became of it elsewhere. This
+        /// is for locks whose primary key is none, and breaks transactions otherwise.
+        #[doc(hidden)]
+        txns.roll_back_key(lock: &LockInfo) -> Result<(), Error>;
+
+        /// Lets leases have more than 1,024 keys from now on. Returns `false` if a store is too
+        /// old.
+        #[doc(hidden)]
+        txns.ask_for_large_leases() -> Result<bool, Error>;
+
+        /// Lets members be marked as locks from now on. Returns `false` if a store is too old.
+        #[doc(hidden)]
+        txns.ask_for_lock_marks() -> Result<bool, Error>;
+
+        /// Since when the cluster keeps leases. A client with prefixes sees no records, and always
+        /// gets [`Since::NEVER`], unless it reads for a backup.
+        #[doc(hidden)]
+        txns.leases_since() -> Result<Since, Error>;
+
+        /// How many of these ascending transactional keys are in the region of the first one, as
+        /// far as this client knows.
+        #[doc(hidden)]
+        txns.count_in_first_region(keys: &[&[u8]]) -> Option<usize>;
     }
 
     /// The snapshot at a timestamp that is issued.
@@ -123,38 +177,6 @@ impl Cluster {
         self.txns().history_stream(key)
     }
 
-    /// Changes keys of one region without a transaction, if all conditions hold. Returns the
-    /// timestamp of the commit. The region's leader takes a fresh timestamp for the write, so it
-    /// commits above all timestamps that were issued before this call.
-    ///
-    /// # Errors
-    /// [`Error::SeveralRegions`] if the keys are not in one region. Changes of which one is
-    /// computed run as a transaction, and may be in any regions.
-    pub fn atomic_write(&self, changes: Changes) -> impl Future<Output = Result<Timestamp, Error>> {
-        self.txns().atomic_write(changes)
-    }
-
-    /// Changes keys of any regions if all conditions hold, by a transaction that reads nothing.
-    /// Returns the timestamp of the commit. It waits `lock_wait` for living transactions' locks.
-    pub fn write_all(
-        &self,
-        mutations: &[Mutation],
-        timeout: Duration,
-        lock_wait: Duration,
-    ) -> impl Future<Output = Result<Timestamp, Error>> {
-        self.txns().write_all(mutations, timeout, lock_wait)
-    }
-
-    /// Like [`Self::write_all`], with changes that the store computes.
-    pub fn edit_all(
-        &self,
-        edits: &[Edit],
-        timeout: Duration,
-        lock_wait: Duration,
-    ) -> impl Future<Output = Result<Timestamp, Error>> {
-        self.txns().edit_all(edits, timeout, lock_wait)
-    }
-
     /// Like [`Self::edit_all`], for a caller of a store and its user.
     #[doc(hidden)]
     pub fn edit_for(
@@ -165,22 +187,6 @@ impl Cluster {
         lock_wait: Duration,
     ) -> impl Future<Output = Result<Timestamp, Error>> {
         self.txns().edit_for((caller, user), edits, timeout, lock_wait)
-    }
-
-    /// Deletes the transactional keys of `[start, end)`, and returns how many there were. An empty
-    /// `end` is the end of all keys.
-    ///
-    /// This is not atomic: each page of keys is one transaction. Others may see a part of the range
-    /// deleted, and keys that they put behind the present page stay.
-    ///
-    /// # Errors
-    /// After an error, earlier pages stay deleted. The call may be repeated.
-    pub fn delete_txn_range(
-        &self,
-        start: &[u8],
-        end: &[u8],
-    ) -> impl Future<Output = Result<u64, Error>> {
-        self.txns().delete_txn_range(start, end)
     }
 
     /// Deletes all transactional keys, as [`Self::delete_txn_range`] does.
@@ -197,34 +203,6 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<(u64, Option<Vec<u8>>), Error> {
         self.delete_txn_page_for(None, start, end, timeout).await
-    }
-
-    /// The same for a caller of a store.
-    #[doc(hidden)]
-    pub fn delete_txn_page_for(
-        &self,
-        caller: Option<Rc<dyn Caller>>,
-        start: &[u8],
-        end: &[u8],
-        timeout: Duration,
-    ) -> impl Future<Output = Result<(u64, Option<Vec<u8>>), Error>> {
-        self.txns().delete_txn_page_for(caller, start, end, timeout)
-    }
-
-    /// A timestamp that is issued after this call.
-    pub fn timestamp(&self) -> impl Future<Output = Result<Timestamp, Error>> {
-        self.txns().timestamp()
-    }
-
-    /// `count` consecutive timestamps that are issued after this call.
-    ///
-    /// # Errors
-    /// At once unless `count` is 1 to 65,536.
-    pub fn timestamps(
-        &self,
-        count: u32,
-    ) -> impl Future<Output = Result<RangeInclusive<Timestamp>, Error>> {
-        self.txns().timestamps(count)
     }
 
     /// Whether the client knows that a timestamp is issued.
@@ -268,19 +246,6 @@ impl Cluster {
         started_before: Timestamp,
     ) -> LocalBoxStream<'_, Result<LockInfo, Error>> {
         self.txns().lock_stream(started_before)
-    }
-
-    /// Finds out what became of the transaction of a lock, and removes what it has left in the
-    /// lock's region if it is over. One that has expired, or is too old, is rolled back.
-    pub fn resolve(&self, lock: &LockInfo) -> impl Future<Output = Result<TxnOutcome, Error>> {
-        self.txns().resolve(lock)
-    }
-
-    /// Rolls a transaction back on the key of one lock, whatever became of it elsewhere. This is
-    /// for locks whose primary key is none, and breaks transactions otherwise.
-    #[doc(hidden)]
-    pub fn roll_back_key(&self, lock: &LockInfo) -> impl Future<Output = Result<(), Error>> {
-        self.txns().roll_back_key(lock)
     }
 
     /// Sends a call to the leader of its first key, and removes the locks of transactions that have
@@ -335,31 +300,5 @@ impl Cluster {
     #[doc(hidden)]
     pub fn read_in_batches(&self, read: Read, end: impl FnOnce(Read, Failures) + 'static) {
         self.txns().read_in_batches(read, end);
-    }
-
-    /// Lets leases have more than 1,024 keys from now on. Returns `false` if a store is too old.
-    #[doc(hidden)]
-    pub fn ask_for_large_leases(&self) -> impl Future<Output = Result<bool, Error>> {
-        self.txns().ask_for_large_leases()
-    }
-
-    /// Lets members be marked as locks from now on. Returns `false` if a store is too old.
-    #[doc(hidden)]
-    pub fn ask_for_lock_marks(&self) -> impl Future<Output = Result<bool, Error>> {
-        self.txns().ask_for_lock_marks()
-    }
-
-    /// Since when the cluster keeps leases. A client with prefixes sees no records, and always gets
-    /// [`Since::NEVER`], unless it reads for a backup.
-    #[doc(hidden)]
-    pub fn leases_since(&self) -> impl Future<Output = Result<Since, Error>> {
-        self.txns().leases_since()
-    }
-
-    /// How many of these ascending transactional keys are in the region of the first one, as far
-    /// as this client knows.
-    #[doc(hidden)]
-    pub fn count_in_first_region(&self, keys: &[&[u8]]) -> impl Future<Output = Option<usize>> {
-        self.txns().count_in_first_region(keys)
     }
 }

@@ -5,13 +5,12 @@
 
 use super::{Blocking, Client, block_on};
 use crate::txn::check_size;
-use crate::{ColumnFamily, Error, Operations};
+use crate::{ColumnFamily, Error, Operations, Oversized};
 use futures_util::future::{BoxFuture, try_join};
 use futures_util::stream::{self, Peekable};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pinion_capnp::limits::{ENTRY_BYTES_MAX, RequestLimits};
 use pinion_capnp::raw::check_ttl;
-use pinion_types::Oversized;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 

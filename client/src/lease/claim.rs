@@ -7,8 +7,8 @@
 //! good after a proclamation.
 
 use super::leader::version;
-use crate::error::Error;
 use crate::txn::{At, Transaction, TxnClient, TxnOptions, WaitPolicy};
+use crate::{Error, Timestamp, TxnRefusal};
 use bytes::Bytes;
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::{compiled_once, now};
@@ -16,7 +16,6 @@ use pinion_txn::compute::Edit;
 use pinion_txn::lease::record::Record;
 use pinion_txn::lease::{KEY_BYTES_MAX, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
-use pinion_types::{Timestamp, TxnRefusal};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Versions of a lock's key that its holder searches for a deletion at most.

@@ -11,20 +11,18 @@
 //! reads the grant, and does nothing if there is one. It need not check the grant: a restore of
 //! keys that commits meanwhile writes a member or the count, which conflicts.
 
-use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use crate::txn::{
     At, Caller, Member, MemberPage, Source, Transaction, TxnClient, TxnOptions, WaitPolicy,
     parse_count,
 };
+use crate::{Error, Refusal, Timestamp};
 use futures_util::future::try_join;
-use pinion_capnp::Refusal;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::lease::backlog::{Cursor, Progress};
 use pinion_txn::lease::record::{Record, Since};
 use pinion_txn::lease::{KEYS_AT_ONCE_MAX, LeaseId};
-use pinion_types::Timestamp;
 use std::rc::Rc;
 
 /// Fence records that one step deletes at most, so that a small core has memory for its locks.

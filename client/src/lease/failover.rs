@@ -5,7 +5,7 @@
 
 use super::LeaseClient;
 use super::lock_queues::PAUSE;
-use crate::error::Error;
+use crate::{Error, Zone};
 use futures_util::future::{Either, select};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::FindRegion;
@@ -14,7 +14,6 @@ use pinion_runtime::{compiled_once, now, sleep};
 use pinion_txn::Key;
 use pinion_txn::lease::record::Record;
 use pinion_txn::lease::wait_queue::WAIT_MAX;
-use pinion_types::key::Zone;
 use std::pin::pin;
 use std::time::Duration;
 

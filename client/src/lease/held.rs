@@ -6,14 +6,12 @@
 use super::LeaseClient;
 use super::holder::KeyReads;
 use super::keep_alive::{self, LastConnection};
-use crate::error::Error;
-use crate::notices;
+use crate::{Error, LeaseId, LeaseInfo, notices};
 use futures_channel::oneshot;
 use futures_util::future::{OptionFuture, Shared};
 use futures_util::{FutureExt as _, select_biased};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep, spawn};
-use pinion_txn::lease::{LeaseId, LeaseInfo};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};

@@ -6,7 +6,7 @@
 //! ordinary call runs beside it.
 
 use super::{LeaseClient, failover};
-use crate::error::Error;
+use crate::Error;
 use crate::txn::check_count;
 use futures_channel::oneshot;
 use futures_util::future::{LocalBoxFuture, select_ok};

@@ -2,7 +2,7 @@
 
 use super::LeaseClient;
 use super::leader::version;
-use crate::error::Error;
+use crate::Error;
 use crate::txn::{At, Source};
 use pinion_runtime::compiled_once;
 use pinion_txn::lease::record::{Record, Since};

@@ -2,13 +2,12 @@
 
 use super::LeaseClient;
 use super::claim::Claim;
-use crate::error::Error;
 use crate::txn::{At, Snapshot, Transaction, TxnClient, TxnOptions};
+use crate::{Error, LeaseId};
 use bytes::Bytes;
 use pinion_capnp::txn::Found;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
-use pinion_txn::lease::LeaseId;
 
 /// The holder of a lock, as others see it.
 #[derive(Clone, Debug, PartialEq, Eq)]

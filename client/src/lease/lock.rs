@@ -4,8 +4,7 @@
 use super::claim::Claim;
 use super::holder::{self, Request};
 use super::{Lease, LeaseClient, ThreadGuard};
-use crate::error::Error;
-use crate::txn::Transaction;
+use crate::{Error, Transaction};
 use futures_channel::{mpsc, oneshot};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! The task names only the earliest waiters, so the cost of a call does not grow with the crowd.
 
 use super::LeaseClient;
-use crate::error::Error;
+use crate::Error;
 use futures_util::future::{Either, select};
 use pinion_runtime::spawn;
 use pinion_runtime::time::timeout;

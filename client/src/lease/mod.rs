@@ -31,13 +31,12 @@ pub use lock::Lock;
 pub use waiter::{LockObstacle, LockOptions};
 
 use crate::call::Calls;
-use crate::error::Error;
 use crate::routing::Router;
 use crate::txn::{Caller, TxnClient, check_count};
 use crate::watch::WatchClient;
+use crate::{Error, Refusal};
 use held::Renewals;
 use lock_queues::LockQueues;
-use pinion_capnp::Refusal;
 use pinion_capnp::txn::server_txn::Single;
 use pinion_runtime::compiled_once;
 use pinion_txn::lease::wait_queue::QueueCall;

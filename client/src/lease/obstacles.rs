@@ -2,15 +2,13 @@
 
 use super::{LeaseClient, deletion};
 use crate::call::Retry;
-use crate::error::Error;
 use crate::txn::{LOOKUPS_MAX, Transaction, TxnOptions, TxnOutcome, WaitPolicy, key_of};
+use crate::{Error, LeaseId, LockInfo, Timestamp, TxnRefusal};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_capnp::txn::ScanLocks;
 use pinion_runtime::{compiled_once, now};
 use pinion_txn::Key;
-use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::backlog::{Attempt, AttemptClass, Cursor, Obstacle};
-use pinion_types::{LockInfo, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::time::Duration;
 

@@ -4,11 +4,9 @@
 use super::ThreadGuard;
 use super::claim::Claim;
 use super::lock_queues::PAUSE;
-use crate::error::{Error, ErrorKind};
 use crate::txn::TxnClient;
+use crate::{Error, ErrorKind, LeaseId, Timestamp};
 use pinion_runtime::sleep;
-use pinion_txn::lease::LeaseId;
-use pinion_types::Timestamp;
 
 /// Work that [`Cluster::finish_cleanups`] waits for, and that keeps the thread of a client running.
 pub(super) struct Cleanup {

@@ -2,13 +2,11 @@
 //! records itself, or leaves that to a gateway. A client with prefixes sees no records.
 
 use super::{LeaseClient, in_doubt};
-use crate::error::Error;
-use crate::txn::Caller;
+use crate::{Caller, Error, Zone};
 use pinion_capnp::txn::server_txn::{Reply, Single};
 use pinion_capnp::{Client as Connection, ClientError};
 use pinion_runtime::compiled_once;
 use pinion_txn::lease::{LeaseAction, LeaseCall, LeaseId, LeaseInfo, LeaseState};
-use pinion_types::key::Zone;
 use pinion_types::{CoreId, StoreId};
 use std::rc::Rc;
 

@@ -2,12 +2,11 @@
 
 use super::RawClient;
 use crate::call::Calls;
-use crate::error::Error;
 use crate::routing::{Failure, Pause};
+use crate::{Error, Zone};
 use pinion_capnp::admin::{OpenRawCursor, OpenedRawCursor, RawCursorPage, ReadRawCursor};
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::now;
-use pinion_types::key::Zone;
 
 /// The raw keys of a range within one region, in all families, as they were when the cursor was
 /// opened. The store closes a cursor that is not read for a minute.

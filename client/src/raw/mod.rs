@@ -15,8 +15,8 @@ use crate::call::{
     Admitted, Beginning, Calls, Kind, NewWork, Retry, Unfinished, outcome_of_operations,
     time_for_store,
 };
-use crate::error::Error;
 use crate::routing::{Entry, Failure, Router};
+use crate::{ColumnFamily, Error, Zone};
 use across_cores::AcrossCores;
 use bytes::Bytes;
 use core_batch::{Handover, Limit, RecentSizes, Tried};
@@ -26,8 +26,6 @@ use pinion_capnp::{
     Client as Connection, ClientError, Operation, RawCall, RawReply, RawRequest, Remaining,
 };
 use pinion_runtime::{boxed, compiled_once, now};
-use pinion_types::ColumnFamily;
-use pinion_types::key::Zone;
 use std::rc::Rc;
 use std::time::Duration;
 

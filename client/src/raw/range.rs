@@ -2,13 +2,12 @@
 
 use super::{RawClient, mismatch};
 use crate::call::{Beginning, NextRegion, Retry};
-use crate::error::Error;
 use crate::routing::Failure;
+use crate::{Error, Zone};
 use pinion_capnp::txn::RegionLocator;
 use pinion_capnp::{ClientError, Page, RawCall, RawReply, RawRequest, Refusal, Scan};
 use pinion_runtime::compiled_once;
 use pinion_security::Access;
-use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Region};
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! Every client routes its raw calls itself.
 
 use super::RawClient;
+use crate::Error;
 use crate::call::{Admitted, NewWork, Retry};
-use crate::error::Error;
 use crate::routing::Entry;
 use pinion_capnp::{Client as Connection, Operation};
 use std::time::Duration;

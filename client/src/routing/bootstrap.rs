@@ -6,15 +6,12 @@
 use super::pool::{STEP_MAX, dial};
 use super::seeds::LOOKUP_WAIT_MAX;
 use super::{Dialer, Inner, Router, Seeds, StoreList};
-use crate::error::Error;
-use crate::options::Options;
+use crate::{ClientError, Credentials, Error, Options};
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use pinion_capnp::ClientError;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, compiled_once, now};
-use pinion_security::Credentials;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;

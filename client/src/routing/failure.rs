@@ -2,8 +2,7 @@
 
 use super::elections::Election;
 use super::unlocated_calls::UnlocatedKey;
-use crate::error::Error;
-use pinion_capnp::ClientError;
+use crate::{ClientError, Error};
 use std::time::Duration;
 
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);

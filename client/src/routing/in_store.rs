@@ -6,11 +6,9 @@
 
 use super::pool::{STEP_MAX, dial};
 use super::{Dialer, Router, Seeds};
-use crate::error::Error;
-use crate::options::Options;
+use crate::{Credentials, Error, Options};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{Client as Connection, ClientError, tunnel};
-use pinion_security::Credentials;
 use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -6,7 +6,7 @@
 
 use super::stores::ASK_MAX;
 use super::{Entry, Failure, Pause, Router};
-use crate::error::Error;
+use crate::Error;
 use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;

@@ -4,10 +4,9 @@
 
 use super::Router;
 use super::pool::{STEP_MAX, dial};
-use crate::error::Error;
+use crate::{Error, RegionId};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::{Instant, compiled_once, now};
-use pinion_types::RegionId;
 use pinion_types::small_map::SmallSet;
 use std::cell::Cell;
 use std::net::SocketAddr;

@@ -7,7 +7,7 @@
 use super::Router;
 use super::pool::{STEP_MAX, dial};
 use super::stores::ASK_MAX;
-use crate::error::Error;
+use crate::Error;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared, select_all};
 use pinion_capnp::admin;

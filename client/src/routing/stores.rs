@@ -1,12 +1,11 @@
 //! Questions that any store can answer, and keeping the list of stores up to date.
 
 use super::Router;
-use crate::error::Error;
+use crate::{Error, StoreId};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::{Client as Connection, ClientError, StoreRecord, admin};
 use pinion_runtime::cold::{ColdBuffer as _, join_all};
 use pinion_runtime::{compiled_once, now, spawn};
-use pinion_types::StoreId;
 use std::fmt::Display;
 use std::time::Duration;
 

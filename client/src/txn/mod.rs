@@ -44,17 +44,15 @@ pub use write::Changes;
 pub(crate) use write::{Size, check_size};
 
 use crate::call::{Beginning, Calls};
-use crate::error::Error;
 use crate::routing::Router;
+use crate::{Error, Operation, Timestamp};
 use batches::{Cleanups, UnfinishedCommit};
 use bytes::Bytes;
 use leases::{Capacity, NamedLeases};
 use locks::{KeyQueues, PessimisticLocks};
-use pinion_txn::compute::Operation;
 use pinion_txn::lease::record::Since;
 use pinion_txn::read::Fate;
 use pinion_txn::{Change, Condition, Key, ValueBuffer};
-use pinion_types::Timestamp;
 use read::{OpenScans, Replicas, TrackedReads};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 //! A step's future borrows its transaction. So a step that is still open at the commit was dropped,
 //! as by a timeout or a `select!`, and the caller has gone on without its value or its change.
 
-use crate::error::Error;
+use crate::Error;
 use futures_util::FutureExt as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -2,13 +2,12 @@
 
 use super::TxnClient;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::{Entry, Failure};
+use crate::{Error, TxnRefusal};
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{Header, InRegion, TxnKv};
 use pinion_runtime::now;
 use pinion_txn::read::KnownTransactions;
-use pinion_types::TxnRefusal;
 use pinion_types::map::HashMap;
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Calls of `TxnKv` that a client makes for somebody who does not know where regions are.
 
 use super::{TxnClient, is_alive};
+use crate::Error;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::{Entry, Failure};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::{Call, Method};

@@ -7,7 +7,7 @@
 use super::gateway::{ServerTxn, committed};
 use super::{Changes, RecordVisibility, Snapshot, Transaction, TxnClient, TxnOptions};
 use crate::call::Retry;
-use crate::error::Error;
+use crate::{Error, Timestamp, TxnRefusal};
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::server_txn::{Reply, Single};
 use pinion_capnp::txn::{LeasedEdit, Leases, TxnKv, TxnReport};
@@ -15,7 +15,6 @@ use pinion_runtime::{Instant, compiled_once, now};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseState;
 use pinion_txn::{Key, Mutation};
-use pinion_types::{Timestamp, TxnRefusal};
 use std::time::Duration;
 
 impl TxnClient {

@@ -2,7 +2,7 @@
 //! for one. A transaction that begins after the request was sent waits for the next one.
 
 use super::TxnClient;
-use crate::error::Error;
+use crate::Error;
 use crate::routing::PAUSE_MAX;
 use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX, TimestampAgo};
 use pinion_runtime::{Instant, compiled_once, now};

@@ -4,8 +4,7 @@
 //! replaces such a key by the range's start, and finds it again by the region's id.
 
 use super::{WatchClient, Watcher};
-use crate::error::Error;
-use pinion_types::RegionId;
+use crate::{Error, RegionId};
 
 impl Watcher {
     /// Like [`Self::position`], without any key outside of the range.

@@ -15,8 +15,8 @@ mod slots;
 
 pub use commits::{Commit, Commits};
 
+use crate::Error;
 use crate::call::Calls;
-use crate::error::Error;
 use crate::routing::{Failure, Pause, Router, find_replacement};
 use crate::txn::TxnClient;
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};

@@ -4,13 +4,11 @@
 
 use super::WatchClient;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::{Entry, Failure, Pause};
-use crate::txn::TxnOutcome;
+use crate::{ClientError, Error, TxnOutcome};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered};
-use pinion_capnp::ClientError;
 use pinion_capnp::interface::Method;
 use pinion_capnp::watch::{
     Advanced, Event, PIECES_MAX, Piece, PieceResults, Pieces, Position, ReadPieces, Stop,

@@ -1,8 +1,8 @@
 //! Decides whether a watch reads the leaders itself, or leaves that to a gateway.
 
 use super::WatchClient;
+use crate::Error;
 use crate::call::Retry;
-use crate::error::Error;
 use pinion_capnp::Client as Connection;
 use pinion_capnp::watch::{Next, Position, Stop, WatchBatch, WatchFrom, WatchRange};
 use pinion_runtime::{compiled_once, now};

@@ -5,9 +5,8 @@ mod remains;
 pub use remains::{RegionRemains, Remains, uncovered_ranges};
 
 use super::AdminClient;
-use crate::error::Error;
-use crate::options::Options;
 use crate::routing::regions_of;
+use crate::{Error, Options};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};

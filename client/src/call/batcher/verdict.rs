@@ -4,8 +4,8 @@
 //! write is sent again only if this file has found that it has changed nothing.
 
 use super::{Destination, Kind};
+use crate::Error;
 use crate::call::{Calls, Retry};
-use crate::error::Error;
 use crate::routing::{Entry, Failure, Pause};
 use futures_util::FutureExt as _;
 use pinion_capnp::raw::{OperationBatch, OperationBatchAnswer, Progress};

@@ -6,14 +6,12 @@ mod tries;
 pub(crate) use results::Contents;
 
 use super::{RawClient, mismatch};
-use crate::error::Error;
 use crate::routing::{Entry, Failure};
+use crate::{ColumnFamily, Error, RegionId, Zone};
 use pinion_capnp::{
     Atomicity, OperationKind, Operations, RawCall, RawReply, RawRequest, Refusal, Results,
 };
-use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
-use pinion_types::{ColumnFamily, RegionId};
 use std::rc::Rc;
 
 /// Operations of one region, by their indexes in the batch.

@@ -3,8 +3,7 @@
 //! On the wire, an error is one of the results, and a get does not see the batch's writes. A caller
 //! gets such an error raised, and its get has the outcome of the last earlier write of the key.
 
-use crate::error::{BatchError, Error};
-use pinion_capnp::{OperationKind, OperationResult, Operations, Results};
+use crate::{BatchError, Error, OperationKind, OperationResult, Operations, Results};
 use std::collections::BTreeMap;
 
 /// The part of a batch that is needed to interpret its results.

@@ -5,10 +5,10 @@
 //! its leader is unknown, or if the store has skipped it.
 
 use super::Part;
+use crate::Error;
 use crate::call::{
     Departure, Destination, Kind, ReadReservation, Reply, Retry, Unfinished, outcome_of_operations,
 };
-use crate::error::Error;
 use crate::raw::{RawClient, mismatch};
 use crate::routing::Failure;
 use futures_util::future::join_all;

@@ -8,15 +8,14 @@ use super::Core;
 use crate::call::{
     Batch, Departure, Destination, Kind, Reply, Retry, Unfinished, outcome_of_command,
 };
-use crate::options::Options;
 use crate::routing::Entry;
 use crate::txn::TxnClient;
+use crate::{Options, RegionId, Timestamp};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::{BatchedCommand, CommandBatch, CommandResult, InRegion, ResolveLocks};
 use pinion_runtime::{Instant, now, sleep, spawn};
 use pinion_txn::Key;
-use pinion_types::{RegionId, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;

@@ -8,15 +8,14 @@
 
 use super::{Commit, Read, UnfinishedCommit};
 use crate::call::{Admitted, Beginning};
-use crate::error::Error;
 use crate::txn::write::version_after;
 use crate::txn::{Transaction, TxnClient, TxnOptions, value_len};
+use crate::{Error, Timestamp};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;
 use pinion_runtime::{Instant, now};
 use pinion_txn::lease::record::is_near;
 use pinion_txn::{Change, Key, Mutation};
-use pinion_types::Timestamp;
 
 /// A transaction that has no locks, and has only read, put, deleted and checked a few keys. Any
 /// thread may have it.

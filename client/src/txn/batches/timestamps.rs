@@ -1,7 +1,7 @@
 //! The beginnings of one turn take their timestamps from one question, which is asked after them.
 
+use crate::Error;
 use crate::call::{Batch, Destination, Kind};
-use crate::error::Error;
 use crate::txn::TxnClient;
 use pinion_capnp::client::scope::TrafficClass;
 use pinion_capnp::txn::TIMESTAMPS_MAX;

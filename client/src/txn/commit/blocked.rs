@@ -1,12 +1,11 @@
 //! A prewrite that meets a lock: the commit resolves it, waits for it, or gives way.
 
 use super::Committer;
-use crate::error::Error;
 use crate::txn::{Transaction, is_alive};
+use crate::{Error, LockInfo, Timestamp, TxnRefusal};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
-use pinion_types::{LockInfo, Timestamp, TxnRefusal};
 
 impl Transaction {
     /// Waits in the queue of a key that it changes without having read it, if other transactions of

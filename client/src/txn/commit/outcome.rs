@@ -1,8 +1,8 @@
 //! Finds out whether a transaction is committed, by its start and one of its keys.
 
 use crate::call::Retry;
-use crate::error::Error;
 use crate::txn::{Transaction, TxnClient};
+use crate::{Error, Timestamp, TxnRefusal};
 use pinion_capnp::txn::ScanLocks;
 use pinion_runtime::now;
 use pinion_txn::command::{
@@ -10,7 +10,6 @@ use pinion_txn::command::{
 };
 use pinion_txn::read::Fate;
 use pinion_txn::{Change, Key};
-use pinion_types::{Timestamp, TxnRefusal};
 use std::time::Duration;
 
 impl TxnClient {

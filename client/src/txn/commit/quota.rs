@@ -9,7 +9,7 @@
 //! If the snapshot moves, they are measured again. Two commits thus never count the same value.
 
 use super::{Committer, KEYS_AT_ONCE_MAX};
-use crate::error::Error;
+use crate::Error;
 use crate::routing::Failure;
 use crate::txn::Snapshot;
 use pinion_capnp::txn::GetKeys;

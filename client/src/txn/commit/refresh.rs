@@ -2,11 +2,10 @@
 //! reads of a serializable transaction and the grants of leases.
 
 use super::Committer;
-use crate::error::Error;
 use crate::txn::Transaction;
 use crate::txn::read::{AtLock, ReadSet, Refresh};
+use crate::{Error, TxnRefusal};
 use pinion_txn::{Change, Key};
-use pinion_types::TxnRefusal;
 
 /// Refreshes after which a commit locks the key of its conflict. The key's other users would
 /// otherwise win every further race too.

@@ -2,15 +2,14 @@
 
 use super::{Answered, Committer};
 use crate::call::{Admitted, NewWork, Retry};
-use crate::error::Error;
 use crate::txn::batches::Commit;
 use crate::txn::read::ReadSet;
 use crate::txn::{Transaction, UnfinishedCommit};
+use crate::{Error, Timestamp};
 use futures_channel::oneshot;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::command::{CommitPath, Prewritten};
-use pinion_types::Timestamp;
 use std::cell::Cell;
 
 impl Transaction {

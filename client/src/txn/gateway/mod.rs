@@ -9,14 +9,13 @@ pub use thin_client::{ThinClient, ThinTransaction};
 
 use super::TxnClient;
 use crate::call::Retry;
-use crate::error::Error;
+use crate::{Error, Timestamp};
 use pinion_capnp::txn::server_txn::{Reply, Single, Source};
 use pinion_capnp::txn::{Found, TxnPage};
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::lease::LeaseAction;
-use pinion_types::Timestamp;
 use server_txn::flatten;
 
 /// Keys of one read at most: a store takes no more.

@@ -6,8 +6,8 @@
 
 use super::{KEYS_AT_ONCE, found, in_parts};
 use crate::call::{GRACE, Retry, may_pass, time_for_store};
-use crate::error::Error;
 use crate::txn::{TxnClient, TxnOptions};
+use crate::{Error, Timestamp, TxnRefusal};
 use futures_util::future::{join, join_all};
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Step, message_bytes};
@@ -16,7 +16,6 @@ use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, spawn};
 use pinion_txn::Key;
-use pinion_types::{Timestamp, TxnRefusal};
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -44,7 +43,7 @@ pub(crate) struct ServerTxn {
     /// [`TxnRefusal::RolledBack`], which cannot name it.
     names_limit: bool,
     /// The keys that the caller has checked. The store must hear of that even if they are written.
-    pub(crate) checked: RefCell<BTreeSet<Key>>,
+    pub(in crate::txn) checked: RefCell<BTreeSet<Key>>,
 }
 
 impl ServerTxn {

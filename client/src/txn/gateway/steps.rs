@@ -2,16 +2,15 @@
 
 use super::{LockStep, ServerTxn, committed, page};
 use crate::call::Retry;
-use crate::error::Error;
 use crate::txn::locks::unasked;
 use crate::txn::{Snapshot, Transaction, TxnRange};
+use crate::{Error, Timestamp, TxnRefusal};
 use pinion_capnp::txn::server_txn::{Reply, Single, Source, Step};
 use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_runtime::{compiled_once, now};
 use pinion_security::{Access, Rights};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Key, Mutation};
-use pinion_types::{Timestamp, TxnRefusal};
 use std::rc::Rc;
 use std::time::Duration;
 

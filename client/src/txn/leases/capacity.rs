@@ -7,7 +7,7 @@
 //! lease can then exceed its limit.
 
 use super::Source;
-use crate::error::Error;
+use crate::Error;
 use crate::txn::{At, Snapshot, Transaction, TxnClient, TxnOptions, WaitPolicy};
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;

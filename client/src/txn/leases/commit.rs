@@ -8,8 +8,8 @@
 
 use super::RecordVisibility;
 use super::capacity::Growth;
+use crate::Error;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::txn::commit::CALLS_MAX;
 use crate::txn::read::{AtLock, ReadSet, Refresh};
 use crate::txn::{At, Snapshot, Transaction, check_size};

@@ -1,8 +1,7 @@
 //! Calls to the lease keeper, which runs on the store that leads the system region.
 
-use crate::error::Error;
 use crate::txn::TxnClient;
-use pinion_capnp::ClientError;
+use crate::{ClientError, Error};
 use pinion_capnp::txn::server_txn::Single;
 use pinion_runtime::compiled_once;
 use pinion_txn::lease::record::Since;

@@ -3,16 +3,14 @@
 //! The members' records are ordered by lease, so each page reads all of them and keeps the first
 //! keys of the range. A page thus names no key outside the range, and no lease.
 
-use crate::error::Error;
 use crate::txn::gateway::page;
 use crate::txn::{At, Snapshot, TxnRange};
+use crate::{Error, Refusal, Timestamp};
 use bytes::Bytes;
-use pinion_capnp::Refusal;
 use pinion_capnp::txn::server_txn::Single;
 use pinion_capnp::txn::{ScanKeys, TxnPage, TxnPair};
 use pinion_txn::lease::record::{self, Record, Since};
 use pinion_txn::lease::{LeaseId, fence};
-use pinion_types::Timestamp;
 use std::collections::BTreeMap;
 
 impl Snapshot {

@@ -1,8 +1,8 @@
 //! Reads the members of a lease, and finds their keys. A member is stale if its key is absent, or
 //! was changed after it.
 
-use crate::error::Error;
 use crate::txn::{Snapshot, Transaction, TxnRange};
+use crate::{Error, Timestamp};
 use futures_util::{TryStreamExt as _, stream};
 use pinion_capnp::txn::{Found, TxnPage, TxnPair};
 use pinion_runtime::cold::ColdBuffer as _;
@@ -10,7 +10,6 @@ use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::lease::record::{self, Record};
 use pinion_txn::lease::{KEYS_AT_ONCE_MAX, LeaseId, fence};
-use pinion_types::Timestamp;
 
 /// Keys that are looked up at the same time.
 pub(crate) const LOOKUPS_MAX: usize = 16;

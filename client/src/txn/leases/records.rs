@@ -9,15 +9,13 @@
 //! therefore misses a new key of a user that begins with these bytes.
 
 use crate::call::Retry;
-use crate::error::Error;
 use crate::txn::{Snapshot, TxnClient};
-use pinion_capnp::ClientError;
+use crate::{ClientError, Error, Timestamp};
 use pinion_capnp::txn::Leases;
 use pinion_runtime::{compiled_once, now};
 use pinion_txn::Key;
 use pinion_txn::lease::record::{self, Since};
 use pinion_txn::lease::{KEY_BYTES_MAX, LeaseCall, fence};
-use pinion_types::Timestamp;
 
 /// Which keys under the prefix of the records a client's scans and watches show.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,11 @@
 //! The locks of transactions under way, for people who look for what is stuck.
 
-use crate::error::Error;
 use crate::txn::TxnClient;
+use crate::{Error, LockInfo, Timestamp, Zone};
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use pinion_capnp::txn::ScanLocks;
 use pinion_txn::Key;
-use pinion_types::key::Zone;
-use pinion_types::{LockInfo, Timestamp};
 
 /// Locks of a page at most. Each has two keys.
 const PAGE_LOCKS_MAX: usize = 256;

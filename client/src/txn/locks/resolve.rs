@@ -1,15 +1,14 @@
 //! What became of a transaction whose lock is in somebody's way.
 
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::{Failure, Pause};
 use crate::txn::TxnClient;
 use crate::txn::batches::Cleanup;
 use crate::txn::commit::{CALLS_MAX, KEYS_AT_ONCE_MAX};
 use crate::txn::region::RegionPart;
+use crate::{ClientError, Error};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
-use pinion_capnp::ClientError;
 use pinion_capnp::txn::ResolveLocks;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;

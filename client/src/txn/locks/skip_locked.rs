@@ -4,14 +4,13 @@
 //! range does not count as read: others are meant to change it.
 
 use crate::call::Retry;
-use crate::error::Error;
 use crate::txn::commit::KEYS_AT_ONCE_MAX;
 use crate::txn::{At, Transaction, TxnRange, check_size};
+use crate::{Error, Oversized};
 use bytes::Bytes;
 use pinion_capnp::txn::{Claim, TxnPair};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
-use pinion_types::Oversized;
 use std::time::Duration;
 
 /// Candidates of the first scan beyond the keys that are wanted. Each further scan takes twice as

@@ -1,10 +1,9 @@
 //! When a transaction stops waiting for locks, and stops keeping its own.
 
-use crate::error::Error;
 use crate::txn::Transaction;
+use crate::{Error, Timestamp, TxnRefusal};
 use pinion_runtime::{Instant, now};
 use pinion_txn::lock_queue::LOCK_MS;
-use pinion_types::{Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

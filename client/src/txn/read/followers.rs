@@ -5,8 +5,8 @@
 //! timestamp cost the leader and the oracle nothing after the first read.
 
 use super::Snapshot;
+use crate::Error;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::Entry;
 use crate::txn::TxnClient;
 use pinion_capnp::interface::{Call, Method};

@@ -1,13 +1,12 @@
 //! The versions of keys: which ones are kept, and what they are.
 
 use super::Snapshot;
-use crate::error::Error;
 use crate::txn::{TxnClient, TxnOptions};
+use crate::{Error, Timestamp, TxnRefusal};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, LocalBoxStream};
 use pinion_txn::Key;
-use pinion_types::{Timestamp, TxnRefusal};
 
 /// A version of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,17 +4,16 @@
 use super::ReadSet;
 use super::read_set::Bounds;
 use crate::call::Retry;
-use crate::error::Error;
 use crate::routing::Entry;
 use crate::txn::commit::{KEYS_AT_ONCE_MAX, refused_key};
 use crate::txn::{Transaction, is_alive};
+use crate::{Error, Zone};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::RefreshKeys;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::lease::record::Record;
 use pinion_txn::read::{Fate, KnownTransactions};
-use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Timestamp, TxnRefusal, memcomparable};
 use std::ops::Range;
 use std::rc::Rc;

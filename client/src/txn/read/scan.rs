@@ -3,8 +3,8 @@
 use super::open_scans::Saved;
 use super::scan_lineage::Lineage;
 use super::{OpenScan, Snapshot, TxnScan};
+use crate::Error;
 use crate::call::{Admitted, NextRegion, Retry};
-use crate::error::Error;
 use crate::txn::write::within;
 use crate::txn::{RecordVisibility, Transaction};
 use bytes::Bytes;

@@ -2,16 +2,15 @@
 
 use super::TxnRange;
 use crate::call::{Admitted, Beginning, NewWork, Retry};
-use crate::error::Error;
 use crate::routing::{Entry, Failure};
 use crate::txn::batches::Lone;
 use crate::txn::gateway::ServerTxn;
 use crate::txn::{Failures, Read, TxnClient, TxnOptions};
+use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_capnp::ClientError;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, TxnKv};

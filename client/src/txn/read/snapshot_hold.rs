@@ -1,14 +1,13 @@
 //! Snapshots that outlast the retention, because a task renews their holds.
 
 use super::Snapshot;
-use crate::error::Error;
 use crate::txn::TxnClient;
+use crate::{Error, TxnRefusal};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use pinion_capnp::txn::HoldCall;
 use pinion_capnp::txn::server_txn::{Reply, Single};
 use pinion_runtime::{random_u64, sleep, spawn};
-use pinion_types::TxnRefusal;
 use std::pin::pin;
 use std::time::Duration;
 

@@ -1,10 +1,9 @@
 //! What a transaction remembers of its earlier tries, for the metrics of the stores.
 
-use crate::error::Error;
 use crate::txn::Transaction;
+use crate::{Error, TxnRefusal};
 use pinion_capnp::txn::TxnReport;
 use pinion_runtime::Instant;
-use pinion_types::TxnRefusal;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::txn) struct EarlierTries {

@@ -1,7 +1,7 @@
 //! Changes of one region's keys in one request, without a transaction.
 
+use crate::Error;
 use crate::call::NewWork;
-use crate::error::Error;
 use crate::routing::Failure;
 use crate::txn::batches::Commit;
 use crate::txn::leases::of_record_form;

@@ -4,7 +4,7 @@
 //! computes the value itself from its snapshot, and the key becomes an ordinary put.
 
 use super::limits::check_value;
-use crate::error::Error;
+use crate::Error;
 use crate::txn::Transaction;
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::{self, Edit, Operation};

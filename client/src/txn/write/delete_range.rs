@@ -1,6 +1,6 @@
 //! Deleting a range of transactional keys. The deletes are ordinary ones, so snapshots hold.
 
-use crate::error::Error;
+use crate::Error;
 use crate::txn::commit::KEYS_AT_ONCE_MAX;
 use crate::txn::{Caller, Transaction, TxnClient, TxnOptions, TxnRange, WaitPolicy};
 use pinion_types::Refusal;

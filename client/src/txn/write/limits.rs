@@ -1,6 +1,6 @@
 //! How much a transaction may write.
 
-use crate::error::Error;
+use crate::Error;
 use pinion_types::{Oversized, Refusal};
 
 /// Bytes of keys and values that a transaction may write: 256 MiB.

@@ -1,6 +1,6 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
-use crate::error::Error;
+use crate::Error;
 use crate::txn::{
     Caller, Read, Snapshot, Transaction, TxnClient, TxnOptions, WaitPolicy, value_len,
 };
