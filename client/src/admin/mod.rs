@@ -58,7 +58,7 @@ impl<'a> AdminClient<'a> {
     pub(crate) async fn remove_store(&self, store: StoreId) -> Result<(), Error> {
         self.check_removal(store).await?;
         let leave = admin::Announce { store, leaves: true, ..Default::default() };
-        // Asked twice, it is done once.
+        // The call is idempotent, so it may be repeated.
         self.administer(true, &leave).await
     }
 
@@ -99,7 +99,7 @@ impl<'a> AdminClient<'a> {
         Ok(check)
     }
 
-    /// Makes a call of `Admin` at the system region; see [`Self::change_at_system_region`].
+    /// Makes a call of `Admin` at the system region; see [`Calls::change_at_system_region`].
     pub(crate) async fn administer<C: Method<admin::Admin>>(
         &self,
         is_change: bool,

@@ -136,8 +136,7 @@ impl AdminClient<'_> {
     }
 }
 
-/// What a store says of a region, if it leads it: whoever does not says how things were for it
-/// once.
+/// Accepts a store's description of a region only from the leader. A follower's may be out of date.
 fn of_leader(asked: RegionId, info: RegionInfo) -> Result<RegionInfo, Refusal> {
     match info {
         info if info.is_leader => Ok(info),

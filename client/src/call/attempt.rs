@@ -128,8 +128,8 @@ impl Calls {
         }
     }
 
-    /// Waits for the answer of a call that is sent. When it takes long, later calls ask the others;
-    /// this one, if it writes, waits on.
+    /// Waits for the answer of a call that is sent. If the answer is late, later calls ask other
+    /// members. A write goes on waiting, because it must not be sent twice.
     pub(crate) async fn wait<T>(
         &self,
         entry: &Rc<Entry>,
@@ -261,10 +261,12 @@ impl Calls {
                 self.router().pause_for_leader(entry)
             }
             Refusal::EpochNotMatch { current } => self.learn_regions(entry, store, current),
+            // The region has changed its bounds. A lookup finds the new one at once.
             Refusal::KeyNotInRegion { .. } => {
                 self.router().forget_region(entry);
                 Pause::None
             }
+            // The region is moving or merging, so the next lookup may be wrong as well.
             Refusal::RegionNotFound(_)
             | Refusal::NoRegionForKey
             | Refusal::StoreNotMatch { .. } => {
@@ -279,6 +281,7 @@ impl Calls {
                 entry.is_not_leader(store);
                 self.router().pause_for_leader(entry)
             }
+            // A write that may be done has ended above, so another try does no harm.
             Refusal::StaleCommand | Refusal::TimedOut | Refusal::Undetermined => Pause::Growing,
             _ => return Failure::Final(Error::Refused(refused)),
         };
@@ -296,8 +299,8 @@ impl Calls {
         }
     }
 
-    /// Takes over regions as their leader says that they are. One that knows less than this client
-    /// leads no more.
+    /// Caches the regions that a refusal names. A store that knows only an older epoch than the
+    /// client is no longer the leader.
     fn learn_regions(&self, entry: &Rc<Entry>, store: StoreId, current: &[Region]) -> Pause {
         if current.is_empty() {
             // A user with prefixes is not shown a region that has lost all of its keys.

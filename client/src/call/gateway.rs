@@ -1,9 +1,8 @@
-//! The calls of a client that has the right to only some prefixes.
+//! Calls at a gateway: the core of a store that works for a client with prefixes.
 //!
-//! Such a client gets neither `TxnKv` nor the pieces of watches. So one core of one store runs its
-//! transactions and watches, until that fails and the next one takes over.
-//!
-//! - `server_txn`: a transaction that a store runs, for these clients and for thin ones.
+//! Such a client gets neither `TxnKv` nor the pieces of watches. So one core runs its transactions
+//! and watches, until that core fails and one of the next store takes over. Every client also
+//! renews the holds of its snapshots there.
 
 use super::{Calls, Retry};
 use crate::Error;

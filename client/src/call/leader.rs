@@ -9,7 +9,7 @@ use pinion_capnp::{Client as Connection, ClientError, RegionInfo};
 use std::cell::Cell;
 
 impl Calls {
-    /// The same at the region of a stored key.
+    /// Makes a call that may be repeated at the leader of a stored key's region.
     pub(crate) async fn at_leader_of<T>(
         &self,
         stored: &[u8],
@@ -21,7 +21,7 @@ impl Calls {
         self.retry().run(make_try).await
     }
 
-    /// Has the leader of the system region do something that may be done twice.
+    /// The same at the leader of the system region.
     pub(crate) async fn at_system_region<T>(
         &self,
         call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
@@ -50,7 +50,7 @@ impl Calls {
         })
     }
 
-    /// Asks whoever leads the system region.
+    /// Makes a call of `TxnKv` at the leader of the system region.
     pub(crate) async fn ask_scheduler<C: Method<TxnKv>>(
         &self,
         call: &C,

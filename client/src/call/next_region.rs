@@ -1,5 +1,7 @@
-//! A gateway's read over several regions must not wait long for one of them while it holds the
-//! large values of others. Their memory is what the reads for healthy regions need.
+//! Decides whether a scan's page goes on into its next region.
+//!
+//! A gateway must not wait long for one region while it holds the large values of others, because
+//! the reads for healthy regions need that memory.
 
 use super::{Calls, Retry};
 use pinion_capnp::client::scope::Scope;

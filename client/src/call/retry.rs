@@ -1,4 +1,4 @@
-//! When a call is tried again, and when it is over.
+//! The deadline of a call, and the pauses between its tries: exponential backoff with jitter.
 
 use super::sweeps::Sweeps;
 use crate::routing::{Failure, PAUSE_MAX, Pause};
@@ -157,6 +157,7 @@ impl Retry {
                 sleep(GIVE_UP_AFTER.min(self.deadline.since(now()) / 2)).await;
                 return Err(Error::TimedOut { after: self.timeout, last: Refusal::CutOff.into() });
             }
+            // Stores with stale hints could send a call in a circle, so such tries are few.
             Pause::None if self.at_once < AT_ONCE_MAX => {
                 self.at_once += 1;
                 Duration::ZERO
@@ -171,6 +172,7 @@ impl Retry {
         if matches!(pause, Pause::ForLimit(_)) && self.tries < LIMITED_TRIES_MAX {
             self.deadline = now() + wait + self.timeout.max(2 * DOUBT_AFTER);
         }
+        // A try that cannot end in time would only add load, or leave a write in doubt.
         if now() + wait + self.time_to_refuse(&pause) >= self.deadline {
             return Err(Error::TimedOut { after: self.timeout, last: self.cause_of(why) });
         }

@@ -1,4 +1,4 @@
-//! Users, roles, tokens, limits and quotas, and the client's own rights.
+//! The client's own identity, limit and rights, and the checks that it makes with them.
 
 use super::Calls;
 use crate::Error;

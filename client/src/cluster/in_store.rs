@@ -40,13 +40,14 @@ impl Cluster {
     }
 
     /// Bounds the bytes that unfinished reads over several regions hold, for all clones. Further
-    /// values are refused with [`Refusal::ServerBusy`]. A read that is alone may hold more.
+    /// values are refused with [`Refusal::ServerBusy`](crate::Refusal::ServerBusy). A read that is
+    /// alone may hold more.
     pub fn limit_gathered_bytes(&self, bytes_max: usize) {
         self.calls().read_budget().limit_bytes(bytes_max);
     }
 
     /// Bounds the bytes of the values of one get of several transactional keys, for all clones. A
-    /// get that finds more fails with [`Refusal::TooLarge`].
+    /// get that finds more fails with [`Refusal::TooLarge`](crate::Refusal::TooLarge).
     pub fn limit_batch_get_bytes(&self, bytes_max: usize) {
         self.calls().read_budget().limit_values_bytes(bytes_max);
     }

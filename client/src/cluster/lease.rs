@@ -19,7 +19,8 @@ impl Cluster {
         /// after this returns is delivered.
         ///
         /// # Errors
-        /// [`Refusal::InvalidArgument`] for a position of another range or cluster.
+        /// [`Refusal::InvalidArgument`](crate::Refusal::InvalidArgument) for a position of another
+        /// range or cluster.
         watches.watch(range: &WatchRange, from: WatchFrom) -> Result<Watcher, Error>;
 
         /// Grants a lease of a second to 30 days. It ends unless [`Self::keep_alive`] prolongs it;

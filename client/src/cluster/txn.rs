@@ -45,7 +45,7 @@ impl Cluster {
     delegate! {
         returning:
 
-        /// The same, until a deadline. A store that runs the transaction is told of it.
+        /// Like [`Self::begin`], until a deadline. A store that runs the transaction is told of it.
         #[doc(hidden)]
         txns.begin_until(options: TxnOptions, deadline: Option<Instant>)
             -> Result<Transaction, Error>;
@@ -70,7 +70,8 @@ impl Cluster {
         /// here.
         ///
         /// # Errors
-        /// [`Refusal::TimedOut`] if that takes longer than a call may. No commit is undone by that.
+        /// [`Refusal::TimedOut`](crate::Refusal::TimedOut) if that takes longer than a call may. No
+        /// commit is undone by that.
         txns.finish_cleanups() -> Result<(), Error>;
 
         /// Reads without writing. A state that is older than the retention is refused.
@@ -113,7 +114,7 @@ impl Cluster {
         /// After an error, earlier pages stay deleted. The call may be repeated.
         txns.delete_txn_range(start: &[u8], end: &[u8]) -> Result<u64, Error>;
 
-        /// The same for a caller of a store.
+        /// Like [`Self::delete_txn_page`], for a caller of a store.
         #[doc(hidden)]
         txns.delete_txn_page_for(
             caller: Option<Rc<dyn Caller>>, start: &[u8], end: &[u8], timeout: Duration
@@ -253,7 +254,8 @@ impl Cluster {
     ///
     /// # Errors
     /// [`TxnRefusal::Locked`] if a living transaction's lock outlasts the header's `lock_wait`, and
-    /// [`Refusal::KeyNotInRegion`] if the keys are in several regions.
+    /// [`Refusal::KeyNotInRegion`](crate::Refusal::KeyNotInRegion) if the keys are in several
+    /// regions.
     pub fn relay<C: TxnCommand>(
         &self,
         call: &mut InRegion<C>,

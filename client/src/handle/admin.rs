@@ -24,7 +24,8 @@ handles! {
 handles! {
     //! # Administration: users and security
 
-    /// Changes users, roles, tokens, limits or quotas; see [`Cluster::change_access`].
+    /// Changes users, roles, tokens, limits or quotas; see
+    /// [`Cluster::change_access`](crate::Cluster::change_access).
     change_access(change: Change => change, change) -> Table;
     /// Who this client is, and what it may do.
     identity() -> Identity;
@@ -62,7 +63,8 @@ handles! {
     transfer_leader(region: RegionId => region, region, to: StoreId => to, to) -> ();
     /// How the timestamp oracle stands.
     timestamp_oracle() -> OracleState;
-    /// Problems with the stores' wall clocks; see [`Cluster::clock_report`].
+    /// Problems with the stores' wall clocks; see
+    /// [`Cluster::clock_report`](crate::Cluster::clock_report).
     clock_report() -> ClockReport;
     /// What the scheduler knows of the stores, what is wrong with regions, and what it does.
     scheduler() -> SchedulerState;

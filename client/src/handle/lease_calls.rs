@@ -7,15 +7,17 @@ use std::time::Duration;
 handles! {
     //! # Leases that the caller keeps alive
 
-    /// Grants a lease that the caller keeps alive; see [`Cluster::grant_lease`].
+    /// Grants a lease that the caller keeps alive; see
+    /// [`Cluster::grant_lease`](crate::Cluster::grant_lease).
     grant_lease(ttl: Duration => ttl, ttl) -> LeaseId;
-    /// Prolongs leases; see [`Cluster::keep_alive`].
+    /// Prolongs leases; see [`Cluster::keep_alive`](crate::Cluster::keep_alive).
     keep_alive(ids: &[LeaseId] => ids.to_vec(), &ids) -> Vec<Result<LeaseInfo, LeaseError>>;
-    /// Ends a lease and deletes its keys; see [`Cluster::revoke_lease`].
+    /// Ends a lease and deletes its keys; see
+    /// [`Cluster::revoke_lease`](crate::Cluster::revoke_lease).
     revoke_lease(id: LeaseId => id, id) -> ();
     /// A lease with its keys.
     describe_lease(id: LeaseId => id, id) -> LeaseInfo;
-    /// The lease of a key; see [`Cluster::lease_of`].
+    /// The lease of a key; see [`Cluster::lease_of`](crate::Cluster::lease_of).
     lease_of(key: &[u8] => key.to_vec(), &key) -> Option<LeaseInfo>;
     /// The leases that the client may use, without their keys.
     leases() -> Vec<LeaseInfo>;

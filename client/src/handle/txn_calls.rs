@@ -53,20 +53,21 @@ handles! {
     delete_txn_all() -> u64;
     /// A timestamp that is issued after this call.
     timestamp() -> Timestamp;
-    /// What became of a transaction whose outcome was unknown; see [`Cluster::txn_outcome`].
+    /// What became of a transaction whose outcome was unknown; see
+    /// [`Cluster::txn_outcome`](crate::Cluster::txn_outcome).
     txn_outcome(
         start_ts: Timestamp => start_ts, start_ts,
         primary: &[u8] => primary.to_vec(), &primary
     ) -> Option<Timestamp>;
     /// Waits until the locks of finished transactions and the dropped leases are gone. Call it
-    /// before the program exits; see [`Cluster::finish_cleanups`].
+    /// before the program exits; see [`Cluster::finish_cleanups`](crate::Cluster::finish_cleanups).
     finish_cleanups() -> ();
 }
 
 /// # Closures on the client's thread
 impl Client {
-    /// Runs `work` in a transaction until that commits; see [`Cluster::transact`]. It runs on the
-    /// client's thread.
+    /// Runs `work` in a transaction until that commits; see
+    /// [`Cluster::transact`](crate::Cluster::transact). It runs on the client's thread.
     pub async fn transact<T: Send + 'static>(
         &self,
         options: TxnOptions,
@@ -76,7 +77,8 @@ impl Client {
         self.run(move |cluster| async move { cluster.transact(options, work).await }).await
     }
 
-    /// Reads from a snapshot; see [`Cluster::snapshot`]. `work` runs on the client's thread.
+    /// Reads from a snapshot; see [`Cluster::snapshot`](crate::Cluster::snapshot). `work` runs on
+    /// the client's thread.
     pub async fn read<T: Send + 'static>(
         &self,
         at: At,
@@ -87,8 +89,8 @@ impl Client {
 }
 
 impl Blocking<'_> {
-    /// Runs `work` in a transaction until that commits; see [`Cluster::transact`]. It runs on the
-    /// client's thread.
+    /// Runs `work` in a transaction until that commits; see
+    /// [`Cluster::transact`](crate::Cluster::transact). It runs on the client's thread.
     pub fn transact<T: Send + 'static>(
         &self,
         options: TxnOptions,
@@ -97,7 +99,8 @@ impl Blocking<'_> {
         block_on(self.0.transact(options, work))
     }
 
-    /// Reads from a snapshot; see [`Cluster::snapshot`]. `work` runs on the client's thread.
+    /// Reads from a snapshot; see [`Cluster::snapshot`](crate::Cluster::snapshot). `work` runs on
+    /// the client's thread.
     pub fn read<T: Send + 'static>(
         &self,
         at: At,

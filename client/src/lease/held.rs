@@ -136,8 +136,9 @@ impl Lease {
         let _ = self.lost.clone().await;
     }
 
-    /// Ends it and deletes its keys; see [`Cluster::revoke_lease`]. Dropping it does so in the
-    /// background, and [`Cluster::finish_cleanups`] waits for that.
+    /// Ends it and deletes its keys; see [`Cluster::revoke_lease`](crate::Cluster::revoke_lease).
+    /// Dropping it does so in the background, and
+    /// [`Cluster::finish_cleanups`](crate::Cluster::finish_cleanups) waits for that.
     pub async fn revoke(self) -> Result<(), Error> {
         self.end().await.map(drop)
     }

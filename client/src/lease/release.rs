@@ -8,7 +8,8 @@ use crate::txn::TxnClient;
 use crate::{Error, ErrorKind, LeaseId, Timestamp};
 use pinion_runtime::sleep;
 
-/// Work that [`Cluster::finish_cleanups`] waits for, and that keeps the thread of a client running.
+/// Work that [`Cluster::finish_cleanups`](crate::Cluster::finish_cleanups) waits for, and that
+/// keeps the thread of a client running.
 pub(super) struct Cleanup {
     txns: TxnClient,
     _thread: Option<ThreadGuard>,

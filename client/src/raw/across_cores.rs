@@ -86,6 +86,7 @@ impl RawClient {
         let first = &batches[0].1;
         let mut parts = first.operations.len();
         let mut room = first.bytes_max - first.operations.message_bytes();
+        // A core has one shared call at most, so a core that stalls holds up few parts.
         let is_free = store.core(to.core).is_some_and(|core| core.overdue_at.get().is_none());
         if is_free && may_join(to, first) {
             let mut open = parts;
@@ -100,6 +101,8 @@ impl RawClient {
             while let Some((other, batch)) =
                 self.calls.batcher().take(|other, batch: &CoreBatch| {
                     let more = batch.operations.len();
+                    // Batches join whole, so the call ends at the length that is nearest to
+                    // `wanted`.
                     parts + more / 2 < wanted
                         && parts + more <= OperationBatch::COUNT_MAX
                         && batch.operations.message_bytes() <= room

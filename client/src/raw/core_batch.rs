@@ -1,4 +1,4 @@
-//! The gets, puts and deletes of many callers, as the parts of a `Raw.each`.
+//! The gets, puts and deletes of many callers, as the parts of one `Raw.each` for each core.
 //!
 //! A part costs no task, timer or reading of the clock. Its time begins when its batch opens, and
 //! the parts that have not waited for their window count in it together.
@@ -314,6 +314,7 @@ impl Flight<'_> {
             }
             Some(verdict)
         });
+        // A call that has done nothing says nothing about sizes, or about the load of its core.
         if done == 0 {
             return;
         }
@@ -359,6 +360,7 @@ impl Flight<'_> {
                 let verdict = is_open.then(|| decide(part, batch.begun, index, position > 0));
                 let Some(verdict) = verdict.flatten() else { continue };
                 let tried = verdict.map_err(|unfinished| {
+                    // A part that goes on alone takes its permit in the window along.
                     let admitted = match part.limit {
                         Limit::Timeout(_) => batch.admitted.split_off(),
                         Limit::Deadline(_) => Admitted::default(),

@@ -188,6 +188,8 @@ impl RawClient {
                 let Handover { unfinished, behind: _behind, .. } = *handover;
                 let settle =
                     |it| Box::pin(self.calls.settle(&entry, it, retry, outcome_of_operations));
+                // A pending write must be awaited. Only an operation that has changed nothing gets
+                // a call of its own.
                 let is_done = !matches!(unfinished, Unfinished::Untried)
                     && settle(unfinished).await?.is_some();
                 match is_done {

@@ -15,14 +15,15 @@ const HELD_MAX: Duration = Duration::from_millis(750);
 const PART_BYTES_MAX: usize = 8 << 10;
 
 impl RawClient {
-    /// A gateway has batches of its own, and keeps the order of the calls beside them.
+    /// Whether an operation may join a batch. A store's gateway has batches of its own, and keeps
+    /// the order of the calls beside them.
     #[inline]
     pub(super) fn may_be_part(&self, operation: Operation<'_>) -> bool {
         operation.size_bytes() <= PART_BYTES_MAX && self.router().own_store().is_none()
     }
 
-    /// Like [`Self::admit`], for a raw call. A store forwards no more than its connections bring,
-    /// and its batches would pass the waiters, so its calls wait in no window.
+    /// Waits for capacity in the window of a region's leader. A store forwards no more than its
+    /// connections bring, and its batches would pass the waiters, so its calls wait in no window.
     pub(super) async fn admit_raw(
         &self,
         entry: &Entry,

@@ -40,8 +40,8 @@ impl Router {
         let mut last = ClientError::Closed("no address is given".to_owned());
         let mut other = None;
         for (index, address) in addresses.iter().enumerate() {
-            // A store that is starting answers when it has started. Where there is no other one to
-            // ask it is waited for.
+            // A store that is starting answers late. The client waits for it only if no other store
+            // is left to ask.
             let is_last = addresses[index + 1..].iter().all(|next| are_twins(*address, *next));
             let step_max = if is_last { options.call_timeout } else { STEP_MAX };
             let (connection, info) = match dial(*address, None, step_max, &dialer).await {
@@ -84,7 +84,7 @@ impl Router {
     }
 }
 
-/// Connects to the first store that can be reached.
+/// Connects to the first of the seeds that can be reached. The lookups count toward the timeout.
 #[compiled_once(?Send)]
 pub(crate) async fn connect_to_seeds(
     seeds: &Seeds,
@@ -121,12 +121,13 @@ pub(crate) async fn connect_to_seeds(
         };
         match ended {
             Some(Ok(router)) => return Ok(router),
-            // What a store has answered says more than an address where nobody listens.
+            // A store's answer tells the caller more than an address where nobody listens.
             Some(Err(error)) if matches!(failure, None | Some(Error::Unreachable { .. })) => {
                 failure = Some(error);
             }
             _ => {}
         }
+        // Addresses that have resolved meanwhile get an attempt beside those under way.
         let mut untried = seeds.addresses();
         untried.retain(|address| !tried.contains(address));
         if !untried.is_empty() && now() < deadline {

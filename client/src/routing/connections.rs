@@ -51,6 +51,7 @@ impl Router {
         let core = choose(&self.inner.stores.borrow());
         let mut last = ClientError::Closed(format!("no address of store {store} is known"));
         let (mut ways, mut endpoints) = (Vec::new(), None);
+        // The list of stores is read again only if it has no address for the core.
         for is_repeated in [false, true] {
             if is_repeated {
                 self.learn_stores().await;
@@ -78,13 +79,14 @@ impl Router {
                 Err(error) => last = error,
             }
         }
+        // No address has answered. Another store may still reach this one.
         let Some(&address) = ways.first().and_then(|way| way.first()) else { return Err(last) };
         let connection = Box::pin(self.connect_by_tunnel(store)).await.ok_or(last)?;
         self.pool.put(store, address, connection.clone());
         Ok((address, connection))
     }
 
-    /// A connection to a store, for what concerns all of it.
+    /// A connection to any core of a store.
     #[compiled_once(?Send)]
     pub(crate) async fn store_connection(&self, store: StoreId) -> Result<Connection, ClientError> {
         self.connection(store, RegionId(0)).await.map(|(_, connection)| connection)

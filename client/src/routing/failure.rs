@@ -7,7 +7,7 @@ use std::time::Duration;
 
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Why a try brought nothing.
+/// Why a try has failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
     /// Another try is no use, or must not be.
@@ -19,7 +19,7 @@ pub(crate) enum Failure {
 /// How long to wait before the next try.
 #[derive(Clone, Debug)]
 pub(crate) enum Pause {
-    /// Not at all: it is known better now.
+    /// No pause, because the refusal has corrected the cache.
     None,
     /// A little, and longer each time.
     Growing,

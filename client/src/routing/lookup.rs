@@ -1,8 +1,8 @@
-//! Looking up the regions of many keys at the same time.
+//! Finds the regions of keys, with their leaders and cores: in the cache, or else at the stores.
 //!
-//! The keys are sorted, and the region of the middle one is looked up. The keys before that region
-//! and those after it share no region, so both lists go on side by side. Each region is asked for
-//! once, and up to [`LOOKUPS_MAX`] lookups share a round trip.
+//! For many keys, the region of the middle one is looked up first. The keys before that region and
+//! those after it share no region, so both lists go on side by side. Each region is asked for once,
+//! and up to [`LOOKUPS_MAX`] lookups share a round trip.
 
 use super::stores::ASK_MAX;
 use super::{Entry, Failure, Pause, Router};
@@ -36,8 +36,8 @@ impl Router {
         }
     }
 
-    /// The region of the keys just before a stored key. Stores find regions by the keys in them, so
-    /// that all are asked for where it is not known.
+    /// The region of the keys just before a stored key. A store finds a region only by a key in it,
+    /// so a miss in the cache lists all regions.
     #[compiled_once(?Send)]
     pub(crate) async fn locate_before(&self, stored: &[u8]) -> Result<Rc<Entry>, Failure> {
         let found = self.inner.cache.borrow().find_before(stored);
@@ -105,8 +105,8 @@ impl Router {
         ])
     }
 
-    /// Asks the stores for the region of a stored key; the leader's word counts most, then the
-    /// newest.
+    /// Asks the stores for the region of a stored key; it takes the answer with the newest epoch,
+    /// and among those the leader's.
     pub(crate) fn look_up<'a>(
         &'a self,
         stored: &'a [u8],
@@ -139,7 +139,7 @@ impl Router {
         })
     }
 
-    /// Asks every region of every store, and remembers them.
+    /// Asks every store for its regions, and caches them.
     #[compiled_once(?Send)]
     pub(crate) async fn look_up_all(&self) -> Result<Vec<RegionInfo>, Failure> {
         let regions = self.every_region().await?;
@@ -234,7 +234,7 @@ impl Router {
         core.unwrap_or_default()
     }
 
-    /// Asks a store, now and then and beside the calls, on which cores its regions are.
+    /// Asks a store, now and then and in the background, on which cores its regions are.
     pub(crate) fn learn_cores(&self, store: StoreId, region: RegionId) {
         if !self.inner.stores.borrow_mut().try_begin_refresh(store, region) {
             return;

@@ -37,7 +37,7 @@ pub(crate) struct Pool {
 
 enum ConnectionSlot {
     Ready(Connection),
-    /// Whoever wants the connection waits for the same attempt.
+    /// All callers wait for the same attempt.
     Connecting(Connecting),
 }
 
@@ -125,7 +125,7 @@ impl Pool {
         };
         let connected = connecting.await;
         let mut slots = self.slots.borrow_mut();
-        // The first of those who waited puts it in its place.
+        // The first caller that wakes up replaces the attempt by its result.
         if let Some(ConnectionSlot::Connecting(there)) = slots.get(&key)
             && there.peek().is_some()
         {
@@ -154,8 +154,8 @@ impl Pool {
     }
 }
 
-/// Connects, and asks who is there. `store` is the one that is expected, if that is known. Each
-/// round trip may take `step_max`.
+/// Connects, and asks the store for its identity. `store` is the one that is expected, if that is
+/// known. Each round trip may take `step_max`.
 #[compiled_once(?Send)]
 pub(super) async fn dial(
     address: SocketAddr,

@@ -40,7 +40,8 @@ impl Router {
     }
 }
 
-/// The error for a client that reaches a store of another cluster, and none of its own.
+/// Returns an error if the client reaches a store of another cluster, and none of its own. To a
+/// watch, a restored or recovered cluster would otherwise look like an outage that never ends.
 #[compiled_once(?Send)]
 pub(crate) async fn find_replacement(router: &Router) -> Option<Error> {
     let known = &router.inner;

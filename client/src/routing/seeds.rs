@@ -1,5 +1,6 @@
-//! The addresses that a client was given, and the lookups of their names. The client asks these
-//! addresses for the stores when none of those that it knows answers, because all may have moved.
+//! The *seeds*: the addresses that a client was given, and the lookups of their names. The client
+//! asks these addresses for the stores when none of those that it knows answers, because all may
+//! have moved.
 //!
 //! A name has one lookup under way at most. The client waits for it only briefly, and keeps a late
 //! answer for its next attempt.
@@ -136,8 +137,8 @@ impl Router {
         Some(())
     }
 
-    /// Notes who listens at the addresses that this client was given. The list of stores has no
-    /// address of one that is leaving.
+    /// Notes which stores listen at the addresses that this client was given. The list of stores
+    /// has no address of one that is leaving.
     #[compiled_once(?Send)]
     pub(crate) async fn find_seeds(&self) {
         let asked = self.inner.seeds.addresses().into_iter().map(async |address| {

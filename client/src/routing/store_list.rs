@@ -19,7 +19,7 @@ const CORES_FRESH: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct StoreList {
     known: SmallMap<StoreId, KnownStore>,
-    /// The core that the client runs on, if it is [`within`](crate::within) a store.
+    /// The core that the client runs on, if it is [in](super::in_store) a store.
     home: Option<Home>,
 }
 
@@ -180,7 +180,7 @@ impl StoreList {
         known.map_or(1, |known| known.endpoints.names().len())
     }
 
-    /// Whether it is time to ask a store for its regions' cores. Who is told so does ask.
+    /// Whether it is time to ask a store for its regions' cores. If so, the caller must ask.
     pub(super) fn try_begin_refresh(&mut self, store: StoreId, region: RegionId) -> bool {
         let Some(known) = self.known.get_mut(&store) else { return false };
         // A store of one core has nothing to tell.

@@ -13,14 +13,13 @@ use std::time::Duration;
 pub(super) const ASK_MAX: Duration = Duration::from_secs(1);
 /// Stores that are asked such a question at the same time.
 const ASKED_MAX: usize = 8;
-/// How often the list of stores is asked for.
+/// The shortest time between two requests for the list of stores.
 const STORES_EVERY: Duration = Duration::from_millis(500);
 /// How long after a store has said that it stops no call is sent to it.
 const LEAVES_WITHIN: Duration = Duration::from_secs(1);
 
 impl Router {
-    /// What all stores answer that can be reached, however far away they are. An error when none
-    /// does.
+    /// Asks all stores that can be reached, however far away they are. Fails if none answers.
     pub(super) async fn ask_all<T: 'static>(
         &self,
         ask: impl AsyncFn(&Connection) -> Result<T, ClientError>,
@@ -40,8 +39,8 @@ impl Router {
         answers.end()
     }
 
-    /// What the stores answer to a question: all that answer in time, or fewer once one answer is
-    /// enough. An error when none does.
+    /// Asks the stores until one answer is enough, and returns the answers so far. Fails if none
+    /// answers in time.
     pub(crate) async fn ask_around<T: 'static>(
         &self,
         ask: impl AsyncFn(&Connection) -> Result<T, ClientError>,
@@ -100,7 +99,7 @@ impl Router {
         }
     }
 
-    /// The same beside the calls.
+    /// The same in the background.
     pub(crate) fn learn_stores_soon(&self) {
         let router = self.clone();
         drop(spawn(async move { router.learn_stores().await }));
@@ -140,7 +139,8 @@ impl Router {
         self.inner.leaving.borrow_mut().retain(|id, told| *id != store || told.elapsed() <= uptime);
     }
 
-    /// Reports that calls leave a store. A store's own client is silent: its probes report the same.
+    /// Reports that calls leave a store. A store's own client is silent: its probes report the
+    /// same.
     #[cold]
     pub(crate) fn note_failover(&self, store: StoreId, why: &dyn Display) {
         if self.own_store().is_none() {

@@ -1,6 +1,6 @@
 //! Calls whose region the client does not know, and no store that answers has.
 //!
-//! Without the region's bounds there can be no [search](crate::elections) for all of its calls, so
+//! Without the region's bounds there can be no [search](super::elections) for all of its calls, so
 //! each looks its own key up again. The pauses grow with the number of such calls, which bounds a
 //! client's lookups. As soon as one call has found the region, the others go on too.
 

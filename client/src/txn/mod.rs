@@ -72,8 +72,8 @@ pub struct TxnOptions {
     /// How long all tries together may take. Default 10 s. Too short: transactions fail while a
     /// region elects a leader. Too long: a caller waits long for a cluster that is gone.
     pub timeout: Duration,
-    /// How often [`Cluster::transact`] runs a transaction at most. By default only the timeout
-    /// ends the tries.
+    /// How often [`Cluster::transact`](crate::Cluster::transact) runs a transaction at most. By
+    /// default only the timeout ends the tries.
     pub tries_max: u32,
     /// How long a store lets a call wait for the lock of another transaction before the client asks
     /// what became of that one. Default 10 ms. Shorter: more questions. Longer: a reader waits
@@ -97,7 +97,7 @@ impl Default for TxnOptions {
 pub(crate) struct TxnClient {
     calls: Calls,
     inner: Rc<Inner>,
-    /// They leave with the next prewrite, so each pool for commits has its own.
+    /// They leave with the next prewrite, so a client with its own connections has its own.
     held_cleanups: Rc<Cleanups>,
     shown: RecordVisibility,
 }

@@ -1,4 +1,4 @@
-//! Calls for keys of one region, and how a list of keys is parted by region.
+//! Sends a call of `TxnKv` to one region, and groups keys by their regions.
 
 use super::TxnClient;
 use crate::call::Retry;

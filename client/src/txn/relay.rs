@@ -1,4 +1,4 @@
-//! Calls of `TxnKv` that a client makes for somebody who does not know where regions are.
+//! Calls of `TxnKv` that a store makes for a caller who does not know where the regions are.
 
 use super::{TxnClient, is_alive};
 use crate::Error;
@@ -60,6 +60,7 @@ impl TxnClient {
                 Err(failure) => Err::<_, Failure>(failure),
             };
             match answer {
+                // The lock that a rollback meets is the caller's own, and must not be resolved.
                 Ok(Err(TxnRefusal::Locked(lock))) if kind != Relayed::Rollback => {
                     if !self.may_try_again(&lock, waits_until, &mut retry).await {
                         return Err(Error::Txn(TxnRefusal::Locked(lock)));

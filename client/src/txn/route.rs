@@ -18,7 +18,7 @@ use pinion_txn::{Key, Mutation};
 use std::time::Duration;
 
 impl TxnClient {
-    /// The same, until a deadline. A store that runs the transaction is told of it.
+    /// Begins a transaction. A store that runs it is told of the deadline.
     pub(crate) async fn begin_until(
         &self,
         options: TxnOptions,
@@ -43,7 +43,7 @@ impl TxnClient {
         !self.router().is_confined()
     }
 
-    /// The same for work that has a deadline of its own.
+    /// A timestamp that is issued after this call. A gateway gives one with a read of no keys.
     pub(super) async fn timestamp_until(&self, deadline: Instant) -> Result<Timestamp, Error> {
         if self.router().is_confined() {
             let mut retry = self.calls.retry();
@@ -73,6 +73,7 @@ impl TxnClient {
         if self.router().is_confined() { Err(changes.into_edits()) } else { changes.given() }
     }
 
+    /// Finds out within `time` whether a transaction that changes `key` is committed.
     #[compiled_once(?Send)]
     pub(super) async fn outcome_within(
         &self,
@@ -102,6 +103,7 @@ impl TxnClient {
         Some(keys.partition_point(|key| entry.region.contains(Key::new(key).stored())))
     }
 
+    /// Makes a call at the lease keeper. `to_single` wraps it for a gateway.
     pub(crate) async fn lease_states<C>(
         &self,
         call: &C,
@@ -129,7 +131,8 @@ impl TxnClient {
         self.router().is_confined() && !self.is_for_backup()
     }
 
-    /// The report in the header of a call. A store's own client marks it as counted.
+    /// The report in the header of a call. A store counts the transactions of its own client
+    /// itself, so the leader must not.
     #[inline]
     pub(super) fn new_report(&self) -> TxnReport {
         TxnReport { is_counted: self.router().own_store().is_some(), ..TxnReport::default() }

@@ -242,6 +242,7 @@ impl<'a> WatchRound<'a> {
         for ((index, entry), result) in group.members.iter().zip(results) {
             match result {
                 Ok(Advanced { mut pieces, has_more, core, expired_lock, is_fenced, .. }) => {
+                    // A piece may come back divided, but a gap would lose events.
                     if !covers(&pieces, &self.position.pieces[*index]) {
                         return Err(Error::Failed(malformed()));
                     }

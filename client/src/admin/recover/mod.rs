@@ -1,4 +1,5 @@
-//! What is left of a cluster after stores were lost for good, and how it goes on without them.
+//! Unsafe recovery: finds out what is left after stores were lost for good, and lets the cluster go
+//! on without them.
 
 mod remains;
 
@@ -56,7 +57,8 @@ pub(crate) struct Survivors {
 }
 
 impl AdminClient<'_> {
-    /// Gives the stores that are left their new cluster id. This client cannot call them afterwards.
+    /// Gives the stores that are left their new cluster id. This client cannot call them
+    /// afterwards.
     pub(crate) async fn begin_recovery(&self, lost: &[StoreId]) -> Result<Survivors, Error> {
         let Recovery { cluster, ids_from, stores } = self.plan_recovery(lost).await?;
         for (store, now) in &stores {
@@ -142,7 +144,7 @@ impl AdminClient<'_> {
         &self,
         store: StoreId,
     ) -> Result<(Vec<Standing>, Vec<RegionId>), ClientError> {
-        // Whoever is there says quickly who it is.
+        // A store that runs answers this quickly, so a lost one does not take the long timeout.
         self.store(store).await.map_err(|error| match error {
             Error::Failed(error) => error,
             Error::Denied(why) => ClientError::Denied(why),
@@ -161,7 +163,7 @@ impl AdminClient<'_> {
         answer.unwrap_or(Err(ClientError::TimedOut(LIST_MAX)))
     }
 
-    /// Fails if [`Self::recover`] would refuse, and changes nothing.
+    /// Fails if [`Self::begin_recovery`] would refuse, and changes nothing.
     pub(crate) async fn check_recovery(&self, lost: &[StoreId]) -> Result<(), Error> {
         self.plan_recovery(lost).await.map(drop)
     }

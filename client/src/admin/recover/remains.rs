@@ -1,4 +1,4 @@
-//! What the replicas that are left come to: which regions can serve, and which keys have no copy.
+//! Judges the replicas that are left: which regions can serve, and which keys have no copy.
 
 use pinion_capnp::RegionInfo;
 use pinion_capnp::admin::Standing;

@@ -108,8 +108,8 @@ struct Owned<B: Batch> {
     batch: B,
 }
 
-/// The task's hold on the queue. An open batch keeps its batcher alive, so it must not outlive the
-/// task.
+/// The task's hold on the queue. An open batch keeps its batcher alive, so the task drops the open
+/// batches when it ends.
 struct Sender(Rc<Queue>);
 
 impl Kind {

@@ -44,7 +44,7 @@ impl RawClient {
         self.run_batch(operations, Atomicity::Whole).await.map(drop)
     }
 
-    /// Like [`batch`](Self::batch), with a choice of what is atomic.
+    /// Runs a batch, and turns the stores' results into the caller's.
     pub(crate) async fn run_batch(
         &self,
         operations: Operations,

@@ -88,6 +88,7 @@ impl RawClient {
             for (indexes, failure) in round.failures.into_inner() {
                 match failure {
                     Failure::Final(error) => {
+                        // A gateway asks again for this part, and needs the rest of the time.
                         if matches!(error, Error::Failed(ClientError::NoRoom(_))) {
                             retry.deadline = retry.deadline.min(early_deadline);
                         }
@@ -101,6 +102,7 @@ impl RawClient {
             }
             parts.clear();
             rest.sort_unstable();
+            // The regions may have changed, so the failed operations are grouped anew.
             while let Some(failure) = failed.take() {
                 if let Err(error) = retry.after(failure).await {
                     set_errors(&mut results, &rest, &wire_error(error));

@@ -1,5 +1,5 @@
 //! A small optimistic transaction that runs without a task. Its steps run in
-//! [batches](super::batches).
+//! [batches](super).
 //!
 //! A draft refuses nothing. It only says that it does not take a step, and then becomes the
 //! [`Transaction`] that would have done all steps so far.
@@ -217,9 +217,11 @@ impl TxnClient {
             }
             end(outcome.map_err(|unfinished| txns.resume(draft, unfinished)));
         };
+        // A strict commit first takes a fresh timestamp, to follow all earlier commits.
         if !is_strict {
             return self.commit_in_batches(commit, end);
         }
+        // The batch of timestamps has its own traffic class, so the commit must restore this one.
         let lane = Scope::traffic_class();
         let txns = self.clone();
         self.timestamp_in_batch(deadline, move |issued: Option<Result<Timestamp, Error>>| {

@@ -1,4 +1,5 @@
-//! The beginnings of one turn take their timestamps from one question, which is asked after them.
+//! The transactions that begin in one turn share one request to the oracle, which leaves after
+//! them.
 
 use crate::Error;
 use crate::call::{Batch, Destination, Kind};

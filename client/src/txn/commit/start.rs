@@ -26,6 +26,7 @@ impl Transaction {
 
     /// Commits. Afterwards the transaction is only good for its footprint.
     pub(in crate::txn) async fn try_commit(&self) -> Result<Timestamp, Error> {
+        // A batch has sent the prewrites of its draft, and they have all the changes.
         if let Some(unfinished) = self.unfinished.take() {
             self.writes.take();
             return self.finish_commit(unfinished).await;
@@ -47,6 +48,7 @@ impl Transaction {
             return Ok(self.snapshot.read_ts());
         }
         let txns = self.snapshot.txns();
+        // A strict commit needs a fresh timestamp, to follow the commits of other clients.
         let observed_ts = match self.options.strict {
             true => {
                 let Retry { deadline, timeout: after, .. } = self.snapshot.retry();
@@ -71,6 +73,7 @@ impl Transaction {
             lock_wait: self.options.lock_wait,
             mutations: self.take_mutations(),
         };
+        // A batch does only prewrites. It neither validates, nor computes, nor names locks.
         if reads_to_validate.is_some() || self.reads_slowly() || self.leasing.needs_validation() {
             let commit_ts = self.commit_alone(commit, reads_to_validate, admitted).await?;
             self.locking.forget(&locked);
@@ -87,6 +90,7 @@ impl Transaction {
                 self.commit_alone(unsent.commit, None, admitted).await
             }
             Err(unfinished) => {
+                // The wait for a lock or a leader must not count as load in the core's window.
                 drop(admitted);
                 self.finish_commit(unfinished).await
             }

@@ -1,4 +1,4 @@
-//! The locks of transactions under way, for people who look for what is stuck.
+//! Lists the locks of transactions under way, for an administrator who looks for a stuck one.
 
 use crate::txn::TxnClient;
 use crate::{Error, LockInfo, Timestamp, Zone};
@@ -11,7 +11,7 @@ use pinion_txn::Key;
 const PAGE_LOCKS_MAX: usize = 256;
 
 impl TxnClient {
-    /// All of these locks, as a stream that holds one page.
+    /// The locks of transactions that began before a timestamp, as a stream that holds one page.
     pub(crate) fn lock_stream(
         &self,
         started_before: Timestamp,

@@ -1,4 +1,5 @@
-//! What became of a transaction whose lock is in somebody's way.
+//! Lock resolution: finds out what became of the transaction of a lock, and removes its locks if it
+//! is over.
 
 use crate::call::Retry;
 use crate::routing::{Failure, Pause};
@@ -19,7 +20,8 @@ use pinion_txn::read::Fate;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
 
-/// How often [`Cluster::finish_cleanups`] checks for running cleanups.
+/// How often [`Cluster::finish_cleanups`](crate::Cluster::finish_cleanups) checks for running
+/// cleanups.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// What became of a transaction.
@@ -143,6 +145,7 @@ impl TxnClient {
         reader: BlockedReader,
         retry: &mut Retry,
     ) -> Result<Fate, Error> {
+        // Its timestamp is the largest minimum among its locks.
         let mut commit_ts = lock.min_commit_ts;
         let mut left: Vec<Key> = secondaries.iter().map(|key| Key::new(key)).collect();
         while !left.is_empty() {
@@ -198,7 +201,7 @@ impl TxnClient {
                 Ok(Err(error)) => {
                     return log::warn!("the locks of transaction {start_ts} stay: {error}");
                 }
-                // Whoever meets a lock tries again.
+                // The next call that meets one of the locks resolves it.
                 Err(error) => return log::debug!("the locks of {start_ts} stay: {error}"),
             }
         }

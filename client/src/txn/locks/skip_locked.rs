@@ -1,4 +1,4 @@
-//! Locking the first free keys of a range, for the consumers of a queue.
+//! Locks the first free keys of a range for the consumers of a queue, like `SKIP LOCKED` in SQL.
 //!
 //! A scan finds candidates, and their leader gives the transaction the first that nobody has. The
 //! range does not count as read: others are meant to change it.

@@ -1,4 +1,4 @@
-//! The versions of keys: which ones are kept, and what they are.
+//! Lists the versions of a key that garbage collection has kept.
 
 use super::Snapshot;
 use crate::txn::{TxnClient, TxnOptions};
@@ -18,7 +18,7 @@ pub struct Version {
 }
 
 impl TxnClient {
-    /// All of these versions, as a stream that holds one at a time.
+    /// The versions of a key, the newest first, as a stream that holds one at a time.
     pub(crate) fn history_stream<'a>(
         &'a self,
         key: &'a [u8],

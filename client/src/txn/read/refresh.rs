@@ -89,6 +89,7 @@ impl<'a> Refresh<'a> {
                 }
                 match answer {
                     Ok(Ok(())) => {
+                        // A leader checks only its own part of a range.
                         left.ranges.extend(range.and_then(|(_, end)| rest_after(&entry, end)));
                         continue;
                     }
@@ -100,6 +101,7 @@ impl<'a> Refresh<'a> {
                     }
                     Err(failure) => failed = Some(failure),
                 }
+                // The call has failed or has met a lock, so the next round repeats it.
                 left.keys.extend(keys);
                 left.ranges.extend(range);
             }

@@ -226,10 +226,12 @@ impl TxnClient {
                 }
                 let value = work(&transaction).await?;
                 transaction.open_steps.check()?;
+                // Only the first try gives way. Later ones have waited in the queues.
                 if retry.tries == 0 && options.tries_max > 1 && !transaction.is_committing() {
                     transaction.give_way_to_waiters()?;
                 }
                 let mut committed = transaction.try_commit().await;
+                // Another try could commit twice, so the outcome must be known first.
                 if let Err(Error::TxnUndetermined { primary, .. }) = &committed
                     && now() < retry.deadline
                 {
@@ -241,6 +243,7 @@ impl TxnClient {
             };
             let done = done.await;
             let error = match done {
+                // The caller waits for no further lock, so another try would fail as well.
                 Err(Error::Txn(TxnRefusal::Locked(_))) if transaction.wait_policy.is_over() => {
                     return done;
                 }

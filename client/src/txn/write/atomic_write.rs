@@ -95,6 +95,7 @@ impl TxnClient {
         let Some(first) = mutations.first() else {
             return Err(Refusal::invalid("there is nothing to change").into());
         };
+        // Only a transaction can tell a user's key from the record of a lease.
         if of_record_form(mutations.iter().map(|it| &it.key)).next().is_some() {
             let written = Box::pin(self.write_all(&mutations, timeout, timeout)).await;
             return written.map_err(|error| without_transaction(error, timeout));
@@ -122,6 +123,8 @@ impl TxnClient {
                     let header = self.txn_header(&entry, &retry, TxnOptions::default().lock_wait);
                     let call: AtomicWrite = InRegion { header, command };
                     let ask = async |connection: &Connection| connection.ask_txn(&call).await;
+                    // The write has no start timestamp to identify it, so it must not be sent
+                    // twice.
                     let outcome = self.calls.at_leader(&entry, true, &retry, ask).await;
                     outcome.inspect(|_| admitted.answer(retry.time()))
                 }

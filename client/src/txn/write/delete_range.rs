@@ -19,7 +19,8 @@ impl TxnClient {
         Ok(deleted)
     }
 
-    /// The same for a caller of a store.
+    /// Deletes the first page of a range in one transaction. A store passes the `caller` that it
+    /// serves.
     pub(crate) async fn delete_txn_page_for(
         &self,
         caller: Option<Rc<dyn Caller>>,
