@@ -1,10 +1,10 @@
 //! Calls that a closure makes on the client's own thread. They pass the queue, because all permits
 //! may belong to the closures that wait for them.
 
+use super::Client;
 use super::deadline::Deadline;
 use super::following::Current;
-use super::queue::QueueId;
-use super::{Client, Job};
+use super::queue::{Job, QueueId};
 use pinion_runtime::spawn;
 use std::cell::{Cell, RefCell};
 

@@ -1,11 +1,12 @@
 //! The client's thread: it connects, and starts the calls of the queue.
 
+use super::ClientBuilder;
 use super::deadline::Deadline;
 use super::following::Current;
 use super::inner::OwnThread;
 use super::lists::List;
 use super::queue::{Item, Receiver};
-use super::{ClientBuilder, StepReceiver};
+use super::transaction::StepReceiver;
 use crate::Error;
 use crate::routing::follow_stores;
 use futures_channel::oneshot;
