@@ -37,7 +37,8 @@ impl Cluster {
 
         /// Writes a key if its value is `expected`. Whether it did, and the value before.
         raw.compare_and_swap(
-            family: ColumnFamily, key: &[u8], expected: Option<&[u8]>, value: &[u8], ttl: Option<Duration>
+            family: ColumnFamily, key: &[u8], expected: Option<&[u8]>, value: &[u8],
+            ttl: Option<Duration>
         ) -> Result<(bool, Option<Bytes>), Error>;
 
         /// How long a key has still to live.

@@ -1,5 +1,5 @@
-//! The client of whoever does not run on `pinion_runtime`: a thread of its own with a [`Cluster`]
-//! on it, and a bounded queue to it.
+//! The client of whoever does not run on `pinion_runtime`: a thread of its own with a
+//! [`Cluster`](crate::Cluster) on it, and a bounded queue to it.
 
 mod blocking;
 mod builder;
@@ -88,9 +88,9 @@ fn owned(keys: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
     keys.iter().map(|key| key.as_ref().to_vec()).collect()
 }
 
-/// Gives both handles a call of [`Cluster`]. Each argument has its type, how it is owned on its way
-/// to the client's thread, and how the call takes it there. A large call names its bytes, and a
-/// call may name a check of its arguments.
+/// Gives both handles a call of [`Cluster`](crate::Cluster). Each argument has its type, how it is
+/// owned on its way to the client's thread, and how the call takes it there. A large call names its
+/// bytes, and a call may name a check of its arguments.
 macro_rules! handles {
     ($(#![$heading:meta])* $(
         $(#[$doc:meta])*
