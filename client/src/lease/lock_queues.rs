@@ -97,8 +97,7 @@ impl LockQueue {
             let waiting = self.earliest();
             // A call with news neither waits nor is given up, so constant changes starve nobody.
             let waits = is_behind && waiting == named;
-            let mut leaving = std::mem::replace(&mut named, waiting.clone());
-            leaving.retain(|id| !waiting.contains(id));
+            let leaving = self.withdraw(std::mem::replace(&mut named, waiting.clone()), &waiting);
             let wait = if waits { WAIT_MAX } else { WAIT_MIN };
             let call = QueueCall { key: key.clone(), waiting, leaving, wait, user: String::new() };
             let patient = leases.with_timeout(leases.calls().timeout().saturating_add(wait));
@@ -120,6 +119,16 @@ impl LockQueue {
         self.waiters.borrow().keys().take(NAMED_MAX).copied().collect()
     }
 
+    /// Returns the waiters of the last call that the next one does not name.
+    fn withdraw(&self, mut leaving: Vec<LeaseId>, waiting: &[LeaseId]) -> Vec<LeaseId> {
+        leaving.retain(|id| !waiting.contains(id));
+        // Earlier waiters may have displaced the first one, and no further answer names it.
+        for id in &leaving {
+            self.set_is_first(*id, Ok(false));
+        }
+        leaving
+    }
+
     /// Waits until the earliest waiters are others than these.
     async fn changed(&self, named: &[LeaseId]) {
         poll_fn(|context| {
@@ -131,7 +140,7 @@ impl LockQueue {
 
     /// Passes an answer on, and returns whether all these waiters stand behind others.
     fn tell(&self, named: &[LeaseId], answer: Result<&[LeaseState], &Error>) -> bool {
-        let (mut waiters, mut is_behind) = (self.waiters.borrow_mut(), true);
+        let mut is_behind = true;
         for (index, id) in named.iter().enumerate() {
             let is_first = match answer.map(|states| states.get(index)) {
                 Ok(Some(Ok(info))) => Ok(info.is_first),
@@ -141,19 +150,40 @@ impl LockQueue {
                 Err(error) => Err(error.clone()),
             };
             is_behind &= is_first == Ok(false);
-            if let Some(entry) =
-                waiters.get_mut(id).filter(|it| it.is_first.as_ref() != Some(&is_first))
-            {
-                entry.is_first = Some(is_first);
-                wake(entry.waker.take());
-            }
+            self.set_is_first(*id, is_first);
         }
         is_behind
+    }
+
+    fn set_is_first(&self, id: LeaseId, is_first: IsFirst) {
+        if let Some(entry) = self.waiters.borrow_mut().get_mut(&id)
+            && entry.is_first.as_ref() != Some(&is_first)
+        {
+            entry.is_first = Some(is_first);
+            wake(entry.waker.take());
+        }
     }
 }
 
 fn wake(waker: Option<Waker>) {
     if let Some(waker) = waker {
         waker.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_first_waiter_learns_that_many_earlier_ones_have_come() {
+        let queue = LockQueue::default();
+        let latest = LeaseId(NAMED_MAX as u64);
+        for id in (0..=latest.0).map(LeaseId) {
+            let state = WaiterState { is_first: Some(Ok(id == latest)), waker: None };
+            queue.waiters.borrow_mut().insert(id, state);
+        }
+        assert_eq!(queue.withdraw(vec![latest], &queue.earliest()), [latest]);
+        assert_eq!(queue.waiters.borrow()[&latest].is_first, Some(Ok(false)));
     }
 }
