@@ -1,6 +1,7 @@
 //! A bound on the values that reads over several regions hold while they wait for further regions.
 
 use pinion_capnp::Refusal;
+use pinion_runtime::{Semaphore, SemaphorePermit};
 use pinion_types::Oversized;
 use std::cell::Cell;
 use std::time::Duration;
@@ -10,8 +11,7 @@ const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(2
 /// The bytes of all such reads of a client.
 #[derive(Default)]
 pub(crate) struct ReadBudget {
-    bytes: Cell<usize>,
-    bytes_max: Cell<Option<usize>>,
+    bytes: Semaphore,
     /// Bytes of the values of one get of several transactional keys at most.
     values_bytes_max: Cell<Option<usize>>,
 }
@@ -19,12 +19,12 @@ pub(crate) struct ReadBudget {
 /// The bytes of one read, until it is dropped.
 pub(crate) struct ReadReservation<'a> {
     all: &'a ReadBudget,
-    bytes: Cell<usize>,
+    bytes: SemaphorePermit,
 }
 
 impl ReadBudget {
     pub(crate) fn limit_bytes(&self, bytes_max: usize) {
-        self.bytes_max.set(Some(bytes_max));
+        self.bytes.set_capacity(bytes_max);
     }
 
     pub(crate) fn limit_values_bytes(&self, bytes_max: usize) {
@@ -32,7 +32,7 @@ impl ReadBudget {
     }
 
     pub(crate) fn begin(&self) -> ReadReservation<'_> {
-        ReadReservation { all: self, bytes: Cell::new(0) }
+        ReadReservation { all: self, bytes: self.bytes.take(0) }
     }
 
     /// Refuses a get whose values have so many bytes.
@@ -48,23 +48,15 @@ impl ReadBudget {
 impl ReadReservation<'_> {
     /// Adds values of transactional keys.
     pub(crate) fn add_values(&self, bytes: usize) -> Result<(), Refusal> {
-        self.all.check_values(self.bytes.get() + bytes)?;
+        self.all.check_values(self.bytes.units() + bytes)?;
         self.add(bytes)
     }
 
     pub(crate) fn add(&self, bytes: usize) -> Result<(), Refusal> {
-        let (own, all) = (self.bytes.get() + bytes, self.all.bytes.get() + bytes);
-        if own < all && self.all.bytes_max.get().is_some_and(|max| all > max) {
+        if !self.bytes.may_grow_to(self.bytes.units() + bytes) {
             return Err(BUSY);
         }
-        self.bytes.set(own);
-        self.all.bytes.set(all);
+        self.bytes.add(bytes);
         Ok(())
-    }
-}
-
-impl Drop for ReadReservation<'_> {
-    fn drop(&mut self) {
-        self.all.bytes.update(|all| all - self.bytes.get());
     }
 }
