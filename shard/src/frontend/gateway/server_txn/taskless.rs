@@ -35,6 +35,7 @@ struct RunnerState {
     steps: VecDeque<Queued>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "most transactions are open for most of their time")]
 enum TxnStage {
     /// It waits for its timestamp, or for the end of its commit.
     Waiting,
