@@ -21,8 +21,8 @@ const RECENT_FOR: Duration = Duration::from_secs(5);
 pub(crate) struct OtherStore(Rc<Cell<Option<(SocketAddr, u64, Instant)>>>);
 
 impl OtherStore {
-    pub(crate) fn note(&self, address: SocketAddr, router: u64) {
-        self.0.set(Some((address, router, now())));
+    pub(crate) fn note(&self, address: SocketAddr, cluster: u64) {
+        self.0.set(Some((address, cluster, now())));
     }
 }
 
