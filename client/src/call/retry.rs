@@ -7,7 +7,7 @@ use pinion_runtime::{Instant, compiled_once, now, random_u64, sleep};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The first pause, and the longest.
+/// The first pause. Later ones double, up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// A store may ask for a longer pause, but its user's limit may be raised meanwhile.
 const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);

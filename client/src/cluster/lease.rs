@@ -72,7 +72,7 @@ impl Cluster {
             -> Result<(), Obstacle>;
 
         /// Deletes keys and remaining records of a lease that has ended, in one transaction. Only a
-        /// try in [`AttemptClass::Queued`] waits for locks. If members are left, it returns the
+        /// try in `AttemptClass::Queued` waits for locks. If members are left, it returns the
         /// `cursor` for the next try.
         #[doc(hidden)]
         lease_client.try_delete_lease_keys(

@@ -38,7 +38,7 @@ impl Current {
         self.0.cluster.borrow().txns().clone()
     }
 
-    /// The cluster with this id, in which some work has begun.
+    /// The transactions of the cluster with this id, in which some work has begun.
     pub(super) fn txns_of(&self, id: u64) -> TxnClient {
         let former = self.0.former.borrow();
         let found = former.iter().find(|cluster| cluster.id() == id);

@@ -85,7 +85,7 @@ impl List {
         self.len() - self.started
     }
 
-    /// Starts an operation for each of the places.
+    /// Starts an operation for each of the permits.
     pub(super) fn start(&mut self, raw: RawClient, permits: Permits) {
         let indexes: Range<usize> = self.started..self.started + permits.count();
         self.started = indexes.end;

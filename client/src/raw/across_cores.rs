@@ -12,8 +12,8 @@
 //!   When that call is overdue, the core is behind, and the gets go to their own cores. The writes
 //!   must wait, because they may be done.
 //!
-//! A few parts do not share a call. When the store is the limit, turns are short, and a shared call
-//! would cost it a message between cores for nearly each part.
+//! Batches with only a few parts travel alone. When the store is the limit, turns are short, and a
+//! shared call would cost it a message between cores for nearly each part.
 
 use super::RawClient;
 use super::core_batch::CoreBatch;

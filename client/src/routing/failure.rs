@@ -5,6 +5,7 @@ use super::unlocated_calls::UnlocatedKey;
 use crate::{ClientError, Error};
 use std::time::Duration;
 
+/// The longest pause between two tries, unless a store or a search asks for a longer one.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Why a try has failed.

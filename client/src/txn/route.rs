@@ -1,8 +1,8 @@
 //! Decides for each kind of call whether the client routes it, or leaves it to a gateway.
 //!
 //! A client with prefixes is *confined*: it gets no `TxnKv`, so a store runs its transactions. Its
-//! rights can change while it runs, so each call decides anew. A transaction decides once, when it
-//! begins, and its steps follow the `server_txn` of its snapshot.
+//! rights can change while it runs, so each call decides anew. A transaction that has begun at a
+//! store stays there: its steps follow the `server_txn` of its snapshot.
 
 use super::gateway::{ServerTxn, committed};
 use super::{Changes, RecordVisibility, Snapshot, Transaction, TxnClient, TxnOptions};

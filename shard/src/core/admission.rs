@@ -52,7 +52,7 @@ impl Admission {
         self.count(bytes, times).then(take)
     }
 
-    /// Adds one more call to those that this has admitted, within so many times the bounds.
+    /// Adds one more call to `admitted`, within so many times the bounds.
     #[inline]
     pub(crate) fn add(&self, admitted: &Admitted, bytes: usize, times: usize) -> bool {
         let is_admitted = self.count(bytes, times);

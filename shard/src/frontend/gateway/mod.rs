@@ -128,7 +128,7 @@ impl Gateway {
         *self.message_bytes_max.get().expect("the gateway has started")
     }
 
-    /// The client for the calls of the connection that has this budget.
+    /// The client for the calls of the connection that has this context.
     #[inline]
     fn client_of(&self, call_context: &CallContext) -> &Rc<LazyClient> {
         self.client_with_priority(call_context.presence().forwards_as_low())
@@ -148,12 +148,12 @@ impl Gateway {
         self.budget.get().map_or(0, CoreBudget::taken_bytes)
     }
 
-    /// Runs the server-side transactions of the connection that has this budget.
+    /// Runs the server-side transactions of the connection that has this context.
     pub(super) fn txn_session(&self, call_context: CallContext) -> Rc<dyn Host> {
         Rc::new(server_txn::TxnSession::new(self.clone(), call_context))
     }
 
-    /// Reads the next changes of a watch, for the connection that has this budget.
+    /// Reads the next changes of a watch, for the connection that has this context.
     pub(super) fn watch(
         &self,
         next: Next,

@@ -30,7 +30,7 @@ use std::time::Duration;
 const BUDGET_WAIT_MAX: Duration = Duration::from_hours(1);
 
 impl Gateway {
-    /// Admits and forwards a raw call of the connection that has this budget. A write is sent
+    /// Admits and forwards a raw call of the connection that has this context. A write is sent
     /// before this returns, if its leader is known.
     pub(crate) fn raw(
         &self,
