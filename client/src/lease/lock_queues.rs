@@ -178,8 +178,8 @@ mod tests {
     #[test]
     fn a_first_waiter_learns_that_many_earlier_ones_have_come() {
         let queue = LockQueue::default();
-        let latest = LeaseId(NAMED_MAX as u64);
-        for id in (0..=latest.0).map(LeaseId) {
+        let latest = LeaseId::from(NAMED_MAX as u64);
+        for id in (0..=u64::from(latest)).map(LeaseId::from) {
             let state = WaiterState { is_first: Some(Ok(id == latest)), waker: None };
             queue.waiters.borrow_mut().insert(id, state);
         }
