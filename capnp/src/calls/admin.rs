@@ -150,7 +150,8 @@ macro_rules! admin_methods {
             /// Pins the raw keys of a range within one region, as they are now.
             @27 open_raw_cursor(OpenRawCursor) { need: Admin, audit: raw_cursor };
             /// Reads the next page of those keys.
-            @28 read_raw_cursor(ReadRawCursor, call_context) { need: Admin, hold: Long, audit: never };
+            @28 read_raw_cursor(ReadRawCursor, call_context)
+                { need: Admin, hold: Long, audit: never };
             /// Changes users, roles or tokens. All of them, if the store leads the system region.
             @29 access(ChangeAccess) { need: Admin, audit: access };
             /// How the store is secured.
