@@ -198,6 +198,10 @@ func (tx *Txn) Commit() (Timestamp, error) {
 		return 0, tx.failure
 	}
 	defer tx.end()
+	// A commit without writes makes no call, and endWith may not have seen the close yet.
+	if tx.session.client.ctx.Err() != nil && !tx.hasEnded {
+		tx.fail(errClientClosed)
+	}
 	if err := tx.check(); err != nil {
 		return 0, err
 	}
