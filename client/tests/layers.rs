@@ -24,7 +24,7 @@ const LAYERS: [(&str, Option<&str>); 13] = [
 ];
 /// These files only export names.
 const EXPORTS: [&str; 4] = ["lib.rs", "administration.rs", "advanced.rs", "security.rs"];
-/// Whoever reaches a value of one of these types can change it.
+/// A shared reference is enough to change a value of one of these types.
 const CELLS: [&str; 7] = ["Cell", "RefCell", "OnceCell", "RefMut", "Mutex", "Notify", "Semaphore"];
 const TOP_FILES_MAX: usize = 10;
 /// `Cluster` needs private methods only to assemble its parts, and to reach them.

@@ -39,7 +39,7 @@ const SIBLINGS: [&str; 3] = ["frontend/raw", "frontend/txn", "frontend/gateway"]
 const FILES: [&str; 3] = ["error.rs", "options.rs", "connection_limit.rs"];
 /// In these folders no type has an open field, not even one of plain data.
 const CLOSED: [&str; 3] = ["transport", "repair/state", "coordinator"];
-/// Whoever reaches a value of one of these types can change it.
+/// A shared reference is enough to change a value of one of these types.
 const CELLS: [&str; 7] = ["Cell", "RefCell", "OnceCell", "RefMut", "Mutex", "Notify", "Semaphore"];
 const SHARD_METHODS_MAX: usize = 25;
 

@@ -50,7 +50,7 @@ impl Cluster {
         txns.begin_until(options: TxnOptions, deadline: Option<Instant>)
             -> Result<Transaction, Error>;
 
-        /// What became of a transaction, by its start and its primary key, as
+        /// Returns the outcome of a transaction, by its start and its primary key, as
         /// [`Error::TxnUndetermined`] names them: when it was committed, or `None` if it was not
         /// and never will be.
         txns.txn_outcome(start_ts: Timestamp, primary: &[u8]) -> Result<Option<Timestamp>, Error>;

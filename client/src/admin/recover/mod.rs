@@ -84,7 +84,7 @@ impl AdminClient<'_> {
         let listed = self.router.stores().await?;
         let is_listed = |store: &StoreId| listed.iter().any(|record| record.id == *store);
         for store in stores.into_iter().filter(|store| !is_listed(store)) {
-            // What is left of the list of stores may not have those that joined last.
+            // The surviving list of stores may lack those that joined last.
             let info = self.store(store).await?;
             let there = admin::Announce { store, addresses: info.addresses, leaves: false };
             self.calls.at_system_region(async |connection| connection.ask(&there).await).await?;

@@ -13,7 +13,7 @@ use pinion_txn::{Change, Key};
 use std::time::Duration;
 
 impl TxnClient {
-    /// What became of a transaction, by its start and its primary key, as
+    /// Returns the outcome of a transaction, by its start and its primary key, as
     /// [`Error::TxnUndetermined`] names them: when it was committed, or `None` if it was not and
     /// never will be.
     pub(crate) async fn txn_outcome(
