@@ -109,7 +109,12 @@ async fn save(
     mut report: Report,
 ) -> anyhow::Result<Salvaged> {
     let tables = tables::Tables::survey(source, &mut report)?;
-    let regions = regions::Regions::read(source, &tables, &mut report).await?;
+    let mut regions = regions::Regions::read(source, &tables, &mut report).await?;
+    if regions.depends_on_swaps() {
+        let trial = plan::Plan::new(&tables, &regions, &mut Report::discarded()?)?;
+        let ends = replay::last_sequences(&regions, &trial)?;
+        regions.judge_replayed(&tables, &ends);
+    }
     let mut plan = plan::Plan::new(&tables, &regions, &mut report)?;
     replay::add_writes(&regions, &mut plan, &mut report)?;
     lost_writes::name(&regions, &plan, &mut report)?;

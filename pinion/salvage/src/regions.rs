@@ -33,6 +33,8 @@ pub(crate) struct Region {
     pub(crate) flushed: Option<Flush>,
     /// The log's writes after that flush.
     pub(crate) writes: Writes,
+    /// The highest sequence that its tree can have after those writes.
+    last_sequence: u64,
     /// Whether nothing is known to be lacking in that state and those writes.
     pub(crate) is_complete: bool,
     /// Whether its manifest, or a record of its log that counts, rests on a guess.
@@ -46,6 +48,7 @@ pub(crate) struct Regions {
     /// Whether all regions of the store are known, and complete.
     pub(crate) is_complete: bool,
     pub(crate) logs: LogRemains,
+    losses: Losses,
 }
 
 /// What the logs have lost, and which regions have left them.
@@ -64,7 +67,7 @@ impl Regions {
         tables: &Tables,
         report: &mut Report,
     ) -> anyhow::Result<Self> {
-        let (logs, mut losses) = read_logs(source, report).await?;
+        let (logs, losses) = read_logs(source, report).await?;
         let mut files = BTreeMap::new();
         for (id, stream) in &logs.streams {
             let may_be_owned = !losses.lacks_nothing() && !losses.removed.contains_key(id);
@@ -88,6 +91,8 @@ impl Regions {
             let mut region = Region::describe(folder, files, tables, log).await;
             let flushed = region.flushed.map_or_default(|flush| flush.index);
             region.writes = Writes::read(&logs, id, Some(&region), flushed, LOG_END)?;
+            let listed_sequence = region.state.as_ref().map_or(0, |state| state.last_sequence);
+            region.last_sequence = listed_sequence + region.writes.count();
             region.is_complete = region.has_current_list && region.writes.is_complete;
             if region.has_guess {
                 let why = "a byte is damaged, and its value is guessed by a checksum";
@@ -101,16 +106,36 @@ impl Regions {
             }
             all.insert(id, region);
         }
-        let mut regions = Self { all, is_complete: false, logs };
-        regions.judge(tables, &mut losses);
+        let mut regions = Self { all, is_complete: false, logs, losses };
+        regions.judge(tables);
         if regions.all.values().flat_map(|it| &it.meta).any(|meta| meta.region.peers.len() > 1) {
             report.note("the store was one of several, and the others may have later writes")?;
         }
         Ok(regions)
     }
 
+    /// Whether a log explains a table only if its swaps have succeeded. A refused swap takes no
+    /// sequence, so the table may then have writes that the log has lost.
+    pub(crate) fn depends_on_swaps(&self) -> bool {
+        self.all.values().filter(|region| region.is_complete).any(|region| {
+            let swaps = region.writes.swaps();
+            swaps > 0 && region.highest_sequence + swaps > region.last_sequence
+        })
+    }
+
+    /// Judges the logs again, by the sequences at which a replay of them has ended.
+    pub(crate) fn judge_replayed(&mut self, tables: &Tables, ends: &BTreeMap<RegionId, u64>) {
+        for (id, region) in &mut self.all {
+            if let Some(end) = ends.get(id).filter(|_| region.writes.swaps() > 0) {
+                region.last_sequence = region.last_sequence.min(*end);
+            }
+        }
+        self.judge(tables);
+    }
+
     /// Finds the regions whose logs are behind their tables.
-    fn judge(&mut self, tables: &Tables, losses: &mut Losses) {
+    fn judge(&mut self, tables: &Tables) {
+        let losses = &mut self.losses;
         let states = self.all.values().flat_map(|region| &region.state);
         let listed: BTreeSet<_> =
             states.flat_map(|it| &it.tables).filter_map(|it| tables.sound(&it.meta)).cold_collect();
@@ -163,6 +188,7 @@ impl Region {
             has_current_list: is_current,
             flushed,
             writes: Writes::default(),
+            last_sequence: 0,
             is_complete: false,
             has_guess: is_guessed,
             log: log.map(|log| (log.core, log.last_index)),
@@ -200,12 +226,11 @@ impl Region {
             return true;
         }
         let Some(state) = self.state.as_ref().filter(|_| self.is_complete) else { return false };
-        let last_sequence = state.last_sequence + self.writes.count();
         let numbers: BTreeSet<_> = state.tables.iter().map(|table| table.file).cold_collect();
         let lacks_tables = numbers.iter().any(|number| !self.files.contains_key(number));
         let mut unknown = self.files.iter().filter(|(number, _)| !numbers.contains(number));
         unknown.any(|(number, table)| {
-            let is_later = tables.all[*table].meta.largest_sequence > last_sequence;
+            let is_later = tables.all[*table].meta.largest_sequence > self.last_sequence;
             let has_replaced = lacks_tables && *number >= state.next_file;
             !listed.contains(&tables.best(*table)) && (is_later || has_replaced)
         })
@@ -276,6 +301,7 @@ mod tests {
             has_current_list: true,
             flushed: None,
             writes: Writes::default(),
+            last_sequence: 0,
             is_complete: true,
             has_guess: false,
             log: None,

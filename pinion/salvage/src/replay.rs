@@ -22,7 +22,7 @@ use pinion_shard::records::command::{Command, CompareAndSwap};
 use pinion_shard::records::value;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, LogIndex};
+use pinion_types::{ColumnFamily, LogIndex, RegionId};
 use std::collections::BTreeMap;
 
 /// The writes of one region so far.
@@ -66,6 +66,20 @@ struct Met {
     value: Option<Bytes>,
     doubt: Option<Doubt>,
     is_known: bool,
+}
+
+/// The highest sequence that each complete region can have after its log's writes.
+pub(crate) fn last_sequences(
+    regions: &Regions,
+    plan: &Plan,
+) -> anyhow::Result<BTreeMap<RegionId, u64>> {
+    let mut ends = BTreeMap::new();
+    for (id, region) in regions.all.iter().filter(|(_, region)| region.is_complete) {
+        let mut replay = Replay::new(plan, Some(region));
+        replay.run(&region.writes)?;
+        ends.insert(*id, replay.sequence + replay.slack);
+    }
+    Ok(ends)
 }
 
 /// Adds the writes of all regions to the tables.

@@ -136,8 +136,18 @@ impl Report {
     pub(crate) fn create(path: &Path) -> anyhow::Result<Self> {
         let file =
             File::create_new(path).with_context(|| format!("cannot make {}", shown(path)))?;
+        Ok(Self::writing_to(file))
+    }
+
+    /// A report that nobody reads, for a trial run.
+    pub(crate) fn discarded() -> anyhow::Result<Self> {
+        let file = File::options().write(true).open("/dev/null");
+        Ok(Self::writing_to(file.context("cannot open /dev/null")?))
+    }
+
+    fn writing_to(file: File) -> Self {
         let [files, ranges, keys, notes] = <[Findings; 4]>::default();
-        Ok(Self { file: BufWriter::new(file), files, ranges, keys, notes })
+        Self { file: BufWriter::new(file), files, ranges, keys, notes }
     }
 
     /// Names a file or a folder that is lost, wholly or in part.

@@ -135,6 +135,12 @@ impl Writes {
         self.steps().map(Step::count).sum()
     }
 
+    /// How many of those sequences are taken only if a swap succeeds.
+    pub(crate) fn swaps(&self) -> u64 {
+        self.steps().filter(|step| matches!(step.command, Command::CompareAndSwap(_))).count()
+            as u64
+    }
+
     /// The least range of stored keys that has all keys that are put or deleted singly.
     pub(crate) fn span(&self) -> Option<Keys> {
         let span = |step: &Step| match &step.command {

@@ -191,6 +191,35 @@ fn refused_swaps_before_a_hole_do_not_lift_a_write_above_a_newer_table() {
 }
 
 #[test]
+fn refused_swaps_do_not_hide_that_an_unlisted_table_is_newer_than_the_log() {
+    for (later, value) in [(&["raw put a table"][..], "table"), (&[], "log")] {
+        let scratch = scratch();
+        let home = scratch.path();
+        let store = start_small(home, "1");
+        let client = connect(&store);
+        done(home, &store, "raw put a first");
+        for old in ["first", "other", "other", "other"] {
+            let (family, old) = (ColumnFamily::Default, Some(old.as_bytes()));
+            client.blocking().compare_and_swap(family, b"a", old, b"log", None).unwrap();
+        }
+        copy_store(&home.join("store"), &home.join("earlier"));
+        // A split flushes the region.
+        later.iter().chain(&["cluster split x"]).for_each(|line| drop(done(home, &store, line)));
+        drop(store);
+
+        // The flush is cut off before the manifest, and the log has lost all that is later.
+        let table = "regions/3/0000000000.sst";
+        fs::create_dir_all(home.join("earlier/regions/3")).unwrap();
+        fs::copy(home.join("store").join(table), home.join("earlier").join(table)).unwrap();
+        let report = salvage(home, "earlier new");
+        let found = done(home, &start_result(&home.join("new")), "raw scan");
+        assert_eq!(found, format!("a\t{value}\n"), "{report:?}");
+        let names_loss = report.iter().any(|it| it["reason"] == "lost_log");
+        assert_eq!(names_loss, !later.is_empty(), "{report:?}");
+    }
+}
+
+#[test]
 fn a_swap_does_not_meet_the_value_from_before_a_split_and_a_merge() {
     let scratch = scratch();
     let home = scratch.path();
