@@ -1204,7 +1204,7 @@ interface Transaction {
   rollback @4 () -> DoneAnswer;
   # Gives the transaction up. Refused if it is committed, or may be.
 
-  lock @5 (keys :List(Data), isForRetry :Bool) -> GetAnswer;
+  lock @5 (keys :List(Data), isForRetry :Bool, limitsWait :Bool, waitMs :UInt32) -> GetAnswer;
   # Waits in line for up to 256 keys, and reads their newest values. Nobody else changes them before
   # the commit, or else it fails; a commit without writes checks no locks. The snapshot moves
   # forward if it must; the answer is `refreshFailed` if what was read before has changed by then.
@@ -1215,6 +1215,10 @@ interface Transaction {
   # that takes locks by itself, to win its next try, sets `isForRetry`: these promise nothing.
   #
   # While a connection has as many calls in flight as it may, those that wait in line get `locked`.
+  #
+  # With `limitsWait`, the call waits for other transactions for `waitMs` at most, which may be 0.
+  # After that the answer is `locked` with the code `waitLimit`, and is not `retryable`. The call
+  # has then locked none of its keys, and the transaction goes on.
 
   restart @6 () -> DoneAnswer;
   # Begins the next try of a transaction that has ended with a `retryable` error. It first waits in

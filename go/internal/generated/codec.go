@@ -3382,6 +3382,8 @@ func (x *TransactionRollbackParams) Decode(s wire.Struct) {
 type TransactionLockParams struct {
 	Keys       []string
 	IsForRetry bool
+	LimitsWait bool
+	WaitMs     uint32
 }
 
 func (x *TransactionLockParams) Encode(b *wire.Builder, pointer int) {
@@ -3391,12 +3393,16 @@ func (x *TransactionLockParams) Encode(b *wire.Builder, pointer int) {
 func (x *TransactionLockParams) fill(b *wire.Builder, at int) {
 	b.Keys(at+8, x.Keys)
 	b.Bool(at, 0, x.IsForRetry)
+	b.Bool(at, 1, x.LimitsWait)
+	b.Uint32(at+4, x.WaitMs)
 }
 
 func (x *TransactionLockParams) Decode(s wire.Struct) {
 	*x = TransactionLockParams{}
 	x.Keys = s.Keys(0)
 	x.IsForRetry = s.Bool(0)
+	x.LimitsWait = s.Bool(1)
+	x.WaitMs = s.Uint32(4)
 }
 
 type TransactionRestartParams struct {

@@ -4939,6 +4939,8 @@ def read_transaction_lock_params(reader: Reader, at: int, sizes: int) -> Struct:
     if p0:
         value["keys"] = reader.data_list(p0, at + 8)
     value["isForRetry"] = bool(d0 & 0x1)
+    value["limitsWait"] = bool(d0 >> 1 & 0x1)
+    value["waitMs"] = d0 >> 32
     return value
 
 
@@ -4955,6 +4957,12 @@ def write_transaction_lock_params(values: Sequence[Struct]) -> bytes:
             free += len(item) >> 3
         if item := value.get("isForRetry"):
             d0 |= bool(item)
+        if item := value.get("limitsWait"):
+            d0 |= bool(item) << 1
+        if item := value.get("waitMs"):
+            if item >> 32:
+                raise wire.out_of_range("waitMs", item)
+            d0 |= item << 32
         heads.append(_pack_2(d0, p0))
         free -= 2
     heads += tails

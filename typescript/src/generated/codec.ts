@@ -3299,15 +3299,27 @@ export const TransactionRollbackParams: Codec<TransactionRollbackParams> = {
   write: writeTransactionRollbackParams,
 };
 
-export interface TransactionLockParams { keys: Buffer[]; isForRetry: boolean }
+export interface TransactionLockParams {
+  keys: Buffer[];
+  isForRetry: boolean;
+  limitsWait: boolean;
+  waitMs: number;
+}
 
 function readTransactionLockParams(r: StructReader): TransactionLockParams {
-  return { keys: r.dataList(0), isForRetry: r.bool(0) };
+  return {
+    keys: r.dataList(0),
+    isForRetry: r.bool(0),
+    limitsWait: r.bool(1),
+    waitMs: r.uint32(4),
+  };
 }
 
 function writeTransactionLockParams(w: Writer, at: number, v: Init<TransactionLockParams>): void {
   w.dataList(at + 8, v.keys);
   w.bool(at, 0, v.isForRetry);
+  w.bool(at, 1, v.limitsWait);
+  w.uint32(at + 4, v.waitMs);
 }
 
 export const TransactionLockParams: Codec<TransactionLockParams> = {
