@@ -14,6 +14,15 @@
 //! - A call is refused only in its queue, so it has changed nothing.
 //!
 //! A client has a window for each core, or one overloaded core would fail the calls of all others.
+//!
+//! A store puts a [`Shedder`] before its window, which refuses early and asks for a pause. A client
+//! follows that with its [`Pauses`].
+
+mod pause;
+mod shedder;
+
+pub use pause::{Pauses, Place, is_overload};
+pub use shedder::{Arrival, Shedder};
 
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, sleep, spawn};
@@ -128,6 +137,13 @@ struct WaitQueues {
     newer: Option<(u64, Instant)>,
 }
 
+/// A position in a window's queue.
+pub struct Ticket {
+    work: Work,
+    joined: Instant,
+    receiver: oneshot::Receiver<Started>,
+}
+
 struct Waiter {
     work: Work,
     /// Dropping it refuses the call.
@@ -213,16 +229,19 @@ impl Window {
         work: Work,
         timer: &DeadlineTimer,
     ) -> Option<Started> {
+        self.join(queue, work).wait(timer).await
+    }
+
+    fn join(self: Rc<Self>, queue: u64, work: Work) -> Ticket {
         let (sender, receiver) = oneshot::channel();
         self.queues.borrow_mut().push(queue, Waiter { work, sender });
         self.start_waiters();
         if !self.is_watched.replace(true) {
             let usual = STUCK_AFTER_MIN..=STUCK_AFTER_MAX;
             let stuck_after = if work.calls > 1 { LARGE_STUCK_AFTER } else { usual };
-            spawn(self.clone().watch_for_stuck_calls(stuck_after));
+            spawn(self.watch_for_stuck_calls(stuck_after));
         }
-        let left = work.deadline.since(now());
-        timer.until(now() + left.saturating_sub(left / REFUSAL_PART), receiver).await?.ok()
+        Ticket { work, joined: now(), receiver }
     }
 
     /// Notes the end of a call whose latency says nothing about the core's load, such as one that
@@ -424,6 +443,14 @@ impl Window {
     }
 }
 
+impl Ticket {
+    /// Waits until the call may start. Returns `None` if it cannot meet its deadline.
+    async fn wait(self, timer: &DeadlineTimer) -> Option<Started> {
+        let left = self.work.deadline.since(now());
+        timer.until(now() + left.saturating_sub(left / REFUSAL_PART), self.receiver).await?.ok()
+    }
+}
+
 impl Track {
     #[inline]
     fn open(&self) -> u64 {
@@ -472,6 +499,24 @@ impl WaitQueues {
             self.rotation.push_back(name);
         }
         queue.push_back(waiter);
+    }
+
+    /// About how many waiters would start before a new one of this queue.
+    fn ahead_of(&self, name: u64) -> usize {
+        let own = self.by_name.get(&name).map_or(0, VecDeque::len);
+        let others = self.rotation.len() - usize::from(own > 0);
+        own + others * (own + 1)
+    }
+
+    /// Drops the oldest waiters of the longest queues, until about so many are left. Each queue
+    /// keeps its newest one.
+    fn trim(&mut self, count: usize) {
+        let len_max = (count / self.rotation.len().max(1)).max(1);
+        for name in &self.rotation {
+            if let Some(queue) = self.by_name.get_mut(name) {
+                queue.drain(..queue.len().saturating_sub(len_max));
+            }
+        }
     }
 
     /// Takes the next waiter that is wanted, and drops those before it in their queues.

@@ -1,8 +1,9 @@
 //! The calls of an open loop, routed and through a store.
 
 use super::bed::{TestBed, key, key_at};
-use super::offered::{MakeCall, Outcome, is_overload};
+use super::offered::{MakeCall, Outcome};
 use pinion_capnp::client::{Client, ClientError};
+use pinion_capnp::overload::is_overload;
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::server_txn::{Begin, Step};
 use pinion_client::{Cluster, Operations, Refusal, Scan, Transaction, TxnOptions, TxnRefusal};
@@ -140,7 +141,7 @@ pub(super) async fn stock_transfer(
                 Some(Ok(Err(Failure::Refused(TxnRefusal::Store(refusal)))))
                     if is_overload(&refusal, time) =>
                 {
-                    return Outcome::Shed;
+                    return Outcome::Shed(refusal.retry_after().unwrap());
                 }
                 _ => return Outcome::Failed,
             }

@@ -11,6 +11,7 @@ mod frames;
 mod loads;
 mod offered;
 mod overload;
+mod programs;
 mod rare_reads;
 mod raw;
 mod scans;

@@ -1,9 +1,9 @@
 //! Offers calls at a fixed rate, whatever becomes of the earlier ones: an open loop.
 
 use futures_util::future::{LocalBoxFuture, join_all};
-use pinion_capnp::overload::gives_way;
-use pinion_client::{Error, Refusal, TxnRefusal};
-use pinion_runtime::{Instant, Semaphore, SemaphorePermit, now, sleep, spawn};
+use pinion_capnp::overload::{Pauses, gives_way, is_overload};
+use pinion_client::{Error, TxnRefusal};
+use pinion_runtime::{Instant, Semaphore, now, sleep, spawn};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ pub(super) enum Outcome {
     Done,
     /// The caller knows that nothing was changed.
     Failed,
-    /// The same, because the store had no capacity for a transaction.
-    Shed,
+    /// The same, because the store is overloaded. It has asked for this pause.
+    Shed(Duration),
     Unknown,
 }
 
@@ -42,18 +42,12 @@ impl Outcome {
             Err(Error::Refused(refusal) | Error::Txn(TxnRefusal::Store(refusal)))
                 if is_overload(refusal, time) =>
             {
-                Self::Shed
+                Self::Shed(refusal.retry_after().unwrap())
             }
             Err(error) if error.is_undetermined() => Self::Unknown,
             Err(_) => Self::Failed,
         }
     }
-}
-
-/// Whether the store has found no capacity for a transaction within its time.
-pub(super) fn is_overload(refusal: &Refusal, time: Duration) -> bool {
-    let Refusal::ServerBusy { retry_after } = refusal else { return false };
-    retry_after.as_millis() >= time.as_millis()
 }
 
 impl EndedCall {
@@ -124,25 +118,7 @@ struct CallQueue<const PERMITS: usize> {
     newest_deadline: Cell<Instant>,
     /// How long the last call that has ended had its permit.
     took: Cell<Duration>,
-    /// The permits that the store's refusals have taken, and the other calls that have ended.
-    withheld: RefCell<Vec<SemaphorePermit>>,
-    ends: Cell<u32>,
-}
-
-impl<const PERMITS: usize> CallQueue<PERMITS> {
-    /// Lowers the bound after a refusal, as a simpler form of go/concurrency_limit.go.
-    fn leave(&self, permit: SemaphorePermit, outcome: Outcome) {
-        let mut withheld = self.withheld.borrow_mut();
-        if outcome == Outcome::Shed {
-            let free = std::iter::from_fn(|| self.permits.try_acquire());
-            let returned = PERMITS
-                .saturating_sub(16 + withheld.len())
-                .min(1 + (PERMITS - self.permits.taken()) / 8);
-            withheld.extend(std::iter::once(permit).chain(free).take(returned));
-        } else if self.ends.replace(self.ends.get() + 1).is_multiple_of(8) {
-            withheld.pop();
-        }
-    }
+    pauses: Rc<Pauses>,
 }
 
 /// Bounds the calls in flight as the thin clients do. A store cannot see the queue in a socket.
@@ -151,8 +127,7 @@ pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
         permits: Semaphore::default(),
         newest_deadline: Cell::default(),
         took: Cell::default(),
-        withheld: RefCell::default(),
-        ends: Cell::default(),
+        pauses: Rc::default(),
     });
     Rc::new(move |timeout| {
         let operation = operation.clone();
@@ -160,7 +135,16 @@ pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
         let deadline = now() + timeout;
         Box::pin(async move {
             queue.newest_deadline.set(deadline);
-            let permit = queue.permits.acquire().await;
+            let (_permit, place) = loop {
+                let permit = queue.permits.acquire().await;
+                if let Some(place) = queue.pauses.try_enter() {
+                    break (permit, place);
+                }
+                drop(permit);
+                if queue.pauses.wait_for_end(deadline).await.is_err() {
+                    return Outcome::Failed;
+                }
+            };
             let sent = now();
             let left = deadline.since(sent);
             let newest_left = queue.newest_deadline.get().since(sent);
@@ -169,7 +153,9 @@ pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
             }
             let outcome = operation(left).await;
             queue.took.set(sent.elapsed());
-            queue.leave(permit, outcome);
+            if let Outcome::Shed(pause) = outcome {
+                place.note_refusal(pause);
+            }
             outcome
         })
     })

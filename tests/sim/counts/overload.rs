@@ -15,8 +15,8 @@ use std::time::Duration;
 const SLOWDOWN: u32 = 40;
 const READS_PER_SECOND: u64 = 3000;
 /// The permits of a thin client.
-const RAW_CALLS_MAX: usize = 512;
-const TRANSACTIONS_MAX: usize = 1000;
+pub(super) const RAW_CALLS_MAX: usize = 512;
+pub(super) const TRANSACTIONS_MAX: usize = 1000;
 /// The time before, of and after an overload. Its first second does not count for the successes.
 const BEFORE: Duration = Duration::from_millis(500);
 const OVERLOAD: Duration = Duration::from_secs(4);
@@ -27,7 +27,7 @@ const USUAL: f64 = 0.3;
 const JITTER: Duration = Duration::from_millis(20);
 const NO_TIME: Duration = Duration::ZERO;
 
-fn slow_down(bed: &TestBed) {
+pub(super) fn slow_down(bed: &TestBed) {
     // With replicas, a call takes more rounds. A closed loop must still stay far below the timeout.
     let times = if bed.hosts.len() > 1 { SLOWDOWN / 2 } else { SLOWDOWN };
     bed.hosts.iter().for_each(|host| host.set_slowdown(times));
@@ -39,12 +39,12 @@ async fn cap_reads(bed: &TestBed) {
     bed.hosts[0].set_disk_caps(READS_PER_SECOND, 125 << 20);
 }
 
-fn count(calls: &[EndedCall], is_counted: impl Fn(&EndedCall) -> bool) -> f64 {
+pub(super) fn count(calls: &[EndedCall], is_counted: impl Fn(&EndedCall) -> bool) -> f64 {
     f64::from(u32::try_from(calls.iter().filter(|call| is_counted(call)).count()).unwrap())
 }
 
 /// Makes each call with one of so many clients.
-fn any_of(operations: Vec<MakeCall>) -> MakeCall {
+pub(super) fn any_of(operations: Vec<MakeCall>) -> MakeCall {
     Rc::new(move |time| {
         operations[usize::try_from(random_u64() % operations.len() as u64).unwrap()](time)
     })

@@ -25,6 +25,12 @@ pub trait Caller {
         false
     }
 
+    /// Tells it that a try of its atomic write has a timestamp. Returns whether the write has
+    /// waited for admission, and so must not wait again.
+    fn note_start(&self) -> bool {
+        false
+    }
+
     /// Whether it has dropped the transaction, or asked for a rollback.
     fn has_given_up(&self) -> bool;
 }

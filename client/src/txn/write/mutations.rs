@@ -178,6 +178,9 @@ impl TxnClient {
         }
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let write = async |transaction: &Transaction| {
+            if transaction.wait_policy.caller.as_ref().is_some_and(|it| it.note_start()) {
+                transaction.wait_in_no_window();
+            }
             edits.iter().try_for_each(|edit| match edit.clone() {
                 LeasedEdit { edit: Some(Edit::Given(mutation)), lease: None, .. } => {
                     transaction.mutate_blindly(mutation)

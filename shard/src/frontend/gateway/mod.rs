@@ -46,7 +46,7 @@ use forwarding::Forwarding;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::Limits;
 use pinion_capnp::interface::AnswerOf;
-use pinion_capnp::overload::Window;
+use pinion_capnp::overload::Shedder;
 use pinion_capnp::watch::Next;
 use pinion_capnp_server::CallContext;
 use pinion_capnp_server::server_txn::Host;
@@ -69,8 +69,8 @@ pub(crate) struct Inner {
     leaders: Leaders,
     /// It is made for the first read, when the core has accepted connections.
     budget: OnceCell<CoreBudget>,
-    /// Decides when server-side transactions begin.
-    begin_window: Rc<Window>,
+    /// Decides when server-side transactions and atomic writes begin.
+    shedder: Shedder,
     reservations: server_txn::Reservations,
     /// Bytes of the budget in which server-side transactions track their reads.
     tracked_read_bytes: Cell<usize>,
@@ -92,7 +92,7 @@ impl Gateway {
             low_priority_client: Rc::new(LazyClient::of_low_priority()),
             leaders: Leaders::default(),
             budget: OnceCell::new(),
-            begin_window: Rc::default(),
+            shedder: Shedder::default(),
             reservations: server_txn::Reservations::default(),
             tracked_read_bytes: Cell::new(0),
             timer: DeadlineTimer::default(),

@@ -3,6 +3,7 @@
 //! - `handle`: the connection's end of a transaction;
 //! - `taskless`: its usual steps as parts of batches; `expiries`: its deadline meanwhile;
 //! - `transaction`: the task that runs all other steps in their order;
+//! - `atomic_write`: a transaction that is one call;
 //! - `gets`: its small reads; `snapshots`: those without a transaction;
 //! - `scans`: its scans that go on after a write;
 //! - `holds`: snapshots that outlast the retention;
@@ -16,11 +17,9 @@
 //!
 //! No work runs in a call's future. A connection does not poll its calls while its peer takes no
 //! answers, and a commit must neither pause with its locks nor end with its connection.
-//!
-//! `Txn.atomicWrite` is a transaction with conditions on its prewrites. The gateway can send those
-//! again after a leader has died, which it cannot do with `TxnKv.atomicWrite`.
 
 mod admission;
+mod atomic_write;
 mod caller;
 mod expiries;
 mod gets;
@@ -42,13 +41,12 @@ pub(crate) use reservations::Reservations;
 
 use crate::core::slow_calls::ForwardTimer;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
-use crate::frontend::gateway::forwarding::{self, ForwardPermit, WaitsFor};
+use crate::frontend::gateway::forwarding;
 use crate::frontend::gateway::origin::{commit_class, read_class};
 use crate::frontend::gateway::read::{ForwardedRead, ReadAttempt, Shape};
 use crate::frontend::gateway::{Gateway, refusal};
 use caller::TxnCaller;
 use expiries::Expiries;
-use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use memory::SessionMemory;
 use pinion_capnp::client::scope::{Scope, TrafficClass};
@@ -157,6 +155,7 @@ impl TxnSession {
             return session.get(keys, GetOptions { at, source, has_all_keys, limit });
         }
         let (responder, promise) = Responder::new(self.0.time_single(&call));
+        let time = (timeout, deadline);
         match call {
             Single::Scan(scan, source) => drop(spawn(async move {
                 let page = async |deadline| {
@@ -172,12 +171,12 @@ impl TxnSession {
                 drop(spawn(session.list_leased_keys(scan, has_all_keys, responder, limit)));
             }
             Single::AtomicWrite(mutations) => {
-                session.write(edits_of(mutations), String::new(), responder, deadline);
+                session.write((edits_of(mutations), String::new()), responder, time);
             }
             Single::AtomicEdit(edits) => {
-                session.write(without_leases(edits), String::new(), responder, deadline);
+                session.write((without_leases(edits), String::new()), responder, time);
             }
-            Single::AtomicLeased(edits, user) => session.write(edits, user, responder, deadline),
+            Single::AtomicLeased(edits, user) => session.write((edits, user), responder, time),
             Single::DeleteRange(start, end) => drop(spawn(async move {
                 responder.send(session.delete_page(&start, &end, has_all_keys, deadline).await);
             })),
@@ -249,38 +248,6 @@ impl SessionState {
     fn needs_newest(&self, source: Source) -> bool {
         // A clock that has stopped understates the age of a shared timestamp.
         source.age_max.is_zero() || forwarding::has_quorum_reads(&self.gateway.core)
-    }
-
-    /// Starts an atomic write.
-    fn write(
-        self: Rc<Self>,
-        edits: Vec<LeasedEdit>,
-        user: String,
-        responder: Responder,
-        deadline: Instant,
-    ) {
-        let write = async move {
-            let bytes = edits.iter().map(memory::of_edit).sum();
-            self.memory.check_size(bytes)?;
-            let client = self.gateway.client_of(&self.call_context);
-            let leader = first_key(&edits).and_then(|key| client.known_leader(key));
-            let _permit = ForwardPermit::new(&self.gateway, bytes, WaitsFor::Leader(leader))?;
-            forwarding::count(&self.gateway);
-            let cluster = self.cluster(deadline).await?;
-            let scope = Scope::new(commit_class(Some(&self.call_context), bytes));
-            let caller = TxnCaller::new(self, false);
-            let writing = pin!(cluster.edit_for(
-                (Some(caller.clone()), &user),
-                &edits,
-                deadline.since(now()),
-                TIMEOUT
-            ));
-            let written = scope.run(writing).await;
-            let answer = written.map(Reply::Committed).map_err(refusal::of_server_txn);
-            caller.count_answer(&answer);
-            answer.map_err(refusal::of_commit)
-        };
-        drop(spawn(write.map(|answer| responder.send(answer))));
     }
 
     /// Does a call that its caller may send again.

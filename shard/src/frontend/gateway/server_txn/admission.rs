@@ -1,4 +1,4 @@
-//! When a transaction begins on an overloaded core.
+//! When a transaction or an atomic write begins on an overloaded core.
 //!
 //! The core's window measures how long a beginning takes to get its timestamp. That call waits for
 //! no lock and no region, so it is slow only if this core or the oracle is, and all transactions
@@ -9,7 +9,7 @@
 //! executor's queue is no signal, because the backlog gathers in sockets.
 
 use super::SessionState;
-use pinion_capnp::overload::{Started, Work, target};
+use pinion_capnp::overload::{Arrival, Shedder, Started, Ticket, Work, target};
 use pinion_client::Refusal;
 use pinion_runtime::Instant;
 use std::cell::Cell;
@@ -24,9 +24,10 @@ const QUEUED_CALLS_MAX: usize = 4;
 /// One transaction's permit of the core's window.
 #[derive(Default)]
 pub(super) struct BeginPermit {
-    /// Its timeout and deadline. `None` if its caller has set none, and after its first try.
-    time: Cell<Option<(Duration, Instant)>>,
+    /// `None` if its caller has set none, and after its first try.
+    timeout: Cell<Option<Duration>>,
     started: Cell<Option<Started>>,
+    has_waited: Cell<bool>,
     /// The calls that its connection does not count. `None` if it counts all of them.
     queued_calls: Cell<Option<usize>>,
     /// Whether the store has all of its calls already.
@@ -34,25 +35,39 @@ pub(super) struct BeginPermit {
 }
 
 impl BeginPermit {
-    /// Starts the transaction if the window has a free slot.
+    /// Starts the transaction if the window has a free slot. With a ticket, it has to
+    /// [`wait`](Self::wait).
+    ///
+    /// # Errors
+    /// If the core is overloaded, and the transaction would end too late.
     pub(super) fn arrive(
         &self,
         session: &SessionState,
         timeout: Option<Duration>,
         deadline: Instant,
-    ) {
-        let Some(timeout) = timeout else { return };
-        self.time.set(Some((timeout, deadline)));
-        self.started.set(session.gateway.begin_window.try_start(1));
-        if self.started.get().is_none() {
-            self.queued_calls.set(Some(0));
-            self.note_call(session);
+    ) -> Result<Option<Ticket>, Refusal> {
+        let Some(timeout) = timeout else { return Ok(None) };
+        self.timeout.set(Some(timeout));
+        let connection = || session.call_context.presence().caller().id().number;
+        let work = Work { deadline, trips: TRIPS, calls: 1 };
+        match session.gateway.shedder.arrive(connection, work) {
+            Arrival::Started(started) => {
+                self.started.set(Some(started));
+                Ok(None)
+            }
+            Arrival::Queued(ticket) => {
+                self.has_waited.set(true);
+                self.queued_calls.set(Some(0));
+                self.note_call(session);
+                Ok(Some(ticket))
+            }
+            Arrival::Refused => Err(self.refusal()),
         }
     }
 
-    /// Whether the window has had no slot for it.
-    pub(super) fn must_wait(&self) -> bool {
-        self.time.get().is_some() && self.started.get().is_none()
+    /// Whether it has been in the window's queue.
+    pub(super) fn has_waited(&self) -> bool {
+        self.has_waited.get()
     }
 
     /// Notes a call of the transaction.
@@ -79,27 +94,24 @@ impl BeginPermit {
         }
     }
 
-    /// Waits until the transaction may ask for its timestamp. Returns whether it had to wait.
-    pub(super) async fn wait(&self, session: &SessionState) -> Result<bool, Refusal> {
-        let Some((timeout, deadline)) = self.time.get() else { return Ok(false) };
-        if self.started.get().is_some() {
-            return Ok(false);
-        }
-        let work = Work { deadline, trips: TRIPS, calls: 1 };
+    /// Waits until the transaction may ask for its timestamp.
+    pub(super) async fn wait(&self, session: &SessionState, ticket: Ticket) -> Result<(), Refusal> {
         let gateway = &session.gateway;
-        let connection = session.call_context.presence().caller().id().number;
-        self.started.set(gateway.begin_window.clone().wait(connection, work, &gateway.timer).await);
+        self.started.set(gateway.shedder.wait(ticket, &gateway.timer).await);
         self.count_calls(session);
-        // Another try within the same time would meet the same queue.
-        self.started.get().map(|_| true).ok_or(Refusal::ServerBusy { retry_after: timeout })
+        self.started.get().map(drop).ok_or_else(|| self.refusal())
+    }
+
+    fn refusal(&self) -> Refusal {
+        Refusal::ServerBusy { retry_after: Shedder::pause(self.timeout.get().unwrap_or_default()) }
     }
 
     /// Notes that the transaction has its timestamp, or has failed.
     pub(super) fn end(&self, session: &SessionState, has_timestamp: bool) {
         self.count_calls(session);
-        let Some((timeout, _)) = self.time.take() else { return };
+        let Some(timeout) = self.timeout.take() else { return };
         let Some(started) = self.started.take() else { return };
-        let window = &session.gateway.begin_window;
+        let window = session.gateway.shedder.window();
         if has_timestamp {
             let presence = session.call_context.presence();
             let backlog = if self.is_complete.get() { Duration::ZERO } else { presence.backlog() };

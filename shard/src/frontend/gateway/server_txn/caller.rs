@@ -58,6 +58,11 @@ impl Caller for TxnCaller {
             || forwarding::is_half_full(&self.session.gateway)
     }
 
+    fn note_start(&self) -> bool {
+        self.begin_permit.end(&self.session, true);
+        self.begin_permit.has_waited()
+    }
+
     fn has_given_up(&self) -> bool {
         self.has_given_up.get()
     }

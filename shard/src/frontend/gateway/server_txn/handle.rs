@@ -39,9 +39,6 @@ impl SessionState {
         let caller = TxnCaller::new(self, options.has_signs_of_life);
         caller.timer.add_earlier(&options);
         let deadline = now() + time_for(options.timeout);
-        // With a reservation it has passed the window already.
-        let timeout = options.timeout.filter(|_| options.reservation.is_none());
-        caller.begin_permit.arrive(&caller.session, timeout, deadline);
         let handle = Handle {
             runner: TxnRunner::begin(
                 TxnSettings { caller, options, rights, deadline },

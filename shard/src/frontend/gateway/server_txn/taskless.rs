@@ -11,6 +11,7 @@ use crate::frontend::gateway::forwarding::{self, ForwardPermit};
 use crate::frontend::gateway::origin::commit_class;
 use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;
+use pinion_capnp::overload::Ticket;
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::server_txn::{Reply, Step, is_retryable};
 use pinion_client::{Cluster, Draft, Read, Timestamp, Transaction, TxnOptions, TxnRefusal};
@@ -64,7 +65,6 @@ struct Opening {
     begun: Responder,
     /// The keys that count as read.
     read_keys: Vec<Key>,
-    has_waited: bool,
 }
 
 /// A step that must start without a borrow of the state, because it may end at once.
@@ -80,38 +80,45 @@ impl TxnRunner {
         let state = RefCell::new(RunnerState { stage: TxnStage::Waiting, steps: VecDeque::new() });
         let runner = Rc::new(Self { settings, state, is_advancing: Cell::new(false) });
         let TxnSettings { caller, options, deadline, .. } = &runner.settings;
-        let is_taskless = !options.is_pessimistic
-            && !options.from_replica
-            && (options.start_ts.is_none() || options.reservation.is_some())
-            && read_keys.len() <= Draft::KEYS_MAX
-            && now() < *deadline;
-        if !is_taskless {
-            runner.start_task(FirstTry::Begin(begun, read_keys));
-        } else if caller.begin_permit.must_wait() {
-            spawn(runner.clone().wait_in_window(begun));
-        } else {
-            runner.take_start(Opening { begun, read_keys, has_waited: false });
+        // With a reservation it has passed the window already.
+        let timeout = options.timeout.filter(|_| options.reservation.is_none());
+        let opening = Opening { begun, read_keys };
+        match caller.begin_permit.arrive(&caller.session, timeout, *deadline) {
+            Ok(None) => runner.take_start(opening),
+            Ok(Some(ticket)) => drop(spawn(runner.clone().wait_in_window(ticket, opening))),
+            Err(refusal) => runner.end_unopened(opening, refusal.into()),
         }
         runner
     }
 
-    /// Waits in the core's window. Under overload most transactions do, and many are refused, so
-    /// neither may cost the task of a transaction.
-    async fn wait_in_window(self: Rc<Self>, mut begun: Responder) {
+    /// Waits in the core's window. Under overload most transactions do, so that must not cost the
+    /// task of a transaction.
+    async fn wait_in_window(self: Rc<Self>, ticket: Ticket, mut opening: Opening) {
         let TxnSettings { caller, deadline, .. } = &self.settings;
-        let waiting = pin!(async { Ok(caller.begin_permit.wait(&caller.session).await?) });
-        match caller.session.while_wanted(&mut begun, *deadline, waiting).await {
-            Ok(has_waited) => self.take_start(Opening { begun, read_keys: Vec::new(), has_waited }),
-            Err(end) => {
-                caller.begin_permit.end(&caller.session, false);
-                begun.send(Ok(Reply::Done));
-                self.end(end);
-            }
+        let waiting = pin!(async { Ok(caller.begin_permit.wait(&caller.session, ticket).await?) });
+        match caller.session.while_wanted(&mut opening.begun, *deadline, waiting).await {
+            Ok(()) => self.take_start(opening),
+            Err(end) => self.end_unopened(opening, end),
         }
+    }
+
+    fn end_unopened(self: &Rc<Self>, opening: Opening, end: Failure) {
+        let caller = &self.settings.caller;
+        caller.begin_permit.end(&caller.session, false);
+        opening.begun.send(Ok(Reply::Done));
+        self.end(end);
     }
 
     fn take_start(self: &Rc<Self>, opening: Opening) {
         let TxnSettings { caller, options, deadline, .. } = &self.settings;
+        let is_taskless = !options.is_pessimistic
+            && !options.from_replica
+            && (options.start_ts.is_none() || options.reservation.is_some())
+            && opening.read_keys.len() <= Draft::KEYS_MAX
+            && now() < *deadline;
+        if !is_taskless {
+            return self.open(None, opening);
+        }
         let session: &SessionState = &caller.session;
         let cluster =
             session.gateway.client_of(&session.call_context).connected(&session.gateway.core);
@@ -154,7 +161,7 @@ impl TxnRunner {
 
     /// Opens the transaction with its start. Without one, its task begins it.
     fn open(self: &Rc<Self>, start: Option<(Cluster, (Timestamp, Instant))>, opening: Opening) {
-        let Opening { begun, read_keys, has_waited } = opening;
+        let Opening { begun, read_keys } = opening;
         let Some((cluster, start)) = start else {
             return self.start_task(FirstTry::Begin(begun, read_keys));
         };
@@ -176,7 +183,7 @@ impl TxnRunner {
                 draft.note_read(key);
             }
         }
-        if has_waited || !read_keys.is_empty() {
+        if caller.begin_permit.has_waited() || !read_keys.is_empty() {
             draft.wait_in_no_window();
         }
         self.state.borrow_mut().stage = TxnStage::Open(TasklessTxn {

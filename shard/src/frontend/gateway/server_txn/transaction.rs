@@ -198,7 +198,6 @@ impl<'a> TaskTxn<'a> {
         let memory = TxnMemory::new(caller);
         let opened = {
             let opening = pin!(async {
-                let has_waited = caller.begin_permit.wait(session).await?;
                 let permit = forwarding::admit(&session.gateway, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
                 let cluster = for_caller(session.cluster(deadline).await?, rights.has_all_keys());
@@ -211,7 +210,7 @@ impl<'a> TaskTxn<'a> {
                 };
                 caller.begin_permit.end(session, true);
                 let new = transaction.insert(new.with_deadline(deadline));
-                if has_waited || !read_keys.is_empty() {
+                if caller.begin_permit.has_waited() || !read_keys.is_empty() {
                     new.wait_in_no_window();
                 }
                 let reserved =
