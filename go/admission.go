@@ -43,9 +43,9 @@ type admission struct {
 	// The transactions that are nested in one other, in two others, and so on.
 	nested [nestedGates]gate
 
-	ofTransactions concurrencyLimit
-	memoryBudget   memoryBudget
-	large          *largeWrites
+	pauses       pauses
+	memoryBudget memoryBudget
+	large        *largeWrites
 	// Only these gates let late waiters give way. The calls of the others wait by their nature.
 	paces   map[gate]*pace
 	stalls  map[gate]*stall
@@ -67,7 +67,6 @@ func newAdmission(closed <-chan struct{}) *admission {
 		seed:         maphash.MakeSeed(),
 		closed:       closed,
 	}
-	a.ofTransactions.gate = a.transactions
 	a.paces = map[gate]*pace{a.point: {}, a.atomicWrites: {}, a.transactions: {}}
 	for i := range a.nested {
 		a.nested[i] = make(gate, transactionsMax)
@@ -116,7 +115,6 @@ func (a *admission) retriesOf(key string) gate {
 var (
 	errLateInQueue     = ended(context.DeadlineExceeded, "behind the client's other calls")
 	errCanceledInQueue = ended(context.Canceled, "behind the client's other calls")
-	errLateCommit      = ended(context.DeadlineExceeded, "before the commit to an overloaded store")
 	errClientClosed    = newError(ErrClosed, "the client is closed")
 )
 
@@ -167,11 +165,7 @@ func (a *admission) wait(g gate, s *stall, b *budget) *Error {
 		if s != nil {
 			s.hasPassed.Store(true)
 		}
-		bound := cap(g)
-		if g == a.transactions {
-			bound = a.ofTransactions.bound()
-		}
-		if now := rpc.Now(); now < latest && (p == nil || p.pass(now, b.deadline, bound)) {
+		if now := rpc.Now(); now < latest && (p == nil || p.pass(now, b.deadline, cap(g))) {
 			return nil
 		}
 		g.leave()

@@ -189,6 +189,7 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 		alarms:     &c.admission.alarms,
 		ctx:        c.ctx,
 		limit:      &c.admission.limit,
+		pauses:     &c.admission.pauses,
 		notices:    c.notices,
 		order:      order{salt: maphash.MakeSeed(), given: addresses},
 		membership: membership{wanted: wanted, patience: c.timeout},
@@ -196,6 +197,7 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 		discovery:  discovery{isOn: s.discovers},
 		links:      map[*link]struct{}{},
 	}
+	c.admission.pauses.current = &c.stores.current
 	c.admission.watchForStalls(c.stores)
 	c.renewals = newRenewals(c)
 	c.waitQueues = &waitQueues{client: c, byName: map[string]*waitQueue{}}
@@ -244,7 +246,7 @@ func (c *Client) call(b *budget, g gate, r *request) *Error {
 		}
 		c.admission.limit.note(err)
 		// A store has its own bound on a call's time, which may be less than the caller's.
-		if !err.Retryable && (!err.Is(ErrTimedOut) || b.isNear()) {
+		if err.isOverload || !err.Retryable && (!err.Is(ErrTimedOut) || b.isNear()) {
 			return c.notices.noteResult(err)
 		}
 		// The first try may have met a connection that had just ended.

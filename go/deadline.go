@@ -31,6 +31,8 @@ type budget struct {
 	pause    time.Duration
 	// Where the call has entered last.
 	permit permit
+	// It counts a transaction or an atomic write as in flight.
+	place place
 	// The call's place in the window of large writes, or nil.
 	large *largeWrite
 	// The cluster that has served a call of the budget, or nil. Later calls go to no other.
@@ -63,8 +65,9 @@ func (b budget) in(c *cluster) budget {
 	return b
 }
 
-// leave gives up the call's permit, if it has one.
+// leave gives up the call's permit and its place, if it has them.
 func (b *budget) leave() {
+	b.place.leave()
 	if b.large != nil {
 		b.large.leave(b.permit, b.deadline)
 		b.large = nil

@@ -90,6 +90,8 @@ type Error struct {
 	cause error
 	// The pause that a busy store has asked for.
 	retryAfter time.Duration
+	// An overloaded store has refused the work, which the client does not try again.
+	isOverload bool
 	// The store that has left an outcome unknown, if there is one.
 	address string
 }

@@ -87,7 +87,7 @@ func (s *stores) returnFrom(old *link) {
 	if l == nil || !s.mayReplace(old, l) {
 		return
 	}
-	if l.socket == old.socket || l.storeID == old.storeID && l.storeID != 0 {
+	if l.hasStoreOf(old) {
 		u.alias = l.endpoint
 		l.close()
 		return

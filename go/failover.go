@@ -23,6 +23,7 @@ type stores struct {
 	dialer  dialer
 	alarms  *alarms
 	limit   *recentLimit
+	pauses  *pauses
 	notices *notices
 	// Ends when the client is closed.
 	ctx context.Context
@@ -242,6 +243,7 @@ func (s *stores) use(l *link) {
 	if old := s.current.Swap(l); old != nil {
 		old.isRetired.Store(true)
 	}
+	s.pauses.noteMove(l)
 	go s.supervise(l)
 	if s.discovery.isOn {
 		go s.discover(l)

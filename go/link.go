@@ -188,6 +188,10 @@ func (l *link) isUsable() bool {
 	}
 }
 
+func (l *link) hasStoreOf(other *link) bool {
+	return l.socket == other.socket || l.storeID == other.storeID && l.storeID != 0
+}
+
 // fail retires the link because of an error.
 func (l *link) fail(err *Error) {
 	// The caller may still change its error, so the link keeps a copy.
@@ -235,6 +239,7 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 	raise(&l.isUsed)
 	if r.timeoutMs != nil {
 		*r.timeoutMs = b.timeoutMs(began)
+		b.place.noteTimeout(clamp(milliseconds(*r.timeoutMs), 0, headerTimeoutMax))
 	}
 	if r.effect == commits {
 		l.cluster.commits.follow(r.params)
@@ -263,6 +268,7 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 		err = fromRefusal(firstRefusal(r.results), r.effect)
 	}
 	if err != nil {
+		b.place.noteError(l, err)
 		l.judge(err, b, began)
 	}
 	if failure == nil && !l.isRetired.Load() && !isNotLeader(err) {
@@ -312,9 +318,7 @@ func isNotLeader(err *Error) bool { return err != nil && err.Kind == "notLeader"
 func (l *link) judge(err *Error, b *budget, began time.Duration) {
 	took, retires := rpc.Now()-began, false
 	switch {
-	case errors.Is(err, context.Canceled), err.Code == rateLimited:
-	case err.Kind == "serverBusy" && b.pause == 0 && err.retryAfter >= longer(took, tellingTimeMin):
-		// An overloaded store names a transaction's whole time as the pause.
+	case errors.Is(err, context.Canceled), err.Code == rateLimited, err.isOverload:
 	case errors.Is(err, context.DeadlineExceeded):
 		retires = took >= tellingTimeMin
 	case isNotLeader(err):

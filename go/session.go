@@ -8,7 +8,6 @@ import (
 	"errors"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"pinion.invalid/pinion/internal/generated"
 	"pinion.invalid/pinion/internal/rpc"
@@ -33,7 +32,6 @@ type session struct {
 	target rpc.Target
 	// The store may still work on a call that was given up.
 	hasAbandonedCall bool
-	welcome          welcome
 	// Its permit at a gate of retries. The budget has its permit among the client's transactions.
 	retrying permit
 	// The memory for the writes of the present attempt.
@@ -51,7 +49,8 @@ func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Er
 	if c.ctx.Err() != nil {
 		return nil, errClientClosed
 	}
-	if err := c.admission.enterTransaction(&b); err != nil {
+	enter := func() *Error { return c.admission.enterTransaction(&b) }
+	if err := c.admission.enterWork(&b, enter); err != nil {
 		return nil, err
 	}
 	s := &session{client: c, budget: b, begin: o.begin}
@@ -94,6 +93,7 @@ func (s *session) beginOn(l *link) *Error {
 		return err
 	}
 	s.begin.TimeoutMs = uint32(clamp(int64(s.budget.timeoutMs(rpc.Now())), 1, txnTimeoutMsMax))
+	s.budget.place.noteTimeout(milliseconds(s.begin.TimeoutMs))
 	target, failure := l.conn.Open(s.budget.ctx, &rpc.Call{
 		Target: l.services[txnService], Method: generated.MethodTxnBegin, Params: &s.begin,
 		Deadline: s.budget.deadline,
@@ -118,32 +118,7 @@ func (s *session) call(
 		method == generated.MethodTransactionRestart {
 		s.mayHoldLocks = true
 	}
-	if s.welcome == notAsked {
-		s.welcome = s.judgeFirstAnswer(method, err)
-	}
 	return err
-}
-
-// timeout returns the time that the store was given, or 0 before the transaction has begun.
-func (s *session) timeout() time.Duration {
-	return time.Duration(s.begin.TimeoutMs) * time.Millisecond
-}
-
-// judgeFirstAnswer finds a refusal if the store has had no capacity in all of the transaction's
-// time.
-func (s *session) judgeFirstAnswer(method wire.Method, err *Error) welcome {
-	timeout := s.timeout()
-	isBusy := err != nil && err.Kind == "serverBusy" && err.Code != rateLimited
-	switch {
-	case isBusy && s.budget.pause == 0 && err.retryAfter >= timeout:
-		return refused
-	case s.begin.Pessimistic,
-		method != generated.MethodTransactionGet && method != generated.MethodTransactionScan:
-		// It may have waited for keys.
-	case s.budget.left() < timeout-timeout/latePart:
-		return late
-	}
-	return prompt
 }
 
 // release drops the store's transaction, which is rolled back unless its commit has arrived.
@@ -164,16 +139,7 @@ func (s *session) release() {
 
 func (s *session) close() {
 	s.release()
-	if stall := s.budget.permit.stall; stall != nil && stall.gate != s.client.admission.transactions {
-		s.budget.leave()
-	} else if s.budget.permit.vacate(s.budget.deadline) {
-		limit := &s.client.admission.ofTransactions
-		limit.leave(s.welcome)
-		// While the bound falls, transactions end and no waiter passes. That is no stall.
-		if limit.withheld.Load() > 0 {
-			stall.hasPassed.Store(true)
-		}
-	}
+	s.budget.leave()
 	s.retrying.leave(s.budget.deadline)
 }
 
@@ -312,21 +278,11 @@ func (a *attemptState) commit() (Timestamp, *Error) {
 			return 0, err
 		}
 	}
-	// This wait is no part of the time that a commit takes.
-	if err := a.reserve(); err != nil {
-		return 0, err
-	}
 	s := a.session
-	limit := &s.client.admission.ofTransactions
-	left := s.budget.left()
-	if effect == commits && !limit.admitsCommit(left, s.timeout()) {
-		return 0, errLateCommit
-	}
 	var results generated.TxnCommitAnswer
 	params := &generated.TransactionCommitParams{}
 	s.budget.asksOutcome = s.asksOutcome && a.name.isKnown()
 	err := a.call(generated.MethodTransactionCommit, effect, params, &results)
-	limit.noteCommit(left - s.budget.left())
 	if err == nil {
 		return Timestamp(results.CommittedTs), nil
 	}

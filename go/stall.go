@@ -59,16 +59,9 @@ func (p *permit) isAside() bool {
 
 // leave ends the stay of a caller with this deadline. It may be repeated.
 func (p *permit) leave(deadline time.Duration) {
-	if s := p.stall; p.vacate(deadline) {
-		s.gate.leave()
-	}
-}
-
-// vacate ends the stay, and reports whether the caller must still leave the gate.
-func (p *permit) vacate(deadline time.Duration) bool {
 	s := p.stall
 	if s == nil {
-		return false
+		return
 	}
 	p.stall = nil
 	for {
@@ -77,14 +70,14 @@ func (p *permit) vacate(deadline time.Duration) bool {
 			break
 		}
 		if s.holders.CompareAndSwap(holders, holders-1) {
-			return true
+			s.gate.leave()
+			return
 		}
 	}
 	s.asideCount.Add(-1)
 	if deadline-rpc.Now() > stallPatience {
 		s.hasAsideEnded.Store(true)
 	}
-	return false
 }
 
 // join counts a waiter until its call of part.

@@ -43,7 +43,7 @@ func (c *Client) transact(
 	for {
 		tx := &Txn{attemptState: attemptState{session: s}}
 		committed, failure, err := tx.run(function)
-		if failure == nil || !failure.Retryable {
+		if failure == nil || !failure.Retryable || failure.isOverload {
 			return committed, failure, err
 		}
 		if failure = s.prepareRetry(failure); failure != nil {
