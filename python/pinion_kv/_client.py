@@ -11,6 +11,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, I
 from typing import TYPE_CHECKING, TypeVar
 
 from ._backpressure.large_writes import LARGE_BYTES_MIN
+from ._backpressure.pause import Place
 from ._calls.deadline import Deadline, positive_seconds
 from ._calls.drivers import Drivers
 from ._calls.idempotent import ask_outcome
@@ -67,7 +68,7 @@ from ._txn.first_try import FirstTry
 from ._txn.functions import call_async
 from ._txn.holds import Hold
 from ._txn.name import TransactionName
-from ._txn.nesting import Scope
+from ._txn.nesting import Scope, is_nested
 from ._txn.session import Session
 from ._txn.snapshot import AsyncSnapshot
 from ._txn.snapshots import timestamp_ago, to_snapshot
@@ -383,7 +384,8 @@ class AsyncClient:
         gate = self._drivers.current().atomic_writes
         if gate.is_full:
             await gate.wait(0, deadline.end)
-        generation = gate.enter(0)
+        place = deadline.place = Place(self._stores.pauses, is_nested())
+        place.take_slot(gate, deadline.end)
         try:
             write = self._stores.atomic_write(mutations, deadline)
             return await self._run(write, deadline, Effect.COMMIT)
@@ -391,7 +393,7 @@ class AsyncClient:
             notify_if_undetermined(error, "an atomic write")
             raise
         finally:
-            gate.leave(0, generation, deadline.end)
+            place.leave()
 
     async def txn_get(
         self,
@@ -622,6 +624,7 @@ class AsyncClient:
         """Begins a transaction that is not retried. The options are those of `transact`."""
         options = _begin_options(strict, serializable, pessimistic, from_replicas)
         session = Session(self._stores, self._deadline(timeout), options)
+        session.deadline.place = Place(self._stores.pauses, is_nested())
         return AsyncTransaction(session, self._run, self)
 
     async def transact(
@@ -647,7 +650,6 @@ class AsyncClient:
         """
         options = _begin_options(strict, serializable, pessimistic, from_replicas)
         session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
-        first_session = session
         driver = self._drivers.current()
         scope = Scope()
         gate = driver.nested_transactions(scope.depth) if scope.depth else driver.transactions
@@ -657,7 +659,8 @@ class AsyncClient:
             except BaseException:
                 scope.close()
                 raise
-        generation = gate.enter(0)
+        place = session.deadline.place = Place(self._stores.pauses, scope.depth > 0)
+        place.take_slot(gate, session.deadline.end)
         try:
             first_try = None
             if not pessimistic:
@@ -668,7 +671,7 @@ class AsyncClient:
                         return await call_async(function, transaction)
                 except PinionError as error:
                     # The function may have committed by itself, and failed in another call.
-                    if not error.retryable or session.may_be_committed:
+                    if not error.retryable or error._is_overload or session.may_be_committed:
                         raise
                     if first_try:
                         first_try.hand_over()
@@ -680,8 +683,7 @@ class AsyncClient:
         finally:
             scope.close()
             session.close_soon()
-            driver.concurrency_limit.note(first_session.welcome)
-            gate.leave(0, generation, session.deadline.end)
+            place.leave()
 
     async def outcome(
         self, name: TransactionName | str, *, timeout: float | None = None

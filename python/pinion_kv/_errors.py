@@ -32,6 +32,8 @@ class PinionError(Exception):
     _cluster_id = 0
     # The pause that a busy store has asked for, in seconds.
     _retry_after = 0.0
+    # An overloaded store has refused the work, which the client does not try again.
+    _is_overload = False
 
 
 class UndeterminedError(PinionError):

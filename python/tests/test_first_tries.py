@@ -488,28 +488,6 @@ def test_a_cancelled_transaction_is_not_run_again(proxy, witness, seen, keys, ca
     wait_until(lambda: witness.txn_get(keys[:2]) == expected)
 
 
-def test_a_refused_first_read_lowers_the_bound_and_keeps_the_store(address, keys, monkeypatch):
-    complete = Channel._complete
-
-    def refuse(channel, call, answer):
-        if isinstance(answer, dict) and "reservation" in answer:
-            busy = {"store": {"serverBusy": {"retryAfterMs": 1001}}, "retryable": True}
-            # The store refuses at the end of the time.
-            call.began -= 600
-            answer = {"error": busy}
-        complete(channel, call, answer)
-
-    async def test():
-        client = await warm_async(kv.AsyncClient(address, **PATIENT))
-        monkeypatch.setattr(Channel, "_complete", refuse)
-        with pytest.raises(kv.UnavailableError):
-            await client.transact(lambda each: each.get(keys[0]), timeout=1)
-        assert client._drivers.current().transactions.calls_max < drivers._TRANSACTIONS_MAX
-        assert not client._stores.store_state().is_retired
-
-    asyncio.run(test())
-
-
 @pytest.mark.parametrize("end", ["commit", "scan"])
 def test_a_try_runs_again_if_the_client_has_changed_its_store(client, keys, end):
     runs = []

@@ -1,18 +1,12 @@
 """The queue of the package pinion_kv when more calls arrive than a store can serve."""
 
 import asyncio
-import time
 
 import pinion_kv as kv
 import pytest
 from cluster import PATIENT
-from pinion_kv._backpressure.concurrency_limit import ConcurrencyLimit, Welcome
-from pinion_kv._backpressure.gate import Gate
 from pinion_kv._backpressure.pace import Pace
-from pinion_kv._backpressure.rate_limit import RecentLimit
 from pinion_kv._backpressure.write_window import WriteWindow
-from pinion_kv._calls.deadline import Deadline
-from pinion_kv._errors import UnavailableError
 from pinion_kv._kv.operations import written_bytes
 
 
@@ -33,41 +27,6 @@ def test_a_waiter_needs_the_time_that_calls_take(laps, newest_left, needed):
         now += lap
         pace.count(now, 4, 4)
     assert pace.needed_seconds(newest_left) == pytest.approx(needed)
-
-
-@pytest.mark.parametrize(
-    ("pause", "code", "left", "welcome"),
-    [
-        (60, None, 1, Welcome.REFUSED),
-        (60, "rateLimited", 60, Welcome.PROMPT),
-        (0.1, None, 1, Welcome.LATE),
-    ],
-)
-def test_only_a_pause_of_the_whole_timeout_is_a_refusal(pause, code, left, welcome):
-    error = UnavailableError("busy")
-    error.kind, error.code, error._retry_after = "serverBusy", code, pause
-    assert Welcome.of(error, 60, Deadline(left)) is welcome
-
-
-def test_refusals_lower_the_bound_until_all_slots_come_back():
-    async def play():
-        loop = asyncio.get_running_loop()
-        gate = Gate(loop, 100, RecentLimit())
-        limit = ConcurrencyLimit(loop, gate)
-        for _ in range(92):
-            gate.enter(0)
-        bounds = []
-        for welcome in [Welcome.LATE, Welcome.REFUSED, Welcome.PROMPT, Welcome.PROMPT]:
-            limit.note(welcome)
-            bounds.append(gate.calls_max)
-        assert bounds == [100, 98, 98.5, 99]
-        for _ in range(100):
-            limit.note(Welcome.LATE)
-        assert (gate.calls_max, gate.is_full) == (16, True)
-        await gate.wait(0, time.monotonic() + 60)
-        assert gate.calls_max == 100
-
-    asyncio.run(play())
 
 
 def test_the_window_follows_the_delay_of_large_writes():

@@ -6,6 +6,7 @@ Calls pass in the order of their arrival.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import time
 from collections import deque
@@ -38,7 +39,7 @@ class Gate:
         self._generation = 0
         self.is_full = False
         self._loop = loop
-        self.calls_max: float = calls_max
+        self.calls_max = calls_max
         self._limit = limit
         self._calls = 0
         self._bytes = 0
@@ -85,16 +86,15 @@ class Gate:
             self.stall.has_moved = True
             self._admit_soon()
 
-    def free_slots(self) -> float:
+    def leave_soon(self, size: int, generation: int, end: float) -> None:
+        """Like `leave`, for another thread."""
+        # The loop may be closed by now.
+        with contextlib.suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self.leave, size, generation, end)
+
+    def free_slots(self) -> int:
         """Returns how many more calls may enter."""
         return max(self.calls_max - self._calls, 0)
-
-    def set_bound(self, calls_max: float) -> None:
-        self.calls_max = calls_max
-        if self._calls >= calls_max:
-            self.is_full = self._is_crowded = True
-        elif self.is_full:
-            self._admit_soon()
 
     def pause(self, seconds: float) -> None:
         """Makes further callers wait until `resume`, but for at most `seconds`."""

@@ -8,6 +8,7 @@ import math
 import random
 import time
 
+from .._backpressure.pause import Place
 from .._backpressure.tries import Tries
 from .._errors import InvalidArgumentError, PinionError
 from .._rpc.wire import Struct
@@ -52,6 +53,8 @@ class Deadline:
     try_seconds = TRY_SECONDS_MIN
     # Only the deadline of a large write has these.
     tries: Tries | None = None
+    # Only the deadline of a transaction or an atomic write has this.
+    place: Place | None = None
 
     def __init__(self, timeout: float) -> None:
         self.began = time.monotonic()
@@ -84,10 +87,6 @@ class Deadline:
     def timeout_ms(self) -> int:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""
         return min(max(math.ceil(self.seconds_left() * 1000), 1), _TIMEOUT_MS_MAX)
-
-    def is_first_try(self) -> bool:
-        """Returns whether no pause has been made."""
-        return self._pause == _PAUSE_SECONDS_MIN
 
     def is_near(self) -> bool:
         """Returns whether the next `back_off` may find no time for another try."""

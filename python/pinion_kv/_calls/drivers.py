@@ -9,7 +9,7 @@ in flight.
 
 `try_call` is for the first try of a transaction. It never sends a call again, because a failure
 ends the whole try. A commit names the `home` of its reservation. If the client has moved from
-there, only the I/O thread has a way back.
+there, only the I/O thread has a way back. A first read names the `place` of its transaction.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from .._backpressure.concurrency_limit import ConcurrencyLimit, Welcome
 from .._backpressure.gate import Gate
 from .._backpressure.large_writes import LargeWrites
+from .._backpressure.pause import Place
 from .._backpressure.stall import to_identity
 from .._backpressure.tries import Tries
 from .._cluster.store_state import StoreState
@@ -41,7 +41,7 @@ from .._transport.network import reserve_in_children
 from .._transport.pump import Pump
 from .deadline import Deadline, set_timeout
 from .relay import Relay
-from .retry import GET_SECONDS_MAX, Effect, unanswered
+from .retry import Effect, unanswered
 from .stores import Stores
 
 # A store stops reading a connection at 1,024 calls, and would then not answer a ping.
@@ -65,7 +65,6 @@ class LoopDriver:
         self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
         self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
         self.first_reads = Gate(loop, _FIRST_READS_MAX, stores.limit, self._probe)
-        self.concurrency_limit = ConcurrencyLimit(loop, self.transactions)
         self.large_writes = LargeWrites(loop, stores.limit, self._probe)
         # The keys of the calls that wait there.
         self.waiting_keys = self.large_writes.keys
@@ -140,6 +139,7 @@ class LoopDriver:
         end: float,
         size: int = 0,
         home: StoreState | None = None,
+        place: Place | None = None,
     ) -> Struct | None:
         """Waits at the gate, and sends a call of `Txn`. Returns None if there is no channel."""
         gate = self.gate
@@ -152,6 +152,9 @@ class LoopDriver:
                 return None
             reply: asyncio.Future[Struct | PinionError] = self.loop.create_future()
             call = self._timed_call(reply, "txn", request, effect, end)
+            if place:
+                call.place = place
+                place.note_header(request)
             answer = pump.send(call, "txn", method, request) or await reply
             if isinstance(answer, PinionError):
                 # The error's traceback will have this frame, which must not refer to the error.
@@ -269,7 +272,7 @@ class _OpenGate:
     def leave(self, size: int, generation: int, end: float) -> None:
         pass
 
-    def note(self, welcome: Welcome | None) -> None:
+    def leave_soon(self, size: int, generation: int, end: float) -> None:
         pass
 
 
@@ -281,7 +284,7 @@ class ThreadDriver:
     together.
     """
 
-    gate = transactions = atomic_writes = first_reads = concurrency_limit = _OpenGate()
+    gate = transactions = atomic_writes = first_reads = _OpenGate()
 
     def __init__(self, stores: Stores) -> None:
         # The calls of different threads have no order.
@@ -338,6 +341,7 @@ class ThreadDriver:
         end: float,
         size: int = 0,
         home: StoreState | None = None,
+        place: Place | None = None,
     ) -> Struct | None:
         check_caller()
         answer: Struct | PinionError | None = None
@@ -347,7 +351,7 @@ class ThreadDriver:
             if channel and home and home.former:
                 self._stores.pool.put_back(channel)
             elif channel:
-                answer = self._exchange(channel, "txn", method, request, effect, end)
+                answer = self._exchange(channel, "txn", method, request, effect, end, place)
             if isinstance(answer, PinionError):
                 raise answer
             return answer
@@ -388,11 +392,15 @@ class ThreadDriver:
         request: Struct,
         effect: Effect,
         end: float,
+        place: Place | None = None,
     ) -> Struct | PinionError | None:
         """Sends a call and waits for its answer. Returns None if the channel had ended."""
         stream = channel.stream
         answer = Answer()
         call = _timed_call(answer, target, request, effect, end)
+        if place:
+            call.place = place
+            place.note_header(request)
         # An exception of a signal handler can leave the channel in any state, except in a wait.
         is_sound = False
         try:
@@ -451,10 +459,7 @@ def _timed_call(waiter: Waiter, target: str, request: Struct, effect: Effect, en
     if end <= now:
         raise TimedOutError("the deadline has passed")
     set_timeout(target, request, end - now)
-    call = Call(waiter, effect, now, end)
-    if "reserve" in request:
-        call.shed_seconds = min(end - now, GET_SECONDS_MAX)
-    return call
+    return Call(waiter, effect, now, end)
 
 
 Driver = LoopDriver | ThreadDriver

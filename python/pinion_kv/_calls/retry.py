@@ -58,11 +58,6 @@ _CLASSES: dict[str, type[errors.PinionError]] = {
     "undetermined": errors.UnavailableError,
 }
 
-# A store that finds no way to a leader names a shorter pause.
-_SHED_SECONDS_MIN = 0.15
-# A store gives `Txn.get` at most this time, whatever its header says.
-GET_SECONDS_MAX = 60.0
-
 
 def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     """Converts an `Error` of common.capnp or txn.capnp."""
@@ -90,12 +85,6 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     key = detail.get("key") if isinstance(detail, dict) else detail
     exception.key = key if isinstance(key, bytes) else None
     return exception
-
-
-def is_shed(error: errors.PinionError, seconds: float) -> bool:
-    """Returns whether a store has had no capacity for a transaction in all of its `seconds`."""
-    is_busy = error.kind == "serverBusy" and error.code != codes.RATE_LIMITED
-    return is_busy and error._retry_after >= max(seconds, _SHED_SECONDS_MIN)
 
 
 def from_exception(kind: str, reason: str, message: str, effect: Effect) -> errors.PinionError:

@@ -43,6 +43,7 @@ class Stores:
         self.connection = self.failover.connection
         self.store_state = self.failover.store_state
         self.close = self.failover.close
+        self.pauses = self.failover.pauses
         # By process: a forked child must not wait behind its parent's calls.
         self._admissions: defaultdict[int, Admission] = defaultdict(Admission)
         self._large_writes: dict[int, LargeWrites] = {}
@@ -74,7 +75,7 @@ class Stores:
                 return await connection.call(target, method, timed, effect, deadline)
             except PinionError as error:
                 self.limit.note(error)
-                if not (error.retryable and await deadline.back_off(error)):
+                if error._is_overload or not (error.retryable and await deadline.back_off(error)):
                     raise
 
     async def take_over(
@@ -99,13 +100,18 @@ class Stores:
     async def write_in_turn(
         self, method: str, request: Struct, effect: Effect, deadline: Deadline, size: int
     ) -> Struct:
-        """Makes a large write, raw or atomic, when the I/O thread's window has room for it."""
+        """Makes a large write, raw or atomic, when the I/O thread's window has room for it.
+
+        The result is empty if a pause then holds an atomic write back.
+        """
         if (queue := self._large_writes.get(os.getpid())) is None:
             queue = LargeWrites(asyncio.get_running_loop(), self.limit, self._start_probe)
             self._large_writes[os.getpid()] = queue
         target = "txn" if effect is Effect.COMMIT else "raw"
 
         async def send(tries: Tries | None) -> Struct:
+            if deadline.place and not deadline.place.try_enter():
+                return {}
             return await self.call(target, method, request, effect, deadline.with_tries(tries))
 
         return await queue.run((), size, deadline.end, send)
@@ -162,11 +168,17 @@ class Stores:
     async def _admit(
         self, mutations: Collection[Struct], size: int, deadline: Deadline
     ) -> ExitStack:
-        keys = (mutation["key"] for mutation in mutations if "key" in mutation)
-        try:
-            return await self._admissions[os.getpid()].acquire(keys, size, deadline)
-        except TimedOutError:
-            raise self.limit.late_in_queue() from None
+        place = deadline.place
+        while True:
+            keys = (mutation["key"] for mutation in mutations if "key" in mutation)
+            try:
+                permit = await self._admissions[os.getpid()].acquire(keys, size, deadline)
+            except TimedOutError:
+                raise self.limit.late_in_queue() from None
+            if not place or place.try_enter():
+                return permit
+            permit.close()
+            await place.wait(deadline.end)
 
     def may_have_limit(self) -> bool:
         """Only users have limits. Any thread may call this."""
@@ -178,9 +190,13 @@ class Stores:
         return bool(identity["callsPerSecond"] or identity["bytesPerSecond"])
 
     async def atomic_write(self, mutations: list[Struct], deadline: Deadline) -> int:
+        """The deadline must have a place, which the caller leaves afterwards."""
+        assert deadline.place
         request = {"mutations": mutations}
         if (size := sum(map(size_of, mutations))) >= LARGE_BYTES_MIN:
-            answer = await self.write_in_turn("atomicWrite", request, Effect.COMMIT, deadline, size)
+            turn = ("atomicWrite", request, Effect.COMMIT, deadline, size)
+            while not (answer := await self.write_in_turn(*turn)):
+                await deadline.place.wait(deadline.end)
         else:
             with await self._admit(mutations, size, deadline):
                 answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)

@@ -10,6 +10,7 @@ import asyncio
 import time
 from collections.abc import Callable
 
+from .._backpressure.pause import Pauses
 from .._backpressure.rate_limit import RecentLimit
 from .._calls.deadline import Deadline
 from .._errors import ClosedError, PinionError, UnavailableError
@@ -48,6 +49,7 @@ class Failover:
         self.current: Connection | None = None
         # Runs when the client has followed another cluster.
         self.on_follow: Callable[[], None] = lambda: None
+        self.pauses = Pauses()
         self._connector = connector
         self._pool = pool
         self._limit = limit
@@ -70,6 +72,7 @@ class Failover:
     def close(self) -> None:
         """Refuses new calls, and has the connections closed. Any thread may call this."""
         self._connector.is_closed = True
+        self.pauses.is_closed = True
         if store_state := self.store_state():
             store_state.retire(_CLOSED)
         call_soon(lambda: self._close_connections(_CLOSED))
@@ -257,6 +260,7 @@ class Failover:
 
     def _set_current(self, connection: Connection) -> None:
         self.current = connection
+        self.pauses.note_main(connection.channel)
         self._search = None
         self._earlier_search = None
         self._away_seconds = 0.0
@@ -266,6 +270,7 @@ class Failover:
 
     def _close_connections(self, reason: str) -> None:
         self._failback.stop()
+        self.pauses.wake_all()
         for connection in list(self._connector.connections):
             connection.close(reason)
         self._pool.close(reason)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 
+from .._backpressure.pause import Place
 from .._calls.deadline import Deadline
 from .._calls.retry import Effect
 from .._calls.stores import Stores
@@ -81,14 +82,19 @@ class Claim:
     async def _try_to_delete(self, stores: Stores, deadline: Deadline) -> bool:
         while True:
             delete = to_mutation(Delete(self.name, UnchangedSince(self.version)))
+            demand = to_mutation(DemandLease(self.lease))
+            own_deadline = Deadline.until(deadline.end)
+            place = own_deadline.place = Place(stores.pauses, is_nested=False)
             try:
-                await stores.atomic_write([delete, to_mutation(DemandLease(self.lease))], deadline)
+                await stores.atomic_write([delete, demand], own_deadline)
                 return True
             except LeaseEndedError:
                 return False
             except ConditionFailedError:
                 if not await self.holds(stores, deadline):
                     return False
+            finally:
+                place.leave()
 
     async def _is_member(self, stores: Stores, found: Struct, deadline: Deadline) -> bool:
         """Returns whether the key has belonged to the lease all the time up to `found`."""

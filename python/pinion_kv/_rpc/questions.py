@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from .._calls.retry import Effect
 from .._errors import ClosedError, InvalidArgumentError, PinionError, TooLargeError
 from ..generated.codec import METHODS
 from . import messages as rpc
 from .wire import MalformedError, Method, Struct
+
+if TYPE_CHECKING:
+    from .._backpressure.pause import Place
 
 # The methods of `Pinion` that return the capability of their own name.
 _INTERFACES = {"raw": "Raw", "txn": "Txn", "txnKv": "TxnKv", "watch": "Watch", "admin": "Admin"}
@@ -39,8 +42,8 @@ class Call:
     grace_steps = 0
     # An answer is late if less time than this is left, which would not allow another try.
     margin = 0.1
-    # The time that it had at its start, if it belongs to the first try of a transaction.
-    shed_seconds = NEVER
+    # The work that an overloaded store may refuse with this call.
+    place: Place | None = None
     # How long it has asked the store to wait.
     wait_seconds = 0.0
     # Whether it is a commit whose caller can ask another store for the outcome.

@@ -12,7 +12,7 @@ import weakref
 from collections.abc import Callable
 
 from .._calls.codes import RATE_LIMITED, REMOTE, of_exception
-from .._calls.retry import Effect, from_error, from_exception, is_shed, unanswered
+from .._calls.retry import Effect, from_error, from_exception, unanswered
 from .._cluster.health_check import TICK_SHARE, HealthCheck
 from .._cluster.identity import Cluster
 from .._cluster.memory_wait import is_of_transaction
@@ -249,7 +249,7 @@ class Channel:
         # Nobody waits for a call without a deadline, such as one for a spare timestamp.
         if call.end == NEVER:
             return
-        if is_shed(error, call.shed_seconds):
+        if call.place and call.place.note_error(error, self):
             return
         if error.kind == "notLeader":
             self.store_state.note_no_leader()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from .._backpressure.memory_budget import MemoryBudget
 from .._calls.deadline import Deadline, set_timeout
-from .._calls.retry import GET_SECONDS_MAX, Effect
+from .._calls.retry import Effect
 from .._cluster.identity import Cluster
 from .._errors import (
     ClosedError,
@@ -227,10 +227,12 @@ class Connection:
         call.can_ask = can_ask
         if wait_ms := request.get("line", request).get("waitMs"):
             call.wait_seconds = wait_ms / 1000
-        if deadline.is_first_try() and target in self._held:
-            call.shed_seconds = deadline.end - call.began
-        elif "reserve" in request:
-            call.shed_seconds = min(deadline.end - call.began, GET_SECONDS_MAX)
+        if place := deadline.place:
+            if target in self._held:
+                call.place = place
+            elif "reserve" in request or method == "atomicWrite":
+                call.place = place
+                place.note_header(request)
         self._start(call, target, method, request)
         if effect is Effect.READ and (reads := self._held.get(target)) is not None:
             while reads and reads[0].question < 0:

@@ -12,9 +12,9 @@ from __future__ import annotations
 import asyncio
 import os
 
-from .._backpressure.concurrency_limit import Welcome
+from .._backpressure.pause import Place
 from .._calls.drivers import Driver, Drivers, LoopDriver
-from .._calls.retry import GET_SECONDS_MAX, Effect
+from .._calls.retry import Effect
 from .._calls.stores import Stores
 from .._cluster.identity import cluster_of
 from .._errors import PinionError, TimedOutError, TooOldError, UndeterminedError
@@ -191,47 +191,50 @@ class FirstTry:
     async def _reserve(self, driver: Driver, request: Struct) -> Struct | None:
         """Makes the first read. At most a part of a loop's calls are such reads."""
         gate = driver.first_reads
+        deadline = self._session.deadline
+        place = deadline.place
+        assert place
         self._followers[driver] = []
         try:
-            if gate.is_full:
-                await gate.wait(0, self._session.deadline.end)
+            while True:
+                if gate.is_full:
+                    await gate.wait(0, deadline.end)
+                if place.try_enter():
+                    break
+                await self._run(place.wait(deadline.end), deadline)
             generation = gate.enter(0)
             try:
-                return await self._send_first_read(driver, request)
+                return await self._send_first_read(driver, request, place)
             finally:
-                gate.leave(0, generation, self._session.deadline.end)
+                gate.leave(0, generation, deadline.end)
         finally:
             for waiter in self._followers.pop(driver, ()):
                 # The garbage collector ends the calls of a closed loop.
                 if not (waiter.done() or waiter.get_loop().is_closed()):
                     waiter.set_result(None)
 
-    async def _send_first_read(self, driver: Driver, request: Struct) -> Struct | None:
+    async def _send_first_read(
+        self, driver: Driver, request: Struct, place: Place
+    ) -> Struct | None:
         request["reserve"] = True
         try:
-            answer = await self._send_read(driver, request)
+            answer = await self._send_read(driver, request, place)
         except PinionError as error:
             # The connection may have ended while it was idle. The function need not run again.
             if error._is_disconnected:
                 return None
-            self._note_welcome(request, error)
             raise
         self._session.origin = self._session.origin or cluster_of(answer).id
-        self._note_welcome(request, None)
         return answer
 
-    async def _send_read(self, driver: Driver, request: Struct) -> Struct:
+    async def _send_read(
+        self, driver: Driver, request: Struct, place: Place | None = None
+    ) -> Struct:
         deadline = self._session.deadline
-        if answer := await driver.try_call("get", request, _READ, deadline.end):
+        if answer := await driver.try_call("get", request, _READ, deadline.end, place=place):
             return answer
         read = self._stores.try_call("get", request, _READ, deadline)
         return await driver.fall_back(read, deadline, _READ)
-
-    def _note_welcome(self, request: Struct, error: PinionError | None) -> None:
-        """Judges the answer to the first read, if that was sent."""
-        if header := request.get("header"):
-            seconds = min(header["timeoutMs"] / 1000, GET_SECONDS_MAX)
-            self._session.welcome = Welcome.of(error, seconds, self._session.deadline)
 
 
 def _as_found(change: Struct) -> Struct:

@@ -35,6 +35,11 @@ class Scope:
             self.outer = _first_open(self.outer)
 
 
+def is_nested() -> bool:
+    """Returns whether the function of a transaction runs the caller."""
+    return _first_open(_latest.get()) is not None
+
+
 def _first_open(scope: Scope | None) -> Scope | None:
     while scope and not scope.is_open:
         scope = scope.outer

@@ -12,7 +12,6 @@ import copy
 from collections import deque
 from collections.abc import Collection
 
-from .._backpressure.concurrency_limit import Welcome
 from .._backpressure.memory_budget import Share
 from .._calls.deadline import Deadline, set_timeout
 from .._calls.idempotent import ask_outcome
@@ -67,7 +66,6 @@ class Session:
         self.may_be_committed = False
         # The id of the cluster that any try depends on, or 0 while it could run in any cluster.
         self.origin = 0
-        self.welcome: Welcome | None = None
         self.is_pessimistic = bool(options["pessimistic"])
         self._stores = stores
         self.deadline = deadline
@@ -75,7 +73,6 @@ class Session:
         self._may_restart = may_restart
         self._connection: Connection | None = None
         self._target = ""
-        self._timeout_seconds = 0.0
         self._read_ts = 0
         self.start_ts: int | None = None
         self.changed_key = b""
@@ -197,6 +194,9 @@ class Session:
         """Makes the store drop the transaction and free its locks."""
         self._is_released = True
         self._share.leave()
+        # The tries of `transact` share their place, which that leaves.
+        if self.deadline.place and not self._may_restart:
+            self.deadline.place.leave()
         if self._retry_permit:
             self._retry_permit.close()
             self._retry_permit = None
@@ -299,6 +299,9 @@ class Session:
 
     async def _begin(self, with_spare: bool = False) -> Connection:
         self._check_open()
+        while (place := self.deadline.place) and not (self._connection or place.try_enter()):
+            await place.wait(self.deadline.end)
+            self._check_open()
         home = self.reservation.home() if self.reservation else None
         connection = self._connection or await self._stores.connection_at(home, self.deadline)
         self._check_open()
@@ -320,7 +323,8 @@ class Session:
         if refusal := connection.channel.store_state.cluster.refusal({"origin": self.origin}):
             raise refusal
         timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
-        self._timeout_seconds = timeout_ms / 1000
+        if place := self.deadline.place:
+            place.note_timeout(timeout_ms)
         self._target = connection.begin({"timeoutMs": timeout_ms, **self.options, **start})
         self._connection = connection
 
@@ -365,21 +369,13 @@ class Session:
                 self._target, method, request, effect, self.deadline, can_ask
             )
         except PinionError as error:
-            self._note_end(method, error)
+            self._share.note_progress()
             # Only the answer to a denied write says why the later calls are refused.
             if self._denial and isinstance(error, InvalidArgumentError):
                 raise PermissionDeniedError(self._denial) from None
             raise
-        self._note_end(method, None)
-        return answer
-
-    def _note_end(self, method: str, error: PinionError | None) -> None:
         self._share.note_progress()
-        if self.welcome:
-            return
-        welcome = Welcome.of(error, self._timeout_seconds, self.deadline)
-        may_wait_for_keys = self.is_pessimistic or method not in ("get", "scan")
-        self.welcome = Welcome.PROMPT if welcome is Welcome.LATE and may_wait_for_keys else welcome
+        return answer
 
     def _check_open(self) -> None:
         if self._is_released:
