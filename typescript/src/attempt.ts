@@ -40,7 +40,6 @@ const BEGIN_SCAN = plan(codec.transactionBeginScan, "read", () => undefined);
 const END_SCAN = plan(codec.transactionEndScan, "read", () => undefined);
 const COMMIT = plan(codec.transactionCommit, "commit", (answer) => answer.committedTs);
 const RESTART = plan(codec.transactionRestart, "read", () => undefined);
-const SNAPSHOT_READS = new Set<unknown>([GET, SCAN]);
 
 /** What the answers to all reads have. */
 interface Read {
@@ -232,15 +231,12 @@ export class Attempt {
     params: NoInfer<Params>,
   ): Promise<Value> {
     const { dispatcher, serverTxn } = this;
-    const isSnapshotRead = SNAPSHOT_READS.has(plan);
     this.flush();
     try {
       const value = await call(dispatcher, serverTxn.queue, plan, params, serverTxn.deadline);
-      serverTxn.noteEnd(isSnapshotRead);
       serverTxn.noteAnswer(Object.is(plan, LOCK));
       return value;
     } catch (error) {
-      serverTxn.noteEnd(isSnapshotRead, error);
       if (error instanceof ConflictError) this.hasConflict = true;
       // Only the answer to a denied write says why the later calls are refused.
       throw this.denial && error instanceof errors.InvalidArgumentError ? this.denial : error;

@@ -39,6 +39,7 @@ export const plans = {
   scan: plan(codec.txnScan, "read", (answer) => answer),
   atomicWrite: {
     ...plan(codec.txnAtomicWrite, "commit", (answer) => answer.committedTs),
+    isTransaction: true,
     refuseForeign: refuseForeignChanges,
   },
 };

@@ -14,6 +14,7 @@ import { type Page, type PageRequest, type Pair, type Range, type ScanOptions } 
 import { scanPages, toPair, toVersionedPair, type VersionedPair } from "./range";
 import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
 import type { Deadline } from "./transport/deadline";
+import { isOverload } from "./transport/pause";
 import { ServerTxn } from "./transport/server-txn";
 import { abortError } from "./transport/schedule";
 import type { Init } from "./wire/writer";
@@ -210,11 +211,11 @@ export async function transact<T>(
         return result;
       } catch (error) {
         attempt.end();
-        if (!(error instanceof PinionError && error.retryable)) throw error;
+        if (!(error instanceof PinionError && error.retryable) || isOverload(error)) throw error;
         if (await restart(attempt, serverTxn)) continue;
         serverTxn.release();
         if (!(await dispatcher.backOff(deadline, error))) throw error;
-        serverTxn = new ServerTxn(dispatcher, request, deadline, scope.depth);
+        serverTxn = new ServerTxn(dispatcher, request, deadline, scope.depth, true);
       }
     }
   } catch (error) {

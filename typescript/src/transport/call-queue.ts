@@ -3,6 +3,7 @@ import type { Target } from "../wire/rpc";
 import type { Connection } from "./connection";
 import type { Deadline } from "./deadline";
 import type { Pace } from "./pace";
+import type { Place } from "./pause";
 
 const BYTES_IN_FLIGHT_MAX = 16 << 20;
 /** A call that ends so near to its deadline was probably stuck until then. */
@@ -18,14 +19,17 @@ export interface Queued {
   readonly deadline: Deadline;
   /** Why the store has refused its latest try. */
   readonly refusal?: PinionError | undefined;
+  /** A transaction and an atomic write have one. */
+  readonly place?: Place | undefined;
   /** Encodes the call, or fails it. The queue has removed it. */
   send(connection: Connection, time: number): void;
   /** Fails the call, and removes it from the queue. */
   stop(error: PinionError): void;
 }
 
-/** Where the calls of a transaction go. It is empty until the transaction has begun. */
+/** Where the calls of a transaction go. It has no connection until that has begun. */
 export interface Pin {
+  readonly place?: Place;
   connection?: Connection;
   target?: Target;
 }
@@ -51,7 +55,7 @@ export class CallQueue {
 
   /** The calls of a queue with a pin are never retried. With a pace, late calls give way. */
   constructor(
-    public callsInFlightMax: number,
+    readonly callsInFlightMax: number,
     readonly pin?: Pin,
     private readonly pace?: Pace,
   ) {}

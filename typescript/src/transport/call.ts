@@ -7,6 +7,7 @@
 
 import { InvalidArgumentError, PinionError, TimedOutError } from "../errors";
 import type { CommonError, TxnError } from "../generated/codec";
+import { Scope } from "../nesting";
 import type { Method } from "../wire/codec";
 import type { StructReader } from "../wire/reader";
 import { type Exception, readContent, type Target } from "../wire/rpc";
@@ -15,6 +16,7 @@ import type { Asker, Connection, Occupant } from "./connection";
 import { type Deadline, now } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import { memoryWaitEnd } from "./memory-wait";
+import { isOverload, Place } from "./pause";
 import * as failures from "./retry";
 import type { Effect } from "./retry";
 import type { CallQueue, Queued } from "./call-queue";
@@ -25,6 +27,8 @@ import type { Waiter } from "./schedule";
 export const GRACE_MS = 250;
 /** About 12 days. It is a small integer to V8, which needs no allocation. */
 const TRY_MS_MAX = 2 ** 30 - 1;
+/** A store gives a call with a header at most this time. */
+const HEADER_TIMEOUT_MS_MAX = 60_000;
 
 /** All answers are unions, which the codec gives the member "unknown". */
 export interface Answer {
@@ -45,6 +49,8 @@ export interface Plan<Params, Results, Value> {
   readonly isOneTry?: boolean;
   /** A late answer or none is no reason to leave the connection. */
   readonly isPatient?: boolean;
+  /** The call is a whole transaction, which an overloaded store may refuse. */
+  readonly isTransaction?: boolean;
   /** Returns an error if the call names a lease or a transaction of an earlier cluster. */
   refuseForeign?(params: Params, foreignIds: ReadonlySet<bigint>): PinionError | undefined;
 }
@@ -82,6 +88,7 @@ export class Call<Params extends object, Results extends Answer, Value>
   private bytes = 0;
   private tryMs = 0;
   refusal: PinionError | undefined = undefined;
+  place: Place | undefined = undefined;
   private isAside = false;
 
   constructor(
@@ -115,6 +122,7 @@ export class Call<Params extends object, Results extends Answer, Value>
   start(tryMs = TRY_MS_MAX): void {
     const { dispatcher, queue } = this;
     this.tryMs = tryMs;
+    if (this.plan.isTransaction) this.place = new Place(dispatcher.pauses, Scope.nextDepth() === 0);
     if (queue.failure) this.fail(queue.failure);
     else if (dispatcher.schedule.add(this, this.deadline.end)) dispatcher.enqueue(queue, this);
   }
@@ -146,6 +154,7 @@ export class Call<Params extends object, Results extends Answer, Value>
       this.noteSuccess(answer);
       this.land(true);
       this.state = "ended";
+      this.place?.leave();
       this.dispatcher.schedule.remove(this);
       this.resolve(value);
     }
@@ -157,8 +166,7 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   judge(error: PinionError): void {
     const { deadline } = this;
-    const isOfFirstTry = this.queue.pin && deadline.isFirstTry;
-    if (isOfFirstTry && failures.isShed(error, deadline.end - this.sentAt)) return;
+    if (isOverload(error)) return;
     const patienceMs = Math.min(this.dispatcher.stores.failoverAfterMs, this.tryMs / 2);
     const isSlow = now() - this.sentAt > patienceMs;
     const { isPatient } = this.plan;
@@ -206,7 +214,7 @@ export class Call<Params extends object, Results extends Answer, Value>
       if (!this.plan.isPatient) connection.retire("a call has timed out");
       this.stop(new TimedOutError(`${connection.name} did not answer in time`));
     } else {
-      this.fail(this.refusal ?? unsentError(dispatcher, this.queue));
+      this.fail(this.place?.heldBy ?? this.refusal ?? unsentError(dispatcher, this.queue));
     }
   }
 
@@ -266,6 +274,7 @@ export class Call<Params extends object, Results extends Answer, Value>
     const timed: Common = this.params;
     if (method.interfaceName === "Txn") timed.header = { timeoutMs };
     else timed.timeoutMs = timeoutMs;
+    this.place?.noteTimeout(Math.min(timeoutMs, HEADER_TIMEOUT_MS_MAX), this.deadline);
     if (effect === "commit") this.follow(connection);
     this.question = connection.nextQuestion;
     try {
@@ -286,6 +295,7 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   private onError(error: PinionError): void {
     this.dispatcher.limit.note(error);
+    (this.place ?? this.queue.pin?.place)?.noteError(error, this.connection);
     this.judge(error);
     this.land(false);
     this.retryOrFail(error);
@@ -304,7 +314,7 @@ export class Call<Params extends object, Results extends Answer, Value>
   private retryOrFail(error: PinionError): void {
     // A store may give up before a long deadline.
     const mayPass = error.retryable || (error.kind === "timedOut" && this.plan.effect === "read");
-    const mayRetry = mayPass && !this.queue.pin && !this.plan.isOneTry;
+    const mayRetry = mayPass && !this.queue.pin && !this.plan.isOneTry && !isOverload(error);
     const pauseMs = mayRetry ? this.deadline.nextPauseMs(error.retryAfterMs) : undefined;
     if (pauseMs === undefined) {
       this.fail(error);
@@ -317,6 +327,7 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   private fail(error: PinionError): void {
     this.state = "ended";
+    this.place?.leave();
     this.queue.remove(this);
     this.dispatcher.schedule.remove(this);
     // A transaction first asks for the outcome of its commit.
@@ -373,6 +384,7 @@ export function plan<Params, Results, Value>(
 
 /** Says why a call was not sent by its deadline. */
 export function unsentError(dispatcher: Dispatcher, queue: CallQueue): PinionError {
+  if (queue.pin?.place?.heldBy) return queue.pin.place.heldBy;
   const unreachable = queue.pin?.connection ? undefined : dispatcher.stores.failure();
   return dispatcher.limit.unsentError() ?? unreachable ?? new TimedOutError(UNSENT);
 }

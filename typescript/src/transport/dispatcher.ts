@@ -13,7 +13,7 @@ import { CallQueue, type Queued } from "./call-queue";
 import { RecentLimit, UNSENT } from "./rate-limit";
 import { LargeWrites } from "./large-writes";
 import { Pace } from "./pace";
-import { ConcurrencyLimit } from "./concurrency-limit";
+import { Pauses } from "./pause";
 import { Relief } from "./relief";
 import { Schedule, type Waiter } from "./schedule";
 import { Spare } from "./spare";
@@ -68,7 +68,7 @@ export class Dispatcher implements StoresOwner {
     spareRenewals: new CallQueue(RENEWALS_MAX),
     lockWaits: new CallQueue(LOCK_WAITS_MAX),
   };
-  readonly concurrencyLimit = new ConcurrencyLimit(this.queues.transactions, () => this.wake());
+  readonly pauses = new Pauses((queue, call) => this.enqueue(queue, call));
 
   /** The queues of transactions, by the depth of their nesting. */
   private readonly transactions = [this.queues.transactions];
@@ -171,11 +171,13 @@ export class Dispatcher implements StoresOwner {
 
   close(): void {
     this.schedule.close();
+    this.pauses.end();
     this.stores.close();
   }
 
   private readonly flush = (): void => {
     this.isAwake = false;
+    this.pauses.noteStore(this.stores.latest);
     const time = now();
     if (this.active.size > 0 && this.stores.needsPoll(time)) {
       this.wake();
@@ -213,6 +215,7 @@ export class Dispatcher implements StoresOwner {
       }
       const isFull = connection.transactions.size >= CONNECTION_TRANSACTIONS_MAX;
       if (isFull && this.transactions.includes(queue) && this.relief.outgrow(connection)) break;
+      if (call.place && !call.place.tryEnter(call, queue)) continue;
       const passes = time >= call.deadline.end || queue.passes(call, time);
       queue.remove(call);
       if (passes) call.send(connection, time);

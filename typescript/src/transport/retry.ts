@@ -23,9 +23,6 @@ const STOPPED_DURING_CALL = "the store stopped during this call";
 /** The user is over its limit. The store is healthy, and has done no part of the call. */
 export const RATE_LIMITED = "rateLimited";
 
-/** A store that finds no way to a leader names a shorter pause. */
-const SHED_MS_MIN = 150;
-
 type Cause = CommonError | TxnError;
 
 const CLASSES: Partial<Record<Cause["which"], typeof PinionError>> = {
@@ -133,12 +130,6 @@ export function retires(error: PinionError, isLate: boolean): boolean {
   if (RETIRING_KINDS.includes(error.kind ?? "")) return true;
   // A prompt `serverBusy` means load. A late one may mean that the store reaches no leader.
   return isLate && error instanceof errors.UnavailableError && error.code !== RATE_LIMITED;
-}
-
-/** Returns whether a store has had no capacity for a transaction in all of the time that it had. */
-export function isShed(error: PinionError, timeMs: number): boolean {
-  const isBusy = error.kind === "serverBusy" && error.code !== RATE_LIMITED;
-  return isBusy && (error.retryAfterMs ?? 0) >= Math.max(timeMs, SHED_MS_MIN);
 }
 
 function mayBeDone(kind: Cause["which"], effect: Effect): boolean {

@@ -5,7 +5,7 @@
  * also comes with the transaction's deadline or signal, so a function that hangs keeps no locks.
  */
 
-import { ClosedError, PinionError, TimedOutError } from "../errors";
+import { ClosedError, type PinionError, TimedOutError } from "../errors";
 import { transactionRollback, txnBegin, type TxnBeginRequest } from "../generated/codec";
 import type { Init } from "../wire/writer";
 import { GRACE_MS, refusedCapability, unsentError } from "./call";
@@ -13,17 +13,14 @@ import { leftError } from "./cluster";
 import type { Asker, Connection, Occupant } from "./connection";
 import type { Deadline } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
-import { isShed } from "./retry";
 import { SMALL_BYTES_MAX } from "./memory-budget";
 import { CallQueue, type Pin, type Queued } from "./call-queue";
-import type { Welcome } from "./concurrency-limit";
+import { Place } from "./pause";
 import type { Waiter } from "./schedule";
 
 const CALLS_MAX = 64;
 /** The store's limit for a transaction's life. */
 const TIMEOUT_MS_MAX = 600_000;
-/** A first answer is late after this share of the transaction's time. */
-const LATE_SHARE = 1 / 4;
 
 const IGNORE: Asker = {
   keepsQuestion: false,
@@ -37,17 +34,16 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
   heapIndex = -1;
   previous: Queued | undefined = undefined;
   next: Queued | undefined = undefined;
-  private readonly pin: Pin = {};
+  readonly place: Place;
+  private readonly pin: Pin;
   /** The queue of all the transaction's calls. */
-  readonly queue = new CallQueue(CALLS_MAX, this.pin);
+  readonly queue: CallQueue;
   private mayHoldLocks = false;
   /** What the store counts for the writes of the present try. */
   private writtenBytes = 0;
   private state: "new" | "begun" | "released" = "new";
   private isAnswered = false;
   private isAside = false;
-  private timeoutMs = 0;
-  private welcome: Welcome | undefined = undefined;
   /** The queue in which the transaction has its slot. */
   private readonly slots: CallQueue;
 
@@ -57,7 +53,11 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
     private readonly request: Init<TxnBeginRequest>,
     readonly deadline: Deadline,
     depth: number,
+    isRetry = false,
   ) {
+    this.place = new Place(dispatcher.pauses, depth === 0 && !isRetry);
+    this.pin = { place: this.place };
+    this.queue = new CallQueue(CALLS_MAX, this.pin);
     this.slots = dispatcher.transactionsAt(depth);
   }
 
@@ -101,20 +101,6 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
     this.pin.connection?.memoryBudget.leave(this.queue);
   }
 
-  /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
-  noteEnd(isSnapshotRead: boolean, error?: unknown): void {
-    if (this.welcome) return;
-    const { deadline, timeoutMs } = this;
-    if (error instanceof PinionError && deadline.isFirstTry && isShed(error, timeoutMs)) {
-      this.welcome = "refused";
-    } else if (!isSnapshotRead || this.request.pessimistic) {
-      // It may have waited for keys.
-      this.welcome = "prompt";
-    } else {
-      this.welcome = deadline.leftMs() < timeoutMs * (1 - LATE_SHARE) ? "late" : "prompt";
-    }
-  }
-
   /** Makes the store drop the transaction and free its locks. A commit runs to its end. */
   release(): void {
     this.stop(ENDED);
@@ -135,7 +121,7 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
       return;
     }
     const timeoutMs = Math.min(Math.ceil(this.deadline.end - time), TIMEOUT_MS_MAX);
-    this.timeoutMs = timeoutMs;
+    this.place.noteTimeout(timeoutMs, this.deadline);
     this.pin.connection = connection;
     this.pin.target = { kind: "result", id: connection.nextQuestion };
     connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
@@ -167,7 +153,7 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
   }
 
   onDue(): void {
-    this.stop(new TimedOutError("the transaction's deadline has passed"));
+    this.stop(this.place.heldBy ?? new TimedOutError("the transaction's deadline has passed"));
   }
 
   stop(error: PinionError): void {
@@ -175,6 +161,7 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
     this.state = "released";
     const { dispatcher } = this;
     dispatcher.schedule.remove(this);
+    this.place.leave();
     this.slots.remove(this);
     this.queue.close(error);
     const { connection, target } = this.pin;
@@ -187,7 +174,6 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
     if (this.isAnswered) this.finish();
     this.endTry();
     connection.removeTransaction(this);
-    dispatcher.concurrencyLimit.note(this.welcome ?? "late");
     if (this.isAside) this.slots.endAside(this.deadline);
     else dispatcher.vacate(this.slots, 0);
   }
