@@ -13,7 +13,6 @@ from pinion_kv._calls import drivers
 from pinion_kv._rpc.questions import Questions
 from pinion_kv._runtime import thread
 from pinion_kv._transport import pool as pool_module
-from pinion_kv._transport.channel import Channel
 from proxy import Proxy
 from support import warm, warm_async
 

@@ -17,7 +17,8 @@ namespace pinion {
 enum class ErrorKind {
   // A write or a commit may or may not take effect. The client has not sent it again.
   UNDETERMINED,
-  // No store could be reached in time, or the stores were busy or found no leader.
+  // No store could be reached in time, or the stores were busy or found no leader. With the
+  // code "serverBusy", an overloaded store has refused a transaction.
   UNAVAILABLE,
   TIMED_OUT,
   // Other transactions were in the way until the deadline.

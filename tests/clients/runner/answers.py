@@ -2,6 +2,7 @@
 
 import random
 from dataclasses import dataclass
+from typing import Any
 
 from layouts import rearrange
 from schemas import FILES, RPC
@@ -17,7 +18,7 @@ from wire import (
 
 UNKNOWN = 999
 # The store does not execute a call that gets one of these.
-REFUSALS = ("error", "exception", "abort", "lost")
+REFUSALS = ("error", "overload", "exception", "abort", "lost")
 
 EXCEPTIONS = {
     "overloaded": ("overloaded", "too many calls"),
@@ -45,6 +46,8 @@ def change(kind, arguments, question, results, true):
     """Returns the reply in place of `true`, the store's `Return` with the schema `results`."""
     if kind == "error":
         return Reply(_error(question, results, *arguments))
+    if kind == "overload":
+        return Reply(_overload(question, results, int(arguments[0])))
     if kind == "lost":
         return Reply(_answer(question, results, lambda answer: setattr(answer, "lost", None)))
     if kind in ("exception", "abort"):
@@ -89,6 +92,17 @@ def _error(question, results, kind):
             error.init(kind)
         else:
             setattr(error, kind, {"void": None, "data": b"key", "uint64": 1}[member])
+
+    return _answer(question, results, fill)
+
+
+def _overload(question: int, results: object, pause_ms: int) -> bytes:
+    def fill(answer: Any) -> None:
+        error = answer.init("error")
+        error.retryable = True
+        busy = error.init("store")
+        busy.message = "a scripted overload"
+        busy.init("serverBusy").retryAfterMs = pause_ms
 
     return _answer(question, results, fill)
 

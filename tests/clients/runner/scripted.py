@@ -37,6 +37,7 @@ CALLS = {
     "commit": _methods(_TRANSACTION, "commit")
     | _methods(FILES["txn"].Txn, "commit")
     | _methods(FILES["txn"].TxnKv, "prewrite", "prewriteComputed", "each"),
+    "read": _methods(_TRANSACTION, "get") | _methods(FILES["txn"].Txn, "get"),
     "upload": _methods(_TRANSACTION, "write") | _methods(FILES["txn"].Txn, "commit"),
     "watch": _methods(FILES["watch"].Watch, "next"),
 }

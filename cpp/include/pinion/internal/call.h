@@ -27,6 +27,15 @@ inline constexpr kj::Duration TIMEOUT_MAX = 3650 * kj::DAYS;
 // The longest time for which a watch's poll asks the store to wait.
 inline constexpr uint32_t WAIT_MS_MAX = 1000;
 
+// What the calls of a transaction at one store share with its permit.
+struct Work {
+  // A pause holds back only the first try.
+  bool isRetry;
+  // A store that refuses the transaction for overload asks for at least this pause.
+  kj::Duration pauseMin = TIMEOUT_MAX;
+  bool isRefused = false;
+};
+
 // What the dispatcher knows of a call.
 struct Plan {
   TrafficClass traffic;
@@ -38,6 +47,8 @@ struct Plan {
   kj::Duration tryMax = TIMEOUT_MAX;
   // A call of a transaction has this connection or none, and is never repeated.
   std::shared_ptr<Connection> pinned{};
+  // Only a transaction and its calls have this.
+  std::shared_ptr<Work> work{};
 
   uint32_t timeoutMs() const { return deadline.timeoutMs(tryMax); }
 
@@ -53,6 +64,7 @@ struct Flight {
   size_t bytes;
   kj::TimePoint sentAt;
   kj::TimePoint deadline;
+  std::shared_ptr<Work> work{};
   // One call, or the gets of a batch. A call that has ended is null.
   std::vector<Call*> calls{};
   // The errors in the answer, each with the index of its call.

@@ -9,9 +9,11 @@
 #include "failover.h"
 #include "gets.h"
 #include "pace.h"
+#include "pause.h"
 #include "relief.h"
 
 #include <list>
+#include <set>
 
 namespace pinion::internal {
 
@@ -29,6 +31,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     Error closed{ErrorKind::CLOSED, "the client was destroyed"};
     while (Call* call = firstOf(sent)) call->reject(unanswered(closed, call->plan.effect).error);
     while (Call* call = firstOf(paused)) call->reject(closed);
+    while (Call* call = firstOf(held)) call->reject(closed);
     for (TrafficClass traffic : TRAFFIC_CLASSES) rejectWaiting(traffic, closed);
     for (const Opened& open : stores.connections()) open->close("the client was destroyed");
   }
@@ -149,6 +152,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     kj::TimePoint time = now();
     if (time >= nextTick) tick(time);
     expire(time);
+    expireHeld(time);
     if (largeWritesResumeAt && time >= *largeWritesResumeAt) largeWritesResumeAt.reset();
     for (TrafficClass traffic : TRAFFIC_CLASSES) {
       relief.noteBlocked(traffic, dispatch(traffic, time));
@@ -273,6 +277,60 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     }
   }
 
+  void expireHeld(kj::TimePoint time) {
+    if (!pause) return;
+    bool isOver = pause->isOver(time, stores.current());
+    while (Call* call = isOver ? firstOf(held) : firstDue(held, time)) {
+      if (pause->releases(call->plan.deadline, time)) {
+        enqueue(*call);
+      } else {
+        call->reject(pause->error());
+      }
+    }
+    if (isOver) pause.reset();
+  }
+
+  // Returns whether a pause may hold back the transactions that wait now.
+  //
+  // A promise has no context that shows in which transaction it is nested. But an outer transaction
+  // has no call while it waits for an inner one. So none is held while any is that idle.
+  bool mayHold() {
+    if (!pause || waitingIn(TrafficClass::TRANSACTIONS).empty()) return false;
+    std::set<const Work*> calling;
+    for (const auto& [time, call] : waitingIn(TrafficClass::TRANSACTION_CALLS)) {
+      calling.insert(call->plan.work.get());
+    }
+    for (const Flight& flight : flights) {
+      if (flight.traffic == TrafficClass::TRANSACTION_CALLS) calling.insert(flight.work.get());
+    }
+    return std::all_of(flights.begin(), flights.end(), [&](const Flight& flight) {
+      return flight.traffic != TrafficClass::TRANSACTIONS || flight.work->isRefused ||
+             calling.count(flight.work.get()) > 0;
+    });
+  }
+
+  size_t openTransactions() const {
+    size_t count = 0;
+    for (const Opened& connection : stores.connections()) {
+      count += connection->load(TrafficClass::TRANSACTIONS).requests;
+    }
+    return count;
+  }
+
+  // Returns whether an overloaded store has refused the flight's transaction.
+  bool noteOverload(const Flight& flight, Failure& failure) {
+    if (!flight.work || failure.askedPause < flight.work->pauseMin) return false;
+    failure.error.code = Pause::SERVER_BUSY;
+    // Each call that is pipelined on the transaction gets the refusal.
+    if (std::exchange(flight.work->isRefused, true)) return true;
+    Opened current = stores.current();
+    if (!current || !current->hasStoreOf(*flight.connection)) return true;
+    expireHeld(now());
+    if (!pause) pause.emplace(current, failure, openTransactions());
+    pause->lowerBound();
+    return true;
+  }
+
   // `Tries` reports a commit, after it has asked for the outcome.
   void rejectSent(Call& call, const Error& error) {
     if (error.kind == ErrorKind::UNDETERMINED && call.plan.effect == Effect::RAW_WRITE) {
@@ -305,6 +363,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     // The connections on which an earlier call waits. Its followers there must not pass it.
     std::vector<Connection*> full;
     auto lastKept = queue.end();
+    bool isPausing = traffic == TrafficClass::TRANSACTIONS && mayHold();
     while (true) {
       auto next = lastKept == queue.end() ? queue.begin() : std::next(lastKept);
       if (next == queue.end()) break;
@@ -329,11 +388,14 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         // Only the calls of transactions wait for different connections.
         if (!plan.pinned || full.size() >= stores.connections().size()) break;
         lastKept = next;
+      } else if (isPausing && pause->holds(*plan.work, openTransactions())) {
+        call->moveTo(held, plan.deadline.end());
       } else if (givesWay(*call, *connection, time)) {
         call->reject(unsentError(time));
       } else {
         paceOf(traffic).count(time, connection->load(traffic).requests);
-        flights.push_front({connection, traffic, plan.effect, 0, time, plan.deadline.end()});
+        flights.push_front(
+            {connection, traffic, plan.effect, 0, time, plan.deadline.end(), plan.work});
         fill(flights.front(), *call);
         launch(flights.begin());
       }
@@ -430,14 +492,17 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     if (flight->traffic != TrafficClass::TRANSACTIONS) {
       flight->connection->noteAnswerTo(flight->sentAt);
     }
-    for (const auto& [index, failure] : flight->refusals) {
+    for (auto& [index, failure] : flight->refusals) {
       noteLimit(failure.error);
       Call* call = flight->calls[index];
       bool isBatch = flight->calls.size() > 1;
       // A get that goes again alone will show whether the store or the batch was at fault.
       bool goesAlone = isBatch && call != nullptr &&
                        now() + failure.retryAfter < call->plan.deadline.lastStart();
-      if (!goesAlone || failure.error.code == CUT_OFF) judgeStore(*flight, failure);
+      bool isOverload = noteOverload(*flight, failure);
+      if (!isOverload && (!goesAlone || failure.error.code == CUT_OFF)) {
+        judgeStore(*flight, failure);
+      }
       if (call == nullptr) continue;
       if (isBatch) {
         sendAlone(*call, failure);
@@ -469,8 +534,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     if (flight.isAside) return;
     window.noteEnd(flight.departure, now() - flight.sentAt, flight.refusals.empty());
     if (flight.departure.bytes != flight.bytes || waitingIn(flight.traffic).empty()) return;
-    kj::Duration pause = window.pause(flight.bytes, flight.departure.timeout);
-    if (pause > 0 * kj::SECONDS) largeWritesResumeAt = now() + pause;
+    kj::Duration rest = window.pause(flight.bytes, flight.departure.timeout);
+    if (rest > 0 * kj::SECONDS) largeWritesResumeAt = now() + rest;
   }
 
   // A promise has no context that shows in which transaction it is nested. But a transaction that
@@ -546,6 +611,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     if (largeWritesResumeAt) consider(*largeWritesResumeAt);
     if (auto due = discovery.dueAt()) consider(*due);
     if (!paused.empty()) consider(paused.begin()->first);
+    if (pause && !held.empty()) consider(std::min(held.begin()->first, pause->end()));
     if (!sent.empty()) consider(sent.begin()->first);
     for (const Schedule& queue : waiting) {
       if (!queue.empty()) consider(queue.begin()->first);
@@ -575,6 +641,10 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   std::optional<kj::TimePoint> largeWritesResumeAt;
   // The calls that wait for their next try, by its start.
   Schedule paused;
+  // The pause that an overloaded store has asked for, and the transactions that it holds back, by
+  // their deadlines.
+  std::optional<Pause> pause;
+  Schedule held;
   // The calls in flight, by the end of their grace.
   Schedule sent;
   std::list<Flight> flights;

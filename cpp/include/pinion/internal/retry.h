@@ -26,6 +26,8 @@ struct Failure {
   kj::Duration retryAfter = 0 * kj::SECONDS;
   // The store finds no leader, which may be true of all stores.
   bool isLeaderless = false;
+  // The whole pause that a `serverBusy` without a code asks for.
+  kj::Duration askedPause = 0 * kj::SECONDS;
 };
 
 // The library puts this before the reason of an exception or an `Abort` of the store.
@@ -70,8 +72,10 @@ inline Failure failureOf(::Error::Reader refusal, Effect effect) {
   switch (refusal.which()) {
     case ::Error::SERVER_BUSY: {
       uint32_t afterMs = refusal.getServerBusy().getRetryAfterMs();
-      afterMs = std::clamp<uint32_t>(afterMs, 1, RETRY_AFTER_MS_MAX);
-      return {error(ErrorKind::UNAVAILABLE), true, false, afterMs * kj::MILLISECONDS};
+      Failure busy{error(ErrorKind::UNAVAILABLE), true};
+      busy.retryAfter = std::clamp<uint32_t>(afterMs, 1, RETRY_AFTER_MS_MAX) * kj::MILLISECONDS;
+      if (busy.error.code.empty()) busy.askedPause = afterMs * kj::MILLISECONDS;
+      return busy;
     }
     case ::Error::NOT_LEADER:
       return {error(ErrorKind::UNAVAILABLE), true, true, 0 * kj::SECONDS, true};

@@ -72,6 +72,7 @@ class Session : public std::enable_shared_from_this<Session> {
   // One of the transactions that a connection may have open.
   struct Permit {
     std::shared_ptr<Connection> connection;
+    std::shared_ptr<Work> work;
     kj::Own<kj::PromiseFulfiller<void>> release;
   };
 
@@ -179,12 +180,14 @@ class Session : public std::enable_shared_from_this<Session> {
    public:
     Admission(kj::PromiseFulfiller<Permit>& fulfiller, Deadline deadline, uint64_t generation)
         : CallFor(fulfiller, {TrafficClass::TRANSACTIONS, Effect::READ, deadline, 0}),
-          generation(generation) {}
+          generation(generation) {
+      plan.work = std::make_shared<Work>(Work{generation != 0});
+    }
 
     kj::Promise<void> send(Flight& flight) override {
       checkGeneration(generation, *flight.connection, ErrorKind::FAILED);
       auto [released, release] = kj::newPromiseAndFulfiller<void>();
-      fulfill(Permit{flight.connection, kj::mv(release)});
+      fulfill(Permit{flight.connection, flight.work, kj::mv(release)});
       // The caller may drop the permit before it becomes a session.
       return released.catch_([](kj::Exception&& /*dropped*/) {});
     }
@@ -242,13 +245,15 @@ class Session : public std::enable_shared_from_this<Session> {
 
   Plan planFor(Effect effect, size_t bytes) const {
     return {TrafficClass::TRANSACTION_CALLS, effect, deadline, bytes, TIMEOUT_MAX,
-            permit.connection};
+            permit.connection, permit.work};
   }
 
   pinion_txn::Transaction::Client& transaction() {
     if (!capability.get()) {
       auto request = permit.connection->txn().beginRequest(capnp::MessageSize{8, 0});
-      request.setTimeoutMs(deadline.timeoutMs(TRANSACTION_MAX));
+      uint32_t timeoutMs = deadline.timeoutMs(TRANSACTION_MAX);
+      request.setTimeoutMs(timeoutMs);
+      Pause::noteTimeout(*permit.work, timeoutMs * kj::MILLISECONDS);
       request.setSerializable(isolation == Isolation::SERIALIZABLE);
       capability = kj::heap(request.send().getTransaction());
     }

@@ -120,7 +120,9 @@ class Tries {
   }
 
   static bool allowsRetry(const kj::Exception& exception) {
-    return is(exception, ErrorKind::CONFLICT) || is(exception, ErrorKind::UNAVAILABLE);
+    auto error = errorOf(exception);
+    if (!error || error->code == Pause::SERVER_BUSY) return false;
+    return error->kind == ErrorKind::CONFLICT || error->kind == ErrorKind::UNAVAILABLE;
   }
 
   static bool is(const kj::Exception& exception, ErrorKind kind) {
