@@ -34,7 +34,8 @@ var (
 	ErrLeaseEnded error = &class{name: "lease ended"}
 	// ErrLeaseForeign says that a lease is another user's.
 	ErrLeaseForeign error = &class{name: "lease of another user"}
-	// ErrLockHeld says that a lock still has a holder or earlier waiters after the wait.
+	// ErrLockHeld says that a lock still has a holder or earlier waiters after the wait. It is
+	// also the error of [Txn.LockWithin], with the Code "waitLimit".
 	ErrLockHeld error = &class{name: "lock held"}
 	// ErrInvalidArgument says that an argument or an option is not valid.
 	ErrInvalidArgument error = &class{name: "invalid argument"}

@@ -97,7 +97,7 @@ func (l *Lock) verify(tx *Txn) *Error {
 	if l.lease.isLost() {
 		return l.lost()
 	}
-	found, err := tx.attemptState.get([]string{l.claim.name}, false)
+	found, err := tx.attemptState.get([]string{l.claim.name}, nil)
 	if err != nil || l.claim.isUnchanged(&found[0]) {
 		return err
 	}

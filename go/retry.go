@@ -39,6 +39,9 @@ const (
 // The user is over its limit. The store is healthy, and has done no part of the call.
 const rateLimited = "rateLimited"
 
+// The limit for the wait of a lock has passed. That is no conflict: the transaction goes on.
+const waitLimit = "waitLimit"
+
 type kind struct {
 	name  string
 	class error
@@ -137,7 +140,11 @@ func fromTxnError(refusal *generated.TxnError) *Error {
 		err.Retryable = err.Retryable || refusal.Retryable
 		return err
 	}
-	err := ofKind(txnKinds[refusal.Which], string(refusal.Message))
+	kind := txnKinds[refusal.Which]
+	if refusal.Code == waitLimit {
+		kind.class = ErrLockHeld
+	}
+	err := ofKind(kind, string(refusal.Message))
 	err.Retryable = refusal.Retryable
 	err.Code = string(refusal.Code)
 	// All members but one are zero.

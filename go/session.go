@@ -8,6 +8,7 @@ import (
 	"errors"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"pinion.invalid/pinion/internal/generated"
 	"pinion.invalid/pinion/internal/rpc"
@@ -222,12 +223,33 @@ func (a *attemptState) reserve() *Error {
 	return a.session.client.admission.memoryBudget.reserve(a.session, bytes)
 }
 
-func (a *attemptState) get(keys []string, locks bool) ([]generated.TxnFound, *Error) {
+// A lockWait is the time for which the parts of one lock may wait. The zero value has no limit.
+type lockWait struct {
+	isLimited bool
+	limit     time.Duration
+	// When the first part was asked for, or 0.
+	began time.Duration
+}
+
+func (w *lockWait) params(keys []string) *generated.TransactionLockParams {
+	params := &generated.TransactionLockParams{Keys: keys, LimitsWait: w.isLimited}
+	if w.isLimited {
+		now := rpc.Now()
+		if w.began == 0 {
+			w.began = now
+		}
+		left := clamp(w.limit-(now-w.began), 0, milliseconds(txnTimeoutMsMax))
+		params.WaitMs = uint32((left + time.Millisecond - 1).Milliseconds())
+	}
+	return params
+}
+
+// get locks the keys if it is given a wait.
+func (a *attemptState) get(keys []string, wait *lockWait) ([]generated.TxnFound, *Error) {
 	var results generated.TxnGetAnswer
 	var err *Error
-	if locks {
-		params := &generated.TransactionLockParams{Keys: keys}
-		err = a.call(generated.MethodTransactionLock, reads, params, &results)
+	if wait != nil {
+		err = a.call(generated.MethodTransactionLock, reads, wait.params(keys), &results)
 	} else {
 		params := &generated.TransactionGetParams{Keys: keys}
 		err = a.call(generated.MethodTransactionGet, reads, params, &results)
@@ -260,7 +282,7 @@ func (a *attemptState) page(scan *openScan, q pageQuery, results *generated.TxnS
 // learnStart takes a round trip if no read has brought the attempt's start.
 func (a *attemptState) learnStart() (err *Error) {
 	if a.readTs == 0 {
-		_, err = a.get(nil, false)
+		_, err = a.get(nil, nil)
 	}
 	return err
 }

@@ -14,7 +14,8 @@ import (
 // bounds all of its calls. Its first read takes the snapshot, and reads see its own writes.
 //
 // Writes are sent with the next read or the commit, which also reports their errors. After a failed
-// read the transaction commits nothing, unless the error was about that read's arguments or rights.
+// read the transaction commits nothing, unless the error was about that read's arguments or rights,
+// or is [ErrLockHeld].
 //
 // Concurrent calls run one after the other. If a read is still under way when the function of
 // Transact returns, or when Commit is called, the transaction commits nothing, and its error
@@ -77,14 +78,26 @@ func (tx *Txn) endWith(ctx context.Context, left time.Duration) {
 func (tx *Txn) Get(key string) ([]byte, error) { return first(tx.BatchGet(key)) }
 
 // BatchGet returns the values of keys in their order, with one round trip for 256 keys.
-func (tx *Txn) BatchGet(keys ...string) ([][]byte, error) { return tx.get(keys, false) }
+func (tx *Txn) BatchGet(keys ...string) ([][]byte, error) { return tx.get(keys, nil) }
 
 // Lock waits in a queue for keys, and returns their newest values in their order.
-func (tx *Txn) Lock(keys ...string) ([][]byte, error) {
+func (tx *Txn) Lock(keys ...string) ([][]byte, error) { return tx.lock(keys, &lockWait{}) }
+
+// LockWithin is like [Txn.Lock], and waits for other transactions for at most the limit, which may
+// be 0. After that it fails with [ErrLockHeld], and the transaction goes on. It has then locked
+// none of up to 256 keys. [Client.Transact] does not retry after that error.
+func (tx *Txn) LockWithin(limit time.Duration, keys ...string) ([][]byte, error) {
+	if limit < 0 {
+		return nil, invalid("the limit of LockWithin must not be negative, but is %v", limit)
+	}
+	return tx.lock(keys, &lockWait{isLimited: true, limit: limit})
+}
+
+func (tx *Txn) lock(keys []string, wait *lockWait) ([][]byte, error) {
 	// In key order, so that two such calls cannot deadlock.
 	ordered := append([]string{}, keys...)
 	sort.Strings(ordered)
-	locked, err := tx.get(ordered, true)
+	locked, err := tx.get(ordered, wait)
 	if err != nil {
 		return nil, err
 	}
@@ -95,19 +108,19 @@ func (tx *Txn) Lock(keys ...string) ([][]byte, error) {
 	return values, nil
 }
 
-func (tx *Txn) get(keys []string, locks bool) ([][]byte, error) {
-	return getInTxn(tx, keys, locks, valueOf)
+func (tx *Txn) get(keys []string, wait *lockWait) ([][]byte, error) {
+	return getInTxn(tx, keys, wait, valueOf)
 }
 
 func getInTxn[T any](
-	tx *Txn, keys []string, locks bool, convert func(*generated.TxnFound) T,
+	tx *Txn, keys []string, wait *lockWait, convert func(*generated.TxnFound) T,
 ) ([]T, error) {
 	// The read is also under way between its parts.
 	tx.reading.Add(1)
 	defer tx.reading.Add(-1)
 	return getInParts(keys, convert, func(part []string) (found []generated.TxnFound, err *Error) {
 		err = tx.read(func() (err *Error) {
-			found, err = tx.attemptState.get(part, locks)
+			found, err = tx.attemptState.get(part, wait)
 			return err
 		})
 		return found, err
@@ -143,7 +156,8 @@ func (tx *Txn) read(call func() *Error) *Error {
 	}
 	err := call()
 	// The store knows whether a transaction can go on after a read that it has found wrong.
-	if err != nil && (tx.hasLostWrites || !err.isAny(ErrInvalidArgument, ErrPermissionDenied)) {
+	mayGoOn := err.isAny(ErrInvalidArgument, ErrPermissionDenied, ErrLockHeld)
+	if err != nil && (tx.hasLostWrites || !mayGoOn) {
 		tx.fail(err)
 	}
 	return err

@@ -220,3 +220,19 @@ func TestAScanEndsAtTheStoreWithItsLimit(t *testing.T) {
 		return nil
 	}))
 }
+
+func TestTransactDoesNotRetryAfterALocksLimit(t *testing.T) {
+	f := newFixture(t)
+	owner := must(f.Begin(background))
+	defer owner.Rollback()
+	must(owner.Lock(f.key("held")))
+	runs := 0
+	_, err := f.Transact(background, func(tx *Txn) error {
+		runs++
+		f.fails(errorOf(tx.LockWithin(-1, f.key("free"))), ErrInvalidArgument)
+		must(tx.LockWithin(0, f.key("free")))
+		return errorOf(tx.LockWithin(time.Millisecond, f.key("held")))
+	})
+	held := f.fails(err, ErrLockHeld)
+	f.equal([]any{runs, held.Code, held.Retryable}, []any{1, waitLimit, false})
+}

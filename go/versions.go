@@ -17,7 +17,7 @@ type Versioned struct {
 
 // GetVersioned is like [Txn.BatchGet], and also returns the version of each key.
 func (tx *Txn) GetVersioned(keys ...string) ([]Versioned, error) {
-	return getInTxn(tx, keys, false, versionedOf)
+	return getInTxn(tx, keys, nil, versionedOf)
 }
 
 // GetVersioned is like [Snapshot.BatchGet], and also returns the version of each key.

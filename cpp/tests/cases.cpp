@@ -94,6 +94,40 @@ void pendingRead(Case& it) {
   KJ_ASSERT(it.wait(it.client.snapshot({it.key(0), it.key(1)})) == pinion::Values(2));
 }
 
+void locks(Case& it) {
+  auto lock = [&](size_t number, kj::Duration waitMax) {
+    return it.client.transact(
+        [&it, number, waitMax](auto& txn) { return txn.lock({it.key(number)}, waitMax); });
+  };
+  // Returns a transaction that has locked a key, and then waits for key 0 or for ever.
+  auto hold = [&](size_t number) {
+    auto [locked, tell] = kj::newPromiseAndFulfiller<void>();
+    auto run = [&it, number, tell = kj::mv(tell)](pinion::Transaction& txn) mutable {
+      return txn.lock({it.key(number)}).then([&](const pinion::Values&) -> kj::Promise<void> {
+        tell->fulfill();
+        if (number == 0) return kj::NEVER_DONE;
+        return txn.lock({it.key(0)}).ignoreResult();
+      });
+    };
+    auto holder = it.client.withTimeout(10 * PATIENCE).transact(kj::mv(run));
+    it.wait(kj::mv(locked));
+    return holder;
+  };
+  auto owner = hold(0);
+  KJ_ASSERT(it.errorOf(lock(1, -1 * kj::SECONDS)).kind == ErrorKind::INVALID_ARGUMENT);
+  int tries = 0;
+  auto held = it.errorOf(it.client.transact([&](pinion::Transaction& txn) {
+    tries++;
+    return txn.lock({it.key(0)}, 1 * kj::MILLISECONDS);
+  }));
+  KJ_ASSERT(held.kind == ErrorKind::LOCK_HELD && held.code == "waitLimit" && tries == 1);
+  // A transaction that is dropped while it waits frees its other locks.
+  auto waiter = hold(1);
+  KJ_ASSERT(it.errorOf(lock(1, 0 * kj::SECONDS)).kind == ErrorKind::LOCK_HELD);
+  waiter = nullptr;
+  KJ_ASSERT(it.wait(lock(1, PATIENCE)) == pinion::Values(1));
+}
+
 // The function goes on after it has dropped a read, with the change that was to follow it.
 void droppedReads(Case& it) {
   int tries = 0;
@@ -510,6 +544,7 @@ int main(int argc, char** argv) try {
       {"late_change", lateChange},
       {"late_write", lateWrite},
       {"leaderless", leaderless},
+      {"locks", locks},
       {"lost_outcome", lostOutcome},
       {"notices", notices},
       {"outlived", outlived},

@@ -89,6 +89,7 @@ def raw_calls(proxy):
         "large_commits",
         "large_values",
         "late_change",
+        "locks",
         "outlived",
         "own_errors",
         "pages",

@@ -108,7 +108,10 @@ class LeaseForeignError(LeaseError):
 
 
 class LockHeldError(PinionError):
-    """The lock `key` still has a holder or earlier waiters, and the time to wait is over."""
+    """The lock `key` still has a holder or earlier waiters, and the time to wait is over.
+
+    From a transaction's `lock` it has the code "waitLimit", and the transaction goes on.
+    """
 
 
 class InvalidArgumentError(PinionError, ValueError):

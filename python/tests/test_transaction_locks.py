@@ -35,6 +35,23 @@ def can_lock(client, key):
         return client.begin().lock([key]) == [None]
 
 
+def test_transact_does_not_retry_after_the_limit_of_a_lock(
+    witness: kv.Client, keys: list[bytes]
+) -> None:
+    runs = []
+
+    def function(transaction: kv.Transaction) -> None:
+        with pytest.raises(kv.InvalidArgumentError):
+            transaction.lock([keys[0]], wait=-1)
+        runs.append(transaction.lock([keys[0]], wait=0))
+        transaction.lock([keys[1]], wait=0.001)
+
+    with pytest.raises(kv.LockHeldError) as held:
+        witness.transact(function)
+    assert (runs, held.value.code, held.value.retryable) == ([[None]], "waitLimit", False)
+    assert can_lock(witness, keys[0])
+
+
 @pytest.mark.parametrize("end", ["commit", "rollback"])
 def test_an_end_inside_transact(address, witness, keys, end):
     def function(transaction):

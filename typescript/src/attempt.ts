@@ -15,10 +15,10 @@ import type { Page, PageRequest } from "./range";
 import { checkFound } from "./snapshots";
 import { type Answer, Call, call, type Plan, plan, type Success } from "./transport/call";
 import { leftError } from "./transport/cluster";
-import { Deadline } from "./transport/deadline";
+import { Deadline, now } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
 import { MUTATION_OVERHEAD_BYTES } from "./transport/memory-budget";
-import type { ServerTxn } from "./transport/server-txn";
+import { type ServerTxn, TIMEOUT_MS_MAX } from "./transport/server-txn";
 
 /** The store's limit for one `get` or `lock`. */
 const GET_KEYS_MAX = 256;
@@ -89,6 +89,27 @@ export class Attempt {
       reads.push(this.read(mode === "get" ? GET : LOCK, request));
     }
     return (await Promise.all(reads)).flatMap((read) => read.results);
+  }
+
+  /** Each part is sent after the one before, and gets what is left of the limit. */
+  async lockWithin(keys: readonly Data[], limitMs: number): Promise<codec.TxnFound[]> {
+    this.checkOpen();
+    const found = [];
+    const began = now();
+    // The read is also pending between its parts.
+    this.pendingReadCount++;
+    try {
+      for (let first = 0; first < keys.length; first += GET_KEYS_MAX) {
+        this.checkOpen();
+        const leftMs = first === 0 ? limitMs : Math.max(limitMs - (now() - began), 0);
+        const waitMs = Math.ceil(Math.min(leftMs, TIMEOUT_MS_MAX));
+        const request = { keys: keys.slice(first, first + GET_KEYS_MAX), limitsWait: true, waitMs };
+        found.push(...(await this.read(LOCK, request)).results);
+      }
+    } finally {
+      this.pendingReadCount--;
+    }
+    return found;
   }
 
   beginScan(): OpenScan {

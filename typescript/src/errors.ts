@@ -83,7 +83,10 @@ export class LeaseError extends PinionError {
   declare lease?: bigint;
 }
 
-/** The lock `key` has another holder or earlier waiters, and the wait for it is over. */
+/**
+ * The lock `key` has another holder or earlier waiters, and the wait for it is over. From a
+ * transaction's `lock` it has the code "waitLimit", and the transaction goes on.
+ */
 export class LockHeldError extends PinionError {
   override name = "LockHeldError";
 }

@@ -69,7 +69,7 @@ const METHODS = {
   "Transaction.get": [],
   "Transaction.batchGet": [],
   "Transaction.batchGetVersioned": [],
-  "Transaction.lock": [],
+  "Transaction.lock": ["waitMs"],
   "Transaction.demandLock": [],
   "Transaction.put": ["if", "lease"],
   "Transaction.delete": ["if"],

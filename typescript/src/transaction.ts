@@ -74,11 +74,19 @@ export class Transaction {
     return quietly(this.#get(keys, toVersionedValue));
   }
 
-  /** Waits in a queue for keys, and returns their newest values. An error ends the try. */
+  /**
+   * Waits in a queue for keys, and returns their newest values.
+   *
+   * It waits for other transactions for at most `waitMs`, which may be 0. After that it fails with
+   * `LockHeldError`, has locked none of up to 256 keys, and the transaction goes on. `transact`
+   * does not retry after that error. Any other error of the store ends the try.
+   */
+  lock(keys: Iterable<Data>, options?: { waitMs?: number | undefined }): Promise<(Buffer | null)[]>;
+  /** Without options it can be passed to `map`. */
   lock(keys: Iterable<Data>): Promise<(Buffer | null)[]>;
-  lock(keys: Iterable<Data>, misplaced?: unknown): Promise<(Buffer | null)[]> {
-    refuseOptions("Transaction.lock", misplaced);
-    return quietly(this.#lock(keys));
+  lock(keys: Iterable<Data>, options?: { waitMs?: number | undefined }): Promise<unknown> {
+    refuseOptions("Transaction.lock", options);
+    return quietly(this.#lock(keys, options?.waitMs));
   }
 
   /**
@@ -164,12 +172,20 @@ export class Transaction {
     });
   }
 
-  async #lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+  async #lock(keys: Iterable<Data>, waitMs: number | undefined): Promise<(Buffer | null)[]> {
+    if (waitMs !== undefined && !(typeof waitMs === "number" && waitMs >= 0)) {
+      throw wrong("waitMs", "at least 0 milliseconds", waitMs);
+    }
     const names = toKeys(keys).map((key) => toBuffer("a key", key).toString("latin1"));
     // In the order of their bytes, so that two such calls cannot deadlock.
     const ordered = [...new Set(names)].sort();
     const orderedKeys = ordered.map((name) => Buffer.from(name, "latin1"));
-    const values = (await this.#attempt.get(orderedKeys, "lock")).map(toValue);
+    const attempt = this.#attempt;
+    const locked =
+      waitMs === undefined
+        ? attempt.get(orderedKeys, "lock")
+        : attempt.lockWithin(orderedKeys, waitMs);
+    const values = (await locked).map(toValue);
     const byName = new Map(ordered.map((name, index) => [name, values[index]]));
     return names.map((name) => byName.get(name) ?? null);
   }

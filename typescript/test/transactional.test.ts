@@ -191,3 +191,18 @@ test("all keys of one kind are deleted by name", async () => {
   await client.deleteAll();
   assert.deepEqual(await keysOf(client.scan({})), []);
 });
+
+test("transact does not retry after the limit of a lock", async () => {
+  const owner = client.begin();
+  await owner.lock(["limit/held"]);
+  let runCount = 0;
+  const run = client.transact(async (transaction) => {
+    runCount++;
+    await assert.rejects(transaction.lock(["limit/free"], { waitMs: -1 }), kv.InvalidArgumentError);
+    assert.deepEqual(await transaction.lock(["limit/free"], { waitMs: 0 }), [null]);
+    await transaction.lock(["limit/held"], { waitMs: 1 });
+  });
+  await assert.rejects(run, { name: "LockHeldError", code: "waitLimit", retryable: false });
+  assert.equal(runCount, 1);
+  owner.rollback();
+});

@@ -40,6 +40,8 @@ enum class ErrorKind {
   FAILED,
   // A transaction's function has dropped the promise of a read, so nothing was committed.
   CANCELLED,
+  // The limit for the wait of a transaction's `lock` has passed. The transaction goes on.
+  LOCK_HELD,
 };
 
 struct Error {
@@ -59,9 +61,10 @@ namespace internal {
 
 inline constexpr std::string_view ERROR_PREFIX = "pinion: ";
 // In the order of `ErrorKind`.
-inline constexpr std::array<std::string_view, 13> KIND_NAMES = {
+inline constexpr std::array<std::string_view, 14> KIND_NAMES = {
     "undetermined", "unavailable", "timedOut", "conflict", "invalidArgument", "tooLarge",
-    "permissionDenied", "tls", "watchLost", "diskFull", "closed", "failed", "cancelled"};
+    "permissionDenied", "tls", "watchLost", "diskFull", "closed", "failed", "cancelled",
+    "lockHeld"};
 
 inline std::string_view descriptionOf(const kj::Exception& exception) {
   return {exception.getDescription().cStr(), exception.getDescription().size()};

@@ -12,7 +12,7 @@ class Tries;
 
 // The first read takes the snapshot, and reads see the transaction's own changes. The reference is
 // valid until the promise of the transaction's function has ended. A try does not commit if a read
-// has failed, was dropped, or is still pending then.
+// or a lock has failed, except with `LOCK_HELD`, or if it was dropped or is still pending then.
 //
 // A scan shows the changes that the transaction has made before the call of `scan`. Those may make
 // a page longer than `pagePairsMax`.
@@ -31,6 +31,21 @@ class Transaction final : public Reader {
     return read<Versioned>(std::move(keys));
   }
 
+  // Waits in a queue for up to 256 keys, and returns their newest values in their order. Nobody
+  // else changes them before the commit, or else that fails.
+  //
+  // It waits for other transactions for at most `waitMax`, which may be 0. After that it fails with
+  // `LOCK_HELD`, has locked none of the keys, and the transaction goes on. `Client::transact` does
+  // not retry after that error.
+  [[nodiscard]] kj::Promise<Values> lock(std::vector<std::string> keys,
+                                         std::optional<kj::Duration> waitMax = std::nullopt) {
+    if (waitMax && *waitMax < 0 * kj::SECONDS) {
+      return internal::toException({ErrorKind::INVALID_ARGUMENT, "waitMax must not be negative"});
+    }
+    auto own = changesOf(keys);
+    return finish(session->lock(std::move(keys), waitMax), std::move(own));
+  }
+
   // The client keeps changes until the commit. They throw once the commit has begun.
   void put(std::string key, Bytes value) { entryToChange(std::move(key)) = std::move(value); }
   void remove(std::string key) { entryToChange(std::move(key)).reset(); }
@@ -46,6 +61,9 @@ class Transaction final : public Reader {
 
  private:
   friend class internal::Tries;
+
+  // The changes of some keys of a read, each with the key's index.
+  using OwnChanges = std::vector<std::pair<size_t, std::optional<Bytes>>>;
 
   explicit Transaction(std::shared_ptr<internal::Session> session) : session(std::move(session)) {}
 
@@ -64,12 +82,23 @@ class Transaction final : public Reader {
 
   template <typename Item>
   kj::Promise<std::vector<Item>> read(std::vector<std::string> keys) {
-    std::vector<std::pair<size_t, std::optional<Bytes>>> own;
+    auto own = changesOf(keys);
+    return finish(session->get<Item>(std::move(keys)), std::move(own));
+  }
+
+  OwnChanges changesOf(const std::vector<std::string>& keys) const {
+    OwnChanges own;
     for (size_t index = 0; index < keys.size(); index++) {
       auto change = changes.find(keys[index]);
       if (change != changes.end()) own.emplace_back(index, change->second);
     }
-    auto found = internal::track(reads, session->get<Item>(std::move(keys)));
+    return own;
+  }
+
+  // Tracks a read, and puts the transaction's own changes into its result.
+  template <typename Item>
+  kj::Promise<std::vector<Item>> finish(kj::Promise<std::vector<Item>> sent, OwnChanges own) {
+    auto found = internal::track(reads, std::move(sent));
     return found.then([own = std::move(own)](std::vector<Item> items) {
       for (const auto& [index, value] : own) {
         items[index] = Item{value ? Value(value->view()) : std::nullopt};

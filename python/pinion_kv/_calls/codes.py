@@ -13,6 +13,8 @@ STOPPING = "the store is stopping; unanswered calls were not executed"
 RATE_LIMITED = "rateLimited"
 # The store reaches no majority of the stores, and has done no part of the call.
 CUT_OFF = "cutOff"
+# The limit for the wait of a lock has passed. That is no conflict: the transaction goes on.
+WAIT_LIMIT = "waitLimit"
 _DENIED = f"{REMOTE}permission denied: "
 _RIGHTS_CHANGED = "connect again"
 _STOPPED_DURING_CALL = "the store stopped during this call"

@@ -69,7 +69,10 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     if kind == "tooLarge" and str(detail["limit"]) not in message:
         message = _size_message(message, detail["got"], detail["limit"])
     message = _WITHOUT_DOUBT.get(kind, message)
-    exception = _CLASSES.get(kind, errors.StoreError)(message)
+    error_class = _CLASSES.get(kind, errors.StoreError)
+    if cause.get("code") == codes.WAIT_LIMIT:
+        error_class = errors.LockHeldError
+    exception = error_class(message)
     exception.retryable |= error.get("retryable", False)
     if _may_be_done(kind, effect) and cause.get("code") not in (codes.RATE_LIMITED, codes.CUT_OFF):
         exception = unanswered(exception, effect)

@@ -225,7 +225,8 @@ class Connection:
         call = Call(reply, effect, time.monotonic(), deadline.end)
         call.margin = deadline.margin()
         call.can_ask = can_ask
-        if wait_ms := request.get("line", request).get("waitMs"):
+        # A lock mostly ends long before its limit.
+        if method != "lock" and (wait_ms := request.get("line", request).get("waitMs")):
             call.wait_seconds = wait_ms / 1000
         if place := deadline.place:
             if target in self._held:

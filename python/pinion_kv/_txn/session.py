@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import math
+import time
 from collections import deque
 from collections.abc import Collection
 
@@ -129,11 +131,26 @@ class Session:
                 results += answer["results"]
         return results
 
-    async def lock(self, keys: list[bytes]) -> list[bytes | None]:
+    async def lock(self, keys: list[bytes], wait: float | None) -> list[bytes | None]:
         # In key order, so that two such calls cannot deadlock.
         ordered = sorted(set(keys))
-        values = dict(zip(ordered, await self.get(ordered, "lock"), strict=True))
+        found = self.get(ordered, "lock") if wait is None else self._lock_within(ordered, wait)
+        values = dict(zip(ordered, await found, strict=True))
         return [values[key] for key in keys]
+
+    async def _lock_within(self, keys: list[bytes], wait: float) -> list[bytes | None]:
+        """It passes the client's queues of keys, where the wait would have no limit."""
+        values: list[bytes | None] = []
+        began = time.monotonic()
+        for first in range(0, len(keys), GET_KEYS_MAX):
+            left = max(wait - (time.monotonic() - began), 0) if first else wait
+            request = {
+                "keys": keys[first : first + GET_KEYS_MAX],
+                "limitsWait": True,
+                "waitMs": math.ceil(min(left * 1000, _TIMEOUT_MS_MAX)),
+            }
+            values += [it.get("value") for it in (await self.read("lock", request))["results"]]
+        return values
 
     async def commit(self) -> int:
         self._check_open()

@@ -118,9 +118,16 @@ class AsyncTransaction:
         return list(map(to_versioned, await self._find(keys)))
 
     @opens_step
-    async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
-        """Waits in a queue for keys, and returns their newest values. An error ends the try."""
-        return await self._wait_for_locks(self._server_txn().lock(to_keys(keys)))
+    async def lock(self, keys: Iterable[Data], *, wait: float | None = None) -> list[bytes | None]:
+        """Waits in a queue for keys, and returns their newest values.
+
+        It waits for other transactions for at most `wait` seconds, which may be 0. After that it
+        raises `LockHeldError`, has locked none of up to 256 keys, and the transaction goes on.
+        `transact` does not retry after that error. Any other error of the store ends the try.
+        """
+        if wait is not None and not wait >= 0:
+            raise InvalidArgumentError(f"wait must be None or at least 0 seconds, not {wait}")
+        return await self._wait_for_locks(self._server_txn().lock(to_keys(keys), wait))
 
     @opens_step
     async def lock_free(

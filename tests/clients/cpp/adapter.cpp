@@ -135,6 +135,7 @@ struct Steps {
       }
       return kj::READY_NOW;
     }
+    if (step == "lock-within") return lockWithin(txn, key, toTime(argument));
     if (step == "drop") {
       auto dropped = txn.get(key);
       return kj::READY_NOW;
@@ -143,6 +144,18 @@ struct Steps {
     return txn.get(key).then([&txn, key, &argument](const pinion::Value& value) {
       txn.put(key, std::to_string(std::stoll(value.value_or("0")) + std::stoll(argument)));
     });
+  }
+
+  kj::Promise<void> lockWithin(pinion::Transaction& txn, const std::string& key,
+                               kj::Duration waitMax) {
+    return txn.lock({key}, waitMax)
+        .then([this](const pinion::Values& values) { found += toWord(values.front()); },
+              [this](kj::Exception&& exception) {
+                auto error = pinion::errorOf(exception);
+                bool isHeld = error && error->kind == ErrorKind::LOCK_HELD;
+                if (!isHeld) kj::throwFatalException(kj::mv(exception));
+                found += toWord("held");
+              });
   }
 
   kj::Promise<void> read(const std::string& prefix, int number, int count) {

@@ -231,6 +231,12 @@ func (a *adapter) step(
 		tx.Put(key, toBytes(arg), pinion.WithLease(a.lease.Load().ID()))
 	case "demand":
 		return nil, tx.DemandLock(a.sessionLock(key))
+	case "lock-within":
+		values, err := tx.LockWithin(toTime(arg), key)
+		if errors.Is(err, pinion.ErrLockHeld) {
+			return toWords([]byte("held")), nil
+		}
+		return toWords(values...), err
 	case "increase":
 		value, err := tx.Get(key)
 		if err != nil {

@@ -1,5 +1,7 @@
 """The adapter of `pinion_kv.AsyncClient`. ../README.md describes its requests."""
 
+from __future__ import annotations
+
 import asyncio
 import base64
 import functools
@@ -38,6 +40,15 @@ CLASSES = [
 
 def data(word):
     return None if word == "-" else bytes.fromhex(word[1:])
+
+
+async def lock_within(
+    transaction: kv.AsyncTransaction, key: bytes, wait: float
+) -> list[bytes | None]:
+    try:
+        return await transaction.lock([key], wait=wait)
+    except kv.LockHeldError:
+        return [b"held"]
 
 
 def words(values):
@@ -219,6 +230,8 @@ class Adapter:
             for verb, key, argument in zip(steps[::3], steps[1::3], steps[2::3]):
                 if verb in ("get", "scan", "take"):
                     read += await read_step(transaction, scans, verb, key, argument)
+                elif verb == "lock-within":
+                    read += await lock_within(transaction, data(key), seconds(argument))
                 else:
                     await self._step(transaction, verb, data(key), argument)
             return read

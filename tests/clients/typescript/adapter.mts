@@ -251,6 +251,11 @@ async function read(reader: kv.Reader, scans: Scans, words: string[]): Promise<W
   return [];
 }
 
+function toHeld(error: unknown): Buffer[] {
+  if (error instanceof kv.LockHeldError) return [Buffer.from("held")];
+  throw error;
+}
+
 async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise<Word[]> {
   const values: Word[] = [];
   const scans: Scans = [];
@@ -262,6 +267,8 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
       transaction.put(key, bytes(argument));
     } else if (step === "delete") {
       transaction.delete(key);
+    } else if (step === "lock-within") {
+      values.push(...(await transaction.lock([key], { waitMs: Number(argument) }).catch(toHeld)));
     } else if (step === "increase") {
       const number = BigInt((await transaction.get(key))?.toString() ?? 0);
       transaction.put(key, String(number + BigInt(argument)));

@@ -69,6 +69,7 @@ interface Common {
   header?: { timeoutMs?: number; observedTs?: bigint };
   observedTs?: bigint;
   readonly waitMs?: number;
+  readonly limitsWait?: boolean;
   readonly line?: { readonly waitMs?: number };
 }
 
@@ -106,7 +107,9 @@ export class Call<Params extends object, Results extends Answer, Value>
   }
 
   get expectedAt(): number {
-    const { waitMs, line }: Common = this.params;
+    const { waitMs, limitsWait, line }: Common = this.params;
+    // A lock mostly ends long before its limit.
+    if (limitsWait) return this.sentAt;
     return this.sentAt + (waitMs ?? line?.waitMs ?? 0);
   }
 

@@ -22,6 +22,8 @@ const STOPPED_DURING_CALL = "the store stopped during this call";
 
 /** The user is over its limit. The store is healthy, and has done no part of the call. */
 export const RATE_LIMITED = "rateLimited";
+/** The limit for the wait of a lock has passed. That is no conflict: the transaction goes on. */
+const WAIT_LIMIT = "waitLimit";
 
 type Cause = CommonError | TxnError;
 
@@ -62,7 +64,8 @@ export function fromError(sent: Cause, effect: Effect): PinionError {
   if (cause.which === "tooLarge" && !message.includes(String(cause.tooLarge.limit))) {
     message = sizeMessage(message, cause.tooLarge.got, cause.tooLarge.limit);
   }
-  let error = new (CLASSES[cause.which] ?? errors.StoreError)(message);
+  const known = cause.code === WAIT_LIMIT ? errors.LockHeldError : CLASSES[cause.which];
+  let error = new (known ?? errors.StoreError)(message);
   if ("retryable" in sent && sent.retryable) error.retryable = true;
   if (cause.which === "serverBusy") error.retryAfterMs = cause.serverBusy.retryAfterMs;
   const isLimited = cause.code === RATE_LIMITED;

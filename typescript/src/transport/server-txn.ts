@@ -20,7 +20,7 @@ import type { Waiter } from "./schedule";
 
 const CALLS_MAX = 64;
 /** The store's limit for a transaction's life. */
-const TIMEOUT_MS_MAX = 600_000;
+export const TIMEOUT_MS_MAX = 600_000;
 
 const IGNORE: Asker = {
   keepsQuestion: false,

@@ -11,7 +11,7 @@ namespace pinion::internal {
 
 struct Reads {
   size_t pending = 0;
-  // The first error that the function was given.
+  // The first error that the function was given, other than `LOCK_HELD`.
   std::optional<kj::Exception> failure;
   // A promise was destroyed before its result was taken, so the steps after it have not run.
   bool hasDropped = false;
@@ -35,7 +35,9 @@ kj::Promise<Result> track(const std::shared_ptr<Reads>& reads, kj::Promise<Resul
       },
       [reads, isTaken](kj::Exception&& exception) -> Result {
         *isTaken = true;
-        if (!reads->failure) reads->failure.emplace(exception);
+        auto error = errorOf(exception);
+        bool goesOn = error && error->kind == ErrorKind::LOCK_HELD;
+        if (!reads->failure && !goesOn) reads->failure.emplace(exception);
         kj::throwFatalException(kj::mv(exception));
       });
   return checked.attach(kj::defer([reads, isTaken] {

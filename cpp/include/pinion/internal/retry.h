@@ -125,9 +125,11 @@ inline Failure failureOf(pinion_txn::Error::Reader refusal, Effect effect) {
       if (isDefinite && refusal.getRetryable()) failure.error.kind = ErrorKind::UNAVAILABLE;
       return failure;
     }
+    case Refusal::LOCKED:
+      if (refusal.getCode() == "waitLimit") return {error(ErrorKind::LOCK_HELD)};
+      return {error(ErrorKind::CONFLICT), true};
     case Refusal::CONFLICT:
     case Refusal::DEADLOCK:
-    case Refusal::LOCKED:
     case Refusal::REFRESH_FAILED:
       return {error(ErrorKind::CONFLICT), true};
     case Refusal::ROLLED_BACK:

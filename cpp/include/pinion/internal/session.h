@@ -93,7 +93,14 @@ class Session : public std::enable_shared_from_this<Session> {
         deadline(deadline),
         isolation(isolation) {}
 
-  ~Session() { permit.release->fulfill(); }
+  ~Session() {
+    // A call that waits for a lock would keep the transaction alive, with its other locks.
+    if (openLocks > 0 && permit.connection->isAlive()) {
+      auto rollback = capability->rollbackRequest(capnp::MessageSize{4, 0});
+      dispatcher->detach(rollback.send().ignoreResult());
+    }
+    permit.release->fulfill();
+  }
 
   bool isUsable() const { return permit.connection->isUsable(); }
 
@@ -115,6 +122,29 @@ class Session : public std::enable_shared_from_this<Session> {
       return request.send().dropPipeline();
     };
     return dispatcher->call<std::vector<Item>>(kj::mv(plan), kj::mv(send), read);
+  }
+
+  kj::Promise<Values> lock(Keys keys, std::optional<kj::Duration> waitMax) {
+    Plan plan = planFor(Effect::READ, bytesOf(keys));
+    auto read = [this, count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
+      openLocks--;
+      knownStartTs = answer.getStartTs();
+      return toItems<Value>(answer, count);
+    };
+    auto send = [self = shared_from_this(), keys = kj::mv(keys), waitMax](Connection&,
+                                                                          const Plan& plan) {
+      auto request = self->transaction().lockRequest(plan.sizeHint());
+      setKeys(request.initKeys(keys.size()), keys);
+      if (waitMax) {
+        kj::Duration roundedUp =
+            std::min(*waitMax, TRANSACTION_MAX) + 1 * kj::MILLISECONDS - 1 * kj::NANOSECONDS;
+        request.setLimitsWait(true);
+        request.setWaitMs(static_cast<uint32_t>(roundedUp / kj::MILLISECONDS));
+      }
+      self->openLocks++;
+      return request.send().dropPipeline();
+    };
+    return dispatcher->call<Values>(kj::mv(plan), kj::mv(send), read);
   }
 
   kj::Promise<Page> scan(const PageQuery& query) {
@@ -319,6 +349,8 @@ class Session : public std::enable_shared_from_this<Session> {
   Isolation isolation;
   kj::Own<pinion_txn::Transaction::Client> capability;
   uint64_t knownStartTs = 0;
+  // The calls of `lock` that were sent, and have not succeeded.
+  size_t openLocks = 0;
 };
 
 }  // namespace pinion::internal
