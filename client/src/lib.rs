@@ -113,6 +113,7 @@ pub use pinion_security::Credentials;
 pub use pinion_txn::Condition;
 pub use pinion_txn::compute::{ComputeError, Operation};
 pub use pinion_txn::lease::{LeaseError, LeaseId, LeaseInfo};
+pub use pinion_txn::lock_queue::LockWaitError;
 pub use pinion_types::{ColumnFamily, ErrorCode, Oversized, Timestamp, TxnRefusal};
 pub use txn::{At, Changes, TxnOptions, TxnRange};
 pub use watch::{Commit, Commits};

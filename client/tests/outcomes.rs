@@ -2,8 +2,8 @@
 //! code, and python/tests/test_outcomes.py holds the Python package to them.
 
 use pinion_client::{
-    ClientError, Deadlock, Error, ErrorKind, Oversized, Refusal, RegionId, Results, StoreId,
-    Timestamp, TxnRefusal,
+    ClientError, Deadlock, Error, ErrorKind, LockWaitError, Oversized, Refusal, RegionId, Results,
+    StoreId, Timestamp, TxnRefusal,
 };
 use std::time::Duration;
 
@@ -119,6 +119,8 @@ fn the_kind_of_an_error_agrees_with_what_a_caller_may_do() {
         Error::Deadlock(Deadlock { key: key(), cycle: Vec::new() }),
         Error::TxnUndetermined { start_ts: ts, primary: key() },
         Error::TxnTooOld(ts),
+        Error::LockWait(LockWaitError::WaitLimit(key())),
+        Error::LockWait(LockWaitError::QueueTooLong(key())),
         Error::Panicked(String::new()),
         Error::TimedOut { after: Duration::ZERO, last: Refusal::Undetermined.into() },
     ];

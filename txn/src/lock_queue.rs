@@ -7,17 +7,25 @@
 //! A *holder* is a waiter that has other locks. Holders go first, because the queues of their keys
 //! stand still while they wait.
 //!
+//! A waiter that [cannot finish](Pace) by its deadline is refused, when it arrives or when its turn
+//! comes.
+//!
 //! The locks only prevent conflicts. Isolation rests on the check at prewrite, so a lock may be
 //! lost at any time: with the leadership, or because its client is silent.
 //!
 //! Times are milliseconds of the driver's monotonic clock. Nothing here runs by itself: a caller
 //! that waits must ask again now and then, and that ends what has expired.
 
+mod error;
 mod invariants;
+mod pace;
+
+pub use error::LockWaitError;
+pub use pace::{Pace, Position};
 
 use crate::Key;
 use pinion_types::{LockInfo, Timestamp};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::task::Waker;
@@ -41,6 +49,17 @@ const OVERHEAD_BYTES: usize = 250;
 #[derive(Clone, Default)]
 pub struct LockQueues(Rc<RefCell<QueueTable>>);
 
+/// A transaction that asks for a key.
+#[derive(Clone, Copy, Debug)]
+pub struct Waiter {
+    /// The transaction.
+    pub start_ts: Timestamp,
+    /// Whether it has other locks.
+    pub is_holder: bool,
+    /// When it must have ended. Without a deadline it is never refused.
+    pub deadline_ms: Option<u64>,
+}
+
 /// The answer to a request for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acquired {
@@ -48,6 +67,8 @@ pub enum Acquired {
     Yes,
     /// It is in the queue, behind this owner; `None` while writers have their turn.
     Queued(Option<Timestamp>),
+    /// It could not finish by its deadline, and is not in the queue. It keeps its other locks.
+    Refused,
     /// It has given up its locks before.
     Ended,
 }
@@ -59,6 +80,8 @@ struct QueueTable {
     ended: VecDeque<Timestamp>,
     last_ticket: u64,
     next_sweep_ms: u64,
+    /// The time of the latest call. A writer's ticket is dropped without one.
+    now_ms: u64,
     /// Bytes of the locks of all regions that share the count.
     total_bytes: Rc<Cell<usize>>,
 }
@@ -73,6 +96,7 @@ struct KeyQueue {
     passes: u8,
     writers: BTreeMap<u64, Waker>,
     admitted: BTreeSet<u64>,
+    pace: Pace,
 }
 
 /// A transaction that has locks or waits for one.
@@ -82,8 +106,19 @@ struct Claimant {
     keys: BTreeSet<Key>,
     bytes: usize,
     ends_ms: u64,
-    /// The key that it has asked for and not been told of, and until when it keeps its position.
-    wanted: Option<(Key, u64, Waker)>,
+    wanted: Option<Wanted>,
+}
+
+/// The key that a transaction has asked for and not been told of.
+struct Wanted {
+    key: Key,
+    since_ms: u64,
+    /// Until when it keeps its position.
+    ends_ms: u64,
+    deadline_ms: Option<u64>,
+    /// Whether the queue has passed it over. It then has no position.
+    is_refused: bool,
+    task: Waker,
 }
 
 /// A writer's ticket for a key. Once [admitted](LockQueues::obstacle), it holds up the next owner
@@ -92,6 +127,13 @@ pub struct WriterTicket {
     queues: LockQueues,
     key: Key,
     number: u64,
+}
+
+impl Waiter {
+    /// A transaction without other locks and without a deadline.
+    pub fn new(start_ts: Timestamp) -> Self {
+        Self { start_ts, is_holder: false, deadline_ms: None }
+    }
 }
 
 impl LockQueues {
@@ -113,30 +155,29 @@ impl LockQueues {
     }
 
     /// Gives a transaction a key, or keeps its position in the queue. `task` is woken when its turn
-    /// comes. A transaction waits for one key at a time. `is_holder` says that it has other locks.
-    pub fn acquire(
-        &self,
-        start_ts: Timestamp,
-        is_holder: bool,
-        key: &Key,
-        now_ms: u64,
-        task: &Waker,
-    ) -> Acquired {
-        let mut table = self.0.borrow_mut();
+    /// comes. A transaction waits for one key at a time.
+    pub fn acquire(&self, waiter: Waiter, key: &Key, now_ms: u64, task: &Waker) -> Acquired {
+        let start_ts = waiter.start_ts;
+        let mut table = self.table_at(now_ms);
         if now_ms >= table.next_sweep_ms {
             table.sweep(now_ms);
         }
         if !table.claimants.contains_key(&start_ts) && table.ended.contains(&start_ts) {
             return Acquired::Ended;
         }
-        table.claim(start_ts, is_holder, key, now_ms, task);
+        let is_new = table.claim(waiter, key, now_ms, task);
         table.expire_owners(key, now_ms);
+        let wanted = table.claimants.get(&start_ts).and_then(|claimant| claimant.wanted_as(key));
+        if wanted.is_some_and(|wanted| wanted.is_refused) || (is_new && !table.admit(waiter, key)) {
+            table.release(start_ts, key);
+            return Acquired::Refused;
+        }
         let owner = table.queues.get(key).and_then(|queue| queue.owner);
         if owner != Some(start_ts) {
             return Acquired::Queued(owner);
         }
         let claimant = table.claimants.get_mut(&start_ts).expect("it has just claimed a key");
-        claimant.wanted.take_if(|(wanted, ..)| wanted == key);
+        claimant.wanted.take_if(|wanted| wanted.key == *key);
         Acquired::Yes
     }
 
@@ -152,18 +193,25 @@ impl LockQueues {
         }
     }
 
-    /// Passes on the keys that a transaction has written.
-    pub fn release<'a>(&self, start_ts: Timestamp, keys: impl Iterator<Item = &'a Key>) {
-        let mut table = self.0.borrow_mut();
+    /// Passes on keys that a transaction has written or no longer wants.
+    pub fn release<'a>(
+        &self,
+        start_ts: Timestamp,
+        keys: impl Iterator<Item = &'a Key>,
+        now_ms: u64,
+    ) {
+        let mut table = self.table_at(now_ms);
         if table.claimants.contains_key(&start_ts) {
-            keys.for_each(|key| table.release(start_ts, key));
+            keys.for_each(|key| table.finish(start_ts, key));
         }
     }
 
     /// Passes on all keys of a transaction, and refuses its later requests.
-    pub fn end(&self, start_ts: Timestamp) {
-        let mut table = self.0.borrow_mut();
-        table.release_all(start_ts);
+    pub fn end(&self, start_ts: Timestamp, now_ms: u64) {
+        let mut table = self.table_at(now_ms);
+        while let Some(key) = table.first_key_of(start_ts) {
+            table.finish(start_ts, &key);
+        }
         if table.ended.len() == ENDED_MAX {
             table.ended.pop_front();
         }
@@ -172,7 +220,7 @@ impl LockQueues {
 
     /// Ends all locks and positions that have expired.
     pub fn sweep(&self, now_ms: u64) {
-        self.0.borrow_mut().sweep(now_ms);
+        self.table_at(now_ms).sweep(now_ms);
     }
 
     /// Whether no key is locked or wanted.
@@ -182,7 +230,7 @@ impl LockQueues {
 
     /// Whether a transaction would get a key without waiting.
     pub fn is_free_for(&self, start_ts: Timestamp, key: &Key, now_ms: u64) -> bool {
-        let mut table = self.0.borrow_mut();
+        let mut table = self.table_at(now_ms);
         table.expire_owners(key, now_ms);
         table.queues.get(key).is_none_or(|queue| queue.owner == Some(start_ts))
     }
@@ -195,7 +243,7 @@ impl LockQueues {
         ticket: Option<&WriterTicket>,
         now_ms: u64,
     ) -> Option<LockInfo> {
-        let mut table = self.0.borrow_mut();
+        let mut table = self.table_at(now_ms);
         keys.find_map(|key| {
             table.expire_owners(key, now_ms);
             let queue = table.queues.get(key)?;
@@ -222,12 +270,18 @@ impl LockQueues {
         }
         WriterTicket { queues: self.clone(), key, number }
     }
+
+    fn table_at(&self, now_ms: u64) -> RefMut<'_, QueueTable> {
+        let mut table = self.0.borrow_mut();
+        table.now_ms = now_ms;
+        table
+    }
 }
 
 impl WriterTicket {
     /// Whether the writer's turn has come. If not, `task` is woken when it does.
     pub fn has_come(&self, now_ms: u64, task: &Waker) -> bool {
-        let mut table = self.queues.0.borrow_mut();
+        let mut table = self.queues.table_at(now_ms);
         table.expire_owners(&self.key, now_ms);
         let queue = table.queues.get_mut(&self.key);
         let waker = queue.and_then(|queue| queue.writers.get_mut(&self.number));
@@ -241,8 +295,7 @@ impl Drop for WriterTicket {
         let Some(queue) = table.queues.get_mut(&self.key) else { return };
         queue.writers.remove(&self.number);
         if queue.admitted.remove(&self.number) && queue.admitted.is_empty() {
-            let are_writers_next = queue.any_waiter().is_none();
-            table.pass_on(&self.key, are_writers_next);
+            table.pass_on(&self.key, false);
         }
     }
 }
@@ -250,6 +303,10 @@ impl Drop for WriterTicket {
 impl KeyQueue {
     fn any_waiter(&self) -> Option<Timestamp> {
         self.holders.front().or(self.waiting.front()).copied()
+    }
+
+    fn waiter_count(&self) -> usize {
+        self.holders.len() + self.waiting.len()
     }
 
     fn take_next(&mut self) -> Option<Timestamp> {
@@ -262,38 +319,76 @@ impl KeyQueue {
     }
 }
 
+impl Claimant {
+    fn wanted_as(&self, key: &Key) -> Option<&Wanted> {
+        self.wanted.as_ref().filter(|wanted| wanted.key == *key)
+    }
+}
+
 impl QueueTable {
-    fn claim(
-        &mut self,
-        start_ts: Timestamp,
-        is_holder: bool,
-        key: &Key,
-        now_ms: u64,
-        task: &Waker,
-    ) {
+    /// Returns whether the transaction is new to the key's queue.
+    fn claim(&mut self, waiter: Waiter, key: &Key, now_ms: u64, task: &Waker) -> bool {
+        let Waiter { start_ts, is_holder, deadline_ms } = waiter;
         let claimant = self.claimants.entry(start_ts).or_default();
         claimant.ends_ms = now_ms + LOCK_MS;
-        let is_new = claimant.keys.insert(key.clone());
-        if is_new {
-            claimant.bytes += LockQueues::bytes_of_key(key);
-            self.total_bytes.update(|bytes| bytes + LockQueues::bytes_of_key(key));
-        } else if claimant.wanted.as_ref().is_none_or(|(wanted, ..)| wanted != key) {
-            // It has the key from an earlier call, and may be queued for a later key.
-            return;
+        if !claimant.keys.insert(key.clone()) {
+            // It may have the key from an earlier call, and be queued for a later key.
+            if let Some(wanted) = claimant.wanted.as_mut().filter(|wanted| wanted.key == *key) {
+                wanted.ends_ms = now_ms + POSITION_MS;
+                wanted.task.clone_from(task);
+            }
+            return false;
         }
-        let before = claimant.wanted.replace((key.clone(), now_ms + POSITION_MS, task.clone()));
-        if !is_new {
-            return;
-        }
+        claimant.bytes += LockQueues::bytes_of_key(key);
+        self.total_bytes.update(|bytes| bytes + LockQueues::bytes_of_key(key));
+        let before = claimant.wanted.replace(Wanted {
+            key: key.clone(),
+            since_ms: now_ms,
+            ends_ms: now_ms + POSITION_MS,
+            deadline_ms,
+            is_refused: false,
+            task: task.clone(),
+        });
         let queue = self.queues.entry(key.clone()).or_default();
-        match queue.owner.is_none() && queue.admitted.is_empty() {
-            true => queue.owner = Some(start_ts),
-            false if is_holder => queue.holders.push_back(start_ts),
-            false => queue.waiting.push_back(start_ts),
+        if queue.owner.is_none() && queue.admitted.is_empty() {
+            queue.owner = Some(start_ts);
+            queue.pace.begin_hold(now_ms);
+        } else if is_holder {
+            queue.holders.push_back(start_ts);
+        } else {
+            queue.waiting.push_back(start_ts);
         }
-        if let Some((other, ..)) = before {
-            self.release(start_ts, &other);
+        if let Some(other) = before {
+            self.release(start_ts, &other.key);
         }
+        true
+    }
+
+    /// Returns whether a transaction that has just joined a key's queue may stay.
+    fn admit(&mut self, waiter: Waiter, key: &Key) -> bool {
+        let Waiter { start_ts, is_holder, deadline_ms } = waiter;
+        let queue = self.queues.get_mut(key).expect("the transaction is in the queue");
+        // The count includes the waiter itself, which stands for the present owner.
+        let ahead = if is_holder { queue.holders.len() } else { queue.waiter_count() };
+        let position = Position { ahead, behind: 0, since_ms: self.now_ms, deadline_ms };
+        let may_stay = queue.owner == Some(start_ts) || queue.pace.fits(position, self.now_ms);
+        if may_stay {
+            queue.pace.note_waiter(deadline_ms);
+        }
+        may_stay
+    }
+
+    /// Like [`Self::release`], at the transaction's own request. Only such a hold is measured: one
+    /// that has expired says nothing about living owners.
+    fn finish(&mut self, start_ts: Timestamp, key: &Key) {
+        if let Some(queue) = self.queues.get_mut(key)
+            && queue.owner == Some(start_ts)
+            && queue.waiter_count() > 0
+            && self.claimants[&start_ts].wanted_as(key).is_none()
+        {
+            queue.pace.end_hold(self.now_ms);
+        }
+        self.release(start_ts, key);
     }
 
     /// Takes a transaction's lock of a key away, or its position in the queue.
@@ -302,43 +397,61 @@ impl QueueTable {
         if !claimant.keys.remove(key) {
             return;
         }
-        claimant.wanted.take_if(|(wanted, ..)| wanted == key);
+        claimant.wanted.take_if(|wanted| wanted.key == *key);
         claimant.bytes -= LockQueues::bytes_of_key(key);
         self.total_bytes.update(|bytes| bytes - LockQueues::bytes_of_key(key));
         if claimant.keys.is_empty() {
             self.claimants.remove(&start_ts);
         }
-        let queue = self.queues.get_mut(key).expect("a claimed key has a queue");
-        match queue.owner.take_if(|owner| *owner == start_ts) {
-            Some(_) => self.pass_on(key, true),
-            None => {
-                queue.holders.retain(|waiting| *waiting != start_ts);
-                queue.waiting.retain(|waiting| *waiting != start_ts);
+        // A waiter that was passed over can outlast the queue.
+        let Some(queue) = self.queues.get_mut(key) else { return };
+        if queue.owner.take_if(|owner| *owner == start_ts).is_some() {
+            return self.pass_on(key, true);
+        }
+        for line in [&mut queue.holders, &mut queue.waiting] {
+            // A waiter that is refused on arrival is the last one.
+            if let Some(index) = line.iter().rposition(|waiting| *waiting == start_ts) {
+                line.remove(index);
+                return;
             }
         }
     }
 
+    fn first_key_of(&self, start_ts: Timestamp) -> Option<Key> {
+        self.claimants.get(&start_ts)?.keys.first().cloned()
+    }
+
     fn release_all(&mut self, start_ts: Timestamp) {
-        while let Some(key) = self.claimants.get(&start_ts).and_then(|it| it.keys.first().cloned())
-        {
+        while let Some(key) = self.first_key_of(start_ts) {
             self.release(start_ts, &key);
         }
     }
 
-    /// Gives a key that nobody has to those who are next.
+    /// Gives a key that nobody has to those who are next, and refuses the waiters before them that
+    /// have too little time left.
     fn pass_on(&mut self, key: &Key, are_writers_next: bool) {
         let queue = self.queues.get_mut(key).expect("the key was just given up");
-        if are_writers_next && !queue.writers.is_empty() {
-            for (number, task) in std::mem::take(&mut queue.writers) {
-                queue.admitted.insert(number);
-                task.wake();
+        while (!are_writers_next || queue.writers.is_empty())
+            && let Some(next) = queue.take_next()
+        {
+            let wanted = self.claimants.get_mut(&next).and_then(|it| it.wanted.as_mut());
+            let wanted = wanted.expect("a waiter wants its key");
+            let Wanted { since_ms, deadline_ms, .. } = *wanted;
+            let position =
+                Position { ahead: 0, behind: queue.waiter_count(), since_ms, deadline_ms };
+            wanted.task.wake_by_ref();
+            if queue.pace.fits(position, self.now_ms) {
+                queue.owner = Some(next);
+                queue.pace.begin_hold(self.now_ms);
+                return;
             }
-        } else if let Some(next) = queue.take_next() {
-            queue.owner = Some(next);
-            if let Some((.., task)) = &self.claimants[&next].wanted {
-                task.wake_by_ref();
-            }
-        } else {
+            wanted.is_refused = true;
+        }
+        for (number, task) in std::mem::take(&mut queue.writers) {
+            queue.admitted.insert(number);
+            task.wake();
+        }
+        if queue.admitted.is_empty() {
             self.queues.remove(key);
         }
     }
@@ -348,7 +461,7 @@ impl QueueTable {
         let Some(claimant) = self.claimants.get(&start_ts) else { return false };
         match &claimant.wanted {
             _ if claimant.ends_ms <= now_ms => self.release_all(start_ts),
-            Some((key, ends_ms, _)) if *ends_ms <= now_ms => self.release(start_ts, &key.clone()),
+            Some(wanted) if wanted.ends_ms <= now_ms => self.release(start_ts, &wanted.key.clone()),
             _ => return false,
         }
         true

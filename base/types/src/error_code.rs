@@ -26,6 +26,10 @@ pub enum ErrorCode {
     RateLimited,
     /// The store has reached no majority of the stores for some seconds. Use another one.
     CutOff,
+    /// The limit for a lock's wait has passed. The transaction goes on.
+    WaitLimit,
+    /// A lock's queue is too long for the transaction's timeout. Nothing was changed.
+    QueueTooLong,
 }
 
 impl ErrorCode {
@@ -41,6 +45,8 @@ impl ErrorCode {
             Self::QuotaExceeded => "quotaExceeded",
             Self::RateLimited => "rateLimited",
             Self::CutOff => "cutOff",
+            Self::WaitLimit => "waitLimit",
+            Self::QueueTooLong => "queueTooLong",
         }
     }
 }

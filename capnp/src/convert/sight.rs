@@ -7,6 +7,7 @@
 use crate::calls::txn::Failure;
 use pinion_security::{Access, Prefixes, Rights};
 use pinion_txn::compute::ComputeError;
+use pinion_txn::lock_queue::LockWaitError;
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, Region, TxnRefusal};
 use std::borrow::Cow;
@@ -71,11 +72,12 @@ pub(crate) fn failure(error: &Failure) -> Cow<'_, Failure> {
     seen(error, |keys, error| match error {
         Failure::Refused(refusal) => hide_in_txn_refusal(keys, refusal),
         Failure::Deadlock(deadlock) => hide_key(keys, &mut deadlock.key),
-        Failure::Compute(ComputeError::NotANumber(key) | ComputeError::OutOfBounds { key, .. }) => {
+        Failure::Compute(ComputeError::NotANumber(key) | ComputeError::OutOfBounds { key, .. })
+        | Failure::LockWait(LockWaitError::WaitLimit(key) | LockWaitError::QueueTooLong(key)) => {
             hide_key(keys, key);
         }
         // These are about the caller's own changes.
-        Failure::Compute(_) | Failure::Lease(_) => {}
+        Failure::Compute(_) | Failure::Lease(_) | Failure::LockWait(_) => {}
     })
 }
 

@@ -3,6 +3,7 @@
 use super::Error;
 use pinion_capnp::{ClientError, Refusal};
 use pinion_txn::lease::LeaseError;
+use pinion_txn::lock_queue::LockWaitError;
 use pinion_types::{ErrorCode, TxnRefusal};
 
 /// A caller matches on the kind of an [`Error`] to decide what to do. [`Error::kind`] returns it.
@@ -105,7 +106,8 @@ impl Error {
             Self::WatchLost => ErrorKind::WatchLost,
             Self::Lease(LeaseError::Foreign(_)) => ErrorKind::LeaseForeign,
             Self::Lease(_) => ErrorKind::LeaseEnded,
-            Self::LockHeld(_) => ErrorKind::LockHeld,
+            Self::LockHeld(_) | Self::LockWait(LockWaitError::WaitLimit(_)) => ErrorKind::LockHeld,
+            Self::LockWait(_) => ErrorKind::Conflict,
             Self::Batch(batch) => batch.cause.kind(),
             Self::StepDropped => ErrorKind::Cancelled,
             Self::TxnTooOld(_) => ErrorKind::TooOld,
@@ -118,6 +120,7 @@ impl Error {
         match self {
             Self::Refused(refusal) => refusal.code(),
             Self::Txn(refusal) => refusal.code(),
+            Self::LockWait(why) => Some(why.code()),
             Self::Batch(batch) => batch.results.first_error()?.code(),
             Self::Undetermined(last)
             | Self::Failed(last)

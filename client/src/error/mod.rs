@@ -11,6 +11,7 @@ use pinion_capnp::{ClientError, OperationResult, Refusal, Results};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
 use pinion_txn::lease::LeaseError;
+use pinion_txn::lock_queue::LockWaitError;
 use pinion_types::key::Escaped;
 use pinion_types::{RegionId, StoreId, Timestamp, TxnRefusal};
 use std::net::SocketAddr;
@@ -143,6 +144,9 @@ pub enum Error {
     /// The timestamp is the oldest that is still served.
     #[error("the transaction is too old: {}", TxnRefusal::TooOld(*.0))]
     TxnTooOld(Timestamp),
+    /// A transaction's wait for a lock has ended early. `transact` does not try again.
+    #[error(transparent)]
+    LockWait(LockWaitError),
 }
 
 /// A batch of which some operations have failed.
@@ -172,7 +176,12 @@ impl Error {
     /// retryable, because its timestamp does not come back.
     pub fn is_retryable(&self) -> bool {
         let Self::Txn(refusal) = self else {
-            return matches!(self, Self::Deadlock(_) | Self::TxnTooOld(_));
+            return matches!(
+                self,
+                Self::Deadlock(_)
+                    | Self::TxnTooOld(_)
+                    | Self::LockWait(LockWaitError::QueueTooLong(_))
+            );
         };
         matches!(
             refusal,
@@ -255,6 +264,7 @@ impl Error {
             Failure::Refused(refusal) => Self::from_txn(refusal),
             Failure::Compute(error) => Self::Compute(error),
             Failure::Deadlock(deadlock) => Self::Deadlock(deadlock),
+            Failure::LockWait(error) => Self::LockWait(error),
             Failure::Lease(error) => Self::Lease(error),
             other => Self::Refused(Refusal::Internal(other.to_string())),
         }

@@ -115,6 +115,15 @@ impl BlockingTransaction {
         block_on(self.0.lock(keys))
     }
 
+    /// Like [`Self::lock`], with a limit for the wait; see [`SendTransaction::lock_within`].
+    pub fn lock_within(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+        limit: Duration,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        block_on(self.0.lock_within(keys, limit))
+    }
+
     /// Locks the first free keys of a range; see [`SendTransaction::lock_free`].
     #[inline]
     pub fn lock_free(&self, range: &TxnRange) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {

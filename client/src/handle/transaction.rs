@@ -20,6 +20,7 @@ use pinion_txn::Change;
 use route::Try;
 use std::ops::ControlFlow;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// The transaction of a [`Client`], for any thread and any executor. [`Client::transact_with`]
 /// lends one to a closure, and [`Client::begin`] returns one.
@@ -332,8 +333,9 @@ impl SendTransaction {
     /// locks last until the transaction ends; see [`Transaction::lock`].
     ///
     /// # Errors
-    /// [`Conflict`](crate::ErrorKind::Conflict) after a deadlock, if the time ends in a queue, or
-    /// if a key that was read before has changed. Each error ends the transaction.
+    /// [`Conflict`](crate::ErrorKind::Conflict) after a deadlock, if the time ends in a queue or
+    /// would end there, or if a key that was read before has changed. Each error ends the
+    /// transaction.
     ///
     /// # Examples
     /// ```
@@ -354,6 +356,41 @@ impl SendTransaction {
         self.open_steps.track(async move {
             let keys = super::owned(keys);
             self.read(async move |transaction| transaction.lock(&keys).await).await
+        })
+    }
+
+    /// Like [`Self::lock`] for up to 256 keys, but it waits for other transactions for `limit` at
+    /// most. A limit of zero is like `NOWAIT`.
+    ///
+    /// # Errors
+    /// [`LockHeld`](crate::ErrorKind::LockHeld) if the limit passes. The call has then locked none
+    /// of its keys, and the transaction goes on. Otherwise as [`Self::lock`].
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ErrorKind, TxnOptions};
+    /// use std::time::Duration;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let owner = client.begin(TxnOptions::default()).await?;
+    /// owner.lock(&["seat/1"]).await?;
+    ///
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// let taken = txn.lock_within(&["seat/1"], Duration::ZERO).await;
+    /// assert_eq!(taken.unwrap_err().kind(), ErrorKind::LockHeld);
+    /// txn.lock_within(&["seat/2"], Duration::ZERO).await?;
+    /// txn.put(b"seat/2", b"Ada")?;
+    /// txn.commit().await?;
+    /// # Ok(()) });
+    /// ```
+    pub fn lock_within(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+        limit: Duration,
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> {
+        self.open_steps.track(async move {
+            let keys = super::owned(keys);
+            self.read(async move |transaction| transaction.lock_within(&keys, limit).await).await
         })
     }
 

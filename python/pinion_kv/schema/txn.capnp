@@ -114,7 +114,7 @@ interface TxnKv {
   # after the last `lockKeys` or `renewLocks`. So they prevent conflicts, and prove nothing.
 
   renewLocks @21 HeldLocksRequest -> DoneAnswer;
-  # Prolongs a transaction's pessimistic locks in a region.
+  # Prolongs a transaction's pessimistic locks in a region, except for those that it releases.
 
   unlockKeys @22 HeldLocksRequest -> DoneAnswer;
   # Ends a transaction's pessimistic locks in a region, and its place in a queue.
@@ -845,6 +845,9 @@ struct LockRequest {
   reportAfterMs @6 :UInt16;
   # Unless 0, the store may answer `waiting` when the call has waited so long with locks, whether of
   # this call or of earlier ones. The caller can then report a deadlock early.
+
+  timeLeftMs @7 :UInt32;
+  # Unless 0, the time that the whole transaction has left. The answer may then be `refused`.
 }
 
 struct LockAnswer {
@@ -869,6 +872,10 @@ struct LockAnswer {
 
     error @4 :Error;
     # `committed` or `rolledBack` if the transaction has ended. `locked` names a prewritten lock.
+
+    refused @5 :Data;
+    # The queue of this key is too long for `timeLeftMs`, judged by its recent owners. The
+    # transaction is not in that queue, and keeps its other locks.
   }
 }
 
@@ -894,6 +901,10 @@ struct HeldLocksRequest {
   startTs @1 :UInt64;
   key @2 :Data;
   # Any key of the region.
+
+  releasedKeys @3 :List(Data);
+  # For `renewLocks`, at most 256: the transaction gives up these locks, and its place in their
+  # queues. It may ask for them again.
 }
 
 struct WaitReport {
@@ -1219,6 +1230,9 @@ interface Transaction {
   # With `limitsWait`, the call waits for other transactions for `waitMs` at most, which may be 0.
   # After that the answer is `locked` with the code `waitLimit`, and is not `retryable`. The call
   # has then locked none of its keys, and the transaction goes on.
+  #
+  # If a queue is too long for the transaction's timeout, the answer is `locked` with the code
+  # `queueTooLong`, and is not `retryable`. Any call of an attempt after `restart` can get it too.
 
   restart @6 () -> DoneAnswer;
   # Begins the next try of a transaction that has ended with a `retryable` error. It first waits in

@@ -64,6 +64,7 @@ impl AbortCause {
         match failure {
             Failure::Refused(refusal) => Self::of_refusal(refusal),
             Failure::Deadlock(_) => Self::Deadlock,
+            Failure::LockWait(_) => Self::LockConflict,
             Failure::Compute(_) | Failure::Lease(_) => Self::Condition,
             _ => Self::Other,
         }

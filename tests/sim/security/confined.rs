@@ -6,13 +6,14 @@ use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
 use pinion_client::{
-    At, Changes, Error, EventKind, Operation, Scan, Transaction, TxnOptions, TxnScan, WatchFrom,
-    WatchRange, Zone,
+    At, Changes, Error, EventKind, LockWaitError, Operation, Scan, Transaction, TxnOptions,
+    TxnScan, WatchFrom, WatchRange, Zone,
 };
 use pinion_runtime::{now, random_u64, sleep};
 use pinion_security::{Credentials, Kind, Mode};
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 fn account(number: u64) -> Vec<u8> {
     format!("m/{}", number % 5).into_bytes()
@@ -232,5 +233,23 @@ fn a_scan_has_the_times_to_live_on_request_whichever_store_is_asked() {
             let hundreds = expiries.map(|ms| (ms.saturating_sub(now_ms) + 50_000) / 100_000);
             assert_eq!(hundreds.collect::<Vec<_>>(), [1, 0, 2]);
         }
+    });
+}
+
+#[test]
+fn a_transaction_goes_on_after_the_limit_of_a_wait_for_a_lock() {
+    with_secure(1, async |cluster, _| {
+        let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        let owner = app.begin(TxnOptions::default()).await.unwrap();
+        owner.lock(&["m/a"]).await.unwrap();
+        let work = async |transaction: &Transaction| {
+            let held = transaction.lock_within(&["m/a"], SECOND / 10).await.unwrap_err();
+            transaction.lock_within(&["m/b"], Duration::ZERO).await?;
+            transaction.put(b"m/b", b"").map(|()| held)
+        };
+        let held = app.transact(TxnOptions::default(), work).await.unwrap();
+        assert_eq!(held, Error::LockWait(LockWaitError::WaitLimit(b"m/a".into())));
+        let denied = owner.lock_within(&["p/a"], Duration::ZERO).await.unwrap_err();
+        assert!(matches!(denied, Error::Denied(_)), "{denied}");
     });
 }

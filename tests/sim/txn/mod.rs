@@ -12,6 +12,7 @@ mod interleavings;
 mod isolation;
 mod large_values;
 mod lock_owners;
+mod lock_queues;
 mod long_reads;
 mod metrics;
 mod min_commit_ts;

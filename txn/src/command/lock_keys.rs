@@ -29,6 +29,8 @@ pub struct LockKeys {
     pub has_locks: bool,
     /// How long the call waits with locks until the caller wants to report that; 0 for no limit.
     pub report_after_ms: u16,
+    /// The time that the whole transaction has left; 0 for no limit.
+    pub time_left_ms: u32,
 }
 
 /// The newest versions of keys.
@@ -46,7 +48,15 @@ impl LockKeys {
     pub fn new(start_ts: Timestamp, read_ts: Timestamp, mut keys: Vec<Key>) -> Self {
         keys.sort_unstable();
         keys.dedup();
-        Self { start_ts, read_ts, keys, keys_only: false, has_locks: false, report_after_ms: 0 }
+        Self {
+            start_ts,
+            read_ts,
+            keys,
+            keys_only: false,
+            has_locks: false,
+            report_after_ms: 0,
+            time_left_ms: 0,
+        }
     }
 }
 

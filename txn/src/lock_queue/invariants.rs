@@ -24,10 +24,11 @@ impl LockQueues {
             }
         }
         let claimants = || table.claimants.values();
+        let refused = claimants().flat_map(|claimant| &claimant.wanted).filter(|it| it.is_refused);
         assert_eq!(
             claimants().map(|claimant| claimant.keys.len()).sum::<usize>(),
-            positions,
-            "a transaction has one position in the queue of each of its keys"
+            positions + refused.count(),
+            "a transaction has one position in the queue of each key, unless it was passed over"
         );
         for claimant in claimants() {
             assert!(!claimant.keys.is_empty(), "a transaction without keys is forgotten");

@@ -167,6 +167,7 @@ impl Model {
                 out.push(n, "ends a deadlock", id, region);
             }
             Acquired::Queued(_) => {}
+            Acquired::Refused => unreachable!("the transactions have no deadlines"),
         }
         if self.config.repeats && !txn.locking.has_copied && txn.locking.asked & keys == 0 {
             let mut n = n.clone();

@@ -5,7 +5,7 @@
 
 use super::config::{KEY_NAMES, KEYS, bits};
 use pinion_txn::Key;
-use pinion_txn::lock_queue::{Acquired, LOCK_MS, LockQueues, POSITION_MS, WriterTicket};
+use pinion_txn::lock_queue::{Acquired, LOCK_MS, LockQueues, POSITION_MS, Waiter, WriterTicket};
 use pinion_types::{LockInfo, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -157,13 +157,13 @@ impl ReplayedQueues {
         match event {
             Event::Acquire(start_ts, index) => {
                 self.acquired =
-                    Some(queues.acquire(start_ts, false, &key(index), NOW_MS, Waker::noop()));
+                    Some(queues.acquire(Waiter::new(start_ts), &key(index), NOW_MS, Waker::noop()));
             }
             Event::Release(start_ts, keys) => {
-                queues.release(start_ts, bits(keys).map(key).collect::<Vec<_>>().iter());
+                queues.release(start_ts, bits(keys).map(key).collect::<Vec<_>>().iter(), NOW_MS);
             }
             Event::End(start_ts) => {
-                queues.end(start_ts);
+                queues.end(start_ts, NOW_MS);
                 self.ended.insert(start_ts);
             }
             Event::Expire(start_ts) => {
@@ -186,7 +186,7 @@ impl ReplayedQueues {
             while let Some(lock) = self.queues.obstacle(Timestamp::MAX, keys.iter(), None, NOW_MS) {
                 assert!(!line.contains(&lock.start_ts), "a key that was given up is passed on");
                 line.push(lock.start_ts);
-                self.queues.release(lock.start_ts, keys.iter());
+                self.queues.release(lock.start_ts, keys.iter(), NOW_MS);
             }
             line
         })

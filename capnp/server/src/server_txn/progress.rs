@@ -79,7 +79,10 @@ impl Progress {
         // A further try locks the keys of earlier ones.
         let is_further_try = matches!(step, Step::Restart) && self.stage.get() != Stage::New;
         if is_further_try
-            || matches!(step, Step::Lock(_) | Step::LockForRetry(_) | Step::LockFree(_))
+            || matches!(
+                step,
+                Step::Lock(_) | Step::LockForRetry(_) | Step::LockWithin(..) | Step::LockFree(_)
+            )
         {
             self.has_asked_for_locks.set(true);
         }

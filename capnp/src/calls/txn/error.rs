@@ -10,6 +10,7 @@ use crate::generated::txn_capnp as schema;
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
 use pinion_txn::lease::LeaseError;
+use pinion_txn::lock_queue::LockWaitError;
 use pinion_types::{ErrorCode, LockInfo, Refusal, Timestamp, TxnRefusal};
 
 /// Every kind of the schema's `Error`.
@@ -28,6 +29,9 @@ pub enum Failure {
     /// The transaction names a lease that it cannot use.
     #[error(transparent)]
     Lease(LeaseError),
+    /// A wait for a lock has ended early.
+    #[error(transparent)]
+    LockWait(LockWaitError),
 }
 
 impl From<Refusal> for Failure {
@@ -42,8 +46,9 @@ pub(super) fn write_failure(mut builder: schema::error::Builder<'_>, failure: &F
         Failure::Refused(refusal) => write_txn_error(builder, refusal),
         failure => {
             let failure = &*sight::failure(failure);
+            let code = if let Failure::LockWait(why) = failure { Some(why.code()) } else { None };
             with_text(failure, |text| {
-                write_words(builder.reborrow(), text, None);
+                write_words(builder.reborrow(), text, code);
                 write_failure_kind(builder, failure, text);
             });
         }
@@ -87,6 +92,7 @@ fn write_failure_kind(mut builder: schema::error::Builder<'_>, failure: &Failure
         Failure::Compute(_) => write_refusal_kind(builder, &Refusal::invalid(text).into(), text),
         Failure::Lease(LeaseError::Foreign(id)) => builder.set_lease_foreign((*id).into()),
         Failure::Lease(ended) => builder.set_lease_ended(ended.id().into()),
+        Failure::LockWait(why) => write_lock(builder.init_locked(), &why.lock()),
         Failure::Deadlock(Deadlock { key, cycle }) => {
             let mut group = builder.init_deadlock();
             group.set_key(key);
@@ -111,6 +117,16 @@ pub(super) fn read_failure(reader: schema::error::Reader<'_>) -> Result<Failure,
         }),
         Ok(schema::error::LeaseEnded(id)) => Failure::Lease(LeaseError::Ended(id.into())),
         Ok(schema::error::LeaseForeign(id)) => Failure::Lease(LeaseError::Foreign(id.into())),
+        Ok(schema::error::Locked(lock)) => {
+            let (lock, code) = (read_lock(lock?)?, reader.get_code()?);
+            if code == ErrorCode::WaitLimit.name() {
+                Failure::LockWait(LockWaitError::WaitLimit(lock.key))
+            } else if code == ErrorCode::QueueTooLong.name() {
+                Failure::LockWait(LockWaitError::QueueTooLong(lock.key))
+            } else {
+                TxnRefusal::Locked(lock).into()
+            }
+        }
         _ => Failure::Refused(read_txn_error(reader)?),
     })
 }

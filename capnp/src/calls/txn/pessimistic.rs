@@ -25,6 +25,8 @@ pub enum LockOutcome {
     Locked(Newest),
     /// It is still queued for this key, behind this owner if the key has one.
     Waiting(Key, Option<Timestamp>),
+    /// The queue of this key is too long for the time that the transaction has left.
+    Refused(Key),
 }
 
 impl TxnCommand for LockKeys {
@@ -37,6 +39,7 @@ impl TxnCommand for LockKeys {
         params.set_keys_only(self.keys_only);
         params.set_has_locks(self.has_locks);
         params.set_report_after_ms(self.report_after_ms);
+        params.set_time_left_ms(self.time_left_ms);
         write_keys(params.reborrow().init_keys(list_length(self.keys.len())), &self.keys);
         header.write(params.init_header());
     }
@@ -53,6 +56,7 @@ impl TxnCommand for LockKeys {
         lock.keys_only = params.get_keys_only();
         lock.has_locks = params.get_has_locks();
         lock.report_after_ms = params.get_report_after_ms();
+        lock.time_left_ms = params.get_time_left_ms();
         InRegion::with_header(params.get_header()?, lock)
     }
 
@@ -68,7 +72,7 @@ impl TxnCommand for LockKeys {
 impl Payload for LockOutcome {
     type Results = schema::lock_answer::Owned;
 
-    fn write(&self, results: schema::lock_answer::Builder<'_>) {
+    fn write(&self, mut results: schema::lock_answer::Builder<'_>) {
         match self {
             Self::Locked(Newest { read_ts, versions }) => {
                 let mut group = results.init_locked();
@@ -87,6 +91,7 @@ impl Payload for LockOutcome {
                 group.set_key(&key.caller_key_inline());
                 group.set_owner_ts(owner_ts.unwrap_or_default().0);
             }
+            Self::Refused(key) => results.set_refused(&key.caller_key_inline()),
         }
     }
 
@@ -120,6 +125,7 @@ impl Payload for LockOutcome {
                 let owner_ts = Some(Timestamp(group.get_owner_ts())).filter(|ts| ts.0 > 0);
                 Ok(Self::Waiting(Key::new(group.get_key()?), owner_ts))
             }
+            schema::lock_answer::Refused(key) => Ok(Self::Refused(Key::new(key?))),
             schema::lock_answer::Error(error) => Err(read_txn_error(error?)?),
         })
     }
@@ -138,6 +144,8 @@ pub struct HeldLocks<const ENDS: bool> {
     pub start_ts: Timestamp,
     /// Any key of the region.
     pub key: Key,
+    /// The keys that the transaction gives up while it prolongs its other locks.
+    pub released: Vec<Key>,
 }
 
 impl<const ENDS: bool> TxnCommand for HeldLocks<ENDS> {
@@ -147,6 +155,8 @@ impl<const ENDS: bool> TxnCommand for HeldLocks<ENDS> {
     fn write(&self, header: &Header, mut params: schema::held_locks_request::Builder<'_>) {
         params.set_start_ts(self.start_ts.0);
         params.set_key(&self.key.caller_key_inline());
+        let released = params.reborrow().init_released_keys(list_length(self.released.len()));
+        write_keys(released, &self.released);
         header.write(params.init_header());
     }
 
@@ -156,11 +166,18 @@ impl<const ENDS: bool> TxnCommand for HeldLocks<ENDS> {
     ) -> Result<InRegion<Self>, DecodeError> {
         let start_ts = read_start_ts(params.get_start_ts())?;
         let key = Key::new(check_key(params.get_key()?, limits)?);
-        InRegion::with_header(params.get_header()?, Self { start_ts, key })
+        let released = params.get_released_keys()?;
+        check_length("the number of keys", released.len(), KEYS_AT_ONCE_MAX)?;
+        let released = read_keys(released, limits)?;
+        InRegion::with_header(params.get_header()?, Self { start_ts, key, released })
     }
 
     fn locator(&self) -> Option<RegionLocator> {
         Some(RegionLocator::of(&self.key))
+    }
+
+    fn words(&self) -> usize {
+        key_words(&self.released)
     }
 }
 

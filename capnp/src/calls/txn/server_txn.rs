@@ -90,6 +90,8 @@ pub enum Step {
     Lock(Vec<Key>),
     /// The same for keys that the program has not asked for. The commit does not check them.
     LockForRetry(Vec<Key>),
+    /// Like `Lock`, but it waits at most so long. The transaction outlives that limit.
+    LockWithin(Vec<Key>, Duration),
     /// Begins the next try.
     Restart,
     /// Commits.

@@ -31,8 +31,13 @@ const LEASE_BYTES: usize = 64;
 /// How often the store hears from a transaction that may have locks.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 
-/// Makes the step that locks keys.
-pub(crate) type LockStep = fn(Vec<Key>) -> Step;
+/// Which of the steps that lock keys a call is.
+#[derive(Clone, Copy)]
+pub(crate) enum LockStep {
+    Asked,
+    ForRetry,
+    Within(Duration),
+}
 
 pub(crate) struct ServerTxn {
     remote: RemoteTransaction,
@@ -120,7 +125,12 @@ impl ServerTxn {
         keys.sort_unstable();
         let mut read_ts = None;
         for part in keys.chunks(KEYS_AT_ONCE) {
-            read_ts = Some(found(self.step(&step(part.to_vec()), retry).await?).1);
+            let step = match step {
+                LockStep::Asked => Step::Lock(part.to_vec()),
+                LockStep::ForRetry => Step::LockForRetry(part.to_vec()),
+                LockStep::Within(limit) => Step::LockWithin(part.to_vec(), limit),
+            };
+            read_ts = Some(found(self.step(&step, retry).await?).1);
         }
         Ok(read_ts)
     }
@@ -171,7 +181,10 @@ impl ServerTxn {
         if self.remote.is_closed() {
             return Err(Error::Failed(ClientError::Closed("the call was not sent".to_owned())));
         }
-        if matches!(step, Step::Lock(_) | Step::LockForRetry(_) | Step::LockFree(_)) {
+        if matches!(
+            step,
+            Step::Lock(_) | Step::LockForRetry(_) | Step::LockWithin(..) | Step::LockFree(_)
+        ) {
             self.start_heartbeats();
         }
         let is_commit = matches!(step, Step::Commit | Step::CommitSerializable);

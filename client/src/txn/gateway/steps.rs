@@ -89,7 +89,7 @@ impl Transaction {
         let written: Vec<Key> = self.writes.borrow().keys().cloned().collect();
         if self.locking.is_pessimistic() {
             let keys = self.writable(written.clone());
-            unasked(self.lock_at_gateway(server_txn, keys, Step::Lock).await)?;
+            unasked(self.lock_at_gateway(server_txn, keys, LockStep::Asked).await)?;
         }
         self.footprint.borrow_mut().of_commit = written;
         let step = if self.is_serializable.get() { Step::CommitSerializable } else { Step::Commit };

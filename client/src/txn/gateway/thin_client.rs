@@ -156,6 +156,16 @@ impl ThinTransaction<'_> {
         self.step(Step::Lock(keys_of(keys))).await.map(values)
     }
 
+    /// Like [`Self::lock`], with a limit for the wait; see
+    /// [`Transaction::lock_within`](crate::Transaction::lock_within).
+    pub async fn lock_within(
+        &self,
+        keys: &[Vec<u8>],
+        limit: Duration,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        self.step(Step::LockWithin(keys_of(keys), limit)).await.map(values)
+    }
+
     /// The pairs of a range, in ascending order, up to `scan.limit`. They show the transaction's
     /// writes as they are at this call.
     pub fn scan(

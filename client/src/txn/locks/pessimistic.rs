@@ -7,19 +7,18 @@
 
 use super::deadlock_report::ReportedWait;
 use super::key_queues::KeyWaiter;
-use super::renewal::HeldKeys;
+use super::renewal::{self, HeldKeys};
 use crate::call::Retry;
 use crate::routing::{Failure, Pause};
 use crate::txn::commit::KEYS_AT_ONCE_MAX;
 use crate::txn::gateway::LockStep;
 use crate::txn::read::{AtLock, Refresh};
-use crate::txn::{Transaction, is_alive};
-use crate::{ClientError, Error};
+use crate::txn::{Transaction, check_size, is_alive};
+use crate::{ClientError, Error, LockWaitError, Oversized};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
-use pinion_capnp::txn::server_txn::Step;
 use pinion_capnp::txn::{Found, LockOutcome};
-use pinion_runtime::{Instant, SemaphorePermit, compiled_once, now};
+use pinion_runtime::{Instant, SemaphorePermit, compiled_once, now, sleep};
 use pinion_security::Rights;
 use pinion_txn::command::{LockKeys, Newest};
 use pinion_txn::deadlock::{Deadlock, Wait};
@@ -41,6 +40,10 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 /// How long a transaction waits for the prewritten lock of an older one. It then gives way, in
 /// case the two are in a deadlock that the detector does not see.
 const BEHIND_OLDER_MAX: Duration = Duration::from_secs(1);
+/// A transaction that a queue has refused fails after this part of its time left, up to the
+/// maximum. A program that begins the next one at once would otherwise flood the key's leader.
+const REFUSAL_PAUSE_DIVISOR: u32 = 16;
+const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Bytes of the values that a transaction keeps from its locks. It reads others when it needs them.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
@@ -86,6 +89,8 @@ struct LockWait<'a> {
     begun: Instant,
     /// Its entry among the client's waiters for its first key, until it has that.
     waiter: Option<KeyWaiter<'a>>,
+    /// When the caller's limit for the wait passes.
+    limit: Option<Instant>,
 }
 
 impl PessimisticLocks {
@@ -155,6 +160,15 @@ impl PessimisticLocks {
         }
     }
 
+    /// Forgets the locks of a call that has reached its limit. `newest_ts` is from before the call.
+    fn note_released(&self, keys: &[Key], newest_ts: Timestamp) {
+        let Some(state) = &mut *self.state.borrow_mut() else { return };
+        state.newest_ts = newest_ts;
+        for key in keys {
+            state.locked.remove(key);
+        }
+    }
+
     /// Notes that the caller relies on the locks of these keys. It may have waited for them before,
     /// unknown to it: what others have committed since then fails its commit too.
     fn promise(&self, keys: Vec<Key>) {
@@ -203,6 +217,7 @@ impl Transaction {
     /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in a queue, and
     /// [`TxnRefusal::RefreshFailed`] if a key that the transaction has read before has changed.
     /// After more reads than it tracks, [`TxnRefusal::Conflict`] if one of these keys has changed.
+    /// [`LockWaitError::QueueTooLong`] if the transaction could not finish by its deadline.
     /// Each error ends the transaction and its locks.
     pub fn lock(
         &self,
@@ -214,6 +229,25 @@ impl Transaction {
         })
     }
 
+    /// Like [`Self::lock`] for up to 256 keys, but it waits for other transactions for `limit` at
+    /// most, which may be zero.
+    ///
+    /// # Errors
+    /// [`LockWaitError::WaitLimit`] if the limit passes. The call has then locked none of its
+    /// keys, and the transaction goes on. Otherwise, or if the timeout is shorter, as
+    /// [`Self::lock`].
+    pub fn lock_within(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+        limit: Duration,
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> {
+        self.open_steps.track(async move {
+            let keys: Vec<Key> = keys.iter().map(|key| Key::new(key.as_ref())).collect();
+            Box::pin(self.wait_for_locks_within(keys.clone(), limit)).await?;
+            Ok(self.versions(keys).await?.into_iter().map(|found| found.value).collect())
+        })
+    }
+
     /// Like [`Self::lock`], with the timestamps of the versions.
     pub async fn lock_versions(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
         Box::pin(self.wait_for_locks(keys.clone())).await?;
@@ -222,21 +256,42 @@ impl Transaction {
 
     /// Like [`Self::lock`], without the values.
     pub async fn wait_for_locks(&self, keys: Vec<Key>) -> Result<(), Error> {
-        if let Err(error) = self.lock_and_move(keys.clone(), Step::Lock).await {
-            let error = error.in_transaction();
-            self.locking.end(&error);
-            // The next try would otherwise ask for these keys out of order again.
-            self.footprint.borrow_mut().awaited.extend(keys);
-            return Err(error);
+        self.lock_for_caller(keys, LockStep::Asked).await
+    }
+
+    /// Like [`Self::lock_within`], without the values.
+    #[doc(hidden)]
+    pub async fn wait_for_locks_within(
+        &self,
+        keys: Vec<Key>,
+        limit: Duration,
+    ) -> Result<(), Error> {
+        // A store that runs the transaction can take back the locks of only one call.
+        check_size(Oversized::other("the number of keys to lock"), KEYS_AT_ONCE_MAX, keys.len())?;
+        self.lock_for_caller(keys, LockStep::Within(limit)).await
+    }
+
+    async fn lock_for_caller(&self, keys: Vec<Key>, step: LockStep) -> Result<(), Error> {
+        match self.lock_and_move(keys.clone(), step).await {
+            Ok(()) => {
+                self.locking.promise(keys);
+                Ok(())
+            }
+            Err(limit @ Error::LockWait(LockWaitError::WaitLimit(_))) => Err(limit),
+            Err(error) => {
+                let error = error.in_transaction();
+                self.locking.end(&error);
+                // The next try would otherwise ask for these keys out of order again.
+                self.footprint.borrow_mut().awaited.extend(keys);
+                Err(error)
+            }
         }
-        self.locking.promise(keys);
-        Ok(())
     }
 
     /// Like [`Self::wait_for_locks`], for keys that an earlier try has lost to others. The program
     /// has not asked for these locks, so the commit does not check them, and they guard nothing.
     pub async fn lock_for_retry(&self, keys: Vec<Key>) -> Result<(), Error> {
-        unasked(self.lock_and_move(keys, Step::LockForRetry).await)
+        unasked(self.lock_and_move(keys, LockStep::ForRetry).await)
     }
 
     /// Whether it has got a pessimistic lock.
@@ -277,8 +332,7 @@ impl Transaction {
         self.locking.promised.borrow().keys().cloned().try_for_each(check)
     }
 
-    /// Locks keys, and moves the snapshot to where it has their newest versions. `step` asks a
-    /// store that runs the transaction for them.
+    /// Locks keys, and moves the snapshot to where it has their newest versions.
     #[compiled_once(?Send)]
     async fn lock_and_move(&self, keys: Vec<Key>, step: LockStep) -> Result<(), Error> {
         let _guard = self.locking.one_at_a_time.lock().await;
@@ -286,7 +340,10 @@ impl Transaction {
             return self.lock_at_gateway(server_txn, keys, step).await;
         }
         let mut waiting = LockWait::new(self, false);
-        let locked = waiting.lock(keys).await;
+        let locked = match step {
+            LockStep::Within(limit) => Box::pin(waiting.lock_within(keys, limit)).await,
+            LockStep::Asked | LockStep::ForRetry => waiting.lock(keys).await,
+        };
         // The keys that it has got are of use without the others.
         as_far_as_possible(locked.clone())?;
         let (from_ts, to_ts) = (self.read_ts(), waiting.read_ts);
@@ -350,7 +407,24 @@ impl<'a> LockWait<'a> {
             reported: ReportedWait::default(),
             begun: now(),
             waiter: None,
+            limit: None,
         }
+    }
+
+    /// Like [`Self::lock`], but after `limit` it gives up the keys that it has got or waits for.
+    async fn lock_within(&mut self, mut keys: Vec<Key>, limit: Duration) -> Result<(), Error> {
+        let Transaction { locking, snapshot, start_ts, .. } = self.transaction;
+        let newest_ts = self.read_ts;
+        self.limit = (limit < self.retry.time()).then(|| self.begun + limit);
+        keys.retain(|key| !locking.has(|locked| locked.contains_key(key)));
+        let locked = self.lock(keys.clone()).await;
+        if let Err(Error::LockWait(LockWaitError::WaitLimit(_))) = locked {
+            self.reported = ReportedWait::default();
+            self.waiter = None;
+            locking.note_released(&keys, newest_ts);
+            renewal::release(snapshot.txns(), *start_ts, keys).await;
+        }
+        locked
     }
 
     /// Locks the keys that the transaction does not have, in their order.
@@ -379,15 +453,11 @@ impl<'a> LockWait<'a> {
             let _waits = txns.inner.key_queues.enter(first);
             let has_locks = self.transaction.has_locks();
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
-            // The store's answer names the lock, and must come before the deadline.
-            let wait = self
-                .transaction
-                .wait_policy
-                .shorten(wait)
-                .min(self.retry.deadline.since(now()) / 2);
+            let wait = self.shorten(wait);
             let mut request = LockKeys::new(*start_ts, self.read_ts, part.to_vec());
             request.keys_only = self.keys_only;
             (request.has_locks, request.report_after_ms) = (has_locks, self.report_after_ms());
+            request.time_left_ms = self.time_left_ms();
             let early = wait.min(Duration::from_millis(request.report_after_ms.into()));
             let (header, sent) = (txns.txn_header(&entry, &self.retry, wait), now());
             match txns.try_txn(&entry, &self.retry, header, request).await {
@@ -400,6 +470,10 @@ impl<'a> LockWait<'a> {
                     self.read_ts = self.read_ts.max(newest.read_ts);
                     locking.note_locked(part, newest);
                     (rest, self.wait) = (&rest[part.len()..], REPORT_AFTER);
+                }
+                Ok(Ok(LockOutcome::Refused(key))) => return Err(self.refused(&key).await),
+                Ok(Ok(LockOutcome::Waiting(key, _))) if self.is_over_limit() => {
+                    return Err(wait_limit(key.caller_key()));
                 }
                 Ok(Ok(LockOutcome::Waiting(key, owner))) => {
                     if let Some(owner) = owner.filter(|_| has_locks || key != *first) {
@@ -429,17 +503,55 @@ impl<'a> LockWait<'a> {
         let Some(key) = key.filter(|_| locking.state.borrow().is_none()) else { return Ok(None) };
         locking.ask_for(self.transaction, &[]);
         let txns = snapshot.txns();
-        let waiter = &*self.waiter.insert(txns.inner.key_queues.enter(key));
-        let (mut permit, mut look) = (pin!(waiter.acquire()), now());
+        self.waiter = Some(txns.inner.key_queues.enter(key));
+        let waiter = self.waiter.as_ref().expect("it was just set");
+        let (mut permit, mut look) = (pin!(waiter.acquire(snapshot.deadline)), now());
         loop {
-            if let Some(permit) = txns.router().timer().until(look, permit.as_mut()).await {
-                return Ok(Some(permit));
+            match txns.router().timer().until(look, permit.as_mut()).await {
+                Some(Some(permit)) => return Ok(Some(permit)),
+                Some(None) => return Err(self.refused(key).await),
+                None if self.is_over_limit() => return Err(wait_limit(key.caller_key())),
+                None => {}
             }
             if !wait_policy.lasts(self.begun, waiter.moved())? || now() >= self.retry.deadline {
                 return Err(Error::Txn(TxnRefusal::Locked(marker(key, None))));
             }
             look = self.retry.deadline.min(now() + wait_policy.shorten(WAIT_ALONE));
+            look = self.limit.map_or(look, |limit| limit.min(look));
         }
+    }
+
+    /// How long the next call may wait at the store.
+    fn shorten(&self, wait: Duration) -> Duration {
+        // The store's answer names the lock, and must come before the deadline.
+        let half_left = self.retry.deadline.since(now()) / 2;
+        let wait = self.transaction.wait_policy.shorten(wait).min(half_left);
+        self.limit.map_or(wait, |limit| wait.min(limit.since(now())))
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.limit.is_some_and(|limit| now() >= limit)
+    }
+
+    /// The time until the transaction's deadline, or 0 if each of its calls has its own time.
+    fn time_left_ms(&self) -> u32 {
+        self.transaction.snapshot.deadline.map_or(0, |deadline| {
+            u32::try_from(deadline.since(now()).as_millis()).unwrap_or(u32::MAX).max(1)
+        })
+    }
+
+    /// The error of a wait that the queue of a key has refused.
+    #[compiled_once(?Send)]
+    async fn refused(&self, key: &Key) -> Error {
+        if self.limit.is_some() {
+            return wait_limit(key.caller_key());
+        }
+        let error = Error::LockWait(LockWaitError::QueueTooLong(key.caller_key()));
+        // Its other locks end before the pause.
+        self.transaction.locking.end(&error);
+        let left = self.retry.deadline.since(now());
+        sleep((left / REFUSAL_PAUSE_DIVISOR).min(REFUSAL_PAUSE_MAX)).await;
+        error
     }
 
     /// The time until the next report. As a quarter of the wait so far, it lets a deadlock add
@@ -469,6 +581,9 @@ impl<'a> LockWait<'a> {
         if !is_alive(txns.get_past(&lock, None, &mut self.retry).await?) {
             return Ok(());
         }
+        if self.is_over_limit() {
+            return Err(wait_limit(lock.key));
+        }
         self.behind.take_if(|(start_ts, _)| *start_ts != lock.start_ts);
         let (_, since) = self.behind.get_or_insert((lock.start_ts, now()));
         if lock.start_ts < self.transaction.start_ts && since.elapsed() > BEHIND_OLDER_MAX {
@@ -484,7 +599,12 @@ impl<'a> LockWait<'a> {
         if !self.transaction.wait_policy.lasts(self.begun, moved)? {
             return Err(Error::Txn(TxnRefusal::Locked(lock)));
         }
-        if pauses || now() + self.wait >= self.retry.deadline {
+        if let Some(limit) = self.limit {
+            // A growing pause could outlast the limit.
+            if pauses {
+                sleep(self.wait.min(limit.since(now()))).await;
+            }
+        } else if pauses || now() + self.wait >= self.retry.deadline {
             let why = ClientError::Refused(Refusal::invalid(lock.to_string()));
             if self.retry.after(Failure::Again(why, Pause::Growing)).await.is_err() {
                 return Err(Error::Txn(TxnRefusal::Locked(lock)));
@@ -501,6 +621,10 @@ impl<'a> LockWait<'a> {
         let cause = lock.map(|lock| Error::Txn(TxnRefusal::Locked(lock)));
         self.retry.after(failure).await.map_err(|error| error.unless_late_for(cause))
     }
+}
+
+fn wait_limit(key: Vec<u8>) -> Error {
+    Error::LockWait(LockWaitError::WaitLimit(key))
 }
 
 /// A pessimistic lock, as a store describes it.

@@ -46,7 +46,7 @@ impl HeldKeys {
                 let is_heard = silence() <= Some(std::mem::replace(&mut looked, now()).elapsed());
                 if is_heard && deadline.is_none_or(|deadline| now() < deadline) {
                     let keys = keys.borrow().iter().cloned().collect();
-                    let renewal = Box::pin(tell::<false>(&txns, start_ts, keys));
+                    let renewal = Box::pin(tell::<false>(&txns, start_ts, keys, false));
                     // A region that does not answer must not delay the end of the locks in others.
                     if let Either::Left(_) = select(&mut ended, renewal).await {
                         break;
@@ -55,7 +55,7 @@ impl HeldKeys {
             }
             let keys: Vec<Key> = keys.take().into_iter().collect();
             if !keys.is_empty() {
-                Box::pin(tell::<true>(&txns, start_ts, keys)).await;
+                Box::pin(tell::<true>(&txns, start_ts, keys, false)).await;
             }
             txns.end_cleanup();
         }));
@@ -69,14 +69,24 @@ impl Drop for HeldKeys {
     }
 }
 
+/// Gives up some locks of a transaction that goes on, and its position in their queues.
+pub(super) async fn release(txns: &TxnClient, start_ts: Timestamp, keys: Vec<Key>) {
+    tell::<false>(txns, start_ts, keys, true).await;
+}
+
 /// Tells each region of the keys. Failures do not matter: the locks prove nothing, and expire.
-async fn tell<const ENDS: bool>(txns: &TxnClient, start_ts: Timestamp, keys: Vec<Key>)
-where
+async fn tell<const ENDS: bool>(
+    txns: &TxnClient,
+    start_ts: Timestamp,
+    keys: Vec<Key>,
+    releases: bool,
+) where
     InRegion<HeldLocks<ENDS>>: Method<TxnKv> + Call<Answer = Result<(), TxnRefusal>>,
 {
     let parts = txns.part_by_region(keys, Key::stored).await.unwrap_or_default();
     let calls = parts.iter().map(async |(_, keys)| {
-        let held = HeldLocks::<ENDS> { start_ts, key: keys[0].clone() };
+        let released = if releases { keys.clone() } else { Vec::new() };
+        let held = HeldLocks::<ENDS> { start_ts, key: keys[0].clone(), released };
         drop(txns.txn_at(keys[0].stored(), &mut Retry::new(RENEW_EVERY), &held).await);
     });
     stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;

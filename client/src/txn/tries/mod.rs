@@ -247,6 +247,8 @@ impl TxnClient {
                 Err(Error::Txn(TxnRefusal::Locked(_))) if transaction.wait_policy.is_over() => {
                     return done;
                 }
+                // Another try would have even less time for the same queue.
+                Err(Error::LockWait(_)) => return done,
                 Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,
                 done => return done.map_err(|error| error.unless_late_for(cause)),
             };

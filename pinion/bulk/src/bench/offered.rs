@@ -51,6 +51,7 @@ impl Fate {
 fn is_refused_for_load(error: &Error) -> bool {
     match error {
         Error::Refused(refusal) => refusal.retry_after().is_some(),
+        Error::LockWait(_) => true,
         Error::TimedOut { last, .. } | Error::Failed(last) => matches!(
             last,
             ClientError::Refused(Refusal::ServerBusy { .. } | Refusal::RateLimited { .. })

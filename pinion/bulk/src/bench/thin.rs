@@ -59,6 +59,7 @@ pub(super) async fn transact<T>(
         };
         match outcome {
             outcome if now() >= deadline => return outcome,
+            outcome @ Err(Error::LockWait(_)) => return outcome,
             Err(error) if error.is_retryable() => transaction.restart(),
             Err(Error::Refused(
                 Refusal::ServerBusy { retry_after } | Refusal::RateLimited { retry_after },

@@ -208,6 +208,7 @@ impl Run {
             | Error::Undetermined(_)
             | Error::Txn(_)
             | Error::Deadlock(_)
+            | Error::LockWait(_)
             | Error::TxnTooOld(_)
             | Error::Compute(_)
             | Error::TxnUndetermined { .. }
@@ -217,7 +218,9 @@ impl Run {
         };
         let mut outcome = self.outcome.borrow_mut();
         *outcome.errors.entry(error_kind(&error)).or_default() += 1;
-        if !matches!(error, Error::Refused(_) | Error::Txn(_)) && done >= self.next_probe.get() {
+        if !matches!(error, Error::Refused(_) | Error::Txn(_) | Error::LockWait(_))
+            && done >= self.next_probe.get()
+        {
             self.next_probe.set(done + PROBE_EVERY);
             let step = outcome.step_at(planned.since(self.begin));
             step.lacks_descriptors = step.lacks_descriptors || descriptors::are_exhausted();

@@ -57,6 +57,7 @@ pub(crate) fn of_server_txn(error: Error) -> Failure {
         Error::TxnTooOld(oldest) => TxnRefusal::TooOld(oldest).into(),
         Error::Compute(error) => Failure::Compute(error),
         Error::Deadlock(deadlock) => Failure::Deadlock(deadlock),
+        Error::LockWait(error) => Failure::LockWait(error),
         Error::Lease(error) => Failure::Lease(error),
         error if is_cut_off(&error) => Refusal::CutOff.into(),
         Error::TimedOut { .. } => Refusal::TimedOut.into(),

@@ -164,6 +164,7 @@ impl Gateway {
                     Ok(answer)
                 }
                 Err(Error::Txn(refusal)) => Err(refusal),
+                Err(Error::LockWait(why)) => Err(TxnRefusal::Locked(why.lock())),
                 Err(other) => Err(refusal::of_forwarded(other, C::KIND != Relayed::Read).into()),
             })
         })

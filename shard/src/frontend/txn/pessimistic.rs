@@ -14,7 +14,7 @@ use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now};
 use pinion_txn::command::{Command, LockKeys, Writer};
 use pinion_txn::deadlock::Wait;
-use pinion_txn::lock_queue::{Acquired, LockQueues, WriterTicket};
+use pinion_txn::lock_queue::{Acquired, LockQueues, Waiter, WriterTicket};
 use pinion_txn::{Key, read};
 use pinion_types::{LockInfo, Oversized, Refusal, TxnRefusal};
 use std::future::poll_fn;
@@ -46,6 +46,7 @@ pub(super) async fn lock_keys(
     txns.check_header(header, lock.latest_ts()).await?;
     let patience_ends = patience_ends(header);
     let mut wait_ends = patience_ends;
+    let deadline_ms = (lock.time_left_ms > 0).then(|| now_ms() + u64::from(lock.time_left_ms));
     let (leadership, acquired) = loop {
         let peer = txns.txn_peer(header)?;
         for key in &lock.keys {
@@ -53,11 +54,15 @@ pub(super) async fn lock_keys(
         }
         let leadership = peer.leadership();
         check_lock_budget(&txns.core, lock)?;
-        match acquire(&txns.core, &leadership.lock_queues, lock, &mut wait_ends).await {
+        match acquire(&txns.core, &leadership.lock_queues, lock, deadline_ms, &mut wait_ends).await
+        {
             Some((key, Acquired::Queued(owner))) if now() >= wait_ends => {
                 return Ok(Started::Done(LockOutcome::Waiting(key.clone(), owner)));
             }
             Some((_, Acquired::Queued(_))) => {}
+            Some((key, Acquired::Refused)) => {
+                return Ok(Started::Done(LockOutcome::Refused(key.clone())));
+            }
             stopped => break (leadership, stopped.is_none()),
         }
     };
@@ -65,12 +70,12 @@ pub(super) async fn lock_keys(
     let header = Header { lock_wait, ..header.clone() };
     match txns.finish(txns.start_command(&header, lock).await).await {
         Err(end @ (TxnRefusal::Committed(_) | TxnRefusal::RolledBack | TxnRefusal::TooOld(_))) => {
-            leadership.lock_queues.end(lock.start_ts);
+            leadership.lock_queues.end(lock.start_ts, now_ms());
             Err(end)
         }
         // A late copy of a request whose keys the transaction has prewritten and passed on.
         Err(late @ TxnRefusal::Store(Refusal::InvalidArgument(_))) => {
-            leadership.lock_queues.release(lock.start_ts, lock.keys.iter());
+            leadership.lock_queues.release(lock.start_ts, lock.keys.iter(), now_ms());
             Err(late)
         }
         _ if !acquired => {
@@ -108,7 +113,7 @@ pub(super) async fn claim(
         // The read may have waited for the disk.
         if exists
             && is_free(key)
-            && leadership.lock_queues.acquire(start_ts, false, key, now_ms(), Waker::noop())
+            && leadership.lock_queues.acquire(Waiter::new(start_ts), key, now_ms(), Waker::noop())
                 == Acquired::Yes
         {
             taken.push(key.clone());
@@ -123,12 +128,14 @@ async fn acquire<'a>(
     core: &Core,
     queues: &LockQueues,
     lock: &'a LockKeys,
+    deadline_ms: Option<u64>,
     wait_ends: &mut Instant,
 ) -> Option<(&'a Key, Acquired)> {
     let recheck = now() + LOOK_EVERY;
     for (index, key) in lock.keys.iter().enumerate() {
         let is_holder = lock.has_locks || index > 0;
-        let ask = |task: &Waker| queues.acquire(lock.start_ts, is_holder, key, now_ms(), task);
+        let waiter = Waiter { start_ts: lock.start_ts, is_holder, deadline_ms };
+        let ask = |task: &Waker| queues.acquire(waiter, key, now_ms(), task);
         let mut acquired = ask(Waker::noop());
         if let Acquired::Queued(_) = acquired {
             let granted = poll_fn(|context| {
@@ -187,16 +194,18 @@ fn check_lock_budget(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
     }
 }
 
-/// Ends a transaction's locks in a region, or prolongs them.
+/// Ends a transaction's locks in a region, or prolongs those that it does not release.
 pub(super) fn change_held<const ENDS: bool>(
     txns: &Transactions,
     header: &Header,
     held: &HeldLocks<ENDS>,
 ) -> Result<Started<()>, TxnRefusal> {
     let leadership = txns.txn_peer(header)?.leadership();
-    match ENDS {
-        true => leadership.lock_queues.end(held.start_ts),
-        false => leadership.lock_queues.renew(held.start_ts, now_ms()),
+    if ENDS {
+        leadership.lock_queues.end(held.start_ts, now_ms());
+    } else {
+        leadership.lock_queues.release(held.start_ts, held.released.iter(), now_ms());
+        leadership.lock_queues.renew(held.start_ts, now_ms());
     }
     Ok(Started::Done(()))
 }
@@ -220,7 +229,7 @@ pub(super) fn obstacle(
 /// Passes on the locks of the keys that a command has just proposed to write.
 pub(super) fn pass_on(leadership: &Leadership, command: &impl Command) {
     if let Some(writer) = command.writer() {
-        leadership.lock_queues.release(writer.start_ts, command.keys());
+        leadership.lock_queues.release(writer.start_ts, command.keys(), now_ms());
     }
 }
 

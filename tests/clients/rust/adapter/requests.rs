@@ -9,10 +9,10 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pinion_client::security::Secret;
 use pinion_client::{
-    At, Client, ClientBuilder, ColumnFamily, Commits, Condition, Credentials, Error, Event,
-    EventKind, Lease, LeaseId, Lock, LockOptions, OperationResult, Operations, Options, Reader,
-    Scan, ScanStream, SendSnapshot, SendTransaction, SendWatcher, Timestamp, TxnOptions, TxnRange,
-    WatchFrom, WatchRange,
+    At, Client, ClientBuilder, ColumnFamily, Commits, Condition, Credentials, Error, ErrorKind,
+    Event, EventKind, Lease, LeaseId, Lock, LockOptions, OperationResult, Operations, Options,
+    Reader, Scan, ScanStream, SendSnapshot, SendTransaction, SendWatcher, Timestamp, TxnOptions,
+    TxnRange, WatchFrom, WatchRange,
 };
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -371,6 +371,7 @@ async fn attempt(
             ["insert", key, value] => {
                 txn.put_if(Condition::Absent, &bytes(key)?, &bytes(value)?).await?;
             }
+            ["lock-within", key, limit] => values.push(lock_within(txn, key, limit).await?),
             ["check", key, _] => txn.check_if(Condition::Exists, &bytes(key)?).await?,
             ["attach-many", prefix, count] => {
                 let lease = lease.context("no lease was granted")?;
@@ -396,6 +397,13 @@ async fn attempt(
 
 async fn get(reader: &impl Reader, key: &str) -> Result<String> {
     Ok(word(reader.get(&bytes(key)?).await?.as_deref()))
+}
+
+async fn lock_within(txn: &SendTransaction, key: &str, limit: &str) -> Result<String> {
+    match txn.lock_within(&[bytes(key)?], time(limit)?).await {
+        Err(error) if error.kind() == ErrorKind::LockHeld => Ok(word(Some(b"held"))),
+        values => Ok(word(values?[0].as_deref())),
+    }
 }
 
 fn range_of(prefix: &str, kind: &str) -> Result<TxnRange> {

@@ -181,7 +181,9 @@ pub(in crate::serve) fn single(keys: &Prefixes, call: &Single) -> Permit {
 pub(in crate::serve) fn step(keys: &Prefixes, step: &Step) -> Permit {
     match step {
         Step::Get(list) => txn_keys(keys, Read, list),
-        Step::Lock(list) | Step::LockForRetry(list) => txn_keys(keys, Write, list),
+        Step::Lock(list) | Step::LockForRetry(list) | Step::LockWithin(list, _) => {
+            txn_keys(keys, Write, list)
+        }
         Step::Scan(scan) => check_range(keys, Read, &scan.start, &scan.end),
         Step::ContinueScan(_, scan) => check_range(keys, Read, &scan.start, &scan.end),
         Step::Write(list) => list.iter().try_for_each(|it| mutation(keys, it)),

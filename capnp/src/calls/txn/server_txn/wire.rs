@@ -138,7 +138,13 @@ impl Step {
             LOCK => {
                 let params = params.get_as::<lock_params::Reader<'_>>()?;
                 let keys = read_some_keys(params.get_keys()?, limits)?;
-                if params.get_is_for_retry() { Self::LockForRetry(keys) } else { Self::Lock(keys) }
+                if params.get_limits_wait() {
+                    Self::LockWithin(keys, Duration::from_millis(params.get_wait_ms().into()))
+                } else if params.get_is_for_retry() {
+                    Self::LockForRetry(keys)
+                } else {
+                    Self::Lock(keys)
+                }
             }
             SCAN => match params.get_as::<scan_request::Reader<'_>>()?.get_scan_id() {
                 0 => Self::Scan(read_scan(params, limits)?.command),
@@ -200,7 +206,9 @@ impl Step {
             Self::EndScan(_) => (END_SCAN, 0),
             Self::Write(mutations) => (WRITE, mutation_words(mutations)),
             Self::Edit(edits) => (WRITE, edit_words(edits)),
-            Self::Lock(keys) | Self::LockForRetry(keys) => (LOCK, key_words(keys)),
+            Self::Lock(keys) | Self::LockForRetry(keys) | Self::LockWithin(keys, _) => {
+                (LOCK, key_words(keys))
+            }
             Self::EditLeased(edits, _) => (WRITE, leased_words(edits)),
             Self::LockFree(_) => (LOCK_FREE, 0),
             Self::Restart => (RESTART, 0),
@@ -242,9 +250,13 @@ impl Step {
                 let params: write_params::Builder<'_> = params.init_as();
                 write_edits(params.init_mutations(list_length(edits.len())), edits);
             }
-            Self::Lock(keys) | Self::LockForRetry(keys) => {
+            Self::Lock(keys) | Self::LockForRetry(keys) | Self::LockWithin(keys, _) => {
                 let mut params: lock_params::Builder<'_> = params.init_as();
                 params.set_is_for_retry(matches!(self, Self::LockForRetry(_)));
+                if let Self::LockWithin(_, limit) = self {
+                    params.set_limits_wait(true);
+                    params.set_wait_ms(millis32(*limit));
+                }
                 write_keys(params.init_keys(list_length(keys.len())), keys);
             }
             Self::CommitSerializable => {
@@ -484,6 +496,9 @@ mod tests {
                     change: Change::Put(bytes.into()),
                 }]),
                 2 if random.bool() => Step::LockForRetry(vec![Key::new(&bytes)]),
+                2 if random.bool() => {
+                    Step::LockWithin(vec![Key::new(&bytes)], Duration::from_millis(random.u64(..3)))
+                }
                 2 => Step::Lock(vec![Key::new(&bytes); random.usize(..4)]),
                 3 => {
                     let (number, key) = (random.i64(..), Key::new(&bytes));

@@ -98,9 +98,10 @@ impl SessionState {
     /// `None` for a step that only keeps changes. It notes their region in `changed`.
     pub(super) fn time_step(&self, step: &Step, changed: &Cell<RegionId>) -> Option<ForwardTimer> {
         let region = match step {
-            Step::Get(keys) | Step::Lock(keys) | Step::LockForRetry(keys) => {
-                self.region_of(keys.first())
-            }
+            Step::Get(keys)
+            | Step::Lock(keys)
+            | Step::LockForRetry(keys)
+            | Step::LockWithin(keys, _) => self.region_of(keys.first()),
             Step::Scan(scan) | Step::LockFree(scan) => self.region_of(Some(&Key::new(&scan.start))),
             Step::ContinueScan(_, scan) => self.region_of(Some(&Key::new(&scan.start))),
             Step::BeginScan(..) | Step::EndScan(_) => return None,

@@ -30,6 +30,7 @@ use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOption
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_security::Rights;
 use pinion_txn::Key;
+use pinion_txn::lock_queue::LockWaitError;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -239,7 +240,9 @@ impl<'a> TaskTxn<'a> {
             }
         };
         caller.begin_permit.end(session, false);
-        begun.send(if is_first { Ok(Reply::Done) } else { opened.clone().map(|()| Reply::Done) });
+        // Clients repeat a restart that is `locked`, so the next step reports a refusing queue.
+        let reports = !is_first && !matches!(opened, Err(Failure::LockWait(_)));
+        begun.send(if reports { opened.clone().map(|()| Reply::Done) } else { Ok(Reply::Done) });
         match (opened, transaction) {
             (Ok(()), Some(transaction)) => Ok(Self::new(settings, transaction, memory)),
             (opened, transaction) => {
@@ -267,7 +270,7 @@ impl<'a> TaskTxn<'a> {
                     Some(end) => return self.end(end),
                     None => continue,
                 },
-                Step::Get(_) | Step::Lock(_) | Step::LockForRetry(_) => {
+                Step::Get(_) | Step::Lock(_) | Step::LockForRetry(_) | Step::LockWithin(..) => {
                     match boxed(|| self.read(step, responder)).await {
                         Some(end) => return self.end(end),
                         None => continue,
@@ -353,25 +356,46 @@ impl<'a> TaskTxn<'a> {
 
     fn keys_to_lock(&self, step: &Step) -> Option<Vec<Key>> {
         match step {
-            Step::Lock(keys) | Step::LockForRetry(keys) => Some(keys.clone()),
-            Step::Get(keys) if self.is_pessimistic => Some(self.transaction.writable(keys.clone())),
-            _ => None,
+            Step::Get(keys) => self.is_pessimistic.then(|| self.transaction.writable(keys.clone())),
+            _ => keys_of(step).cloned(),
         }
     }
 
-    /// Answers a read or a lock request, and returns its error.
+    /// Waits for the locks of a step, which is charged `bytes`.
+    async fn lock(
+        &self,
+        step: &Step,
+        keys: Vec<Key>,
+        bytes: usize,
+        responder: &mut Responder,
+    ) -> Result<(), Failure> {
+        let mut locking = boxed(|| async {
+            match *step {
+                Step::LockForRetry(_) => self.transaction.lock_for_retry(keys).await?,
+                Step::LockWithin(_, limit) => {
+                    self.transaction.wait_for_locks_within(keys, limit).await?;
+                }
+                _ => self.transaction.wait_for_locks(keys).await?,
+            }
+            self.memory.follow_kept(&self.transaction).map_err(Error::Txn)
+        });
+        let locking = pin!(self.session.lock_scope(bytes).run(locking.as_mut()));
+        self.session.while_wanted(responder, self.deadline, locking).await
+    }
+
+    /// Answers a read or a lock request, and returns its error if that ends the transaction.
     async fn read(&self, step: Step, mut responder: Responder) -> Option<Failure> {
         let (step, scan_id) = match step {
             Step::ContinueScan(id, scan) => (Step::Scan(*scan), Some(id)),
             step => (step, None),
         };
+        let keys = || keys_of(&step).expect("a read that is no scan has keys");
         let to_lock = self.keys_to_lock(&step);
         let locked_bytes = to_lock.as_deref().map_or(0, memory::of_keys);
         let read_bytes = match &step {
             _ if !self.counts_reads => locked_bytes,
-            Step::Get(keys) | Step::Lock(keys) | Step::LockForRetry(keys) => memory::of_keys(keys),
             Step::Scan(scan) => memory::of_range(scan),
-            _ => unreachable!("the step is a read"),
+            _ => memory::of_keys(keys()),
         };
         // The transaction keeps a lock and a check for each key that it locks.
         let bytes = read_bytes + 2 * locked_bytes;
@@ -383,39 +407,30 @@ impl<'a> TaskTxn<'a> {
             return Some(refusal.into());
         }
         // Lock before reserving the answer's memory: the key's owner may need it to go on.
-        if let Some(keys) = to_lock {
-            let mut locking = boxed(|| async {
-                match step {
-                    Step::LockForRetry(_) => self.transaction.lock_for_retry(keys).await?,
-                    _ => self.transaction.wait_for_locks(keys).await?,
-                }
-                self.memory.follow_kept(&self.transaction).map_err(Error::Txn)
-            });
-            let locking = pin!(self.session.lock_scope(bytes).run(locking.as_mut()));
-            let locked = self.session.while_wanted(&mut responder, self.deadline, locking).await;
-            if let Err(failure) = locked {
-                responder.send(Err(failure.clone()));
-                return Some(failure);
+        if let Some(keys) = to_lock
+            && let Err(failure) = self.lock(&step, keys, bytes, &mut responder).await
+        {
+            responder.send(Err(failure.clone()));
+            if let Failure::LockWait(LockWaitError::WaitLimit(_)) = failure {
+                self.memory.release(bytes);
+                return None;
             }
+            return Some(failure);
         }
         let start;
         let shape = match &step {
-            Step::Get(keys) | Step::Lock(keys) | Step::LockForRetry(keys) => shape_of_keys(keys),
             Step::Scan(scan) => {
                 start = Key::new(&scan.start);
                 shape_of_scan(&start, scan)
             }
-            _ => unreachable!("the step is a read"),
+            _ => shape_of_keys(keys()),
         };
         let shape = Shape { has_locks: self.transaction.has_locks(), ..shape };
         let make_try = async |_| {
             let transaction = &self.transaction;
             let found = match &step {
-                Step::Get(keys) | Step::Lock(keys) | Step::LockForRetry(keys) => {
-                    transaction.versions(keys.clone()).await?
-                }
                 Step::Scan(scan) => return boxed(|| self.page(scan, scan_id)).await,
-                _ => unreachable!("the step is a read"),
+                _ => transaction.versions(keys().clone()).await?,
             };
             self.follow_reads();
             Ok(self.reply(|read_ts| Reply::Found(found, read_ts)))
@@ -517,6 +532,17 @@ impl<'a> TaskTxn<'a> {
             }
             Err((error, footprint)) => Ended::new(refusal::of_server_txn(error), || footprint),
         }
+    }
+}
+
+/// The keys of a get or a lock request.
+fn keys_of(step: &Step) -> Option<&Vec<Key>> {
+    match step {
+        Step::Get(keys)
+        | Step::Lock(keys)
+        | Step::LockForRetry(keys)
+        | Step::LockWithin(keys, _) => Some(keys),
+        _ => None,
     }
 }
 
