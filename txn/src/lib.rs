@@ -13,6 +13,7 @@
 //! - [`Clock`]: what a region's leader knows about timestamps; it alone chooses new ones;
 //! - [`LockTable`]: the locks of a region in memory;
 //! - [`latches`]: which keys are being decided about, and which writes are not applied yet;
+//! - [`recent_commits`]: which transactions have committed on busy keys;
 //! - [`command`]: prewrite, commit, rollback, and what others do about a transaction's locks;
 //! - [`compute`]: changes that follow from a key's newest value;
 //! - [`lock_queue`]: pessimistic locks, and [`deadlock`], who waits for whom;
@@ -46,6 +47,7 @@ pub mod lock_queue;
 mod lock_table;
 pub mod read;
 pub mod reader;
+pub mod recent_commits;
 pub mod record;
 pub mod scan;
 pub mod value;

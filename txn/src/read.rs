@@ -7,6 +7,7 @@
 //! They look at the locks and take their view of the data without waiting in between.
 
 use crate::reader::DamagedRecord;
+use crate::recent_commits::Search;
 use crate::record::{Lock, LockSummary, OutcomeRecord, RecordError, Version};
 use crate::{Cursor as _, Key, Reader};
 use pinion_types::{ColumnFamily, LockInfo, Timestamp};
@@ -383,22 +384,38 @@ pub(crate) async fn outcome<R: Reader>(
     let Some(newest) = newest.filter(|newest| newest.commit_ts > start_ts) else {
         return Ok(None);
     };
-    let range = key.at(Timestamp(newest.commit_ts.0 - 1))..key.at(start_ts);
-    Box::pin(past_commit(region, range, start_ts)).await
+    let absent_through = region.recent_commits().and_then(|it| it.absent_through(key, start_ts));
+    let after = absent_through.unwrap_or(start_ts);
+    if after >= newest.commit_ts {
+        return Ok(None);
+    }
+    Box::pin(past_commit(region, key, start_ts, after, newest)).await
 }
 
-/// The commit of a transaction, if it wrote one of the past versions in a range of stored keys.
+/// The commit of a transaction, if it wrote one of the past versions between `after` and `newest`.
 async fn past_commit<R: Reader>(
     region: &R,
-    range: Range<Vec<u8>>,
+    key: &Key,
     start_ts: Timestamp,
+    after: Timestamp,
+    newest: &Version<R::Value>,
 ) -> Result<Option<OutcomeRecord>, R::Error> {
+    let range = key.at(Timestamp(newest.commit_ts.0 - 1))..key.at(after);
+    // The cache's scope and the cursor's view must be of the same moment.
+    let recent_commits = region.recent_commits();
     let mut cursor = region.scan(ColumnFamily::Default, &range.start..&range.end, false);
+    let mut search = Search::new(start_ts, after, (newest.start_ts, newest.commit_ts));
     while cursor.advance().await? {
         let version: Version<&[u8]> = decode_past::<_, R::Error>(cursor.key(), cursor.value())?;
         if version.start_ts == start_ts {
             return Ok(Some(OutcomeRecord::Committed(version.commit_ts)));
         }
+        if !search.add(version.start_ts, version.commit_ts) {
+            break;
+        }
+    }
+    if let Some(recent_commits) = recent_commits {
+        recent_commits.add(key, &search);
     }
     Ok(None)
 }

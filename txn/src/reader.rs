@@ -2,6 +2,7 @@
 //! engine, tests on a map.
 
 use crate::LockTable;
+use crate::recent_commits::RegionCommits;
 use crate::record::RecordError;
 use pinion_types::key::Escaped;
 use pinion_types::{ColumnFamily, Timestamp};
@@ -34,6 +35,11 @@ pub trait Reader {
 
     /// Looks at the region's locks.
     fn locks<T>(&self, look: impl FnOnce(&LockTable) -> T) -> T;
+
+    /// The cache that shortens a transaction's search for its own commit, if there is one.
+    fn recent_commits(&self) -> Option<RegionCommits<'_>> {
+        None
+    }
 
     /// The value of a stored key.
     fn get(

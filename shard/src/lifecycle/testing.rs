@@ -200,6 +200,11 @@ pub fn messages_sent(shard: &Shard) -> (u64, u64) {
     shard.core.transport().links().messages_sent()
 }
 
+/// The past versions that transactions have read in vain on a core, in search of their own commit.
+pub fn past_versions_searched(shard: &Shard) -> u64 {
+    shard.core.regions().roster().recent_commits.versions_read()
+}
+
 /// The entries that watches have decoded at a core's present peers.
 pub fn entries_read_by_watches(shard: &Shard) -> u64 {
     shard.core.peers().iter().map(|peer| peer.feed.entries_read()).sum()

@@ -5,10 +5,11 @@
 //! own.
 
 use super::Peer;
-use pinion_txn::Clock;
 use pinion_txn::grace::GracePeriods;
 use pinion_txn::latches::Latches;
 use pinion_txn::lock_queue::LockQueues;
+use pinion_txn::recent_commits::{RegionCommits, Scope};
+use pinion_txn::{Clock, LockTable};
 use pinion_types::{Issued, Term, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -65,6 +66,18 @@ impl Peer {
         });
         *present = Some(new.clone());
         new
+    }
+
+    /// What the core knows of the commits on this leader's busy keys. A peer that does not serve
+    /// may be changing its tree, so it neither uses nor feeds that cache.
+    pub(crate) fn recent_commits(&self) -> Option<RegionCommits<'_>> {
+        let scope = Scope {
+            region: self.id,
+            term: self.term(),
+            version: self.region().epoch.version,
+            lost_at: self.with_locks(LockTable::lost_at),
+        };
+        self.serves().then(|| self.roster.recent_commits.of(scope))
     }
 
     /// Ends the pessimistic locks that have expired, also those of a past leadership.

@@ -5,6 +5,7 @@ use super::clock::Clock;
 use super::work::WorkCounter;
 use pinion_runtime::Notify;
 use pinion_txn::lock_queue::LockQueues;
+use pinion_txn::recent_commits::RecentCommits;
 use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{RegionId, StoreId};
 use std::cell::{Cell, RefCell, RefMut};
@@ -33,6 +34,8 @@ pub(crate) struct Roster {
     /// Value records that the peers have written, and those that sweeps have deleted.
     pub(crate) values_written: Cell<u64>,
     pub(crate) values_swept: Cell<u64>,
+    /// The transactions that have committed on the busy keys of the leaders.
+    pub(crate) recent_commits: RecentCommits,
     awake: RefCell<BTreeSet<RegionId>>,
     /// The hibernating regions, numbered from 1 in the order in which they began to hibernate.
     hibernating: RefCell<BTreeMap<u64, RegionId>>,

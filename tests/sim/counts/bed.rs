@@ -203,6 +203,11 @@ impl TestBed {
         self.shards.iter().map(|shard| shard.engine().cache().stats().misses).sum()
     }
 
+    /// The past versions that transactions have read in search of their own commit.
+    pub(super) fn past_versions_searched(&self) -> u64 {
+        self.shards.iter().map(testing::past_versions_searched).sum()
+    }
+
     /// The entries that watches have decoded on all cores.
     pub(super) fn entries_read_by_watches(&self) -> u64 {
         self.shards.iter().map(testing::entries_read_by_watches).sum()

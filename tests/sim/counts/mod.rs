@@ -5,6 +5,7 @@
 
 mod atomic_writes;
 mod bed;
+mod busy_keys;
 mod cold;
 mod cores;
 mod frames;

@@ -11,6 +11,7 @@ mod hot_keys;
 mod interleavings;
 mod isolation;
 mod large_values;
+mod late_copies;
 mod lock_owners;
 mod lock_queues;
 mod long_reads;

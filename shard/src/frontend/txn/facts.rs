@@ -19,6 +19,7 @@ use pinion_engine::tree::Probe;
 use pinion_runtime::SemaphorePermit;
 use pinion_txn::command::{Command, Facts};
 use pinion_txn::reader::Entry;
+use pinion_txn::recent_commits::RegionCommits;
 use pinion_txn::{LockTable, Reader};
 use pinion_types::{ColumnFamily, Oversized, Refusal};
 use std::cell::Cell;
@@ -161,6 +162,10 @@ impl Reader for BoundedReader<'_> {
 
     fn locks<T>(&self, look: impl FnOnce(&LockTable) -> T) -> T {
         self.region.locks(look)
+    }
+
+    fn recent_commits(&self) -> Option<RegionCommits<'_>> {
+        self.region.recent_commits()
     }
 
     async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, ShardError> {

@@ -10,6 +10,7 @@ use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_runtime::yield_now;
 use pinion_txn::reader::Entry;
+use pinion_txn::recent_commits::RegionCommits;
 use pinion_txn::{Cursor, DamagedRecord, Key, LockTable, Reader, WriteSink};
 use pinion_types::{ColumnFamily, Timestamp};
 use std::cell::Cell;
@@ -40,6 +41,10 @@ impl Reader for PeerReader<'_> {
 
     fn locks<T>(&self, look: impl FnOnce(&LockTable) -> T) -> T {
         self.0.with_locks(look)
+    }
+
+    fn recent_commits(&self) -> Option<RegionCommits<'_>> {
+        self.0.recent_commits()
     }
 
     async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, ShardError> {
@@ -96,6 +101,10 @@ impl Reader for MemoryReader<'_> {
 
     fn locks<T>(&self, look: impl FnOnce(&LockTable) -> T) -> T {
         self.region.locks(look)
+    }
+
+    fn recent_commits(&self) -> Option<RegionCommits<'_>> {
+        self.region.recent_commits()
     }
 
     fn get(

@@ -1,0 +1,72 @@
+//! Prewrites of a busy key that arrive after their own resends.
+
+use crate::support::client::{Client, number, with_client_of};
+use crate::support::cluster::{Cluster, Store, restart_all};
+use crate::support::prewrites::blind_prewrite;
+use crate::support::regions::{move_leader, split, until_leaders_stay};
+use crate::support::single_store::SHORT;
+use crate::support::store::limits;
+use futures_util::future::join_all;
+use pinion_capnp::txn::{Header, InRegion};
+use pinion_client::{Operation, Timestamp, TxnRefusal, Zone};
+use pinion_runtime::sleep;
+use pinion_txn::Key;
+use pinion_txn::command::{CommitPath, ComputedPrewrite, Prewritten};
+use std::collections::BTreeMap;
+
+const KEY: &[u8] = b"counter";
+/// Enough commits for the leader to remember the key's transactions.
+const CROWD: usize = 24;
+
+/// Adds 1 at whichever store leads the key. The error is the transaction's earlier commit.
+async fn add(cluster: &Cluster<'_>, start_ts: Timestamp) -> Result<Timestamp, Timestamp> {
+    let operations = BTreeMap::from([(Key::new(KEY), vec![Operation::add(1)])]);
+    let prewrite = blind_prewrite(start_ts, &[KEY], CommitPath::OnePhase);
+    let command = ComputedPrewrite::new(prewrite, &operations);
+    let call = InRegion { header: Header::default(), command };
+    for address in cluster.stores.iter().map(Store::address).cycle().take(1000) {
+        let Ok(connection) = pinion_capnp::Client::connect(address).await else { continue };
+        match connection.ask_txn(&call).await {
+            Ok(Ok(Ok(Prewritten::Committed(commit_ts)))) => return Ok(commit_ts),
+            Ok(Err(TxnRefusal::Committed(commit_ts))) => return Err(commit_ts),
+            Err(error) if !error.may_be_done() => sleep(SHORT).await,
+            other => panic!("{other:?}"),
+        }
+    }
+    panic!("no store leads the key's region");
+}
+
+/// Commits a crowd before `change`, and one after it. Then all first tries arrive.
+async fn send_twice(cluster: &Cluster<'_>, client: &Client, change: impl AsyncFnOnce()) {
+    let before = number(client, KEY).await;
+    let mut starts =
+        join_all((0..2 * CROWD).map(async |_| client.timestamp().await.unwrap())).await;
+    // The younger transactions go first, so the later searches reach further back.
+    starts.sort_by(|a, b| b.cmp(a));
+    let add_all = async |starts: &[Timestamp]| {
+        join_all(starts.iter().map(|start_ts| add(cluster, *start_ts))).await
+    };
+    let mut resends = add_all(&starts[..CROWD]).await;
+    change().await;
+    resends.extend(add_all(&starts[CROWD..]).await);
+    let expected: Vec<_> = resends.into_iter().map(|resend| Err(resend.unwrap())).collect();
+    assert_eq!(add_all(&starts).await, expected);
+    assert_eq!(number(client, KEY).await - before, i64::try_from(starts.len()).unwrap());
+}
+
+#[test]
+fn a_first_try_that_arrives_after_its_resend_is_applied_once() {
+    with_client_of(limits(), async |cluster, client| {
+        until_leaders_stay(client).await;
+        let move_away = async || move_leader(client, Key::new(KEY).stored()).await;
+        send_twice(cluster, client, async || {}).await;
+        send_twice(cluster, client, move_away).await;
+        // The key goes to a new region, and then stays in one that shrinks.
+        for at in [b"b", b"d"] {
+            let cut = async || _ = split(client, Zone::Transactional, at).await;
+            send_twice(cluster, client, cut).await;
+        }
+        let restart = async || drop(restart_all(cluster, SHORT, &[]).await);
+        send_twice(cluster, client, restart).await;
+    });
+}
