@@ -1,18 +1,22 @@
-//! Prewrites of a busy key that arrive after their own resends.
+//! Prewrites of a busy key that arrive after their own resends, or after their callers have left.
 
-use crate::support::client::{Client, number, with_client_of};
+use crate::support::client::{Client, connect, number, with_client_of};
 use crate::support::cluster::{Cluster, Store, restart_all};
 use crate::support::prewrites::blind_prewrite;
 use crate::support::regions::{move_leader, split, until_leaders_stay};
-use crate::support::single_store::SHORT;
+use crate::support::single_store::{SHORT, SLOW_DISK};
 use crate::support::store::limits;
 use futures_util::future::join_all;
+use futures_util::join;
 use pinion_capnp::txn::{Header, InRegion};
-use pinion_client::{Operation, Timestamp, TxnRefusal, Zone};
+use pinion_client::{ClientError, Operation, Refusal, Timestamp, TxnRefusal, Zone};
+use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
 use pinion_txn::Key;
 use pinion_txn::command::{CommitPath, ComputedPrewrite, Prewritten};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 const KEY: &[u8] = b"counter";
 /// Enough commits for the leader to remember the key's transactions.
@@ -68,5 +72,40 @@ fn a_first_try_that_arrives_after_its_resend_is_applied_once() {
         }
         let restart = async || drop(restart_all(cluster, SHORT, &[]).await);
         send_twice(cluster, client, restart).await;
+    });
+}
+
+#[test]
+fn a_prewrite_whose_time_ends_in_the_queue_of_a_latch_changes_nothing() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[2]);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            let store = &cluster.stores[0];
+            // The region is on one of the two cores, so the other one passes its calls on.
+            for core in 0..2 {
+                let address = SocketAddr::new(store.address().ip(), store.address().port() + core);
+                let connection = pinion_capnp::Client::connect(address).await.unwrap();
+                let ask = async |start_ts, path, timeout: Option<Duration>| {
+                    let header = Header { issued_ts: start_ts, timeout, ..Header::default() };
+                    let command = blind_prewrite(start_ts, &[KEY], path);
+                    connection.ask_txn(&InRegion { header, command }).await
+                };
+                let first = client.timestamp().await.unwrap();
+                ask(first, CommitPath::OnePhase, None).await.unwrap().unwrap();
+                let starts =
+                    join_all((0..3).map(async |_| client.timestamp().await.unwrap())).await;
+                store.host.set_io_latency(SLOW_DISK);
+                let late = async {
+                    sleep(SHORT).await;
+                    ask(starts[1], CommitPath::TwoPhase, Some(SHORT)).await
+                };
+                let (owner, late) = join!(ask(starts[0], CommitPath::OnePhase, None), late);
+                owner.unwrap().unwrap();
+                assert_eq!(late, Err(ClientError::Refused(Refusal::TimedOut)));
+                let next = ask(starts[2], CommitPath::OnePhase, None).await.unwrap();
+                assert!(matches!(next, Ok(Prewritten::Committed(_))), "core {core}: {next:?}");
+            }
+        });
     });
 }

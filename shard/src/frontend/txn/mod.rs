@@ -64,7 +64,7 @@ use pinion_capnp::txn::{
     HeldLocks, InRegion, LockKeys, LockOutcome, Prewrite, PrewriteComputed, Refresh, RegionLocator,
     RenewLocks, ResolveLock, Resolved, TxnCommand, UnlockKeys, answer_of,
 };
-use pinion_runtime::boxed;
+use pinion_runtime::{Instant, boxed, now};
 use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::compute::ComputeError;
@@ -268,7 +268,7 @@ impl Transactions {
         let begun = self.core.metrics().arrived();
         let caller = self.core.metrics().running();
         let deadline = call.header.timeout.map(|timeout| begun + timeout);
-        let starting = boxed(|| self.start_at_region(call, bytes, effect, start));
+        let starting = boxed(|| self.start_at_region(call, bytes, effect, deadline, start));
         async move {
             let running = pin!(async {
                 let _admitted = self.calls.admit(CALL_BYTES + bytes)?;
@@ -296,6 +296,7 @@ impl Transactions {
         mut call: InRegion<C>,
         bytes: usize,
         effect: Effect,
+        deadline: Option<Instant>,
         start: impl AsyncFnOnce(&Self, &Header, &C) -> Result<Started<T>, TxnRefusal>
         + Copy
         + Send
@@ -331,7 +332,10 @@ impl Transactions {
                         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
                         return ControlFlow::Break(Err(busy.into()));
                     };
-                    let started = start(&txns, &call.header, &call.command).await;
+                    let started = {
+                        let starting = pin!(start(&txns, &call.header, &call.command));
+                        txns.start_in_time(effect, deadline, starting).await
+                    };
                     if is_changed(&txns, started.as_ref().err()) {
                         return ControlFlow::Continue(call);
                     }
@@ -354,6 +358,23 @@ impl Transactions {
             pinion_runtime::sleep(ROUTE_WAIT).await;
         }
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into())
+    }
+
+    /// Starts a call that another core has sent here. That core cannot cancel it, so this one
+    /// drops a write that is not proposed by its deadline.
+    async fn start_in_time<T>(
+        &self,
+        effect: Effect,
+        deadline: Option<Instant>,
+        starting: impl Future<Output = Result<T, TxnRefusal>> + Unpin,
+    ) -> Result<T, TxnRefusal> {
+        let (Effect::Writes, Some(deadline)) = (effect, deadline) else { return starting.await };
+        if now() < deadline
+            && let Some(started) = self.core.timer().until(deadline, starting).await
+        {
+            return started;
+        }
+        Err(Refusal::TimedOut.into())
     }
 
     /// The region that a call is for, and its core.
