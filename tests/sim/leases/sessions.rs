@@ -1,7 +1,7 @@
 //! A lease with many callers and many keys.
 
 use super::{HOUR, SECOND, all_keys};
-use crate::support::client::{Client, begin, connect, read, with_two_regions};
+use crate::support::client::{Client, begin, connect, put, read, with_two_regions};
 use crate::support::cluster::Cluster;
 use crate::support::leases::put_leased;
 use crate::support::regions::{move_leader, until_leaders_stay};
@@ -11,7 +11,7 @@ use pinion_client::{
     At, Changes, Error, LeaseError, LeaseId, Refusal, TxnScan, WatchFrom, WatchRange, Zone,
     lease_record,
 };
-use pinion_runtime::sim::{Config, run};
+use pinion_runtime::sim::{Config, meter, run};
 use pinion_runtime::{now, sleep};
 use std::ops::Range;
 
@@ -185,6 +185,25 @@ fn keys_that_come_and_go_leave_few_members_and_need_no_format() {
 }
 
 #[test]
+fn a_lease_that_is_full_again_is_recounted_after_a_pause() {
+    with_two_regions(async |_, client| {
+        let id = client.grant_lease(HOUR).await.unwrap();
+        attach(client, 0..1100, id).await;
+        let (records, count) = (client.with_lease_records(), lease_record::Record::Count(id).key());
+        let mut recounted = Vec::new();
+        for key in ["y", "z"] {
+            // Failed commits leave such a count.
+            put(&records, &count, b"100000").await;
+            put_leased(client, &[key], id).await.unwrap();
+            recounted.push(now());
+        }
+        let pause = recounted[1].since(recounted[0]);
+        assert!((3 * SECOND / 2..4 * SECOND).contains(&pause), "{pause:?}");
+        assert_eq!(read(&records, &count).await, Some(b"1102".to_vec()));
+    });
+}
+
+#[test]
 fn a_full_lease_refuses_a_further_key_and_its_end_delays_no_other() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[1]);
@@ -199,6 +218,10 @@ fn a_full_lease_refuses_a_further_key_and_its_end_delays_no_other() {
                 panic!("{refused:?}")
             };
             assert_eq!((limit, got), (100_000, 100_001));
+            let before = meter::packets();
+            assert_eq!(put_leased(&client, &["z"], id).await, refused);
+            let packets = meter::packets() - before;
+            assert!(packets < 100, "a further refusal has taken {packets} packets");
             let other = async {
                 while read(&client, b"k000000").await.is_some() {
                     sleep(SECOND / 100).await;

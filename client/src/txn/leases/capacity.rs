@@ -5,6 +5,10 @@
 //! includes stale members. *Pruning* deletes those, and counts them off. If a lease seems to be
 //! full, the count is also corrected. That may miss the members of commits under way, by which the
 //! lease can then exceed its limit.
+//!
+//! Such a *recount* of a large lease takes thousands of reads, so a client pauses between two of
+//! them. Meanwhile it refuses the commits for which the last recount has found no space. Those
+//! that would have fitted then wait for the next one.
 
 use super::Source;
 use crate::Error;
@@ -12,7 +16,7 @@ use crate::txn::{At, Snapshot, Transaction, TxnClient, TxnOptions, WaitPolicy};
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
-use pinion_runtime::{compiled_once, now, random_u64, spawn};
+use pinion_runtime::{Instant, compiled_once, now, random_u64, sleep, spawn};
 use pinion_txn::compute::{Edit, Operation};
 use pinion_txn::lease::record::{LOCK_MARK, Record};
 use pinion_txn::lease::{KEYS_AT_ONCE_MAX, KEYS_MAX, LeaseAction, LeaseError, LeaseId, fence};
@@ -34,6 +38,10 @@ const DELETES_MAX: usize = 255;
 /// the owner may wait, and no deadlock detector sees that.
 const COUNT_WAIT_MAX: Duration = Duration::from_millis(200);
 
+/// The time from the end of a large lease's recount to the start of the next. Shorter: a full
+/// lease keeps the stores busy. Longer: it takes keys later after others were deleted.
+const RECOUNT_PAUSE: Duration = Duration::from_secs(2);
+
 /// The end of a pruning.
 type Pruning = Shared<oneshot::Receiver<Result<(), Error>>>;
 
@@ -50,6 +58,15 @@ pub(crate) struct Capacity {
     /// Whether the cluster is known to have adopted large leases.
     allows_large: Cell<bool>,
     prunings: RefCell<BTreeMap<LeaseId, Pruning>>,
+    /// Each new one removes those whose pause is over.
+    recounts: RefCell<BTreeMap<LeaseId, Recount>>,
+}
+
+/// The last recount of a large lease.
+#[derive(Clone, Copy)]
+struct Recount {
+    members: usize,
+    pause_ends: Instant,
 }
 
 /// How many members a commit adds to a lease.
@@ -64,6 +81,17 @@ pub(crate) struct Growth {
 impl Capacity {
     fn keys_max(&self) -> usize {
         if self.allows_large.get() { KEYS_MAX } else { KEYS_AT_ONCE_MAX }
+    }
+
+    /// The lease's last recount, unless the pause after it is over.
+    fn recent_recount(&self, id: LeaseId) -> Option<Recount> {
+        self.recounts.borrow().get(&id).copied().filter(|recount| now() < recount.pause_ends)
+    }
+
+    fn note_recount(&self, id: LeaseId, members: usize) {
+        let mut recounts = self.recounts.borrow_mut();
+        recounts.retain(|_, recount| now() < recount.pause_ends);
+        recounts.insert(id, Recount { members, pause_ends: now() + RECOUNT_PAUSE });
     }
 }
 
@@ -83,7 +111,7 @@ impl Growth {
             txns.ask_for_large_leases().await?;
         }
         let mut is_pruned = growth.counted.is_none() || growth.new > KEYS_MAX;
-        while !growth.fits(txns) && !is_pruned {
+        while !growth.fits(txns) && !is_pruned && !growth.was_just_too_large(txns) {
             let pruning;
             // A pruning that was under way has not seen the caller's latest deletes.
             (pruning, is_pruned) = start_pruning(txns, id, Reason::Full);
@@ -152,6 +180,12 @@ impl Growth {
         self.new == 0 || self.after() <= txns.inner.lease_capacity.keys_max()
     }
 
+    /// Whether a recent recount has found no space for the new members.
+    fn was_just_too_large(self, txns: &TxnClient) -> bool {
+        let recount = txns.inner.lease_capacity.recent_recount(self.id);
+        recount.is_some_and(|recount| recount.members.saturating_add(self.new) > KEYS_MAX)
+    }
+
     /// It is a matter of chance, so that clients need not agree on who prunes, and when. A lease
     /// grows by about half between two prunings, so each new member pays for two lookups.
     fn is_pruning_due(self, txns: &TxnClient) -> bool {
@@ -198,7 +232,7 @@ fn start_pruning(txns: &TxnClient, id: LeaseId, reason: Reason) -> (Pruning, boo
     let (sender, receiver) = oneshot::channel();
     let records = txns.with_lease_records();
     drop(spawn(async move {
-        let outcome = prune(&records, id, reason).await.map_err(|error| match error {
+        let outcome = prune_when_due(&records, id, reason).await.map_err(|error| match error {
             Error::Txn(TxnRefusal::ConditionFailed(_)) => LeaseError::Ended(id).into(),
             // The transactions of those who wait are not in doubt.
             _ => Error::timed_out(records.calls.timeout()),
@@ -209,8 +243,23 @@ fn start_pruning(txns: &TxnClient, id: LeaseId, reason: Reason) -> (Pruning, boo
     (prunings.entry(id).or_insert(receiver.shared()).clone(), true)
 }
 
+/// Prunes a lease. A recount of a large one first waits for the pause after the last.
+async fn prune_when_due(records: &TxnClient, id: LeaseId, reason: Reason) -> Result<(), Error> {
+    let capacity = &records.inner.lease_capacity;
+    let is_large_recount = reason == Reason::Full && capacity.allows_large.get();
+    if is_large_recount && let Some(last) = capacity.recent_recount(id) {
+        sleep(last.pause_ends.since(now())).await;
+    }
+    let members = prune(records, id, reason).await?;
+    if is_large_recount {
+        capacity.note_recount(id, members);
+    }
+    Ok(())
+}
+
+/// Returns how many of the members that it has found are left.
 #[compiled_once(?Send)]
-async fn prune(records: &TxnClient, id: LeaseId, reason: Reason) -> Result<(), Error> {
+async fn prune(records: &TxnClient, id: LeaseId, reason: Reason) -> Result<usize, Error> {
     let snapshot = records.snapshot(At::Now).await?.for_begun_work();
     let source = Source::Past(&snapshot);
     let before = Growth::read(&snapshot, id, &[]).await?.0.before();
@@ -231,7 +280,7 @@ async fn prune(records: &TxnClient, id: LeaseId, reason: Reason) -> Result<(), E
         next = page.next;
     }
     if reason == Reason::Routine || found == before {
-        return Ok(());
+        return Ok(found - deleted);
     }
     let present = records.snapshot(At::Now).await?.for_begun_work();
     let after = Growth::read(&present, id, &[]).await?.0.before();
@@ -243,7 +292,8 @@ async fn prune(records: &TxnClient, id: LeaseId, reason: Reason) -> Result<(), E
         condition: Some(Condition::Exists),
     };
     let timeout = records.calls.timeout();
-    records.write_all(&[put], timeout, timeout).await.map(drop)
+    records.write_all(&[put], timeout, timeout).await?;
+    Ok(found - deleted)
 }
 
 /// Deletes the records that still have these versions. Returns how many members it has counted off.
