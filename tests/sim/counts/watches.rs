@@ -1,11 +1,12 @@
-//! Quiet watches beside writes of other keys, whose entries they must not read.
+//! Quiet watches beside writes of other keys, whose entries they must not read, and crowds of
+//! watches that share the read of a large change.
 
 use super::bed::{TestBed, key};
 use crate::support::client::put;
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::watch::Next;
-use pinion_client::{WatchFrom, WatchRange, Zone};
+use pinion_client::{EventKind, WatchFrom, WatchRange, Zone};
 use pinion_runtime::sleep;
 use pinion_types::ColumnFamily;
 use std::cell::Cell;
@@ -103,4 +104,72 @@ fn quiet_raw_watches_read_no_entries() {
 #[test]
 fn quiet_transactional_watches_read_no_entries() {
     read_beside_writes(Zone::Transactional);
+}
+
+/// Watchers of one key get large changes through the gateway, some at once and some as a backlog.
+fn share_large_changes(zone: Zone) {
+    const WATCHERS: u64 = 40;
+    const CHANGES: u8 = 3;
+    TestBed::run(1, zone, 1, async |bed| {
+        let (watched, value) = (key(0), |number: u8| vec![number; 200_000]);
+        let new = if zone == Zone::Raw { WatchRange::raw } else { WatchRange::txn };
+        let range = new(&watched, &[&watched[..], &[0]].concat());
+        let mut watchers = Vec::new();
+        for connection in bed.stock.iter().cycle().take(usize::try_from(WATCHERS).unwrap()) {
+            let begun = connection.ask_watch(&Next::new(range.clone(), WatchFrom::Now)).await;
+            watchers.push((connection, begun.unwrap().unwrap()));
+        }
+        let write = async |number| {
+            if zone == Zone::Raw {
+                let family = ColumnFamily::Default;
+                bed.ours[0].put(family, &watched, &value(number), None).await.unwrap();
+            } else {
+                put(&bed.ours[0], &watched, &value(number)).await;
+            }
+        };
+        for number in 0..2 * CHANGES {
+            let before = bed.entries_read_by_watches();
+            let reads = watchers.iter_mut().map(async |(connection, batch)| {
+                batch.events.clear();
+                while batch.events.is_empty() {
+                    let from = WatchFrom::Position(batch.position.clone());
+                    let mut next = Next::new(range.clone(), from);
+                    next.wait = Duration::from_secs(1);
+                    let mark = batch.mark;
+                    *batch = connection.ask_watch(&next).await.unwrap().unwrap();
+                    assert!(batch.mark >= mark);
+                }
+                let [event] = &batch.events[..] else { panic!("{} events", batch.events.len()) };
+                assert!(event.kind == EventKind::Put(value(number).into()), "change {number}");
+            });
+            let writes = async {
+                sleep(10 * WAIT).await;
+                write(number).await;
+            };
+            if number < CHANGES {
+                join!(join_all(reads), writes);
+            } else {
+                if number == CHANGES {
+                    for later in CHANGES..2 * CHANGES {
+                        write(later).await;
+                    }
+                }
+                join_all(reads).await;
+            }
+            let read = bed.entries_read_by_watches() - before;
+            println!("change {number}: {read} entries were read for {WATCHERS} watchers");
+            // A call may first ask for a small answer, which takes one entry.
+            assert!(read <= WATCHERS + WATCHERS / 2, "change {number}: {read} entries were read");
+        }
+    });
+}
+
+#[test]
+fn raw_watches_share_the_read_of_a_large_change() {
+    share_large_changes(Zone::Raw);
+}
+
+#[test]
+fn transactional_watches_share_the_read_of_a_large_change() {
+    share_large_changes(Zone::Transactional);
 }

@@ -78,6 +78,7 @@ pub(crate) struct Inner {
     /// It is set when the gateway starts.
     message_bytes_max: OnceCell<usize>,
     forwarding: Forwarding,
+    watch_reads: Rc<watch::SharedReads>,
 }
 
 deref_to_inner!(Gateway);
@@ -98,6 +99,7 @@ impl Gateway {
             timer: DeadlineTimer::default(),
             message_bytes_max: OnceCell::new(),
             forwarding: Forwarding::new(core.limits().admission),
+            watch_reads: Rc::default(),
         }))
     }
 

@@ -1,8 +1,13 @@
 //! The call `next` of a watch: the gateway's client goes on from the caller's position, once.
 
+mod shared;
+
+pub(super) use self::shared::SharedReads;
+
+use self::shared::ReadOptions;
 use crate::frontend::gateway::budget::KeptReservation;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, LazyClient, TIMEOUT, extension_of};
-use crate::frontend::gateway::origin::ReadKind;
+use crate::frontend::gateway::origin::{Origin, ReadKind, SMALL_BYTES_MAX};
 use crate::frontend::gateway::read::{ForwardedRead, KEY_OVERHEAD_BYTES, ReadAttempt, Shape};
 use crate::frontend::gateway::server_txn::for_caller;
 use crate::frontend::gateway::{Gateway, forwarding, refusal};
@@ -17,6 +22,8 @@ use std::time::Duration;
 
 /// Bytes that a read is admitted with.
 const REQUEST_BYTES: usize = 4 << 10;
+/// The batches that watches share take at most this part of the bytes of forwarded calls.
+const SHARED_BYTES_PART: usize = 2;
 
 pub(crate) async fn next(
     gateway: &Gateway,
@@ -58,7 +65,11 @@ pub(crate) async fn next(
                 client: client.clone(),
                 call_context: call_context.clone(),
                 watcher,
-                hides_bounds: next.hides_bounds,
+                options: ReadOptions {
+                    is_for_backup: next.is_for_backup,
+                    hides_bounds: next.hides_bounds,
+                    bytes_max: next.bytes_max,
+                },
             };
             let reading = read.run(deadline, extension_of(next.timeout), Rc::downgrade(&wanted));
             spawn(reading).await.map(|(batch, kept)| {
@@ -81,7 +92,7 @@ struct WatchRead {
     client: Rc<LazyClient>,
     call_context: CallContext,
     watcher: Watcher,
-    hides_bounds: bool,
+    options: ReadOptions,
 }
 
 impl WatchRead {
@@ -91,7 +102,7 @@ impl WatchRead {
         extension: Duration,
         wanted: Weak<()>,
     ) -> Result<(WatchBatch, KeptReservation), Error> {
-        let Self { gateway, client, call_context, watcher, hides_bounds } = &self;
+        let Self { gateway, client, call_context, watcher, options } = &self;
         let shape = Shape::of_keys(watcher.first_key(), 1, REQUEST_BYTES);
         let shape = Shape { kind: ReadKind::Watch, ..shape };
         let read = ForwardedRead {
@@ -103,13 +114,28 @@ impl WatchRead {
             extension,
             wanted: Some(wanted),
         };
-        let make_try = async |attempt: ReadAttempt| {
+        let ask_leaders = async |attempt: ReadAttempt| {
             // A try whose answer is discarded must not move the position.
             let mut watcher = watcher.duplicate();
             let batch = gateway.timer.until(attempt.deadline, watcher.read()).await;
-            Ok(as_shown(batch.ok_or(Refusal::TimedOut)??, &watcher, *hides_bounds))
+            Ok(as_shown(batch.ok_or(Refusal::TimedOut)??, &watcher, options.hides_bounds))
         };
-        read.run(make_try, message_bytes).await
+        let Some(member) = gateway.watch_reads.join(*options, &watcher.position()) else {
+            return read.run(ask_leaders, message_bytes).await;
+        };
+        let make_try = async |attempt: ReadAttempt| {
+            let last_bytes = Origin::of(call_context).last_answer_bytes(ReadKind::Watch);
+            let expects_large = !attempt.is_first || last_bytes > SMALL_BYTES_MAX;
+            let batch = pin!(member.read(expects_large, async || ask_leaders(attempt).await));
+            gateway.timer.until(attempt.deadline, batch).await.ok_or(Refusal::TimedOut)?
+        };
+        let (batch, kept) = read.run(make_try, message_bytes).await?;
+        // Only now is the batch known to be complete: a try may leave out what does not fit.
+        let bytes = message_bytes(&batch);
+        if bytes > SMALL_BYTES_MAX && !batch.events.is_empty() {
+            member.share(&batch, bytes, forwarding::bytes_max(gateway) / SHARED_BYTES_PART);
+        }
+        Ok((batch, kept))
     }
 }
 
