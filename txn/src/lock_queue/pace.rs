@@ -74,13 +74,15 @@ impl Pace {
         let Position { ahead, behind, since_ms, deadline_ms } = position;
         let Some((hold_us, deadline_ms)) = self.estimate_us.zip(deadline_ms) else { return true };
         let span_us = |from_ms: u64, to_ms: u64| to_ms.saturating_sub(from_ms).saturating_mul(1000);
-        let holds_us = |count: usize| hold_us.saturating_mul(count as u64);
+        let span_of_holds = |count: usize| hold_us.saturating_mul(count as u64);
         let served_us = span_us(self.begun_ms, now_ms).min(hold_us);
         // Those ahead leave at their deadlines, whether or not they have got the key.
-        let wait_us =
-            holds_us(ahead).saturating_sub(served_us).min(span_us(now_ms, self.latest_deadline_ms));
+        let wait_us = span_of_holds(ahead)
+            .saturating_sub(served_us)
+            .min(span_us(now_ms, self.latest_deadline_ms));
         // After a slow owner, a short queue has waited long, and needs little to spare.
-        let spare_us = (wait_us + span_us(since_ms, now_ms).min(holds_us(behind))) / SPARE_DIVISOR;
+        let spare_us =
+            (wait_us + span_us(since_ms, now_ms).min(span_of_holds(behind))) / SPARE_DIVISOR;
         wait_us + hold_us + spare_us <= span_us(now_ms, deadline_ms)
     }
 }

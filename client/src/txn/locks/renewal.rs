@@ -85,8 +85,8 @@ async fn tell<const ENDS: bool>(
 {
     let parts = txns.part_by_region(keys, Key::stored).await.unwrap_or_default();
     let calls = parts.iter().map(async |(_, keys)| {
-        let released = if releases { keys.clone() } else { Vec::new() };
-        let held = HeldLocks::<ENDS> { start_ts, key: keys[0].clone(), released };
+        let given_up = if releases { keys.clone() } else { Vec::new() };
+        let held = HeldLocks::<ENDS> { start_ts, key: keys[0].clone(), released: given_up };
         drop(txns.txn_at(keys[0].stored(), &mut Retry::new(RENEW_EVERY), &held).await);
     });
     stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
