@@ -15,13 +15,10 @@
 //!
 //! A client has a window for each core, or one overloaded core would fail the calls of all others.
 //!
-//! A store puts a [`Shedder`] before its window, which refuses early and asks for a pause. A client
-//! follows that with its [`Pauses`].
+//! A store puts a [`Shedder`] before its window, which refuses early and asks for a pause.
 
-mod pause;
 mod shedder;
 
-pub use pause::{Pauses, Place, is_overload};
 pub use shedder::{Arrival, Shedder};
 
 use pinion_runtime::mailbox::oneshot;
@@ -509,13 +506,17 @@ impl WaitQueues {
     }
 
     /// Drops the oldest waiters of the longest queues, until about so many are left. Each queue
-    /// keeps its newest one.
-    fn trim(&mut self, count: usize) {
+    /// keeps its newest one, and all waiters whose deadline is after `due`.
+    fn trim(&mut self, count: usize, due: Instant) {
         let len_max = (count / self.rotation.len().max(1)).max(1);
         for name in &self.rotation {
-            if let Some(queue) = self.by_name.get_mut(name) {
-                queue.drain(..queue.len().saturating_sub(len_max));
-            }
+            let Some(queue) = self.by_name.get_mut(name) else { continue };
+            let mut excess = queue.len().saturating_sub(len_max);
+            queue.retain(|waiter| {
+                let is_dropped = excess > 0 && waiter.work.deadline <= due;
+                excess -= usize::from(is_dropped);
+                !is_dropped
+            });
         }
     }
 

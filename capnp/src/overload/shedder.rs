@@ -2,11 +2,12 @@
 //!
 //! A window alone refuses a waiter when its time is nearly over. Its client has then sent a whole
 //! timeout's worth of further calls, and each refusal costs the core a part of what the work would.
-//! An early refusal lets the client [pause](super::Pauses) before it sends them.
+//! An early refusal lets the client pause before it sends them.
 //!
 //! Shedding begins when a queue has had waiters for a while and is longer than their time allows,
 //! or when a waiter misses its deadline. A burst that fits its time is thus served whole. From then
 //! on, the queue takes only as many waiters as the core starts in a small part of their time.
+//! Work with a far longer timeout than the refused work had is still judged by the first rule.
 
 use super::{Started, Ticket, Window, Work};
 use pinion_runtime::{DeadlineTimer, Instant, now, random_u64};
@@ -34,6 +35,8 @@ pub struct Shedder {
     /// Since when the queue has had waiters.
     queued_since: Cell<Instant>,
     sheds_until: Cell<Instant>,
+    /// The longest timeout among the work that it has refused since it began to shed.
+    refused_timeout: Cell<Duration>,
 }
 
 /// What becomes of new work.
@@ -95,7 +98,7 @@ impl Shedder {
         if ahead == 0 {
             self.queued_since.set(now);
         }
-        let wait_max = if now < self.sheds_until.get() {
+        let wait_max = if self.sheds(timeout, now) {
             Some(timeout / WAIT_PART)
         } else {
             (now.since(self.queued_since.get()) >= timeout / JUDGED_AFTER_PART).then_some(timeout)
@@ -116,12 +119,19 @@ impl Shedder {
         count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX)
     }
 
+    /// Whether it sheds work with this timeout.
+    fn sheds(&self, timeout: Duration, now: Instant) -> bool {
+        now < self.sheds_until.get() && timeout <= 2 * self.refused_timeout.get()
+    }
+
     fn note_refusal(&self, timeout: Duration, now: Instant) {
         // The excess waiters would give way one by one, and their clients would hear of it late.
-        if now >= self.sheds_until.get() {
+        if !self.sheds(timeout, now) {
             let count = self.starts_within(timeout / WAIT_PART, now);
-            self.window.queues.borrow_mut().trim(count);
+            self.window.queues.borrow_mut().trim(count, now + timeout);
+            self.refused_timeout.set(timeout);
         }
+        self.refused_timeout.update(|longest| longest.max(timeout));
         self.sheds_until.update(|until| until.max(now + timeout * SHEDS_FOR_TIMEOUTS));
     }
 }

@@ -7,7 +7,6 @@
 use super::{Calls, Retry};
 use crate::Error;
 use crate::routing::{Failure, Pause};
-use pinion_capnp::overload::Place;
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::{Instant, now, random_u64};
 use pinion_types::{CoreId, StoreId};
@@ -87,12 +86,6 @@ impl Calls {
             }
             error => again(error),
         })
-    }
-
-    /// Waits until a transaction or an atomic write may be sent to the gateway.
-    pub(crate) async fn enter_gateway(&self, retry: &Retry) -> Result<Place, Error> {
-        let entered = self.inner.common.gateway_pauses.enter(retry.deadline).await;
-        entered.map_err(|busy| Error::TimedOut { after: retry.timeout, last: busy.into() })
     }
 
     /// The core that serves as the gateway, once a call has chosen one.

@@ -25,7 +25,6 @@ pub(crate) use windows::{Admitted, Beginning, NewWork};
 use crate::Options;
 use crate::routing::Router;
 use batcher::Batcher;
-use pinion_capnp::overload::Pauses;
 use read_budget::ReadBudget;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -52,8 +51,6 @@ struct Inner {
 struct Common {
     /// Which core serves as the gateway.
     gateway_cursor: Cell<Option<u64>>,
-    /// Holds transactions and atomic writes back when a gateway is overloaded.
-    gateway_pauses: Rc<Pauses>,
     /// How often a store said that it was busy.
     busy: Cell<u64>,
     /// Whether the time in which stores are busy does not count towards a call's timeout.

@@ -2,8 +2,8 @@
 
 use super::bed::{TestBed, key, key_at};
 use super::offered::{MakeCall, Outcome};
+use super::pause::is_overload;
 use pinion_capnp::client::{Client, ClientError};
-use pinion_capnp::overload::is_overload;
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::server_txn::{Begin, Step};
 use pinion_client::{Cluster, Operations, Refusal, Scan, Transaction, TxnOptions, TxnRefusal};

@@ -12,6 +12,7 @@ mod frames;
 mod loads;
 mod offered;
 mod overload;
+mod pause;
 mod programs;
 mod rare_reads;
 mod raw;

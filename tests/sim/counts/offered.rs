@@ -1,7 +1,8 @@
 //! Offers calls at a fixed rate, whatever becomes of the earlier ones: an open loop.
 
+use super::pause::{Pauses, is_overload};
 use futures_util::future::{LocalBoxFuture, join_all};
-use pinion_capnp::overload::{Pauses, gives_way, is_overload};
+use pinion_capnp::overload::gives_way;
 use pinion_client::{Error, TxnRefusal};
 use pinion_runtime::{Instant, Semaphore, now, sleep, spawn};
 use std::cell::{Cell, RefCell};

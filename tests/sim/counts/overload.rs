@@ -227,6 +227,22 @@ fn a_burst_that_fits_its_deadline_succeeds() {
 }
 
 #[test]
+fn a_hurried_caller_costs_a_burst_with_much_time_nothing() {
+    TestBed::run(1, Zone::Transactional, 1, async |bed| {
+        slow_down(bed);
+        let patient = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
+        let hurried = async {
+            for _ in 0..40 {
+                sleep(TIMEOUT / 20).await;
+                patient(TIMEOUT / 100).await;
+            }
+        };
+        let (done, ()) = join(burst(&patient, TRANSACTIONS_MAX - 100, 10 * TIMEOUT), hurried).await;
+        assert_eq!(done, TRANSACTIONS_MAX - 100);
+    });
+}
+
+#[test]
 fn transactions_that_are_long_by_nature_are_not_held_back() {
     TestBed::run(1, Zone::Transactional, 1, async |bed| {
         let thinking = TIMEOUT * 9 / 10;

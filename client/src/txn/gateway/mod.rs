@@ -16,7 +16,7 @@ use pinion_capnp::{Client as Connection, ClientError, Refusal};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::lease::LeaseAction;
-use server_txn::{flatten, flatten_first};
+use server_txn::flatten;
 
 /// Keys of one read at most: a store takes no more.
 const KEYS_AT_ONCE: usize = 256;
@@ -34,12 +34,6 @@ impl TxnClient {
             Single::Lease(call) => matches!(call.action, LeaseAction::Revoke(_)),
             _ => true,
         };
-        let place = match &call {
-            Single::AtomicWrite(_) | Single::AtomicEdit(_) | Single::AtomicLeased(..) => {
-                Some(self.calls.enter_gateway(retry).await?)
-            }
-            _ => None,
-        };
         let ask = async |connection: Connection, time| {
             let host = connection.with_timeout(time).host().await;
             // The call itself is not sent yet.
@@ -49,11 +43,7 @@ impl TxnClient {
                 | ClientError::RightsChanged => error,
                 other => ClientError::Overloaded(other.to_string()),
             })?;
-            let answer = host.call(call.clone()).await;
-            match &place {
-                Some(place) => flatten_first(answer, place, time),
-                None => flatten(answer),
-            }
+            flatten(host.call(call.clone()).await)
         };
         self.calls.at_gateway(is_write, retry, ask).await?.map_err(Error::from_gateway)
     }

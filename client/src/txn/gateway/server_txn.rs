@@ -10,7 +10,6 @@ use crate::txn::{TxnClient, TxnOptions};
 use crate::{Error, Timestamp, TxnRefusal};
 use futures_util::future::{join, join_all};
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
-use pinion_capnp::overload::{Place, is_overload};
 use pinion_capnp::txn::server_txn::{Begin, Reply, ServerTxnResult, Step, message_bytes};
 use pinion_capnp::txn::{Failure, Found, LeasedEdit};
 use pinion_capnp::{Client as Connection, ClientError, Refusal};
@@ -48,8 +47,6 @@ pub(crate) struct ServerTxn {
     /// Whether its errors name the user's limit. A caller with a loop of its own may look for
     /// [`TxnRefusal::RolledBack`], which cannot name it.
     names_limit: bool,
-    /// It counts among the client's transactions at the gateway until this is dropped.
-    place: Option<Place>,
     /// The keys that the caller has checked. The store must hear of that even if they are written.
     pub(in crate::txn) checked: RefCell<BTreeSet<Key>>,
 }
@@ -69,7 +66,6 @@ impl ServerTxn {
             timer,
             signs: OnceCell::new(),
             names_limit: false,
-            place: None,
             checked: RefCell::default(),
         };
         if options.is_pessimistic {
@@ -88,19 +84,17 @@ impl ServerTxn {
     ) -> Result<(Self, Timestamp), Error> {
         let mut retry = txns.calls.retry();
         retry.deadline = deadline.map_or(retry.deadline, |it| it.min(retry.deadline));
-        let place = txns.calls.enter_gateway(&retry).await?;
         let call = async |connection: Connection, _| {
-            let timeout = deadline.map_or(LIFETIME_MAX, time_for_store).min(LIFETIME_MAX);
-            let mut begin = Begin::within(timeout);
+            let mut begin =
+                Begin::within(deadline.map_or(LIFETIME_MAX, time_for_store).min(LIFETIME_MAX));
             begin.is_strict = options.strict;
             let mut server_txn =
                 Self::open((&connection, &connection.host().await?), txns.router().timer(), begin)?;
             server_txn.names_limit = deadline.is_some();
-            let answer = server_txn.remote.call(&Step::Get(Vec::new())).await;
-            Ok((server_txn, flatten_first(answer, &place, timeout)?))
+            let answer = flatten(server_txn.remote.call(&Step::Get(Vec::new())).await)?;
+            Ok((server_txn, answer))
         };
-        let (mut server_txn, answer) = txns.calls.at_gateway(false, &mut retry, call).await?;
-        server_txn.place = Some(place);
+        let (server_txn, answer) = txns.calls.at_gateway(false, &mut retry, call).await?;
         Ok((server_txn, found(answer.map_err(Error::from_gateway)?).1))
     }
 
@@ -240,22 +234,6 @@ pub(crate) fn flatten(
     match answer? {
         Err(Failure::Refused(TxnRefusal::Store(refusal))) => Err(refusal.into()),
         answer => Ok(answer),
-    }
-}
-
-/// The same for the first answer to work with this timeout. If the store is overloaded, a pause
-/// begins, and the refusal stays the answer: the work is not tried again.
-pub(super) fn flatten_first(
-    answer: Result<ServerTxnResult, ClientError>,
-    place: &Place,
-    timeout: Duration,
-) -> Result<ServerTxnResult, ClientError> {
-    match flatten(answer) {
-        Err(ClientError::Refused(refusal)) if is_overload(&refusal, timeout) => {
-            place.note_refusal(refusal.retry_after().unwrap_or(timeout));
-            Ok(Err(refusal.into()))
-        }
-        answer => answer,
     }
 }
 

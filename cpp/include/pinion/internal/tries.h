@@ -122,6 +122,8 @@ class Tries {
   static bool allowsRetry(const kj::Exception& exception) {
     auto error = errorOf(exception);
     if (!error || error->code == Pause::SERVER_BUSY) return false;
+    // Another try would have even less time for the same queue.
+    if (error->code == "queueTooLong") return false;
     return error->kind == ErrorKind::CONFLICT || error->kind == ErrorKind::UNAVAILABLE;
   }
 

@@ -1,4 +1,4 @@
-//! A client's half of load shedding: the pause that an overloaded store asks for.
+//! The rule by which thin clients follow the pause that an overloaded store asks for.
 //!
 //! During a pause the client has no more work in flight than it had at the refusal, and the place
 //! of each refused call stays empty. So admitted work still makes room for new work, and the store
@@ -10,12 +10,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A store gives a call without a transaction no more time than this.
-const TIMEOUT_MAX: Duration = Duration::from_mins(1);
-
 /// Counts a client's work at a store, and holds new work back during a pause.
 #[derive(Default)]
-pub struct Pauses {
+pub(super) struct Pauses {
     in_flight: Cell<usize>,
     /// The end and the length of the last pause, and the bound that holds until then.
     ends: Cell<Instant>,
@@ -24,30 +21,17 @@ pub struct Pauses {
 }
 
 /// Work that counts as in flight until this is dropped.
-pub struct Place(Rc<Pauses>);
+pub(super) struct Place(Rc<Pauses>);
 
 /// Whether a store has refused work with this timeout because it is overloaded.
-pub fn is_overload(refusal: &Refusal, timeout: Duration) -> bool {
+pub(super) fn is_overload(refusal: &Refusal, timeout: Duration) -> bool {
     let Refusal::ServerBusy { retry_after } = refusal else { return false };
-    retry_after.as_millis() >= timeout.min(TIMEOUT_MAX).as_millis()
+    retry_after.as_millis() >= timeout.as_millis()
 }
 
 impl Pauses {
-    /// Waits until new work may be sent.
-    ///
-    /// # Errors
-    /// As [`Self::wait_for_end`].
-    pub async fn enter(self: &Rc<Self>, deadline: Instant) -> Result<Place, Refusal> {
-        loop {
-            match self.try_enter() {
-                Some(place) => return Ok(place),
-                None => self.wait_for_end(deadline).await?,
-            }
-        }
-    }
-
     /// Counts new work, unless a pause holds it back.
-    pub fn try_enter(self: &Rc<Self>) -> Option<Place> {
+    pub(super) fn try_enter(self: &Rc<Self>) -> Option<Place> {
         let is_held = self.in_flight.get() >= self.bound.get() && now() < self.ends.get();
         (!is_held).then(|| {
             self.in_flight.update(|count| count + 1);
@@ -60,7 +44,7 @@ impl Pauses {
     /// # Errors
     /// If the work then has less time left than the pause was long. All work that has gathered in
     /// a pause would otherwise be sent at its end, and be refused.
-    pub async fn wait_for_end(&self, deadline: Instant) -> Result<(), Refusal> {
+    pub(super) async fn wait_for_end(&self, deadline: Instant) -> Result<(), Refusal> {
         let retry_after = self.length.get();
         sleep(self.ends.get().min(deadline).since(now())).await;
         match deadline.since(now()) < retry_after {
@@ -72,7 +56,7 @@ impl Pauses {
 
 impl Place {
     /// Notes that an overloaded store has refused the work, and has asked for this pause.
-    pub fn note_refusal(&self, pause: Duration) {
+    pub(super) fn note_refusal(&self, pause: Duration) {
         let pauses = &self.0;
         if now() >= pauses.ends.get() {
             pauses.ends.set(now() + pause);
