@@ -39,7 +39,7 @@ pub struct Shedder {
     refused_timeout: Cell<Duration>,
 }
 
-/// What becomes of new work.
+/// The shedder's decision about new work.
 pub enum Arrival {
     /// It may start.
     Started(Started),
