@@ -15,26 +15,25 @@
 //!
 //! A client has a window for each core, or one overloaded core would fail the calls of all others.
 //!
-//! A store puts a [`Shedder`] before its window, which refuses early and asks for a pause.
+//! No client sees the load of the others, so a store's core decides about new transactions itself.
 
-mod shedder;
+mod queues;
 
-pub use shedder::{Arrival, Shedder};
+pub use queues::{Ticket, WAVE_PART, WaitQueues, Waiter};
 
-use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{DeadlineTimer, Instant, compiled_once, now, sleep, spawn};
-use pinion_types::map::HashMap;
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The size of a new window.
 const SIZE_FIRST: u64 = 256;
-/// Too small: calls share no packets and syncs, so the core does less. Too large: many clients
-/// together overload it.
+/// In a smaller window calls share no packets and syncs, so the core does less.
 const SIZE_MIN: u64 = 24;
+/// The first size of a window for small writes. Many clients send so many each before the first
+/// answer tells them of an overload, and a write that is late has an unknown outcome.
+const WRITES_FIRST: u64 = 16;
 /// Sizes are counted in such parts of a call, so that one answer can change them a little.
 const PARTS: u64 = 256;
 /// Work should spend one part in so many of its timeout at the core. It may wait in the queue for
@@ -50,9 +49,8 @@ const LARGE_STUCK_AFTER: RangeInclusive<Duration> = Duration::from_secs(2)..=Dur
 /// Waiters are judged by the longest latency of so long a time. On a core that runs in fits, as
 /// under a quota, most calls are quick, but hardly any work escapes a pause.
 const PEAK_FOR: Duration = Duration::from_secs(1);
-/// A call leaves its queue when one part in so many of its time is left, so that its caller still
-/// hears of the refusal.
-const REFUSAL_PART: u32 = 16;
+/// A wait is long from one part in so many of a timeout on.
+const LONG_WAIT_PART: u32 = 24;
 
 /// So many bytes of a large write count as one call.
 const CALL_BYTES: usize = 16 << 10;
@@ -62,7 +60,8 @@ const CALL_BYTES: usize = 16 << 10;
 pub struct Work {
     /// When all of it must have ended.
     pub deadline: Instant,
-    /// It takes about so many times as long as the calls that the window measures.
+    /// It takes about so many times as long as the calls that the window measures. With 0, it is a
+    /// client's question for places, which is never too late.
     pub trips: u32,
     /// It counts as so many calls.
     pub calls: u64,
@@ -78,13 +77,16 @@ pub struct Started {
     /// The window's open calls at its start, with itself.
     open: u64,
     at: Instant,
-    backlog: Duration,
 }
 
 /// Decides when new work for one core starts.
 pub struct Window {
     /// In [`PARTS`] of a call.
     size: Cell<u64>,
+    /// Whether it shrinks to a single call when answers take half their timeout.
+    may_close: bool,
+    /// If so, the most calls that it has had open since a time.
+    used: Cell<(u64, Instant)>,
     /// The calls with which work begins, and the commits of such work. The first overtake the
     /// second all the time.
     beginnings: Track,
@@ -93,7 +95,7 @@ pub struct Window {
     peak: Cell<(Duration, Instant)>,
     /// The target of the last answer. It judges the calls that get none.
     target: Cell<Option<Duration>>,
-    queues: RefCell<WaitQueues>,
+    queues: RefCell<WaitQueues<Started>>,
     /// Whether a task looks for stuck calls.
     is_watched: Cell<bool>,
 }
@@ -110,6 +112,8 @@ struct Track {
     /// The latency of the newest call with an answer, and the least of all.
     latency: Cell<Duration>,
     latency_min: Cell<Option<Duration>>,
+    /// When the newest answer came, or a call started while none was open.
+    moved_at: Cell<Instant>,
     /// While this is set, `closed` counts the ended calls, so that overtaken ones stay open.
     slow_tail: Cell<Option<SlowTail>>,
 }
@@ -122,35 +126,16 @@ struct SlowTail {
     until: Instant,
 }
 
-#[derive(Default)]
-struct WaitQueues {
-    by_name: HashMap<u64, VecDeque<Waiter>>,
-    /// The names of the queues, in round-robin order. No queue is empty.
-    rotation: VecDeque<u64>,
-    /// The first deadline among the newest waiters, who are enough to fill a window. A single one
-    /// with much time must not make a whole burst give way.
-    newest_deadline: Instant,
-    /// The number and the first deadline of the waiters that have come after those.
-    newer: Option<(u64, Instant)>,
-}
-
-/// A position in a window's queue.
-pub struct Ticket {
-    work: Work,
-    joined: Instant,
-    receiver: oneshot::Receiver<Started>,
-}
-
-struct Waiter {
-    work: Work,
-    /// Dropping it refuses the call.
-    sender: oneshot::Sender<Started>,
-}
-
 /// Whether a waiter should give way to newer ones, because it would end after its deadline. Work
 /// has lately taken `took`. In a burst the newest waiter has no more time, so none gives way.
 pub fn gives_way(left: Duration, took: Duration, newest_left: Duration) -> bool {
     left < (took * 3 / 2).min(newest_left / 2)
+}
+
+/// Whether a transaction with this timeout has waited so long for its admission that the core is
+/// overloaded, and not just busy.
+pub fn is_long_wait(waited: Duration, timeout: Duration) -> bool {
+    waited > timeout / LONG_WAIT_PART
 }
 
 /// The latency that a window should have, for work with this timeout and so many [`Work::trips`].
@@ -172,18 +157,14 @@ impl Started {
             (self.calls > 1).then_some(Self { calls: self.calls - 1, ..self }),
         )
     }
-
-    /// The same call, whose work also waits so long in a queue that its latency does not show.
-    #[must_use]
-    pub fn behind(self, backlog: Duration) -> Self {
-        Self { backlog, ..self }
-    }
 }
 
 impl Default for Window {
     fn default() -> Self {
         Self {
             size: Cell::new(SIZE_FIRST * PARTS),
+            may_close: false,
+            used: Cell::default(),
             beginnings: Track::default(),
             commits: Track::default(),
             peak: Cell::default(),
@@ -195,11 +176,31 @@ impl Default for Window {
 }
 
 impl Window {
+    /// The window for small writes, which no store paces. It suits any number of clients.
+    pub fn for_small_writes() -> Self {
+        Self { size: Cell::new(WRITES_FIRST * PARTS), may_close: true, ..Self::default() }
+    }
+
     /// Starts work that counts as so many calls, unless it has to [`wait`](Self::wait).
     #[inline]
     pub fn try_start(&self, calls: u64) -> Option<Started> {
+        let now = now();
+        if self.may_close {
+            self.forget_unused(now);
+        }
         // A call that frees a slot lets the waiters start, so there are none now.
-        self.has_space().then(|| self.start(false, calls, now()))
+        self.has_space().then(|| self.start(false, calls, now))
+    }
+
+    /// Shrinks a window that has lately been far from full: it says nothing about the core now.
+    #[inline]
+    fn forget_unused(&self, now: Instant) {
+        let (open, since) = self.used.get();
+        if now.since(since) > PEAK_FOR {
+            let open = if now.since(since) > 2 * PEAK_FOR { self.open() } else { open };
+            self.size.update(|size| size.min((2 * open).max(WRITES_FIRST) * PARTS));
+            self.used.set((self.open(), now));
+        }
     }
 
     /// Starts a further call with others, unless it has to wait. Returns whether it has started.
@@ -226,19 +227,22 @@ impl Window {
         work: Work,
         timer: &DeadlineTimer,
     ) -> Option<Started> {
-        self.join(queue, work).wait(timer).await
-    }
-
-    fn join(self: Rc<Self>, queue: u64, work: Work) -> Ticket {
-        let (sender, receiver) = oneshot::channel();
-        self.queues.borrow_mut().push(queue, Waiter { work, sender });
+        let ticket = self.queues.borrow_mut().push(queue, work);
         self.start_waiters();
         if !self.is_watched.replace(true) {
             let usual = STUCK_AFTER_MIN..=STUCK_AFTER_MAX;
             let stuck_after = if work.calls > 1 { LARGE_STUCK_AFTER } else { usual };
             spawn(self.watch_for_stuck_calls(stuck_after));
         }
-        Ticket { work, joined: now(), receiver }
+        ticket.wait(timer).await
+    }
+
+    /// Whether the core lags: its answers take over half the target, or none has come for so long.
+    #[inline]
+    pub fn lags(&self) -> bool {
+        let track = &self.beginnings;
+        let is_silent = |limit| track.open() > 0 && track.moved_at.get().elapsed() > limit;
+        self.target.get().is_some_and(|target| self.latency() > target / 2 || is_silent(target / 2))
     }
 
     /// Notes the end of a call whose latency says nothing about the core's load, such as one that
@@ -270,6 +274,7 @@ impl Window {
     /// Notes the answer to a call. The window's latency should be at most `target`.
     #[inline]
     pub fn answer(&self, call: Started, target: impl FnOnce() -> Duration) {
+        self.used.update(|(open, since)| (open.max(call.open), since));
         let track = self.track(call.is_commit);
         let before = track.answered.get();
         if call.number > before {
@@ -360,6 +365,8 @@ impl Window {
         let fitting = u64::try_from(fitting).unwrap_or(u64::MAX);
         let step = |size: u64, way: u64| way * (answers * PARTS).min(size) / (2 * size);
         let size = self.size.get();
+        let closes = self.may_close && latency > target * 5 / 4;
+        let size_min = if closes { PARTS } else { size.min(SIZE_MIN * PARTS) };
         let size = if latency > target {
             let size = size.min(open * PARTS);
             size - step(size, size.saturating_sub(fitting))
@@ -368,7 +375,7 @@ impl Window {
         } else {
             size
         };
-        self.size.set(size.max(SIZE_MIN * PARTS));
+        self.size.set(size.max(size_min));
     }
 
     #[inline]
@@ -383,52 +390,63 @@ impl Window {
 
     #[inline]
     fn start(&self, is_commit: bool, calls: u64, at: Instant) -> Started {
-        let started = &self.track(is_commit).started;
-        started.update(|number| number + calls);
-        Started {
-            is_commit,
-            calls,
-            number: started.get(),
-            open: self.open(),
-            at,
-            backlog: Duration::ZERO,
+        let track = self.track(is_commit);
+        if track.open() == 0 {
+            track.moved_at.set(at);
         }
+        let started = &track.started;
+        started.update(|number| number + calls);
+        Started { is_commit, calls, number: started.get(), open: self.open(), at }
     }
 
     /// Fills the window from the queues.
     fn start_waiters(&self) {
+        self.start_while(|| self.has_space());
+    }
+
+    fn start_while(&self, mut may_start: impl FnMut() -> bool) {
         let mut queues = self.queues.borrow_mut();
         let now = now();
-        let newest_left = queues.newest_deadline.since(now);
+        let newest_left = queues.newest_deadline().since(now);
         let latency = self.latency().max(self.peak_at(now));
-        let is_wanted = |Waiter { work, sender }: &Waiter| {
+        let is_wanted = |Waiter { work, .. }: &Waiter<Started>| {
             let left = work.deadline.since(now);
             // Even in a burst, a large write has no chance to be much quicker than the others.
             let is_hopeless = work.calls > 1 && left < 2 * self.latency();
-            !(sender.is_canceled()
-                || is_hopeless
-                || gives_way(left, latency * work.trips, newest_left))
+            !(is_hopeless || gives_way(left, latency * work.trips, newest_left))
         };
-        while self.has_space()
+        while may_start()
             && let Some(waiter) = queues.take_next(is_wanted)
         {
-            // The waiter was just seen to be there.
-            let _ = waiter.sender.send(self.start(false, waiter.work.calls, now));
+            let started = self.start(false, waiter.work.calls, now);
+            waiter.start(started);
         }
     }
 
-    /// Stops counting the open calls of a track whenever none has ended for a while. They may wait
-    /// for a region without a leader, or for a store that is gone, and others may not.
+    /// Looks after the open calls of a track whenever none has ended for a while. They may wait for
+    /// a region without a leader, or for a store that is gone, and others may not. But the core may
+    /// just be slow, so at first only a single further write finds out, by overtaking them.
     async fn watch_for_stuck_calls(self: Rc<Self>, after: RangeInclusive<Duration>) {
         let tracks = [&self.beginnings, &self.commits];
-        while !self.queues.borrow().rotation.is_empty() {
+        let mut moved_at = now();
+        while !self.queues.borrow().is_empty() {
             let before = tracks.map(|track| (track.closed.get(), track.open()));
             let latency: Duration = tracks.iter().map(|track| track.latency.get()).sum();
             sleep((2 * latency).clamp(*after.start(), *after.end())).await;
             // This process may have been paused. Its answers then get the time to come in.
             sleep(STUCK_AFTER_MIN / 2).await;
-            for (track, (closed, open)) in tracks.into_iter().zip(before) {
-                if open > 0 && track.closed.get() == closed {
+            let stands = |(track, (closed, open)): &(&Track, (u64, u64))| {
+                *open > 0 && track.closed.get() == *closed
+            };
+            let mut standing = tracks.into_iter().zip(before).filter(stands).peekable();
+            if standing.peek().is_none() {
+                moved_at = now();
+            } else if self.may_close && moved_at.elapsed() < *after.end() {
+                let mut is_first = true;
+                self.start_while(|| std::mem::take(&mut is_first));
+            } else {
+                moved_at = now();
+                for (track, _) in standing {
                     track.closed.set(track.started.get());
                     track.stuck.set(track.started.get());
                 }
@@ -437,14 +455,6 @@ impl Window {
         }
         self.queues.take();
         self.is_watched.set(false);
-    }
-}
-
-impl Ticket {
-    /// Waits until the call may start. Returns `None` if it cannot meet its deadline.
-    async fn wait(self, timer: &DeadlineTimer) -> Option<Started> {
-        let left = self.work.deadline.since(now());
-        timer.until(now() + left.saturating_sub(left / REFUSAL_PART), self.receiver).await?.ok()
     }
 }
 
@@ -468,7 +478,8 @@ impl Track {
 
     #[inline]
     fn note_answer(&self, call: Started) {
-        let latency = call.at.elapsed() + call.backlog;
+        let latency = call.at.elapsed();
+        self.moved_at.set(call.at + latency);
         self.answered.set(call.number);
         self.latency.set(latency);
         self.latency_min.update(|least| Some(least.map_or(latency, |least| least.min(latency))));
@@ -478,62 +489,5 @@ impl Track {
     #[inline]
     fn queue_latency(&self) -> Duration {
         if self.answered.get() > self.stuck.get() { self.latency.get() } else { Duration::ZERO }
-    }
-}
-
-impl WaitQueues {
-    fn push(&mut self, name: u64, waiter: Waiter) {
-        let (count, first) = self.newer.take().unwrap_or((0, waiter.work.deadline));
-        let first = first.min(waiter.work.deadline);
-        let count = count + waiter.work.calls;
-        if count < SIZE_MIN {
-            self.newer = Some((count, first));
-        } else {
-            self.newest_deadline = first;
-        }
-        let queue = self.by_name.entry(name).or_default();
-        if queue.is_empty() {
-            self.rotation.push_back(name);
-        }
-        queue.push_back(waiter);
-    }
-
-    /// About how many waiters would start before a new one of this queue.
-    fn ahead_of(&self, name: u64) -> usize {
-        let own = self.by_name.get(&name).map_or(0, VecDeque::len);
-        let others = self.rotation.len() - usize::from(own > 0);
-        own + others * (own + 1)
-    }
-
-    /// Drops the oldest waiters of the longest queues, until about so many are left. Each queue
-    /// keeps its newest one, and all waiters whose deadline is after `due`.
-    fn trim(&mut self, count: usize, due: Instant) {
-        let len_max = (count / self.rotation.len().max(1)).max(1);
-        for name in &self.rotation {
-            let Some(queue) = self.by_name.get_mut(name) else { continue };
-            let mut excess = queue.len().saturating_sub(len_max);
-            queue.retain(|waiter| {
-                let is_dropped = excess > 0 && waiter.work.deadline <= due;
-                excess -= usize::from(is_dropped);
-                !is_dropped
-            });
-        }
-    }
-
-    /// Takes the next waiter that is wanted, and drops those before it in their queues.
-    fn take_next(&mut self, is_wanted: impl Fn(&Waiter) -> bool) -> Option<Waiter> {
-        loop {
-            let name = self.rotation.pop_front()?;
-            let queue = self.by_name.get_mut(&name)?;
-            let next = std::iter::from_fn(|| queue.pop_front()).find(&is_wanted);
-            if queue.is_empty() {
-                self.by_name.remove(&name);
-            } else {
-                self.rotation.push_back(name);
-            }
-            if next.is_some() {
-                return next;
-            }
-        }
     }
 }

@@ -68,6 +68,6 @@ pub use random::random_u64;
 pub use sync::{Notify, Semaphore, SemaphorePermit};
 pub use task::{
     JoinHandle, ShortSteps, TaskQueue, TimeSlice, after_ready_tasks, is_overdue, poll_start,
-    should_yield, spawn, spawn_in, spawn_in_order, yield_now,
+    should_yield, spawn, spawn_in, spawn_in_order, until_idle, yield_now,
 };
 pub use time::{Instant, now, pause, processor_time, sleep, wall_clock};

@@ -186,6 +186,15 @@ pub async fn yield_now() {
     }
 }
 
+/// Waits until this core has no ready task but those of background work. A core that is never idle
+/// never ends the wait.
+pub async fn until_idle() {
+    dispatch! {
+        real => crate::event_loop::task::until_idle().await,
+        simulated => crate::sim::task::until_idle().await,
+    }
+}
+
 /// Lets the tasks run that are ready already. It is much cheaper than [`yield_now`], because it
 /// does not look at sockets and disks.
 pub async fn after_ready_tasks() {

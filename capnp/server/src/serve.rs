@@ -42,7 +42,6 @@ mod point_message;
 mod pool;
 mod presence;
 mod queue;
-mod read_ahead;
 mod server_txn;
 mod tickets;
 mod unsent;
@@ -196,6 +195,9 @@ where
     let mut connection =
         Connection::new(stream, limits, membership, &call_context, points, start, judge);
     connection.admission = Admission::new(session);
+    if address.is_none() && store != StoreId(0) {
+        connection.admission.mark_as_own();
+    }
     connection.exports.host = services.txn.host(&call_context);
     let services = services.clone();
     let addresses: Addresses = Rc::new(move |store| services.raw.address_of(store));

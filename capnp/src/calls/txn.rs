@@ -14,9 +14,11 @@
 //! - `hold`: snapshots that users keep beyond the retention;
 //! - `computed`: changes that the store computes;
 //! - [`server_txn`]: transactions that the store runs;
+//! - `admit`: leave to begin transactions on an overloaded core;
 //! - `clocks`: timestamps of the past, and trouble with clocks;
 //! - `error`: why a call was refused, and locks.
 
+mod admit;
 mod answer;
 mod batch;
 mod claim;
@@ -38,6 +40,7 @@ pub mod server_txn;
 #[cfg(test)]
 mod tests;
 
+pub use admit::{Admit, Granted};
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
 pub use batch::{BatchedCommand, CommandBatch, CommandResult};
 pub use claim::Claim;
@@ -164,6 +167,8 @@ macro_rules! txn_kv_methods {
             @25 claim_keys(ClaimKeys) { need: AllKeys };
             /// Asks the lease keeper, if the store leads the system region.
             @26 lease(LeaseCall) or lock_line(QueueCall) if has_line { need: AllKeys };
+            /// Waits until the core of a region has time for new transactions.
+            @27 admit(Admit) { need: AllKeys, cancel: Always };
         }
     };
 }

@@ -20,11 +20,12 @@ pub(crate) use gateway::{GRACE, may_pass, time_for_store};
 pub(crate) use next_region::NextRegion;
 pub(crate) use read_budget::ReadReservation;
 pub(crate) use retry::Retry;
-pub(crate) use windows::{Admitted, Beginning, NewWork};
+pub(crate) use windows::{Admitted, Beginning, NewWork, not_admitted};
 
 use crate::Options;
 use crate::routing::Router;
 use batcher::Batcher;
+use pinion_runtime::Instant;
 use read_budget::ReadBudget;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -57,6 +58,10 @@ struct Common {
     waits_for_limit: Cell<bool>,
     /// Whether the user's limit has caused the last `serverBusy`.
     was_limited: Cell<bool>,
+    /// Until when new transactions ask their leaders for admission.
+    asks_until: Cell<Option<Instant>>,
+    /// When the last pause of a key ends.
+    paused_until: Cell<Option<Instant>>,
     read_budget: ReadBudget,
 }
 

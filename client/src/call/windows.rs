@@ -6,6 +6,7 @@ use crate::routing::Entry;
 use crate::{Error, Refusal};
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::overload::{Started, Window, Work, calls_of_write, target};
+use pinion_runtime::{Instant, now};
 use pinion_txn::Key;
 use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};
@@ -15,6 +16,8 @@ use std::time::Duration;
 
 /// A read without an answer is sent again after a second, so its latency must stay well below that.
 const READ_TARGET_MAX: Duration = Duration::from_millis(400);
+/// Transactions ask for admission for so long after a sign of overload.
+const ASKS_FOR: Duration = Duration::from_secs(3);
 /// The pause that the error of a refused call names.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -34,6 +37,8 @@ pub(crate) enum Beginning {
     /// A raw scan's call to a region. It may take far longer than a get.
     Scan,
     Write,
+    /// The commit of a transaction that has read nothing.
+    Commit,
     /// A write that counts as several calls. Small ones must not wait behind it.
     LargeWrite,
     /// The first read of a transaction. Its window also counts the commits.
@@ -59,6 +64,11 @@ impl NewWork {
         }
     }
 
+    /// A transaction's first call, which commits so many bytes.
+    pub(crate) fn commit(bytes: usize) -> Self {
+        Some(Self::write(bytes)).filter(|work| work.is_large()).unwrap_or(Beginning::Commit.into())
+    }
+
     #[inline]
     pub(crate) fn is_large(self) -> bool {
         self.0 == Beginning::LargeWrite
@@ -76,7 +86,9 @@ impl Beginning {
     fn trips(self) -> u32 {
         match self {
             // It also needs its timestamp, and may read again.
-            Self::Transaction => 2,
+            Self::Transaction | Self::Commit => 2,
+            // A late write has an unknown outcome, so it needs a margin.
+            Self::Write => 2,
             // Large writes fill memtables quickly, and then wait for a flush.
             Self::LargeWrite => 3,
             _ => 1,
@@ -99,6 +111,7 @@ impl Calls {
         beginning: Beginning,
     ) -> Option<Admitted> {
         let window = self.window(core, beginning);
+        self.note_lag(&window, beginning);
         let started = window.try_start(1)?;
         Some(Admitted(Some((window, started, beginning))))
     }
@@ -108,9 +121,45 @@ impl Calls {
         self.admit_at_once(self.router().known_core(key.stored())?.0, beginning)
     }
 
+    /// Whether new transactions ask their leaders for admission, because a store is overloaded.
+    #[inline]
+    pub(crate) fn asks_leaders(&self) -> bool {
+        let until = &self.inner.common.asks_until;
+        until.update(|until| until.filter(|until| now() < *until));
+        until.get().is_some()
+    }
+
+    /// Notes that a store has been slow.
+    pub(crate) fn note_overload(&self) {
+        self.inner.common.asks_until.set(Some(now() + ASKS_FOR));
+    }
+
+    /// The same for a busy key, whose core may be calm. It holds until the key's pause `ends`.
+    pub(crate) fn note_pause(&self, ends: Instant) {
+        self.inner.common.paused_until.update(|until| until.max(Some(ends)));
+        self.note_overload();
+    }
+
+    /// Notes that the stores have time again.
+    pub(crate) fn note_calm(&self) {
+        let common = &self.inner.common;
+        common.asks_until.set(common.paused_until.get().map(|ends| ends + ASKS_FOR));
+    }
+
+    #[inline]
+    fn note_lag(&self, window: &Window, beginning: Beginning) {
+        if matches!(beginning, Beginning::Transaction | Beginning::Commit) && window.lags() {
+            self.note_overload();
+        }
+    }
+
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {
         let name = (store, core, Scope::traffic_class(), beginning);
-        self.inner.windows.0.borrow_mut().entry(name).or_default().clone()
+        let new = || match beginning {
+            Beginning::Write => Rc::new(Window::for_small_writes()),
+            _ => Rc::default(),
+        };
+        self.inner.windows.0.borrow_mut().entry(name).or_insert_with(new).clone()
     }
 
     /// Waits until a region's leader has capacity for new work.
@@ -127,17 +176,21 @@ impl Calls {
         let Some(store) = entry.last_leader() else { return Ok(Admitted::default()) };
         let core = self.router().store_list().core_of(store, entry.region.id);
         let window = self.window((store, core), beginning);
+        self.note_lag(&window, beginning);
         let mut started = window.try_start(calls);
         if started.is_none() {
             let work = Work { deadline: retry.deadline, trips: beginning.trips(), calls };
             started = window.clone().wait(entry.region.id.0, work, self.router().timer()).await;
         }
-        let Some(started) = started else {
-            let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-            return Err(Error::TimedOut { after: retry.timeout, last: busy.into() });
-        };
+        let started = started.ok_or_else(|| not_admitted(retry.timeout))?;
         Ok(Admitted(Some((window, started, beginning))))
     }
+}
+
+/// The error of work with this timeout, which has waited for an overloaded core in vain.
+pub(crate) fn not_admitted(timeout: Duration) -> Error {
+    let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+    Error::TimedOut { after: timeout, last: busy.into() }
 }
 
 impl Admitted {
@@ -165,7 +218,8 @@ impl Admitted {
         let Some((window, started, beginning)) = self.0.take() else { return };
         let target = || {
             let target = target(timeout, beginning.trips());
-            let is_write = matches!(beginning, Beginning::Write | Beginning::LargeWrite);
+            let is_write =
+                matches!(beginning, Beginning::Write | Beginning::Commit | Beginning::LargeWrite);
             if is_write { target } else { target.min(READ_TARGET_MAX) }
         };
         match beginning {

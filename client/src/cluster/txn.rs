@@ -10,9 +10,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{InRegion, LeasedEdit, TxnCommand, TxnKv};
 use pinion_runtime::Instant;
-use pinion_txn::Mutation;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::record::Since;
+use pinion_txn::{Key, Mutation};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
@@ -285,6 +285,19 @@ impl Cluster {
     #[inline]
     pub fn transaction_of(&self, draft: Draft) -> Box<Transaction> {
         self.txns().transaction_of(draft)
+    }
+
+    /// Whether a draft has to be [admitted](Self::admit_draft) before it reads a key.
+    #[doc(hidden)]
+    #[inline]
+    pub fn must_ask(&self, draft: &Draft, key: &Key) -> bool {
+        self.txns().must_ask(draft, key)
+    }
+
+    /// Waits until the leader of a key admits a draft, and begins that anew after a long wait.
+    #[doc(hidden)]
+    pub async fn admit_draft(&self, draft: &mut Draft, key: &Key) -> Result<(), Error> {
+        self.txns().admit_draft(draft, key).await
     }
 
     /// Commits a draft in batches. If that fails, `end` gets a transaction to commit instead.

@@ -81,6 +81,11 @@ impl Router {
         self.inner.silent_stores.is_cut_off.get_or_init(|| is_cut_off);
     }
 
+    /// The core on which the client runs, if any. Only a layer's `route.rs` asks.
+    pub(crate) fn own_core(&self) -> Option<(StoreId, CoreId)> {
+        self.inner.dialer.home.as_ref().map(|home| home.location)
+    }
+
     /// Whether so many stores are silent that the callers should use another store.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.inner.silent_stores.is_cut_off.get().is_some_and(|is_cut_off| is_cut_off())

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `route` | whether a call is routed, or left to a gateway |
 //! | `timestamps`, `region` | one request to the oracle for all who wait; a call for one region |
+//! | `admission` | when a transaction begins on an overloaded core |
 //! | `read`, `write` | gets, scans and the read set; buffered changes and atomic writes |
 //! | `commit`, `tries` | the paths of a commit and its outcome; running until it commits |
 //! | `locks` | pessimistic locks, and resolving the locks of others |
@@ -15,6 +16,7 @@
 //! | `gateway` | transactions that a store runs for this client |
 //! | `relay` | calls that a store makes for others |
 
+mod admission;
 mod batches;
 mod commit;
 mod gateway;
@@ -46,10 +48,11 @@ pub(crate) use write::{Size, check_size};
 use crate::call::{Beginning, Calls};
 use crate::routing::Router;
 use crate::{Error, Operation, Timestamp};
+use admission::{Entrance, Places, SpareStarts};
 use batches::{Cleanups, UnfinishedCommit};
 use bytes::Bytes;
 use leases::{Capacity, NamedLeases};
-use locks::{KeyQueues, PessimisticLocks};
+use locks::{KeyPauses, KeyQueues, PessimisticLocks, Renewals};
 use pinion_txn::lease::record::Since;
 use pinion_txn::read::Fate;
 use pinion_txn::{Change, Condition, Key, ValueBuffer};
@@ -109,6 +112,10 @@ struct Inner {
     cleanups: Cell<usize>,
     replicas: Replicas,
     key_queues: KeyQueues,
+    key_pauses: KeyPauses,
+    renewals: Rc<Renewals>,
+    places: Places,
+    spare_starts: SpareStarts,
     /// Since when the cluster keeps leases, once that is known.
     leases_since: Cell<Option<Since>>,
     lease_capacity: Capacity,
@@ -168,6 +175,7 @@ impl TxnClient {
             begun: pinion_runtime::now(),
             wait_policy: WaitPolicy::default(),
             has_next_try: false,
+            entrance: Entrance::default(),
             leasing: NamedLeases::default(),
             snapshot,
             options,
@@ -200,6 +208,7 @@ pub struct Transaction {
     wait_policy: WaitPolicy,
     /// Whether it surely runs again if it gives way.
     has_next_try: bool,
+    entrance: Entrance,
     leasing: NamedLeases,
     snapshot: Snapshot,
     options: TxnOptions,
@@ -241,12 +250,6 @@ impl Transaction {
         Self { snapshot: self.snapshot.with_deadline(deadline), ..self }
     }
 
-    /// Lets its calls go before new work, because it was admitted elsewhere.
-    #[doc(hidden)]
-    pub fn wait_in_no_window(&self) {
-        self.snapshot.has_begun.set(true);
-    }
-
     pub(crate) fn txns(&self) -> &TxnClient {
         self.snapshot.txns()
     }
@@ -257,11 +260,6 @@ impl Transaction {
             true => Err(Error::timed_out(self.options.timeout)),
             false => Ok(()),
         }
-    }
-
-    /// The timestamp of its snapshot. That moves forward when it locks a key that has changed.
-    pub fn read_ts(&self) -> Timestamp {
-        self.snapshot.read_ts()
     }
 
     /// Whether the commit fails if others have changed a key or a range that the transaction has
@@ -283,6 +281,9 @@ impl Transaction {
     pub fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, Error>> {
         self.open_steps.track(async move {
             let key = Key::new(key);
+            if self.must_enter() {
+                self.enter(Some(&key), self.locking.is_pessimistic()).await?;
+            }
             if self.reads_slowly() {
                 return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
             }

@@ -4,9 +4,11 @@
 //! rights can change while it runs, so each call decides anew. A transaction that has begun at a
 //! store stays there: its steps follow the `server_txn` of its snapshot.
 
+use super::batches::Core;
 use super::gateway::{ServerTxn, committed};
 use super::{Changes, RecordVisibility, Snapshot, Transaction, TxnClient, TxnOptions};
 use crate::call::Retry;
+use crate::routing::Entry;
 use crate::{Error, Timestamp, TxnRefusal};
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::server_txn::{Reply, Single};
@@ -15,6 +17,7 @@ use pinion_runtime::{Instant, compiled_once, now};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseState;
 use pinion_txn::{Key, Mutation};
+use std::rc::Rc;
 use std::time::Duration;
 
 impl TxnClient {
@@ -40,7 +43,20 @@ impl TxnClient {
 
     /// Whether a transaction may begin as a [`Draft`](super::Draft), whose steps the client routes.
     pub(crate) fn takes_drafts(&self) -> bool {
-        !self.router().is_confined()
+        !self.router().is_confined() && !self.calls.asks_leaders()
+    }
+
+    /// The core that has to admit a transaction for a key, with the key's region. A gateway's own
+    /// core has done so already.
+    pub(super) fn admitting_core(&self, key: &Key) -> Option<(Core, Rc<Entry>)> {
+        let leader = self.router().known_core(key.stored());
+        leader.filter(|(core, _)| self.router().own_core() != Some(*core))
+    }
+
+    /// Whether the first try of a transaction may take its snapshot at its first step. A gateway
+    /// takes no timestamp before its own core has admitted the transaction.
+    pub(super) fn defers_snapshots(&self) -> bool {
+        !self.router().is_confined() && self.router().own_store().is_none()
     }
 
     /// A timestamp that is issued after this call. A gateway gives one with a read of no keys.

@@ -133,6 +133,11 @@ interface TxnKv {
   lease @26 LeaseRequest -> LeaseAnswer;
   # The part of `Txn.lease` that the store which leads the system region does. It lists no keys,
   # and `revoke` does not wait until they are deleted.
+
+  admit @27 (regionId :UInt64, count :UInt32, timeoutMs :UInt32, waitMs :UInt32) -> AdmitAnswer;
+  # Asks the core that has a region for leave to begin up to `count` transactions, which have about
+  # `timeoutMs` each. It answers when the core has time for some, or with none after `waitMs`.
+  # A client that finds a store slow asks before the first read or write of each transaction.
 }
 
 struct Header {
@@ -754,6 +759,15 @@ struct SafePointsAnswer {
 struct PastTimestampAnswer {
   union {
     ts @0 :UInt64;
+    error @1 :Common.Error;
+  }
+}
+
+struct AdmitAnswer {
+  union {
+    count @0 :UInt32;
+    # So many transactions may begin now. More than were asked for: the core is not overloaded.
+
     error @1 :Common.Error;
   }
 }

@@ -100,6 +100,7 @@ impl AbortCause {
 #[derive(Default)]
 pub(crate) struct TxnMetrics {
     commits: Times,
+    commit_count: Cell<u64>,
     aborts: [Cell<u64>; AbortCause::ALL.len()],
     retries: Cell<u64>,
     deadlocks: Cell<u64>,
@@ -115,10 +116,21 @@ impl TxnMetrics {
     #[inline]
     pub(crate) fn count_commit(&self, took: Duration) {
         self.commits.add(took);
+        self.commit_count.update(|count| count + 1);
     }
 
     pub(crate) fn count_aborts(&self, cause: AbortCause, count: u64) {
         self.aborts[cause as usize].update(|aborts| aborts + count);
+    }
+
+    pub(crate) fn commit_count(&self) -> u64 {
+        self.commit_count.get()
+    }
+
+    /// The tries that another transaction has aborted.
+    pub(crate) fn conflicts(&self) -> u64 {
+        let causes = AbortCause::ALL.iter().filter(|(cause, _)| cause.is_conflict());
+        causes.map(|(cause, _)| self.aborts[*cause as usize].get()).sum()
     }
 
     pub(crate) fn count_retries(&self, count: u64) {

@@ -2,9 +2,9 @@
 
 use super::pause::{Pauses, is_overload};
 use futures_util::future::{LocalBoxFuture, join_all};
-use pinion_capnp::overload::gives_way;
-use pinion_client::{Error, TxnRefusal};
-use pinion_runtime::{Instant, Semaphore, now, sleep, spawn};
+use pinion_capnp::overload::{Window, Work, gives_way, target};
+use pinion_client::{Error, LockWaitError, TxnRefusal};
+use pinion_runtime::{DeadlineTimer, Instant, Semaphore, now, random_u64, sleep, spawn};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,6 +23,8 @@ pub(super) enum Outcome {
     Failed,
     /// The same, because the store is overloaded. It has asked for this pause.
     Shed(Duration),
+    /// The same, because the queue of a lock is too long.
+    QueueTooLong,
     Unknown,
 }
 
@@ -45,6 +47,7 @@ impl Outcome {
             {
                 Self::Shed(refusal.retry_after().unwrap())
             }
+            Err(Error::LockWait(LockWaitError::QueueTooLong(_))) => Self::QueueTooLong,
             Err(error) if error.is_undetermined() => Self::Unknown,
             Err(_) => Self::Failed,
         }
@@ -134,6 +137,7 @@ pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
         let operation = operation.clone();
         let queue = queue.clone();
         let deadline = now() + timeout;
+        let latest = now() + timeout / 4;
         Box::pin(async move {
             queue.newest_deadline.set(deadline);
             let (_permit, place) = loop {
@@ -142,7 +146,7 @@ pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
                     break (permit, place);
                 }
                 drop(permit);
-                if queue.pauses.wait_for_end(deadline).await.is_err() {
+                if !queue.pauses.wait_for_rise(latest).await {
                     return Outcome::Failed;
                 }
             };
@@ -154,8 +158,57 @@ pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
             }
             let outcome = operation(left).await;
             queue.took.set(sent.elapsed());
-            if let Outcome::Shed(pause) = outcome {
-                place.note_refusal(pause);
+            match outcome {
+                Outcome::Shed(pause) => place.note_refusal(pause),
+                _ if now() >= deadline => place.note_timeout(),
+                _ => {}
+            }
+            outcome
+        })
+    })
+}
+
+/// Follows the pauses of one key's queue as the thin clients do, for calls that lock it first.
+pub(super) fn with_key_pauses(operation: MakeCall) -> MakeCall {
+    let in_flight = Rc::new(Cell::new(0_usize));
+    let pause = Rc::new(Cell::new((Instant::default(), 0)));
+    Rc::new(move |timeout| {
+        let (operation, in_flight, pause) = (operation.clone(), in_flight.clone(), pause.clone());
+        Box::pin(async move {
+            let (ends, bound) = pause.get();
+            if now() < ends && in_flight.get() >= bound {
+                sleep(timeout / 16).await;
+                return Outcome::Failed;
+            }
+            in_flight.update(|count| count + 1);
+            let outcome = operation(timeout).await;
+            in_flight.update(|count| count - 1);
+            if outcome == Outcome::QueueTooLong {
+                let length = timeout * (50 + u32::try_from(random_u64() % 50).unwrap()) / 100;
+                pause.set((now() + length, in_flight.get()));
+            }
+            outcome
+        })
+    })
+}
+
+/// Bounds raw writes by their latency, as the thin clients do.
+pub(super) fn with_window(operation: MakeCall) -> MakeCall {
+    let window = Rc::new(Window::for_small_writes());
+    let timer = Rc::<DeadlineTimer>::default();
+    Rc::new(move |timeout| {
+        let (operation, window, timer) = (operation.clone(), window.clone(), timer.clone());
+        let work = Work { deadline: now() + timeout, trips: 2, calls: 1 };
+        Box::pin(async move {
+            let started = match window.try_start(1) {
+                None => window.clone().wait(0, work, &timer).await,
+                started => started,
+            };
+            let Some(started) = started else { return Outcome::Failed };
+            let outcome = operation(work.deadline.since(now())).await;
+            match outcome {
+                Outcome::Done => window.answer(started, || target(timeout, work.trips)),
+                _ => window.give_up(started),
             }
             outcome
         })

@@ -65,6 +65,9 @@ impl EventLoop {
         if self.main.take().is_some() {
             return None;
         }
+        if took.is_none() {
+            tasks.note_idle();
+        }
         if tasks.has_ready(TaskQueue::Throughput) {
             tasks.run(
                 TaskQueue::Throughput,

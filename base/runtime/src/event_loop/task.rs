@@ -38,6 +38,23 @@ pub(crate) async fn yield_now() {
     .await;
 }
 
+/// Waits for an iteration in which no task of the latency queue is ready.
+pub(crate) async fn until_idle() {
+    let idle_iterations = core().tasks.idle_iterations.get();
+    std::future::poll_fn(|context| {
+        let core = core();
+        if core.tasks.idle_iterations.get() != idle_iterations {
+            return Poll::Ready(());
+        }
+        let mut waiting = core.tasks.waiting_for_idle.borrow_mut();
+        if !waiting.iter().any(|waker| waker.will_wake(context.waker())) {
+            waiting.push(context.waker().clone());
+        }
+        Poll::Pending
+    })
+    .await;
+}
+
 /// When the poll of the running task has begun.
 pub(crate) fn poll_start() -> Instant {
     core().tasks.poll_start.get()
@@ -68,6 +85,8 @@ pub(super) struct Tasks {
     ready: [RefCell<VecDeque<usize>>; 2],
     /// They wait for the next iteration.
     yielded: RefCell<Vec<Waker>>,
+    waiting_for_idle: RefCell<Vec<Waker>>,
+    idle_iterations: Cell<u64>,
     inbox: Arc<RemoteWakes>,
     iteration: Cell<u64>,
     poll_start: Cell<Instant>,
@@ -106,6 +125,8 @@ impl Tasks {
             all: RefCell::default(),
             ready: Default::default(),
             yielded: RefCell::default(),
+            waiting_for_idle: RefCell::default(),
+            idle_iterations: Cell::new(0),
             inbox: Arc::new(inbox),
             iteration: Cell::new(0),
             poll_start: Cell::default(),
@@ -175,7 +196,10 @@ impl Tasks {
     /// Whether the core may sleep. If so, other threads wake it until [`Self::wake_up`].
     pub(super) fn try_sleep(&self) -> bool {
         let is_idle = self.ready.iter().all(|queue| queue.borrow().is_empty());
-        if !is_idle || !self.yielded.borrow().is_empty() {
+        if !is_idle
+            || !self.yielded.borrow().is_empty()
+            || !self.waiting_for_idle.borrow().is_empty()
+        {
             return false;
         }
         self.inbox.is_asleep.store(true, Ordering::Relaxed);
@@ -195,6 +219,12 @@ impl Tasks {
         }
         self.iteration.update(|iteration| iteration + 1);
         self.yielded.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Notes that the latency queue has had nothing to do in this iteration.
+    pub(super) fn note_idle(&self) {
+        self.idle_iterations.update(|count| count + 1);
+        self.waiting_for_idle.take().into_iter().for_each(Waker::wake);
     }
 
     /// Drops all tasks, and those that their destructors spawn.

@@ -35,6 +35,11 @@ impl Processor {
         self.slowdown.get() > 0 && Duration::from_nanos(meter::work_nanos()) >= slice
     }
 
+    /// The ready tasks of a core, with the running one.
+    pub(super) fn queued(&self, core: u16) -> usize {
+        self.cores.borrow().get(&core).map_or(0, |core| core.queue.len())
+    }
+
     /// The time that the work of the running poll takes so far.
     fn poll_time(&self) -> Duration {
         Duration::from_nanos(meter::work_nanos() * u64::from(self.slowdown.get()))

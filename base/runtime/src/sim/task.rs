@@ -241,3 +241,15 @@ impl Here {
 pub(crate) async fn yield_now() {
     crate::after_ready_tasks().await;
 }
+
+/// Waits until no other task is queued for this core. If its work takes no time, none is.
+pub(crate) async fn until_idle() {
+    let has_others = || {
+        let Here { world, location, .. } = super::current().expect("simulated code has a location");
+        world.host(location.host).processor.queued(location.core) > 1
+    };
+    yield_now().await;
+    while has_others() {
+        yield_now().await;
+    }
+}

@@ -115,6 +115,11 @@ impl Admission {
         fair_queue.has_run(&mut self.usage, begun);
     }
 
+    /// Notes that the peer is the core itself.
+    pub(super) fn mark_as_own(&mut self) {
+        self.usage.is_own = true;
+    }
+
     /// Adds a call to the connection's load.
     #[inline]
     pub(super) fn count_call(&mut self, is_for_data: bool) {

@@ -20,7 +20,6 @@ use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
 use super::pool::Membership;
 use super::queue::QueueEnd;
-use super::read_ahead::ReadAhead;
 use super::unsent::Unsent;
 use super::uploads::{SMALL_BYTES_MAX, Uploads};
 use super::work::{Answered, Task};
@@ -47,9 +46,6 @@ const WAITERS_EIGHTHS_MAX: usize = 7;
 /// a buffer may be half empty.
 const ANSWERS_PART: usize = 4;
 
-/// A connection may read one part in so many of its allowance ahead.
-const READ_AHEAD_PART: usize = 4;
-
 /// Rounds of one iteration at most, before the connection yields to the core's other tasks.
 const ROUNDS_MAX: usize = 16;
 
@@ -64,7 +60,6 @@ pub(super) struct Connection<S, F: Future, M, J> {
     unchecked_bytes_max: usize,
     /// `None` unless the connection has grants, or waits for one.
     uploads: Option<Box<Uploads>>,
-    ahead: ReadAhead,
     pub(super) send: SendBuffer,
     /// Makes a task's future.
     pub(super) start: M,
@@ -112,7 +107,6 @@ where
             receive: ReceiveBuffer::default(),
             unchecked_bytes_max: SMALL_BYTES_MAX,
             uploads: None,
-            ahead: ReadAhead::default(),
             send: SendBuffer::default(),
             start,
             judge,
@@ -305,10 +299,6 @@ where
                 break;
             }
         }
-        if self.ahead.is_behind() && self.exports.has_transactions() {
-            let bytes_max = self.bytes_in_flight_max / READ_AHEAD_PART;
-            self.ahead.fill(&mut self.stream, context, bytes_max, now);
-        }
         context.waker().wake_by_ref();
         Poll::Pending
     }
@@ -334,15 +324,14 @@ where
         let spare = self.receive.spare();
         let spare_bytes = spare.len().min(bytes_max);
         let spare = &mut spare[..spare_bytes];
-        match self.ahead.poll_read(&mut self.stream, context, spare) {
+        match Pin::new(&mut self.stream).poll_read(context, spare) {
             Poll::Pending => Ok(self.uploads.is_some() && self.note_empty_socket(now)?),
-            Poll::Ready(Ok((0, _))) => {
+            Poll::Ready(Ok(0)) => {
                 self.ended = true;
                 Ok(false)
             }
-            Poll::Ready(Ok((count, read_at))) => {
+            Poll::Ready(Ok(count)) => {
                 self.receive.filled(count);
-                self.call_context.presence().set_backlog(now.since(read_at.unwrap_or(now)));
                 self.membership.received(count);
                 self.admission.count_bytes(count);
                 self.watch.received = now;
@@ -368,7 +357,6 @@ where
         };
         // Large forwarded answers have a budget of their own.
         self.receive.capacity()
-            + self.ahead.held_bytes()
             + self.send.capacity().saturating_sub(self.unsent.bytes())
             + (self.calls.held_bytes() - uncounted)
             + self.call_context.budget().charged_bytes()

@@ -134,12 +134,6 @@ impl Exports {
         !self.opened.is_empty()
     }
 
-    /// Whether the peer has a transaction that it has not released.
-    #[inline]
-    pub(super) fn has_transactions(&self) -> bool {
-        self.transactions > 0
-    }
-
     /// Whether the peer is another store of the cluster.
     pub(super) fn has_link(&self) -> bool {
         self.is_handed(LINK)

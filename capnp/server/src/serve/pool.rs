@@ -175,6 +175,11 @@ impl Pool {
         self.traffic.get()
     }
 
+    /// Whether connections with calls wait for their round. The core may be idle meanwhile.
+    pub fn has_waiting_connections(&self) -> bool {
+        self.fair_queue.has_waiters()
+    }
+
     /// The calls that users' limits have held back.
     pub fn held_back(&self) -> HeldBack {
         self.held_back.get()

@@ -36,7 +36,6 @@ pub struct Presence {
     weight: Cell<Weight>,
     calls: Cell<usize>,
     queued_calls: Cell<usize>,
-    backlog: Cell<Duration>,
     is_memory_short: Cell<bool>,
     forwards_as_low: Cell<bool>,
 }
@@ -57,18 +56,6 @@ impl Presence {
     #[inline]
     pub fn queued_calls(&self) -> &Cell<usize> {
         &self.queued_calls
-    }
-
-    /// For how long the connection's latest calls have waited before it could handle them. It is
-    /// measured only while the peer has transactions.
-    #[inline]
-    pub fn backlog(&self) -> Duration {
-        self.backlog.get()
-    }
-
-    #[inline]
-    pub(super) fn set_backlog(&self, backlog: Duration) {
-        self.backlog.set(backlog);
     }
 
     /// When the peer last sent something.

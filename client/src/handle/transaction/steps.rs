@@ -99,7 +99,7 @@ impl Step {
             Self::Commit(terms, ..) | Self::HandOver(terms, ..) => current.txns_of(terms.cluster),
         };
         match self {
-            // A store runs the transactions of such a client.
+            // A store runs the transactions of such a client, or has to admit them.
             Self::Begin(terms, options, caller) if !txns.takes_drafts() => {
                 owner::start(txns, terms, options, Some(caller), None);
             }
@@ -135,6 +135,7 @@ fn begin(txns: &TxnClient, terms: Terms, options: TxnOptions, caller: oneshot::S
         let issued = issued.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
         drop(caller.send(match issued {
             Ok(start_ts) => {
+                own.note_wait_for_timestamp(begun, options.timeout);
                 let deadline = terms.repeats.then_some(deadline);
                 NextTry::Try(Try::of_draft(terms, own.draft((start_ts, begun), options, deadline)))
             }

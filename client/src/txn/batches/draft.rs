@@ -7,7 +7,7 @@
 //! A draft counts a key as read when its read begins, so a read that fails can cause a conflict.
 
 use super::{Commit, Read, UnfinishedCommit};
-use crate::call::{Admitted, Beginning};
+use crate::call::{Admitted, Beginning, Retry};
 use crate::txn::write::version_after;
 use crate::txn::{Transaction, TxnClient, TxnOptions, value_len};
 use crate::{Error, Timestamp};
@@ -16,6 +16,7 @@ use pinion_capnp::txn::Found;
 use pinion_runtime::{Instant, now};
 use pinion_txn::lease::record::is_near;
 use pinion_txn::{Change, Key, Mutation};
+use std::time::Duration;
 
 /// A transaction that has no locks, and has only read, put, deleted and checked a few keys. Any
 /// thread may have it.
@@ -28,6 +29,8 @@ pub struct Draft {
     is_serializable: bool,
     /// Whether a leader has worked for it.
     has_begun: bool,
+    /// Whether a leader has given it a place.
+    has_place: bool,
     seen: Vec<Key>,
     /// In the order of their keys.
     writes: Vec<Mutation>,
@@ -88,9 +91,31 @@ impl Draft {
         Some(read)
     }
 
-    /// See [`Transaction::wait_in_no_window`].
-    pub fn wait_in_no_window(&mut self) {
+    /// See [`Transaction::mark_admitted`].
+    pub fn mark_admitted(&mut self) {
         self.has_begun = true;
+    }
+
+    /// Whether it has read nothing, and nobody has admitted it.
+    pub(in crate::txn) fn is_new(&self) -> bool {
+        !self.has_begun && !self.has_place && self.seen.is_empty()
+    }
+
+    /// Notes that a leader has given it a place. If that `is_paced`, it waits in no window.
+    pub(in crate::txn) fn note_place(&mut self, is_paced: bool) {
+        self.has_place = true;
+        self.has_begun |= is_paced;
+    }
+
+    /// Gives a [new](Self::is_new) draft another timestamp, with the time when that was asked for.
+    pub(in crate::txn) fn begin_at(&mut self, start: (Timestamp, Instant)) {
+        (self.start_ts, self.begun) = start;
+    }
+
+    /// The tries of its next step.
+    pub(in crate::txn) fn retry(&self) -> Retry {
+        let timeout = self.options.timeout;
+        Retry::until(timeout, self.deadline.unwrap_or(now() + timeout))
     }
 
     /// Notes that a leader has answered a read.
@@ -165,6 +190,7 @@ impl TxnClient {
             deadline,
             is_serializable: false,
             has_begun: false,
+            has_place: false,
             seen: Vec::new(),
             writes: Vec::new(),
             bytes: 0,
@@ -173,7 +199,11 @@ impl TxnClient {
 
     /// The transaction that has done the steps of a draft.
     pub(crate) fn transaction_of(&self, draft: Draft) -> Box<Transaction> {
+        let is_new = draft.is_new();
         let mut transaction = self.transaction_at(draft.start_ts, draft.options);
+        if !is_new {
+            transaction.note_entered();
+        }
         transaction.begun = draft.begun;
         transaction.snapshot.deadline = draft.deadline;
         transaction.snapshot.has_begun.set(draft.has_begun);
@@ -195,7 +225,7 @@ impl TxnClient {
         if sent < deadline && draft.writes.is_empty() {
             return end(Ok(draft.start_ts));
         }
-        let Some(admitted) = self.admit_draft(&draft).filter(|_| sent < deadline) else {
+        let Some(admitted) = self.admit_commit(&draft).filter(|_| sent < deadline) else {
             return end(Err(self.transaction_of(draft)));
         };
         let is_strict = draft.options.strict;
@@ -204,6 +234,7 @@ impl TxnClient {
             read_ts: (!draft.seen.is_empty()).then_some(draft.start_ts),
             observed_ts: self.inner.clocks.observed(),
             begun: draft.begun,
+            spare_age: Duration::ZERO,
             deadline,
             lock_wait: draft.options.lock_wait,
             mutations: draft.take_writes(),
@@ -234,14 +265,15 @@ impl TxnClient {
     }
 
     /// `None` if the commit has to wait for something, or to validate its reads.
-    fn admit_draft(&self, draft: &Draft) -> Option<Admitted> {
+    fn admit_commit(&self, draft: &Draft) -> Option<Admitted> {
         let key_queues = &self.inner.key_queues;
         let has_waiters =
             !key_queues.is_empty() && draft.writes.iter().any(|it| key_queues.has(&it.key));
         match draft.writes.first() {
             _ if has_waiters || draft.needs_validation() => None,
+            Some(first) if self.must_ask(draft, &first.key) => None,
             Some(first) if !draft.has_begun => {
-                self.calls.admit_key_at_once(&first.key, Beginning::Write)
+                self.calls.admit_key_at_once(&first.key, Beginning::Commit)
             }
             _ => Some(Admitted::default()),
         }

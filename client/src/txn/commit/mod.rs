@@ -345,7 +345,7 @@ impl<'a> Committer<'a> {
 
     /// The time of the whole transaction, of which the commit has only the rest.
     fn whole_time(&self) -> Duration {
-        self.retry.deadline.since(self.transaction.begun)
+        self.retry.deadline.since(self.transaction.arrived())
     }
 
     /// Whether a prewrite has computed changes, or keys whose locks the caller relies on.

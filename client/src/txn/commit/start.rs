@@ -34,6 +34,10 @@ impl Transaction {
         if let Some(server_txn) = &self.snapshot.server_txn {
             return self.commit_at_gateway(server_txn).await;
         }
+        if self.must_enter() {
+            let first = self.writes.borrow().keys().next().cloned();
+            self.enter(first.as_ref(), false).await?;
+        }
         if self.concerns_leases() {
             return self.commit_with_leases().await;
         }
@@ -69,6 +73,7 @@ impl Transaction {
             read_ts: self.seen.borrow().has_any().then_some(self.snapshot.read_ts()),
             observed_ts,
             begun: self.begun,
+            spare_age: self.entrance.spare_age,
             deadline: retry.deadline,
             lock_wait: self.options.lock_wait,
             mutations: self.take_mutations(),
@@ -144,7 +149,7 @@ impl Transaction {
         let Some(first) = self.writes.borrow().keys().next().cloned() else {
             return Ok(Admitted::default());
         };
-        let work = NewWork::write(self.size.get().bytes);
+        let work = NewWork::commit(self.size.get().bytes);
         self.snapshot.admit(first.stored(), work, &self.snapshot.retry()).await
     }
 

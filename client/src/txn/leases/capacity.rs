@@ -145,7 +145,7 @@ impl Growth {
     pub(crate) async fn count(self, txns: &TxnClient, timeout: Duration) -> Result<(), Error> {
         let add = async |transaction: &Transaction| {
             // The commit that waits for it may have the window's last slot.
-            transaction.wait_in_no_window();
+            transaction.mark_admitted();
             transaction.edit(self.edit(txns))
         };
         let options = TxnOptions { timeout, ..TxnOptions::default() };

@@ -43,6 +43,11 @@ impl KeyQueues {
         self.0.borrow().contains_key(key)
     }
 
+    /// The client's transactions that wait for a key as their first one.
+    pub(super) fn waiters(&self, key: &Key) -> usize {
+        self.0.borrow().get(key).map_or(0, |queue| queue.at_store.taken() + queue.held_back.get())
+    }
+
     pub(in crate::txn) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }

@@ -3,6 +3,8 @@
 mod deadlock_report;
 mod key_queues;
 mod listing;
+mod lock_wait;
+mod pauses;
 mod pessimistic;
 mod renewal;
 mod resolve;
@@ -11,7 +13,9 @@ mod sweep;
 mod wait_policy;
 
 pub(super) use key_queues::KeyQueues;
+pub(super) use pauses::KeyPauses;
 pub(super) use pessimistic::{PessimisticLocks, unasked};
+pub(super) use renewal::Renewals;
 pub use resolve::TxnOutcome;
 pub use wait_policy::Caller;
 pub(crate) use wait_policy::WaitPolicy;

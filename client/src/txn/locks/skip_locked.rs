@@ -68,6 +68,9 @@ impl Transaction {
 
     #[compiled_once(?Send)]
     async fn lock_free_here(&self, range: &TxnRange, reads: bool) -> Result<Vec<TxnPair>, Error> {
+        if self.must_enter() {
+            self.enter(Some(&Key::new(&range.0.start)), false).await?;
+        }
         let (mut pairs, wanted, mut retry) = (Vec::new(), range.0.limit, self.snapshot.retry());
         let mut rest = Some(range.clone().keys_only(true).bytes_max(0).limit(usize::MAX));
         let (mut candidates, mut at_once) = (Vec::new(), wanted + SPARE_CANDIDATES);

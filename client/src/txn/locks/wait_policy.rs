@@ -25,9 +25,8 @@ pub trait Caller {
         false
     }
 
-    /// Tells it that a try of its atomic write has a timestamp. Returns whether the write has
-    /// waited for admission, and so must not wait again.
-    fn note_start(&self) -> bool {
+    /// Whether its atomic write has waited for admission, and so must not wait again.
+    fn is_admitted(&self) -> bool {
         false
     }
 

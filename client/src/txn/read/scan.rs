@@ -342,6 +342,9 @@ impl Transaction {
         if range.is_empty() {
             return Ok(FlatPage::default());
         }
+        if self.must_enter() {
+            self.enter(Some(&Key::new(&range.0.start)), false).await?;
+        }
         let number = self.advance_scan(range, scan)?;
         if self.reads_slowly() {
             self.locking.check()?;

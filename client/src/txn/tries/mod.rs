@@ -147,6 +147,7 @@ impl Transaction {
     /// # Errors
     /// As [`Self::lock`].
     pub async fn follow(&self, mut footprint: Footprint) -> Result<(), Error> {
+        self.mark_admitted();
         let ranges = take(&mut footprint.0.ranges);
         self.footprint.replace(*footprint.0);
         let mut bytes = 0;
@@ -209,7 +210,7 @@ impl TxnClient {
             let begun = match first.take() {
                 Some(first) => Some(Ok(*first)),
                 None => {
-                    let beginning = self.begin_until(options.clone(), Some(retry.deadline));
+                    let beginning = self.begin_try(options.clone(), &retry);
                     self.router().timer().until(retry.deadline, beginning).await
                 }
             };
@@ -224,7 +225,9 @@ impl TxnClient {
                 if let Some(footprint) = footprint.take() {
                     Box::pin(transaction.follow(footprint)).await?;
                 }
-                let value = work(&transaction).await?;
+                let value = work(&transaction).await;
+                transaction.check_shown_snapshot()?;
+                let value = value?;
                 transaction.open_steps.check()?;
                 // Only the first try gives way. Later ones have waited in the queues.
                 if retry.tries == 0 && options.tries_max > 1 && !transaction.is_committing() {

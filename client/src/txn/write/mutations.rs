@@ -29,6 +29,9 @@ impl Snapshot {
 impl Transaction {
     /// Like [`Snapshot::versions`], with the transaction's own writes. Their `commit_ts` is 0.
     pub async fn versions(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
+        if self.must_enter() {
+            self.enter(keys.first(), self.locking.is_pessimistic()).await?;
+        }
         if self.reads_slowly() {
             self.prepare_read(&keys).await?;
         }
@@ -178,8 +181,8 @@ impl TxnClient {
         }
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let write = async |transaction: &Transaction| {
-            if transaction.wait_policy.caller.as_ref().is_some_and(|it| it.note_start()) {
-                transaction.wait_in_no_window();
+            if transaction.wait_policy.caller.as_ref().is_some_and(|it| it.is_admitted()) {
+                transaction.mark_admitted();
             }
             edits.iter().try_for_each(|edit| match edit.clone() {
                 LeasedEdit { edit: Some(Edit::Given(mutation)), lease: None, .. } => {

@@ -16,7 +16,7 @@
 //! - The calls of a connection of low priority go through a second client, whose connections have
 //!   a low priority too.
 //!
-//! `forwarding` admits and counts the forwarded calls.
+//! `forwarding` admits and counts the forwarded calls. `pacer` admits new transactions.
 //!
 //! A store that has never had another store in its cluster forwards no raw call. The gateway
 //! reaches its own store through a connection too, or rights, bounds and the sharing of calls would
@@ -28,6 +28,7 @@ mod client;
 mod follower_terms;
 mod forwarding;
 mod origin;
+mod pacer;
 mod raw;
 mod read;
 mod refusal;
@@ -44,9 +45,10 @@ use budget::CoreBudget;
 use client::LazyClient;
 use forwarding::Forwarding;
 use futures_util::future::LocalBoxFuture;
+use pacer::Pacer;
 use pinion_capnp::Limits;
 use pinion_capnp::interface::AnswerOf;
-use pinion_capnp::overload::Shedder;
+use pinion_capnp::txn::{Admit, Granted};
 use pinion_capnp::watch::Next;
 use pinion_capnp_server::CallContext;
 use pinion_capnp_server::server_txn::Host;
@@ -69,8 +71,8 @@ pub(crate) struct Inner {
     leaders: Leaders,
     /// It is made for the first read, when the core has accepted connections.
     budget: OnceCell<CoreBudget>,
-    /// Decides when server-side transactions and atomic writes begin.
-    shedder: Shedder,
+    /// Decides when transactions and atomic writes begin on this core.
+    pacer: Rc<Pacer>,
     reservations: server_txn::Reservations,
     /// Bytes of the budget in which server-side transactions track their reads.
     tracked_read_bytes: Cell<usize>,
@@ -93,7 +95,7 @@ impl Gateway {
             low_priority_client: Rc::new(LazyClient::of_low_priority()),
             leaders: Leaders::default(),
             budget: OnceCell::new(),
-            shedder: Shedder::default(),
+            pacer: Pacer::new(core, calls),
             reservations: server_txn::Reservations::default(),
             tracked_read_bytes: Cell::new(0),
             timer: DeadlineTimer::default(),
@@ -153,6 +155,13 @@ impl Gateway {
     /// Runs the server-side transactions of the connection that has this context.
     pub(super) fn txn_session(&self, call_context: CallContext) -> Rc<dyn Host> {
         Rc::new(server_txn::TxnSession::new(self.clone(), call_context))
+    }
+
+    /// Waits until this core has time for transactions that a client runs.
+    pub(super) async fn admit(&self, call: Admit) -> Granted {
+        let places =
+            self.pacer.ask((call.count.into(), call.timeout), call.wait, &self.timer).await;
+        Granted(u32::try_from(places).unwrap_or(call.count))
     }
 
     /// Reads the next changes of a watch, for the connection that has this context.

@@ -3,14 +3,15 @@
 
 use super::forward::{anywhere, read_anywhere};
 use crate::cluster::system_region::ClusterCall;
+use crate::frontend::gateway::Gateway;
 use crate::frontend::services::CoreServices;
 use crate::frontend::txn::{computed_bytes, prewrite_bytes};
 use pinion_capnp::txn::{
-    AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
+    Admit, AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
     ClockReport, CommandBatch, CommandResult, Commit, Cycle, FlatPage, Found, GcBarrier, Get,
-    GetBatch, GetSafePoints, GetTimestamps, Header, Heartbeat, Leases, LockKeys, LockOutcome,
-    LockPage, Locks, PastTimestamp, Prewrite, PrewriteComputed, Refresh, RenewLocks, ResolveLock,
-    Resolved, SafePointsReport, ScanCall, TimestampAgo, UnlockKeys,
+    GetBatch, GetSafePoints, GetTimestamps, Granted, Header, Heartbeat, Leases, LockKeys,
+    LockOutcome, LockPage, Locks, PastTimestamp, Prewrite, PrewriteComputed, Refresh, RenewLocks,
+    ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo, UnlockKeys,
 };
 use pinion_capnp::{Ticket, TxnAnswer};
 use pinion_capnp_server::link::CleanReport;
@@ -84,6 +85,11 @@ impl TxnService for CoreServices {
     async fn lock_line(&self, call: QueueCall) -> TxnAnswer<Leases> {
         let states = self.cluster.at_coordinator(async |it| it.answer_queue(call).await).await;
         states.map(|states| Ok(Leases(states)))
+    }
+
+    async fn admit(&self, call: Admit) -> Result<Granted, Refusal> {
+        let admit = async move |gateway: Gateway| Ok(gateway.admit(call).await);
+        self.core.on_core_of(call.region, admit).await
     }
 
     async fn renew_locks(&self, call: RenewLocks) -> TxnAnswer<()> {

@@ -3,7 +3,8 @@
 //! The executor runs what is ready one after the other, and looks at sockets and disks when nothing
 //! is. With thousands of calls under way that takes many milliseconds, and a caller with a single
 //! call would wait as long. So each connection has a *load*: its recent calls and bytes. A
-//! connection is *light* if its load is small, and far below that of the heaviest. All others are
+//! connection is *light* if its load is small, and far below that of the heaviest, whose load is
+//! not small. All others are
 //! *heavy*. While light connections are active:
 //!
 //! - heavy ones run in rounds, in the order in which they became ready. After each round the
@@ -69,6 +70,9 @@ pub(super) struct Usage {
     load: Load,
     has_called: bool,
     pub(super) is_low_priority: bool,
+    /// Whether it carries the work of the core's other connections. Beside their sum, each of many
+    /// equal ones would seem light, and their new calls would pass their begun work.
+    pub(super) is_own: bool,
     first_call: Option<Instant>,
     /// When its iteration began, if that is part of a round.
     in_round: Option<Instant>,
@@ -181,7 +185,7 @@ impl FairQueue {
         if let Some(begun) = usage.in_round.take() {
             self.used.update(|used| used + begun.elapsed());
         }
-        if usage.load.bytes > self.heaviest.get().bytes {
+        if !usage.is_own && usage.load.bytes > self.heaviest.get().bytes {
             self.heaviest.set(usage.load);
         }
         if !std::mem::take(&mut usage.has_called) || usage.is_low_priority {
@@ -202,8 +206,14 @@ impl FairQueue {
         now < self.contended_until.get()
     }
 
+    /// Whether heavy connections wait for their round.
+    pub(in crate::serve) fn has_waiters(&self) -> bool {
+        self.has_rounds.get()
+    }
+
     fn is_light(&self, usage: &Usage) -> bool {
-        usage.load.bytes <= LIGHT_LOAD_MAX.min(self.heaviest.get().bytes / HEAVY_TIMES)
+        let heaviest = self.heaviest.get().bytes;
+        heaviest > LIGHT_LOAD_MAX && usage.load.bytes <= LIGHT_LOAD_MAX.min(heaviest / HEAVY_TIMES)
     }
 
     fn is_round_over(&self, now: Instant, busy_percent: u32) -> bool {

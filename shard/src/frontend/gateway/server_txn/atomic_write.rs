@@ -38,7 +38,7 @@ impl SessionState {
             Ok(ticket) => ticket,
             Err(refusal) => return caller.answer_write(responder, Err(refusal.into())),
         };
-        caller.begin_permit.note_last_call(&caller.session);
+        caller.begin_permit.count_calls(&caller.session);
         let write = AtomicWrite { caller, edits, user, deadline };
         drop(spawn(async move {
             let answer = write.run(ticket, &mut responder).await;
@@ -49,14 +49,13 @@ impl SessionState {
 
 impl TxnCaller {
     fn answer_write(&self, responder: Responder, answer: ServerTxnResult) {
-        self.begin_permit.end(&self.session, false);
         self.count_answer(&answer);
         responder.send(answer.map_err(refusal::of_commit));
     }
 }
 
 impl AtomicWrite {
-    async fn run(&self, ticket: Option<Ticket>, responder: &mut Responder) -> ServerTxnResult {
+    async fn run(&self, ticket: Option<Ticket<u64>>, responder: &mut Responder) -> ServerTxnResult {
         let Self { caller, edits, user, deadline } = self;
         let session: &SessionState = &caller.session;
         let bytes = edits.iter().map(memory::of_edit).sum();

@@ -58,8 +58,7 @@ impl Caller for TxnCaller {
             || forwarding::is_half_full(&self.session.gateway)
     }
 
-    fn note_start(&self) -> bool {
-        self.begin_permit.end(&self.session, true);
+    fn is_admitted(&self) -> bool {
         self.begin_permit.has_waited()
     }
 

@@ -62,7 +62,7 @@ impl SessionState {
         let asked = now();
         let (handle, begun) = self.clone().begin(options, Vec::new());
         // The connection counts the one call.
-        handle.caller().begin_permit.note_last_call(&self);
+        handle.caller().begin_permit.count_calls(&self);
         let reading = handle.call(Step::Get(keys));
         Box::pin(async move {
             let answer = reading.await;
@@ -100,7 +100,7 @@ impl server_txn::Transaction for Handle {
         caller.begin_permit.note_call(&caller.session);
         match step {
             Step::Commit | Step::CommitSerializable => {
-                caller.begin_permit.note_last_call(&caller.session);
+                caller.begin_permit.count_calls(&caller.session);
                 self.commits.set(self.commits.get() | !self.is_ending.replace(true));
             }
             Step::Rollback => self.give_up(),
@@ -148,7 +148,7 @@ impl Handle {
     /// queued behind it.
     fn give_up(&self) {
         let caller = self.caller();
-        caller.begin_permit.note_last_call(&caller.session);
+        caller.begin_permit.count_calls(&caller.session);
         self.is_ending.set(true);
         caller.has_given_up.set(!self.commits.get());
     }

@@ -1,7 +1,7 @@
 //! Small optimistic transactions run without a task.
 //!
 //! The beginning, the small reads and the commit are parts of the client's batches. The callback of
-//! each part starts the next steps. Only the core's window refuses anything here. For all else the
+//! each part starts the next steps. Only its admission refuses anything here. For all else the
 //! transaction gets its [task](super::transaction), which takes the step anew.
 
 use super::memory::{self, TxnMemory};
@@ -9,6 +9,7 @@ use super::transaction::{self, FirstTry, Queued, TASK_BYTES, TxnSettings, answer
 use super::{Responder, SessionState, for_caller};
 use crate::frontend::gateway::forwarding::{self, ForwardPermit};
 use crate::frontend::gateway::origin::commit_class;
+use crate::frontend::gateway::refusal;
 use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::overload::Ticket;
@@ -38,7 +39,7 @@ struct RunnerState {
 
 #[expect(clippy::large_enum_variant, reason = "most transactions are open for most of their time")]
 enum TxnStage {
-    /// It waits for its timestamp, or for the end of its commit.
+    /// It waits for its admission, its timestamp, or the end of its commit.
     Waiting,
     Open(TasklessTxn),
     /// It has the answer to later steps.
@@ -69,6 +70,8 @@ struct Opening {
 
 /// A step that must start without a borrow of the state, because it may end at once.
 enum NextStep {
+    /// The leader of this key has to admit the transaction.
+    Admit(TasklessTxn, Key),
     Read(Cluster, Read, Responder),
     Commit(TasklessTxn, ForwardPermit, Responder),
 }
@@ -80,20 +83,19 @@ impl TxnRunner {
         let state = RefCell::new(RunnerState { stage: TxnStage::Waiting, steps: VecDeque::new() });
         let runner = Rc::new(Self { settings, state, is_advancing: Cell::new(false) });
         let TxnSettings { caller, options, deadline, .. } = &runner.settings;
-        // With a reservation it has passed the window already.
-        let timeout = options.timeout.filter(|_| options.reservation.is_none());
+        let timeout = options.timeout.filter(|_| !runner.settings.has_begun_before());
         let opening = Opening { begun, read_keys };
         match caller.begin_permit.arrive(&caller.session, timeout, *deadline) {
             Ok(None) => runner.take_start(opening),
-            Ok(Some(ticket)) => drop(spawn(runner.clone().wait_in_window(ticket, opening))),
+            Ok(Some(ticket)) => drop(spawn(runner.clone().wait_for_pacer(ticket, opening))),
             Err(refusal) => runner.end_unopened(opening, refusal.into()),
         }
         runner
     }
 
-    /// Waits in the core's window. Under overload most transactions do, so that must not cost the
+    /// Waits for the core's pacer. Under overload most transactions do, so that must not cost the
     /// task of a transaction.
-    async fn wait_in_window(self: Rc<Self>, ticket: Ticket, mut opening: Opening) {
+    async fn wait_for_pacer(self: Rc<Self>, ticket: Ticket<u64>, mut opening: Opening) {
         let TxnSettings { caller, deadline, .. } = &self.settings;
         let waiting = pin!(async { Ok(caller.begin_permit.wait(&caller.session, ticket).await?) });
         match caller.session.while_wanted(&mut opening.begun, *deadline, waiting).await {
@@ -103,8 +105,6 @@ impl TxnRunner {
     }
 
     fn end_unopened(self: &Rc<Self>, opening: Opening, end: Failure) {
-        let caller = &self.settings.caller;
-        caller.begin_permit.end(&caller.session, false);
         opening.begun.send(Ok(Reply::Done));
         self.end(end);
     }
@@ -167,7 +167,6 @@ impl TxnRunner {
         };
         let TxnSettings { caller, options, rights, deadline } = &self.settings;
         let session: &SessionState = &caller.session;
-        caller.begin_permit.end(session, true);
         let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
         let mut draft = cluster.draft(start, strict, Some(*deadline));
         draft.set_serializable(options.is_serializable);
@@ -183,8 +182,8 @@ impl TxnRunner {
                 draft.note_read(key);
             }
         }
-        if caller.begin_permit.has_waited() || !read_keys.is_empty() {
-            draft.wait_in_no_window();
+        if self.settings.is_admitted() || !read_keys.is_empty() {
+            draft.mark_admitted();
         }
         self.state.borrow_mut().stage = TxnStage::Open(TasklessTxn {
             cluster: for_caller(cluster, rights.has_all_keys()),
@@ -208,6 +207,7 @@ impl TxnRunner {
         loop {
             let next = self.next_start(&mut self.state.borrow_mut());
             match next {
+                Some(NextStep::Admit(open, key)) => drop(spawn(self.clone().admit(open, key))),
                 Some(NextStep::Read(cluster, read, responder)) => {
                     self.read(&cluster, read, responder);
                 }
@@ -244,6 +244,11 @@ impl TxnRunner {
                 }
                 return None;
             }
+            if let Some(Ok((Step::Get(keys), _))) = state.steps.front()
+                && let Some(key) = keys.first().filter(|it| open.cluster.must_ask(&open.draft, it))
+            {
+                return Some(NextStep::Admit(state.stage.take_open(), key.clone()));
+            }
             let is_read = |next: &Queued| matches!(next, Ok((Step::Get(_), _)));
             let next = state.steps.pop_front_if(|next| open.reads == 0 || is_read(next))?;
             let left = match next {
@@ -273,6 +278,18 @@ impl TxnRunner {
             open.needs_task = true;
             state.steps.push_front(left);
         }
+    }
+
+    /// Waits for an overloaded leader. Nobody has seen the transaction's timestamp, so it gets a new
+    /// one.
+    async fn admit(self: Rc<Self>, mut open: TasklessTxn, key: Key) {
+        if let Err(error) = open.cluster.admit_draft(&mut open.draft, &key).await {
+            drop(open);
+            return self.end(refusal::of_server_txn(error));
+        }
+        self.state.borrow_mut().stage = TxnStage::Open(open);
+        self.settings.caller.session.expiries.add(&self);
+        self.advance();
     }
 
     fn read(self: &Rc<Self>, cluster: &Cluster, read: Read, responder: Responder) {

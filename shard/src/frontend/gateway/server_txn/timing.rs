@@ -41,6 +41,8 @@ impl TxnTimer {
 impl TxnCaller {
     /// Counts the end of a try. `end` is the answer to its later steps.
     pub(super) fn count_end(&self, end: &Failure) {
+        let is_committed = matches!(end, Failure::Refused(TxnRefusal::Committed(_)));
+        self.begin_permit.end_try(&self.session, is_committed);
         match end {
             Failure::Refused(TxnRefusal::Committed(_)) => self.count_commit(),
             // Programs end the transactions that only read in this way, so it is no abort.
@@ -52,7 +54,10 @@ impl TxnCaller {
     /// Counts the answer to an atomic write.
     pub(super) fn count_answer(&self, answer: &ServerTxnResult) {
         match answer {
-            Ok(_) => self.count_commit(),
+            Ok(_) => {
+                self.begin_permit.end_try(&self.session, true);
+                self.count_commit();
+            }
             Err(failure) => self.count_end(failure),
         }
     }

@@ -52,6 +52,18 @@ pub(super) struct TxnSettings {
     pub(super) deadline: Instant,
 }
 
+impl TxnSettings {
+    /// Whether its client has read or tried before, when the store has admitted it.
+    pub(super) fn has_begun_before(&self) -> bool {
+        self.options.reservation.is_some() || !self.options.age.is_zero()
+    }
+
+    /// Whether no leader may hold it back.
+    pub(super) fn is_admitted(&self) -> bool {
+        self.has_begun_before() || self.caller.begin_permit.has_waited()
+    }
+}
+
 /// How far the first try has come without a task.
 pub(super) enum FirstTry {
     /// It has no timestamp yet. The keys count as read.
@@ -196,6 +208,7 @@ impl<'a> TaskTxn<'a> {
         let &TxnSettings { ref caller, options, ref rights, deadline } = settings;
         let (mut transaction, is_first) = (None, footprint.is_none());
         let session = &*caller.session;
+        caller.begin_permit.begin_try(session);
         let memory = TxnMemory::new(caller);
         let opened = {
             let opening = pin!(async {
@@ -209,10 +222,9 @@ impl<'a> TaskTxn<'a> {
                 } else {
                     cluster.begin_until(strict, Some(deadline)).await?
                 };
-                caller.begin_permit.end(session, true);
                 let new = transaction.insert(new.with_deadline(deadline));
-                if caller.begin_permit.has_waited() || !read_keys.is_empty() {
-                    new.wait_in_no_window();
+                if settings.is_admitted() || !read_keys.is_empty() {
+                    new.mark_admitted();
                 }
                 let reserved =
                     options.start_ts.filter(|_| is_first && options.reservation.is_none());
@@ -239,7 +251,6 @@ impl<'a> TaskTxn<'a> {
                 false => Err(Refusal::TimedOut.into()),
             }
         };
-        caller.begin_permit.end(session, false);
         // Clients repeat a restart that is `locked`, so the next step reports a refusing queue.
         let reports = !is_first && !matches!(opened, Err(Failure::LockWait(_)));
         begun.send(if reports { opened.clone().map(|()| Reply::Done) } else { Ok(Reply::Done) });
