@@ -103,6 +103,13 @@ pub trait Command {
         None
     }
 
+    /// The command's transaction, if the command only finds out its outcome or rolls it back. Such
+    /// an *inquiry* must not depend on the versions and outcomes of other transactions, because it
+    /// shares its [latches](crate::latches) with their writes.
+    fn inquires_about(&self) -> Option<Timestamp> {
+        None
+    }
+
     /// Who changes the keys, if the command has to respect [pessimistic locks](crate::lock_queue).
     fn writer(&self) -> Option<Writer> {
         None

@@ -12,6 +12,11 @@
 //! - It does not propose a successor that [is outdated](LatchGuard::is_outdated).
 //! - It gives no answer that rests on their versions before they are applied.
 //!
+//! [Inquiries](Command::inquires_about) share a latch with the one-phase commits and the inquiries
+//! of other transactions. They have no predecessors and are none, because they read and write only
+//! their own transaction's records. An inquiry that finds a lock of its transaction may change that
+//! lock, so nobody follows it.
+//!
 //! The cleanup of an async commit is a predecessor too, for commands of other transactions that
 //! lock or change its keys. The third rule does not apply to it: it only writes down an outcome
 //! that is durable already. For the same reason, readers of its keys do not wait for it.
@@ -65,6 +70,8 @@ struct LatchTable {
     queues: HashMap<u64, LatchQueue>,
     /// The commands that are in flight, in no order.
     in_flight: Vec<InFlight>,
+    /// The [number](Claim::number) of the latest command.
+    last_number: u64,
 }
 
 /// The commands that came after the owner of a latch, in their order.
@@ -80,6 +87,12 @@ struct InFlight {
     first: u128,
     last: u128,
     claim: Rc<Claim>,
+}
+
+impl LatchQueue {
+    fn position(&self, claim: &Claim) -> Option<usize> {
+        self.claims.binary_search_by_key(&claim.number.get(), |other| other.number.get()).ok()
+    }
 }
 
 impl LatchTable {
@@ -138,7 +151,7 @@ impl LatchTable {
             return None;
         };
         // The first command of the queue becomes the owner.
-        let index = queue.claims.iter().position(|other| is_owner || Rc::ptr_eq(other, claim))?;
+        let index = if is_owner { 0 } else { queue.position(claim)? };
         let removed = queue.claims.remove(index)?;
         let was_successor = index < queue.successors;
         queue.successors -= usize::from(was_successor);
@@ -175,6 +188,7 @@ impl Latches {
     ) -> impl Future<Output = LatchGuard> + use<'_, C> {
         let claim = Claim::new(command.keys().cloned(), command.one_phase());
         claim.follows_cleanups_as.set(command.follows_cleanups_as());
+        claim.inquires_about.set(command.inquires_about());
         self.wait_for(claim)
     }
 
@@ -182,6 +196,8 @@ impl Latches {
         let mut has_queued = false;
         {
             let mut table = self.0.borrow_mut();
+            table.last_number += 1;
+            claim.number.set(table.last_number);
             table.owners.reserve(claim.keys.len());
             for key in &claim.keys {
                 let latch = table.latch_of(key);
@@ -197,7 +213,7 @@ impl Latches {
             Poll::Pending
         })
         .await;
-        if has_queued {
+        if has_queued && guard.claim.inquires_about.get().is_none() {
             let table = self.0.borrow();
             let of = |(index, key)| Some((index, table.last_writer(key)?.clone()));
             guard.predecessors = guard.claim.keys.iter().enumerate().filter_map(of).collect();
@@ -338,6 +354,12 @@ impl LatchGuard {
     /// Tells successors of the command's [computed values](Command::computed_values).
     pub fn set_computed(&self, values: Vec<(usize, Bytes)>) {
         self.claim.computed.get_or_init(|| values);
+    }
+
+    /// Lets other commands follow an inquiry, unless its facts have a lock of its transaction.
+    pub fn note_locks<V: Deref<Target = [u8]>>(&self, facts: &[Facts<V>]) {
+        let has_no_lock = |start_ts| !facts.iter().any(|there| there.is_own(start_ts));
+        self.claim.keeps_locks.set(self.claim.inquires_about.get().is_some_and(has_no_lock));
     }
 
     /// Tells successors whether the command's large values have records of their own.

@@ -45,6 +45,10 @@ impl Command for CheckSecondaryLocks {
         self.reader.map_or(self.start_ts, |reader| reader.read_ts.max(self.start_ts))
     }
 
+    fn inquires_about(&self) -> Option<Timestamp> {
+        Some(self.start_ts)
+    }
+
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = Vec::with_capacity(self.keys.len());
         for key in &self.keys {

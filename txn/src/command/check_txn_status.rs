@@ -61,6 +61,10 @@ impl Command for CheckTxnStatus {
         self.reader.map_or(self.start_ts, |reader| reader.read_ts.max(self.start_ts))
     }
 
+    fn inquires_about(&self) -> Option<Timestamp> {
+        Some(self.start_ts)
+    }
+
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         Ok(vec![Facts::read(region, &self.primary, self.start_ts, Needs::LockValue).await?])
     }

@@ -185,7 +185,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
     }
 
     /// Whether the transaction that began at `start_ts` has locked the key.
-    pub(super) fn is_own(&self, start_ts: Timestamp) -> bool {
+    pub(crate) fn is_own(&self, start_ts: Timestamp) -> bool {
         self.lock.as_ref().is_some_and(|lock| lock.start_ts == start_ts)
     }
 

@@ -32,6 +32,10 @@ impl Command for BatchRollback {
         self.start_ts
     }
 
+    fn inquires_about(&self) -> Option<Timestamp> {
+        Some(self.start_ts)
+    }
+
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = Vec::with_capacity(self.keys.len());
         for key in &self.keys {

@@ -27,6 +27,12 @@ pub(super) struct Claim {
     pub(super) follows_cleanups_as: Cell<Option<Timestamp>>,
     /// Of a cleanup in flight that others may follow: the outcome that it writes.
     pub(super) ended: Cell<Option<Ended>>,
+    /// Of an inquiry: its transaction.
+    pub(super) inquires_about: Cell<Option<Timestamp>>,
+    /// Whether it is an inquiry that has found no lock of its transaction, and so changes no lock.
+    pub(super) keeps_locks: Cell<bool>,
+    /// Commands are numbered in the order in which they come, so each queue is sorted by this.
+    pub(super) number: Cell<u64>,
     /// How many of its latches it does not have yet. Its task is woken when it has all.
     pub(super) missing: Cell<usize>,
     pub(super) task: Cell<Option<Waker>>,
@@ -69,13 +75,20 @@ impl Claim {
         (self.missing.get() == 0).then(|| self.task.take()).flatten()
     }
 
-    /// Whether it may share a latch with an earlier command. A commit that was sent again may not:
-    /// it looks for its first copy only among the versions that are applied.
+    /// Its transaction, if it is a one-phase commit or an inquiry.
+    fn shares_as(&self) -> Option<Timestamp> {
+        self.one_phase.as_ref().map(|(start_ts, _)| *start_ts).or(self.inquires_about.get())
+    }
+
+    /// Whether it may share a latch with an earlier command. Two commands of one transaction may
+    /// not: each looks for the other's writes only among the records that are applied.
     pub(super) fn may_follow(&self, other: &Self) -> bool {
-        let (Some((own, _)), Some((others, _))) = (&self.one_phase, &other.one_phase) else {
+        let (Some(own), Some(others)) = (self.shares_as(), other.shares_as()) else {
             return false;
         };
-        other.commit_ts.get().is_some() && (own != others || *own == OnePhase::NO_TRANSACTION)
+        let keeps_locks = other.one_phase.is_some() || other.keeps_locks.get();
+        let is_other = own != others || own == OnePhase::NO_TRANSACTION;
+        other.commit_ts.get().is_some() && keeps_locks && is_other
     }
 
     /// The version that it gives a key, if it is a one-phase commit in flight.

@@ -41,6 +41,10 @@ impl LatchTable {
         assert!(self.owners.contains_key(&latch), "nobody waits for a free latch");
         assert!(!queue.claims.is_empty(), "no queue is empty");
         assert!(
+            queue.claims.iter().is_sorted_by_key(|claim| claim.number.get()),
+            "commands wait in the order in which they came"
+        );
+        assert!(
             queue.successors <= queue.claims.len().min(SUCCESSORS_MAX),
             "the successors are a bounded part of the queue"
         );

@@ -1,9 +1,9 @@
 //! Who gets a latch when, who shares one, and whom readers wait for.
 
 use super::*;
-use crate::command::{AtomicWrite, CommitPath, Prewrite};
+use crate::command::{AtomicWrite, BatchRollback, CommitPath, Prewrite};
 use crate::testing::{MapRegion, now, try_now};
-use crate::{Change, Mutation};
+use crate::{Change, Clock, Mutation};
 use bytes::Bytes;
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -194,6 +194,56 @@ fn only_one_phase_commits_of_different_transactions_share_a_latch() {
     drop((first, second));
     let _locking = in_flight(&latches, &prewrite(3, CommitPath::TwoPhase), 9);
     assert!(waits(latches.acquire(&prewrite(4, CommitPath::OnePhase))));
+}
+
+fn rollback(start_ts: u64) -> BatchRollback {
+    BatchRollback { start_ts: Timestamp(start_ts), keys: vec![Key::new(b"a")] }
+}
+
+fn rollback_in_flight(latches: &Latches, start_ts: u64, region: &MapRegion) -> LatchGuard {
+    let command = rollback(start_ts);
+    let guard = now(latches.acquire(&command));
+    guard.note_locks(&now(command.read(region)).unwrap());
+    guard.set_in_flight(Timestamp::MAX, None);
+    guard
+}
+
+#[test]
+fn a_rollback_shares_a_latch_only_with_commits_and_rollbacks_of_other_transactions() {
+    let (latches, region) = (Latches::default(), MapRegion::default());
+    let first = in_flight(&latches, &prewrite(1, CommitPath::OnePhase), 7);
+    let _rollbacks = [2, 3].map(|start_ts| rollback_in_flight(&latches, start_ts, &region));
+    let _last = in_flight(&latches, &prewrite(4, CommitPath::OnePhase), 8);
+    for start_ts in 1..=4 {
+        assert!(waits(latches.acquire(&rollback(start_ts))));
+        assert!(waits(latches.acquire(&prewrite(start_ts, CommitPath::OnePhase))));
+    }
+    assert!(waits(latches.acquire(&prewrite(5, CommitPath::TwoPhase))));
+    let independent = now(latches.acquire(&rollback(5)));
+    drop(first);
+    assert!(!independent.is_outdated() && now(independent.release()));
+}
+
+#[test]
+fn a_commit_behind_a_rollback_sees_the_version_before_it() {
+    let (latches, region) = (Latches::default(), MapRegion::default());
+    let _first = in_flight(&latches, &write(&[b"a"], b"22"), 7);
+    let _rollback = rollback_in_flight(&latches, 1, &region);
+    let third = write(&[b"a"], b"");
+    let mut facts = now(third.read(&region)).unwrap();
+    now(latches.acquire(&third)).add_versions_in_flight(&mut facts);
+    assert_eq!(facts[0].value_bytes(), 2);
+}
+
+#[test]
+fn nobody_follows_a_rollback_that_removes_a_lock() {
+    let (latches, mut region) = (Latches::default(), MapRegion::default());
+    let mut clock = Clock::new(Timestamp::ZERO);
+    clock.start(Timestamp(5), Timestamp::ZERO);
+    region.run(&prewrite(1, CommitPath::TwoPhase), &mut clock).unwrap();
+    let _rollback = rollback_in_flight(&latches, 1, &region);
+    assert!(waits(latches.acquire(&rollback(2))));
+    assert!(waits(latches.acquire(&prewrite(2, CommitPath::OnePhase))));
 }
 
 #[test]

@@ -173,6 +173,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         let Self { peer, leadership, command, facts, .. } = *self;
         pessimistic::pass_on(leadership, command);
         latches.set_computed(command.computed_values(facts));
+        latches.note_locks(facts);
         let ended = command.ended(facts);
         latches.set_in_flight(visible_from, ended);
         if ended.is_some() {
