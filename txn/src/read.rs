@@ -7,7 +7,7 @@
 //! They look at the locks and take their view of the data without waiting in between.
 
 use crate::reader::DamagedRecord;
-use crate::recent_commits::Search;
+use crate::recent_commits::{Cached, Search};
 use crate::record::{Lock, LockSummary, OutcomeRecord, RecordError, Version};
 use crate::{Cursor as _, Key, Reader};
 use pinion_types::{ColumnFamily, LockInfo, Timestamp};
@@ -384,8 +384,11 @@ pub(crate) async fn outcome<R: Reader>(
     let Some(newest) = newest.filter(|newest| newest.commit_ts > start_ts) else {
         return Ok(None);
     };
-    let absent_through = region.recent_commits().and_then(|it| it.absent_through(key, start_ts));
-    let after = absent_through.unwrap_or(start_ts);
+    let after = match region.recent_commits().and_then(|it| it.get(key, start_ts)) {
+        Some(Cached::Committed(commit_ts)) => return Ok(Some(OutcomeRecord::Committed(commit_ts))),
+        Some(Cached::AbsentThrough(through)) => through,
+        None => start_ts,
+    };
     if after >= newest.commit_ts {
         return Ok(None);
     }
@@ -408,6 +411,9 @@ async fn past_commit<R: Reader>(
     while cursor.advance().await? {
         let version: Version<&[u8]> = decode_past::<_, R::Error>(cursor.key(), cursor.value())?;
         if version.start_ts == start_ts {
+            if let Some(recent_commits) = recent_commits {
+                recent_commits.count(&search);
+            }
             return Ok(Some(OutcomeRecord::Committed(version.commit_ts)));
         }
         if !search.add(version.start_ts, version.commit_ts) {

@@ -5,18 +5,18 @@
 //! keeps what these searches have read, so that each version is read about once.
 //!
 //! It learns only from applied versions, which never change, and a key's versions are committed in
-//! the order of their timestamps. So no write has to update it. It only ever says that a
-//! transaction has *not* committed up to some timestamp; everything else is left to the search.
+//! the order of their timestamps. So no write has to update it. It says when a transaction has
+//! committed, or that it has not up to some timestamp. Later versions are left to the search.
 
 use crate::Key;
 use pinion_types::{RegionId, Term, Timestamp};
 use smallvec::SmallVec;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Keys in the cache at most. Among more keys than this, each has few of a core's callers.
 const KEYS_MAX: usize = 128;
-/// Transactions of all keys at most, at about 17 bytes each. Too few: the oldest callers of a key
+/// Transactions of all keys at most, at about 32 bytes each. Too few: the oldest callers of a key
 /// read all versions since their start.
 const STARTS_MAX: usize = 32 << 10;
 /// A search that reads fewer versions does not add its key.
@@ -57,19 +57,28 @@ struct Table {
 }
 
 /// `starts` has every transaction that began at or after `from`, and whose version of the key was
-/// committed at or before `through`.
+/// committed at or before `through`, with the timestamp of that commit. It may have older ones too.
 struct KeyCommits {
     scope: Scope,
     from: Timestamp,
     through: Timestamp,
-    starts: BTreeSet<Timestamp>,
+    starts: BTreeMap<Timestamp, Timestamp>,
 }
 
-/// What a search has read: the transactions of all versions after `after`, up to `through`.
+/// What the cache knows of a transaction on a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cached {
+    /// Its version was committed at this timestamp.
+    Committed(Timestamp),
+    /// No version up to this timestamp is its own.
+    AbsentThrough(Timestamp),
+}
+
+/// What a search has read: the start and the commit of each version in `(after, through]`.
 pub(crate) struct Search {
     after: Timestamp,
     through: Timestamp,
-    starts: SmallVec<Timestamp, BUSY_VERSIONS_MIN>,
+    starts: SmallVec<(Timestamp, Timestamp), BUSY_VERSIONS_MIN>,
     own_start_ts: Timestamp,
     older_versions: usize,
     versions_read: u64,
@@ -81,18 +90,24 @@ impl RecentCommits {
         RegionCommits { cache: self, scope }
     }
 
-    /// The past versions that searches have read without finding their transaction.
+    /// The past versions that searches have read before they ended or found their transaction.
     pub fn versions_read(&self) -> u64 {
         self.0.borrow().versions_read
     }
 }
 
 impl RegionCommits<'_> {
-    /// The timestamp up to which a key is known to have no version of a transaction.
-    pub(crate) fn absent_through(self, key: &Key, start_ts: Timestamp) -> Option<Timestamp> {
+    /// What is known of a transaction's version of a key.
+    pub(crate) fn get(self, key: &Key, start_ts: Timestamp) -> Option<Cached> {
         let table = self.cache.0.borrow();
         let known = table.keys.get(key).filter(|known| known.scope == self.scope)?;
-        (known.from <= start_ts && !known.starts.contains(&start_ts)).then_some(known.through)
+        let committed = known.starts.get(&start_ts).copied().map(Cached::Committed);
+        committed.or((known.from <= start_ts).then_some(Cached::AbsentThrough(known.through)))
+    }
+
+    /// Counts a search that has found its transaction. The cache keeps nothing of it.
+    pub(crate) fn count(self, search: &Search) {
+        self.cache.0.borrow_mut().versions_read += search.versions_read;
     }
 
     /// Keeps the result of a search that has reached its end.
@@ -109,14 +124,13 @@ impl RegionCommits<'_> {
                 scope: self.scope,
                 from: search.after,
                 through: search.through,
-                starts: BTreeSet::new(),
+                starts: BTreeMap::new(),
             },
         };
         // A transaction commits after it began, so the search has met all that began at `after`.
-        let from = known.from.min(search.after);
-        known.from = from;
+        known.from = known.from.min(search.after);
         known.through = search.through;
-        known.starts.extend(search.starts.iter().filter(|start_ts| **start_ts >= from));
+        known.starts.extend(search.starts.iter().copied());
         table.insert(key, known);
     }
 }
@@ -137,11 +151,11 @@ impl Table {
         self.keys.insert(key.clone(), known);
         while self.starts > STARTS_MAX
             && let Some(largest) = self.keys.values_mut().max_by_key(|known| known.starts.len())
-            && let Some(&median) = largest.starts.iter().nth(largest.starts.len() / 2)
+            && let Some(&median) = largest.starts.keys().nth(largest.starts.len() / 2)
         {
             let later = largest.starts.split_off(&median);
             self.starts -= std::mem::replace(&mut largest.starts, later).len();
-            largest.from = median;
+            largest.from = largest.from.max(median);
         }
     }
 }
@@ -154,7 +168,7 @@ impl Search {
         after: Timestamp,
         (start_ts, through): (Timestamp, Timestamp),
     ) -> Self {
-        let starts = std::iter::once(start_ts).collect();
+        let starts = std::iter::once((start_ts, through)).collect();
         Self { after, through, starts, own_start_ts, older_versions: 0, versions_read: 0 }
     }
 
@@ -164,7 +178,7 @@ impl Search {
         self.versions_read += 1;
         self.older_versions += usize::from(is_older);
         if self.starts.len() < STARTS_MAX / 2 && self.older_versions <= OLDER_VERSIONS_MAX {
-            self.starts.push(start_ts);
+            self.starts.push((start_ts, commit_ts));
             return true;
         }
         self.after = self.after.max(commit_ts);

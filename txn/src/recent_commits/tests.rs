@@ -153,18 +153,17 @@ fn a_full_cache_does_not_vouch_for_what_it_has_dropped() {
     // The first search is too long to be kept whole.
     commits.add(&key, &search(0..4 * step));
     for number in 4..10 {
-        assert!(
-            (0..number * step)
-                .step_by(2)
-                .all(|ts| { commits.absent_through(&key, Timestamp(ts)).is_none() })
-        );
+        for start_ts in (0..number * step).step_by(2).map(Timestamp) {
+            let cached = commits.get(&key, start_ts);
+            assert!(cached.is_none_or(|it| it == Cached::Committed(start_ts.next())));
+        }
         commits.add(&key, &search(number * step - 1..(number + 1) * step));
         assert!(cache.0.borrow().starts <= STARTS_MAX);
     }
-    assert_eq!(commits.absent_through(&key, Timestamp(1)), None);
+    assert_eq!(commits.get(&key, Timestamp(1)), None);
     let (recent, through) = (Timestamp(8 * step + 1), Timestamp(10 * step - 1));
-    assert_eq!(commits.absent_through(&key, recent), Some(through));
-    assert_eq!(cache.of(Scope { version: 2, ..SCOPE }).absent_through(&key, recent), None);
+    assert_eq!(commits.get(&key, recent), Some(Cached::AbsentThrough(through)));
+    assert_eq!(cache.of(Scope { version: 2, ..SCOPE }).get(&key, recent), None);
 
     for number in 0..2 * KEYS_MAX {
         commits.add(&Key::new(&number.to_be_bytes()), &search(0..1000));
