@@ -4,16 +4,18 @@ use crate::support::client::{Client, connect, number, with_client_of};
 use crate::support::cluster::{Cluster, Store, restart_all};
 use crate::support::prewrites::blind_prewrite;
 use crate::support::regions::{move_leader, split, until_leaders_stay};
-use crate::support::single_store::{SHORT, SLOW_DISK};
+use crate::support::single_store::{SHORT, SLOW_DISK, alone};
 use crate::support::store::limits;
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::txn::{Header, InRegion};
-use pinion_client::{ClientError, Operation, Refusal, Timestamp, TxnRefusal, Zone};
+use pinion_client::{
+    Changes, ClientError, Condition, Error, Operation, Refusal, Timestamp, TxnRefusal, Zone,
+};
 use pinion_runtime::sim::{Config, run};
-use pinion_runtime::sleep;
+use pinion_runtime::{random_u64, sleep};
 use pinion_txn::Key;
-use pinion_txn::command::{CommitPath, ComputedPrewrite, Prewritten};
+use pinion_txn::command::{BatchRollback, CommitPath, ComputedPrewrite, Prewritten};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,12 +24,15 @@ const KEY: &[u8] = b"counter";
 /// Enough commits for the leader to remember the key's transactions.
 const CROWD: usize = 24;
 
+/// The one-phase commit that adds 1.
+fn addition(start_ts: Timestamp) -> ComputedPrewrite {
+    let operations = BTreeMap::from([(Key::new(KEY), vec![Operation::add(1)])]);
+    ComputedPrewrite::new(blind_prewrite(start_ts, &[KEY], CommitPath::OnePhase), &operations)
+}
+
 /// Adds 1 at whichever store leads the key. The error is the transaction's earlier commit.
 async fn add(cluster: &Cluster<'_>, start_ts: Timestamp) -> Result<Timestamp, Timestamp> {
-    let operations = BTreeMap::from([(Key::new(KEY), vec![Operation::add(1)])]);
-    let prewrite = blind_prewrite(start_ts, &[KEY], CommitPath::OnePhase);
-    let command = ComputedPrewrite::new(prewrite, &operations);
-    let call = InRegion { header: Header::default(), command };
+    let call = InRegion { header: Header::default(), command: addition(start_ts) };
     for address in cluster.stores.iter().map(Store::address).cycle().take(1000) {
         let Ok(connection) = pinion_capnp::Client::connect(address).await else { continue };
         match connection.ask_txn(&call).await {
@@ -76,6 +81,64 @@ fn a_first_try_that_arrives_after_its_resend_is_applied_once() {
 }
 
 #[test]
+fn of_a_rollback_and_its_own_late_prewrite_exactly_one_succeeds() {
+    alone(async |there| {
+        // All calls arrive within a few syncs, so each finds commits and rollbacks in flight.
+        there.store.host.set_io_latency(SHORT..2 * SHORT);
+        let pause = || sleep(Duration::from_millis(random_u64() % 200));
+        let race = async |_| {
+            let start_ts = there.client.timestamp().await.unwrap();
+            let commit = async {
+                pause().await;
+                there.ask(addition(start_ts)).await.unwrap()
+            };
+            let roll_back = async {
+                pause().await;
+                there.ask(BatchRollback { start_ts, keys: vec![Key::new(KEY)] }).await.unwrap()
+            };
+            match join!(commit, roll_back) {
+                (Ok(Ok(Prewritten::Committed(commit_ts))), Err(TxnRefusal::Committed(found))) => {
+                    assert_eq!(found, commit_ts);
+                    1
+                }
+                (Err(TxnRefusal::RolledBack), Ok(())) => 0,
+                answers => panic!("{answers:?}"),
+            }
+        };
+        let mut committed = 0;
+        for _ in 0..10 {
+            committed += join_all((0..CROWD).map(&race)).await.into_iter().sum::<i64>();
+        }
+        assert!(committed > 0 && committed < i64::try_from(10 * CROWD).unwrap());
+        assert_eq!(number(&there.client, KEY).await, committed);
+    });
+}
+
+#[test]
+fn a_commit_that_gets_no_latch_in_its_time_fails_without_a_rollback() {
+    alone(async |there| {
+        for timeout in [Duration::from_millis(200), Duration::from_millis(1600)] {
+            // This check has the latch alone for longer than a rollback could wait.
+            let check = Changes::default().check(Condition::Absent, KEY).put(b"other", b"");
+            let patient = there.client.with_timeout(Duration::from_secs(10));
+            let owner =
+                there.held_by_disk(timeout + Duration::from_secs(2), patient.atomic_write(check));
+            let add = async {
+                sleep(SHORT).await;
+                let changes = Changes::default().compute(KEY, Operation::add(1));
+                there.client.with_timeout(timeout).atomic_write(changes).await
+            };
+            let (owner, added) = join!(owner, add);
+            owner.unwrap();
+            assert!(matches!(added, Err(Error::TimedOut { .. })), "{added:?}");
+            assert_eq!(number(&there.client, KEY).await, 0);
+            // The oracle catches up with the time that its disk has lost.
+            sleep(Duration::from_secs(1)).await;
+        }
+    });
+}
+
+#[test]
 fn a_prewrite_whose_time_ends_in_the_queue_of_a_latch_changes_nothing() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[2]);
@@ -102,7 +165,10 @@ fn a_prewrite_whose_time_ends_in_the_queue_of_a_latch_changes_nothing() {
                 };
                 let (owner, late) = join!(ask(starts[0], CommitPath::OnePhase, None), late);
                 owner.unwrap().unwrap();
-                assert_eq!(late, Err(ClientError::Refused(Refusal::TimedOut)));
+                assert!(
+                    matches!(late, Err(ClientError::Refused(Refusal::ServerBusy { .. }))),
+                    "{late:?}"
+                );
                 let next = ask(starts[2], CommitPath::OnePhase, None).await.unwrap();
                 assert!(matches!(next, Ok(Prewritten::Committed(_))), "core {core}: {next:?}");
             }

@@ -37,6 +37,12 @@ pub(super) const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 /// Timestamps that a command asks for at most. One is enough, unless others name timestamps that
 /// are ahead of the oracle.
 const QUESTIONS_MAX: usize = 3;
+/// How long a write waits for latches at most, if its call has a timeout. A client sends a prewrite
+/// again after a second without an answer, and then no longer knows whether it has committed.
+const LATCH_WAIT_MAX: Duration = Duration::from_millis(750);
+/// A write leaves the queue of a latch when only one part in so many of its time is left. Smaller:
+/// more writes are refused that could succeed. Larger: more refusals arrive too late.
+const SPARE_DIVISOR: u32 = 4;
 /// Bytes that a batch has capacity for at first, for each key: two versions with small values.
 pub(super) const KEY_BYTES_EXPECTED: usize = 384;
 
@@ -118,11 +124,22 @@ impl Transactions {
 
     /// Runs a command on the region of a call, up to its proposal. Waits for other transactions'
     /// locks for as long as the call says.
-    pub(super) async fn start_command<C: Command>(
+    pub(super) fn start_command<C: Command>(
         &self,
         header: &Header,
         command: &C,
+    ) -> impl Future<Output = Result<Started<C::Answer>, TxnRefusal>> {
+        self.start_with_lock_wait(header, command, header.lock_wait)
+    }
+
+    /// The same, but it waits for locks for `lock_wait`.
+    pub(super) async fn start_with_lock_wait<C: Command>(
+        &self,
+        header: &Header,
+        command: &C,
+        lock_wait: Duration,
     ) -> Result<Started<C::Answer>, TxnRefusal> {
+        let late_at = header.timeout.filter(|_| command.writer().is_some()).map(late_at);
         self.check_header(header, command.latest_ts()).await?;
         // A slowed writer waits before it takes latches, so that it holds up no other call.
         if let Some(write) = SlowedWrite::of(&self.core) {
@@ -131,7 +148,7 @@ impl Transactions {
             let deadline = header.timeout.map(|timeout| pinion_runtime::now() + timeout);
             write.before(deadline).wait(region, bytes).await?;
         }
-        let patience_ends = patience_ends(header);
+        let patience_ends = patience_ends(header, lock_wait);
         let mut ticket = None;
         loop {
             let peer = self.txn_peer(header)?;
@@ -144,7 +161,7 @@ impl Transactions {
             if command.adds_data() || !leadership.clock.borrow().is_started() {
                 self.learn_time(&leadership).await?;
             }
-            let latches = self.past_deferred(&peer, leadership.latches.acquire(command)).await;
+            let latches = self.latch(&peer, leadership.latches.acquire(command), late_at).await?;
             // The latches keep the facts true until the entry is applied.
             let (mut facts, permit) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
@@ -247,6 +264,21 @@ impl Transactions {
 }
 
 impl Transactions {
+    /// Waits for a command's latches. A write with a time limit is refused while its caller still
+    /// listens, so the caller knows that nothing was written.
+    async fn latch(
+        &self,
+        peer: &Rc<Peer>,
+        acquiring: impl Future<Output = LatchGuard>,
+        late_at: Option<Instant>,
+    ) -> Result<LatchGuard, Refusal> {
+        let acquiring = pin!(self.past_deferred(peer, acquiring));
+        let Some(late_at) = late_at else { return Ok(acquiring.await) };
+        let wait_ends = late_at.min(pinion_runtime::now() + LATCH_WAIT_MAX);
+        let latches = self.core.timer().until(wait_ends, acquiring).await;
+        latches.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+
     /// Waits for latches or locks that a deferred command may hold. If they are not free, that
     /// command is proposed at once.
     pub(super) async fn past_deferred<T>(
@@ -280,9 +312,14 @@ impl Transactions {
     }
 }
 
+/// When a write that begins now with this timeout stops waiting for latches.
+fn late_at(timeout: Duration) -> Instant {
+    pinion_runtime::now() + timeout.saturating_sub(timeout / SPARE_DIVISOR)
+}
+
 /// Until when a call waits for other transactions' locks.
-pub(super) fn patience_ends(header: &Header) -> Instant {
-    let wait = header.timeout.map_or(header.lock_wait, |timeout| header.lock_wait.min(timeout));
+pub(super) fn patience_ends(header: &Header, lock_wait: Duration) -> Instant {
+    let wait = header.timeout.map_or(lock_wait, |timeout| lock_wait.min(timeout));
     pinion_runtime::now() + wait
 }
 

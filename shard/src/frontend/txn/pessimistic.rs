@@ -44,7 +44,7 @@ pub(super) async fn lock_keys(
     lock: &LockKeys,
 ) -> Result<Started<LockOutcome>, TxnRefusal> {
     txns.check_header(header, lock.latest_ts()).await?;
-    let patience_ends = patience_ends(header);
+    let patience_ends = patience_ends(header, header.lock_wait);
     let mut wait_ends = patience_ends;
     let deadline_ms = (lock.time_left_ms > 0).then(|| now_ms() + u64::from(lock.time_left_ms));
     let (leadership, acquired) = loop {
@@ -67,8 +67,7 @@ pub(super) async fn lock_keys(
         }
     };
     let lock_wait = if acquired { patience_ends.since(now()) } else { Duration::ZERO };
-    let header = Header { lock_wait, ..header.clone() };
-    match txns.finish(txns.start_command(&header, lock).await).await {
+    match txns.finish(txns.start_with_lock_wait(header, lock, lock_wait).await).await {
         Err(end @ (TxnRefusal::Committed(_) | TxnRefusal::RolledBack | TxnRefusal::TooOld(_))) => {
             leadership.lock_queues.end(lock.start_ts, now_ms());
             Err(end)

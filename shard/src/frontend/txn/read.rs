@@ -232,7 +232,7 @@ impl Transactions {
             match read().await {
                 Err(TxnRefusal::Locked(lock)) => {
                     let peer = self.txn_peer(header)?;
-                    let ends = *ends.get_or_insert_with(|| patience_ends(header));
+                    let ends = *ends.get_or_insert_with(|| patience_ends(header, header.lock_wait));
                     let released = self.past_deferred(&peer, wait_for_lock(&peer, &lock, ends));
                     let metrics = self.core.metrics();
                     if !Box::pin(metrics.wait_for_key(&lock.key, Timestamp::ZERO, released)).await {
