@@ -4,6 +4,9 @@
 //! next one is woken. A *writer* is a commit that has not asked for the lock. Between two owners,
 //! all writers that are waiting get a turn.
 //!
+//! A key gets its queue when somebody has to wait for it. Until then its lock is only an entry of a
+//! map.
+//!
 //! A *holder* is a waiter that has other locks. Holders go first, because the queues of their keys
 //! stand still while they wait.
 //!
@@ -18,14 +21,17 @@
 
 mod error;
 mod invariants;
+mod key_set;
 mod pace;
 
 pub use error::LockWaitError;
 pub use pace::{Pace, Position};
 
+use self::key_set::KeySet;
 use crate::Key;
 use pinion_types::{LockInfo, Timestamp};
 use std::cell::{Cell, RefCell, RefMut};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::task::Waker;
@@ -75,7 +81,7 @@ pub enum Acquired {
 
 #[derive(Default)]
 struct QueueTable {
-    queues: BTreeMap<Key, KeyQueue>,
+    locks: BTreeMap<Key, KeyLock>,
     claimants: BTreeMap<Timestamp, Claimant>,
     ended: VecDeque<Timestamp>,
     last_ticket: u64,
@@ -87,9 +93,17 @@ struct QueueTable {
 }
 
 /// Who has a key, and who wants it. It has an owner or admitted writers.
+struct KeyLock {
+    owner: Option<Timestamp>,
+    /// When its first owner got it.
+    locked_ms: u64,
+    /// `None` until somebody has to wait.
+    queue: Option<Box<KeyQueue>>,
+}
+
+/// Who waits for a key, and the writers that have their turn.
 #[derive(Default)]
 struct KeyQueue {
-    owner: Option<Timestamp>,
     holders: VecDeque<Timestamp>,
     waiting: VecDeque<Timestamp>,
     /// How many holders have passed the front of `waiting`.
@@ -103,10 +117,21 @@ struct KeyQueue {
 #[derive(Default)]
 struct Claimant {
     /// The keys that it owns or waits for.
-    keys: BTreeSet<Key>,
+    keys: KeySet,
     bytes: usize,
     ends_ms: u64,
     wanted: Option<Wanted>,
+}
+
+/// What a request for a key has changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Claimed {
+    /// The key was free, and the transaction owns it now.
+    Free,
+    /// The transaction has joined the key's queue.
+    Joined,
+    /// It had asked for the key before.
+    Again,
 }
 
 /// The key that a transaction has asked for and not been told of.
@@ -165,14 +190,18 @@ impl LockQueues {
         if !table.claimants.contains_key(&start_ts) && table.ended.contains(&start_ts) {
             return Acquired::Ended;
         }
-        let is_new = table.claim(waiter, key, now_ms, task);
+        let claimed = table.claim(waiter, key, now_ms, task);
+        if claimed == Claimed::Free {
+            return Acquired::Yes;
+        }
+        let is_new = claimed == Claimed::Joined;
         table.expire_owners(key, now_ms);
         let wanted = table.claimants.get(&start_ts).and_then(|claimant| claimant.wanted_as(key));
         if wanted.is_some_and(|wanted| wanted.is_refused) || (is_new && !table.admit(waiter, key)) {
             table.release(start_ts, key);
             return Acquired::Refused;
         }
-        let owner = table.queues.get(key).and_then(|queue| queue.owner);
+        let owner = table.owner_of(key);
         if owner != Some(start_ts) {
             return Acquired::Queued(owner);
         }
@@ -183,7 +212,8 @@ impl LockQueues {
 
     /// How many holders wait for a key.
     pub fn holders_waiting(&self, key: &Key) -> usize {
-        self.0.borrow().queues.get(key).map_or(0, |queue| queue.holders.len())
+        let table = self.0.borrow();
+        table.locks.get(key).and_then(|lock| lock.queue.as_ref()).map_or(0, |it| it.holders.len())
     }
 
     /// Prolongs the locks of a transaction.
@@ -209,7 +239,7 @@ impl LockQueues {
     /// Passes on all keys of a transaction, and refuses its later requests.
     pub fn end(&self, start_ts: Timestamp, now_ms: u64) {
         let mut table = self.table_at(now_ms);
-        while let Some(key) = table.first_key_of(start_ts) {
+        while let Some(key) = table.any_key_of(start_ts) {
             table.finish(start_ts, &key);
         }
         if table.ended.len() == ENDED_MAX {
@@ -225,14 +255,14 @@ impl LockQueues {
 
     /// Whether no key is locked or wanted.
     pub fn is_empty(&self) -> bool {
-        self.0.borrow().queues.is_empty()
+        self.0.borrow().locks.is_empty()
     }
 
     /// Whether a transaction would get a key without waiting.
     pub fn is_free_for(&self, start_ts: Timestamp, key: &Key, now_ms: u64) -> bool {
         let mut table = self.table_at(now_ms);
         table.expire_owners(key, now_ms);
-        table.queues.get(key).is_none_or(|queue| queue.owner == Some(start_ts))
+        table.locks.get(key).is_none_or(|lock| lock.owner == Some(start_ts))
     }
 
     /// The first lock on `keys` that a commit of this transaction must not pass.
@@ -246,9 +276,11 @@ impl LockQueues {
         let mut table = self.table_at(now_ms);
         keys.find_map(|key| {
             table.expire_owners(key, now_ms);
-            let queue = table.queues.get(key)?;
-            let is_admitted = ticket.is_some_and(|ticket| queue.admitted.contains(&ticket.number));
-            let owner = queue.owner.or_else(|| queue.any_waiter())?;
+            let lock = table.locks.get(key)?;
+            let queue = lock.queue.as_deref();
+            let is_admitted =
+                ticket.zip(queue).is_some_and(|(ticket, it)| it.admitted.contains(&ticket.number));
+            let owner = lock.owner.or_else(|| queue?.any_waiter())?;
             (owner != start_ts && !is_admitted).then(|| LockInfo {
                 key: key.caller_key(),
                 primary: key.caller_key(),
@@ -265,8 +297,8 @@ impl LockQueues {
         let mut table = self.0.borrow_mut();
         table.last_ticket += 1;
         let number = table.last_ticket;
-        if let Some(queue) = table.queues.get_mut(&key) {
-            queue.writers.insert(number, Waker::noop().clone());
+        if let Some(lock) = table.locks.get_mut(&key) {
+            lock.open_queue().writers.insert(number, Waker::noop().clone());
         }
         WriterTicket { queues: self.clone(), key, number }
     }
@@ -283,7 +315,7 @@ impl WriterTicket {
     pub fn has_come(&self, now_ms: u64, task: &Waker) -> bool {
         let mut table = self.queues.table_at(now_ms);
         table.expire_owners(&self.key, now_ms);
-        let queue = table.queues.get_mut(&self.key);
+        let queue = table.queue_of(&self.key);
         let waker = queue.and_then(|queue| queue.writers.get_mut(&self.number));
         waker.map(|waker| waker.clone_from(task)).is_none()
     }
@@ -292,11 +324,22 @@ impl WriterTicket {
 impl Drop for WriterTicket {
     fn drop(&mut self) {
         let mut table = self.queues.0.borrow_mut();
-        let Some(queue) = table.queues.get_mut(&self.key) else { return };
+        let Some(queue) = table.queue_of(&self.key) else { return };
         queue.writers.remove(&self.number);
         if queue.admitted.remove(&self.number) && queue.admitted.is_empty() {
             table.pass_on(&self.key, false);
         }
+    }
+}
+
+impl KeyLock {
+    /// The key's queue, which is made if there is none.
+    fn open_queue(&mut self) -> &mut KeyQueue {
+        self.queue.get_or_insert_with(|| {
+            let mut queue = Box::<KeyQueue>::default();
+            queue.pace.begin_hold(self.locked_ms);
+            queue
+        })
     }
 }
 
@@ -326,52 +369,66 @@ impl Claimant {
 }
 
 impl QueueTable {
-    /// Returns whether the transaction is new to the key's queue.
-    fn claim(&mut self, waiter: Waiter, key: &Key, now_ms: u64, task: &Waker) -> bool {
+    fn owner_of(&self, key: &Key) -> Option<Timestamp> {
+        self.locks.get(key)?.owner
+    }
+
+    fn queue_of(&mut self, key: &Key) -> Option<&mut KeyQueue> {
+        self.locks.get_mut(key)?.queue.as_deref_mut()
+    }
+
+    /// Gives a transaction a free key, or a position in the key's queue.
+    fn claim(&mut self, waiter: Waiter, key: &Key, now_ms: u64, task: &Waker) -> Claimed {
         let Waiter { start_ts, is_holder, deadline_ms } = waiter;
         let claimant = self.claimants.entry(start_ts).or_default();
         claimant.ends_ms = now_ms + LOCK_MS;
-        if !claimant.keys.insert(key.clone()) {
+        if !claimant.keys.insert(key) {
             // It may have the key from an earlier call, and be queued for a later key.
             if let Some(wanted) = claimant.wanted.as_mut().filter(|wanted| wanted.key == *key) {
                 wanted.ends_ms = now_ms + POSITION_MS;
                 wanted.task.clone_from(task);
             }
-            return false;
+            return Claimed::Again;
         }
         claimant.bytes += LockQueues::bytes_of_key(key);
         self.total_bytes.update(|bytes| bytes + LockQueues::bytes_of_key(key));
-        let before = claimant.wanted.replace(Wanted {
-            key: key.clone(),
-            since_ms: now_ms,
-            ends_ms: now_ms + POSITION_MS,
-            deadline_ms,
-            is_refused: false,
-            task: task.clone(),
-        });
-        let queue = self.queues.entry(key.clone()).or_default();
-        if queue.owner.is_none() && queue.admitted.is_empty() {
-            queue.owner = Some(start_ts);
-            queue.pace.begin_hold(now_ms);
-        } else if is_holder {
-            queue.holders.push_back(start_ts);
-        } else {
-            queue.waiting.push_back(start_ts);
-        }
+        let before = claimant.wanted.take();
+        let claimed = match self.locks.entry(key.clone()) {
+            Entry::Vacant(free) => {
+                free.insert(KeyLock { owner: Some(start_ts), locked_ms: now_ms, queue: None });
+                Claimed::Free
+            }
+            Entry::Occupied(taken) => {
+                let queue = taken.into_mut().open_queue();
+                let line = if is_holder { &mut queue.holders } else { &mut queue.waiting };
+                line.push_back(start_ts);
+                claimant.wanted = Some(Wanted {
+                    key: key.clone(),
+                    since_ms: now_ms,
+                    ends_ms: now_ms + POSITION_MS,
+                    deadline_ms,
+                    is_refused: false,
+                    task: task.clone(),
+                });
+                Claimed::Joined
+            }
+        };
         if let Some(other) = before {
             self.release(start_ts, &other.key);
         }
-        true
+        claimed
     }
 
     /// Returns whether a transaction that has just joined a key's queue may stay.
     fn admit(&mut self, waiter: Waiter, key: &Key) -> bool {
         let Waiter { start_ts, is_holder, deadline_ms } = waiter;
-        let queue = self.queues.get_mut(key).expect("the transaction is in the queue");
+        let now_ms = self.now_ms;
+        let is_owner = self.owner_of(key) == Some(start_ts);
+        let queue = self.queue_of(key).expect("the transaction is in the queue");
         // The count includes the waiter itself, which stands for the present owner.
         let ahead = if is_holder { queue.holders.len() } else { queue.waiter_count() };
-        let position = Position { ahead, behind: 0, since_ms: self.now_ms, deadline_ms };
-        let may_stay = queue.owner == Some(start_ts) || queue.pace.fits(position, self.now_ms);
+        let position = Position { ahead, behind: 0, since_ms: now_ms, deadline_ms };
+        let may_stay = is_owner || queue.pace.fits(position, now_ms);
         if may_stay {
             queue.pace.note_waiter(deadline_ms);
         }
@@ -381,8 +438,8 @@ impl QueueTable {
     /// Like [`Self::release`], at the transaction's own request. Only such a hold is measured: one
     /// that has expired says nothing about living owners.
     fn finish(&mut self, start_ts: Timestamp, key: &Key) {
-        if let Some(queue) = self.queues.get_mut(key)
-            && queue.owner == Some(start_ts)
+        if let Some(KeyLock { owner, queue: Some(queue), .. }) = self.locks.get_mut(key)
+            && *owner == Some(start_ts)
             && queue.waiter_count() > 0
             && self.claimants[&start_ts].wanted_as(key).is_none()
         {
@@ -404,10 +461,11 @@ impl QueueTable {
             self.claimants.remove(&start_ts);
         }
         // A waiter that was passed over can outlast the queue.
-        let Some(queue) = self.queues.get_mut(key) else { return };
-        if queue.owner.take_if(|owner| *owner == start_ts).is_some() {
+        let Some(lock) = self.locks.get_mut(key) else { return };
+        if lock.owner.take_if(|owner| *owner == start_ts).is_some() {
             return self.pass_on(key, true);
         }
+        let Some(queue) = &mut lock.queue else { return };
         for line in [&mut queue.holders, &mut queue.waiting] {
             // A waiter that is refused on arrival is the last one.
             if let Some(index) = line.iter().rposition(|waiting| *waiting == start_ts) {
@@ -417,12 +475,12 @@ impl QueueTable {
         }
     }
 
-    fn first_key_of(&self, start_ts: Timestamp) -> Option<Key> {
-        self.claimants.get(&start_ts)?.keys.first().cloned()
+    fn any_key_of(&self, start_ts: Timestamp) -> Option<Key> {
+        self.claimants.get(&start_ts)?.keys.iter().next().cloned()
     }
 
     fn release_all(&mut self, start_ts: Timestamp) {
-        while let Some(key) = self.first_key_of(start_ts) {
+        while let Some(key) = self.any_key_of(start_ts) {
             self.release(start_ts, &key);
         }
     }
@@ -430,7 +488,8 @@ impl QueueTable {
     /// Gives a key that nobody has to those who are next, and refuses the waiters before them that
     /// have too little time left.
     fn pass_on(&mut self, key: &Key, are_writers_next: bool) {
-        let queue = self.queues.get_mut(key).expect("the key was just given up");
+        let lock = self.locks.get_mut(key).expect("the key was just given up");
+        let Some(queue) = &mut lock.queue else { return drop(self.locks.remove(key)) };
         while (!are_writers_next || queue.writers.is_empty())
             && let Some(next) = queue.take_next()
         {
@@ -441,7 +500,7 @@ impl QueueTable {
                 Position { ahead: 0, behind: queue.waiter_count(), since_ms, deadline_ms };
             wanted.task.wake_by_ref();
             if queue.pace.fits(position, self.now_ms) {
-                queue.owner = Some(next);
+                lock.owner = Some(next);
                 queue.pace.begin_hold(self.now_ms);
                 return;
             }
@@ -452,7 +511,7 @@ impl QueueTable {
             task.wake();
         }
         if queue.admitted.is_empty() {
-            self.queues.remove(key);
+            self.locks.remove(key);
         }
     }
 
@@ -468,7 +527,7 @@ impl QueueTable {
     }
 
     fn expire_owners(&mut self, key: &Key, now_ms: u64) {
-        while let Some(owner) = self.queues.get(key).and_then(|queue| queue.owner)
+        while let Some(owner) = self.owner_of(key)
             && self.expire(owner, now_ms)
         {}
     }

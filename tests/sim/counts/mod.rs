@@ -10,6 +10,7 @@ mod cold;
 mod cores;
 mod frames;
 mod loads;
+mod locks;
 mod offered;
 mod overload;
 mod pause;

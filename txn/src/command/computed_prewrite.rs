@@ -8,6 +8,7 @@ use crate::record::Version;
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use bytes::Bytes;
 use pinion_types::{ColumnFamily, Oversized, Refusal, Timestamp, TxnRefusal};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
@@ -195,9 +196,9 @@ impl Command for ComputedPrewrite {
             let (limit, got) = (self.value_bytes_max as u64, got as u64);
             return Err(TxnRefusal::from(Refusal::TooLarge { what, limit, got }).into());
         }
-        let mut prewrite = self.prewrite.clone();
+        let mut prewrite = Cow::Borrowed(&self.prewrite);
         for (index, value) in values {
-            prewrite.mutations[index].change = Change::Put(value);
+            prewrite.to_mut().mutations[index].change = Change::Put(value);
         }
         let Decided { answer, visible_from } =
             prewrite.decide_with(facts, clock, to, is_computed)?;

@@ -8,13 +8,15 @@ impl LockQueues {
     pub fn check_invariants(&self) {
         let table = self.0.borrow();
         let mut positions: usize = 0;
-        for (key, queue) in &table.queues {
+        for (key, lock) in &table.locks {
+            let queue = lock.queue.as_deref();
             assert_eq!(
-                queue.owner.is_some(),
-                queue.admitted.is_empty(),
+                lock.owner.is_some(),
+                queue.is_none_or(|queue| queue.admitted.is_empty()),
                 "a key has either an owner or admitted writers"
             );
-            for start_ts in queue.owner.iter().chain(&queue.holders).chain(&queue.waiting) {
+            let waiters = queue.into_iter().flat_map(|it| it.holders.iter().chain(&it.waiting));
+            for start_ts in lock.owner.iter().chain(waiters) {
                 let claimant = table.claimants.get(start_ts);
                 assert!(
                     claimant.is_some_and(|claimant| claimant.keys.contains(key)),
@@ -26,7 +28,7 @@ impl LockQueues {
         let claimants = || table.claimants.values();
         let refused = claimants().flat_map(|claimant| &claimant.wanted).filter(|it| it.is_refused);
         assert_eq!(
-            claimants().map(|claimant| claimant.keys.len()).sum::<usize>(),
+            claimants().map(|claimant| claimant.keys.iter().count()).sum::<usize>(),
             positions + refused.count(),
             "a transaction has one position in the queue of each key, unless it was passed over"
         );

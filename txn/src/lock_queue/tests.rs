@@ -51,6 +51,16 @@ fn a_key_goes_to_whoever_asked_first_and_only_that_one_is_woken() {
 }
 
 #[test]
+fn a_key_has_no_queue_until_somebody_waits() {
+    let queues = LockQueues::default();
+    let has_queue = || queues.0.borrow().locks[&key()].queue.is_some();
+    assert_eq!([1, 1].map(|it| ask(&queues, it, 0)), [Acquired::Yes; 2]);
+    assert!(is_in_the_way(&queues, None) && !has_queue());
+    assert_eq!(ask(&queues, 2, 0), behind(1));
+    assert!(has_queue());
+}
+
+#[test]
 fn a_call_that_is_repeated_from_its_first_key_keeps_its_position() {
     let (queues, first) = (LockQueues::default(), Key::new(b"a"));
     ask(&queues, 1, 0);
@@ -271,8 +281,9 @@ proptest! {
                 _ => queues.end(start_ts, now_ms),
             }
             queues.check_invariants();
-            let is_served = |queue: &KeyQueue| queue.owner.is_some() == queue.admitted.is_empty();
-            prop_assert!(queues.0.borrow().queues.values().all(is_served));
+            let has_writers = |lock: &KeyLock| lock.queue.iter().any(|it| !it.admitted.is_empty());
+            let is_served = |lock: &KeyLock| lock.owner.is_some() != has_writers(lock);
+            prop_assert!(queues.0.borrow().locks.values().all(is_served));
         }
         drop(tickets);
         queues.sweep(now_ms + LOCK_MS);
