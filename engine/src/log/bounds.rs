@@ -73,7 +73,7 @@ impl Log {
         streams.saturating_add(self.0.segments.borrow().memory_bytes())
     }
 
-    /// Bytes of memory of what is being collected or written.
+    /// Bytes of memory of what is being collected or written. Large payloads count only as cached.
     pub fn buffer_bytes(&self) -> usize {
         self.0.writer.borrow().memory_bytes() + self.0.archive.borrow().buffer_bytes
     }

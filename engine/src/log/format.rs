@@ -139,8 +139,19 @@ pub(super) struct GroupHeader {
 
 impl GroupHeader {
     /// Fills in the header of a group whose body stands at `GROUP_HEADER..` in `group`.
+    #[cfg(test)]
     pub(super) fn encode(&self, group: &mut [u8]) {
-        let mut fields = Vec::with_capacity(GROUP_HEADER - 8);
+        let (head, body) = group.split_at_mut(GROUP_HEADER);
+        head.copy_from_slice(&self.to_bytes([&body[..self.body_len as usize]]));
+    }
+
+    /// The encoded header of a group whose body has these parts.
+    pub(super) fn to_bytes<'a>(
+        self,
+        body: impl IntoIterator<Item = &'a [u8]>,
+    ) -> [u8; GROUP_HEADER] {
+        let mut header = [0; GROUP_HEADER];
+        let mut fields = &mut header[8..];
         fields.put_u64_le(self.epoch);
         fields.put_u64_le(self.segment);
         fields.put_u64_le(self.number);
@@ -148,10 +159,14 @@ impl GroupHeader {
         fields.put_u64_le(self.oldest);
         fields.put_u32_le(self.body_len);
         fields.put_u32_le(self.records);
-        group[..4].copy_from_slice(GROUP_MAGIC);
-        group[8..GROUP_HEADER].copy_from_slice(&fields);
-        let crc = crc32fast::hash(&group[8..GROUP_HEADER + self.body_len as usize]);
-        group[4..8].copy_from_slice(&crc.to_le_bytes());
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&header[8..]);
+        for part in body {
+            hasher.update(part);
+        }
+        header[..4].copy_from_slice(GROUP_MAGIC);
+        header[4..8].copy_from_slice(&hasher.finalize().to_le_bytes());
+        header
     }
 
     /// The group that begins at the start of `bytes`, if a whole and undamaged one does.
@@ -286,6 +301,14 @@ impl Record<'_> {
 
     /// Appends the record to a group's body.
     pub(super) fn encode(&self, sequence: u64, to: &mut Vec<u8>) {
+        self.encode_without_entry_payload(sequence, to);
+        if let Self::Entry { payload, .. } = self {
+            to.put_slice(payload);
+        }
+    }
+
+    /// The same, but the caller lets an entry's payload follow.
+    pub(super) fn encode_without_entry_payload(&self, sequence: u64, to: &mut Vec<u8>) {
         let kind = match self {
             Self::Entry { .. } => ENTRY,
             Self::HardState { .. } => HARD_STATE,
@@ -306,7 +329,6 @@ impl Record<'_> {
                 to.put_u64_le(term.0);
                 to.put_u32_le(entry_crc(*stream, *index, *term, *kind, payload));
                 to.put_u8(*kind);
-                to.put_slice(payload);
             }
             Self::HardState { term, vote, commit, .. } => {
                 to.put_u64_le(term.0);

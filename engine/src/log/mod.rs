@@ -34,6 +34,7 @@ mod damage;
 mod entries;
 mod format;
 mod gaps;
+mod group;
 mod inspect;
 mod invariants;
 mod overwrite;
@@ -73,6 +74,7 @@ use bounds::Bounds;
 use bytes::Bytes;
 use cache::PayloadCache;
 use format::{ENTRY_HEADER, GROUP_HEADER, RECORD_HEADER};
+use group::GroupBytes;
 use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
 use segments::Segments;
@@ -432,11 +434,11 @@ impl Log {
 impl LogState {
     /// Encodes a record into a group's body, and takes it into the index. Returns the number of
     /// records that it has encoded.
-    fn append(&mut self, record: &Record<'_>, group: u64, body: &mut Vec<u8>) -> usize {
+    fn append(&mut self, record: &Record<'_>, group: u64, body: &mut GroupBytes) -> usize {
         let id = record.stream();
         if let Record::Structure { payload } = record {
             self.structure_sequence += 1;
-            record.encode(self.structure_sequence, body);
+            body.push(record, self.structure_sequence);
             self.structures.push((self.structure_sequence, group, Bytes::copy_from_slice(payload)));
             return 1;
         }
@@ -448,13 +450,13 @@ impl LogState {
             stream.unwritten_commit(id).filter(|_| !matches!(record, Record::HardState { .. }));
         if let Some(commit) = commit {
             stream.sequence += 1;
-            commit.encode(stream.sequence, body);
+            body.push(&commit, stream.sequence);
             (stream.hard_state.sequence, stream.hard_state.group) = (stream.sequence, group);
         }
         stream.has_unwritten_commit = false;
         stream.sequence += 1;
         let sequence = stream.sequence;
-        record.encode(sequence, body);
+        body.push(record, sequence);
         match *record {
             Record::Entry { index, term, kind, payload, .. } => {
                 let len = u32::try_from(payload.len()).expect("a record fits into a segment");

@@ -6,7 +6,6 @@
 //! until it is durable, and the log refuses new writes meanwhile.
 
 use super::Log;
-use super::format::BLOCK;
 use crate::error::is_no_space;
 use pinion_runtime::fs::{Buffer, File};
 use std::cell::Cell;
@@ -28,11 +27,20 @@ pub(super) struct Overwrites {
 }
 
 impl Log {
-    /// Writes `bytes`, padded with zeros to whole blocks. Waits for space until the log closes.
-    pub(super) async fn overwrite(&self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    /// Writes `len` bytes, which are whole blocks. `fill` provides them for each attempt. Waits for
+    /// space until the log closes.
+    pub(super) async fn overwrite(
+        &self,
+        file: &File,
+        offset: u64,
+        len: usize,
+        fill: impl Fn(&mut [u8]),
+    ) -> io::Result<()> {
         let (overwrites, mut waits) = (&self.0.overwrites, false);
         let written = loop {
-            match file.write_at(padded(bytes), offset).await {
+            let mut buffer = Buffer::new(len);
+            fill(&mut buffer);
+            match file.write_at(buffer, offset).await {
                 Ok(_) => break Ok(()),
                 Err(error) if self.waits_after(&error, &mut waits) => {
                     pinion_runtime::sleep(PAUSE).await;
@@ -89,11 +97,4 @@ impl Log {
     pub(crate) fn has_given_up(&self) -> bool {
         self.0.overwrites.has_given_up.get()
     }
-}
-
-fn padded(bytes: &[u8]) -> Buffer {
-    let mut buffer = Buffer::new(bytes.len().next_multiple_of(BLOCK));
-    buffer[..bytes.len()].copy_from_slice(bytes);
-    buffer[bytes.len()..].fill(0);
-    buffer
 }

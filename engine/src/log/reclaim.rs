@@ -6,6 +6,7 @@
 //! flushed and their stream compacted (`holders`, `small_holder`).
 
 use super::format::{GROUP_HEADER, Record};
+use super::group::GroupBytes;
 use super::slots::{RecordLocation, Slot};
 use super::{Durability, Log, LogState};
 use crate::Error;
@@ -243,7 +244,7 @@ impl Log {
 impl LogState {
     /// Encodes a stream's anchor as a compact record, which the present one then supersedes again.
     /// Returns the number of records.
-    fn write_anchor(&mut self, stream: RegionId, group: u64, body: &mut Vec<u8>) -> usize {
+    fn write_anchor(&mut self, stream: RegionId, group: u64, body: &mut GroupBytes) -> usize {
         let Some(there) = self.streams.get_mut(&stream) else { return 0 };
         let Some(anchor) = there.anchor() else { return 0 };
         there.anchor_group = group;
@@ -259,12 +260,12 @@ impl LogState {
         rewrite: &Rewrite,
         payload: Option<&Bytes>,
         group: u64,
-        body: &mut Vec<u8>,
+        body: &mut GroupBytes,
     ) -> bool {
         if let Rewrite::Structure(sequence) = rewrite {
             let found = self.structures.iter_mut().find(|(there, ..)| there == sequence);
             let Some((sequence, location, payload)) = found else { return false };
-            Record::Structure { payload }.encode(*sequence, body);
+            body.push(&Record::Structure { payload }, *sequence);
             *location = group;
             return true;
         }
@@ -281,33 +282,34 @@ impl LogState {
             Rewrite::HardState(_) => {
                 let latest = &mut stream.hard_state;
                 let (term, vote, commit) = latest.value;
-                Record::HardState { stream: id, term, vote, commit }.encode(latest.sequence, body);
+                body.push(&Record::HardState { stream: id, term, vote, commit }, latest.sequence);
                 latest.group = group;
             }
             Rewrite::Compact(_) => {
                 let latest = &mut stream.compacted;
                 let (index, term) = latest.value;
-                Record::Compact { stream: id, index, term }.encode(latest.sequence, body);
+                body.push(&Record::Compact { stream: id, index, term }, latest.sequence);
                 latest.group = group;
             }
             Rewrite::Adopt(_) => {
                 let latest = &mut stream.generation;
-                Record::Adopt { stream: id, generation: latest.value }
-                    .encode(latest.sequence, body);
+                body.push(&Record::Adopt { stream: id, generation: latest.value }, latest.sequence);
                 latest.group = group;
             }
             Rewrite::Edit(_, sequence) => {
                 let found = stream.edits.iter_mut().find(|(there, ..)| there == sequence);
                 let Some((sequence, location, payload)) = found else { return false };
-                Record::Edit { stream: id, payload }.encode(*sequence, body);
+                body.push(&Record::Edit { stream: id, payload }, *sequence);
                 *location = group;
             }
             Rewrite::Entry(_, index, location) => {
                 let found = stream.slots.get(*index).filter(|slot| slot.location == *location);
                 let (Some(slot), Some(payload)) = (found, payload) else { return false };
                 let Slot { term, kind, sequence, .. } = slot;
-                Record::Entry { stream: id, index: *index, term, kind, payload }
-                    .encode(sequence, body);
+                body.push(
+                    &Record::Entry { stream: id, index: *index, term, kind, payload },
+                    sequence,
+                );
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
                 let location = RecordLocation { group, offset, len: location.len };

@@ -5,6 +5,7 @@
 //! split into two parties that take turns, and each would wait for two writes.
 
 use super::format::{BLOCK, GROUP_HEADER, GroupHeader, SegmentHeader, group_bytes};
+use super::group::GroupBytes;
 use super::segments::Durable;
 use super::ticket::{GroupState, Ticket};
 use super::{Durability, Log, LogConfig};
@@ -12,9 +13,10 @@ use crate::Error;
 use crate::disk_times::{DiskTimes, WriteTimer};
 use crate::volume::{Volume, WriteMonitor};
 use pinion_runtime::Instant;
-use pinion_runtime::fs::{self, Buffer, File};
+use pinion_runtime::fs::{self, File};
 use std::collections::VecDeque;
 use std::future::Future;
+use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -22,7 +24,8 @@ use std::time::Duration;
 
 /// How long the log is idle before a marker says what is durable.
 const MARKER_WAIT: Duration = Duration::from_millis(10);
-/// Bytes of a group at most, unless one append is larger.
+/// Bytes of a group at most, unless one append is larger. Such a group is written in pieces of this
+/// size, one after the other, so that its buffer is no larger.
 const GROUP_BYTES_MAX: usize = 2 << 20;
 /// The next group does not wait for a group of more bytes than this, however fast the disk is.
 /// Too small: more writes for few callers. Too large: many callers and the disk work in turns.
@@ -46,14 +49,15 @@ struct InFlight {
     begun: Instant,
     oldest: u64,
     bytes: usize,
+    /// The memory of its own bytes, and of the buffer of one write.
+    memory_bytes: usize,
     written: bool,
     group: Rc<GroupState>,
 }
 
 /// A group that is being filled.
 struct PendingGroup {
-    /// Its body, behind space for its header.
-    body: Vec<u8>,
+    body: GroupBytes,
     records: u32,
     /// Whether somebody waits for it.
     wanted: bool,
@@ -62,8 +66,7 @@ struct PendingGroup {
 
 impl PendingGroup {
     fn new(capacity: usize) -> Self {
-        let mut body = Vec::with_capacity(capacity);
-        body.resize(GROUP_HEADER, 0);
+        let body = GroupBytes::with_capacity(capacity);
         Self { body, records: 0, wanted: false, state: Rc::default() }
     }
 }
@@ -123,9 +126,8 @@ impl Writer {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let waiting = self.full.iter().chain([&self.pending]).map(|group| group.body.capacity());
-        // A write keeps its bytes beside its buffer, for another attempt.
-        waiting.chain(self.in_flight.iter().map(|group| 2 * group.bytes)).sum()
+        let waiting = self.full.iter().chain([&self.pending]).map(|it| it.body.memory_bytes());
+        waiting.chain(self.in_flight.iter().map(|group| group.memory_bytes)).sum()
     }
 
     /// Makes space in the pending group for records of so many bytes; gives the group's number.
@@ -155,7 +157,7 @@ impl Writer {
     }
 
     /// The pending group's bytes, to be appended to.
-    pub(super) fn body(&mut self) -> &mut Vec<u8> {
+    pub(super) fn body(&mut self) -> &mut GroupBytes {
         &mut self.pending.body
     }
 
@@ -225,7 +227,7 @@ impl Writer {
         if let Some(full) = self.full.pop_front() {
             return full;
         }
-        let capacity = self.pending.body.len().min(PENDING_BYTES_KEPT);
+        let capacity = self.pending.body.own_len().min(PENDING_BYTES_KEPT);
         std::mem::replace(&mut self.pending, PendingGroup::new(capacity))
     }
 
@@ -439,6 +441,7 @@ impl Log {
                 begun,
                 oldest,
                 bytes,
+                memory_bytes: pending.body.memory_bytes() + bytes.min(GROUP_BYTES_MAX),
                 written: false,
                 group: state,
             });
@@ -456,12 +459,12 @@ impl Log {
         assert!(durable_through < number, "a group does not call itself durable");
         assert!(offset.is_multiple_of(BLOCK as u64), "a group shares no block with a synced one");
         assert!(header.oldest <= segment, "a group does not release its own segment");
-        header.encode(&mut group);
+        group.seal(&header);
         self.0.segments.borrow_mut().note_group(number, segment, offset);
         self.0.writer.borrow_mut().written_bytes += bytes as u64;
         let log = self.clone();
         Some(async move {
-            match log.overwrite(&file, &group, offset).await {
+            match log.write_pieces(&file, &group, offset).await {
                 Ok(()) => log.written(number),
                 Err(source) => {
                     log.fail(&Error::io(&log.0.segments.borrow().path_of(segment), source));
@@ -470,15 +473,29 @@ impl Log {
         })
     }
 
+    /// Writes a group with its padding. A crash between two pieces leaves a torn tail, as a crash
+    /// within one write does.
+    async fn write_pieces(&self, file: &File, group: &GroupBytes, offset: u64) -> io::Result<()> {
+        let bytes = group.len().next_multiple_of(BLOCK);
+        for start in (0..bytes).step_by(GROUP_BYTES_MAX) {
+            // The directory of a log that has failed may soon be another log's.
+            if start > 0 {
+                self.check_failure().map_err(io::Error::other)?;
+            }
+            let len = (bytes - start).min(GROUP_BYTES_MAX);
+            self.overwrite(file, offset + start as u64, len, |piece| group.copy_to(start, piece))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Writes the header of a segment that the log has come to.
     fn write_segment_header(&self, number: u64, size: u64, file: File, first_group: u64) {
         let header = self.segment_header(number, size, first_group);
         self.0.writer.borrow_mut().headers.push_back((first_group, false));
         let log = self.clone();
         pinion_runtime::spawn(async move {
-            let mut block = Buffer::new(BLOCK);
-            header.encode(&mut block);
-            match log.overwrite(&file, &block, 0).await {
+            match log.overwrite(&file, 0, BLOCK, |block| header.encode(block)).await {
                 Ok(()) => {
                     let mut writer = log.0.writer.borrow_mut();
                     if let Some(header) =
