@@ -34,7 +34,7 @@ pub use link::{LinkService, NoLinks};
 pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
 pub use serve::{
     Activity, AnswerBudget, AnswerPermit, CallContext, Caller, CallerId, ConnectionError, Crowded,
-    FallbackReason, HeldBack, Origin, PointGet, PointQueue, PointRequests, Pool, Presence,
-    Services, Tickets, Traffic, Weight, reject_connection, serve,
+    FallbackReason, HeldBack, Need, Origin, PointGet, PointQueue, PointRequests, Pool, Presence,
+    Room, Services, Tickets, Traffic, Weight, reject_connection, serve,
 };
 pub use services::{AdminService, NoTxns, NoWatches, RawService, TxnService, WatchService};

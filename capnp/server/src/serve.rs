@@ -64,7 +64,7 @@ use pinion_capnp::frame::FrameError;
 use pinion_capnp::{Limits, LinkHello, rpc};
 use pinion_security::{Barred, Session};
 use pinion_types::StoreId;
-pub use pool::{Crowded, Pool, Traffic};
+pub use pool::{Crowded, Need, Pool, Room, Traffic};
 pub use presence::{Presence, Weight};
 pub use queue::{PointGet, PointQueue, PointRequests};
 use std::future::poll_fn;

@@ -191,7 +191,7 @@ impl Shard {
         self.changes.snapshots().set_limits(limits);
     }
 
-    /// Lets the core's cache shrink so that all its shares of memory keep this limit.
+    /// Lets the cache shrink and new work wait, so that the core's shares keep this limit.
     pub fn set_memory_limit(&self, limit: MemoryLimit) {
         self.monitor.set_memory_limit(limit);
     }

@@ -158,6 +158,7 @@ impl Shard {
         let admin = StoreAdmin::new(self.frontend.services().clone(), version, addresses.into());
         let connection_limit = limits.connection_limit.clone();
         let server = CoreServer::install(self.frontend.connections(), admin, limits);
+        self.monitor.share_memory_with_connections();
         Tasks(self).start_table_count(connection_limit.clone());
         Tasks(self).start_cluster(self.frontend.connections().clone().accept_all(
             listener,

@@ -4,7 +4,7 @@
 //! A single connection stays within its [`Limits`](pinion_capnp::Limits), but thousands of them
 //! together can take more than the store has. So each tells the pool what it holds, and has an
 //! [allowance](Membership::allowance) for its calls and answers, which shrinks as the pool fills.
-//! Large messages and transactions wait for [grants].
+//! Large messages and transactions wait for [grants]. Both also follow the core's [room].
 //!
 //! That leaves memory which no wait bounds, such as answers that nobody reads. When it fills the
 //! pool, the connection that holds the most of it ends. When there is no descriptor for another
@@ -18,15 +18,18 @@ mod clients;
 mod closed;
 mod grants;
 mod pace;
+mod room;
 
 pub(super) use grants::{Age, Grant, Grants, Rank, Request, STUCK_AFTER};
 pub(super) use pace::Run;
+pub use room::{Need, Room};
 
 use super::admission::FairQueue;
 use super::caller::Meter;
 use super::{CallContext, CallerId, ConnectionError, HeldBack};
 use closed::Closed;
 use pinion_runtime::{Instant, now, wall_clock};
+use room::CoreMemory;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -54,6 +57,9 @@ pub struct Pool {
     bytes: Cell<usize>,
     /// The part of them that grants bound.
     granted_bytes: Cell<usize>,
+    /// The part of the pool that connections may fill as they come.
+    open_bytes: Cell<usize>,
+    core_memory: Rc<CoreMemory>,
     /// Stores have their own. A client's grant stays while its call is forwarded, so two cores
     /// could otherwise wait for each other.
     client_grants: Rc<Grants>,
@@ -123,12 +129,15 @@ pub enum Crowded {
 impl Pool {
     /// A pool whose connections may hold `bytes_max` bytes together.
     pub fn new(bytes_max: usize) -> Rc<Self> {
+        let core_memory = Rc::<CoreMemory>::default();
         Rc::new(Self {
             bytes_max,
             bytes: Cell::new(0),
             granted_bytes: Cell::new(0),
-            client_grants: Grants::new(bytes_max),
-            store_grants: Grants::new(bytes_max),
+            open_bytes: Cell::new(bytes_max / OPEN_PART),
+            client_grants: Grants::new(bytes_max, core_memory.clone()),
+            store_grants: Grants::new(bytes_max, core_memory.clone()),
+            core_memory,
             members: RefCell::default(),
             closed: RefCell::default(),
             next: Cell::new(0),
@@ -162,6 +171,17 @@ impl Pool {
     /// The memory that the connections may hold, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
+    }
+
+    /// Lets new large messages wait until the core has room for them.
+    pub fn ask_for_room(&self, make_room: impl Fn(Need) -> Room + 'static) {
+        self.core_memory.set(make_room);
+    }
+
+    /// Notes whether the core is at its memory limit. Connections then get only their equal part of
+    /// the pool for small calls.
+    pub fn set_core_full(&self, is_full: bool) {
+        self.open_bytes.set(if is_full { 0 } else { self.bytes_max / OPEN_PART });
     }
 
     /// Gives all open and later connections these limits.
@@ -300,7 +320,7 @@ impl Membership {
     /// The bytes of calls in flight at which the connection stops reading for the pool's sake.
     pub(super) fn allowance(&self) -> usize {
         let Self { pool, member, .. } = self;
-        let open = (pool.bytes_max / OPEN_PART).saturating_sub(pool.bytes() - member.bytes.get());
+        let open = pool.open_bytes.get().saturating_sub(pool.bytes() - member.bytes.get());
         open.max(pool.bytes_max / SHARED_PART / pool.len()).max(ALLOWANCE_BYTES_MIN)
     }
 
@@ -460,6 +480,21 @@ mod tests {
                 assert_eq!([&small, &other].map(ends), [None; 2]);
                 drop(large);
                 assert_eq!((pool.bytes(), pool.len()), (91, 2));
+            });
+        });
+    }
+
+    #[test]
+    fn connections_of_a_full_core_get_only_their_equal_part() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let pool = Pool::new(32 << 20);
+                let (one, _other) = (join(&pool), join(&pool));
+                let allowances = [true, false].map(|is_full| {
+                    pool.set_core_full(is_full);
+                    one.allowance()
+                });
+                assert_eq!(allowances, [2 << 20, 16 << 20]);
             });
         });
     }

@@ -39,6 +39,8 @@ pub(super) struct Announced {
     pub(super) timeout: Option<Duration>,
     /// Whether its latency shows the core's load.
     pub(super) is_paced: bool,
+    /// Whether it commits or cleans up a transaction.
+    pub(super) is_ending: bool,
 }
 
 /// What becomes of the first message.
@@ -153,7 +155,13 @@ impl Uploads {
         let sent = self.backlog.get_or_insert_with(|| Backlog::new(now)).add(bytes, now);
         let transaction = call.as_ref().and_then(Announced::transaction);
         let holds = |it| self.holders.iter().any(|holder| holder.is_of(it));
-        let rank = if transaction.is_some_and(holds) { Rank::Holder(age) } else { Rank::New(age) };
+        let rank = if call.as_ref().is_some_and(|it| it.is_ending) {
+            Rank::Ending(age)
+        } else if transaction.is_some_and(holds) {
+            Rank::Holder(age)
+        } else {
+            Rank::New(age)
+        };
         let progress = transaction.and_then(|it| it.progress());
         let timeout = match progress {
             // It will be refused in any case.

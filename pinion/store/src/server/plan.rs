@@ -4,6 +4,7 @@
 //! much again, ever more slowly), an eighth at most is for calls under way, and a sixteenth at most
 //! for cached log entries. The block cache gets what is left, and two fifths at most.
 
+use super::purger::announce_growth;
 use super::topology::{SYSFS, physical_first};
 use crate::config::{Config, Cpus, processors};
 use pinion_capnp::{Limits, RequestLimits};
@@ -107,14 +108,15 @@ fn fixed_bytes(config: &Config) -> usize {
 /// allocator's free blocks, and for the buffers of flushes, compactions and reads.
 pub(super) fn memory(config: &Config) -> MemoryLimit {
     let part = part_of_core(config);
-    MemoryLimit(part.saturating_sub(fixed_bytes(config) + (part / 8).max(UNCOUNTED_BYTES_MIN)))
+    let uncounted = (part / 8).max(UNCOUNTED_BYTES_MIN);
+    MemoryLimit { bytes: part.saturating_sub(fixed_bytes(config) + uncounted), announce_growth }
 }
 
 /// The memory of which memtables and the log get their fractions. It is less than the core's part
 /// in a small store, where they would leave the other shares too little of the limit.
 fn part_for_writes(config: &Config) -> usize {
     let part = part_of_core(config);
-    (memory(config).0 / 2 * 3).clamp(part / 2, part)
+    (memory(config).bytes / 2 * 3).clamp(part / 2, part)
 }
 
 /// The storage of one core.

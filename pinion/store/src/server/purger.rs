@@ -9,7 +9,8 @@
 //!
 //! While the store starts, freed pages are purged at once. Otherwise objects that stay would land
 //! in the pages of the start's buffers, and keep megabytes of them resident. The same holds near
-//! the store's budget, where there is no space for what was freed in the last second.
+//! the store's budget, where there is no space for what was freed in the last second. Large
+//! messages take memory faster than the thread looks, so the cores announce them.
 
 use libmimalloc_sys::{mi_option_arena_purge_min_size, mi_option_purge_delay as PURGE_DELAY};
 use rustix::time::{ClockId, clock_gettime};
@@ -17,8 +18,9 @@ use std::convert::Infallible;
 use std::ffi::{c_int, c_long};
 use std::io;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Sender, TryRecvError};
+use std::thread::Thread;
 use std::time::Duration;
 
 /// The time between two purges. Too small: more page faults. Too large: memory comes back later.
@@ -35,6 +37,8 @@ const WATCH_PERIOD: Duration = Duration::from_millis(100);
 const MARGIN_BYTES_MIN: u64 = 32 << 20;
 /// What a load can add to the resident memory between two purges.
 const GROWTH_BYTES_MAX: u64 = 512 << 20;
+/// An announcement wakes the thread if it has so many times the bytes of the earlier ones.
+const WAKING_TIMES: u64 = 4;
 /// A store with less resident memory holds almost no data, and is left asleep.
 const IDLE_BYTES_MAX: u64 = 32 << 20;
 /// The smallest run of free memory that is returned. By default mimalloc spares huge pages, which
@@ -44,6 +48,9 @@ const PURGE_KIB_MIN: c_long = 64;
 /// The delay of purges for a store that serves: ours, or the environment's.
 static SERVING_DELAY_MS: OnceLock<c_long> = OnceLock::new();
 static SERVES: AtomicBool = AtomicBool::new(false);
+static THREAD: OnceLock<Thread> = OnceLock::new();
+/// The largest recent announcement. Each look halves it.
+static ANNOUNCED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 // SAFETY: mimalloc.h declares them so, and any thread may call them at any time: an option is one
 // aligned word, which mimalloc reads anew for each purge. libmimalloc-sys declares them unsafe.
@@ -60,6 +67,14 @@ pub(crate) fn purge_at_once() {
     mi_option_set(PURGE_DELAY, 0);
 }
 
+/// Notes that a core is about to take so many bytes.
+pub(super) fn announce_growth(bytes: usize) {
+    let earlier = ANNOUNCED_BYTES.fetch_max(bytes as u64, Ordering::Relaxed);
+    if let Some(thread) = THREAD.get().filter(|_| bytes as u64 / WAKING_TIMES > earlier) {
+        thread.unpark();
+    }
+}
+
 /// Purges until it is dropped.
 pub(super) struct Purger {
     _running: Sender<Infallible>,
@@ -72,13 +87,19 @@ impl Purger {
         let delay_ms = *SERVING_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
         purge_at_once();
         let (running, dropped) = mpsc::channel();
-        std::thread::Builder::new().name("purger".to_owned()).spawn(move || {
+        let purging = std::thread::Builder::new().name("purger".to_owned()).spawn(move || {
             let mut period = PERIOD;
             let mut since_purge = Duration::ZERO;
             let mut worked = processor_time();
-            while dropped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+            loop {
+                std::thread::park_timeout(period);
+                if dropped.try_recv() == Err(TryRecvError::Disconnected) {
+                    return;
+                }
                 let resident = resident_bytes().unwrap_or(0);
-                let is_tight = resident + (budget / 8).max(MARGIN_BYTES_MIN) > budget;
+                let announced =
+                    ANNOUNCED_BYTES.update(Ordering::Relaxed, Ordering::Relaxed, |bytes| bytes / 2);
+                let is_tight = is_tight(resident, announced, budget);
                 let worked_before = std::mem::replace(&mut worked, processor_time());
                 let is_busy = worked.saturating_sub(worked_before) * BUSY_SHARE > period;
                 since_purge += period;
@@ -93,9 +114,10 @@ impl Purger {
                         purge_at_once();
                     }
                 }
-                period = next_look(resident, budget);
+                period = next_look(resident + announced, budget);
             }
         })?;
+        THREAD.get_or_init(|| purging.thread().clone());
         Ok(Self { _running: running })
     }
 
@@ -106,6 +128,11 @@ impl Purger {
             mi_option_set(PURGE_DELAY, delay_ms);
         }
     }
+}
+
+/// Whether the budget has no space for freed pages.
+fn is_tight(resident: u64, announced: u64, budget: u64) -> bool {
+    resident + announced + (budget / 8).max(MARGIN_BYTES_MIN) > budget
 }
 
 fn purge_period(resident: u64, budget: u64, is_busy: bool) -> Duration {
@@ -148,6 +175,14 @@ mod tests {
         };
         assert!(is_watched(120, 256) && is_watched(60, 256) && is_watched(3000, 4096));
         assert!(!is_watched(22, 64) && !is_watched(22, 256) && !is_watched(1000, 4096));
+    }
+
+    #[test]
+    fn freed_pages_go_before_large_messages_need_their_space() {
+        let is_tight = |resident: u64, announced: u64| {
+            super::is_tight(resident << 20, announced << 20, 256 << 20)
+        };
+        assert!(is_tight(230, 0) && is_tight(150, 120) && !is_tight(150, 0) && !is_tight(50, 120));
     }
 
     #[test]

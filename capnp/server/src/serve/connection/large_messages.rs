@@ -13,7 +13,10 @@ use pinion_capnp::generated::txn_capnp::{atomic_write_request, prewrite_request}
 use pinion_capnp::interface::{Interface as _, Method};
 use pinion_capnp::methods::{RAW, RAW_EACH};
 use pinion_capnp::raw::OperationBatch;
-use pinion_capnp::txn::{AtomicWrite, CommandBatch, GetBatch, Prewrite, PrewriteComputed, TxnKv};
+use pinion_capnp::txn::{
+    AtomicWrite, BatchRollback, CheckSecondaryLocks, CommandBatch, Commit, GetBatch, Prewrite,
+    PrewriteComputed, Refresh, ResolveLock, TxnKv, UnlockKeys,
+};
 use pinion_capnp::{LinkHello, Refusal, rpc};
 use pinion_runtime::Instant;
 use std::pin::Pin;
@@ -27,6 +30,15 @@ const BATCHES: [(u64, u16); 3] = [
     (TxnKv::ID, <GetBatch as Method<TxnKv>>::NUMBER),
 ];
 const BATCH_BYTES_MAX: usize = OperationBatch::BYTES_MAX + SMALL_BYTES_MAX;
+/// The methods of `TxnKv` that bring a transaction with locks to its end, and may name many keys.
+const ENDINGS: [u16; 6] = [
+    <Refresh as Method<TxnKv>>::NUMBER,
+    <Commit as Method<TxnKv>>::NUMBER,
+    <BatchRollback as Method<TxnKv>>::NUMBER,
+    <CheckSecondaryLocks as Method<TxnKv>>::NUMBER,
+    <ResolveLock as Method<TxnKv>>::NUMBER,
+    <UnlockKeys as Method<TxnKv>>::NUMBER,
+];
 
 /// What a connection does with its first message.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,6 +119,7 @@ where
             kind,
             // The steps of a transaction may wait long for locks.
             is_paced: of_txn_kv.is_some() || matches!(kind, Some(Kind::Raw(_) | Kind::Single(_))),
+            is_ending: method.0 == TxnKv::ID && ENDINGS.contains(&method.1),
             timeout: timeout_ms.map(|it| Duration::from_millis(it.into())),
         };
         Some((method, announced))
@@ -164,6 +177,15 @@ where
     #[cold]
     pub(super) fn read_bytes_max(&self) -> usize {
         let Some(uploads) = &self.uploads else { return usize::MAX };
+        // The buffer of the last message could take all of the next one, which has no grant yet.
+        let lacks_head = match self.receive.announced(usize::MAX) {
+            Ok(Some(length)) => length > SMALL_BYTES_MAX && !self.receive.has_head(length),
+            // A part of the header is there, unless a message is being discarded.
+            _ => !self.receive.is_empty() && self.receive.missing_bytes() == 0,
+        };
+        if lacks_head {
+            return SMALL_BYTES_MAX / 2;
+        }
         if !(uploads.is_contended() || self.membership.is_pool_tight()) {
             return usize::MAX;
         }

@@ -4,8 +4,12 @@
 //! one part of the memory. If they grew in step, none could finish, so beyond that part only one at
 //! a time goes on: the owner of the *reserve*, who never queues. An owner that makes no progress
 //! loses the reserve, because it may be waiting for somebody in the queue.
+//!
+//! While the core has no [room](super::room), new work waits, and only the owner of the reserve
+//! grows. Calls that end a transaction go first, and need no room.
 
 use super::pace::Pace;
+use super::room::CoreMemory;
 use crate::server_txn::PROGRESS_LASTS;
 use pinion_runtime::{Instant, Semaphore, SemaphorePermit};
 use std::cell::{Cell, RefCell};
@@ -27,6 +31,8 @@ pub(in crate::serve) struct Age(u64);
 /// A request's position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::serve) enum Rank {
+    /// It commits or cleans up a transaction, and so frees locks.
+    Ending(Age),
     /// It is for a transaction that has memory already.
     Holder(Age),
     New(Age),
@@ -36,6 +42,7 @@ pub(in crate::serve) enum Rank {
 pub(in crate::serve) struct Grants {
     /// Its capacity is the shared part. Requests wait by rank, so they do not use its queue.
     bytes: Semaphore,
+    core_memory: Rc<CoreMemory>,
     ages: Cell<u64>,
     waiters: RefCell<BTreeMap<Rank, Waker>>,
     /// Whether the first waiter lacks memory. It may also wait for the [`Pace`].
@@ -64,9 +71,10 @@ pub(in crate::serve) struct Grant {
 
 impl Grants {
     /// The grants of a pool of so many bytes.
-    pub(super) fn new(pool_bytes_max: usize) -> Rc<Self> {
+    pub(super) fn new(pool_bytes_max: usize, core_memory: Rc<CoreMemory>) -> Rc<Self> {
         Rc::new(Self {
             bytes: Semaphore::new(pool_bytes_max / SHARED_PART),
+            core_memory,
             ages: Cell::new(0),
             waiters: RefCell::default(),
             is_short: Cell::new(false),
@@ -91,8 +99,8 @@ impl Grants {
         !self.waiters.borrow().is_empty()
     }
 
-    /// Whether the core has enough large calls to work on. It copies each of them several times on
-    /// its way to the log, so more would exceed its memory, and would end no sooner.
+    /// Whether the core has enough large calls to work on. More would take memory, and would end no
+    /// sooner.
     pub(in crate::serve) fn has_enough_calls(&self, now: Instant) -> bool {
         self.pace.is_working_on(self.bytes.capacity(), now)
     }
@@ -142,9 +150,7 @@ impl Request {
         now: Instant,
     ) -> Option<Grant> {
         let (Self { grants, bytes, .. }, age) = (self, self.age());
-        let fits = grants.bytes.taken() + bytes <= grants.bytes.capacity();
-        if grants.is_owner(age) || (self.is_first() && (fits || self.take_reserve(held_bytes, now)))
-        {
+        if grants.is_owner(age) || (self.is_first() && self.find_memory(held_bytes, now)) {
             grants.note_progress(age, now);
             grants.moves.update(|moves| moves + 1);
             return Some(Grant { grants: grants.clone(), bytes: grants.bytes.take(*bytes) });
@@ -175,13 +181,25 @@ impl Request {
     }
 
     fn age(&self) -> Age {
-        let (Rank::Holder(age) | Rank::New(age)) = self.rank;
+        let (Rank::Ending(age) | Rank::Holder(age) | Rank::New(age)) = self.rank;
         age
     }
 
     /// Whether no request waits before it.
     pub(in crate::serve) fn is_first(&self) -> bool {
         self.grants.waiters.borrow().first_key_value().is_none_or(|(first, _)| *first >= self.rank)
+    }
+
+    /// Whether the first request gets memory, from the shared part or by taking the reserve.
+    fn find_memory(&self, held_bytes: usize, now: Instant) -> bool {
+        let (grants, taken) = (&self.grants, self.grants.bytes.taken());
+        let has_room = matches!(self.rank, Rank::Ending(_))
+            || grants.core_memory.allows(self.bytes, taken, grants.is_stuck(now));
+        if has_room && taken + self.bytes <= grants.bytes.capacity() {
+            return true;
+        }
+        // A transaction frees its memory only if it can finish.
+        (has_room || held_bytes > 0) && self.take_reserve(held_bytes, now)
     }
 
     fn take_reserve(&self, held_bytes: usize, now: Instant) -> bool {
@@ -229,14 +247,54 @@ impl Drop for Grant {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Room;
+
+    const MIB: usize = 1 << 20;
 
     fn poll(request: &Request, held_bytes: usize, after: Duration) -> Option<Grant> {
         request.poll(held_bytes, Waker::noop(), Instant::default() + after)
     }
 
+    /// Ample grants of a core whose room the test sets.
+    fn with_room(room: Room) -> (Rc<Grants>, Rc<Cell<Room>>) {
+        let (core_memory, room) = (Rc::<CoreMemory>::default(), Rc::new(Cell::new(room)));
+        let answer = room.clone();
+        core_memory.set(move |_| answer.get());
+        (Grants::new(300 * MIB, core_memory), room)
+    }
+
+    #[test]
+    fn new_work_waits_for_the_room_of_the_core_unless_no_wait_can_help() {
+        let (grants, room) = with_room(Room::Coming);
+        let new = |bytes| grants.request(Rank::New(grants.next_age()), bytes);
+        assert!(poll(&new(MIB), 0, Duration::ZERO).is_some(), "some writes always go on");
+        assert!(poll(&new(8 * MIB), 0, Duration::ZERO).is_none());
+        room.set(Room::Lacking);
+        let _alone = poll(&new(8 * MIB), 0, Duration::ZERO).unwrap();
+        let second = new(MIB);
+        assert!(poll(&second, 0, Duration::ZERO).is_none());
+        assert!(poll(&second, 0, STUCK_AFTER).is_some());
+        room.set(Room::Enough);
+        assert!(poll(&second, 0, STUCK_AFTER).is_some());
+    }
+
+    #[test]
+    fn without_room_commits_go_on_and_one_transaction_grows() {
+        let (grants, room) = with_room(Room::Enough);
+        let ages = [(); 2].map(|()| grants.next_age());
+        let _held = ages
+            .map(|age| poll(&grants.request(Rank::New(age), 4 * MIB), 0, Duration::ZERO).unwrap());
+        room.set(Room::Coming);
+        let [old, young] = ages.map(|age| grants.request(Rank::Holder(age), MIB));
+        assert!(poll(&old, 4 * MIB, Duration::ZERO).is_some());
+        assert!(poll(&young, 4 * MIB, Duration::ZERO).is_none());
+        let commit = grants.request(Rank::Ending(grants.next_age()), MIB);
+        assert!(poll(&commit, 0, Duration::ZERO).is_some());
+    }
+
     #[test]
     fn a_small_request_does_not_pass_an_older_one() {
-        let grants = Grants::new(30);
+        let grants = Grants::new(30, Rc::default());
         let [first, second, third, small] =
             [10, 10, 10, 1].map(|bytes| grants.request(Rank::New(grants.next_age()), bytes));
         let shared = poll(&first, 0, Duration::ZERO).unwrap();
@@ -250,7 +308,7 @@ mod tests {
 
     #[test]
     fn one_transaction_at_a_time_grows_beyond_the_shared_part_while_it_makes_progress() {
-        let grants = Grants::new(30);
+        let grants = Grants::new(30, Rc::default());
         let [old, young] = [5; 2].map(|bytes| grants.request(Rank::New(grants.next_age()), bytes));
         let _shared = [&old, &young].map(|it| poll(it, 0, Duration::ZERO).unwrap());
         let _reserved = poll(&old, 5, Duration::ZERO).unwrap();
@@ -262,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_holder_passes_older_new_work_and_a_wait_for_the_pace_is_no_shortage() {
-        let grants = Grants::new(30);
+        let grants = Grants::new(30, Rc::default());
         let old = grants.request(Rank::New(grants.next_age()), 5);
         old.wait(Waker::noop());
         assert!(!grants.is_stuck(Instant::default() + 2 * STUCK_AFTER));
@@ -272,7 +330,7 @@ mod tests {
 
     #[test]
     fn only_a_holder_exceeds_the_reserve_and_only_when_nothing_moves() {
-        let grants = Grants::new(30);
+        let grants = Grants::new(30, Rc::default());
         let [holder, large, new] =
             [5, 15, 5].map(|bytes| grants.request(Rank::New(grants.next_age()), bytes));
         let _held = [&holder, &large].map(|it| poll(it, 0, Duration::ZERO).unwrap());
