@@ -211,8 +211,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn new(cluster: &Cluster, options: &BenchOptions) -> anyhow::Result<Self> {
-        let client = cluster.with_own_connections().with_timeout(options.call_timeout());
+    pub(super) async fn new(client: &Cluster, options: &BenchOptions) -> anyhow::Result<Self> {
+        let client = client.with_timeout(options.call_timeout());
         let thin = thin::connect(options).await?;
         Ok(Self { client, thin, snapshot: RefCell::default(), thin_snapshot: Cell::default() })
     }

@@ -40,6 +40,8 @@ pub(super) struct Caller {
 
 struct Prepared {
     connections: Rc<[Connection]>,
+    /// With `--independent`, the client of each connection.
+    clients: Vec<Cluster>,
     generator: Rc<RefCell<Generator>>,
     replay: Option<Replay>,
     /// Separate from the generator's numbers, so that `--arrivals` does not change the keys.
@@ -59,8 +61,7 @@ pub(super) struct Start {
 
 impl Caller {
     pub(super) async fn connect(self: Rc<Self>, arguments: BenchOptions) -> anyhow::Result<()> {
-        let connect = arguments.connect.as_deref().unwrap_or_default();
-        let cluster = arguments.connection(connect).open_with(arguments.priority).await?;
+        let cluster = open(&arguments).await?;
         self.cluster.get_or_init(|| cluster);
         Ok(())
     }
@@ -79,8 +80,18 @@ impl Caller {
         (plan, records, mut replay, share): (Plan, Records, Option<Replay>, Share),
     ) -> anyhow::Result<()> {
         let mut connections = Vec::new();
+        let mut clients = Vec::new();
         for _ in 0..share.of(plan.options.connections as u64) {
-            connections.push(Connection::new(self.cluster(), &plan.options).await?);
+            let client = if plan.options.independent {
+                let client = Box::pin(open(&plan.options)).await?;
+                // This fills its region cache. If that fails, the calls look their regions up.
+                let _ = client.regions().await;
+                clients.push(client.clone());
+                client
+            } else {
+                self.cluster().with_own_connections()
+            };
+            connections.push(Connection::new(&client, &plan.options).await?);
         }
         if plan.is_open_loop() {
             timeout(OPEN_MAX, join_all(connections.iter().map(|it| it.open_sockets(&plan)))).await;
@@ -91,7 +102,7 @@ impl Caller {
         let generator = Rc::new(RefCell::new(Generator::new(&plan, records, share)));
         let arrivals = Random(mix(share.seed(plan.options.seed)));
         let connections = connections.into();
-        self.prepared.set(Some(Prepared { connections, generator, replay, arrivals }));
+        self.prepared.set(Some(Prepared { connections, clients, generator, replay, arrivals }));
         Ok(())
     }
 
@@ -101,7 +112,7 @@ impl Caller {
         start: Start,
     ) -> anyhow::Result<(Outcome, Records)> {
         let mut prepared = self.prepared.take().context("no calls are prepared")?;
-        let (busy, share) = (self.cluster().busy_count(), start.share);
+        let (busy, share) = (self.busy_count(&prepared), start.share);
         let run =
             Rc::new(Run::new(start, prepared.connections.clone(), prepared.generator.clone()));
         let (options, (count, step)) = (&run.plan.options, run.plan.steps());
@@ -131,7 +142,7 @@ impl Caller {
             run.stop().await;
         }
         let mut outcome = run.take_outcome(&schedule.borrow())?;
-        outcome.busy = self.cluster().busy_count() - busy;
+        outcome.busy = self.busy_count(&prepared) - busy;
         for (step, client) in outcome.steps.iter_mut().zip(sampler.finish()) {
             step.client = client;
         }
@@ -148,6 +159,22 @@ impl Caller {
     }
 
     pub(super) async fn finish_cleanups(self: Rc<Self>, (): ()) -> anyhow::Result<()> {
+        let prepared = self.prepared.take();
+        let clients = prepared.as_ref().map_or_default(|it| it.clients.clone());
+        self.prepared.set(prepared);
+        for client in clients {
+            client.finish_cleanups().await?;
+        }
         Ok(self.cluster().finish_cleanups().await?)
     }
+
+    /// How often the stores have told the clients of this thread that they are busy.
+    fn busy_count(&self, prepared: &Prepared) -> u64 {
+        prepared.clients.iter().chain([self.cluster()]).map(Cluster::busy_count).sum()
+    }
+}
+
+async fn open(arguments: &BenchOptions) -> anyhow::Result<Cluster> {
+    let connect = arguments.connect.as_deref().unwrap_or_default();
+    arguments.connection(connect).open_with(arguments.priority).await
 }

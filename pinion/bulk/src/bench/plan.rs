@@ -253,10 +253,11 @@ impl Plan {
             ("batch", json!(options.batch)),
             ("rate", if is_search { json!([]) } else { json!(options.rate) }),
             ("find_rate", json!(options.find_rate.as_ref().map(|limit| &limit.text))),
-            // These three are null by default, like the options that a summary lacks.
+            // These four are null by default, like the options that a summary lacks.
             ("arrivals", json!((options.arrivals == Arrivals::Random).then_some("random"))),
             ("deadline_seconds", json!(options.deadline.map(|time| time.as_secs_f64()))),
             ("low_priority", json!(options.priority.is_low.then_some(true))),
+            ("independent", json!(options.independent.then_some(true))),
             ("one_call", json!(options.one_call)),
             ("across", json!(options.across)),
             ("snapshot", json!(options.snapshot)),

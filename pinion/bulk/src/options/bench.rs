@@ -119,6 +119,10 @@ pub(crate) struct BenchOptions {
     /// How many connections, of all threads together. The default is raised to --threads.
     #[arg(long, default_value_t = 50, value_parser = count::<usize>, value_name = "C")]
     pub(crate) connections: usize,
+    /// Makes each connection a client of its own, as in separate programs. Without it, the
+    /// connections of a thread share timestamps, known regions and the queues for busy keys.
+    #[arg(long)]
+    pub(crate) independent: bool,
     /// How many calls each connection has outstanding. If it is not given, a run with a rate has
     /// as many as the rate needs.
     #[arg(long, default_value_t = 1, value_parser = count::<usize>, value_name = "D")]

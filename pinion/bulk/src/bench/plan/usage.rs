@@ -12,7 +12,7 @@ const CONNECTIONS_MAX: usize = 4096;
 /// Threads at most.
 const THREADS_MAX: usize = 256;
 /// The options that ask for calls to a cluster, or for their report.
-const OF_A_RUN: [&str; 18] = [
+const OF_A_RUN: [&str; 19] = [
     "connect",
     "stores",
     "cores",
@@ -21,6 +21,7 @@ const OF_A_RUN: [&str; 18] = [
     "operations",
     "warmup",
     "connections",
+    "independent",
     "depth",
     "rate",
     "deadline",
