@@ -15,7 +15,7 @@ pub(crate) fn start() -> Result<Vec<Server>> {
 }
 
 /// Runs one such loop on a processor.
-pub(crate) fn start_on(cpu: usize) -> Result<Server> {
+fn start_on(cpu: usize) -> Result<Server> {
     // Ctrl-C does not reach another session, so the kernel kills the loop with this thread.
     let mut command = shell::command("setpriv", ["--pdeathsig", "KILL"]);
     command.args(["taskset", "--cpu-list", &cpu.to_string()]);

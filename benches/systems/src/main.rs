@@ -7,6 +7,7 @@ mod bounds;
 mod busy;
 mod callers;
 mod callgrind;
+mod cgroup;
 mod clients;
 mod cluster;
 mod contention;
@@ -100,7 +101,7 @@ enum Benchmark {
     Size(size::SizeArguments),
     /// Scans, gets from the disk and rare reads beside a writer; the latency of an open loop
     Reads(reads::ReadsArguments),
-    /// Latency and successes against the offered rate, as plots; the longest wait in each event
+    /// Latency against the offered rate; successes under overload; the longest wait in each event
     Tail(tail::TailArguments),
     /// Shortages and abuse, and what other callers notice of them
     Shortages(size::shortages::ShortagesArguments),

@@ -1,7 +1,7 @@
 //! `cargo xtask bench tail`: what callers of real stores see in an open loop, up to overload and
-//! during routine events. It draws the plots of docs/performance.md.
+//! during routine events. It draws the plot of docs/performance.md.
 //!
-//! Rates are multiples of the *capacity*: the best rate of a closed loop in which nothing is shed.
+//! Rates are multiples of the *capacity*: the best rate of a closed loop.
 
 mod background;
 pub(crate) mod bare;
@@ -41,23 +41,19 @@ pub(crate) struct TailArguments {
     /// Only show that each part works: few keys, two rates, short runs, and no Valkey
     #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
     short: bool,
-    /// Rounds; the medians count
+    /// Rounds; the medians count. The part `overload` has one round
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Seconds of each measurement
+    /// Seconds of each measurement, except in the part `overload`
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
-    /// Busy loops on the store's processor in the part `overload`. They slow the store, so that
-    /// one client can offer three times its capacity
-    #[arg(long, default_value_t = 3)]
-    busy_loops: usize,
     /// The server's processor
     #[arg(long, default_value_t = 0)]
     server_cpu: usize,
     /// The client's processor
     #[arg(long, default_value_t = 1)]
     client_cpu: usize,
-    /// The folder for latency.svg and overload.svg, such as docs; by default target/reports/tail
+    /// The folder for latency.svg, such as docs; by default target/reports/tail
     #[arg(long, value_name = "DIR")]
     plots: Option<PathBuf>,
     /// Measure this `pinion` program, as server and as client. By default a release build is made
@@ -66,13 +62,15 @@ pub(crate) struct TailArguments {
     /// Folder on a real disk, in which the data get a temporary folder
     #[arg(long)]
     directory: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "The part `overload`")]
+    overload: overload::OverloadArguments,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
     /// The latency of puts, beside a bare server and Valkey
     Latency,
-    /// Successes of puts and transfers, up to three times the capacity
+    /// Successes at 3 and 10 times the capacity, from one program and from many
     Overload,
     /// The longest wait in each event, on three stores
     Events,
@@ -111,7 +109,7 @@ pub(crate) fn run(arguments: &TailArguments) -> Result<()> {
     for part in &arguments.parts {
         match part {
             Part::Latency => latency::measure(&bench)?,
-            Part::Overload => overload::measure(&bench)?,
+            Part::Overload => overload::measure(&bench, &mut verdicts)?,
             Part::Events => events::measure(&bench)?,
             Part::Flushes => flushes::measure(&bench, &mut verdicts)?,
             Part::Packets => count_packets(&bench, &mut verdicts)?,

@@ -4,7 +4,7 @@
 //! the measured server runs.
 
 use super::Bench;
-use super::plot::{Line, Plot, Scale};
+use super::plot::{Line, Plot};
 use crate::cost::{Cost, P50, P99, P999, RATE, STOLEN};
 use crate::load::{Client, Load, Operation, with_retries};
 use crate::resp::{self, Product};
@@ -65,7 +65,6 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
         title: "Latency of synced puts in an open loop",
         x_label: "offered puts a second, in thousands",
         y_label: "latency in ms",
-        y_scale: Scale::Logarithmic,
         lines,
     };
     bench.save("latency.svg", &plot)

@@ -1,92 +1,213 @@
-//! Successes against the offered rate, for calls with a deadline.
+//! Successes under overload, from one program and from many. docs/performance.md has the method.
 //!
-//! The plot shows the rate that the client really sent, which may be less than the planned one.
+//! Each row of the table has a new store, and measures its own capacity.
+//!
+//! - `workload` has the loads;
+//! - `generator` makes the command of a client: `pinion bench`, or a Go program;
+//! - `bed` has a row's store with its quota, and runs the clients;
+//! - `outcomes` computes the figures from their reports.
 
+mod bed;
+mod generator;
+mod outcomes;
+mod workload;
+
+use self::bed::Bed;
+use self::generator::{Generator, Pace, Route};
+use self::outcomes::{Overload, RECOVERY_STEPS, STEPS_PER_DEADLINE, Steps};
+use self::workload::Workload;
 use super::Bench;
-use super::plot::{Line, Plot, Scale};
-use crate::bounds::print_header;
-use crate::busy;
-use crate::load::{Client, Operation};
-use crate::server::Server;
-use anyhow::{Context, Result};
-use serde_json::Value;
+use crate::bounds::{Bound, Verdicts, print_header};
+use anyhow::{Context, Result, ensure};
+use clap::{Args, value_parser};
 use std::time::Duration;
 
-/// The planned rates, as multiples of the capacity.
-const MULTIPLES: [f64; 7] = [0.5, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0];
 const DEADLINE: Duration = Duration::from_secs(1);
-/// The outcomes of `pinion bench`, with the successes first.
-const OUTCOMES: [&str; 6] = ["succeeded", "late", "refused", "timed_out", "unknown", "failed"];
+const SHORT_DEADLINE: Duration = Duration::from_millis(200);
+/// Each multiple of the capacity, and the share of the capacity that must then succeed.
+const FLOORS: [(f64, f64); 2] = [(3.0, 0.7), (10.0, 0.5)];
+/// The share of an overload's calls that may end undetermined.
+const UNDETERMINED_MAX: f64 = 0.01;
+/// The share of the planned rate that a client must offer, or the row proves nothing.
+const OFFERED_MIN: f64 = 0.95;
+/// No call may fail at this share of the capacity, which lasts for so many steps.
+const MODERATE: f64 = 0.7;
+const MODERATE_STEPS: usize = 2 * STEPS_PER_DEADLINE;
+/// The load after an overload, as a share of the capacity.
+const LIGHT: f64 = 0.2;
 
-/// One run of the open loop.
-struct Point {
-    offered: f64,
-    successes: f64,
-    /// The operations of each of [`OUTCOMES`].
-    counts: Vec<f64>,
+/// The rows of the table.
+#[derive(Args)]
+pub(super) struct OverloadArguments {
+    /// The loads, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "transfer,lock,add,put")]
+    rows: Vec<Workload>,
+    /// The clients
+    #[arg(long, value_delimiter = ',', default_value = "rust,go")]
+    routes: Vec<Route>,
+    /// The numbers of programs that share a load
+    #[arg(long, value_delimiter = ',', default_value = "1,64")]
+    #[arg(value_parser = value_parser!(u32).range(1..=4096))]
+    programs: Vec<u32>,
+    /// Seconds of each overload. The successes of the first two and of the last one do not count
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u8).range(4..))]
+    overload_seconds: u8,
+    /// The store's share of a processor, so that one process can overload it; by default each load
+    /// has its own. It needs the right to make a control group, unless it is 100
+    #[arg(long, value_name = "PERCENT", value_parser = value_parser!(u32).range(2..=100))]
+    quota: Option<u32>,
 }
 
-pub(super) fn measure(bench: &Bench) -> Result<()> {
-    let mut lines: Vec<Line> = Vec::new();
-    let mut rows: Vec<String> = Vec::new();
-    for (color, operation) in [Operation::Put, Operation::Transfer].into_iter().enumerate() {
-        let name = format!("{}s", operation.name());
-        let folder = bench.folder()?;
-        let (server, client) = bench.store(&folder.path().join("data"), operation)?;
-        let loops = (0..bench.arguments.busy_loops).map(|_| bench.arguments.server_cpu);
-        let _loops: Vec<Server> = loops.map(busy::start_on).collect::<Result<_>>()?;
-        let capacity = bench.capacity(&client, operation)?;
-        let mut points: Vec<(f64, f64)> = Vec::new();
-        for multiple in bench.sample(MULTIPLES) {
-            let mut rounds: Vec<Point> = Vec::new();
-            for _ in 0..bench.rounds {
-                bench.settle(&server)?;
-                rounds.push(offer(bench, &client, operation, multiple * capacity)?);
-            }
-            rounds.sort_by(|a, b| a.successes.total_cmp(&b.successes));
-            let Point { offered, successes, counts } = &rounds[rounds.len() / 2];
-            let x = offered / capacity;
-            let y = successes / capacity;
-            let all: f64 = counts.iter().sum();
-            let shares: Vec<String> =
-                counts[1..].iter().map(|count| format!("{:.1} %", count / all * 100.0)).collect();
-            let shares = shares.join(" | ");
-            rows.push(format!(
-                "| {name} | {capacity:.0} | {multiple} | {x:.2} | {y:.2} | {shares} |"
-            ));
-            points.push((x, y));
-        }
-        lines.push(Line { name, color, is_dashed: false, points });
+/// The figures of one row.
+struct Row {
+    /// Calls a second.
+    capacity: f64,
+    /// The callers of the closed loop that has reached the capacity.
+    callers: u32,
+    /// The share of the calls that have not succeeded at the moderate load.
+    moderate_failures: f64,
+    /// One for each of [`FLOORS`].
+    overloads: Vec<Overload>,
+}
+
+pub(super) fn measure(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
+    let arguments = &bench.arguments.overload;
+    let generators = arguments.routes.iter().map(|route| Generator::new(*route, &bench.pinion));
+    let generators: Vec<Generator> = generators.collect::<Result<_>>()?;
+    println!("\nOffered calls and successes are multiples of the capacity.");
+    let mut columns = ["quota", "capacity (callers)"].map(str::to_owned).to_vec();
+    columns.push(format!("fail at {MODERATE}"));
+    for (multiple, _) in FLOORS {
+        let names = ["offered", "successes", "undetermined", "recovery"];
+        columns.extend(names.map(|name| format!("{multiple}×: {name}")));
     }
-    println!("\nThe round with the median successes. Rates are multiples of the capacity.");
-    let columns: [&str; 4] = ["capacity", "planned", "offered", "successes"];
-    print_header("calls", &[&columns, &OUTCOMES[1..]].concat());
-    println!("{}", rows.join("\n"));
+    columns.push("misses".to_owned());
+    print_header("load, client, programs", &columns.iter().map(String::as_str).collect::<Vec<_>>());
 
-    let points = vec![(0.0, 0.0), (1.0, 1.0), (MULTIPLES[MULTIPLES.len() - 1], 1.0)];
-    let name = "only the excess fails".to_owned();
-    lines.push(Line { name, color: lines.len(), is_dashed: true, points });
-    let plot = Plot {
-        title: "Successes of calls with a deadline",
-        x_label: "offered rate / capacity",
-        y_label: "successes / capacity",
-        y_scale: Scale::Linear,
-        lines,
-    };
-    bench.save("overload.svg", &plot)
+    let mut missed_rows: u32 = 0;
+    for &workload in &arguments.rows {
+        let percent = arguments.quota.unwrap_or(workload.quota_percent());
+        for generator in &generators {
+            for &programs in &arguments.programs {
+                let name = format!("{}, {}, {programs}", workload.name(), generator.name());
+                eprintln!("{name}");
+                let bed = Bed::start(bench, workload, generator, percent)?;
+                let row = Row::measure(bench, &bed, programs).with_context(|| name.clone())?;
+                let misses = row.misses();
+                missed_rows += u32::from(!misses.is_empty());
+                println!("| {name} | {percent} % | {} | {} |", row.cells(), misses.join(", "));
+            }
+        }
+    }
+    let bound = if bench.arguments.short { Bound::NONE } else { Bound::floor(0.0).exact() };
+    verdicts.add("overloads with a miss".to_owned(), missed_rows.into(), bound);
+    Ok(())
 }
 
-fn offer(bench: &Bench, client: &Client, operation: Operation, rate: f64) -> Result<Point> {
-    let deadline = if bench.arguments.short { bench.duration } else { DEADLINE };
-    // The queues are full only when the first calls have run out of time.
-    let client = Client { warmup: client.warmup + deadline, ..client.clone() };
-    let flags = format!("--rate {:.0} --deadline {}ms", rate.ceil(), deadline.as_millis());
-    let report: Value = bench.report(&client, operation, &flags)?;
-    eprintln!("  {}s {flags}: {}", operation.name(), report["outcomes"]);
-    let figure = |name: &str| report["outcomes"][name].as_f64().context("no outcomes were printed");
-    Ok(Point {
-        offered: figure("offered_per_second")?,
-        successes: figure("successes_per_second")?,
-        counts: OUTCOMES.into_iter().map(figure).collect::<Result<_>>()?,
-    })
+impl Row {
+    fn measure(bench: &Bench, bed: &Bed, programs: u32) -> Result<Self> {
+        let deadline = if bench.arguments.short { SHORT_DEADLINE } else { DEADLINE };
+        let (capacity, callers) = find_capacity(bench, bed, programs, deadline)?;
+        let offer = |multiples: &[f64]| {
+            let rates = multiples.iter().map(|multiple| multiple * capacity).collect();
+            let steps = Steps::of(&bed.run(&Pace::Open { programs, rates, deadline })?)?;
+            eprintln!("  {}×: {steps}", multiples[0]);
+            anyhow::Ok(steps)
+        };
+        let moderate_failures = offer(&[MODERATE; MODERATE_STEPS])?.failures();
+        let length = usize::from(bench.arguments.overload.overload_seconds) * STEPS_PER_DEADLINE;
+        let mut overloads = Vec::new();
+        for (multiple, _) in FLOORS {
+            let mut multiples = vec![multiple; length];
+            multiples.extend([LIGHT; RECOVERY_STEPS]);
+            overloads.push(offer(&multiples)?.overload(length, capacity, deadline));
+        }
+        Ok(Self { capacity, callers, moderate_failures, overloads })
+    }
+
+    fn cells(&self) -> String {
+        let mut cells = vec![
+            format!("{:.0} ({})", self.capacity, self.callers),
+            format!("{:.2} %", 100.0 * self.moderate_failures),
+        ];
+        for overload in &self.overloads {
+            let recovery = overload.recovery.map(|time| format!("{:.1} s", time.as_secs_f64()));
+            cells.extend([
+                format!("{:.2}", overload.offered),
+                format!("{:.2}", overload.successes),
+                format!("{:.2} %", 100.0 * overload.undetermined),
+                recovery.unwrap_or_else(|| "none".to_owned()),
+            ]);
+        }
+        cells.join(" | ")
+    }
+
+    /// The names of the figures that miss their bounds.
+    fn misses(&self) -> Vec<String> {
+        let mut misses = Vec::new();
+        if self.moderate_failures > 0.0 {
+            misses.push(format!("**fail at {MODERATE}**"));
+        }
+        for (overload, (multiple, floor)) in self.overloads.iter().zip(FLOORS) {
+            let checks = [
+                ("offered", overload.offered >= OFFERED_MIN * multiple),
+                ("successes", overload.successes >= floor),
+                ("undetermined", overload.undetermined <= UNDETERMINED_MAX),
+                ("recovery", overload.recovery.is_some()),
+                ("other errors", !overload.has_other_errors),
+            ];
+            let broken = checks.into_iter().filter(|(_, holds)| !holds);
+            misses.extend(broken.map(|(name, _)| format!("**{multiple}×: {name}**")));
+        }
+        misses
+    }
+}
+
+/// The best rate of the closed loops, and the callers that have reached it.
+fn find_capacity(bench: &Bench, bed: &Bed, programs: u32, time: Duration) -> Result<(f64, u32)> {
+    let mut best = (0.0, 0);
+    for wanted in bench.sample(bed.workload().callers()) {
+        // With a caller in each program, a busy key may be past its best rate already.
+        let programs = programs.min(wanted);
+        let depth = wanted.div_ceil(programs);
+        let report = bed.run(&Pace::Closed { programs, depth, time, deadline: DEADLINE })?;
+        let rate = report["operations_per_second"].as_f64().context("the report has no rate")?;
+        let callers = programs * depth;
+        eprintln!("  {callers} callers: {rate:.0} a second");
+        if rate > best.0 {
+            best = (rate, callers);
+        }
+    }
+    ensure!(best.0 > 0.0, "no call of a closed loop has succeeded");
+    Ok(best)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_names_each_bound_that_it_misses() {
+        let at_floors = FLOORS.map(|(offered, successes)| Overload {
+            offered,
+            successes,
+            undetermined: UNDETERMINED_MAX,
+            recovery: Some(2 * DEADLINE),
+            has_other_errors: false,
+        });
+        let mut row =
+            Row { capacity: 1.0, callers: 1, moderate_failures: 0.0, overloads: at_floors.into() };
+        assert_eq!(row.misses().join(" "), "");
+        row.moderate_failures = 0.001;
+        row.overloads[0].successes = 0.69;
+        row.overloads[0].has_other_errors = true;
+        row.overloads[1].offered = 9.0;
+        row.overloads[1].undetermined = 0.011;
+        row.overloads[1].recovery = None;
+        assert_eq!(
+            row.misses().join(", ").replace('*', ""),
+            "fail at 0.7, 3×: successes, 3×: other errors, 10×: offered, 10×: undetermined, \
+             10×: recovery"
+        );
+    }
 }

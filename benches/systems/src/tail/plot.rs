@@ -1,11 +1,11 @@
-//! Draws lines with two axes and a legend, as SVG.
+//! Draws lines with a linear x axis, a logarithmic y axis and a legend, as SVG.
 
 use anyhow::{Result, ensure};
-use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::{
     ChartBuilder, Color as _, DashedLineSeries, IntoDrawingArea as _, IntoLogRange as _,
     LineSeries, PathElement, RGBColor, SVGBackend, SeriesLabelPosition,
 };
+use std::ops::Range;
 
 const SIZE: (u32, u32) = (720, 400);
 /// The picture has its own background, so it reads on light and dark pages.
@@ -19,7 +19,6 @@ pub(super) struct Plot {
     pub(super) title: &'static str,
     pub(super) x_label: &'static str,
     pub(super) y_label: &'static str,
-    pub(super) y_scale: Scale,
     pub(super) lines: Vec<Line>,
 }
 
@@ -31,13 +30,6 @@ pub(super) struct Line {
     pub(super) points: Vec<(f64, f64)>,
 }
 
-#[derive(Clone, Copy)]
-pub(super) enum Scale {
-    /// It begins at 0.
-    Linear,
-    Logarithmic,
-}
-
 impl Plot {
     pub(super) fn svg(&self) -> Result<String> {
         let (xs, ys): (Vec<_>, Vec<_>) =
@@ -46,24 +38,14 @@ impl Plot {
         let y_max = ys.iter().copied().fold(0.0, f64::max);
         let y_min = ys.iter().copied().fold(f64::INFINITY, f64::min);
         let is_finite = xs.iter().chain(&ys).all(|value| value.is_finite());
-        let fits_scale = y_min > 0.0 || matches!(self.y_scale, Scale::Linear);
-        ensure!(is_finite && fits_scale && x_max > 0.0 && y_max > 0.0, "cannot plot {xs:?} {ys:?}");
+        ensure!(is_finite && y_min > 0.0 && x_max > 0.0, "cannot plot {xs:?} {ys:?}");
         let mut svg = String::new();
         // The legend stands in the free part at the right.
-        let x_end = 1.45 * x_max;
-        match self.y_scale {
-            Scale::Linear => self.draw(&mut svg, x_end, 0.0..1.1 * y_max)?,
-            Scale::Logarithmic => {
-                self.draw(&mut svg, x_end, (y_min / 2.0..2.0 * y_max).log_scale())?;
-            }
-        }
+        self.draw(&mut svg, 1.45 * x_max, y_min / 2.0..2.0 * y_max)?;
         Ok(svg)
     }
 
-    fn draw<Range>(&self, svg: &mut String, x_end: f64, y_range: Range) -> Result<()>
-    where
-        Range: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
-    {
+    fn draw(&self, svg: &mut String, x_end: f64, y_range: Range<f64>) -> Result<()> {
         let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
         area.fill(&BACKGROUND)?;
         let mut chart = ChartBuilder::on(&area)
@@ -71,7 +53,7 @@ impl Plot {
             .margin(12)
             .x_label_area_size(44)
             .y_label_area_size(60)
-            .build_cartesian_2d(0.0..x_end, y_range)?;
+            .build_cartesian_2d(0.0..x_end, y_range.log_scale())?;
         let mut mesh = chart.configure_mesh();
         mesh.x_desc(self.x_label).y_desc(self.y_label).label_style(FONT);
         mesh.max_light_lines(0).draw()?;
@@ -100,15 +82,14 @@ mod tests {
 
     #[test]
     fn a_plot_names_its_lines_and_refuses_points_that_its_scale_lacks() {
-        let svg = |y_scale, y| {
+        let svg = |y| {
             let points = vec![(1.0, y), (2.0, 16.0)];
             let lines = vec![Line { name: "puts".to_owned(), color: 0, is_dashed: true, points }];
-            Plot { title: "Latency", x_label: "rate", y_label: "ms", y_scale, lines }.svg()
+            Plot { title: "Latency", x_label: "rate", y_label: "ms", lines }.svg()
         };
-        for drawn in [svg(Scale::Linear, 0.0).unwrap(), svg(Scale::Logarithmic, 0.3).unwrap()] {
-            assert!(["Latency", "rate", "puts"].iter().all(|text| drawn.contains(text)), "{drawn}");
-        }
-        assert!(svg(Scale::Logarithmic, 0.0).is_err());
-        assert!(svg(Scale::Linear, f64::NAN).is_err());
+        let drawn = svg(0.3).unwrap();
+        assert!(["Latency", "rate", "puts"].iter().all(|text| drawn.contains(text)), "{drawn}");
+        assert!(svg(0.0).is_err());
+        assert!(svg(f64::NAN).is_err());
     }
 }

@@ -5,7 +5,6 @@ use crate::shell;
 use anyhow::{Context, Result, ensure};
 use pinion_harness::figures::operations_per_second;
 use std::net::TcpStream;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -71,37 +70,4 @@ pub(super) fn half_open(address: &str, count: usize) -> Result<()> {
 /// How many operations a second a command has done.
 pub(super) fn rate(command: &Command) -> Result<f64> {
     operations_per_second(&shell::output(&mut nice(command))?)
-}
-
-/// A control group with a bound on memory, for one process.
-pub(super) struct MemoryLimit(PathBuf);
-
-impl MemoryLimit {
-    pub(super) fn set(process: u32, bytes: u64) -> Result<Self> {
-        // The first version of control groups has a folder for each resource.
-        let (root, name) = match std::path::Path::new("/sys/fs/cgroup/memory").is_dir() {
-            true => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
-            false => ("/sys/fs/cgroup", "memory.max"),
-        };
-        let group = PathBuf::from(root).join(format!("pinion-{process}"));
-        std::fs::create_dir(&group).with_context(|| group.display().to_string())?;
-        let limit = Self(group);
-        std::fs::write(limit.0.join(name), bytes.to_string())?;
-        std::fs::write(limit.0.join("cgroup.procs"), process.to_string())?;
-        Ok(limit)
-    }
-}
-
-impl Drop for MemoryLimit {
-    fn drop(&mut self) {
-        // Its process goes back to where it may stay: a group with processes can't be removed.
-        let root = self.0.with_file_name("cgroup.procs");
-        let processes = std::fs::read_to_string(self.0.join("cgroup.procs")).unwrap_or_default();
-        for process in processes.lines() {
-            let _ = std::fs::write(&root, process);
-        }
-        if let Err(error) = std::fs::remove_dir(&self.0) {
-            eprintln!("{}: {error}", self.0.display());
-        }
-    }
 }

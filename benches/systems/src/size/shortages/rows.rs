@@ -2,6 +2,7 @@
 
 use super::files::{self, Disk};
 use super::{Row, ShortageBed, abuse};
+use crate::cgroup::MemoryLimit;
 use crate::load::Client;
 use crate::{setup, shell};
 use anyhow::Result;
@@ -133,7 +134,7 @@ fn no_descriptors(shortage: &mut ShortageBed) -> Result<Box<dyn Any>> {
 fn memory_limit(shortage: &mut ShortageBed) -> Result<Box<dyn Any>> {
     const VALUE_BYTES: u16 = 1000;
     let (cluster, budget) = (&shortage.bed.cluster, u64::from(shortage.bed.shape.memory_mib) << 20);
-    let limit = abuse::MemoryLimit::set(cluster.servers[0].id(), budget / 10 * 12)?;
+    let limit = MemoryLimit::set(cluster.servers[0].id(), budget / 10 * 12)?;
     let client = cluster.client(&shortage.bed.run.pinion, 3 * budget / u64::from(VALUE_BYTES));
     let client = Client { value_bytes: VALUE_BYTES.into(), ..client };
     let load = client.command("raw --workload load --connections 10")?;
