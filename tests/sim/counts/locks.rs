@@ -39,6 +39,6 @@ fn through_a_store() {
             transaction.call(&Step::Commit).await.unwrap().unwrap();
         };
         let counts = bed.count("the same through a store", PIPELINED, lock_and_write).await;
-        counts.assert_within([142.0, 2.3, 0.046, 0.046, 0.0, 1.15]);
+        counts.assert_within([142.0, 1.3, 0.046, 0.046, 0.0, 1.15]);
     });
 }

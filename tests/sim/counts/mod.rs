@@ -3,6 +3,7 @@
 //! Counts have no noise, so each has a bound. `--nocapture` prints them, and `PINION_SIM_SITES=11`
 //! adds the functions that allocate.
 
+mod admission;
 mod atomic_writes;
 mod bed;
 mod busy_keys;

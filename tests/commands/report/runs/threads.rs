@@ -18,7 +18,8 @@ fn calls(printed: &Value) -> u64 {
 fn every_workload_finds_its_records_and_removes_them() {
     let bed = ReportBed::new();
     let raw = "a,b,c --batch 5,d,e,f,scan,rmw,put --no-load,get --through-store";
-    let txn = "d,transfer,transfer --through-store,timestamp,add --one-call,get --snapshot";
+    let txn = "d,transfer,transfer --through-store,transfer --independent,timestamp,\
+               add --one-call,get --snapshot";
     for (interface, workloads) in [("raw", raw), ("txn", txn)] {
         for workload in workloads.split(',') {
             let words = format!("bench {interface} {THREADS} --workload {workload}");
