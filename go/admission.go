@@ -44,8 +44,10 @@ type admission struct {
 	nested [nestedGates]gate
 
 	pauses       pauses
+	keys         keyPauses
 	memoryBudget memoryBudget
 	large        *largeWrites
+	small        *smallWrites
 	// Only these gates let late waiters give way. The calls of the others wait by their nature.
 	paces   map[gate]*pace
 	stalls  map[gate]*stall
@@ -64,10 +66,12 @@ func newAdmission(closed <-chan struct{}) *admission {
 		transactions: make(gate, transactionsMax),
 		memoryBudget: memoryBudget{stallTime: stallTimeMax},
 		large:        newLargeWrites(),
+		small:        newSmallWrites(),
+		keys:         keyPauses{inFlight: map[string]int{}, paused: map[string]keyPause{}},
 		seed:         maphash.MakeSeed(),
 		closed:       closed,
 	}
-	a.paces = map[gate]*pace{a.point: {}, a.atomicWrites: {}, a.transactions: {}}
+	a.paces = map[gate]*pace{a.point: {}, a.atomicWrites: {}, a.transactions: {}, a.small.gate: {}}
 	for i := range a.nested {
 		a.nested[i] = make(gate, transactionsMax)
 		a.paces[a.nested[i]] = &pace{}
@@ -165,7 +169,7 @@ func (a *admission) wait(g gate, s *stall, b *budget) *Error {
 		if s != nil {
 			s.hasPassed.Store(true)
 		}
-		if now := rpc.Now(); now < latest && (p == nil || p.pass(now, b.deadline, cap(g))) {
+		if now := rpc.Now(); now < latest && (p == nil || p.pass(now, b.deadline, a.slotsOf(g))) {
 			return nil
 		}
 		g.leave()
@@ -178,6 +182,13 @@ func (a *admission) wait(g gate, s *stall, b *budget) *Error {
 		return errClientClosed
 	}
 	return a.limit.lateInQueue()
+}
+
+func (a *admission) slotsOf(g gate) int {
+	if g == a.small.gate {
+		return a.small.slots()
+	}
+	return cap(g)
 }
 
 // alarms gives the callers whose deadlines are close together one timer.

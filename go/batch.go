@@ -103,8 +103,14 @@ func (c *Client) BatchDelete(ctx context.Context, keys []string, opts ...Option)
 // batch repeats only the operations that were refused. They write about so many bytes.
 func (c *Client) batch(ctx context.Context, count, bytes int, op func(int) Op) ([]Result, error) {
 	b := newBudget(ctx, c.timeout)
-	if err := c.admission.enterToWrite(c.admission.point, &b, bytes); err != nil {
-		return nil, err
+	var late *Error
+	if bytes == 0 {
+		late = c.admission.enter(c.admission.point, &b)
+	} else {
+		late = c.admission.enterRawWrite(&b, bytes)
+	}
+	if late != nil {
+		return nil, late
 	}
 	defer b.leave()
 	run := batchRun{

@@ -28,13 +28,17 @@ type budget struct {
 	ctx context.Context
 	// A value of rpc.Now, and no later than the context's deadline.
 	deadline time.Duration
-	pause    time.Duration
+	// The whole time, from the beginning to the deadline.
+	timeout time.Duration
+	pause   time.Duration
 	// Where the call has entered last.
 	permit permit
 	// It counts a transaction or an atomic write as in flight.
 	place place
 	// The call's place in the window of large writes, or nil.
 	large *largeWrite
+	// The call's place in the window of small writes.
+	small smallWrite
 	// The cluster that has served a call of the budget, or nil. Later calls go to no other.
 	cluster *cluster
 	// The caller asks for the outcome of a lost commit, so it need not wait on a silent link.
@@ -46,7 +50,8 @@ func newBudget(ctx context.Context, timeout time.Duration) budget {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline)
 	}
-	return budget{ctx: ctx, deadline: rpc.Now() + clamp(timeout, 0, durationMax)}
+	timeout = clamp(timeout, 0, durationMax)
+	return budget{ctx: ctx, deadline: rpc.Now() + timeout, timeout: timeout}
 }
 
 // budgetWithin ends with the context or after the timeout, whichever comes first.
@@ -56,7 +61,10 @@ func budgetWithin(ctx context.Context, timeout time.Duration) budget {
 }
 
 func (b *budget) within(timeout time.Duration) budget {
-	return budget{ctx: b.ctx, deadline: clamp(rpc.Now()+timeout, 0, b.deadline), cluster: b.cluster}
+	now := rpc.Now()
+	deadline := clamp(now+timeout, 0, b.deadline)
+	timeout = longer(deadline-now, 0)
+	return budget{ctx: b.ctx, deadline: deadline, timeout: timeout, cluster: b.cluster}
 }
 
 // in returns a budget for the calls of something that belongs to a cluster, or to none yet.
@@ -67,13 +75,14 @@ func (b budget) in(c *cluster) budget {
 
 // leave gives up the call's permit and its place, if it has them.
 func (b *budget) leave() {
-	b.place.leave()
+	b.place.leave(b)
 	if b.large != nil {
 		b.large.leave(b.permit, b.deadline)
 		b.large = nil
 		b.permit = permit{}
 	}
 	b.permit.leave(b.deadline)
+	b.small.leave()
 }
 
 // tryTime returns the time without which no further try begins.
@@ -83,6 +92,8 @@ func (b *budget) tryTime() time.Duration {
 	}
 	return tryTimeMin
 }
+
+func (b *budget) began() time.Duration { return b.deadline - b.timeout }
 
 func (b *budget) left() time.Duration { return b.deadline - rpc.Now() }
 
@@ -103,9 +114,12 @@ func (b *budget) check(now time.Duration) *Error {
 // timeoutMs returns the time for the store. It is never 0, which has another meaning.
 func (b *budget) timeoutMs(now time.Duration) uint32 {
 	left := b.deadline - now
-	left -= clamp(left/20, 0, answerTimeMax)
+	left -= answerTime(left)
 	return uint32(clamp(left.Milliseconds(), 1, math.MaxUint32))
 }
+
+// answerTime returns how much earlier than its caller the store gives up a call with so much time.
+func answerTime(left time.Duration) time.Duration { return clamp(left/20, 0, answerTimeMax) }
 
 // isNear reports whether the next backOff may find no time for another try.
 func (b *budget) isNear() bool { return b.left() < b.pause+tryTimeMin+b.tryTime() }

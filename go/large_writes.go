@@ -57,17 +57,16 @@ func newLargeWrites() *largeWrites {
 	}
 }
 
-// enterToWrite is like enter, for a call that writes about so many bytes. The gate is for a small
-// one.
-func (a *admission) enterToWrite(g gate, b *budget, bytes int) *Error {
+// enterAtomicWrite is like enter, for an atomic write of about so many bytes.
+func (a *admission) enterAtomicWrite(b *budget, bytes int) *Error {
 	if bytes < largeBytesMin {
-		return a.enter(g, b)
+		return a.enter(a.atomicWrites, b)
 	}
 	return a.enterLarge(b, bytes)
 }
 
 func (a *admission) enterLarge(b *budget, bytes int) *Error {
-	q, timeout := a.large, b.left()
+	q := a.large
 	q.newestDeadline.Store(int64(b.deadline))
 	stall := a.stalls[q.calls]
 	stall.join()
@@ -94,7 +93,7 @@ func (a *admission) enterLarge(b *budget, bytes int) *Error {
 		return err
 	}
 	stall.hasPassed.Store(true)
-	if b.large = q.depart(bytes, b.deadline, timeout); b.large == nil {
+	if b.large = q.depart(bytes, b.deadline, b.timeout); b.large == nil {
 		b.leave()
 		return a.limit.lateInQueue()
 	}

@@ -276,6 +276,7 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 	}
 	if failure == nil && r.results.Refusal() == nil {
 		b.cluster = l.cluster
+		b.small.isDone = true
 		if commit, ok := r.results.(*generated.TxnCommitAnswer); ok {
 			l.cluster.commits.note(commit.CommittedTs)
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"pinion.invalid/pinion/internal/rpc"
 )
 
 // refuse plays a transaction that an overloaded store refuses.
@@ -66,15 +68,15 @@ func TestOnlyAPauseOfTheWholeTimeoutIsAnOverload(t *testing.T) {
 	f.equal(isOverload(rateLimited, time.Second, time.Second), false)
 }
 
-func TestEachRefusalLowersTheBoundOfOnePause(t *testing.T) {
+func TestEachRefusalLowersTheBoundAndProlongsThePause(t *testing.T) {
 	f := newFixture(t)
 	open := f.begun(3)
 	f.refuse(open[0], time.Hour)
-	running := f.admission.pauses.running.Load()
-	f.equal(running.bound.Load(), int64(2))
+	f.equal(f.admission.pauses.running.Load().bound, int64(2))
 	f.refuse(open[1], 2*time.Hour)
-	f.equal(f.admission.pauses.running.Load() == running, true)
-	f.equal(running.bound.Load(), int64(1))
+	running := f.admission.pauses.running.Load()
+	f.equal(running.bound, int64(1))
+	f.equal(running.end > rpc.Now()+time.Hour, true)
 
 	put := OpPut(f.key("a"), nil)
 	_, err := f.AtomicWrite(within(t, time.Millisecond), put)
@@ -87,14 +89,63 @@ func TestEachRefusalLowersTheBoundOfOnePause(t *testing.T) {
 	f.equal(f.admission.pauses.inFlight.Load(), int64(0))
 }
 
-func TestHeldWorkNeedsThePausesLengthAtItsEnd(t *testing.T) {
+func TestARefusalBoundsTheWorkThatIsThenInFlight(t *testing.T) {
 	f := newFixture(t)
-	f.refuse(f.begun(1)[0], 10*time.Minute)
-	short, long := f.held(background), f.held(within(t, time.Hour))
-	f.equal(len(f.admission.atomicWrites), 0)
-	f.admission.pauses.running.Load().timer.Reset(0)
-	f.fails(<-short, ErrUnavailable)
-	f.ok(<-long)
+	open := f.begun(4)
+	f.refuse(open[0], time.Hour)
+	open[1].Rollback()
+	open[2].Rollback()
+	f.refuse(open[3], time.Hour)
+	f.equal(f.admission.pauses.running.Load().bound, int64(0))
+}
+
+func TestATimeoutLowersTheBoundAndDoesNotProlongThePause(t *testing.T) {
+	f := newFixture(t)
+	open := f.begun(3)
+	f.refuse(open[0], time.Hour)
+	end := f.admission.pauses.running.Load().end
+	must(f.Begin(context.WithValue(within(t, time.Second), depthKey{}, 1)))
+	open[1].Rollback()
+	f.eventually(func() bool { return f.admission.pauses.inFlight.Load() == 1 })
+	running := f.admission.pauses.running.Load()
+	f.equal([]any{running.bound, running.end}, []any{int64(1), end})
+}
+
+func TestTheBoundDoublesAfterThePauseAndThenEnds(t *testing.T) {
+	p := pause{refusal: &Error{retryAfter: 80}, bound: 2, end: 100}
+	for now, wanted := range map[time.Duration][2]int64{
+		99: {2, 100}, 100: {3, 110}, 110: {6, 120}, 179: {384, 180}, 180: {0, 0},
+	} {
+		bound, risesAt := p.boundAt(now)
+		fixture{t: t}.equal([2]int64{bound, int64(risesAt)}, wanted)
+	}
+}
+
+func TestHeldWorkWaitsForARiseOnlyInAQuarterOfItsTime(t *testing.T) {
+	f := newFixture(t)
+	f.refuse(f.begun(1)[0], time.Hour)
+	running := *f.admission.pauses.running.Load()
+	late := newBudget(background, 2*time.Hour)
+	late.deadline -= 31 * time.Minute
+	f.equal(f.admission.awaitRise(&running, running.end, &late), running.refusal)
+
+	running.end = rpc.Now() + 50*time.Millisecond
+	f.admission.pauses.running.Store(&running)
+	must(f.AtomicWrite(background, OpPut(f.key("a"), nil)))
+	f.equal(rpc.Now() >= running.end, true)
+}
+
+func TestOnlyARetryBeginsWithAnAge(t *testing.T) {
+	f := newFixture(t)
+	var hasAge []bool
+	must(f.Transact(background, func(tx *Txn) error {
+		must(tx.Get(f.key("a")))
+		if hasAge = append(hasAge, tx.session.begin.AgeUs > 0); len(hasAge) == 1 {
+			tx.fail(newError(ErrUnavailable, "a lost store"))
+		}
+		return nil
+	}))
+	f.equal(hasAge, []bool{false, true})
 }
 
 func TestOnlyAMoveToAnotherStoreEndsAPause(t *testing.T) {

@@ -62,7 +62,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...Opti
 		return err
 	}
 	b := newBudget(ctx, c.timeout)
-	if err := c.admission.enterToWrite(c.admission.point, &b, len(value)); err != nil {
+	if err := c.admission.enterRawWrite(&b, len(value)); err != nil {
 		return err
 	}
 	return c.put(&b, key, value, o.ttlMs()).public()
@@ -82,8 +82,9 @@ func (c *Client) put(b *budget, key string, value []byte, ttlMs uint64) *Error {
 
 // Delete removes a raw key, if it is there.
 func (c *Client) Delete(ctx context.Context, key string) error {
-	params, results := &generated.RawDeleteRequest{Key: key, Family: c.family}, done()
-	return c.raw(ctx, generated.MethodRawDelete, writesRaw, params, &params.TimeoutMs, results)
+	params := &generated.RawDeleteRequest{Key: key, Family: c.family}
+	r := request{rawService, writesRaw, generated.MethodRawDelete, params, done(), &params.TimeoutMs}
+	return c.write(ctx, &r, len(key), func() {})
 }
 
 // DeleteRange removes the raw keys of a range, region by region. It refuses the zero Range, and so
@@ -175,7 +176,7 @@ func (c *Client) raw(
 // call has its turn.
 func (c *Client) write(ctx context.Context, r *request, bytes int, complete func()) error {
 	b := newBudget(ctx, c.timeout)
-	if err := c.admission.enterToWrite(c.admission.point, &b, bytes); err != nil {
+	if err := c.admission.enterRawWrite(&b, bytes); err != nil {
 		return err
 	}
 	defer b.leave()

@@ -6,6 +6,7 @@ package pinion
 import (
 	"context"
 	"errors"
+	"math"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,9 @@ type session struct {
 	mayHoldLocks bool
 	// The client asks for the outcome of a lost commit.
 	asksOutcome bool
+	isRetry     bool
+	// The key at which the transaction counts for the pauses of keys, or nil.
+	lockedKey *string
 }
 
 func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Error) {
@@ -94,6 +98,11 @@ func (s *session) beginOn(l *link) *Error {
 		return err
 	}
 	s.begin.TimeoutMs = uint32(clamp(int64(s.budget.timeoutMs(rpc.Now())), 1, txnTimeoutMsMax))
+	if s.isRetry {
+		// A store admits a transaction with an age as a retry.
+		age := rpc.Now() - s.budget.began()
+		s.begin.AgeUs = uint32(clamp(age.Microseconds(), 1, math.MaxUint32))
+	}
 	s.budget.place.noteTimeout(milliseconds(s.begin.TimeoutMs))
 	target, failure := l.conn.Open(s.budget.ctx, &rpc.Call{
 		Target: l.services[txnService], Method: generated.MethodTxnBegin, Params: &s.begin,
@@ -126,6 +135,7 @@ func (s *session) call(
 func (s *session) release() {
 	// The store must hear of the release before it gets the writes of the next transaction.
 	defer s.client.admission.memoryBudget.leave(&s.holding)
+	s.leaveKey()
 	if s.link == nil {
 		return
 	}
@@ -146,6 +156,7 @@ func (s *session) close() {
 
 // prepareRetry returns nil when the next attempt may begin, or else the transaction's error.
 func (s *session) prepareRetry(after *Error) *Error {
+	s.isRetry = true
 	s.client.admission.limit.note(after)
 	if after.Is(ErrConflict) {
 		// The store has dropped the writes, although it keeps the transaction for a restart.
@@ -249,7 +260,7 @@ func (a *attemptState) get(keys []string, wait *lockWait) ([]generated.TxnFound,
 	var results generated.TxnGetAnswer
 	var err *Error
 	if wait != nil {
-		err = a.call(generated.MethodTransactionLock, reads, wait.params(keys), &results)
+		err = a.lock(keys, wait, &results)
 	} else {
 		params := &generated.TransactionGetParams{Keys: keys}
 		err = a.call(generated.MethodTransactionGet, reads, params, &results)
@@ -259,6 +270,22 @@ func (a *attemptState) get(keys []string, wait *lockWait) ([]generated.TxnFound,
 	}
 	a.readTs, a.name.Start = results.ReadTs, Timestamp(results.StartTs)
 	return results.Results, checkFound(results.Results, len(keys))
+}
+
+// lock needs the keys in their order.
+func (a *attemptState) lock(keys []string, wait *lockWait, results *generated.TxnGetAnswer) *Error {
+	s := a.session
+	isFirstStep := s.link == nil && len(keys) > 0
+	if isFirstStep {
+		if err := s.enterKey(keys[0], wait); err != nil {
+			return err
+		}
+	}
+	err := a.call(generated.MethodTransactionLock, reads, wait.params(keys), results)
+	if err != nil {
+		s.noteLockError(err, isFirstStep)
+	}
+	return err
 }
 
 func (a *attemptState) page(scan *openScan, q pageQuery, results *generated.TxnScanAnswer) *Error {

@@ -123,7 +123,7 @@ func (s *Snapshot) stayIn(served *cluster) *Error {
 // It returns the timestamp of the commit.
 func (c *Client) AtomicWrite(ctx context.Context, ops ...Op) (Timestamp, error) {
 	b, bytes := newBudget(ctx, c.timeout), writtenBytes(ops)
-	enter := func() *Error { return c.admission.enterToWrite(c.admission.atomicWrites, &b, bytes) }
+	enter := func() *Error { return c.admission.enterAtomicWrite(&b, bytes) }
 	if err := c.admission.enterWork(&b, enter); err != nil {
 		return 0, err
 	}
