@@ -37,6 +37,7 @@ from ._kv.operations import (
     Get,
     LeaseRef,
     Put,
+    keys_of,
     names_any,
     to_bytes,
     to_family,
@@ -176,8 +177,12 @@ class AsyncClient:
         key = to_bytes(key)
         end = self._end(timeout)
         driver = self._drivers.current()
+        writes = driver.small_writes
+        if writes and writes.keys and names_any({"key": key}, writes.keys):
+            await writes.wait_in_turn((key,), end)
         if driver.waiting_keys and names_any({"key": key}, driver.waiting_keys):
-            return (await self._raw("get", {"key": key}, _READ, timeout)).get("value")
+            request: Struct = {"key": key, "family": self._family}
+            return (await driver.call_in_turn("get", request, _READ, end, 0)).get("value")
         # Unlike `_call`, this builds no request before it may pass the gate, which saves memory in
         # a burst.
         if driver.gate.is_full:
@@ -203,20 +208,32 @@ class AsyncClient:
         if type(value) is not bytes and not isinstance(value, str):
             value = to_bytes(value)
         size = len(value)
-        takes_turn = size >= LARGE_BYTES_MIN or (
-            driver.waiting_keys and names_any({"key": key}, driver.waiting_keys)
-        )
-        if driver.gate.is_full and not takes_turn:
-            await driver.gate.wait(size, end)
-        request: Struct = {"key": key, "value": value, "family": self._family}
-        if ttl is not None:
-            request["ttlMs"] = to_ttl_ms(ttl)
-        if takes_turn:
-            await driver.call_in_turn("put", request, _RAW_WRITE, end, size)
-            return
-        if type(value) is not bytes:
-            request["value"] = to_bytes(value)
-        await driver.call("raw", "put", request, _RAW_WRITE, end, size)
+        seconds = self._timeout if timeout is None else timeout
+        writes = driver.small_writes
+        if writes and (writes.is_full if size < LARGE_BYTES_MIN else writes.keys):
+            await writes.wait_in_turn((key,), end)
+        ticket = writes.start(seconds) if writes and size < LARGE_BYTES_MIN else None
+        began = time.monotonic()
+        is_done = False
+        try:
+            takes_turn = size >= LARGE_BYTES_MIN or (
+                driver.waiting_keys and names_any({"key": key}, driver.waiting_keys)
+            )
+            if driver.gate.is_full and not takes_turn:
+                await driver.gate.wait(size, end)
+            request: Struct = {"key": key, "value": value, "family": self._family}
+            if ttl is not None:
+                request["ttlMs"] = to_ttl_ms(ttl)
+            if takes_turn:
+                await driver.call_in_turn("put", request, _RAW_WRITE, end, size)
+            else:
+                if type(value) is not bytes:
+                    request["value"] = to_bytes(value)
+                await driver.call("raw", "put", request, _RAW_WRITE, end, size)
+            is_done = True
+        finally:
+            if writes and ticket:
+                writes.end(ticket, time.monotonic() - began, is_done)
 
     async def delete(self, key: Data, *, timeout: float | None = None) -> None:
         """Removes a raw key, if it is there."""
@@ -384,7 +401,7 @@ class AsyncClient:
         gate = self._drivers.current().atomic_writes
         if gate.is_full:
             await gate.wait(0, deadline.end)
-        place = deadline.place = Place(self._stores.pauses, is_nested())
+        place = deadline.place = Place(self._stores.pauses, deadline, is_nested())
         place.take_slot(gate, deadline.end)
         try:
             write = self._stores.atomic_write(mutations, deadline)
@@ -624,7 +641,7 @@ class AsyncClient:
         """Begins a transaction that is not retried. The options are those of `transact`."""
         options = _begin_options(strict, serializable, pessimistic, from_replicas)
         session = Session(self._stores, self._deadline(timeout), options)
-        session.deadline.place = Place(self._stores.pauses, is_nested())
+        session.deadline.place = Place(self._stores.pauses, session.deadline, is_nested())
         return AsyncTransaction(session, self._run, self)
 
     async def transact(
@@ -659,7 +676,8 @@ class AsyncClient:
             except BaseException:
                 scope.close()
                 raise
-        place = session.deadline.place = Place(self._stores.pauses, scope.depth > 0)
+        place = Place(self._stores.pauses, session.deadline, scope.depth > 0)
+        session.deadline.place = place
         place.take_slot(gate, session.deadline.end)
         try:
             first_try = None
@@ -799,12 +817,30 @@ class AsyncClient:
     ) -> Struct:
         size = 0 if effect is Effect.READ else written_bytes(request)
         driver = self._drivers.current()
-        waiting = driver.waiting_keys
-        if size >= LARGE_BYTES_MIN or (waiting and target == "raw" and names_any(request, waiting)):
-            return await driver.call_in_turn(method, request, effect, end, size)
-        if driver.gate.is_full:
-            await driver.gate.wait(size, end)
-        return await driver.call(target, method, request, effect, end, size)
+        writes = driver.small_writes if target == "raw" else None
+        ticket = None
+        if writes:
+            timeout = end - time.monotonic()
+            counts = size < LARGE_BYTES_MIN and effect in (_RAW_WRITE, Effect.BATCH_WRITE)
+            follows = writes.keys and (effect is not _READ or names_any(request, writes.keys))
+            if follows or (counts and writes.is_full):
+                await writes.wait_in_turn(keys_of(request), end)
+            ticket = writes.start(timeout) if counts else None
+        began = time.monotonic()
+        is_done = False
+        try:
+            waiting = driver.waiting_keys if target == "raw" else None
+            if size >= LARGE_BYTES_MIN or (waiting and names_any(request, waiting)):
+                answer = await driver.call_in_turn(method, request, effect, end, size)
+            else:
+                if driver.gate.is_full:
+                    await driver.gate.wait(size, end)
+                answer = await driver.call(target, method, request, effect, end, size)
+            is_done = True
+            return answer
+        finally:
+            if writes and ticket:
+                writes.end(ticket, time.monotonic() - began, is_done)
 
 
 def _watched(key: Data | None, start: Data, end: Data, prefix: Data) -> Struct:

@@ -57,12 +57,12 @@ class CountedText(str):
 # The manual promises at most 1,000 requests and 16 MiB of small values in flight, and a first
 # window of 256 KiB.
 @pytest.mark.parametrize(
-    ("value_bytes", "in_flight_max"),
-    [(1, 1000), (30 << 10, 547), (64 << 10, 4)],
-    ids=["calls", "bytes", "window"],
+    ("value_bytes", "small_window", "in_flight_max"),
+    [(1, 2000, 1000), (30 << 10, 2000, 547), (64 << 10, None, 4), (1, None, 16)],
+    ids=["calls", "bytes", "large window", "small window"],
 )
 def test_a_burst_of_puts_is_encoded_only_up_to_the_bound(
-    address: str, keys: list[bytes], value_bytes: int, in_flight_max: int
+    address: str, keys: list[bytes], value_bytes: int, small_window: int | None, in_flight_max: int
 ) -> None:
     value = CountedText("v" * value_bytes)
     count = in_flight_max + 50
@@ -73,6 +73,8 @@ def test_a_burst_of_puts_is_encoded_only_up_to_the_bound(
             driver = client._drivers.current()
             while not driver._pump or driver.gate.is_full:
                 await client.get(keys[0])
+            if small_window:
+                driver.small_writes.calls_max = small_window
             puts = asyncio.gather(*(client.put(keys[0], value) for _ in range(count)))
             # All puts start in the next iteration of the loop, so none has ended when this resumes.
             await asyncio.sleep(0)

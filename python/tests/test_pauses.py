@@ -1,16 +1,20 @@
 """The pause that an overloaded store asks for. tests/clients has the rules that all share."""
 
 import asyncio
+import math
+import time
 from collections.abc import Awaitable, Callable, Iterator
 
 import pinion_kv as kv
 import pytest
 from cluster import PATIENT, wait_until
-from pinion_kv._backpressure.pause import Pauses, Place
+from pinion_kv._backpressure.pause import Pauses, Place, _Pause
+from pinion_kv._calls.deadline import Deadline
 from pinion_kv._rpc.messages import Failure
 from pinion_kv._rpc.questions import Call
 from pinion_kv._rpc.wire import Struct
 from pinion_kv._transport.channel import Channel
+from pinion_kv._transport.connection import Connection
 from support import warm, warm_async
 
 PAUSE_SECONDS = 3600
@@ -79,7 +83,7 @@ async def pause(address: str, key: bytes, refusals: list[int]) -> kv.AsyncClient
 def test_only_a_pause_of_the_whole_timeout_is_an_overload(
     timeouts_ms: list[int], pause_seconds: float, code: str | None, is_overload: bool
 ) -> None:
-    place = Place(Pauses(), is_nested=False)
+    place = Place(Pauses(), Deadline(1), is_nested=False)
     for timeout_ms in timeouts_ms:
         place.note_timeout(timeout_ms)
     error = kv.UnavailableError("busy")
@@ -107,7 +111,7 @@ def test_refused_work_fails_and_further_work_waits_until_the_close(
     asyncio.run(test())
 
 
-def test_each_refusal_lowers_the_bound_of_one_pause(
+def test_each_refusal_lowers_the_bound_and_prolongs_the_pause(
     address: str, keys: list[bytes], refusals: list[int]
 ) -> None:
     with warm(kv.Client(address, **PATIENT)) as client:
@@ -125,7 +129,8 @@ def test_each_refusal_lowers_the_bound_of_one_pause(
         refusals.append(2 * PAUSE_SECONDS)
         with pytest.raises(kv.UnavailableError):
             client.atomic_write([kv.Delete(keys[0])])
-        assert (pauses._latest, running.bound) == (running, 1)
+        assert pauses._latest.bound == 1
+        assert pauses._latest.end > running.end + PAUSE_SECONDS
         with pytest.raises(kv.UnavailableError) as held:
             client.transact(lambda it: it.get(keys[0]), timeout=0.01)
         assert held.value.kind == "serverBusy"
@@ -139,19 +144,83 @@ def test_each_refusal_lowers_the_bound_of_one_pause(
         client.transact(outer)
 
 
-def test_a_move_ends_the_pause_for_work_that_has_its_length_left(
+def test_only_a_move_to_another_store_ends_the_pause(
     address: str, keys: list[bytes], refusals: list[int]
 ) -> None:
     async def test() -> None:
         async with await pause(address, keys[0], refusals) as client:
-            short = await hold(client, client.atomic_write([kv.Put(keys[0], "v")]))
-            write = client.atomic_write([kv.Put(keys[1], "v")], timeout=2 * PAUSE_SECONDS)
-            long = await hold(client, write)
+            pauses = client._stores.pauses
             client._stores.store_state().retire("a test")
             await client.get(keys[0])
-            await long
-            with pytest.raises(kv.UnavailableError):
-                await short
-            assert await client.txn_get(keys[:2]) == [None, b"v"]
+            assert pauses._holds()
+            write = client.atomic_write([kv.Put(keys[1], "v")], timeout=2 * PAUSE_SECONDS)
+            held = await hold(client, write)
+            pauses._store = "another store"
+            client._stores.store_state().retire("a test")
+            await client.get(keys[0])
+            await held
 
     asyncio.run(test())
+
+
+def test_the_bound_doubles_after_the_pause_and_then_ends() -> None:
+    refusal = kv.UnavailableError("busy")
+    refusal._retry_after = 80
+    ended = _Pause(refusal, None, 2)
+    ended.end = 100
+    bounds = [ended.bound_at(now) for now in (99, 100, 110, 179, 180)]
+    assert bounds == [(2, 100), (3, 110), (6, 120), (384, 180), (math.inf, 180)]
+
+
+def test_a_timeout_lowers_the_bound_and_does_not_prolong_the_pause(
+    address: str, keys: list[bytes], refusals: list[int]
+) -> None:
+    async def test() -> None:
+        async with await pause(address, keys[0], refusals) as client:
+            pauses = client._stores.pauses
+            pauses._latest.bound, end = 3, pauses._latest.end
+            for deadline in Deadline.until(0), Deadline(PAUSE_SECONDS):
+                place = Place(pauses, deadline, is_nested=False)
+                assert place.try_enter()
+                place.leave()
+            assert (pauses._latest.bound, pauses._latest.end) == (2, end)
+
+    asyncio.run(test())
+
+
+def test_held_work_waits_for_a_rise_only_in_a_quarter_of_its_time(
+    address: str, keys: list[bytes], refusals: list[int]
+) -> None:
+    async def test() -> None:
+        async with await pause(address, keys[0], refusals) as client:
+            pauses = client._stores.pauses
+            late = Deadline(2 * PAUSE_SECONDS)
+            late.began -= PAUSE_SECONDS
+            with pytest.raises(kv.UnavailableError):
+                await Place(pauses, late, is_nested=False).wait()
+            pauses._latest.end = time.monotonic() + 0.05
+            await client.atomic_write([kv.Put(keys[0], "v")])
+            assert time.monotonic() >= pauses._latest.end
+
+    asyncio.run(test())
+
+
+def test_only_a_retry_begins_with_an_age(
+    address: str, keys: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_age: list[bool] = []
+    begin = Connection.begin
+
+    def note(connection: Connection, request: Struct) -> str:
+        has_age.append(request.get("ageUs", 0) > 0)
+        return begin(connection, request)
+
+    def function(transaction: kv.Transaction) -> None:
+        transaction.lock([keys[0]])
+        if len(has_age) == 1:
+            raise kv.UnavailableError("a lost store")
+
+    monkeypatch.setattr(Connection, "begin", note)
+    with kv.Client(address, **PATIENT) as client:
+        client.transact(function)
+    assert has_age == [False, True]

@@ -65,7 +65,7 @@ class Gate:
             if self._paused_until:
                 self.pause(self._paused_until - time.monotonic())
         self._admit_soon()
-        self.stall.watch()
+        self._watch()
         return permit
 
     def enter(self, size: int) -> int:
@@ -112,6 +112,9 @@ class Gate:
             self._admit_soon()
             self._pause_timer.cancel()
             self._pause_timer = None
+
+    def _watch(self) -> None:
+        self.stall.watch()
 
     def _set_aside(self) -> None:
         # More calls would not get past a pause or the user's limit either.

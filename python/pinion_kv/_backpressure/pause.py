@@ -2,7 +2,8 @@
 
 During a pause the client has no more work in flight than it had at the refusal, and the place of
 each refused call stays empty. So admitted work still makes room for new work, and the store stays
-busy without refusing more. Work is a transaction or an atomic write.
+busy without refusing more. After the pause the bound doubles step by step, or the client would
+flood the store until the next refusal. Work is a transaction or an atomic write.
 
 Work enters and leaves on any thread, without a lock, and waits on the I/O thread. So threads that
 race may each pass the bound by one.
@@ -19,6 +20,7 @@ from typing import TYPE_CHECKING, Protocol
 from .._errors import ClosedError, PinionError
 
 if TYPE_CHECKING:
+    from .._calls.deadline import Deadline
     from .._rpc.wire import Struct
     from .._transport.channel import Channel
 
@@ -26,6 +28,10 @@ if TYPE_CHECKING:
 _HEADER_TIMEOUT_MS_MAX = 60_000
 # A retry may have less time than the short pause of a store that finds no leader.
 _RETRY_PAUSE_MS_MIN = 150
+# After a pause, its bound rises in so many steps within the pause's length, and then ends.
+_STEPS = 8
+# Work may be held back for one part in so many of its timeout.
+_HELD_PART = 4
 
 
 class _Slots(Protocol):
@@ -39,17 +45,24 @@ class _Slots(Protocol):
 
 
 class _Pause:
-    """It ends early when the client leaves the store of the channel, or loses the channel."""
+    """It holds nothing back while the channel is lost, because only new work replaces that."""
 
     def __init__(self, refusal: PinionError, channel: Channel, bound: int) -> None:
         # The original will get a traceback, which keeps its caller's objects alive.
         self.refusal = copy.copy(refusal)
         self.end = time.monotonic() + refusal._retry_after
         self.bound = bound
-        self._channel = channel
+        self.channel = channel
 
-    def is_running(self) -> bool:
-        return time.monotonic() < self.end and self._channel.is_usable()
+    def bound_at(self, now: float) -> tuple[float, float]:
+        """Returns the bound, which is infinite once it is gone, and when it rises."""
+        if now < self.end:
+            return self.bound, self.end
+        step_seconds = self.refusal._retry_after / _STEPS
+        if now >= self.end + _STEPS * step_seconds:
+            return math.inf, now
+        step = int((now - self.end) / step_seconds)
+        return (self.bound + 1) << step, self.end + (step + 1) * step_seconds
 
 
 class Pauses:
@@ -60,11 +73,17 @@ class Pauses:
         self._in_flight: set[Place] = set()
         self._latest: _Pause | None = None
         self._main: Channel | None = None
+        self._store = ""
         self._waiters: set[asyncio.Future[None]] = set()
 
-    def note_main(self, channel: Channel) -> None:
-        """Notes the client's new main connection, which may lead to another store."""
+    def note_main(self, channel: Channel, store: str) -> None:
+        """Notes the client's new main connection. A move to another store ends the pause."""
+        if store != self._store:
+            self._latest = None
+        elif pause := self._latest:
+            pause.channel = channel
         self._main = channel
+        self._store = store
         self.wake_all()
 
     def wake_all(self) -> None:
@@ -77,35 +96,38 @@ class Pauses:
 
     def _holds(self) -> bool:
         pause = self._latest
-        return pause is not None and len(self._in_flight) >= pause.bound and pause.is_running()
+        if not (pause and pause.channel.is_usable()):
+            return False
+        return len(self._in_flight) >= pause.bound_at(time.monotonic())[0]
 
     def _note_refusal(self, refusal: PinionError, channel: Channel) -> None:
         if not channel.is_usable():
             return
         pause = self._latest
-        if not (pause and pause.is_running()):
-            # Only the I/O thread notices the end of a connection that has no call.
-            watched = self._main if self._main and self._main.is_usable() else channel
-            pause = self._latest = _Pause(refusal, watched, len(self._in_flight))
-        pause.bound = max(pause.bound - 1, 0)
+        present = pause.bound_at(time.monotonic())[0] if pause else math.inf
+        bound = int(min(present, len(self._in_flight)))
+        # Only the I/O thread notices the end of a connection that has no call.
+        watched = self._main if self._main and self._main.is_usable() else channel
+        self._latest = _Pause(refusal, watched, max(bound - 1, 0))
 
-    async def _wait_for_end(self, end: float) -> None:
+    async def _wait_for_rise(self, latest: float) -> None:
         pause = self._latest
-        assert pause
-        loop = asyncio.get_running_loop()
-        while not self.is_closed and pause.is_running() and (now := time.monotonic()) < end:
+        if pause and not self.is_closed:
+            now = time.monotonic()
+            rises_at = pause.bound_at(now)[1]
+            loop = asyncio.get_running_loop()
             waiter = loop.create_future()
-            timer = loop.call_later(min(pause.end, end) - now, _wake, waiter)
+            timer = loop.call_later(min(rises_at, latest) - now, _wake, waiter)
             self._waiters.add(waiter)
             try:
                 await waiter
             finally:
                 self._waiters.discard(waiter)
                 timer.cancel()
+            if self._latest and not self.is_closed and latest < min(rises_at, time.monotonic()):
+                raise copy.copy(pause.refusal)
         if self.is_closed:
             raise ClosedError("the client is closed")
-        if end - time.monotonic() < pause.refusal._retry_after:
-            raise copy.copy(pause.refusal)
 
 
 class Place:
@@ -114,10 +136,21 @@ class Place:
     No pause holds back work that `is_nested` in a transaction, because that one waits for it.
     """
 
-    __slots__ = ("_has_left", "_is_nested", "_pause_seconds_min", "_pauses", "_slots")
+    __slots__ = (
+        "_began",
+        "_end",
+        "_has_left",
+        "_is_nested",
+        "_pause_seconds_min",
+        "_pauses",
+        "_slots",
+    )
 
-    def __init__(self, pauses: Pauses, is_nested: bool) -> None:
+    def __init__(self, pauses: Pauses, deadline: Deadline, is_nested: bool) -> None:
         self._pauses = pauses
+        # The deadline refers to the place, so a reference to it would make a cycle.
+        self._began = deadline.began
+        self._end = deadline.end
         self._is_nested = is_nested
         self._has_left = False
         # A store that refuses the latest try for overload asks for at least this pause.
@@ -142,16 +175,21 @@ class Place:
             pauses._in_flight.discard(self)
         return True
 
-    async def wait(self, end: float) -> None:
-        """Waits on the I/O thread for the end of the pause, after `try_enter` has failed.
+    async def wait(self) -> None:
+        """Waits on the I/O thread until the bound may have risen, after `try_enter` has failed.
 
-        It raises the store's refusal if less time is then left than the pause was long. All work
-        that has gathered in a pause would otherwise be sent at its end, and be refused.
+        It raises the store's refusal unless that is early in the work's time. Work that is sent
+        late would only be refused.
         """
+        self.step_aside()
+        await self._pauses._wait_for_rise(self._began + (self._end - self._began) / _HELD_PART)
+
+    def step_aside(self) -> None:
+        """Lets other work have the place and its slot. Any thread may call this."""
+        self._pauses._in_flight.discard(self)
         if slot := self._pop_slot():
-            gate, generation, slot_end = slot
-            gate.leave_soon(0, generation, slot_end)
-        await self._pauses._wait_for_end(end)
+            gate, generation, end = slot
+            gate.leave_soon(0, generation, end)
 
     def note_header(self, request: Struct) -> None:
         """Notes the time that the store gives a call with a header."""
@@ -178,7 +216,12 @@ class Place:
     def leave(self) -> None:
         """Ends the work. If it has taken a slot, this must run on that loop."""
         self._has_left = True
-        self._pauses._in_flight.discard(self)
+        pauses = self._pauses
+        pause = pauses._latest
+        # The refusal of work that times out during a pause is probably on its way.
+        if pause and self in pauses._in_flight and self._end <= time.monotonic() < pause.end:
+            pause.bound = max(pause.bound - 1, 0)
+        pauses._in_flight.discard(self)
         if slot := self._pop_slot():
             gate, generation, end = slot
             gate.leave(0, generation, end)

@@ -15,6 +15,8 @@ RATE_LIMITED = "rateLimited"
 CUT_OFF = "cutOff"
 # The limit for the wait of a lock has passed. That is no conflict: the transaction goes on.
 WAIT_LIMIT = "waitLimit"
+# The queue of a lock is too long for the transaction's time.
+QUEUE_TOO_LONG = "queueTooLong"
 _DENIED = f"{REMOTE}permission denied: "
 _RIGHTS_CHANGED = "connect again"
 _STOPPED_DURING_CALL = "the store stopped during this call"

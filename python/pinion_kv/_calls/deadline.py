@@ -81,8 +81,8 @@ class Deadline:
         return self.end - time.monotonic()
 
     def age_us(self) -> int:
-        """Returns the time since the first try began, as an `ageUs`."""
-        return min(int((time.monotonic() - self.began) * 1e6), _AGE_US_MAX)
+        """Returns the time since the first try began, as an `ageUs`, in which 0 means no retry."""
+        return min(int((time.monotonic() - self.began) * 1e6) + 1, _AGE_US_MAX)
 
     def timeout_ms(self) -> int:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""

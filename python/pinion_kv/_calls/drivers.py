@@ -27,6 +27,7 @@ from typing import Any, TypeVar
 from .._backpressure.gate import Gate
 from .._backpressure.large_writes import LargeWrites
 from .._backpressure.pause import Place
+from .._backpressure.small_writes import SmallWrites
 from .._backpressure.stall import to_identity
 from .._backpressure.tries import Tries
 from .._cluster.store_state import StoreState
@@ -65,6 +66,7 @@ class LoopDriver:
         self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
         self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
         self.first_reads = Gate(loop, _FIRST_READS_MAX, stores.limit, self._probe)
+        self.small_writes = SmallWrites(loop, _CALLS_MAX, stores.limit)
         self.large_writes = LargeWrites(loop, stores.limit, self._probe)
         # The keys of the calls that wait there.
         self.waiting_keys = self.large_writes.keys
@@ -285,6 +287,8 @@ class ThreadDriver:
     """
 
     gate = transactions = atomic_writes = first_reads = _OpenGate()
+    # A thread has one call in flight, which needs no window.
+    small_writes = None
 
     def __init__(self, stores: Stores) -> None:
         # The calls of different threads have no order.

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Collection
 from contextlib import ExitStack
 
 from .._backpressure.admission import Admission
+from .._backpressure.key_pauses import KeyPauses
 from .._backpressure.large_writes import LARGE_BYTES_MIN, LargeWrites
 from .._backpressure.rate_limit import RecentLimit
 from .._backpressure.stall import to_identity
@@ -44,6 +45,7 @@ class Stores:
         self.store_state = self.failover.store_state
         self.close = self.failover.close
         self.pauses = self.failover.pauses
+        self.key_pauses = KeyPauses()
         # By process: a forked child must not wait behind its parent's calls.
         self._admissions: defaultdict[int, Admission] = defaultdict(Admission)
         self._large_writes: dict[int, LargeWrites] = {}
@@ -178,7 +180,7 @@ class Stores:
             if not place or place.try_enter():
                 return permit
             permit.close()
-            await place.wait(deadline.end)
+            await place.wait()
 
     def may_have_limit(self) -> bool:
         """Only users have limits. Any thread may call this."""
@@ -196,7 +198,7 @@ class Stores:
         if (size := sum(map(size_of, mutations))) >= LARGE_BYTES_MIN:
             turn = ("atomicWrite", request, Effect.COMMIT, deadline, size)
             while not (answer := await self.write_in_turn(*turn)):
-                await deadline.place.wait(deadline.end)
+                await deadline.place.wait()
         else:
             with await self._admit(mutations, size, deadline):
                 answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)

@@ -260,7 +260,7 @@ class Failover:
 
     def _set_current(self, connection: Connection) -> None:
         self.current = connection
-        self.pauses.note_main(connection.channel)
+        self.pauses.note_main(connection.channel, connection.label)
         self._search = None
         self._earlier_search = None
         self._away_seconds = 0.0

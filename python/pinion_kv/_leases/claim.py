@@ -84,7 +84,7 @@ class Claim:
             delete = to_mutation(Delete(self.name, UnchangedSince(self.version)))
             demand = to_mutation(DemandLease(self.lease))
             own_deadline = Deadline.until(deadline.end)
-            place = own_deadline.place = Place(stores.pauses, is_nested=False)
+            place = own_deadline.place = Place(stores.pauses, own_deadline, is_nested=False)
             try:
                 await stores.atomic_write([delete, demand], own_deadline)
                 return True

@@ -201,7 +201,7 @@ class FirstTry:
                     await gate.wait(0, deadline.end)
                 if place.try_enter():
                     break
-                await self._run(place.wait(deadline.end), deadline)
+                await self._run(place.wait(), deadline)
             generation = gate.enter(0)
             try:
                 return await self._send_first_read(driver, request, place)

@@ -14,7 +14,9 @@ import time
 from collections import deque
 from collections.abc import Collection
 
+from .._backpressure.key_pauses import refusal_delay
 from .._backpressure.memory_budget import Share
+from .._calls.codes import QUEUE_TOO_LONG
 from .._calls.deadline import Deadline, set_timeout
 from .._calls.idempotent import ask_outcome
 from .._calls.retry import Effect
@@ -80,6 +82,9 @@ class Session:
         self.changed_key = b""
         self._has_written = False
         self._is_released = False
+        self._is_retry = False
+        # The error of a paused key, which has ended the try.
+        self._refusal: PinionError | None = None
         self._denial = ""
         self._retry_permit: contextlib.ExitStack | None = None
         self._share = Share(deadline.began)
@@ -134,9 +139,36 @@ class Session:
     async def lock(self, keys: list[bytes], wait: float | None) -> list[bytes | None]:
         # In key order, so that two such calls cannot deadlock.
         ordered = sorted(set(keys))
+        has_begun = self._connection or (self.reservation and self.reservation.start_ts())
+        is_first_step = bool(ordered) and not has_begun
+        if is_first_step:
+            await self._enter_key(ordered[0], may_be_refused=wait is None and not self._is_retry)
         found = self.get(ordered, "lock") if wait is None else self._lock_within(ordered, wait)
-        values = dict(zip(ordered, await found, strict=True))
+        try:
+            values = dict(zip(ordered, await found, strict=True))
+        except PinionError as error:
+            key_pauses = self._stores.key_pauses
+            is_refused = error.code == QUEUE_TOO_LONG and not self._refusal
+            if is_first_step or is_refused:
+                key_pauses.leave(self.deadline)
+            if is_refused:
+                key_pauses.note_refusal(error, self.deadline.end - self.deadline.began)
+            raise
         return [values[key] for key in keys]
+
+    async def _enter_key(self, key: bytes, may_be_refused: bool) -> None:
+        """Counts the transaction at the smallest key of its first step, unless that is paused."""
+        self._check_open()
+        deadline = self.deadline
+        key_pauses = self._stores.key_pauses
+        if may_be_refused and (refusal := key_pauses.refusal(key, deadline.end - deadline.began)):
+            self._refusal = refusal
+            if deadline.place:
+                deadline.place.step_aside()
+            await asyncio.sleep(refusal_delay(deadline.seconds_left()))
+            raise copy.copy(refusal)
+        # The tries of a transaction share their deadline.
+        key_pauses.enter(deadline, key)
 
     async def _lock_within(self, keys: list[bytes], wait: float) -> list[bytes | None]:
         """It passes the client's queues of keys, where the wait would have no limit."""
@@ -211,6 +243,7 @@ class Session:
         """Makes the store drop the transaction and free its locks."""
         self._is_released = True
         self._share.leave()
+        self._stores.key_pauses.leave(self.deadline)
         # The tries of `transact` share their place, which that leaves.
         if self.deadline.place and not self._may_restart:
             self.deadline.place.leave()
@@ -231,6 +264,7 @@ class Session:
         self._stores.limit.note(after)
         session = Session(self._stores, self.deadline, self.options, may_restart=True)
         session.origin = self.origin
+        session._is_retry = True
         has_keys = self._connection or (self.reservation and self.reservation.start_ts())
         if has_keys and isinstance(after, ConflictError) and not self.deadline.is_near():
             # The wait for the keys may fail.
@@ -317,7 +351,7 @@ class Session:
     async def _begin(self, with_spare: bool = False) -> Connection:
         self._check_open()
         while (place := self.deadline.place) and not (self._connection or place.try_enter()):
-            await place.wait(self.deadline.end)
+            await place.wait()
             self._check_open()
         home = self.reservation.home() if self.reservation else None
         connection = self._connection or await self._stores.connection_at(home, self.deadline)
@@ -342,6 +376,9 @@ class Session:
         timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
         if place := self.deadline.place:
             place.note_timeout(timeout_ms)
+        if self._is_retry:
+            # A store admits a transaction with an age as a retry.
+            start["ageUs"] = self.deadline.age_us()
         self._target = connection.begin({"timeoutMs": timeout_ms, **self.options, **start})
         self._connection = connection
 
@@ -397,6 +434,8 @@ class Session:
     def _check_open(self) -> None:
         if self._is_released:
             raise ClosedError("the transaction has ended")
+        if self._refusal:
+            raise copy.copy(self._refusal)
 
     def _write(self, connection: Connection) -> None:
         """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""
