@@ -17,6 +17,7 @@ import { type Answer, Call, call, type Plan, plan, type Success } from "./transp
 import { leftError } from "./transport/cluster";
 import { Deadline, now } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
+import { QUEUE_TOO_LONG, refusalDelayMs } from "./transport/key-pauses";
 import { MUTATION_OVERHEAD_BYTES } from "./transport/memory-budget";
 import { type ServerTxn, TIMEOUT_MS_MAX } from "./transport/server-txn";
 
@@ -91,9 +92,46 @@ export class Attempt {
     return (await Promise.all(reads)).flatMap((read) => read.results);
   }
 
-  /** Each part is sent after the one before, and gets what is left of the limit. */
-  async lockWithin(keys: readonly Data[], limitMs: number): Promise<codec.TxnFound[]> {
+  /** The keys must be in their order. The pauses of keys count a first step at its smallest. */
+  async lock(keys: readonly Buffer[], limitMs: number | undefined): Promise<codec.TxnFound[]> {
     this.checkOpen();
+    const { serverTxn } = this;
+    const { keyPauses } = this.dispatcher;
+    const { timeoutMs } = serverTxn.deadline;
+    const isFirstStep = serverTxn.isNew && keys.length > 0;
+    if (isFirstStep) {
+      const key = keys[0].toString("latin1");
+      const mayBeRefused = limitMs === undefined && !serverTxn.isRetry;
+      const refusal = mayBeRefused && keyPauses.refusal(key, timeoutMs);
+      if (refusal) return this.refuse(refusal);
+      keyPauses.enter(serverTxn, key);
+    }
+    try {
+      if (limitMs === undefined) return await this.get(keys, "lock");
+      return await this.lockWithin(keys, limitMs);
+    } catch (error) {
+      const isRefused = error instanceof ConflictError && error.code === QUEUE_TOO_LONG;
+      if (isFirstStep || isRefused) keyPauses.leave(serverTxn);
+      if (isRefused && serverTxn.isOpen) keyPauses.noteRefusal(error, timeoutMs);
+      throw error;
+    }
+  }
+
+  /** Ends the try as the store would, with nothing sent. */
+  private async refuse(refusal: PinionError): Promise<never> {
+    const { deadline } = this.serverTxn;
+    this.serverTxn.stop(refusal);
+    this.pendingReadCount++;
+    try {
+      await this.dispatcher.pause(refusalDelayMs(deadline.leftMs()), deadline);
+    } finally {
+      this.pendingReadCount--;
+    }
+    throw refusal;
+  }
+
+  /** Each part is sent after the one before, and gets what is left of the limit. */
+  private async lockWithin(keys: readonly Data[], limitMs: number): Promise<codec.TxnFound[]> {
     const found = [];
     const began = now();
     // The read is also pending between its parts.

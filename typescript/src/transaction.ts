@@ -180,12 +180,7 @@ export class Transaction {
     // In the order of their bytes, so that two such calls cannot deadlock.
     const ordered = [...new Set(names)].sort();
     const orderedKeys = ordered.map((name) => Buffer.from(name, "latin1"));
-    const attempt = this.#attempt;
-    const locked =
-      waitMs === undefined
-        ? attempt.get(orderedKeys, "lock")
-        : attempt.lockWithin(orderedKeys, waitMs);
-    const values = (await locked).map(toValue);
+    const values = (await this.#attempt.lock(orderedKeys, waitMs)).map(toValue);
     const byName = new Map(ordered.map((name, index) => [name, values[index]]));
     return names.map((name) => byName.get(name) ?? null);
   }

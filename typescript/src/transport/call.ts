@@ -22,6 +22,8 @@ import type { Effect } from "./retry";
 import type { CallQueue, Queued } from "./call-queue";
 import { UNSENT } from "./rate-limit";
 import type { Waiter } from "./schedule";
+import type { Ticket } from "./small-window";
+import type { SmallWrite } from "./small-writes";
 
 /** The store answers at the deadline, and its answer may say that a write was not done. */
 export const GRACE_MS = 250;
@@ -74,7 +76,7 @@ interface Common {
 }
 
 export class Call<Params extends object, Results extends Answer, Value>
-  implements Waiter, Queued, Asker, Occupant, Origin
+  implements Waiter, SmallWrite, Asker, Occupant, Origin
 {
   dueAt = 0;
   heapIndex = -1;
@@ -83,7 +85,7 @@ export class Call<Params extends object, Results extends Answer, Value>
   /** Whether any try was handed to a socket. */
   wasSent = false;
   sentAt = 0;
-  private state: "waiting" | "sent" | "overdue" | "pausing" | "ended" = "waiting";
+  private state: "unadmitted" | "waiting" | "sent" | "overdue" | "pausing" | "ended" = "waiting";
   private connection: Connection | undefined = undefined;
   private question = 0;
   private bytes = 0;
@@ -91,6 +93,8 @@ export class Call<Params extends object, Results extends Answer, Value>
   refusal: PinionError | undefined = undefined;
   place: Place | undefined = undefined;
   private isAside = false;
+  /** A small raw write has one while it is in its window. */
+  private ticket: Ticket | undefined = undefined;
 
   constructor(
     private readonly dispatcher: Dispatcher,
@@ -127,7 +131,13 @@ export class Call<Params extends object, Results extends Answer, Value>
     this.tryMs = tryMs;
     if (this.plan.isTransaction) this.place = new Place(dispatcher.pauses, Scope.nextDepth() === 0);
     if (queue.failure) this.fail(queue.failure);
-    else if (dispatcher.schedule.add(this, this.deadline.end)) dispatcher.enqueue(queue, this);
+    else if (dispatcher.schedule.add(this, this.deadline.end)) this.enter();
+  }
+
+  admit(ticket: Ticket): void {
+    this.state = "waiting";
+    this.ticket = ticket;
+    this.dispatcher.enqueue(this.queue, this);
   }
 
   send(connection: Connection, time: number): void {
@@ -158,6 +168,7 @@ export class Call<Params extends object, Results extends Answer, Value>
       this.land(true);
       this.state = "ended";
       this.place?.leave();
+      this.leaveWindow(true);
       this.dispatcher.schedule.remove(this);
       this.resolve(value);
     }
@@ -230,6 +241,27 @@ export class Call<Params extends object, Results extends Answer, Value>
     }
     this.abandon(connection);
     this.fail(failures.unanswered(error, this.plan.effect));
+  }
+
+  private enter(): void {
+    const { dispatcher, queue, plan } = this;
+    const isRawWrite = plan.effect !== "read" && plan.method.interfaceName === "Raw";
+    if (isRawWrite && queue === dispatcher.queues.calls) {
+      this.state = "unadmitted";
+      dispatcher.queues.smallWrites.add(this);
+    } else {
+      dispatcher.enqueue(queue, this);
+    }
+  }
+
+  private leaveWindow(isDone: boolean): void {
+    const { ticket } = this;
+    if (!ticket) return;
+    this.ticket = undefined;
+    // A range deletion is in the window only to keep its order, and its time says nothing.
+    const isMeasured = this.wasSent && this.plan.effect !== "range";
+    const tookMs = isMeasured ? now() - this.sentAt : 0;
+    this.dispatcher.queues.smallWrites.end(ticket, tookMs, isDone && isMeasured);
   }
 
   private abandon(connection: Connection): void {
@@ -329,9 +361,11 @@ export class Call<Params extends object, Results extends Answer, Value>
   }
 
   private fail(error: PinionError): void {
+    const queue = this.state === "unadmitted" ? this.dispatcher.queues.smallWrites : this.queue;
     this.state = "ended";
-    this.place?.leave();
-    this.queue.remove(this);
+    this.place?.leave(this.deadline);
+    this.leaveWindow(false);
+    queue.remove(this);
     this.dispatcher.schedule.remove(this);
     // A transaction first asks for the outcome of its commit.
     if (!this.queue.pin) this.dispatcher.notices.noteFailure(error);

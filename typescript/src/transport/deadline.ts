@@ -23,7 +23,7 @@ export class Deadline {
 
   /** A wait in the background does not keep the process alive. */
   constructor(
-    timeoutMs: number,
+    readonly timeoutMs: number,
     readonly signal: AbortSignal | undefined = undefined,
     readonly isBackground = false,
   ) {

@@ -11,11 +11,13 @@ import { type Deadline, now } from "./deadline";
 import { Discovery } from "./discovery";
 import { CallQueue, type Queued } from "./call-queue";
 import { RecentLimit, UNSENT } from "./rate-limit";
+import { KeyPauses } from "./key-pauses";
 import { LargeWrites } from "./large-writes";
 import { Pace } from "./pace";
 import { Pauses } from "./pause";
 import { Relief } from "./relief";
 import { Schedule, type Waiter } from "./schedule";
+import { SmallWrites } from "./small-writes";
 import { Spare } from "./spare";
 import { Failback } from "./failback";
 import { Stores, type StoresOwner } from "./failover";
@@ -58,6 +60,7 @@ export class Dispatcher implements StoresOwner {
   readonly queues = {
     calls: new CallQueue(CALLS_MAX, undefined, new Pace()),
     atomicWrites: new CallQueue(ATOMIC_WRITES_MAX, undefined, new Pace()),
+    smallWrites: new SmallWrites(CALLS_MAX, () => this.wake()),
     largeWrites: new LargeWrites(() => this.wake()),
     transactions: new CallQueue(TRANSACTIONS_MAX, undefined, new Pace()),
     polls: new CallQueue(POLLS_MAX),
@@ -69,6 +72,7 @@ export class Dispatcher implements StoresOwner {
     lockWaits: new CallQueue(LOCK_WAITS_MAX),
   };
   readonly pauses = new Pauses((queue, call) => this.enqueue(queue, call));
+  readonly keyPauses = new KeyPauses();
 
   /** The queues of transactions, by the depth of their nesting. */
   private readonly transactions = [this.queues.transactions];
@@ -175,10 +179,15 @@ export class Dispatcher implements StoresOwner {
     this.stores.close();
   }
 
+  private readonly lateError = (): PinionError =>
+    this.limit.unsentError() ?? new TimedOutError(UNSENT);
+
   private readonly flush = (): void => {
+    const time = now();
+    // This iteration sends what is released, so that needs no further one.
+    this.queues.smallWrites.release(time, this.lateError);
     this.isAwake = false;
     this.pauses.noteStore(this.stores.latest);
-    const time = now();
     if (this.active.size > 0 && this.stores.needsPoll(time)) {
       this.wake();
       return;
@@ -219,7 +228,7 @@ export class Dispatcher implements StoresOwner {
       const passes = time >= call.deadline.end || queue.passes(call, time);
       queue.remove(call);
       if (passes) call.send(connection, time);
-      else call.stop(call.refusal ?? this.limit.unsentError() ?? new TimedOutError(UNSENT));
+      else call.stop(call.refusal ?? this.lateError());
     }
     if (queue.first && !queue.pin) this.relief.start();
   }

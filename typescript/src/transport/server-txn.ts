@@ -21,6 +21,7 @@ import type { Waiter } from "./schedule";
 const CALLS_MAX = 64;
 /** The store's limit for a transaction's life. */
 export const TIMEOUT_MS_MAX = 600_000;
+const AGE_US_MAX = 2 ** 32 - 1;
 
 const IGNORE: Asker = {
   keepsQuestion: false,
@@ -53,7 +54,7 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
     private readonly request: Init<TxnBeginRequest>,
     readonly deadline: Deadline,
     depth: number,
-    isRetry = false,
+    readonly isRetry = false,
   ) {
     this.place = new Place(dispatcher.pauses, depth === 0 && !isRetry);
     this.pin = { place: this.place };
@@ -64,6 +65,11 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
   /** Whether the store has the transaction. */
   get isOpen(): boolean {
     return this.state === "begun" && this.pin.connection?.end === undefined && !this.queue.failure;
+  }
+
+  /** Whether it has made no step yet. */
+  get isNew(): boolean {
+    return this.state === "new";
   }
 
   /** Begins the transaction unless that was done. */
@@ -124,7 +130,10 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
     this.place.noteTimeout(timeoutMs, this.deadline);
     this.pin.connection = connection;
     this.pin.target = { kind: "result", id: connection.nextQuestion };
-    connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
+    // A store admits a transaction with an age as a retry.
+    const ageMs = time - this.deadline.end + this.deadline.timeoutMs;
+    const ageUs = this.isRetry ? Math.min(Math.max(Math.ceil(ageMs * 1000), 1), AGE_US_MAX) : 0;
+    connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, ageUs, signsOfLife: true });
     connection.addTransaction(this);
     this.slots.occupy(0);
     // The connection was not known when the first writes were queued.
@@ -161,7 +170,8 @@ export class ServerTxn implements Waiter, Queued, Asker, Occupant {
     this.state = "released";
     const { dispatcher } = this;
     dispatcher.schedule.remove(this);
-    this.place.leave();
+    this.place.leave(this.deadline);
+    dispatcher.keyPauses.leave(this);
     this.slots.remove(this);
     this.queue.close(error);
     const { connection, target } = this.pin;
