@@ -2,6 +2,7 @@
 // also checks what the case has sent. The scripted store knows a case by the prefix of its keys.
 #include "case.h"
 #include "choosing.h"
+#include "flow_control.h"
 
 #include <random>
 #include <thread>
@@ -525,6 +526,7 @@ void frames(Case& it) {
 int main(int argc, char** argv) try {
   const std::map<std::string, void (*)(Case&)> cases = {
       {"arguments", arguments},
+      {"busy_key", busyKey},
       {"cluster_ids", clusterIds},
       {"combined", combined},
       {"commits", commits},
@@ -537,8 +539,10 @@ int main(int argc, char** argv) try {
       {"frames", frames},
       {"gone_callers", impatient<true>},
       {"hasty_callers", impatient<false>},
+      {"held_puts", heldPuts},
       {"idle", idle},
       {"kept_cluster", keptCluster},
+      {"key_pauses", keyPauses},
       {"large_commits", largeCommits},
       {"large_values", largeValues},
       {"late_change", lateChange},
@@ -551,6 +555,7 @@ int main(int argc, char** argv) try {
       {"own_errors", ownErrors},
       {"own_timeout", ownTimeout},
       {"pages", pages},
+      {"pause_bounds", pauseBounds},
       {"pending_read", pendingRead},
       {"phantom", phantom},
       {"preferred", preferred},
@@ -558,6 +563,7 @@ int main(int argc, char** argv) try {
       {"quota", quota},
       {"rare_calls", rareCalls},
       {"replaced", replaced},
+      {"small_window", smallWindow},
       {"snapshot_scans", snapshotScans},
       {"swallowed_error", swallowedError},
       {"transaction_scans", transactionScans},

@@ -22,6 +22,7 @@ from scripted import ScriptedStore
 
 RAW = FILES["raw"].Raw.schema
 WATCH = FILES["watch"].Watch.schema
+TXN = FILES["txn"].Txn.schema
 TRANSACTION = FILES["txn"].Transaction.schema
 
 
@@ -86,6 +87,7 @@ def raw_calls(proxy):
         "dropped_reads",
         "estimate",
         "frames",
+        "key_pauses",
         "large_commits",
         "large_values",
         "late_change",
@@ -93,8 +95,10 @@ def raw_calls(proxy):
         "outlived",
         "own_errors",
         "pages",
+        "pause_bounds",
         "pending_read",
         "phantom",
+        "small_window",
         "snapshot_scans",
         "swallowed_error",
         "transaction_scans",
@@ -200,6 +204,43 @@ def test_each_get_of_a_batch_has_its_own_deadline(proxy):
 def test_a_function_that_wraps_the_loss_of_its_store_runs_again(proxy):
     with Case("wrapped_error", proxy) as case, case.paused():
         proxy.cut()
+
+
+def test_only_a_retry_begins_with_an_age(proxy: ScriptedStore) -> None:
+    test_a_function_that_wraps_the_loss_of_its_store_runs_again(proxy)
+    assert ages(proxy)[-1] > 0
+    with Case("busy_key", proxy) as case, case.paused():
+        case.script.set("lock", "long-queue", "always")
+    assert set(ages(proxy)) == {0}
+
+
+def ages(proxy: Proxy) -> list[int]:
+    """The `ageUs` of each `begin` since the last pause."""
+    begin = (TXN.node.id, TXN.method_names.index("begin"))
+    calls = (message.call for message in messages(proxy) if message.which() == "call")
+    return [
+        call.params.content.as_struct(FILES["txn"].BeginRequest).ageUs
+        for call in calls
+        if (call.interfaceId, call.methodId) == begin
+    ]
+
+
+def test_a_queue_that_is_too_long_ends_a_transaction_and_pauses_its_key(
+    proxy: ScriptedStore,
+) -> None:
+    with Case("busy_key", proxy) as case, case.paused():
+        case.script.set("lock", "long-queue", "always")
+    assert 1 <= case.script.count == len(ages(proxy)) < 8
+
+
+def test_a_get_passes_the_puts_that_wait_for_their_window(proxy: ScriptedStore) -> None:
+    with Case("held_puts", proxy) as case:
+        with case.paused():
+            case.script.set("raw", "hold", "always")
+        # Without an answer, the puts beyond the window pass as probes or after a stall.
+        wait_until(lambda: case.script.count == 101)
+        case.script.release()
+    assert raw_calls(proxy).index("get") < 100
 
 
 @pytest.mark.parametrize("name", ["gone_callers", "hasty_callers"])

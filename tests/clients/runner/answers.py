@@ -18,7 +18,7 @@ from wire import (
 
 UNKNOWN = 999
 # The store does not execute a call that gets one of these.
-REFUSALS = ("error", "overload", "exception", "abort", "lost")
+REFUSALS = ("error", "overload", "long-queue", "exception", "abort", "lost")
 
 EXCEPTIONS = {
     "overloaded": ("overloaded", "too many calls"),
@@ -48,6 +48,8 @@ def change(kind, arguments, question, results, true):
         return Reply(_error(question, results, *arguments))
     if kind == "overload":
         return Reply(_overload(question, results, int(arguments[0])))
+    if kind == "long-queue":
+        return Reply(_long_queue(question, results, arguments[0]))
     if kind == "lost":
         return Reply(_answer(question, results, lambda answer: setattr(answer, "lost", None)))
     if kind in ("exception", "abort"):
@@ -103,6 +105,16 @@ def _overload(question: int, results: object, pause_ms: int) -> bytes:
         busy = error.init("store")
         busy.message = "a scripted overload"
         busy.init("serverBusy").retryAfterMs = pause_ms
+
+    return _answer(question, results, fill)
+
+
+def _long_queue(question: int, results: object, key: bytes) -> bytes:
+    def fill(answer: Any) -> None:
+        error = answer.init("error")
+        error.message = "a scripted long queue"
+        error.code = "queueTooLong"
+        error.init("locked").key = key
 
     return _answer(question, results, fill)
 

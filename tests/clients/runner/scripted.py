@@ -38,10 +38,12 @@ CALLS = {
     | _methods(FILES["txn"].Txn, "commit")
     | _methods(FILES["txn"].TxnKv, "prewrite", "prewriteComputed", "each"),
     "read": _methods(_TRANSACTION, "get") | _methods(FILES["txn"].Txn, "get"),
+    "lock": _methods(_TRANSACTION, "lock"),
     "upload": _methods(_TRANSACTION, "write") | _methods(FILES["txn"].Txn, "commit"),
     "watch": _methods(FILES["watch"].Watch, "next"),
 }
 ((_, _ROLLBACK),) = _methods(_TRANSACTION, "rollback")
+_LOCK_PARAMETERS = _TRANSACTION.schema.methods["lock"].param_type
 
 
 class Script:
@@ -158,6 +160,9 @@ class _Connection:
                 # A store reads no further message while one waits for its memory.
                 self._script.wait()
                 self._questions[question] = None
+            if change and change.kind == "long-queue":
+                lock = message.call.params.content.as_struct(_LOCK_PARAMETERS)
+                change.arguments = (lock.keys[0],)
             if change and change.kind in answers.REFUSALS:
                 data = _harmless(message)
         self._store.sendall(data)

@@ -8,7 +8,9 @@
 #include "../types.h"
 #include "connection.h"
 #include "deadline.h"
+#include "key_pauses.h"
 #include "retry.h"
+#include "small_window.h"
 #include "write_window.h"
 
 #include <map>
@@ -34,6 +36,7 @@ struct Work {
   // A store that refuses the transaction for overload asks for at least this pause.
   kj::Duration pauseMin = TIMEOUT_MAX;
   bool isRefused = false;
+  KeyPauses::Place lockedKey{};
 };
 
 // What the dispatcher knows of a call.
@@ -73,6 +76,8 @@ struct Flight {
   bool isAside = false;
   // Only a large write has one.
   WriteWindow::Departure departure{};
+  // Only a small write has one.
+  SmallWindow::Ticket ticket{};
 
   // A store reads nothing of a connection while a large message waits there for memory.
   // docs/limits.md has the times, in "Large writes".

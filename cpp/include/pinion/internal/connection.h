@@ -24,6 +24,7 @@ enum class TrafficClass {
   // Gets that may go together in one batch.
   GETS,
   READS,
+  // The dispatcher's `SmallWindow` bounds their number further.
   WRITES,
   // The dispatcher's `WriteWindow` bounds their bytes further.
   LARGE_WRITES,

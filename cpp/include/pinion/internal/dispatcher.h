@@ -59,6 +59,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   const Notices& notices() const { return notifier; }
 
+  KeyPauses& keyPauses() { return pausedKeys; }
+
   // The generation of the client's cluster, for `checkGeneration`.
   uint64_t generation() const { return stores.generation(); }
 
@@ -154,8 +156,16 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     expire(time);
     expireHeld(time);
     if (largeWritesResumeAt && time >= *largeWritesResumeAt) largeWritesResumeAt.reset();
+    if (smallWindowTickAt && time >= *smallWindowTickAt) {
+      smallWindowTickAt = time + smallWindow.tick();
+    }
     for (TrafficClass traffic : TRAFFIC_CLASSES) {
       relief.noteBlocked(traffic, dispatch(traffic, time));
+    }
+    if (waitingIn(TrafficClass::WRITES).empty()) {
+      smallWindowTickAt.reset();
+    } else if (!smallWindowTickAt) {
+      smallWindowTickAt = time + smallWindow.beginTicks();
     }
     if (relief.tick(time)) relieve(time);
     if (auto due = discovery.dueAt(); due && time >= *due) discover();
@@ -281,7 +291,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     if (!pause) return;
     bool isOver = pause->isOver(time, stores.current());
     while (Call* call = isOver ? firstOf(held) : firstDue(held, time)) {
-      if (pause->releases(call->plan.deadline, time)) {
+      if (isOver || held.begin()->first < Pause::heldUntil(call->plan.deadline)) {
         enqueue(*call);
       } else {
         call->reject(pause->error());
@@ -326,8 +336,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     Opened current = stores.current();
     if (!current || !current->hasStoreOf(*flight.connection)) return true;
     expireHeld(now());
-    if (!pause) pause.emplace(current, failure, openTransactions());
-    pause->lowerBound();
+    pause = Pause(current, failure, openTransactions(), pause, now());
     return true;
   }
 
@@ -388,8 +397,11 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         // Only the calls of transactions wait for different connections.
         if (!plan.pinned || full.size() >= stores.connections().size()) break;
         lastKept = next;
-      } else if (isPausing && pause->holds(*plan.work, openTransactions())) {
-        call->moveTo(held, plan.deadline.end());
+      } else if (traffic == TrafficClass::WRITES && !smallWindow.hasRoom()) {
+        // Another connection would not help, so this is no stall.
+        break;
+      } else if (isPausing && !plan.work->isRetry && openTransactions() >= pause->boundAt(time)) {
+        call->moveTo(held, std::min(pause->risesAt(time), Pause::heldUntil(plan.deadline)));
       } else if (givesWay(*call, *connection, time)) {
         call->reject(unsentError(time));
       } else {
@@ -462,6 +474,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     load.bytes += flight->bytes;
     if (flight->traffic == TrafficClass::LARGE_WRITES) {
       flight->departure = window.depart(load.bytes, flight->calls.front()->plan.deadline.timeout());
+    } else if (flight->traffic == TrafficClass::WRITES) {
+      flight->ticket = smallWindow.start(flight->calls.front()->plan.deadline.timeout());
     }
     auto answered = kj::evalNow([&] { return flight->calls.front()->send(*flight); });
     tasks.add(answered.then([this, flight] { land(flight); },
@@ -520,6 +534,15 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   void noteEnd(const Flight& flight) {
     if (flight.traffic == TrafficClass::LARGE_WRITES) noteLargeEnd(flight);
+    if (flight.traffic == TrafficClass::WRITES) {
+      smallWindow.end(flight.ticket, now() - flight.sentAt, flight.refusals.empty());
+    }
+    // The refusal of a transaction that times out during a pause is probably on its way. The store
+    // is given whole milliseconds.
+    if (pause && flight.traffic == TrafficClass::TRANSACTIONS && !flight.work->isRefused &&
+        flight.deadline - now() <= 1 * kj::MILLISECONDS) {
+      pause->lowerBound(now());
+    }
     Stall& stall = relief.stallOf(flight.traffic);
     bool isProgress = !hasWaitedForProgram(flight);
     if (flight.isAside) {
@@ -608,10 +631,11 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     bool hasRetired = stores.connections().size() > (stores.current() ? 1U : 0U);
     if (!flights.empty() || hasRetired) consider(nextTick);
     if (auto due = relief.dueAt()) consider(*due);
+    if (smallWindowTickAt) consider(*smallWindowTickAt);
     if (largeWritesResumeAt) consider(*largeWritesResumeAt);
     if (auto due = discovery.dueAt()) consider(*due);
     if (!paused.empty()) consider(paused.begin()->first);
-    if (pause && !held.empty()) consider(std::min(held.begin()->first, pause->end()));
+    if (!held.empty()) consider(held.begin()->first);
     if (!sent.empty()) consider(sent.begin()->first);
     for (const Schedule& queue : waiting) {
       if (!queue.empty()) consider(queue.begin()->first);
@@ -639,10 +663,14 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   std::array<Pace, TRAFFIC_CLASSES.size()> paces;
   WriteWindow window{REQUEST_BYTES_MAX};
   std::optional<kj::TimePoint> largeWritesResumeAt;
+  SmallWindow smallWindow{REQUESTS_MAX.at(static_cast<size_t>(TrafficClass::WRITES))};
+  // It is set while small writes wait.
+  std::optional<kj::TimePoint> smallWindowTickAt;
+  KeyPauses pausedKeys;
   // The calls that wait for their next try, by its start.
   Schedule paused;
   // The pause that an overloaded store has asked for, and the transactions that it holds back, by
-  // their deadlines.
+  // the end of their wait.
   std::optional<Pause> pause;
   Schedule held;
   // The calls in flight, by the end of their grace.

@@ -99,6 +99,7 @@ class Session : public std::enable_shared_from_this<Session> {
       auto rollback = capability->rollbackRequest(capnp::MessageSize{4, 0});
       dispatcher->detach(rollback.send().ignoreResult());
     }
+    dispatcher->keyPauses().leave(permit.work->lockedKey);
     permit.release->fulfill();
   }
 
@@ -125,14 +126,22 @@ class Session : public std::enable_shared_from_this<Session> {
   }
 
   kj::Promise<Values> lock(Keys keys, std::optional<kj::Duration> waitMax) {
+    bool isFirstStep = !hasStepped && !keys.empty();
+    if (isFirstStep) {
+      const std::string& smallest = *std::min_element(keys.begin(), keys.end());
+      KeyPauses& pauses = dispatcher->keyPauses();
+      auto refusal = pauses.refusal(smallest, deadline.timeout());
+      if (refusal && !waitMax && !permit.work->isRetry) return refuse(*refusal);
+      pauses.enter(permit.work->lockedKey, smallest);
+    }
     Plan plan = planFor(Effect::READ, bytesOf(keys));
     auto read = [this, count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
       openLocks--;
       knownStartTs = answer.getStartTs();
       return toItems<Value>(answer, count);
     };
-    auto send = [self = shared_from_this(), keys = kj::mv(keys), waitMax](Connection&,
-                                                                          const Plan& plan) {
+    auto send = [self = shared_from_this(), keys = kj::mv(keys), waitMax, isFirstStep](
+                    Connection&, const Plan& plan) {
       auto request = self->transaction().lockRequest(plan.sizeHint());
       setKeys(request.initKeys(keys.size()), keys);
       if (waitMax) {
@@ -142,7 +151,14 @@ class Session : public std::enable_shared_from_this<Session> {
         request.setWaitMs(static_cast<uint32_t>(roundedUp / kj::MILLISECONDS));
       }
       self->openLocks++;
-      return request.send().dropPipeline();
+      using Answer = capnp::Response<pinion_txn::GetAnswer>;
+      // The dispatcher owns this promise, which must not keep the session alive.
+      auto note = [&pauses = self->dispatcher->keyPauses(), work = plan.work, isFirstStep,
+                   timeout = plan.deadline.timeout()](Answer answer) {
+        if (answer.isError()) noteLockError(pauses, *work, answer.getError(), isFirstStep, timeout);
+        return answer;
+      };
+      return request.send().dropPipeline().then(kj::mv(note));
     };
     return dispatcher->call<Values>(kj::mv(plan), kj::mv(send), read);
   }
@@ -273,7 +289,25 @@ class Session : public std::enable_shared_from_this<Session> {
     Conditions conditions;
   };
 
-  Plan planFor(Effect effect, size_t bytes) const {
+  // Fails a lock as the store would. Others may have the permit during the delay.
+  kj::Promise<Values> refuse(const Error& refusal) {
+    permit.release->fulfill();
+    auto delayed = dispatcher->sleepUntil(now() + KeyPauses::delay(deadline.left()));
+    return delayed.then([refusal]() -> kj::Promise<Values> { return toException(refusal); });
+  }
+
+  // Ends the count of a transaction that does not get its key, and may pause a key.
+  static void noteLockError(KeyPauses& pauses, Work& work, pinion_txn::Error::Reader error,
+                            bool isFirstStep, kj::Duration timeout) {
+    bool isRefused = error.isLocked() && error.getCode() == KeyPauses::QUEUE_TOO_LONG;
+    if (isFirstStep || isRefused) pauses.leave(work.lockedKey);
+    if (!isRefused) return;
+    Error refusal = failureOf(error, Effect::READ).error;
+    pauses.noteRefusal(toString(error.getLocked().getKey()), refusal, timeout);
+  }
+
+  Plan planFor(Effect effect, size_t bytes) {
+    hasStepped = true;
     return {TrafficClass::TRANSACTION_CALLS, effect, deadline, bytes, TIMEOUT_MAX,
             permit.connection, permit.work};
   }
@@ -284,6 +318,11 @@ class Session : public std::enable_shared_from_this<Session> {
       uint32_t timeoutMs = deadline.timeoutMs(TRANSACTION_MAX);
       request.setTimeoutMs(timeoutMs);
       Pause::noteTimeout(*permit.work, timeoutMs * kj::MILLISECONDS);
+      if (permit.work->isRetry) {
+        // A store admits a transaction with an age as a retry.
+        int64_t ageUs = (deadline.timeout() - deadline.left()) / kj::MICROSECONDS;
+        request.setAgeUs(static_cast<uint32_t>(std::clamp<int64_t>(ageUs, 1, UINT32_MAX)));
+      }
       request.setSerializable(isolation == Isolation::SERIALIZABLE);
       capability = kj::heap(request.send().getTransaction());
     }
@@ -349,6 +388,7 @@ class Session : public std::enable_shared_from_this<Session> {
   Isolation isolation;
   kj::Own<pinion_txn::Transaction::Client> capability;
   uint64_t knownStartTs = 0;
+  bool hasStepped = false;
   // The calls of `lock` that were sent, and have not succeeded.
   size_t openLocks = 0;
 };

@@ -123,7 +123,7 @@ class Tries {
     auto error = errorOf(exception);
     if (!error || error->code == Pause::SERVER_BUSY) return false;
     // Another try would have even less time for the same queue.
-    if (error->code == "queueTooLong") return false;
+    if (error->code == KeyPauses::QUEUE_TOO_LONG) return false;
     return error->kind == ErrorKind::CONFLICT || error->kind == ErrorKind::UNAVAILABLE;
   }
 
