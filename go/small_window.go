@@ -1,7 +1,7 @@
 package pinion
 
 // A congestion window for small raw writes, which no store refuses for load. Its size follows from
-// Little's law: it is the number of writes that the store answers in a third of their timeout.
+// Little's law: it is the number of writes that the store answers in a sixth of their timeout.
 //
 // tests/clients/rules.md has the rules, which all clients share.
 
@@ -16,7 +16,7 @@ const (
 	// In a smaller window, writes share few packets and syncs.
 	smallWindowEfficient = 24
 	// A write should take one part in so many of its timeout.
-	targetPart = 3
+	targetPart = 6
 	// The bounds of the time without an end after which a probe is sent. After the longer one, the
 	// writes in flight no longer count.
 	probeAfterMin = 30 * time.Millisecond

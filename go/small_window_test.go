@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	windowTimeout = 900 * time.Millisecond
+	windowTimeout = 1800 * time.Millisecond
 	windowTarget  = windowTimeout / targetPart
 )
 

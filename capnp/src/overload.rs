@@ -31,9 +31,9 @@ use std::time::Duration;
 const SIZE_FIRST: u64 = 256;
 /// In a smaller window calls share no packets and syncs, so the core does less.
 const SIZE_MIN: u64 = 24;
-/// The first size of a window for small writes. Many clients send so many each before the first
-/// answer tells them of an overload, and a write that is late has an unknown outcome.
-const WRITES_FIRST: u64 = 16;
+/// A window for small writes begins with a call for so much of its target. Many clients send that
+/// many each before an answer tells them of an overload, and a late write has an unknown outcome.
+const TARGET_OF_FIRST_WRITE: Duration = Duration::from_millis(10);
 /// Sizes are counted in such parts of a call, so that one answer can change them a little.
 const PARTS: u64 = 256;
 /// Work should spend one part in so many of its timeout at the core. It may wait in the queue for
@@ -149,6 +149,11 @@ pub fn calls_of_write(bytes: usize) -> u64 {
     (bytes / CALL_BYTES).max(1) as u64
 }
 
+fn first_writes(target: Duration) -> u64 {
+    let calls = target.as_millis() / TARGET_OF_FIRST_WRITE.as_millis();
+    u64::try_from(calls).unwrap_or(SIZE_FIRST).clamp(SIZE_MIN * 2 / 3, SIZE_FIRST)
+}
+
 impl Started {
     /// Takes one of the calls, which then ends by itself. The second result has the others.
     pub fn split(self) -> (Self, Option<Self>) {
@@ -176,9 +181,10 @@ impl Default for Window {
 }
 
 impl Window {
-    /// The window for small writes, which no store paces. It suits any number of clients.
-    pub fn for_small_writes() -> Self {
-        Self { size: Cell::new(WRITES_FIRST * PARTS), may_close: true, ..Self::default() }
+    /// The window for small writes with this target, which no store paces. It suits any number of
+    /// clients.
+    pub fn for_small_writes(target: Duration) -> Self {
+        Self { size: Cell::new(first_writes(target) * PARTS), may_close: true, ..Self::default() }
     }
 
     /// Starts work that counts as so many calls, unless it has to [`wait`](Self::wait).
@@ -198,7 +204,8 @@ impl Window {
         let (open, since) = self.used.get();
         if now.since(since) > PEAK_FOR {
             let open = if now.since(since) > 2 * PEAK_FOR { self.open() } else { open };
-            self.size.update(|size| size.min((2 * open).max(WRITES_FIRST) * PARTS));
+            let first = self.target.get().map_or(SIZE_FIRST, first_writes);
+            self.size.update(|size| size.min((2 * open).max(first) * PARTS));
             self.used.set((self.open(), now));
         }
     }
@@ -408,6 +415,8 @@ impl Window {
         let mut queues = self.queues.borrow_mut();
         let now = now();
         let newest_left = queues.newest_deadline().since(now);
+        // A small write gives way sooner: if it is late, its outcome is unknown.
+        let newest_left = if self.may_close { newest_left * 4 / 3 } else { newest_left };
         let latency = self.latency().max(self.peak_at(now));
         let is_wanted = |Waiter { work, .. }: &Waiter<Started>| {
             let left = work.deadline.since(now);

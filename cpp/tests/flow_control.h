@@ -58,7 +58,7 @@ inline void busyKey(Case& it) {
 
 inline void smallWindow(Case& /*it*/) {
   using pinion::internal::SmallWindow;
-  constexpr kj::Duration timeout = 900 * kj::MILLISECONDS;
+  constexpr kj::Duration timeout = 1800 * kj::MILLISECONDS;
   SmallWindow::Ticket last;
   auto fill = [&](SmallWindow& window, kj::Duration time) {
     int count = 0;

@@ -8,8 +8,8 @@ from cluster import PATIENT
 from pinion_kv._backpressure.small_window import SmallWindow, Ticket
 from support import warm_async
 
-TIMEOUT = 0.9
-TARGET = TIMEOUT / 3
+TIMEOUT = 1.8
+TARGET = TIMEOUT / 6
 
 
 def fill(window: SmallWindow, timeout: float = TIMEOUT) -> Ticket:

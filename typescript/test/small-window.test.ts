@@ -5,8 +5,8 @@ import { test } from "node:test";
 
 import { SmallWindow, type Ticket } from "#internal/transport/small-window";
 
-const TIMEOUT_MS = 900;
-const TARGET_MS = TIMEOUT_MS / 3;
+const TIMEOUT_MS = 1800;
+const TARGET_MS = TIMEOUT_MS / 6;
 
 /** Starts as many writes as fit. */
 function fill(window: SmallWindow, timeoutMs = TIMEOUT_MS): Ticket[] {

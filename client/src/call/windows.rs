@@ -156,7 +156,9 @@ impl Calls {
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {
         let name = (store, core, Scope::traffic_class(), beginning);
         let new = || match beginning {
-            Beginning::Write => Rc::new(Window::for_small_writes()),
+            Beginning::Write => {
+                Rc::new(Window::for_small_writes(target(self.timeout(), beginning.trips())))
+            }
             _ => Rc::default(),
         };
         self.inner.windows.0.borrow_mut().entry(name).or_insert_with(new).clone()

@@ -294,10 +294,16 @@ impl Cluster {
         self.txns().must_ask(draft, key)
     }
 
-    /// Waits until the leader of a key admits a draft, and begins that anew after a long wait.
+    /// Waits until the leader of a key admits a draft. If nobody has seen its timestamp, it
+    /// `may_move`, and gets a new one after a long wait.
     #[doc(hidden)]
-    pub async fn admit_draft(&self, draft: &mut Draft, key: &Key) -> Result<(), Error> {
-        self.txns().admit_draft(draft, key).await
+    pub async fn admit_draft(
+        &self,
+        draft: &mut Draft,
+        key: &Key,
+        may_move: bool,
+    ) -> Result<(), Error> {
+        self.txns().admit_draft(draft, key, may_move).await
     }
 
     /// Commits a draft in batches. If that fails, `end` gets a transaction to commit instead.

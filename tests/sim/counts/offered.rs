@@ -194,7 +194,7 @@ pub(super) fn with_key_pauses(operation: MakeCall) -> MakeCall {
 
 /// Bounds raw writes by their latency, as the thin clients do.
 pub(super) fn with_window(operation: MakeCall) -> MakeCall {
-    let window = Rc::new(Window::for_small_writes());
+    let window = Rc::new(Window::for_small_writes(target(TIMEOUT, 2)));
     let timer = Rc::<DeadlineTimer>::default();
     Rc::new(move |timeout| {
         let (operation, window, timer) = (operation.clone(), window.clone(), timer.clone());

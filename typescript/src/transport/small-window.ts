@@ -1,6 +1,6 @@
 /**
  * A congestion window for small raw writes, which no store refuses for load. Its size follows from
- * Little's law: it is the number of writes that the store answers in a third of their timeout.
+ * Little's law: it is the number of writes that the store answers in a sixth of their timeout.
  *
  * tests/clients/rules.md has the rules, which all clients share.
  */
@@ -10,7 +10,7 @@ const SIZE_FIRST = 16;
 /** In a smaller window, writes share few packets and syncs. */
 const SIZE_EFFICIENT = 24;
 /** A write should take one part in so many of its timeout. */
-const TARGET_PART = 3;
+const TARGET_PART = 6;
 /**
  * The bounds of the time without an end after which a probe is sent. After the longer one, the
  * writes in flight no longer count.

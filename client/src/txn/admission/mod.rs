@@ -103,12 +103,18 @@ impl TxnClient {
         draft.is_new() && self.calls.asks_leaders() && self.admitting_core(key).is_some()
     }
 
-    /// Waits until the leader of a key admits a draft, and begins that anew after a long wait.
-    pub(crate) async fn admit_draft(&self, draft: &mut Draft, key: &Key) -> Result<(), Error> {
+    /// Waits until the leader of a key admits a draft. If nobody has seen its timestamp, it
+    /// `may_move`, and gets a new one after a long wait.
+    pub(crate) async fn admit_draft(
+        &self,
+        draft: &mut Draft,
+        key: &Key,
+        may_move: bool,
+    ) -> Result<(), Error> {
         let retry = draft.retry();
         let is_paced = self.ask_leader(Some(key), &retry).await?;
         let asked = now();
-        if is_long_wait(asked.since(retry.begun()), retry.time()) {
+        if may_move && is_long_wait(asked.since(retry.begun()), retry.time()) {
             draft.begin_at((self.new_snapshot(&retry).await?, asked));
         }
         draft.note_place(is_paced);

@@ -9,7 +9,6 @@ use crate::call::{Retry, not_admitted};
 use crate::routing::Entry;
 use crate::txn::TxnClient;
 use crate::txn::batches::Core;
-use pinion_capnp::Client as Connection;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::overload::{WaitQueues, Waiter, Work, is_long_wait};
 use pinion_capnp::txn::{Admit, Granted};
@@ -68,14 +67,13 @@ impl TxnClient {
             if call.wait == WAIT_IF_PACED {
                 retry.expect_wait();
             }
-            let ask = async |connection: &Connection| connection.ask_txn(&call).await;
             // After a failure, each transaction finds the leader or fails by its own calls.
-            let answer = self.calls.at_leader(&entry, false, &retry, ask).await;
-            let places = answer.as_ref().map_or(u32::MAX, |Granted(places)| *places);
+            let answer = self.ask_once(&entry, call, &retry).await;
+            let places = answer.map_or(u32::MAX, |Granted(places)| places);
             if places > call.count {
                 queue.paces_until.take();
                 let is_paced = self.inner.places.0.borrow().values().any(|other| other.paces());
-                if answer.is_ok() && !is_paced {
+                if answer.is_some() && !is_paced {
                     self.calls.note_calm();
                 }
             } else if places < call.count || is_long_wait(retry.begun().elapsed(), call.timeout) {
@@ -84,6 +82,14 @@ impl TxnClient {
             }
             queue.admit(places);
         }
+    }
+
+    /// Any store answers the question, so an answer does not show who leads the region.
+    async fn ask_once(&self, entry: &Rc<Entry>, call: Admit, retry: &Retry) -> Option<Granted> {
+        let (store, address, connection) =
+            self.calls.reach_leader(entry, None, false, retry).await.ok()?;
+        let asking = connection.ask_txn(&call);
+        self.calls.wait(entry, store, Some(address), false, retry, asking).await.ok()
     }
 }
 

@@ -1,4 +1,4 @@
-//! One wait of a transaction for pessimistic locks: in the client's queue, and then in the leader's.
+//! One wait for pessimistic locks: in the client's queue, and then in the leader's.
 
 use super::deadlock_report::ReportedWait;
 use super::key_queues::KeyWaiter;

@@ -9,11 +9,11 @@
 //! transactions conflict, because those that run side by side are what they conflict with.
 //!
 //! A client that runs transactions itself [asks](Pacer::ask) for places, and keeps the waiters. The
-//! transactions that the store runs wait here, and the pacer *sheds* those that would wait too long.
-//! It begins to when their queue has had waiters for a while and is longer than their time allows,
-//! or when a waiter misses its deadline. A burst that fits its time is thus served whole. From then
-//! on, the queue takes little more than a wave. Work with a far longer timeout than the refused
-//! work had is still judged by the first rule.
+//! transactions that the store runs wait here, and the pacer *sheds* those that would wait too
+//! long. It begins to when their queue has had waiters for a while and is longer than their time
+//! allows, or when a waiter misses its deadline. A burst that fits its time is thus served whole.
+//! From then on, the queue takes little more than a wave. Work with a far longer timeout than the
+//! refused work had is still judged by the first rule.
 
 use crate::core::Core;
 use crate::frontend::calls::Calls;
@@ -38,6 +38,8 @@ const ENDED_PERCENT: u64 = 87;
 const DRAINED_PERCENT: u64 = 125;
 /// A wave's steps must be answered well before a client doubts its leader.
 const TARGET_MAX: Duration = Duration::from_millis(250);
+/// Shorter timeouts count as this one. Waves that suit them would starve the core's batches.
+const TIMEOUT_MIN: Duration = Duration::from_millis(60);
 /// A wave with waiters lasts for so many targets at most.
 const WAVE_TARGETS_MAX: u32 = 3;
 /// A core that has had no waiters for so long tells its clients that they need not ask.
@@ -248,7 +250,7 @@ impl Pacer {
 
     fn push(&self, queue: u64, work: Work) -> Ticket<u64> {
         let mut queues = self.queues.borrow_mut();
-        let timeout = work.deadline.since(now());
+        let timeout = work.deadline.since(now()).max(TIMEOUT_MIN);
         if queues.is_empty() {
             self.queued_since.set(now());
         }

@@ -55,7 +55,7 @@ impl CoreMemory {
         match make_room(Need { bytes: LATER_COPIES * granted_bytes + ALL_COPIES * bytes, is_alone })
         {
             Room::Enough => true,
-            Room::Coming => false,
+            Room::Coming => is_stuck,
             Room::Lacking => is_alone || is_stuck,
         }
     }

@@ -1,5 +1,5 @@
-//! A transaction or an atomic write that the store runs passes its core's pacer, before it takes its
-//! timestamp.
+//! A transaction or an atomic write that the store runs passes its core's pacer, before it takes
+//! its timestamp.
 
 use super::SessionState;
 use crate::frontend::gateway::pacer::{Arrival, Pacer};

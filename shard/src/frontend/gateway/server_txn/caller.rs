@@ -15,6 +15,8 @@ pub(super) struct TxnCaller {
     pub(super) session: Rc<SessionState>,
     has_signs_of_life: bool,
     pub(super) has_given_up: Cell<bool>,
+    /// Whether its only call is a read that also begins it, so that its snapshot may still change.
+    pub(super) is_first_get: Cell<bool>,
     /// See [`pinion_capnp_server::server_txn::Transaction::ended_as`].
     pub(super) ended_as: Cell<Option<u64>>,
     pub(super) begin_permit: BeginPermit,
@@ -34,6 +36,7 @@ impl TxnCaller {
             session,
             has_signs_of_life,
             has_given_up: Cell::new(false),
+            is_first_get: Cell::new(false),
             ended_as: Cell::new(None),
             begin_permit: BeginPermit::default(),
         })

@@ -63,6 +63,7 @@ impl SessionState {
         let (handle, begun) = self.clone().begin(options, Vec::new());
         // The connection counts the one call.
         handle.caller().begin_permit.count_calls(&self);
+        handle.caller().is_first_get.set(true);
         let reading = handle.call(Step::Get(keys));
         Box::pin(async move {
             let answer = reading.await;

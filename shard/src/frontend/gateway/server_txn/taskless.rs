@@ -280,10 +280,10 @@ impl TxnRunner {
         }
     }
 
-    /// Waits for an overloaded leader. Nobody has seen the transaction's timestamp, so it gets a new
-    /// one.
+    /// Waits for an overloaded leader.
     async fn admit(self: Rc<Self>, mut open: TasklessTxn, key: Key) {
-        if let Err(error) = open.cluster.admit_draft(&mut open.draft, &key).await {
+        let may_move = self.settings.caller.is_first_get.get();
+        if let Err(error) = open.cluster.admit_draft(&mut open.draft, &key, may_move).await {
             drop(open);
             return self.end(refusal::of_server_txn(error));
         }
