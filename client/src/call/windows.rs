@@ -85,10 +85,9 @@ impl Beginning {
     /// See [`Work::trips`].
     fn trips(self) -> u32 {
         match self {
-            // It also needs its timestamp, and may read again.
-            Self::Transaction | Self::Commit => 2,
-            // A late write has an unknown outcome, so it needs a margin.
-            Self::Write => 2,
+            // A transaction also needs its timestamp, and may read again. A late write has an
+            // unknown outcome, so it needs a margin.
+            Self::Transaction | Self::Commit | Self::Write => 2,
             // Large writes fill memtables quickly, and then wait for a flush.
             Self::LargeWrite => 3,
             _ => 1,

@@ -27,19 +27,19 @@ pub(super) struct Overwrites {
 }
 
 impl Log {
-    /// Writes `len` bytes, which are whole blocks. `fill` provides them for each attempt. Waits for
-    /// space until the log closes.
+    /// Writes `len` bytes, which are whole blocks. `copy_into` provides them for each attempt.
+    /// Waits for space until the log closes.
     pub(super) async fn overwrite(
         &self,
         file: &File,
         offset: u64,
         len: usize,
-        fill: impl Fn(&mut [u8]),
+        copy_into: impl Fn(&mut [u8]),
     ) -> io::Result<()> {
         let (overwrites, mut waits) = (&self.0.overwrites, false);
         let written = loop {
             let mut buffer = Buffer::new(len);
-            fill(&mut buffer);
+            copy_into(&mut buffer);
             match file.write_at(buffer, offset).await {
                 Ok(_) => break Ok(()),
                 Err(error) if self.waits_after(&error, &mut waits) => {

@@ -56,7 +56,7 @@ fn with_store(test: impl AsyncFn(&Shard, SocketAddr) + Sync) {
 }
 
 /// Many programs pipeline large puts. Returns the peak of all shares, and that of one.
-async fn peaks_of_large_puts(shard: &Shard, address: SocketAddr, share: &str) -> (f64, f64) {
+async fn peaks_of_large_puts(shard: &Shard, address: SocketAddr, metric: &str) -> (f64, f64) {
     let (value, peaks) = (&vec![7; MIB as usize], Cell::new((0.0_f64, 0.0_f64)));
     let program = async |key: u8| {
         let client = Client::connect(address).await.unwrap();
@@ -74,7 +74,7 @@ async fn peaks_of_large_puts(shard: &Shard, address: SocketAddr, share: &str) ->
     let watch = async {
         loop {
             let (sum, one) = peaks.get();
-            let one = one.max(level(shard, "memory_share_bytes", share));
+            let one = one.max(level(shard, "memory_share_bytes", metric));
             peaks.set((sum.max(sum_of_shares(shard)), one));
             sleep(Duration::from_millis(1)).await;
         }

@@ -52,14 +52,8 @@ impl Transaction {
             return Ok(self.snapshot.read_ts());
         }
         let txns = self.snapshot.txns();
-        // A strict commit needs a fresh timestamp, to follow the commits of other clients.
         let observed_ts = match self.options.strict {
-            true => {
-                let Retry { deadline, timeout: after, .. } = self.snapshot.retry();
-                let issued =
-                    txns.router().timer().until(deadline, txns.timestamp_until(deadline)).await;
-                issued.ok_or(Error::timed_out(after))??
-            }
+            true => self.strict_timestamp().await?,
             false => txns.inner.clocks.observed(),
         };
         let reads_to_validate = self.reads_to_validate();
@@ -100,6 +94,14 @@ impl Transaction {
                 self.finish_commit(unfinished).await
             }
         }
+    }
+
+    /// A strict commit needs a fresh timestamp, to follow the commits of other clients.
+    async fn strict_timestamp(&self) -> Result<Timestamp, Error> {
+        let txns = self.snapshot.txns();
+        let Retry { deadline, timeout, .. } = self.snapshot.retry();
+        let issued = txns.router().timer().until(deadline, txns.timestamp_until(deadline)).await;
+        issued.ok_or(Error::timed_out(timeout))?
     }
 
     /// Commits without batches.
