@@ -49,8 +49,11 @@ impl TxnClient {
     /// The core that has to admit a transaction for a key, with the key's region. A gateway's own
     /// core has done so already.
     pub(super) fn admitting_core(&self, key: &Key) -> Option<(Core, Rc<Entry>)> {
-        let leader = self.router().known_core(key.stored());
-        leader.filter(|(core, _)| self.router().own_core() != Some(*core))
+        let entry = self.router().cache().find(key.stored())?;
+        // Timeouts put a leader in doubt, which must not end its admission.
+        let store = entry.last_leader()?;
+        let core = (store, self.router().store_list().core_of(store, entry.region.id));
+        (self.router().own_core() != Some(core)).then_some((core, entry))
     }
 
     /// Whether the first try of a transaction may take its snapshot at its first step. A gateway
