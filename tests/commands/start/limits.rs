@@ -30,9 +30,10 @@ fn an_idle_core_keeps_under_30_mib_and_returns_the_memory_of_a_load() {
     assert!(server.peak_kib() < 64 << 10, "the start took {} KiB", server.peak_kib());
     assert_shrinks_below(&server, IDLE_KIB);
     let value = vec![b'v'; 7 << 20];
+    // Near its budget the store returns free pages at once, so only its peak shows the load.
     let has_grown = until(|| {
         server.raw_with_input(&["put", "large", "-"], &value).status.success()
-            && server.resident_kib() > 2 * IDLE_KIB
+            && server.peak_kib() > IDLE_KIB + (20 << 10)
     });
     assert!(has_grown, "the load is too small to show anything");
     // The store has data now, and mimalloc does not purge a page that is partly in use.
