@@ -119,9 +119,9 @@ impl Client {
 }
 
 impl SendTransaction {
-    /// The timestamp that identifies the transaction.
+    /// The timestamp that identifies the transaction, and that of its first snapshot.
     pub fn start_ts(&self) -> Timestamp {
-        self.attempt.start_ts
+        self.attempt.start_ts()
     }
 
     /// Returns the value of a key, or `None` if it is absent. If another transaction is committing
@@ -545,7 +545,11 @@ impl SendTransaction {
         if let (Ok(_), Err(dropped)) = (&result, self.open_steps.check()) {
             return ControlFlow::Break(Err(dropped.into()));
         }
-        let end = match (result.is_ok(), self.retryable.into_inner()) {
+        let (result, retryable) = match self.attempt.check_shown_start() {
+            Ok(()) => (result, self.retryable.into_inner()),
+            Err(error) => (Err(error.clone().into()), Some(error)),
+        };
+        let end = match (result.is_ok(), retryable) {
             (true, _) => Ok(()),
             (false, Some(retryable)) => Err(retryable),
             (false, None) => return ControlFlow::Break(result),

@@ -31,6 +31,7 @@ mod timestamps;
 mod tries;
 mod write;
 
+pub(crate) use admission::DeferredStart;
 pub use batches::{Draft, Failures, Read};
 pub use gateway::{ThinClient, ThinTransaction};
 pub(crate) use leases::{
@@ -48,7 +49,7 @@ pub(crate) use write::{Size, check_size};
 use crate::call::{Beginning, Calls};
 use crate::routing::Router;
 use crate::{Error, Operation, Timestamp};
-use admission::{Entrance, Places, SpareStarts};
+use admission::{Entrance, Placeholder, Places};
 use batches::{Cleanups, UnfinishedCommit};
 use bytes::Bytes;
 use leases::{Capacity, NamedLeases};
@@ -115,7 +116,7 @@ struct Inner {
     key_pauses: KeyPauses,
     renewals: Rc<Renewals>,
     places: Places,
-    spare_starts: SpareStarts,
+    placeholder: Placeholder,
     /// Since when the cluster keeps leases, once that is known.
     leases_since: Cell<Option<Since>>,
     lease_capacity: Capacity,
@@ -170,9 +171,11 @@ impl TxnClient {
     fn transaction_at(&self, start_ts: Timestamp, options: TxnOptions) -> Transaction {
         let mut snapshot = Snapshot::new(self.clone(), start_ts, &options);
         snapshot.beginning = Beginning::Transaction;
+        let arrived = pinion_runtime::now();
         Transaction {
-            start_ts,
-            begun: pinion_runtime::now(),
+            start_ts: Cell::new(start_ts),
+            begun: Cell::new(arrived),
+            arrived,
             wait_policy: WaitPolicy::default(),
             has_next_try: false,
             entrance: Entrance::default(),
@@ -203,8 +206,11 @@ impl TxnClient {
 /// If the future of a get, a scan or a lock is dropped before its end, the commit fails with
 /// [`Error::StepDropped`].
 pub struct Transaction {
-    start_ts: Timestamp,
-    begun: pinion_runtime::Instant,
+    /// Its admission may replace it.
+    start_ts: Cell<Timestamp>,
+    /// When that was asked for, and when its program began the transaction.
+    begun: Cell<pinion_runtime::Instant>,
+    arrived: pinion_runtime::Instant,
     wait_policy: WaitPolicy,
     /// Whether it surely runs again if it gives way.
     has_next_try: bool,
@@ -239,11 +245,6 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// The timestamp that identifies the transaction. Its outcome can be asked for by this.
-    pub fn start_ts(&self) -> Timestamp {
-        self.start_ts
-    }
-
     /// The same transaction, whose reads and commit are not tried again after a deadline.
     #[must_use]
     pub fn with_deadline(self, deadline: pinion_runtime::Instant) -> Self {

@@ -56,7 +56,7 @@ impl TxnClient {
         (self.router().own_core() != Some(core)).then_some((core, entry))
     }
 
-    /// Whether the first try of a transaction may take its snapshot at its first step. A gateway
+    /// Whether the first try of a transaction may take its timestamp at its first step. A gateway
     /// takes no timestamp before its own core has admitted the transaction.
     pub(super) fn defers_snapshots(&self) -> bool {
         !self.router().is_confined() && self.router().own_store().is_none()

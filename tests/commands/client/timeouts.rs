@@ -3,9 +3,10 @@
 use super::{FAMILY, SplitStore};
 use futures_util::future::{join, join_all};
 use futures_util::poll;
-use pinion_client::{Client, Error, ErrorKind, Options, TxnOptions};
+use pinion_client::{At, Changes, Client, Error, ErrorKind, Options, SendTransaction, TxnOptions};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
-use std::time::Duration;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 const SHORT: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_hours(1);
@@ -62,4 +63,34 @@ async fn calls_that_start_together_keep_their_own_timeouts() {
     let (hasty, patient) = join(hasty, patient).await;
     assert_eq!(hasty.unwrap_err().kind(), ErrorKind::TimedOut);
     assert_eq!(patient, vec![Ok(Some("1".into())); 2]);
+}
+
+/// After a slow answer, a first try takes its timestamp only at its first step.
+#[tokio::test]
+async fn after_a_slow_answer_the_start_of_a_transaction_still_follows_earlier_commits() {
+    let (store, client) = SplitStore::start(Options::default());
+    let options = TxnOptions { timeout: 60 * SHORT, ..TxnOptions::default() };
+    let nothing = async |_: &SendTransaction| Ok::<_, Error>(());
+    let placeholders = Cell::new(0);
+    let begun = Instant::now();
+    while placeholders.get() == 0 {
+        assert!(begun.elapsed() < Duration::from_mins(1), "no try begins without a timestamp");
+        pause(&store);
+        let resume = async {
+            tokio::time::sleep(7 * SHORT).await;
+            store.server.signal(Signal::CONT);
+        };
+        join(client.transact_with(options.clone(), nothing), resume).await.0.unwrap();
+        client.transact_with(options.clone(), nothing).await.unwrap();
+        let key = format!("{:?}", begun.elapsed()).into_bytes();
+        let written = client.atomic_write(Changes::default().put(&key, b"new")).await.unwrap();
+        let read_elsewhere = async |txn: &SendTransaction| {
+            placeholders.update(|count| count + u32::from(txn.start_ts() < written));
+            let value = client.snapshot(At::Timestamp(txn.start_ts())).await?.get(&key).await?;
+            value.ok_or(anyhow::anyhow!("the key is absent"))
+        };
+        assert_eq!(client.transact_with(options.clone(), read_elsewhere).await.unwrap(), "new");
+        let ask_later = async |txn: &SendTransaction| txn.get(&key).await.map(|_| txn.start_ts());
+        assert!(client.transact_with(options.clone(), ask_later).await.unwrap() >= written);
+    }
 }

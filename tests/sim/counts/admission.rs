@@ -48,7 +48,7 @@ fn a_transaction_that_has_waited_sees_all_earlier_commits() {
     TestBed::run(1, Zone::Transactional, 1, async |bed| {
         slow_down(bed);
         let (client, other) = (&bed.ours[0], &bed.ours[1]);
-        let (spare_starts, reruns) = (Cell::new(0), Cell::new(0));
+        let placeholders = Cell::new(0);
         let write = async || {
             let value = random_u64().to_string();
             let put = async |it: &Transaction| it.put(&key(0), value.as_bytes());
@@ -59,26 +59,25 @@ fn a_transaction_that_has_waited_sees_all_earlier_commits() {
             let end = now() + 2 * TIMEOUT;
             while now() < end {
                 let (value, written) = write().await;
-                let get = async |it: &Transaction| {
-                    spare_starts.update(|count| count + u32::from(it.start_ts() < written));
-                    it.get(&key(0)).await
-                };
-                let read = client.transact(TxnOptions::default(), get).await.unwrap();
-                assert_eq!(read.unwrap(), value);
-                let (value, written) = write().await;
-                let get_elsewhere = async |it: &Transaction| {
-                    reruns.update(|count| count + u32::from(it.start_ts() < written));
-                    other.snapshot(At::Timestamp(it.read_ts())).await?.get(&key(0)).await
-                };
-                let read = client.transact(TxnOptions::default(), get_elsewhere).await.unwrap();
-                assert_eq!(read.unwrap(), value);
+                let get = async |it: &Transaction| Ok((it.get(&key(0)).await?, it.start_ts()));
+                let (read, start_ts) = client.transact(TxnOptions::default(), get).await.unwrap();
+                assert!(read.unwrap() == value && start_ts > written);
+                for timestamp_of in [Transaction::start_ts, Transaction::read_ts] {
+                    let (value, written) = write().await;
+                    let get_elsewhere = async |it: &Transaction| {
+                        placeholders.update(|count| count + u32::from(timestamp_of(it) < written));
+                        other.snapshot(At::Timestamp(timestamp_of(it))).await?.get(&key(0)).await
+                    };
+                    let read = client.transact(TxnOptions::default(), get_elsewhere).await;
+                    assert_eq!(read.unwrap().unwrap(), value);
+                }
                 let explicit = client.begin(TxnOptions::default()).await.unwrap();
                 explicit.get(&key(0)).await.unwrap();
                 assert_eq!(explicit.read_ts(), explicit.start_ts());
             }
         };
         during_overload(&rewrite(client, false, || key(random_u64())), reader).await;
-        assert!(spare_starts.get() > 0 && reruns.get() > 0, "{spare_starts:?} {reruns:?} deferred");
+        assert!(placeholders.get() > 0, "no try has begun without a timestamp");
     });
 }
 

@@ -172,7 +172,7 @@ async fn run(
 /// Hands a try to the caller.
 fn hand_out(transaction: &Transaction, caller: &WaitingCaller) -> Result<Requests, Error> {
     let (owner, requests) = Owner::new(Buffer::default());
-    let next = NextTry::Try(Try::of_owner(transaction.start_ts(), owner));
+    let next = NextTry::Try(Try::of_owner(transaction, owner));
     caller.0.take().ok_or(Error::Ended)?.send(next).map_err(|_| Error::Ended)?;
     Ok(requests)
 }

@@ -8,17 +8,23 @@ use super::buffer::Buffer;
 use super::owner::{self, Owner, Terms};
 use super::steps::Step;
 use crate::handle::Client;
-use crate::{Draft, Error, Read, Timestamp, TxnOptions, notices};
+use crate::txn::DeferredStart;
+use crate::{Draft, Error, Read, Timestamp, Transaction, TxnOptions, notices};
 use futures_channel::oneshot;
 use pinion_txn::{Change, Key, Mutation};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// Any thread may use or drop it.
 pub(super) struct Try {
-    pub(super) start_ts: Timestamp,
+    start: Start,
     /// `None` once it has an owner.
     draft: Mutex<Option<(Terms, Draft)>>,
     owner: OnceLock<Owner>,
+}
+
+enum Start {
+    Known(Timestamp),
+    Deferred(DeferredStart),
 }
 
 impl Try {
@@ -34,12 +40,31 @@ impl Try {
     }
 
     pub(super) fn of_draft(terms: Terms, draft: Draft) -> Self {
-        let start_ts = draft.start_ts();
-        Self { start_ts, draft: Mutex::new(Some((terms, draft))), owner: OnceLock::new() }
+        let start = Start::Known(draft.start_ts());
+        Self { start, draft: Mutex::new(Some((terms, draft))), owner: OnceLock::new() }
     }
 
-    pub(super) fn of_owner(start_ts: Timestamp, owner: Owner) -> Self {
-        Self { start_ts, draft: Mutex::new(None), owner: OnceLock::from(owner) }
+    pub(super) fn of_owner(transaction: &Transaction, owner: Owner) -> Self {
+        let start = match transaction.deferred_start() {
+            Some(deferred) => Start::Deferred(deferred.clone()),
+            None => Start::Known(transaction.start_ts()),
+        };
+        Self { start, draft: Mutex::new(None), owner: OnceLock::from(owner) }
+    }
+
+    pub(super) fn start_ts(&self) -> Timestamp {
+        match &self.start {
+            Start::Known(start_ts) => *start_ts,
+            Start::Deferred(deferred) => deferred.show(),
+        }
+    }
+
+    /// See [`DeferredStart::check`].
+    pub(super) fn check_shown_start(&self) -> Result<(), Error> {
+        match &self.start {
+            Start::Known(_) => Ok(()),
+            Start::Deferred(deferred) => deferred.check(),
+        }
     }
 
     /// The handle of its task. A draft gets one now.

@@ -5,19 +5,20 @@
 //! its clients. Later steps and tries ask nobody.
 //!
 //! A snapshot that has waited would meet many conflicts. So the first try of `transact` then takes
-//! its snapshot after its admission, and until then has only a spare timestamp that identifies it.
+//! its timestamp after its admission, unless its program has already seen one.
 //!
-//! Invariant: each step that uses the snapshot first passes [`Transaction::must_enter`].
+//! Invariant: each step that uses the timestamp first passes [`Transaction::must_enter`].
 
+mod deferred_start;
 mod places;
-mod spare_starts;
 
+pub(crate) use deferred_start::DeferredStart;
+pub(super) use deferred_start::Placeholder;
 pub(super) use places::Places;
-pub(super) use spare_starts::SpareStarts;
 
 use super::{Draft, Transaction, TxnClient, TxnOptions};
 use crate::call::Retry;
-use crate::{Error, Timestamp, TxnRefusal};
+use crate::{Error, Timestamp};
 use futures_util::lock::Mutex;
 use pinion_capnp::overload::is_long_wait;
 use pinion_runtime::{Instant, compiled_once, now};
@@ -29,12 +30,10 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct Entrance {
     stage: Cell<Stage>,
-    /// Whether it takes a new snapshot after a long wait.
+    /// Whether it takes a new timestamp after a long wait.
     may_move: Cell<bool>,
-    /// Whether its program has asked for the timestamp of a snapshot that it did not have yet.
-    has_shown_spare: Cell<bool>,
-    /// How long before the transaction began its spare timestamp was asked for.
-    pub(super) spare_age: Duration,
+    /// Set if it has begun without a timestamp.
+    deferred: Option<DeferredStart>,
     /// Steps that start together wait for one admission.
     one_at_a_time: Mutex<()>,
 }
@@ -44,10 +43,8 @@ enum Stage {
     /// It has taken no step.
     #[default]
     New,
-    /// It has a snapshot, and needs a place.
+    /// It needs a place.
     Asking,
-    /// It needs both.
-    Deferred,
     Entered,
 }
 
@@ -76,16 +73,14 @@ impl TxnClient {
         options: TxnOptions,
         deadline: Instant,
     ) -> Result<Transaction, Error> {
-        let Some((start_ts, asked)) = self.inner.spare_starts.take() else {
-            let start_ts = self.timestamp_with_spares(deadline).await?;
-            let transaction = self.transaction_at(start_ts, options);
+        let Some(deferred) = self.inner.placeholder.defer_start() else {
+            let transaction = self.transaction_at(self.new_start(deadline).await?.0, options);
             transaction.entrance.may_move.set(true);
             return Ok(transaction);
         };
-        let mut transaction = self.transaction_at(start_ts, options);
-        transaction.begun = asked;
-        transaction.entrance.spare_age = asked.elapsed();
-        transaction.entrance.stage.set(Stage::Deferred);
+        let mut transaction = self.transaction_at(deferred.placeholder, options);
+        transaction.entrance.deferred = Some(deferred);
+        transaction.entrance.stage.set(Stage::Asking);
         Ok(transaction)
     }
 
@@ -113,9 +108,8 @@ impl TxnClient {
     ) -> Result<(), Error> {
         let retry = draft.retry();
         let is_paced = self.ask_leader(Some(key), &retry).await?;
-        let asked = now();
-        if may_move && is_long_wait(asked.since(retry.begun()), retry.time()) {
-            draft.begin_at((self.new_snapshot(&retry).await?, asked));
+        if may_move && is_long_wait(retry.begun().elapsed(), retry.time()) {
+            draft.begin_at(self.new_start_within(&retry).await?);
         }
         draft.note_place(is_paced);
         Ok(())
@@ -129,17 +123,15 @@ impl TxnClient {
         }
     }
 
-    async fn new_snapshot(&self, retry: &Retry) -> Result<Timestamp, Error> {
-        let asking = self.timestamp_with_spares(retry.deadline);
+    async fn new_start_within(&self, retry: &Retry) -> Result<(Timestamp, Instant), Error> {
+        let asking = self.new_start(retry.deadline);
         let issued = self.router().timer().until(retry.deadline, asking).await;
-        let read_ts = issued.ok_or(Error::timed_out(retry.timeout))??;
-        self.inner.clocks.observe(read_ts);
-        Ok(read_ts)
+        issued.ok_or(Error::timed_out(retry.timeout))?
     }
 }
 
 impl Transaction {
-    /// Whether a step has to [enter](Self::enter) before it uses the snapshot.
+    /// Whether a step has to [enter](Self::enter) before it uses the timestamp.
     #[inline]
     pub(super) fn must_enter(&self) -> bool {
         let stage = &self.entrance.stage;
@@ -152,11 +144,11 @@ impl Transaction {
         stage.get() != Stage::Entered
     }
 
-    /// Waits until the leader of a key admits the transaction, and takes its snapshot if that is
+    /// Waits until the leader of a key admits the transaction, and takes its timestamp if that is
     /// due. The step `locks` the key, or uses it in another way.
     #[compiled_once(?Send)]
     pub(super) async fn enter(&self, key: Option<&Key>, locks: bool) -> Result<(), Error> {
-        let Entrance { stage, may_move, one_at_a_time, .. } = &self.entrance;
+        let Entrance { stage, may_move, deferred, one_at_a_time } = &self.entrance;
         let _guard = one_at_a_time.lock().await;
         if stage.get() == Stage::Entered {
             return Ok(());
@@ -168,14 +160,17 @@ impl Transaction {
         if self.snapshot.is_new() && self.txns().ask_leader(key, &retry).await? {
             self.mark_admitted();
         }
-        let is_deferred = stage.get() == Stage::Deferred;
-        if is_deferred || (may_move.get() && is_long_wait(self.begun.elapsed(), retry.timeout)) {
-            let read_ts = self.txns().new_snapshot(&retry).await?;
-            if is_deferred || may_move.get() {
-                self.snapshot.read_ts.set(read_ts);
+        self.check_shown_start()?;
+        let has_waited = may_move.get() && is_long_wait(self.arrived.elapsed(), retry.timeout);
+        if deferred.is_some() || has_waited {
+            let (start_ts, asked) = self.txns().new_start_within(&retry).await?;
+            deferred.iter().try_for_each(|deferred| deferred.set(start_ts))?;
+            if deferred.is_some() || may_move.get() {
+                self.start_ts.set(start_ts);
+                self.begun.set(asked);
+                self.snapshot.read_ts.set(start_ts);
             }
         }
-        self.check_shown_snapshot()?;
         stage.set(Stage::Entered);
         Ok(())
     }
@@ -186,26 +181,26 @@ impl Transaction {
         self.snapshot.has_begun.set(true);
     }
 
+    /// The timestamp that identifies the transaction, and that of its first snapshot. Its outcome
+    /// can be asked for by this.
+    pub fn start_ts(&self) -> Timestamp {
+        self.entrance.may_move.set(false);
+        self.entrance.deferred.as_ref().map_or(self.start_ts.get(), DeferredStart::show)
+    }
+
     /// The timestamp of its snapshot. That moves forward when it locks a key that has changed.
     pub fn read_ts(&self) -> Timestamp {
-        let Entrance { stage, may_move, has_shown_spare, .. } = &self.entrance;
-        may_move.set(false);
-        has_shown_spare.update(|has| has || stage.get() == Stage::Deferred);
-        self.snapshot.read_ts()
+        self.start_ts().max(self.snapshot.read_ts())
     }
 
-    /// Fails if its program has taken a spare timestamp for that of the snapshot. It may have read
-    /// old values there, so it has to run again, whatever its result.
-    pub(super) fn check_shown_snapshot(&self) -> Result<(), Error> {
-        match self.entrance.has_shown_spare.get() {
-            true => Err(Error::Txn(TxnRefusal::RolledBack)),
-            false => Ok(()),
-        }
+    /// Its start, if it has begun without a timestamp.
+    pub(crate) fn deferred_start(&self) -> Option<&DeferredStart> {
+        self.entrance.deferred.as_ref()
     }
 
-    /// When its program began it.
-    pub(super) fn arrived(&self) -> Instant {
-        self.begun + self.entrance.spare_age
+    /// See [`DeferredStart::check`].
+    pub(super) fn check_shown_start(&self) -> Result<(), Error> {
+        self.deferred_start().map_or(Ok(()), DeferredStart::check)
     }
 
     /// Notes that a draft has taken steps for it.

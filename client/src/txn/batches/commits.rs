@@ -34,9 +34,9 @@ pub(in crate::txn) struct Commit {
     /// `None` if nothing was read.
     pub(in crate::txn) read_ts: Option<Timestamp>,
     pub(in crate::txn) observed_ts: Timestamp,
-    /// When its start's timestamp was asked for, and how long after that the transaction began.
+    /// When its start's timestamp was asked for, and when its program began the transaction.
     pub(in crate::txn) begun: Instant,
-    pub(in crate::txn) spare_age: Duration,
+    pub(in crate::txn) arrived: Instant,
     pub(in crate::txn) deadline: Instant,
     pub(in crate::txn) lock_wait: Duration,
     /// In the order of their keys.
@@ -158,7 +158,7 @@ impl TxnClient {
         let retry: Retry = Retry::until(self.calls.timeout(), commit.deadline);
         let primary = primary_of(&commit.mutations);
         let ttl_ms: u64 = ttl_ms(commit.begun);
-        let age = (commit.begun + commit.spare_age).elapsed();
+        let age = commit.arrived.elapsed();
         for (index, part) in parts.iter_mut().enumerate() {
             self.release_cleanups(part.core);
             if commit.read_ts.is_some() {
@@ -212,7 +212,7 @@ impl TxnClient {
         let Some(State { commit, parts, .. }) = &mut *open else { return };
         let counted: Admitted = std::mem::take(&mut parts[*index].counted);
         if matches!(answer, Ok(Ok(_))) {
-            counted.answer(commit.deadline.since(commit.begun + commit.spare_age));
+            counted.answer(commit.deadline.since(commit.arrived));
         }
         parts[*index].answer = Some(answer);
         let Some(state) = open.take_if(|it| it.parts.iter().all(|part| part.answer.is_some()))

@@ -16,7 +16,6 @@ use pinion_capnp::txn::Found;
 use pinion_runtime::{Instant, now};
 use pinion_txn::lease::record::is_near;
 use pinion_txn::{Change, Key, Mutation};
-use std::time::Duration;
 
 /// A transaction that has no locks, and has only read, put, deleted and checked a few keys. Any
 /// thread may have it.
@@ -204,7 +203,8 @@ impl TxnClient {
         if !is_new {
             transaction.note_entered();
         }
-        transaction.begun = draft.begun;
+        transaction.begun.set(draft.begun);
+        transaction.arrived = draft.begun;
         transaction.snapshot.deadline = draft.deadline;
         transaction.snapshot.has_begun.set(draft.has_begun);
         transaction.set_serializable(draft.is_serializable);
@@ -234,7 +234,7 @@ impl TxnClient {
             read_ts: (!draft.seen.is_empty()).then_some(draft.start_ts),
             observed_ts: self.inner.clocks.observed(),
             begun: draft.begun,
-            spare_age: Duration::ZERO,
+            arrived: draft.begun,
             deadline,
             lock_wait: draft.options.lock_wait,
             mutations: draft.take_writes(),

@@ -53,7 +53,7 @@ impl Committer<'_> {
         keys: &[Key],
         refusal: TxnRefusal,
     ) -> Result<Timestamp, Error> {
-        let start_ts = self.transaction.start_ts;
+        let start_ts = self.transaction.start_ts.get();
         let mut retry = Retry::new(Duration::from_secs(1));
         // An election can take longer than that, so the rollback also has the commit's time.
         retry.deadline = retry.deadline.max(self.retry.deadline);
@@ -109,7 +109,7 @@ impl Committer<'_> {
 
     pub(super) fn undetermined(&self) -> Error {
         Error::TxnUndetermined {
-            start_ts: self.transaction.start_ts,
+            start_ts: self.transaction.start_ts.get(),
             primary: self.primary.caller_key(),
         }
     }

@@ -38,7 +38,7 @@ impl Transaction {
 impl Committer<'_> {
     pub(super) fn is_own(&self, refusal: &TxnRefusal) -> bool {
         let TxnRefusal::Locked(lock) = refusal else { return false };
-        lock.start_ts == self.transaction.start_ts
+        lock.start_ts == self.transaction.start_ts.get()
     }
 
     /// Whether a prewrite has locked something.
@@ -55,7 +55,7 @@ impl Committer<'_> {
         let fate = self.txns.get_past(&lock, None, &mut self.retry).await;
         let is_alive = fate.map(is_alive);
         // Of two that wait for each other's locks, the younger gives way.
-        let gives_way = self.has_locks() && lock.start_ts < self.transaction.start_ts;
+        let gives_way = self.has_locks() && lock.start_ts < self.transaction.start_ts.get();
         match is_alive {
             Ok(false) => Ok(()),
             Ok(true) if !gives_way && !self.transaction.wait_policy.is_over() => {

@@ -215,7 +215,7 @@ impl<'a> Committer<'a> {
         {
             return self.give_up(&keys, refusal).await;
         }
-        let start_ts = self.transaction.start_ts;
+        let start_ts = self.transaction.start_ts.get();
         let hold_max = self.txns.held_cleanups.end_commit(start);
         // Others probably wait in the queues of keys that were locked pessimistically.
         let hold_max = if self.transaction.locking.is_in_use() { Duration::ZERO } else { hold_max };
@@ -280,11 +280,11 @@ impl<'a> Committer<'a> {
     fn command(&self, mutations: Vec<Mutation>) -> command::Prewrite {
         let path = path_of_part(&self.path, &self.primary, &mutations);
         command::Prewrite {
-            start_ts: self.transaction.start_ts,
+            start_ts: self.transaction.start_ts.get(),
             read_ts: self.read_ts,
             observed_ts: self.observed_ts,
             primary: self.primary.clone(),
-            ttl_ms: ttl_ms(self.transaction.begun),
+            ttl_ms: ttl_ms(self.transaction.begun.get()),
             mutations,
             path,
         }
@@ -319,7 +319,7 @@ impl<'a> Committer<'a> {
 
     /// The time of the whole transaction, of which the commit has only the rest.
     fn whole_time(&self) -> Duration {
-        self.retry.deadline.since(self.transaction.arrived())
+        self.retry.deadline.since(self.transaction.arrived)
     }
 
     /// Whether a prewrite has computed changes, or keys whose locks the caller relies on.
@@ -442,7 +442,7 @@ impl<'a> Committer<'a> {
             }
             self.is_doubtful = true;
             let commit = command::Commit {
-                start_ts: self.transaction.start_ts,
+                start_ts: self.transaction.start_ts.get(),
                 commit_ts: self.min_commit_ts,
                 keys: vec![self.primary.clone()],
             };
@@ -520,9 +520,9 @@ async fn send_heartbeats(
         let due = now() + HEARTBEAT_EVERY;
         txns.router().timer().until(due, std::future::pending::<()>()).await;
         let heartbeat = command::Heartbeat {
-            start_ts: transaction.start_ts,
+            start_ts: transaction.start_ts.get(),
             primary: primary.clone(),
-            ttl_ms: ttl_ms(transaction.begun),
+            ttl_ms: ttl_ms(transaction.begun.get()),
         };
         let mut retry = Retry::new(HEARTBEAT_EVERY);
         // If none arrives, others end the transaction, and its commit finds that.

@@ -114,7 +114,7 @@ impl Transaction {
         key: Key,
         time: Duration,
     ) -> Option<Result<Timestamp, Error>> {
-        let outcome = self.snapshot.txns().outcome_within(self.start_ts, key, time).await;
+        let outcome = self.snapshot.txns().outcome_within(self.start_ts.get(), key, time).await;
         Some(outcome.ok()?.ok_or(Error::Txn(TxnRefusal::RolledBack)))
     }
 }

@@ -143,7 +143,7 @@ impl Committer<'_> {
             let is_here = |key: &&Key| entry.region.contains(key.stored());
             let (part, rest) = keys.split_at(keys.iter().take(at_once).take_while(is_here).count());
             let get = GetKeys { keys: part.to_vec(), read_ts: Some(read_ts) };
-            snapshot.pass_locks_of(self.transaction.start_ts);
+            snapshot.pass_locks_of(self.transaction.start_ts.get());
             match snapshot.try_read(&entry, &self.retry, get).await {
                 Ok(Ok(found)) => {
                     if !part.iter().zip(&found).all(|(key, it)| visit(key, it.value.as_deref())) {

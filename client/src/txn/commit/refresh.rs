@@ -44,7 +44,7 @@ impl Committer<'_> {
             return Ok(false);
         }
         let to_ts = self.txns.timestamp_until(self.retry.deadline).await?;
-        let from_ts = self.read_ts.unwrap_or(self.transaction.start_ts);
+        let from_ts = self.read_ts.unwrap_or(self.transaction.start_ts.get());
         let refresh = Refresh::new(self.transaction, from_ts..to_ts, AtLock::Fail);
         let is_unchanged = refresh.run(seen, &mut self.retry).await?.is_ok();
         if is_unchanged {

@@ -63,11 +63,11 @@ impl Transaction {
         }
         let retry = self.snapshot.retry();
         let commit = Commit {
-            start_ts: self.start_ts,
+            start_ts: self.start_ts.get(),
             read_ts: self.seen.borrow().has_any().then_some(self.snapshot.read_ts()),
             observed_ts,
-            begun: self.begun,
-            spare_age: self.entrance.spare_age,
+            begun: self.begun.get(),
+            arrived: self.arrived,
             deadline: retry.deadline,
             lock_wait: self.options.lock_wait,
             mutations: self.take_mutations(),

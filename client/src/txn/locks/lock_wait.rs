@@ -88,7 +88,7 @@ impl<'a> LockWait<'a> {
             self.reported = ReportedWait::default();
             self.waiter = None;
             locking.note_released(&keys, newest_ts);
-            renewal::release(snapshot.txns(), *start_ts, keys).await;
+            renewal::release(snapshot.txns(), start_ts.get(), keys).await;
         }
         locked
     }
@@ -120,7 +120,7 @@ impl<'a> LockWait<'a> {
             let has_locks = self.transaction.has_locks();
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
             let wait = self.shorten(wait);
-            let mut request = LockKeys::new(*start_ts, self.read_ts, part.to_vec());
+            let mut request = LockKeys::new(start_ts.get(), self.read_ts, part.to_vec());
             request.keys_only = self.keys_only;
             (request.has_locks, request.report_after_ms) = (has_locks, self.report_after_ms());
             request.time_left_ms = self.time_left_ms();
@@ -227,8 +227,8 @@ impl<'a> LockWait<'a> {
     /// on.
     async fn report(&mut self, key: &Key, owner_ts: Timestamp) -> Result<(), Error> {
         let Transaction { snapshot, start_ts, footprint, .. } = self.transaction;
-        let first_ts = footprint.borrow().first_ts().unwrap_or(*start_ts);
-        let wait = Wait { start_ts: *start_ts, owner_ts, first_ts };
+        let first_ts = footprint.borrow().first_ts().unwrap_or(start_ts.get());
+        let wait = Wait { start_ts: start_ts.get(), owner_ts, first_ts };
         self.first_report.get_or_insert_with(now);
         match self.reported.report(snapshot.txns(), wait).await {
             Some(cycle) => Err(Error::Deadlock(Deadlock { key: key.caller_key(), cycle })),
@@ -248,7 +248,7 @@ impl<'a> LockWait<'a> {
         }
         self.behind.take_if(|(start_ts, _)| *start_ts != lock.start_ts);
         let (_, since) = self.behind.get_or_insert((lock.start_ts, now()));
-        if lock.start_ts < self.transaction.start_ts && since.elapsed() > BEHIND_OLDER_MAX {
+        if lock.start_ts < self.transaction.start_ts.get() && since.elapsed() > BEHIND_OLDER_MAX {
             return Err(Error::Txn(TxnRefusal::Locked(lock)));
         }
         self.go_on(lock, pauses).await

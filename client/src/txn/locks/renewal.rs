@@ -56,7 +56,7 @@ impl HeldKeys {
     ) -> Self {
         let held = Rc::new(Held {
             txns: snapshot.txns().clone(),
-            start_ts: *start_ts,
+            start_ts: start_ts.get(),
             deadline: snapshot.deadline,
             caller: wait_policy.caller.clone(),
             keys: RefCell::default(),

@@ -111,7 +111,8 @@ impl Transaction {
         let tried = async {
             let entry = txns.router().locate(candidates[0].stored()).await?;
             let here = candidates.iter().take_while(|key| entry.region.contains(key.stored()));
-            let claim = Claim { start_ts: self.start_ts, keys: here.cloned().collect(), count };
+            let start_ts = self.start_ts.get();
+            let claim = Claim { start_ts, keys: here.cloned().collect(), count };
             // The region must hear of the transaction's end even if the answer is lost.
             self.locking.ask_for(self, &claim.keys[..1]);
             let (sent, header) = (claim.keys.len(), txns.txn_header(&entry, retry, Duration::ZERO));

@@ -87,6 +87,10 @@ impl Transaction {
     #[doc(hidden)]
     pub fn serve(&mut self, caller: Rc<dyn Caller>, reserved: Option<(Timestamp, Instant)>) {
         self.wait_policy.caller = Some(caller);
-        (self.start_ts, self.begun) = reserved.unwrap_or((self.start_ts, self.begun));
+        if let Some((start_ts, asked)) = reserved {
+            self.start_ts.set(start_ts);
+            self.begun.set(asked);
+            self.arrived = asked;
+        }
     }
 }

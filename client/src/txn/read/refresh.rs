@@ -66,7 +66,7 @@ impl<'a> Refresh<'a> {
             let calls = pieces.into_iter().map(async |piece| {
                 let (entry, keys, range) = &piece;
                 let refresh = RefreshKeys {
-                    start_ts: self.transaction.start_ts,
+                    start_ts: self.transaction.start_ts.get(),
                     from_ts: self.span.start,
                     to_ts: self.span.end,
                     keys: keys.clone(),
@@ -166,7 +166,7 @@ impl<'a> Refresh<'a> {
         let gives_way = match self.at_lock {
             AtLock::Fail => return Ok(false),
             AtLock::Pass => false,
-            AtLock::PassYounger => lock.start_ts < self.transaction.start_ts,
+            AtLock::PassYounger => lock.start_ts < self.transaction.start_ts.get(),
         };
         let fate = txns.get_past(lock, (!gives_way).then_some(self.span.end), retry).await?;
         if gives_way && is_alive(fate) {

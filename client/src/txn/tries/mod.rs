@@ -117,7 +117,7 @@ impl Transaction {
         let locks_reads = self.is_serializable.get() || seen.byte_len() <= READ_BYTES_MAX;
         let seen = if locks_reads { seen.into_tracked() } else { ReadSet::default() };
         let is_first = footprint.first_ts.is_none();
-        footprint.first_ts.get_or_insert(self.start_ts);
+        footprint.first_ts.get_or_insert(self.start_ts.get());
         let mut used = take(&mut footprint.of_commit);
         used.extend(self.writes.take().into_keys());
         used.append(&mut footprint.awaited);
@@ -226,7 +226,7 @@ impl TxnClient {
                     Box::pin(transaction.follow(footprint)).await?;
                 }
                 let value = work(&transaction).await;
-                transaction.check_shown_snapshot()?;
+                transaction.check_shown_start()?;
                 let value = value?;
                 transaction.open_steps.check()?;
                 // Only the first try gives way. Later ones have waited in the queues.
@@ -259,7 +259,9 @@ impl TxnClient {
             if transaction.snapshot.server_txn.is_some() {
                 transaction.footprint.borrow_mut().note_refusal(&error);
             }
-            footprint = Some(transaction.into_footprint());
+            // A footprint would let the next try pass the admission that this one has not got.
+            let is_void = transaction.check_shown_start().is_err() && transaction.snapshot.is_new();
+            footprint = (!is_void).then(|| transaction.into_footprint());
             let why = ClientError::Refused(Refusal::invalid(error.to_string()));
             let pause = error.limit_pause().map_or(Pause::None, Pause::AtLeast);
             if retry.after(Failure::Again(why, pause)).await.is_err() {

@@ -16,7 +16,7 @@ impl Transaction {
     /// Notes that this try has failed, and that another one follows.
     pub(super) fn note_failed_try(&self, error: &Error) {
         let earlier = &mut self.footprint.borrow_mut().earlier;
-        earlier.begun.get_or_insert(self.arrived());
+        earlier.begun.get_or_insert(self.arrived);
         let TxnReport { retries, lock_conflicts, deadlocks, .. } = &mut earlier.counts;
         *retries = retries.saturating_add(1);
         // A leader counts the tries that it refuses. Only the client knows that it gave way.
@@ -30,7 +30,7 @@ impl Transaction {
     /// Adds the transaction's age and its earlier tries to the report of a prewrite.
     pub(in crate::txn) fn complete_report(&self, report: &mut TxnReport) {
         let EarlierTries { begun, counts } = self.footprint.borrow().earlier;
-        let age = begun.unwrap_or(self.arrived()).elapsed();
+        let age = begun.unwrap_or(self.arrived).elapsed();
         *report = TxnReport { is_counted: report.is_counted, ..counts }.with_age(age);
     }
 }
