@@ -122,10 +122,32 @@ pub(super) fn offered_load(usual: Point) -> Vec<AxisStep> {
     steps
 }
 
+/// More and more programs make transfers that collide. Each overload is compared with the same
+/// programs at their capacity.
+pub(super) fn programs(usual: Point) -> Vec<AxisStep> {
+    let bounds = Bounds { work: Bounds::ANY, rate: 1.0 / 0.7, wait: Bounds::ANY };
+    let loads: Vec<(u16, u32)> = [1, 8, 64, 256].map(|it| [(it, 100), (it, 300)]).concat();
+    let mut steps = steps(usual, &loads, bounds, |point, (programs, percent)| {
+        point.slowdown = 20;
+        point.stores = 1;
+        point.connections = programs.into();
+        point.programs = programs.into();
+        point.callers = 256;
+        point.workload.records = 8192;
+        point.workload.besides = TransferExtra::Collides;
+        point.load = Load::Offered { percent };
+        format!("{programs} programs, {percent} %")
+    });
+    for (index, step) in steps.iter_mut().enumerate() {
+        step.neighbour = index - index % 2;
+    }
+    steps
+}
+
 /// More and more programs share an overload of puts of so many bytes. No point is compared.
 pub(super) fn connections(usual: Point, value_bytes: usize) -> Vec<AxisStep> {
     let bounds = Bounds { work: Bounds::ANY, rate: Bounds::ANY, wait: Bounds::ANY };
-    steps(usual, &[1, 8, 64, 256], bounds, |point, connections| {
+    steps(usual, &[1, 8, 64, 256, 1000], bounds, |point, connections| {
         point.connections = connections;
         point.stores = if point.workload.route == Routing::Routed { 1 } else { 3 };
         point.regions = 4;

@@ -307,6 +307,12 @@ fn offered_load() {
 }
 
 #[test]
+fn programs() {
+    let usual = Part(Transfer, Routed, &["8 programs, 100 %", "8 programs, 300 %"]);
+    sweep("programs", &usual, axes::programs);
+}
+
+#[test]
 fn connections() {
     for (size, bytes, usual) in [
         ("64 KiB", 64 << 10, &[][..]),

@@ -96,7 +96,7 @@ fn put(clients: &Rc<Clients>, client: usize) -> MakeCall {
     })
 }
 
-fn in_turn(calls: Vec<MakeCall>) -> MakeCall {
+pub(super) fn in_turn(calls: Vec<MakeCall>) -> MakeCall {
     let next = Cell::new(0);
     Rc::new(move |timeout| calls[next.replace(next.get() + 1) % calls.len()](timeout))
 }

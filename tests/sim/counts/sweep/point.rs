@@ -47,6 +47,8 @@ pub(super) struct Point {
     pub(super) callers: usize,
     /// The callers take turns on so many clients.
     pub(super) connections: usize,
+    /// So many programs share an open loop. Each bounds its own calls.
+    pub(super) programs: u64,
     pub(super) regions: u64,
     pub(super) stores: usize,
     pub(super) cores: u16,
@@ -87,6 +89,7 @@ impl Point {
             load: Load::Closed { operations: 2000 },
             callers: 64,
             connections: CONNECTIONS,
+            programs: 1,
             regions: 8,
             stores: 3,
             cores: 1,
@@ -156,11 +159,14 @@ impl Point {
 
     #[expect(clippy::cast_precision_loss, reason = "the counts are small")]
     async fn open_loop(&self, tally: &Tally<'_>, clients: &Rc<Clients>, percent: u32) -> Figures {
-        let mut operation = numbered(clients.clone());
-        let rate = offered::capacity(&operation, self.callers).await * f64::from(percent) / 100.0;
+        let program = |first| numbered(clients.clone(), first, self.programs);
+        let mut programs: Vec<_> = (0..self.programs).map(program).collect();
+        let capacity = offered::capacity(&overload::in_turn(programs.clone()), self.callers).await;
+        let rate = capacity * f64::from(percent) / 100.0;
         if self.workload.route == Routing::Through {
-            operation = offered::bounded::<THIN_CALLS_MAX>(operation);
+            programs = programs.into_iter().map(offered::bounded::<THIN_CALLS_MAX>).collect();
         }
+        let operation = overload::in_turn(programs);
         tally.reset();
         let calls = offered::offer(&operation, &[(rate, OFFERED_FOR)]).await;
         let successes: Vec<&EndedCall> = calls.iter().filter(|call| call.is_success()).collect();
@@ -205,12 +211,12 @@ impl Point {
     }
 }
 
-/// The clients' operations in their order, for an open loop.
-fn numbered(clients: Rc<Clients>) -> offered::MakeCall {
-    let begun = Cell::new(0_u64);
+/// The operations of one of so many `programs` in their order, for an open loop.
+fn numbered(clients: Rc<Clients>, first: u64, programs: u64) -> offered::MakeCall {
+    let begun = Cell::new(first);
     Rc::new(move |timeout| {
         let clients = clients.clone();
-        let number = begun.replace(begun.get() + 1);
+        let number = begun.replace(begun.get() + programs);
         Box::pin(async move {
             let outcome =
                 pinion_runtime::time::timeout(timeout, clients.run(number, timeout)).await;

@@ -54,6 +54,8 @@ pub(super) struct Workload {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TransferExtra {
     Nothing,
+    /// Its records are random, so it may conflict with others.
+    Collides,
     /// It adds to a key that all transfers share.
     Counts,
     /// It puts so many values of [`LARGE_BYTES`].
@@ -131,7 +133,8 @@ impl Clients {
         &self.noise[start..start + bytes]
     }
 
-    /// Runs the operation with this number. Transfers with near numbers share no record.
+    /// Runs the operation with this number. Transfers with near numbers share no record, unless
+    /// they [collide](TransferExtra::Collides).
     pub(super) async fn run(&self, number: u64, timeout: Duration) -> Result<(), Error> {
         let Workload { operation, route, records, value_bytes, besides } = self.workload;
         let client = usize::try_from(number).unwrap() % self.routed.len();
@@ -147,7 +150,9 @@ impl Clients {
                 RawCall::Scan(Scan { start: any_key, limit: SCANNED_PAIRS, ..Scan::default() })
             }
             Operation::Transfer => {
-                let keys = [2 * number, 2 * number + 1].map(|record| key(record % records));
+                let pair =
+                    if besides == TransferExtra::Collides { random_u64() / 4 } else { number };
+                let keys = [2 * pair, 2 * pair + 1].map(|record| key(record % records));
                 let transfer =
                     Transfer { keys, besides, large: &self.noise[..LARGE_BYTES], timeout };
                 return match route {
@@ -200,10 +205,11 @@ impl Transfer<'_> {
         client.transact(options, work).await.map(drop)
     }
 
-    /// Only a transfer that shares its counter has further tries.
+    /// Only a transfer that shares keys has further tries.
     async fn server_txn(&self, client: &ThinClient) -> Result<(), Error> {
         let [from, to] = &self.keys;
         let transaction = client.begin_with(|options| *options = Begin::within(self.timeout))?;
+        let shares_keys = matches!(self.besides, TransferExtra::Collides | TransferExtra::Counts);
         loop {
             let [source, target]: [Option<Bytes>; 2] = transaction.get([from, to]).await?;
             self.large_keys().for_each(|key| transaction.put(&key, self.large));
@@ -213,7 +219,7 @@ impl Transfer<'_> {
             transaction.put(from, &target.unwrap());
             transaction.put(to, &source.unwrap());
             match transaction.try_commit().await {
-                Err(error) if error.is_retryable() && self.besides == TransferExtra::Counts => {
+                Err(error) if error.is_retryable() && shares_keys => {
                     transaction.restart();
                 }
                 committed => return committed.map(drop),
