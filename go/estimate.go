@@ -48,5 +48,5 @@ func (l *link) callAdmin(b *budget, r *request) *Error {
 		return fromFailure(failure, l.address, reads)
 	}
 	defer l.conn.Release(admin)
-	return l.call(b, admin, r)
+	return l.call(b, admin, r, nil)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -224,11 +225,12 @@ func (l *link) callService(b *budget, r *request) *Error {
 	if r.service == adminService {
 		return l.callAdmin(b, r)
 	}
-	return l.call(b, l.services[r.service], r)
+	return l.call(b, l.services[r.service], r, nil)
 }
 
-// call sends a request once to a capability.
-func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
+// call sends a request once to a capability. The turn is nil, or a mutex that the caller holds and
+// that is free while the call waits for its answer.
+func (l *link) call(b *budget, target rpc.Target, r *request, turn *sync.Mutex) *Error {
 	began := rpc.Now()
 	if err := b.check(began); err != nil {
 		return err
@@ -251,6 +253,7 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 		IsUrgent:     r.method == generated.MethodTxnLease,
 		Wait:         askedWait(r.params),
 		IsRecallable: r.effect == reads || b.asksOutcome,
+		Turn:         turn,
 	}
 	var failure *rpc.Failure
 	if b.large == nil {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"math"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,7 +25,8 @@ const (
 	writeBytesMax     = 512 << 10
 )
 
-// A session is what the attempts of a transaction share. One attempt at a time uses it.
+// A session is what the attempts of a transaction share. One attempt at a time uses it, and guards
+// it with its mutex.
 type session struct {
 	client *Client
 	budget budget
@@ -34,6 +36,8 @@ type session struct {
 	target rpc.Target
 	// The store may still work on a call that was given up.
 	hasAbandonedCall bool
+	// The calls that wait for their answers. There are none between two attempts.
+	callsInFlight int
 	// Its permit at a gate of retries. The budget has its permit among the client's transactions.
 	retrying permit
 	// The memory for the writes of the present attempt.
@@ -115,18 +119,18 @@ func (s *session) beginOn(l *link) *Error {
 	return nil
 }
 
-func (s *session) call(
-	method wire.Method, effect effect, params wire.Value, results answer,
-) *Error {
-	r := request{effect: effect, method: method, params: params, results: results}
-	err := s.link.call(&s.budget, s.target, &r)
-	isUnanswered := err != nil && effect == reads && err.Kind == ""
-	if isUnanswered && (err.cause != nil || s.link.isEvacuated.Load()) {
-		s.hasAbandonedCall = true
-	}
-	if s.begin.Pessimistic || method == generated.MethodTransactionLock ||
-		method == generated.MethodTransactionRestart {
+// call waits for the answer. If it is given a turn, the session may be released meanwhile.
+func (s *session) call(r *request, turn *sync.Mutex) *Error {
+	if s.begin.Pessimistic || r.method == generated.MethodTransactionLock ||
+		r.method == generated.MethodTransactionRestart {
 		s.mayHoldLocks = true
+	}
+	s.callsInFlight++
+	err := s.link.call(&s.budget, s.target, r, turn)
+	s.callsInFlight--
+	isUnanswered := err != nil && r.effect == reads && err.Kind == ""
+	if isUnanswered && s.link != nil && (err.cause != nil || s.link.isEvacuated.Load()) {
+		s.hasAbandonedCall = true
 	}
 	return err
 }
@@ -139,7 +143,7 @@ func (s *session) release() {
 	if s.link == nil {
 		return
 	}
-	if s.hasAbandonedCall {
+	if s.hasAbandonedCall || s.callsInFlight > 0 {
 		// A call that waits for a lock would keep the transaction alive.
 		s.link.conn.Ping(s.target, generated.MethodTransactionRollback)
 	}
@@ -187,7 +191,9 @@ func (s *session) prepareRetry(after *Error) *Error {
 // age.
 func (s *session) restart() *Error {
 	for {
-		err := s.call(generated.MethodTransactionRestart, reads, nil, new(generated.TxnDoneAnswer))
+		results := new(generated.TxnDoneAnswer)
+		r := request{effect: reads, method: generated.MethodTransactionRestart, results: results}
+		err := s.call(&r, nil)
 		if err == nil || err.Kind != "locked" {
 			return err
 		}
@@ -199,6 +205,11 @@ func (s *session) restart() *Error {
 
 // An attemptState is what one attempt has done so far.
 type attemptState struct {
+	// It is free while a read waits for its answer, so that further reads can follow that one.
+	mu sync.Mutex
+	// The commit keeps the mutex, so that nothing is added to the attempt behind it.
+	isCommitting bool
+
 	session *session
 	unsent  []generated.TxnMutation
 	name    TxnName
@@ -268,8 +279,16 @@ func (a *attemptState) get(keys []string, wait *lockWait) ([]generated.TxnFound,
 	if err != nil {
 		return nil, err
 	}
-	a.readTs, a.name.Start = results.ReadTs, Timestamp(results.StartTs)
+	a.noteRead(results.StartTs, results.ReadTs)
 	return results.Results, checkFound(results.Results, len(keys))
+}
+
+// noteRead takes answers in any order. A lock only moves the snapshot forward.
+func (a *attemptState) noteRead(startTs, readTs uint64) {
+	a.name.Start = Timestamp(startTs)
+	if readTs > a.readTs {
+		a.readTs = readTs
+	}
 }
 
 // lock needs the keys in their order.
@@ -298,7 +317,7 @@ func (a *attemptState) page(scan *openScan, q pageQuery, results *generated.TxnS
 		err = a.ask(generated.MethodTransactionScan, reads, params, results)
 	}
 	if err == nil {
-		a.readTs, a.name.Start = results.ReadTs, Timestamp(results.StartTs)
+		a.noteRead(results.StartTs, results.ReadTs)
 	}
 	if err != nil || results.Page.ResumeKey == "" || len(results.Page.Pairs) >= q.left {
 		a.scans.end(scan)
@@ -315,6 +334,7 @@ func (a *attemptState) learnStart() (err *Error) {
 }
 
 func (a *attemptState) commit() (Timestamp, *Error) {
+	a.isCommitting = true
 	effect := commits
 	if !a.hasWritten && len(a.unsent) == 0 {
 		if a.readTs != 0 {
@@ -381,7 +401,12 @@ func (a *attemptState) flush() *Error {
 func (a *attemptState) ask(
 	method wire.Method, effect effect, params wire.Value, results answer,
 ) *Error {
-	err := a.session.call(method, effect, params, results)
+	r := request{effect: effect, method: method, params: params, results: results}
+	turn := &a.mu
+	if a.isCommitting {
+		turn = nil
+	}
+	err := a.session.call(&r, turn)
 	if denial := a.denial.Load(); denial != nil && err.isAny(ErrInvalidArgument) {
 		return denial
 	}

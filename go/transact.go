@@ -41,8 +41,7 @@ func (c *Client) transact(
 	defer s.close()
 	s.asksOutcome = true
 	for {
-		tx := &Txn{attemptState: attemptState{session: s}}
-		committed, failure, err := tx.run(function)
+		committed, failure, err := newTxn(s).run(function)
 		if failure == nil || !failure.Retryable || failure.isOverload {
 			return committed, failure, err
 		}
@@ -55,18 +54,15 @@ func (c *Client) transact(
 // run makes one attempt. It returns the transaction's own failure, and the error for the caller.
 func (tx *Txn) run(function func(*Txn) error) (committed Timestamp, failure *Error, err error) {
 	// The function may panic, and may have given the transaction to goroutines that outlive it.
-	defer func() {
-		tx.mu.Lock()
-		defer tx.mu.Unlock()
-		tx.hasEnded = true
-	}()
+	defer tx.leaveSession()
 	if failure = tx.session.budget.check(rpc.Now()); failure != nil {
 		return 0, failure, failure
 	}
 	if err = callFunction(function, tx); err == nil {
-		tx.noteDroppedRead()
+		tx.lockForCommit()
+	} else {
+		tx.mu.Lock()
 	}
-	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	failure = tx.check()
 	tx.hasEnded = true

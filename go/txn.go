@@ -17,17 +17,20 @@ import (
 // read the transaction commits nothing, unless the error was about that read's arguments or rights,
 // or is [ErrLockHeld].
 //
-// Concurrent calls run one after the other. If a read is still under way when the function of
-// Transact returns, or when Commit is called, the transaction commits nothing, and its error
-// matches [context.Canceled].
+// Several goroutines may use it. Their gets, scans and locks share a round trip, and take effect in
+// the order in which they are sent. When one fails the transaction, those under way get its error.
+// If a read is still under way when the function of Transact returns, or when Commit is called, the
+// transaction commits nothing, and its error matches [context.Canceled].
 type Txn struct {
 	// It is above 0 while a read runs or waits for its turn.
 	reading atomic.Int32
 	// The commit was asked for during a read, so the changes that were to follow that are missing.
 	hasDroppedRead atomic.Bool
 
-	mu sync.Mutex
+	// Its mutex also guards the fields below.
 	attemptState
+	// It wakes a goroutine that waits for the reads in flight, which then wakes the next one.
+	readEnded sync.Cond
 	// Why later calls fail, or nil.
 	failure  *Error
 	hasEnded bool
@@ -48,9 +51,16 @@ func (c *Client) Begin(ctx context.Context, opts ...Option) (*Txn, error) {
 	if err != nil {
 		return nil, err
 	}
-	tx := &Txn{attemptState: attemptState{session: s}, ended: make(chan struct{})}
+	tx := newTxn(s)
+	tx.ended = make(chan struct{})
 	go tx.endWith(ctx, s.budget.left())
 	return tx, nil
+}
+
+func newTxn(s *session) *Txn {
+	tx := &Txn{attemptState: attemptState{session: s}}
+	tx.readEnded.L = &tx.mu
+	return tx
 }
 
 // endWith frees the locks and the admission of a transaction that its caller never ends.
@@ -146,23 +156,6 @@ func (tx *Txn) Scan(keys Range, opts ...Option) *Iterator {
 	return it
 }
 
-func (tx *Txn) read(call func() *Error) *Error {
-	tx.reading.Add(1)
-	defer tx.reading.Add(-1)
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	if err := tx.check(); err != nil {
-		return err
-	}
-	err := call()
-	// The store knows whether a transaction can go on after a read that it has found wrong.
-	mayGoOn := err.isAny(ErrInvalidArgument, ErrPermissionDenied, ErrLockHeld)
-	if err != nil && (tx.hasLostWrites || !mayGoOn) {
-		tx.fail(err)
-	}
-	return err
-}
-
 // Put writes a key, as [Txn.Write] does. The options are those of [OpPut].
 func (tx *Txn) Put(key string, value []byte, opts ...Option) error {
 	return tx.Write(OpPut(key, value, opts...))
@@ -204,8 +197,7 @@ func (tx *Txn) Name() (name TxnName, err error) {
 // Commit commits a transaction from [Client.Begin], and returns its timestamp. The transaction ends
 // even if this fails. Within [Client.Transact], return nil from the function instead.
 func (tx *Txn) Commit() (Timestamp, error) {
-	tx.noteDroppedRead()
-	tx.mu.Lock()
+	tx.lockForCommit()
 	defer tx.mu.Unlock()
 	if tx.ended == nil && !tx.hasEnded {
 		tx.fail(invalid("Transact commits when its function returns nil: do not call Commit"))
@@ -238,13 +230,6 @@ func (tx *Txn) end() {
 	tx.session.close()
 	if tx.ended != nil {
 		close(tx.ended)
-	}
-}
-
-// noteDroppedRead must come before the commit's wait for the mutex, which a read holds.
-func (tx *Txn) noteDroppedRead() {
-	if tx.reading.Load() > 0 {
-		tx.hasDroppedRead.Store(true)
 	}
 }
 

@@ -53,6 +53,9 @@ type Call struct {
 	IsBackground bool
 	// Answered, if it is not nil, is closed by the call's Return, even if the caller has gone.
 	Answered chan<- struct{}
+	// Turn, if it is not nil, is a mutex of the caller that orders its calls. Do unlocks it when
+	// the call has its place on the connection, and locks it again before it returns.
+	Turn *sync.Mutex
 }
 
 // A Conn is a connection to a store. Any goroutine may use it.
@@ -124,6 +127,10 @@ func (c *Conn) Do(ctx context.Context, call *Call) *Failure {
 		isHeld:       call.Wait > 0,
 	})
 	if failure == nil {
+		if turn := call.Turn; turn != nil {
+			turn.Unlock()
+			defer turn.Lock()
+		}
 		failure = c.wait(ctx, id, waiter)
 	}
 	waiters.Put(waiter)
