@@ -37,6 +37,7 @@ struct Work {
   kj::Duration pauseMin = TIMEOUT_MAX;
   bool isRefused = false;
   KeyPauses::Place lockedKey{};
+  size_t callsInFlight = 0;
 };
 
 // What the dispatcher knows of a call.

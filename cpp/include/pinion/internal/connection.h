@@ -40,8 +40,8 @@ inline constexpr std::array TRAFFIC_CLASSES = {
     TrafficClass::TRANSACTION_CALLS};
 
 // By traffic class. A store stops reading a connection with 1,024 requests in flight, and would
-// then seem silent. An open transaction is no request. There is a slot for a call of each, so that
-// those which wait for a lock leave a slot for the commit of its owner.
+// then seem silent. An open transaction is no request. Each may have one call beyond the bound, so
+// that calls which wait for a lock cannot hold up the commit of its owner.
 inline constexpr std::array<size_t, TRAFFIC_CLASSES.size()> REQUESTS_MAX = {
     16, 256, 256, 64, 256, 128, 160};
 // For each traffic class. A larger request goes alone.
@@ -202,9 +202,12 @@ class Connection {
 
   Load& load(TrafficClass traffic) { return loads.at(static_cast<size_t>(traffic)); }
 
-  bool hasCapacity(TrafficClass traffic, size_t bytes) {
+  bool hasSlot(TrafficClass traffic) {
+    return load(traffic).requests < REQUESTS_MAX.at(static_cast<size_t>(traffic));
+  }
+
+  bool hasRoom(TrafficClass traffic, size_t bytes) {
     const Load& present = load(traffic);
-    if (present.requests >= REQUESTS_MAX.at(static_cast<size_t>(traffic))) return false;
     return present.bytes == 0 || present.bytes + bytes <= REQUEST_BYTES_MAX;
   }
 

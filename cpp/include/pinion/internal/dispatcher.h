@@ -392,6 +392,10 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       } else if (traffic == TrafficClass::GETS && !startsBatch(*connection)) {
         call->plan.traffic = TrafficClass::READS;
         enqueue(*call);
+      } else if (waitsForOwnCall(*connection, plan)) {
+        // Other transactions pass it. Its own later calls have the same time, and wait too.
+        auto last = std::prev(queue.upper_bound(next->first));
+        lastKept = last->second->plan.work == plan.work ? last : next;
       } else if (isAmong(full, *connection) || !hasCapacity(*connection, plan)) {
         if (!isAmong(full, *connection)) full.push_back(connection.get());
         // Only the calls of transactions wait for different connections.
@@ -419,8 +423,18 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     return std::find(some.begin(), some.end(), &connection) != some.end();
   }
 
+  // All slots may be taken by calls that wait for a lock, so a transaction needs none for its only
+  // call. Otherwise the lock's owner could not commit.
+  static bool waitsForOwnCall(Connection& connection, const Plan& plan) {
+    return plan.traffic == TrafficClass::TRANSACTION_CALLS && plan.work->callsInFlight > 0 &&
+           !connection.hasSlot(plan.traffic);
+  }
+
   bool hasCapacity(Connection& connection, const Plan& plan) const {
-    if (!connection.hasCapacity(plan.traffic, plan.bytes)) return false;
+    if (plan.traffic != TrafficClass::TRANSACTION_CALLS && !connection.hasSlot(plan.traffic)) {
+      return false;
+    }
+    if (!connection.hasRoom(plan.traffic, plan.bytes)) return false;
     return plan.traffic != TrafficClass::LARGE_WRITES ||
            window.fits(connection.load(plan.traffic).bytes, plan.bytes);
   }
@@ -471,6 +485,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   void launch(std::list<Flight>::iterator flight) {
     Connection::Load& load = flight->connection->load(flight->traffic);
     load.requests++;
+    if (flight->traffic == TrafficClass::TRANSACTION_CALLS) flight->work->callsInFlight++;
     load.bytes += flight->bytes;
     if (flight->traffic == TrafficClass::LARGE_WRITES) {
       flight->departure = window.depart(load.bytes, flight->calls.front()->plan.deadline.timeout());
@@ -528,6 +543,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     }
     noteEnd(*flight);
     flight->connection->load(flight->traffic).requests--;
+    if (flight->traffic == TrafficClass::TRANSACTION_CALLS) flight->work->callsInFlight--;
     releaseBytes(*flight);
     flights.erase(flight);
   }
