@@ -105,7 +105,7 @@ def test_concurrent_reads_on_a_loop_share_one_snapshot(cluster, witness, seen, k
 
     client = kv.AsyncClient(cluster.addresses, **PATIENT)
     name, commit_ts = asyncio.run(test())
-    assert (seen.calls, seen.hops) == ({"txn.get": 3, "txn.commit": 1}, 0)
+    assert (seen.calls, seen.hops) == ({"txn.get": 1, "txn.commit": 1}, 0)
     assert witness.outcome(name) == commit_ts
 
 

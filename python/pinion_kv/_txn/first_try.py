@@ -3,6 +3,9 @@
 An optimistic try has no lock to keep alive, so no store has to keep it. Its first read reserves
 the snapshot's timestamp, later reads name that timestamp, and one call commits.
 
+The gets that a loop starts together share the first read. Otherwise all but one of them would have
+to wait for its timestamp.
+
 A method returns None if it cannot do its work in this way. The caller then calls `hand_over`, and
 the try goes on in its `Session`, with the same snapshot and the same name.
 """
@@ -10,6 +13,7 @@ the try goes on in its `Session`, with the same snapshot and the same name.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 
 from .._backpressure.pause import Place
@@ -17,7 +21,14 @@ from .._calls.drivers import Driver, Drivers, LoopDriver
 from .._calls.retry import Effect
 from .._calls.stores import Stores
 from .._cluster.identity import cluster_of
-from .._errors import PinionError, TimedOutError, TooOldError, UndeterminedError
+from .._errors import (
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PinionError,
+    TimedOutError,
+    TooOldError,
+    UndeterminedError,
+)
 from .._rpc.wire import Struct
 from .._runtime.thread import Runner
 from .name import TransactionName
@@ -47,6 +58,12 @@ class FirstTry:
         self._changes: dict[bytes, Struct] = {}
         # For a driver with a first read in flight, the reads that wait for its snapshot.
         self._followers: dict[Driver, list[asyncio.Future[None]]] = {}
+        # The keys that wait for the first read, as an ordered set, and what that has found.
+        self._first_keys: dict[bytes, None] = {}
+        self._first_found: dict[bytes, Struct] = {}
+        # The task of `transact`, on a loop. A reference would keep it alive with its transaction.
+        is_on_loop = isinstance(drivers.current(), LoopDriver)
+        self._task_id = id(asyncio.current_task()) if is_on_loop else 0
 
     def note(self, mutation: Struct) -> None:
         """Notes a write that the session has buffered."""
@@ -63,8 +80,8 @@ class FirstTry:
         """Keeps the reads in flight from returning their values."""
         self._reservation.is_closed = True
 
-    async def find(self, keys: list[bytes]) -> list[Struct] | None:
-        """Returns a `Found` of txn.capnp for each key."""
+    async def find(self, keys: list[bytes], has_company: bool) -> list[Struct] | None:
+        """Returns a `Found` of txn.capnp for each key. Another open step is company."""
         if self._reservation.is_closed:
             return None
         if not keys:
@@ -72,11 +89,12 @@ class FirstTry:
         changes = self._changes
         own = {key: changes[key] for key in keys if key in changes} if changes else None
         if not own:
-            return await self._read(keys)
+            return await self._read(keys, has_company)
         # The store computes the other changes.
         if not all("put" in change or "delete" in change for change in own.values()):
             return None
-        if (results := await self._read([key for key in keys if key not in own])) is None:
+        unchanged = [key for key in keys if key not in own]
+        if (results := await self._read(unchanged, has_company)) is None:
             return None
         others = iter(results)
         return [_as_found(own[key]) if key in own else next(others) for key in keys]
@@ -154,14 +172,43 @@ class FirstTry:
                 return answer
         return await driver.fall_back(session.commit_reserved(request), session.deadline, _COMMIT)
 
-    async def _read(self, keys: list[bytes]) -> list[Struct] | None:
+    async def _read(self, keys: list[bytes], has_company: bool = False) -> list[Struct] | None:
         """Reads keys from the snapshot, which it takes if there is none."""
-        reservation = self._reservation
         driver = self._drivers.current()
-        while driver in self._followers and isinstance(driver, LoopDriver):
+        if isinstance(driver, LoopDriver):
+            if has_company or id(asyncio.current_task(driver.loop)) != self._task_id:
+                return await self._read_in_company(driver, keys)
+            await self._follow_first_read(driver)
+        return await self._read_now(driver, keys)
+
+    async def _read_in_company(self, driver: LoopDriver, keys: list[bytes]) -> list[Struct] | None:
+        """Lets the loop's other steps start first. They may add keys, or hand the try over."""
+        reservation = self._reservation
+        if not reservation.start_ts():
+            self._first_keys.update(dict.fromkeys(keys))
+        await asyncio.sleep(0)
+        await self._follow_first_read(driver)
+        shared = list(self._first_keys)
+        self._first_keys = {}
+        if shared and not reservation.start_ts():
+            # Such an error may be that of another step's key, so each step then asks for itself.
+            with contextlib.suppress(InvalidArgumentError, PermissionDeniedError):
+                if (results := await self._read_now(driver, shared)) is None:
+                    return None
+                self._first_found = dict(zip(shared, results, strict=True))
+        found = self._first_found
+        if found and not reservation.is_closed and all(key in found for key in keys):
+            return [found[key] for key in keys]
+        return await self._read_now(driver, keys)
+
+    async def _follow_first_read(self, driver: LoopDriver) -> None:
+        while driver in self._followers:
             waiter = driver.loop.create_future()
             self._followers[driver].append(waiter)
             await waiter
+
+    async def _read_now(self, driver: Driver, keys: list[bytes]) -> list[Struct] | None:
+        reservation = self._reservation
         if reservation.is_closed or len(reservation.reads) + len(keys) > _READ_KEYS_MAX:
             return None
         request: Struct = {"keys": keys, "fromReplica": self._session.options["fromReplica"]}

@@ -38,7 +38,7 @@ class OpenScans:
 
     def __init__(self) -> None:
         self.buffered_mutations = 0
-        self._sent_mutations = 0
+        self.sent_mutations = 0
         self._unannounced: deque[OpenScan] = deque()
         self._ended: deque[OpenScan] = deque()
         self._latest_id = 0
@@ -56,8 +56,8 @@ class OpenScans:
         while self._unannounced:
             scan = self._unannounced[0]
             if not scan.has_ended:
-                if scan.position > self._sent_mutations:
-                    return min(wanted, scan.position - self._sent_mutations)
+                if scan.position > self.sent_mutations:
+                    return min(wanted, scan.position - self.sent_mutations)
                 self._latest_id += 1
                 # A refusal ends the transaction, so the next call gets its error.
                 send("beginScan", {"id": self._latest_id, **scan.bounds})
@@ -66,4 +66,4 @@ class OpenScans:
         return wanted
 
     def note_sent(self, count: int) -> None:
-        self._sent_mutations += count
+        self.sent_mutations += count

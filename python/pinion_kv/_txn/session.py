@@ -1,6 +1,7 @@
 """The calls of one transaction. The methods run on the I/O thread.
 
 `begin` is pipelined with the first call, and buffered writes with the next read or the commit.
+Steps wait for their `Turn`, and not for the answers of earlier steps.
 A session may take over from a `FirstTry`. It then begins with that try's reservation.
 """
 
@@ -39,6 +40,7 @@ from .._transport.connection import Connection, Reply
 from .name import TransactionName
 from .open_scans import OpenScan, OpenScans
 from .reservation import Reservation
+from .turns import Turn
 
 # The store's limits for a transaction's life and for one `get`.
 _TIMEOUT_MS_MAX = 600_000
@@ -86,6 +88,7 @@ class Session:
         # The error of a paused key, which has ended the try.
         self._refusal: PinionError | None = None
         self._denial = ""
+        self._line: deque[Turn] = deque()
         self._retry_permit: contextlib.ExitStack | None = None
         self._share = Share(deadline.began)
         # The task that repeats the reads of a `FirstTry`.
@@ -98,54 +101,60 @@ class Session:
         self.scans.buffered_mutations += 1
         self.unsent.append(mutation)
 
+    def take_turn(self) -> Turn:
+        """The caller's thread calls this when a step starts, and ends the turn with the step."""
+        return Turn(self._line, self.scans.buffered_mutations)
+
     def known_name(self) -> TransactionName | None:
         if self.start_ts and self.changed_key:
             return TransactionName._of_cluster(self.start_ts, self.changed_key, self.origin)
         return None
 
-    async def name(self) -> TransactionName:
+    async def name(self, turn: Turn) -> TransactionName:
         if not self.changed_key:
             raise InvalidArgumentError("a transaction has no name before it changes a key")
-        await self._learn_start()
+        await turn.wait(self.deadline)
+        await self._learn_start(turn)
         self._stay_in_cluster()
         return TransactionName._of_cluster(self.start_ts or 0, self.changed_key, self.origin)
 
-    async def read(self, method: str, request: Struct, scan: OpenScan | None = None) -> Struct:
-        answer = await self._call(method, request, Effect.READ, scan)
-        self._read_ts, self.start_ts = answer["readTs"], answer["startTs"]
-        self.origin = cluster_of(answer).id
-        return answer
+    async def lock_free(self, request: Struct, turn: Turn) -> Struct:
+        await turn.wait(self.deadline)
+        return await self._read("lockFree", request, turn)
 
-    async def page(self, scan: OpenScan, request: Struct) -> Struct:
+    async def page(self, scan: OpenScan, request: Struct, turn: Turn) -> Struct:
         scan.bounds = {"start": request["start"], "end": request["end"]}
-        answer = await self.read("scan", request, scan)
+        await turn.wait(self.deadline)
+        answer = await self._read("scan", request, turn, scan=scan)
         if not answer["page"].get("resumeKey"):
             scan.end()
         return answer
 
-    async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
-        return [found.get("value") for found in await self.find(keys, method)]
-
-    async def find(self, keys: list[bytes], method: str = "get") -> list[Struct]:
+    async def find(self, keys: list[bytes], turn: Turn, method: str = "get") -> list[Struct]:
         """Returns a `Found` of txn.capnp for each key."""
+        await turn.wait(self.deadline)
         results: list[Struct] = []
         locked = keys if method == "lock" or self.is_pessimistic else []
         with await self._acquire([{"key": key} for key in locked]):
             for first in range(0, len(keys), GET_KEYS_MAX):
-                answer = await self.read(method, {"keys": keys[first : first + GET_KEYS_MAX]})
-                results += answer["results"]
+                request = {"keys": keys[first : first + GET_KEYS_MAX]}
+                is_last = first + GET_KEYS_MAX >= len(keys)
+                results += (await self._read(method, request, turn, is_last))["results"]
         return results
 
-    async def lock(self, keys: list[bytes], wait: float | None) -> list[bytes | None]:
+    async def lock(self, keys: list[bytes], wait: float | None, turn: Turn) -> list[bytes | None]:
+        await turn.wait(self.deadline)
         # In key order, so that two such calls cannot deadlock.
         ordered = sorted(set(keys))
         has_begun = self._connection or (self.reservation and self.reservation.start_ts())
         is_first_step = bool(ordered) and not has_begun
         if is_first_step:
             await self._enter_key(ordered[0], may_be_refused=wait is None and not self._is_retry)
-        found = self.get(ordered, "lock") if wait is None else self._lock_within(ordered, wait)
         try:
-            values = dict(zip(ordered, await found, strict=True))
+            if wait is None:
+                results = await self.find(ordered, turn, "lock")
+            else:
+                results = await self._lock_within(ordered, wait, turn)
         except PinionError as error:
             key_pauses = self._stores.key_pauses
             is_refused = error.code == QUEUE_TOO_LONG and not self._refusal
@@ -154,7 +163,8 @@ class Session:
             if is_refused:
                 key_pauses.note_refusal(error, self.deadline.end - self.deadline.began)
             raise
-        return [values[key] for key in keys]
+        found = dict(zip(ordered, results, strict=True))
+        return [found[key].get("value") for key in keys]
 
     async def _enter_key(self, key: bytes, may_be_refused: bool) -> None:
         """Counts the transaction at the smallest key of its first step, unless that is paused."""
@@ -170,9 +180,9 @@ class Session:
         # The tries of a transaction share their deadline.
         key_pauses.enter(deadline, key)
 
-    async def _lock_within(self, keys: list[bytes], wait: float) -> list[bytes | None]:
+    async def _lock_within(self, keys: list[bytes], wait: float, turn: Turn) -> list[Struct]:
         """It passes the client's queues of keys, where the wait would have no limit."""
-        values: list[bytes | None] = []
+        results: list[Struct] = []
         began = time.monotonic()
         for first in range(0, len(keys), GET_KEYS_MAX):
             left = max(wait - (time.monotonic() - began), 0) if first else wait
@@ -181,8 +191,9 @@ class Session:
                 "limitsWait": True,
                 "waitMs": math.ceil(min(left * 1000, _TIMEOUT_MS_MAX)),
             }
-            values += [it.get("value") for it in (await self.read("lock", request))["results"]]
-        return values
+            is_last = first + GET_KEYS_MAX >= len(keys)
+            results += (await self._read("lock", request, turn, is_last))["results"]
+        return results
 
     async def commit(self) -> int:
         self._check_open()
@@ -191,7 +202,7 @@ class Session:
             return self._end_committed(self._read_ts)
         with await self._acquire(self.unsent):
             if self.changed_key:
-                await self._learn_start()
+                await self._learn_start(None)
             self.may_be_committed = True
             try:
                 commit_ts = await self._commit(effect)
@@ -296,7 +307,7 @@ class Session:
             connection.send(self._target, "get", {"keys": keys}, Effect.READ, self.deadline.end)
         self.unsent = deque({"key": key, "check": None} for key in written)
         while self.unsent:
-            self._write(connection)
+            self._write(connection, len(self.unsent))
         return connection
 
     async def _restart(self, connection: Connection) -> None:
@@ -328,7 +339,8 @@ class Session:
         cluster = (await self._begin()).channel.store_state.cluster
         request = {"observedTs": cluster.latest_commit_ts}
         try:
-            return cluster.note_commit((await self._call("commit", request, effect))["committedTs"])
+            answer = await self._call(await self._flush(None), "commit", request, effect)
+            return cluster.note_commit(answer["committedTs"])
         except UndeterminedError as doubt:
             self.origin = cluster.id
             if not self._may_restart:
@@ -342,11 +354,11 @@ class Session:
         if self._connection:
             self.origin = self._connection.channel.store_state.cluster.id
 
-    async def _learn_start(self) -> None:
+    async def _learn_start(self, turn: Turn | None) -> None:
         """Takes a round trip if no read has brought the start, and there is no spare one."""
         await self._begin(with_spare=True)
         if self.start_ts is None:
-            await self.read("get", {"keys": []})
+            await self._read("get", {"keys": []}, turn)
 
     async def _begin(self, with_spare: bool = False) -> Connection:
         self._check_open()
@@ -401,22 +413,52 @@ class Session:
             raise self._stores.limit.late_in_queue() from None
         self._check_open()
 
-    async def _call(
-        self, method: str, request: Struct, effect: Effect, scan: OpenScan | None = None
+    async def _read(
+        self,
+        method: str,
+        request: Struct,
+        turn: Turn | None,
+        is_last: bool = True,
+        scan: OpenScan | None = None,
     ) -> Struct:
+        """Makes one call of a step that has waited for its turn. The last call ends the turn."""
+        connection = await self._flush(turn)
+        if scan:
+            # The writes may have given it its id.
+            request["scanId"] = scan.id
+        # The call is sent before this task is suspended, and so before the next step runs.
+        if turn and is_last:
+            turn.end()
+        answer = await self._call(connection, method, request, Effect.READ)
+        # Answers may come in any order, and a lock only moves the snapshot forward.
+        self._read_ts = max(self._read_ts, answer["readTs"])
+        self.start_ts = answer["startTs"]
+        self.origin = cluster_of(answer).id
+        return answer
+
+    async def _flush(self, turn: Turn | None) -> Connection:
+        """Begins the transaction, and sends the writes from before a turn, or else all."""
         connection = await self._begin()
         # A failed read does not end a transaction, whose commit would then miss conflicts.
         if repeating := self._repeating:
             if failure := await asyncio.shield(repeating):
                 raise copy.copy(failure)
             self._check_open()
-        if self.unsent:
+        if self._count_due(turn):
             await self._wait_for_memory(connection)
-        while self.unsent:
-            self._write(connection)
-        if scan:
-            # The writes above may have given it its id.
-            request["scanId"] = scan.id
+        while count := self._count_due(turn):
+            self._write(connection, count)
+        return connection
+
+    def _count_due(self, turn: Turn | None) -> int:
+        """Returns how many of `unsent` were made before a turn."""
+        if not turn:
+            return len(self.unsent)
+        return max(min(turn.position - self.scans.sent_mutations, len(self.unsent)), 0)
+
+    async def _call(
+        self, connection: Connection, method: str, request: Struct, effect: Effect
+    ) -> Struct:
         can_ask = self._may_restart and bool(self.start_ts)
         try:
             answer = await connection.call(
@@ -437,14 +479,14 @@ class Session:
         if self._refusal:
             raise copy.copy(self._refusal)
 
-    def _write(self, connection: Connection) -> None:
-        """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""
+    def _write(self, connection: Connection, wanted: int) -> None:
+        """Sends up to `wanted` of `unsent`. If the store refuses them, it refuses the commit."""
 
         def send(method: str, request: Struct) -> Reply:
             return connection.send(self._target, method, request, Effect.READ, self.deadline.end)
 
         # The caller's thread may begin a scan and buffer more from here on.
-        count = self.scans.announce(send, min(len(self.unsent), _WRITE_MUTATIONS_MAX))
+        count = self.scans.announce(send, min(wanted, _WRITE_MUTATIONS_MAX))
         mutations: list[Struct] = []
         size = 0
         while len(mutations) < count and size < _WRITE_BYTES_MAX:

@@ -56,6 +56,9 @@ class AsyncTransaction:
     Its first read takes the snapshot. Reads see the transaction's own writes. As a context manager
     it commits at the end of the block, or rolls back after an exception.
 
+    Reads and locks that run at the same time, as with `asyncio.gather`, share a round trip. They
+    take effect in the order in which their coroutines start, and see no later write.
+
     A read or a lock begins with its call. If one was cancelled, interrupted or never awaited, or is
     still running, the commit rolls back and raises `DroppedStepError`.
     """
@@ -127,7 +130,10 @@ class AsyncTransaction:
         """
         if wait is not None and not wait >= 0:
             raise InvalidArgumentError(f"wait must be None or at least 0 seconds, not {wait}")
-        return await self._wait_for_locks(self._server_txn().lock(to_keys(keys), wait))
+        session = self._server_txn()
+        wanted = to_keys(keys)
+        with session.take_turn() as turn:
+            return await self._wait_for_locks(session.lock(wanted, wait, turn))
 
     @opens_step
     async def lock_free(
@@ -143,7 +149,8 @@ class AsyncTransaction:
         if (bounds := to_bounds(start, end, prefix)) is None:
             return []
         request = {**bounds, "limit": to_whole(limit)}
-        answer = await self._wait_for_locks(session.read("lockFree", request))
+        with session.take_turn() as turn:
+            answer = await self._wait_for_locks(session.lock_free(request, turn))
         return to_pairs(answer["page"])
 
     def scan(
@@ -223,10 +230,10 @@ class AsyncTransaction:
 
     async def name(self) -> TransactionName:
         """Returns the name of this try for the client's `outcome`. Change a key first."""
-        self._active()
-        if self._first_try and (name := await self._first_try.name()):
-            return name
-        return await self._run(self._server_txn().name(), self._session.deadline)
+        with self._active().take_turn() as turn:
+            if self._first_try and (name := await self._first_try.name()):
+                return name
+            return await self._run(self._server_txn().name(turn), self._session.deadline)
 
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
@@ -310,19 +317,22 @@ class AsyncTransaction:
             raise
 
     async def _find(self, keys: Iterable[Data]) -> list[Struct]:
-        self._active()
+        session = self._active()
         wanted = to_keys(keys)
-        first_try = self._first_try
-        if first_try and (results := await self._step(first_try.find(wanted))) is not None:
-            return results
-        read = self._server_txn().find(wanted)
-        if self._session.is_pessimistic:
-            return await self._wait_for_locks(read)
-        return await self._step(self._run(read, self._session.deadline))
+        with session.take_turn() as turn:
+            if first_try := self._first_try:
+                finding = first_try.find(wanted, has_company=bool(self._open_steps))
+                if (results := await self._step(finding)) is not None:
+                    return results
+            read = self._server_txn().find(wanted, turn)
+            if session.is_pessimistic:
+                return await self._wait_for_locks(read)
+            return await self._step(self._run(read, session.deadline))
 
     async def _page(self, scan: OpenScan, request: Struct) -> Struct:
-        read = self._server_txn().page(scan, request)
-        return await self._step(self._run(read, self._session.deadline))
+        session = self._server_txn()
+        with session.take_turn() as turn:
+            return await self._step(self._run(session.page(scan, request, turn), session.deadline))
 
     def _server_txn(self) -> Session:
         """Returns the session for a call that needs a store to keep the transaction."""
