@@ -3,6 +3,7 @@
 #include "case.h"
 #include "choosing.h"
 #include "flow_control.h"
+#include "steps.h"
 
 #include <random>
 #include <thread>
@@ -531,16 +532,19 @@ int main(int argc, char** argv) try {
       {"combined", combined},
       {"commits", commits},
       {"conditions", conditions},
+      {"crowded_lock", crowdedLock},
       {"described", described},
       {"destroyed", destroyed},
       {"dropped", dropped},
       {"dropped_reads", droppedReads},
       {"estimate", estimate},
       {"frames", frames},
+      {"free_keys", freeKeys},
       {"gone_callers", impatient<true>},
       {"hasty_callers", impatient<false>},
       {"held_puts", heldPuts},
       {"idle", idle},
+      {"job_queue", jobQueue},
       {"kept_cluster", keptCluster},
       {"key_pauses", keyPauses},
       {"large_commits", largeCommits},
@@ -566,6 +570,7 @@ int main(int argc, char** argv) try {
       {"small_window", smallWindow},
       {"snapshot_scans", snapshotScans},
       {"swallowed_error", swallowedError},
+      {"together", together},
       {"transaction_scans", transactionScans},
       {"transactions", transactions},
       {"versions", versions},

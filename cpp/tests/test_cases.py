@@ -84,9 +84,12 @@ def raw_calls(proxy):
         "arguments",
         "commits",
         "conditions",
+        "crowded_lock",
         "dropped_reads",
         "estimate",
         "frames",
+        "free_keys",
+        "job_queue",
         "key_pauses",
         "large_commits",
         "large_values",
@@ -109,6 +112,16 @@ def raw_calls(proxy):
 def test_a_case_that_checks_itself(store, name):
     command = [f"{os.environ['OUT']}/cases", name, store]
     assert subprocess.run(command, timeout=2 * PATIENCE_SECONDS, check=False).returncode == 0
+
+
+def test_steps_that_start_together_are_sent_before_any_answer(
+    store: str, proxy: ScriptedStore
+) -> None:
+    with contextlib.closing(Proxy(store)) as slow, Case("together", proxy, slow.address) as case:
+        with case.paused():
+            slow.answering.clear()
+        wait_until(lambda: b"together/last" in slow.requests)
+        slow.answering.set()
 
 
 def test_a_client_gives_its_name_and_its_priority(store, proxy):

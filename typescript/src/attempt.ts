@@ -11,7 +11,7 @@ import * as codec from "./generated/codec";
 import { refuseForeignChanges } from "./lease-calls";
 import { type OpenScan, OpenScans } from "./open-scans";
 import { askOutcome, transactionName } from "./question";
-import type { Page, PageRequest } from "./range";
+import type { Bounds, Page, PageRequest } from "./range";
 import { checkFound } from "./snapshots";
 import { type Answer, Call, call, type Plan, plan, type Success } from "./transport/call";
 import { leftError } from "./transport/cluster";
@@ -21,8 +21,8 @@ import { QUEUE_TOO_LONG, refusalDelayMs } from "./transport/key-pauses";
 import { MUTATION_OVERHEAD_BYTES } from "./transport/memory-budget";
 import { type ServerTxn, TIMEOUT_MS_MAX } from "./transport/server-txn";
 
-/** The store's limit for one `get` or `lock`. */
-const GET_KEYS_MAX = 256;
+/** The store's limit for one `get`, `lock` or `lockFree`. */
+export const GET_KEYS_MAX = 256;
 /** A `write` ends with the mutation that reaches one of these. */
 const WRITE_MUTATIONS_MAX = 1024;
 const WRITE_BYTES_MAX = 512 << 10;
@@ -32,6 +32,8 @@ const ASK_MS_MIN = 2000;
 const GET = plan(codec.transactionGet, "read", withResults);
 const LOCK = plan(codec.transactionLock, "read", withResults);
 const SCAN = plan(codec.transactionScan, "read", (answer) => answer);
+/** `Transaction.lockFree` has the request and the answer of a scan. */
+const LOCK_FREE = plan({ ...codec.transactionScan, number: 7 }, "read", (answer) => answer);
 /** Only the commit changes keys. */
 const WRITE = {
   ...plan(codec.transactionWrite, "read", () => undefined),
@@ -148,6 +150,13 @@ export class Attempt {
       this.pendingReadCount--;
     }
     return found;
+  }
+
+  /** Without bounds, the range has no keys. */
+  async lockFree(bounds: Bounds | undefined, limit: number): Promise<readonly codec.TxnPair[]> {
+    this.checkOpen();
+    if (!bounds) return [];
+    return (await this.read(LOCK_FREE, { ...bounds, limit })).page.pairs;
   }
 
   beginScan(): OpenScan {
@@ -293,7 +302,7 @@ export class Attempt {
     this.flush();
     try {
       const value = await call(dispatcher, serverTxn.queue, plan, params, serverTxn.deadline);
-      serverTxn.noteAnswer(Object.is(plan, LOCK));
+      serverTxn.noteAnswer(Object.is(plan, LOCK) || Object.is(plan, LOCK_FREE));
       return value;
     } catch (error) {
       if (error instanceof ConflictError) this.hasConflict = true;

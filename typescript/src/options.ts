@@ -70,6 +70,7 @@ const METHODS = {
   "Transaction.batchGet": [],
   "Transaction.batchGetVersioned": [],
   "Transaction.lock": ["waitMs"],
+  "Transaction.lockFree": ["limit"],
   "Transaction.demandLock": [],
   "Transaction.put": ["if", "lease"],
   "Transaction.delete": ["if"],

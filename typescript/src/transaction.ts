@@ -2,7 +2,7 @@
 
 import type { CallOptions, Data, LeaseRef } from "./arguments";
 import { toArray, toBuffer, toKeys, toLeaseId, wrong } from "./arguments";
-import { Attempt } from "./attempt";
+import { Attempt, GET_KEYS_MAX } from "./attempt";
 import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError } from "./errors";
@@ -11,7 +11,7 @@ import type { Lock } from "./locks/lock";
 import { Scope } from "./nesting";
 import { checkOptions, refuseOptions } from "./options";
 import { type Page, type PageRequest, type Pair, type Range, type ScanOptions } from "./range";
-import { scanPages, toPair, toVersionedPair, type VersionedPair } from "./range";
+import { scanPages, toBounds, toPair, toVersionedPair, type VersionedPair } from "./range";
 import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
 import type { Deadline } from "./transport/deadline";
 import { isOverload } from "./transport/pause";
@@ -90,6 +90,18 @@ export class Transaction {
   }
 
   /**
+   * Locks the first `limit` keys of a range that nobody has locked, and returns their newest pairs.
+   * The limit is from 1, the default, to 256.
+   *
+   * It does not queue, so there may be fewer or none. It passes the keys that this transaction has
+   * locked or written. An error of the store ends the try.
+   */
+  lockFree(range: Range, options: { limit?: number | undefined } = {}): Promise<Pair[]> {
+    checkOptions("Transaction.lockFree", options);
+    return quietly(this.#lockFree(range, options.limit ?? 1));
+  }
+
+  /**
    * Iterates over a range, like the client's `scan`. Use it before the transaction ends. It shows
    * the transaction's writes as they are at this call, so a loop may change the range.
    */
@@ -161,6 +173,13 @@ export class Transaction {
 
   async #get<T>(keys: Iterable<Data>, convert: (found: TxnFound) => T): Promise<T[]> {
     return (await this.#attempt.get(toKeys(keys), "get")).map(convert);
+  }
+
+  async #lockFree(range: Range, limit: number): Promise<Pair[]> {
+    if (!(Number.isInteger(limit) && limit >= 1 && limit <= GET_KEYS_MAX)) {
+      throw wrong("limit", `a whole number from 1 to ${GET_KEYS_MAX}`, limit);
+    }
+    return (await this.#attempt.lockFree(toBounds(range), limit)).map(toPair);
   }
 
   async #demandLock(lock: Lock): Promise<void> {

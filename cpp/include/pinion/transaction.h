@@ -1,6 +1,7 @@
 // One try of a transaction, as the function of `Client::transact` sees it.
 #pragma once
 
+#include "internal/free_keys.h"
 #include "internal/txn_scans.h"
 #include "reader.h"
 
@@ -13,6 +14,8 @@ class Tries;
 // The first read takes the snapshot, and reads see the transaction's own changes. The reference is
 // valid until the promise of the transaction's function has ended. A try does not commit if a read
 // or a lock has failed, except with `LOCK_HELD`, or if it was dropped or is still pending then.
+//
+// Reads and locks that are started together share a round trip, and take effect in their order.
 //
 // A scan shows the changes that the transaction has made before the call of `scan`. Those may make
 // a page longer than `pagePairsMax`.
@@ -44,6 +47,18 @@ class Transaction final : public Reader {
     }
     auto own = changesOf(keys);
     return finish(session->lock(std::move(keys), waitMax), std::move(own));
+  }
+
+  // Locks the first `limit` keys of a range that nobody has locked, from 1 to 256, and returns
+  // their newest pairs. It does not queue, so there may be fewer or none. It passes the keys that
+  // this transaction has locked or changed.
+  [[nodiscard]] kj::Promise<std::vector<Pair>> lockFree(Range range, uint32_t limit = 1) {
+    if (limit == 0 || limit > internal::FreeKeys::LIMIT_MAX) {
+      return internal::toException({ErrorKind::INVALID_ARGUMENT, "limit must be from 1 to 256"});
+    }
+    auto keys = kj::heap<internal::FreeKeys>(session, reads, std::move(range), changes, scans);
+    auto locked = kj::evalNow([&] { return keys->lock(limit); });
+    return internal::track(reads, locked.attach(kj::mv(keys)));
   }
 
   // The client keeps changes until the commit. They throw once the commit has begun.

@@ -176,6 +176,22 @@ class Session : public std::enable_shared_from_this<Session> {
     return dispatcher->call<Page>(planFor(Effect::READ, query.bytes()), kj::mv(send), read);
   }
 
+  // The query's `pagePairsMax` is the number of keys to lock.
+  kj::Promise<Page> lockFree(const PageQuery& query) {
+    auto read = [this, query](pinion_txn::ScanAnswer::Reader answer) {
+      openLocks--;
+      knownStartTs = answer.getStartTs();
+      return query.read(answer);
+    };
+    auto send = [self = shared_from_this(), query](Connection&, const Plan& plan) {
+      auto request = self->transaction().lockFreeRequest(plan.sizeHint());
+      query.write(request);
+      self->openLocks++;
+      return request.send().dropPipeline();
+    };
+    return dispatcher->call<Page>(planFor(Effect::READ, query.bytes()), kj::mv(send), read);
+  }
+
   // The changes and the commit are one call here, so that a commit never goes without its changes.
   kj::Promise<void> commit(Changes changes, Conditions conditions) {
     size_t bytes = 0;
@@ -389,7 +405,7 @@ class Session : public std::enable_shared_from_this<Session> {
   kj::Own<pinion_txn::Transaction::Client> capability;
   uint64_t knownStartTs = 0;
   bool hasStepped = false;
-  // The calls of `lock` that were sent, and have not succeeded.
+  // The calls of `lock` and `lockFree` that were sent, and have not succeeded.
   size_t openLocks = 0;
 };
 
