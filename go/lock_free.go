@@ -1,14 +1,6 @@
 package pinion
 
-import (
-	"pinion.invalid/pinion/internal/generated"
-	"pinion.invalid/pinion/internal/wire"
-)
-
-// Transaction.lockFree has the request and the answer of a scan.
-var methodTransactionLockFree = wire.Method{
-	Interface: generated.MethodTransactionScan.Interface, Number: 7,
-}
+import "pinion.invalid/pinion/internal/generated"
 
 // LockFree locks the first keys of a range that nobody has locked, and returns their newest pairs.
 // The limit is from 1 to 256. It does not queue, so there may be fewer or none. It passes the keys
@@ -26,7 +18,7 @@ func (tx *Txn) LockFree(keys Range, limit int) ([]KeyValue, error) {
 			return nil
 		}
 		params := pageQuery{Range: keys, limit: uint32(limit)}.txnRequest()
-		err := tx.call(methodTransactionLockFree, reads, params, &results)
+		err := tx.call(generated.MethodTransactionLockFree, reads, params, &results)
 		if err == nil {
 			tx.noteRead(results.StartTs, results.ReadTs)
 		}

@@ -122,7 +122,8 @@ func (s *session) beginOn(l *link) *Error {
 // call waits for the answer. If it is given a turn, the session may be released meanwhile.
 func (s *session) call(r *request, turn *sync.Mutex) *Error {
 	if s.begin.Pessimistic || r.method == generated.MethodTransactionLock ||
-		r.method == methodTransactionLockFree || r.method == generated.MethodTransactionRestart {
+		r.method == generated.MethodTransactionLockFree ||
+		r.method == generated.MethodTransactionRestart {
 		s.mayHoldLocks = true
 	}
 	s.callsInFlight++

@@ -32,8 +32,7 @@ const ASK_MS_MIN = 2000;
 const GET = plan(codec.transactionGet, "read", withResults);
 const LOCK = plan(codec.transactionLock, "read", withResults);
 const SCAN = plan(codec.transactionScan, "read", (answer) => answer);
-/** `Transaction.lockFree` has the request and the answer of a scan. */
-const LOCK_FREE = plan({ ...codec.transactionScan, number: 7 }, "read", (answer) => answer);
+const LOCK_FREE = plan(codec.transactionLockFree, "read", (answer) => answer);
 /** Only the commit changes keys. */
 const WRITE = {
   ...plan(codec.transactionWrite, "read", () => undefined),

@@ -45,6 +45,7 @@ var (
 	MethodTransactionRestart   = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 6}
 	MethodTransactionBeginScan = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 8}
 	MethodTransactionEndScan   = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 9}
+	MethodTransactionLockFree  = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 7}
 	MethodWatchNext            = wire.Method{Interface: 0xba76d9e07e0ff581, Number: 0}
 )
 

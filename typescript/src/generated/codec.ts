@@ -4224,6 +4224,14 @@ export const transactionEndScan: Method<Init<TransactionEndScanParams>, TxnDoneA
   read: readTxnDoneAnswer,
 };
 
+export const transactionLockFree: Method<Init<TxnScanRequest>, TxnScanAnswer> = {
+  interfaceName: "Transaction",
+  interfaceId: 0xc1a9bc01dc7126dfn,
+  number: 7,
+  params: TxnScanRequest,
+  read: readTxnScanAnswer,
+};
+
 export const watchNext: Method<Init<WatchNextRequest>, WatchNextAnswer> = {
   interfaceName: "Watch",
   interfaceId: 0xba76d9e07e0ff581n,

@@ -51,6 +51,7 @@ const METHODS: &[&str] = &[
     "Transaction.restart",
     "Transaction.beginScan",
     "Transaction.endScan",
+    "Transaction.lockFree",
     "Watch.next",
 ];
 

@@ -45,6 +45,7 @@ pub(super) const BACK_END: BackEnd = BackEnd {
         "Transaction.restart",
         "Transaction.beginScan",
         "Transaction.endScan",
+        "Transaction.lockFree",
         "Watch.next",
         "Admin.info",
         "Admin.stores",
