@@ -119,7 +119,8 @@ impl Client {
 }
 
 impl SendTransaction {
-    /// The timestamp that identifies the transaction, and that of its first snapshot.
+    /// The timestamp that identifies the transaction, and that of its first snapshot. See
+    /// [`Transaction::start_ts`] for a try that has none yet.
     pub fn start_ts(&self) -> Timestamp {
         self.attempt.start_ts()
     }

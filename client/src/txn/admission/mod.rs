@@ -183,6 +183,9 @@ impl Transaction {
 
     /// The timestamp that identifies the transaction, and that of its first snapshot. Its outcome
     /// can be asked for by this.
+    ///
+    /// Under overload, the first try of `transact` has none before its first read or lock. It then
+    /// gets a recent one that identifies nothing, and runs again whatever its result.
     pub fn start_ts(&self) -> Timestamp {
         self.entrance.may_move.set(false);
         self.entrance.deferred.as_ref().map_or(self.start_ts.get(), DeferredStart::show)

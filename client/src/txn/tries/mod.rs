@@ -11,7 +11,7 @@ use super::commit::{KEYS_AT_ONCE_MAX, refused_key};
 use super::read::ReadSet;
 use super::write::KEYS_MAX;
 use super::{Size, Transaction, TxnClient, TxnOptions, TxnRange, WaitPolicy};
-use crate::call::Retry;
+use crate::call::{Retry, not_admitted};
 use crate::routing::{Failure, Pause};
 use crate::{ClientError, Error};
 use pinion_runtime::now;
@@ -265,7 +265,7 @@ impl TxnClient {
             let why = ClientError::Refused(Refusal::invalid(error.to_string()));
             let pause = error.limit_pause().map_or(Pause::None, Pause::AtLeast);
             if retry.after(Failure::Again(why, pause)).await.is_err() {
-                return Err(error);
+                return Err(if is_void { not_admitted(options.timeout) } else { error });
             }
             cause = retry.had_little_time().then_some(error);
         }
