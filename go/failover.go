@@ -32,6 +32,7 @@ type stores struct {
 	// The cluster of the current link.
 	cluster atomic.Pointer[cluster]
 	origins origins
+	leaves  timeoutLeaves
 
 	mu         sync.Mutex
 	order      order
@@ -254,6 +255,7 @@ func (s *stores) use(l *link) {
 func (s *stores) add(l *link) {
 	l.cluster = s.cluster.Load()
 	l.origins = &s.origins
+	l.leaves = &s.leaves
 	l.openedAt = rpc.Now()
 	l.isUsed.Store(true)
 	s.links[l] = struct{}{}

@@ -66,6 +66,7 @@ type link struct {
 	cluster  *cluster
 	origins  *origins
 	openedAt time.Duration
+	leaves   *timeoutLeaves
 	// Before this time, notLeader does not retire the link.
 	stayUntil time.Duration
 
@@ -324,7 +325,7 @@ func (l *link) judge(err *Error, b *budget, began time.Duration) {
 	switch {
 	case errors.Is(err, context.Canceled), err.Code == rateLimited, err.isOverload:
 	case errors.Is(err, context.DeadlineExceeded):
-		retires = took >= tellingTimeMin
+		retires = took >= tellingTimeMin && (l.leaves == nil || l.leaves.take(l))
 	case isNotLeader(err):
 		retires = rpc.Now() >= l.stayUntil
 	case err.Kind == "shuttingDown", err.Kind == "undetermined":

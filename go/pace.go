@@ -8,8 +8,12 @@ import (
 	"time"
 )
 
-// A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
-const lapMemory = time.Second
+const (
+	// A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
+	lapMemory = time.Second
+	// A waiter needs the time of so many laps, because those of a busy store vary widely.
+	lapsNeeded = 4
+)
 
 // A pace measures how long callers keep their slots at a gate while others wait. That is the time
 // of a lap, in which as many callers pass as there are slots.
@@ -45,7 +49,7 @@ func (p *pace) leave() {
 func (p *pace) pass(now, deadline time.Duration, slots int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if deadline-now < clamp((p.newestDeadline-now)/2, 0, p.took*3/2) {
+	if deadline-now < clamp((p.newestDeadline-now)/2, 0, lapsNeeded*p.took) {
 		return false
 	}
 	p.passed++

@@ -25,7 +25,8 @@ func TestALateWaiterGivesWayOnlyToNewerOnesAtASlowGate(t *testing.T) {
 		passes           bool
 	}{
 		"late":    {[]time.Duration{200 * ms, 200 * ms}, 250 * ms, 1000 * ms, false},
-		"in time": {[]time.Duration{200 * ms, 200 * ms}, 350 * ms, 1000 * ms, true},
+		"tight":   {[]time.Duration{100 * ms, 100 * ms}, 350 * ms, 1000 * ms, false},
+		"in time": {[]time.Duration{80 * ms, 80 * ms}, 350 * ms, 1000 * ms, true},
 		"burst":   {[]time.Duration{200 * ms, 200 * ms}, 250 * ms, 250 * ms, true},
 		"stall":   {[]time.Duration{ms, 700 * ms}, 250 * ms, 1000 * ms, true},
 		"fits":    {[]time.Duration{200 * ms, ms, 200 * ms, ms, ms}, 250 * ms, 1000 * ms, false},

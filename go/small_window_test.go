@@ -1,6 +1,7 @@
 package pinion
 
 import (
+	"math/bits"
 	"testing"
 	"time"
 )
@@ -13,7 +14,7 @@ const (
 // fill starts as many writes as fit, and returns the last.
 func (w *smallWindow) fill(timeout time.Duration) (last windowTicket) {
 	for w.open() < w.slots() {
-		last = w.start(timeout)
+		last = w.start(0, timeout)
 	}
 	return last
 }
@@ -29,7 +30,9 @@ func TestTheSmallWindowFollowsTheLatency(t *testing.T) {
 		{500, time.Millisecond, true, pointCallsMax},
 		{100, 2 * windowTarget, true, 75},
 		{25, windowTarget * 6 / 5, true, 24},
-		{16, 2 * windowTarget, true, 12},
+		{25, 2 * windowTarget, true, 24},
+		{16, windowTarget * 12 / 5, true, 17},
+		{16, windowTarget * 9 / 2, true, 13},
 		{1, windowTimeout, true, 1},
 		{16, time.Millisecond, false, 16},
 		{1.1, windowTimeout, false, 1},
@@ -42,23 +45,36 @@ func TestTheSmallWindowFollowsTheLatency(t *testing.T) {
 
 func TestOvertakenWritesAndAnEmptyWindowChangeNoSize(t *testing.T) {
 	w := smallWindow{size: smallWindowFirst}
-	first := w.start(windowTimeout)
-	w.end(w.start(windowTimeout), time.Millisecond, true)
+	first := w.start(0, windowTimeout)
+	w.end(w.start(0, windowTimeout), time.Millisecond, true)
 	w.end(first, windowTimeout, true)
 	fixture{t: t}.equal([]int{w.slots(), w.open()}, []int{smallWindowFirst, 0})
 }
 
 func TestStuckWritesAreProbedAndThenSetAside(t *testing.T) {
-	for timeout, slots := range map[time.Duration]int{windowTimeout: 16, time.Minute: 32} {
+	for timeout, slots := range map[time.Duration]int{windowTimeout: 7, time.Minute: 32} {
 		w := smallWindow{size: smallWindowFirst}
 		w.fill(timeout)
-		for probes := 1; probes <= 16; probes++ {
+		for ticks := uint(1); ticks <= 16; ticks++ {
 			w.tick()
-			fixture{t: t}.equal([]int{w.slots(), w.open()}, []int{16 + probes, 16})
+			w.fill(timeout)
+			fixture{t: t}.equal(w.open(), 16+bits.Len(ticks))
 		}
 		w.tick()
 		fixture{t: t}.equal([]int{w.slots(), w.open()}, []int{slots, 0})
 	}
+}
+
+func TestAfterASilenceWritesWaitForTheNextAnswer(t *testing.T) {
+	w := smallWindow{size: smallWindowFirst}
+	first := w.start(0, windowTimeout)
+	w.start(windowTarget/5, windowTimeout)
+	fixture{t: t}.equal(w.slots(), smallWindowFirst)
+	w.start(windowTarget/3, windowTimeout)
+	fixture{t: t}.equal(w.slots(), 3)
+	w.end(first, windowTarget/2, true)
+	w.start(windowTarget, windowTimeout)
+	fixture{t: t}.equal(w.slots(), smallWindowFirst)
 }
 
 func TestGetsPassAFullWindowAndWritesPassStuckOnes(t *testing.T) {

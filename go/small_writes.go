@@ -26,10 +26,9 @@ type smallWrites struct {
 
 // A smallWrite is a call that has passed the window. The zero value is none.
 type smallWrite struct {
-	queue     *smallWrites
-	ticket    windowTicket
-	startedAt time.Duration
-	isDone    bool
+	queue  *smallWrites
+	ticket windowTicket
+	isDone bool
 }
 
 func newSmallWrites() *smallWrites {
@@ -54,7 +53,7 @@ func (a *admission) enterRawWrite(b *budget, bytes int) *Error {
 			return err
 		}
 	}
-	b.small = smallWrite{queue: q, ticket: q.start(b.timeout), startedAt: rpc.Now()}
+	b.small = smallWrite{queue: q, ticket: q.start(b.timeout)}
 	err := a.enter(a.point, b)
 	if err != nil {
 		b.small.leave()
@@ -66,7 +65,9 @@ func (q *smallWrites) start(timeout time.Duration) windowTicket {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.taken++
-	return q.window.start(timeout)
+	ticket := q.window.start(rpc.Now(), timeout)
+	q.fitGate()
+	return ticket
 }
 
 func (q *smallWrites) slots() int {
@@ -116,7 +117,7 @@ func (w *smallWrite) leave() {
 		return
 	}
 	w.queue = nil
-	took := rpc.Now() - w.startedAt
+	took := rpc.Now() - w.ticket.at
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.window.end(w.ticket, took, w.isDone)

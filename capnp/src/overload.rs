@@ -31,6 +31,11 @@ use std::time::Duration;
 const SIZE_FIRST: u64 = 256;
 /// In a smaller window calls share no packets and syncs, so the core does less.
 const SIZE_MIN: u64 = 24;
+/// So a window for small writes lets them take so many halves of their target at that size.
+const PATIENT_HALVES: u32 = 5;
+/// It takes no further write after a silence of the least latency and one part in so many of its
+/// target. The waiters then leave together, which costs an overloaded core far less.
+const SILENCE_PART: u32 = 4;
 /// A window for small writes begins with a call for so much of its target. Many clients send that
 /// many each before an answer tells them of an overload, and a late write has an unknown outcome.
 const TARGET_OF_FIRST_WRITE: Duration = Duration::from_millis(10);
@@ -83,7 +88,7 @@ pub struct Started {
 pub struct Window {
     /// In [`PARTS`] of a call.
     size: Cell<u64>,
-    /// Whether it shrinks to a single call when answers take half their timeout.
+    /// Whether it shrinks to a single call when answers take nearly half their timeout.
     may_close: bool,
     /// If so, the most calls that it has had open since a time.
     used: Cell<(u64, Instant)>,
@@ -149,6 +154,12 @@ pub fn calls_of_write(bytes: usize) -> u64 {
     (bytes / CALL_BYTES).max(1) as u64
 }
 
+/// The size that meets a target, if so many open calls have this latency.
+fn fitting_size(open: u64, latency: Duration, target: Duration) -> u64 {
+    let size = u128::from(open * PARTS) * target.as_micros() / latency.as_micros().max(1);
+    u64::try_from(size).unwrap_or(u64::MAX)
+}
+
 fn first_writes(target: Duration) -> u64 {
     let calls = target.as_millis() / TARGET_OF_FIRST_WRITE.as_millis();
     u64::try_from(calls).unwrap_or(SIZE_FIRST).clamp(SIZE_MIN * 2 / 3, SIZE_FIRST)
@@ -184,7 +195,8 @@ impl Window {
     /// The window for small writes with this target, which no store paces. It suits any number of
     /// clients.
     pub fn for_small_writes(target: Duration) -> Self {
-        Self { size: Cell::new(first_writes(target) * PARTS), may_close: true, ..Self::default() }
+        let size = Cell::new(first_writes(target) * PARTS);
+        Self { size, may_close: true, target: Cell::new(Some(target)), ..Self::default() }
     }
 
     /// Starts work that counts as so many calls, unless it has to [`wait`](Self::wait).
@@ -195,7 +207,18 @@ impl Window {
             self.forget_unused(now);
         }
         // A call that frees a slot lets the waiters start, so there are none now.
-        self.has_space().then(|| self.start(false, calls, now))
+        (self.has_space() && !self.is_silent(now)).then(|| self.start(false, calls, now))
+    }
+
+    /// Whether small writes have to wait for the next answer.
+    #[inline]
+    fn is_silent(&self, now: Instant) -> bool {
+        let Track { moved_at, latency_min, .. } = &self.beginnings;
+        let is_long = |target| {
+            now.since(moved_at.get())
+                > latency_min.get().unwrap_or_default() + target / SILENCE_PART
+        };
+        self.may_close && self.open() > 0 && self.target.get().is_some_and(is_long)
     }
 
     /// Shrinks a window that has lately been far from full: it says nothing about the core now.
@@ -367,12 +390,13 @@ impl Window {
         // The distance to the core is no load. But the core may have had a queue from the start.
         let least: Duration =
             [&self.beginnings, &self.commits].iter().filter_map(|it| it.latency_min.get()).sum();
-        let target = (least * 3 / 2).clamp(target, target * 5 / 2);
-        let fitting = u128::from(open * PARTS) * target.as_micros() / latency.as_micros().max(1);
-        let fitting = u64::try_from(fitting).unwrap_or(u64::MAX);
+        let patient = target * PATIENT_HALVES / 2;
+        let is_small = self.may_close && open <= SIZE_MIN;
+        let target = if is_small { patient } else { (least * 3 / 2).clamp(target, patient) };
+        let fitting = fitting_size(open, latency, target);
         let step = |size: u64, way: u64| way * (answers * PARTS).min(size) / (2 * size);
         let size = self.size.get();
-        let closes = self.may_close && latency > target * 5 / 4;
+        let closes = self.may_close && latency > patient;
         let size_min = if closes { PARTS } else { size.min(SIZE_MIN * PARTS) };
         let size = if latency > target {
             let size = size.min(open * PARTS);
@@ -408,7 +432,8 @@ impl Window {
 
     /// Fills the window from the queues.
     fn start_waiters(&self) {
-        self.start_while(|| self.has_space());
+        let now = now();
+        self.start_while(|| self.has_space() && !self.is_silent(now));
     }
 
     fn start_while(&self, mut may_start: impl FnMut() -> bool) {
@@ -416,7 +441,7 @@ impl Window {
         let now = now();
         let newest_left = queues.newest_deadline().since(now);
         // A small write gives way sooner: if it is late, its outcome is unknown.
-        let newest_left = if self.may_close { newest_left * 4 / 3 } else { newest_left };
+        let newest_left = if self.may_close { newest_left * 5 / 3 } else { newest_left };
         let latency = self.latency().max(self.peak_at(now));
         let is_wanted = |Waiter { work, .. }: &Waiter<Started>| {
             let left = work.deadline.since(now);
@@ -434,10 +459,12 @@ impl Window {
 
     /// Looks after the open calls of a track whenever none has ended for a while. They may wait for
     /// a region without a leader, or for a store that is gone, and others may not. But the core may
-    /// just be slow, so at first only a single further write finds out, by overtaking them.
+    /// just be slow, so at first only single further writes find out, by overtaking them. The time
+    /// between them doubles.
     async fn watch_for_stuck_calls(self: Rc<Self>, after: RangeInclusive<Duration>) {
         let tracks = [&self.beginnings, &self.commits];
         let mut moved_at = now();
+        let mut looks: u32 = 0;
         while !self.queues.borrow().is_empty() {
             let before = tracks.map(|track| (track.closed.get(), track.open()));
             let latency: Duration = tracks.iter().map(|track| track.latency.get()).sum();
@@ -448,13 +475,15 @@ impl Window {
                 *open > 0 && track.closed.get() == *closed
             };
             let mut standing = tracks.into_iter().zip(before).filter(stands).peekable();
+            looks += 1;
             if standing.peek().is_none() {
-                moved_at = now();
+                (moved_at, looks) = (now(), 0);
             } else if self.may_close && moved_at.elapsed() < *after.end() {
-                let mut is_first = true;
-                self.start_while(|| std::mem::take(&mut is_first));
+                let mut is_due = looks.is_power_of_two();
+                self.start_while(|| std::mem::take(&mut is_due));
             } else {
-                moved_at = now();
+                self.shrink_after(moved_at.elapsed());
+                (moved_at, looks) = (now(), 0);
                 for (track, _) in standing {
                     track.closed.set(track.started.get());
                     track.stuck.set(track.started.get());
@@ -464,6 +493,14 @@ impl Window {
         }
         self.queues.take();
         self.is_watched.set(false);
+    }
+
+    /// Small writes that no longer count may still be in their core's queue, so few replace them.
+    fn shrink_after(&self, silence: Duration) {
+        if let Some(target) = self.target.get().filter(|it| self.may_close && silence >= *it) {
+            let fitting = fitting_size(self.open(), 2 * silence, target);
+            self.size.update(|size| size.min(fitting).max(PARTS));
+        }
     }
 }
 

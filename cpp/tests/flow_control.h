@@ -59,10 +59,11 @@ inline void busyKey(Case& it) {
 inline void smallWindow(Case& /*it*/) {
   using pinion::internal::SmallWindow;
   constexpr kj::Duration timeout = 1800 * kj::MILLISECONDS;
+  const auto origin = kj::origin<kj::TimePoint>();
   SmallWindow::Ticket last;
   auto fill = [&](SmallWindow& window, kj::Duration time) {
     int count = 0;
-    for (; window.hasRoom(); count++) last = window.start(time);
+    for (; window.hasRoom(); count++) last = window.start(origin, time);
     return count;
   };
   auto slotsAfter = [&](double size, int tookMs, bool isDone) {
@@ -73,25 +74,37 @@ inline void smallWindow(Case& /*it*/) {
   };
   KJ_ASSERT(slotsAfter(16, 1, true) == 24 && slotsAfter(500, 1, true) == 512);
   KJ_ASSERT(slotsAfter(100, 600, true) == 75 && slotsAfter(25, 360, true) == 24);
-  KJ_ASSERT(slotsAfter(16, 600, true) == 12 && slotsAfter(1, 900, true) == 1);
+  KJ_ASSERT(slotsAfter(25, 600, true) == 24 && slotsAfter(16, 720, true) == 17);
+  KJ_ASSERT(slotsAfter(16, 1350, true) == 13 && slotsAfter(1, 900, true) == 1);
   KJ_ASSERT(slotsAfter(16, 1, false) == 16 && slotsAfter(1.1, 900, false) == 1);
 
   SmallWindow sparse(512);
-  auto overtaken = sparse.start(timeout);
-  sparse.end(sparse.start(timeout), 1 * kj::MILLISECONDS, true);
+  auto overtaken = sparse.start(origin, timeout);
+  sparse.end(sparse.start(origin, timeout), 1 * kj::MILLISECONDS, true);
   sparse.end(overtaken, timeout, true);
   KJ_ASSERT(fill(sparse, timeout) == 16);
 
   for (kj::Duration time : {timeout, PATIENCE}) {
     SmallWindow stuck(512);
     fill(stuck, time);
-    for (int probes = 0; probes < 16; probes++) {
+    for (int ticks = 1, probeAt = 1; ticks <= 16; ticks++) {
       stuck.tick();
-      KJ_ASSERT(fill(stuck, time) == 1);
+      KJ_ASSERT(fill(stuck, time) == (ticks == probeAt ? 1 : 0));
+      if (ticks == probeAt) probeAt *= 2;
     }
     stuck.tick();
-    KJ_ASSERT(fill(stuck, time) == (time == timeout ? 16 : 32));
+    KJ_ASSERT(fill(stuck, time) == (time == timeout ? 7 : 32));
   }
+
+  SmallWindow silent(512);
+  auto hasRoomAfterStart = [&](int ms) {
+    silent.start(origin + ms * kj::MILLISECONDS, timeout);
+    return silent.hasRoom();
+  };
+  auto first = silent.start(origin, timeout);
+  KJ_ASSERT(hasRoomAfterStart(60) && !hasRoomAfterStart(100));
+  silent.end(first, 150 * kj::MILLISECONDS, true);
+  KJ_ASSERT(hasRoomAfterStart(300));
 }
 
 // The test holds all answers back until it has seen all calls.

@@ -13,10 +13,10 @@ from pinion_kv._kv.operations import written_bytes
 @pytest.mark.parametrize(
     ("laps", "newest_left", "needed"),
     [
-        ([0.2, 0.2], 1.0, 0.3),
+        ([0.2, 0.2], 2.0, 0.8),
         ([0.2, 0.2], 0.2, 0.1),
-        ([0.002, 0.7], 1.0, 0.003),
-        ([0.2, 0.0, 0.2, 0.0], 1.0, 0.3),
+        ([0.002, 0.7], 1.0, 0.008),
+        ([0.2, 0.0, 0.2, 0.0], 2.0, 0.8),
     ],
     ids=["overload", "burst", "stall", "fits"],
 )

@@ -14,7 +14,7 @@ TARGET = TIMEOUT / 6
 
 def fill(window: SmallWindow, timeout: float = TIMEOUT) -> Ticket:
     """Starts as many writes as fit, and returns the last."""
-    return [window.start(timeout) for _ in range(window.slots)][-1]
+    return [window.start(0, timeout) for _ in range(window.slots - window.open)][-1]
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,9 @@ def fill(window: SmallWindow, timeout: float = TIMEOUT) -> Ticket:
         (500, 0.001, True, 512),
         (100, 2 * TARGET, True, 75),
         (25, 1.2 * TARGET, True, 24),
-        (16, 2 * TARGET, True, 12),
+        (25, 2 * TARGET, True, 24),
+        (16, 2.4 * TARGET, True, 17),
+        (16, 4.5 * TARGET, True, 13),
         (1, TIMEOUT, True, 1),
         (16, 0.001, False, 16),
         (1.1, TIMEOUT, False, 1),
@@ -41,21 +43,35 @@ def test_the_window_follows_the_latency(
 
 def test_overtaken_writes_and_an_empty_window_change_no_size() -> None:
     window = SmallWindow(512)
-    first = window.start(TIMEOUT)
-    window.end(window.start(TIMEOUT), 0.001, is_done=True)
+    first = window.start(0, TIMEOUT)
+    window.end(window.start(0, TIMEOUT), 0.001, is_done=True)
     window.end(first, TIMEOUT, is_done=True)
     assert (window.slots, window.open) == (16, 0)
 
 
-@pytest.mark.parametrize(("timeout", "slots"), [(TIMEOUT, 16), (60, 32)])
+@pytest.mark.parametrize(("timeout", "slots"), [(TIMEOUT, 7), (60, 32)])
 def test_stuck_writes_are_probed_and_then_set_aside(timeout: float, slots: int) -> None:
     window = SmallWindow(512)
     fill(window, timeout)
-    for probes in range(1, 17):
+    for ticks in range(1, 17):
         window.tick()
-        assert (window.slots, window.open) == (16 + probes, 16)
+        if window.open < window.slots:
+            fill(window, timeout)
+        assert window.open == 16 + ticks.bit_length()
     window.tick()
     assert (window.slots, window.open) == (slots, 0)
+
+
+def test_after_a_silence_writes_wait_for_the_next_answer() -> None:
+    window = SmallWindow(512)
+    first = window.start(0, TIMEOUT)
+    window.start(TARGET / 5, TIMEOUT)
+    assert window.slots == 16
+    window.start(TARGET / 3, TIMEOUT)
+    assert window.slots == 3
+    window.end(first, TARGET / 2, is_done=True)
+    window.start(TARGET, TIMEOUT)
+    assert window.slots == 16
 
 
 def test_only_the_calls_of_other_keys_pass_a_waiting_write(address: str, keys: list[bytes]) -> None:

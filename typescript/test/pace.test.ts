@@ -16,7 +16,8 @@ function passes(lapsMs: number[], leftMs: number, newestLeftMs: number): boolean
 
 test("a late call gives way only to newer ones in a slow queue", () => {
   assert.equal(passes([200, 200], 250, 1000), false);
-  assert.equal(passes([200, 200], 350, 1000), true, "it is in time");
+  assert.equal(passes([100, 100], 350, 1000), false, "its time is tight");
+  assert.equal(passes([80, 80], 350, 1000), true, "it is in time");
   assert.equal(passes([200, 200], 250, 250), true, "it is part of a burst");
   assert.equal(passes([1, 700], 250, 1000), true, "the store has stalled once");
   assert.equal(passes([1, 700, 1, 1], 250, 1000), true, "the stall is over");

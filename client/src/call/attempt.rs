@@ -154,8 +154,6 @@ impl Calls {
         retry: &Retry,
         mut call: Pin<&mut (dyn Future<Output = Result<(), ClientError>> + '_)>,
     ) -> Result<(), ClientError> {
-        let forget_connection =
-            || address.into_iter().for_each(|it| self.router().forget_connection(store, it));
         let begun = now();
         let mut doubt_at = retry.doubt_at(begun);
         loop {
@@ -164,7 +162,7 @@ impl Calls {
                 retry.answered();
                 // A connection whose rights have changed takes no call, and stays while one waits.
                 if matches!(answer, Err(ClientError::Overloaded(_) | ClientError::RightsChanged)) {
-                    forget_connection();
+                    address.into_iter().for_each(|it| self.router().forget_connection(store, it));
                 }
                 return answer;
             }
@@ -180,7 +178,7 @@ impl Calls {
             doubt_at = retry.deadline.min(now() + DOUBT_AFTER);
         }
         entry.is_not_leader(store);
-        forget_connection();
+        address.into_iter().for_each(|it| self.router().doubt_connection(store, it));
         self.router().note_failover(store, &ClientError::TimedOut(begun.elapsed()));
         let answer = match is_write {
             true => self.router().timer().until(retry.deadline, call).await,

@@ -64,7 +64,7 @@ impl Calls {
         }
         let answer = self.router().timer().until(until + GRACE, call(connection, time)).await;
         let answer = answer.unwrap_or_else(|| {
-            self.router().forget_connection(store, address);
+            self.router().doubt_connection(store, address);
             Err(ClientError::TimedOut(time))
         });
         let is_prompt = now().since(until - time) < PROMPT_MAX.min(time * 3 / 4);

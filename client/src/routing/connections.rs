@@ -102,9 +102,14 @@ impl Router {
         addresses.into_iter().find_map(|address| Some((address, self.pool.ready(store, address)?)))
     }
 
-    /// Lets go of a connection on which no answer came. The next call makes a new one.
+    /// Lets go of a connection. The next call makes a new one.
     pub(crate) fn forget_connection(&self, store: StoreId, address: SocketAddr) {
         self.pool.forget(store, address);
+    }
+
+    /// Sends no further call on a connection that has left one without an answer.
+    pub(crate) fn doubt_connection(&self, store: StoreId, address: SocketAddr) {
+        self.pool.doubt(store, address, &self.inner.dialer);
     }
 
     pub(crate) fn has_open_connection(&self) -> bool {

@@ -7,6 +7,7 @@ mod bootstrap;
 mod cache;
 mod connections;
 mod discovery;
+mod doubts;
 mod elections;
 mod failure;
 mod in_store;

@@ -2,10 +2,11 @@
 //! for each [`TrafficClass`].
 
 use super::Home;
+use super::doubts::{Doubts, Revival};
 use super::in_store::OWN_CORE;
 use super::replacement::OtherStore;
 use futures_util::FutureExt as _;
-use futures_util::future::{LocalBoxFuture, Shared};
+use futures_util::future::{Either, LocalBoxFuture, Shared, select};
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo, admin};
@@ -15,6 +16,7 @@ use pinion_types::StoreId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,13 +26,15 @@ const STEPS_MAX: u32 = 8;
 /// The pause before the next try, if a store cannot check users.
 const LOGIN_PAUSE: Duration = Duration::from_millis(200);
 
+type SlotName = (StoreId, TrafficClass, SocketAddr);
 type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>>>;
 
 /// The connections. Two stores of the list may have the same address, if one has replaced the
 /// other. A connection to one of them must not be taken for a connection to the other.
 #[derive(Default)]
 pub(crate) struct Pool {
-    slots: RefCell<BTreeMap<(StoreId, TrafficClass, SocketAddr), ConnectionSlot>>,
+    slots: RefCell<BTreeMap<SlotName, ConnectionSlot>>,
+    doubts: Doubts<SlotName>,
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
 }
@@ -111,12 +115,14 @@ impl Pool {
             return Ok(connection);
         }
         let key = (expected.store, Scope::traffic_class(), address);
+        let begun = now();
         let connecting = {
             let mut slots = self.slots.borrow_mut();
             match slots.get(&key) {
                 Some(ConnectionSlot::Connecting(connecting)) => connecting.clone(),
                 _ => {
-                    let attempt = spawn(connect_to(address, expected, dialer.clone()));
+                    let revival = self.doubts.revival(&key);
+                    let attempt = spawn(reconnect(address, expected, revival, dialer.clone()));
                     let connecting = attempt.boxed_local().shared();
                     slots.insert(key, ConnectionSlot::Connecting(connecting.clone()));
                     connecting
@@ -129,6 +135,7 @@ impl Pool {
         if let Some(ConnectionSlot::Connecting(there)) = slots.get(&key)
             && there.peek().is_some()
         {
+            self.doubts.note_attempt(&key, begun, connected.is_ok());
             match &connected {
                 Ok(connection) => slots.insert(key, ConnectionSlot::Ready(connection.clone())),
                 Err(_) => slots.remove(&key),
@@ -144,13 +151,27 @@ impl Pool {
             .insert((store, Scope::traffic_class(), address), ConnectionSlot::Ready(connection));
     }
 
-    /// Lets go of a connection on which no answer came: the next call makes a new one.
-    pub(super) fn forget(&self, store: StoreId, address: SocketAddr) {
+    /// Lets go of a connection, and returns it.
+    pub(super) fn forget(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
         let key = (store, Scope::traffic_class(), address);
         let mut slots = self.slots.borrow_mut();
-        if matches!(slots.get(&key), Some(ConnectionSlot::Ready(_))) {
-            slots.remove(&key);
+        let ConnectionSlot::Ready(connection) = slots.get(&key)? else { return None };
+        let connection = connection.clone();
+        slots.remove(&key);
+        Some(connection)
+    }
+
+    /// Sends no further call on a connection that has left one without an answer.
+    pub(super) fn doubt(&self, store: StoreId, address: SocketAddr, dialer: &Dialer) {
+        // Stores are too few to overload each other with new connections.
+        if let Some(connection) = self.forget(store, address).filter(|_| dialer.home.is_none()) {
+            self.doubts.note((store, Scope::traffic_class(), address), connection);
         }
+    }
+
+    /// See [`Doubts::is_patient`].
+    pub(super) fn is_patient(&self) -> bool {
+        self.doubts.is_patient()
     }
 }
 
@@ -196,13 +217,38 @@ pub(super) async fn dial(
     dialer.timer.until(begun + timeout, connecting).await.unwrap_or_else(late)
 }
 
+/// The old connection if that answers first, or else a new one.
+async fn reconnect(
+    address: SocketAddr,
+    expected: ExpectedStore,
+    revival: Option<Revival>,
+    dialer: Dialer,
+) -> Result<Connection, ClientError> {
+    let mut new = pin!(connect_to(address, expected, &dialer));
+    let Some(revival) = revival else { return new.await };
+    let old = if revival.is_patient() {
+        // Callers go on to other stores as soon as they would after a new connection's first step.
+        let old = dialer.timer.until(now() + STEP_MAX, revival.answered).await;
+        old.ok_or_else(|| ClientError::Io(format!("no answer within {STEP_MAX:?}")))?
+    } else {
+        match select(revival.answered, new.as_mut()).await {
+            Either::Left((old, _)) => old,
+            Either::Right((connected, _)) => return connected,
+        }
+    };
+    match old.filter(|it| !it.is_closed()) {
+        Some(old) => Ok(old),
+        None => new.await,
+    }
+}
+
 /// Connects to a store, and to no other one that may listen there by now.
 async fn connect_to(
     address: SocketAddr,
     expected: ExpectedStore,
-    dialer: Dialer,
+    dialer: &Dialer,
 ) -> Result<Connection, ClientError> {
-    let (connection, info) = dial(address, Some(expected.store), STEP_MAX, &dialer).await?;
+    let (connection, info) = dial(address, Some(expected.store), STEP_MAX, dialer).await?;
     if info.cluster != expected.cluster {
         dialer.other_store.note(address, info.cluster);
         let (requested, actual) = (expected.cluster, info.cluster);

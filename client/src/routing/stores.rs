@@ -90,7 +90,7 @@ impl Router {
             Some(answer) => vec![answer],
             None => self.ask_around(ask, |_| true).await.unwrap_or_default(),
         };
-        if answers.is_empty() && self.inner.dialer.home.is_none() {
+        if answers.is_empty() && self.inner.dialer.home.is_none() && !self.pool.is_patient() {
             self.learn_stores_from_seeds().await;
         }
         let mut stores = self.inner.stores.borrow_mut();

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 # A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
 _MEMORY_SECONDS = 1.0
+# A waiter needs the time of so many laps, because those of a busy store vary widely.
+_LAPS_NEEDED = 4
 
 
 class Pace:
@@ -25,7 +27,7 @@ class Pace:
 
     def needed_seconds(self, newest_left: float) -> float:
         """Returns the time that a waiter must have left. All waiters of a burst have that much."""
-        return min(1.5 * self._took, newest_left / 2)
+        return min(_LAPS_NEEDED * self._took, newest_left / 2)
 
     def count(self, now: float, passed: int, slots: int) -> None:
         """Notes that so many waiters have passed, and that there are so many calls in flight."""

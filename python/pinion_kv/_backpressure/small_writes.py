@@ -7,6 +7,7 @@ other raw write, and a read of a key that a waiting call names.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Collection
 
 from .gate import Gate
@@ -35,10 +36,12 @@ class SmallWrites(Gate):
                     self.keys[key] = count
 
     def start(self, timeout: float) -> Ticket:
+        ticket = self._window.start(time.monotonic(), timeout)
         self._calls += 1
+        self.calls_max = self._window.slots
         if self._calls >= self.calls_max:
             self.is_full = self._is_crowded = True
-        return self._window.start(timeout)
+        return ticket
 
     def end(self, ticket: Ticket, took: float, is_done: bool) -> None:
         self._window.end(ticket, took, is_done)

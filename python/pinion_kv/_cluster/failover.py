@@ -26,12 +26,15 @@ from .former_store import FormerStore
 from .identity import ClusterAwayError
 from .rescue import Rescue
 from .search import Connector, Search
-from .store_state import StoreState
+from .store_state import TIMEOUT, StoreState
 
 _CLOSED = "the client is closed"
 # After a short stay at each endpoint, the client stays for a while despite `notLeader`.
 _SHORT_STAY_SECONDS = 2.0
 _STAY_SECONDS_MIN = 0.5
+# Timeouts make it leave an endpoint at most once in this time. The store may be overloaded, and the
+# new connections of many clients would then take all its time.
+_PATIENT_SECONDS = 10.0
 # A move holds ordered calls back for so long at most, or for this share of their time.
 _DRAIN_SECONDS_MAX = 0.25
 _DRAIN_SHARE_MAX = 1 / 4
@@ -65,6 +68,8 @@ class Failover:
         self._drain_until = 0.0
         self._arrived_at = 0.0
         self._short_stays = 0
+        # By the label of a connection, until when timeouts are no reason to leave it.
+        self._patient_until: dict[str, float] = {}
         # For how long searches have met no store of the cluster, and the end of the last one.
         self._away_seconds = 0.0
         self._away_at = 0.0
@@ -242,6 +247,9 @@ class Failover:
         if not has_failed or store_state.cluster is not self._connector.cluster:
             return
         now = time.monotonic()
+        self._patient_until = {key: end for key, end in self._patient_until.items() if now < end}
+        if store_state.failure == TIMEOUT:
+            self._patient_until[previous.label] = now + _PATIENT_SECONDS
         is_short = now - self._arrived_at < _SHORT_STAY_SECONDS
         self._short_stays = self._short_stays + 1 if is_short else 0
         if self._short_stays >= self._connector.order.count():
@@ -253,6 +261,7 @@ class Failover:
     def _arrive(self, connection: Connection) -> None:
         store_state = connection.channel.store_state
         store_state.rescue = self._rescue.request
+        store_state.patient_until = self._patient_until.get(connection.label, 0.0)
         store_state.cluster.id = store_state.cluster.id or connection.cluster_id
         self._arrived_at = time.monotonic()
         self._set_current(connection)

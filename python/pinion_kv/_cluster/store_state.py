@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from .former_store import FormerStore
     from .health_check import RescueRequest
 
+TIMEOUT = "a call was not answered in time"
+
 
 class StoreState:
     """Whether new calls should go to another store, and why."""
@@ -25,6 +27,8 @@ class StoreState:
     last_deadline = 0.0
     # Until this time `notLeader` does not retire the store, because the others have said it too.
     stays_until = 0.0
+    # The same for a timeout, because the client has just left this store after one.
+    patient_until = 0.0
     # Looks for a connection that serves. Without it, a silent channel closes.
     rescue: Callable[[RescueRequest], None] | None = None
 
@@ -34,6 +38,10 @@ class StoreState:
     def note_no_leader(self) -> None:
         if time.monotonic() >= self.stays_until:
             self.retire("the store has answered notLeader")
+
+    def note_timeout(self) -> None:
+        if time.monotonic() >= self.patient_until:
+            self.retire(TIMEOUT)
 
     def retire(self, failure: str) -> None:
         self.failure = self.failure or failure

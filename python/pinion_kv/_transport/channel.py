@@ -268,7 +268,7 @@ class Channel:
         call.grace_steps += 1
         call.end = now + _GRACE_STEP_SECONDS
         if call.waiter and call.grace_steps > _GRACE_STEPS:
-            self.store_state.retire("a call was not answered in time")
+            self.store_state.note_timeout()
             late = TimedOutError(f"{self.name} did not answer in time")
             call.waiter.set_result(unanswered(late, call.effect))
 

@@ -19,6 +19,7 @@ mod programs;
 mod rare_reads;
 mod raw;
 mod scans;
+mod silence;
 mod sweep;
 mod transfers;
 mod watches;

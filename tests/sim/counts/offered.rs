@@ -2,7 +2,7 @@
 
 use super::pause::{Pauses, is_overload};
 use futures_util::future::{LocalBoxFuture, join_all};
-use pinion_capnp::overload::{Window, Work, gives_way, target};
+use pinion_capnp::overload::{Window, Work, target};
 use pinion_client::{Error, LockWaitError, TxnRefusal};
 use pinion_runtime::{DeadlineTimer, Instant, Semaphore, now, random_u64, sleep, spawn};
 use std::cell::{Cell, RefCell};
@@ -153,7 +153,7 @@ pub(super) fn bounded<const PERMITS: usize>(operation: MakeCall) -> MakeCall {
             let sent = now();
             let left = deadline.since(sent);
             let newest_left = queue.newest_deadline.get().since(sent);
-            if left < timeout / 10 || gives_way(left, queue.took.get(), newest_left) {
+            if left < timeout / 10 || left < (4 * queue.took.get()).min(newest_left / 2) {
                 return Outcome::Failed;
             }
             let outcome = operation(left).await;

@@ -54,6 +54,14 @@ const TRANSACTIONS: Setup = Setup { zone: Zone::Transactional, slowdown: 20, cal
 const ONE_LOCK: Setup = Setup { zone: Zone::Transactional, slowdown: 2, callers: &[4, 64] };
 const RAW: Setup = Setup { zone: Zone::Raw, slowdown: 40, callers: &[256, 4096] };
 
+impl Setup {
+    /// `PINION_SIM_SLOWDOWN` replaces the slowdown. With 40, one packet from each of 1,000 programs
+    /// takes a whole deadline.
+    fn slowdown(&self) -> u32 {
+        std::env::var("PINION_SIM_SLOWDOWN").map_or(self.slowdown, |times| times.parse().unwrap())
+    }
+}
+
 /// The outcome of a transaction that had so much `time`, by the answer to its last step.
 fn outcome_of(
     answer: Option<Result<ServerTxnResult, ClientError>>,
@@ -238,7 +246,7 @@ fn check(name: &str, setup: &Setup, program: impl AsyncFn(SocketAddr) -> Program
             // Each program finds its regions.
             offer(&plain, &[(2000.0, Duration::from_millis(2) * u32::try_from(number).unwrap())])
                 .await;
-            bed.hosts[0].set_slowdown(setup.slowdown);
+            bed.hosts[0].set_slowdown(setup.slowdown());
             let mut best: f64 = 0.0;
             for callers in setup.callers {
                 best = best.max(capacity(&plain, *callers).await);

@@ -225,7 +225,7 @@ export class Call<Params extends object, Results extends Answer, Value>
       this.state = "overdue";
       dispatcher.schedule.move(this, time + GRACE_MS);
     } else if (connection) {
-      if (!this.plan.isPatient) connection.retire("a call has timed out");
+      if (!this.plan.isPatient) dispatcher.stores.leaveAfterTimeout(connection);
       this.stop(new TimedOutError(`${connection.name} did not answer in time`));
     } else {
       this.fail(this.place?.heldBy ?? this.refusal ?? unsentError(dispatcher, this.queue));

@@ -22,6 +22,8 @@ const PAUSE_MS_MAX = 250;
 /** How long the client stays with a store after all have answered `notLeader`. */
 const STAY_MS_MIN = 125;
 const STAY_MS_MAX = 1000;
+/** Timeouts make the client leave an endpoint at most once in this time. */
+const PATIENT_MS = 10_000;
 /** After an election, the probes of all stores succeed within this time of each other. */
 const PROBE_LEAD_MS = 20;
 
@@ -62,6 +64,8 @@ export class Stores implements SearchOwner {
   private fruitless: Endpoint[] = [];
   private stayMs = 0;
   private stayUntil = 0;
+  /** By the label of a connection, until when timeouts are no reason to leave it. */
+  private readonly patientUntil = new Map<string, number>();
 
   constructor(
     private readonly owner: StoresOwner,
@@ -106,6 +110,17 @@ export class Stores implements SearchOwner {
   leave(connection: Connection, why: string): void {
     const mayStay = why === "notLeader" && connection === this.latest && !connection.hasServed;
     if (!mayStay || now() >= this.stayUntil) connection.retire(`it has answered ${why}`);
+  }
+
+  /**
+   * Retires a connection whose store may be cut off. But the store may also be overloaded, and the
+   * new connections of many clients would then take all its time.
+   */
+  leaveAfterTimeout(connection: Connection): void {
+    for (const [label, end] of this.patientUntil) if (now() >= end) this.patientUntil.delete(label);
+    if (!connection.isUsable || this.patientUntil.has(connection.label)) return;
+    this.patientUntil.set(connection.label, now() + PATIENT_MS);
+    connection.retire("a call has timed out");
   }
 
   /** Sends new calls to another connection. The old one keeps its calls and transactions. */

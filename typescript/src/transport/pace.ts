@@ -5,6 +5,8 @@
 
 /** A slow lap fades in about this time. Under a quota most laps are quick, but few calls are. */
 const MEMORY_MS = 1000;
+/** A call needs the time of so many laps, because those of a busy store vary widely. */
+const LAPS_NEEDED = 4;
 
 /**
  * Measures how long calls stay in flight while others wait. That is the time of a lap, in which as
@@ -33,7 +35,7 @@ export class Pace {
    * more time than the first, so all pass.
    */
   pass(time: number, end: number, newestEnd: number, inFlight: number): boolean {
-    if (end - time < Math.min(1.5 * this.tookMs, (newestEnd - time) / 2)) return false;
+    if (end - time < Math.min(LAPS_NEEDED * this.tookMs, (newestEnd - time) / 2)) return false;
     this.lapStart ??= time;
     this.slots = Math.max(this.slots, inFlight);
     if (++this.passed >= this.slots && time > this.lapStart) {

@@ -5,6 +5,7 @@
 
 import type { PinionError } from "../errors";
 import { CallQueue, type Queued } from "./call-queue";
+import { now } from "./deadline";
 import { Pace } from "./pace";
 import { SmallWindow, type Ticket } from "./small-window";
 import { setTimeout } from "./timers";
@@ -29,7 +30,7 @@ export class SmallWrites extends CallQueue {
 
   add(write: SmallWrite): void {
     if (!this.first && this.window.hasRoom) {
-      write.admit(this.window.start(write.deadline.timeoutMs));
+      write.admit(this.window.start(now(), write.deadline.timeoutMs));
       return;
     }
     this.push(write);
@@ -49,7 +50,7 @@ export class SmallWrites extends CallQueue {
       this.callsInFlight = window.open;
       const passes = time >= write.deadline.end || this.passes(write, time);
       this.remove(write);
-      if (passes) write.admit(window.start(write.deadline.timeoutMs));
+      if (passes) write.admit(window.start(time, write.deadline.timeoutMs));
       else write.stop(lateError());
     }
   }

@@ -33,6 +33,8 @@ const OFFERED_MIN: f64 = 0.95;
 /// No call may fail at this share of the capacity, which lasts for so many steps.
 const MODERATE: f64 = 0.7;
 const MODERATE_STEPS: usize = 2 * STEPS_PER_DEADLINE;
+/// A closed loop lasts for so many deadlines, because the windows of its clients must open first.
+const CLOSED_DEADLINES: u32 = 3;
 /// The load after an overload, as a share of the capacity.
 const LIGHT: f64 = 0.2;
 
@@ -107,7 +109,7 @@ pub(super) fn measure(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
 impl Row {
     fn measure(bench: &Bench, bed: &Bed, programs: u32) -> Result<Self> {
         let deadline = if bench.arguments.short { SHORT_DEADLINE } else { DEADLINE };
-        let (capacity, callers) = find_capacity(bench, bed, programs, deadline)?;
+        let (capacity, callers) = find_capacity(bench, bed, programs, CLOSED_DEADLINES * deadline)?;
         let offer = |multiples: &[f64]| {
             let rates = multiples.iter().map(|multiple| multiple * capacity).collect();
             let steps = Steps::of(&bed.run(&Pace::Open { programs, rates, deadline })?)?;

@@ -220,7 +220,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     for (const Flight& flight : flights) {
       bool isTransaction = flight.traffic == TrafficClass::TRANSACTIONS;
       // If the callers have gone, nothing else notices that the request is overdue.
-      if (!isTransaction && time > flight.deadline + GRACE) flight.connection->retire(LATE);
+      if (!isTransaction && time > flight.deadline + GRACE) {
+        stores.leaveAfterTimeout(*flight.connection, LATE);
+      }
       kj::Duration wait =
           (flight.traffic == TrafficClass::WATCHES ? WAIT_MS_MAX : 0) * kj::MILLISECONDS;
       Use& use = uses[flight.connection.get()];
@@ -275,7 +277,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   void expire(kj::TimePoint time) {
     while (Call* call = firstDue(paused, time)) enqueue(*call);
     while (Call* call = firstDue(sent, time)) {
-      call->connection().retire(LATE);
+      stores.leaveAfterTimeout(call->connection(), LATE);
       Error late{ErrorKind::TIMED_OUT, call->connection().name() + " did not answer in time"};
       rejectSent(*call, unanswered(late, call->plan.effect).error);
     }
@@ -490,7 +492,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     if (flight->traffic == TrafficClass::LARGE_WRITES) {
       flight->departure = window.depart(load.bytes, flight->calls.front()->plan.deadline.timeout());
     } else if (flight->traffic == TrafficClass::WRITES) {
-      flight->ticket = smallWindow.start(flight->calls.front()->plan.deadline.timeout());
+      flight->ticket = smallWindow.start(now(), flight->calls.front()->plan.deadline.timeout());
     }
     auto answered = kj::evalNow([&] { return flight->calls.front()->send(*flight); });
     tasks.add(answered.then([this, flight] { land(flight); },

@@ -7,6 +7,7 @@
 #include "race.h"
 
 #include <list>
+#include <map>
 
 namespace pinion::internal {
 
@@ -82,6 +83,17 @@ class Stores {
     connection.retire("the store finds no leader");
   }
 
+  // Leaves a store that may be cut off. But it may also be overloaded, and the new connections of
+  // many clients would then take all its time.
+  void leaveAfterTimeout(Connection& connection, const char* why) {
+    for (auto each = patientUntil.begin(); each != patientUntil.end();) {
+      each = now() >= each->second ? patientUntil.erase(each) : std::next(each);
+    }
+    if (connection.isUsable() && patientUntil.emplace(connection.name(), now() + PATIENCE).second) {
+      connection.retire(why);
+    }
+  }
+
   bool isReturnDue(kj::TimePoint time) const {
     return failback.isDue(time) && !isReturning && current();
   }
@@ -124,6 +136,8 @@ class Stores {
 
  private:
   static constexpr kj::Duration LEAVE_PAUSE_MAX = 1 * kj::SECONDS;
+  // Timeouts make the client leave an endpoint at most once in this time.
+  static constexpr kj::Duration PATIENCE = 10 * kj::SECONDS;
   static constexpr const char* UNSERVED = "a call is late, and the store has failed a probe";
 
   kj::Promise<void> failOver(bool needsProbe, std::shared_ptr<Findings> findings) {
@@ -226,6 +240,8 @@ class Stores {
   bool isReturning = false;
   Backoff leaves;
   kj::TimePoint nextLeave = now();
+  // By the name of a connection, until when timeouts are no reason to leave it.
+  std::map<std::string, kj::TimePoint> patientUntil;
 };
 
 }  // namespace pinion::internal

@@ -16,7 +16,7 @@ class Pace {
  public:
   // In a burst the newest call has no more time than the first, so none gives way.
   bool givesWay(kj::Duration left, kj::Duration newestLeft) const {
-    return left < std::min(took * 3 / 2, newestLeft / 2);
+    return left < std::min(took * LAPS_NEEDED, newestLeft / 2);
   }
 
   // Notes a request that has started beside so many others.
@@ -36,6 +36,8 @@ class Pace {
  private:
   // A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
   static constexpr kj::Duration MEMORY = 1 * kj::SECONDS;
+  // A call needs the time of so many laps, because those of a busy store vary widely.
+  static constexpr int LAPS_NEEDED = 4;
 
   static kj::Duration faded(kj::Duration lap, kj::Duration after) {
     kj::Duration left = MEMORY - std::min(after, MEMORY);
