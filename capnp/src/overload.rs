@@ -441,7 +441,7 @@ impl Window {
         let now = now();
         let newest_left = queues.newest_deadline().since(now);
         // A small write gives way sooner: if it is late, its outcome is unknown.
-        let newest_left = if self.may_close { newest_left * 5 / 3 } else { newest_left };
+        let newest_left = if self.may_close { newest_left * 4 / 3 } else { newest_left };
         let latency = self.latency().max(self.peak_at(now));
         let is_wanted = |Waiter { work, .. }: &Waiter<Started>| {
             let left = work.deadline.since(now);

@@ -74,7 +74,7 @@ def test_a_burst_of_puts_is_encoded_only_up_to_the_bound(
             while not driver._pump or driver.gate.is_full:
                 await client.get(keys[0])
             if small_window:
-                driver.small_writes.calls_max = small_window
+                driver.small_writes.calls_max = driver.small_writes._window.slots = small_window
             puts = asyncio.gather(*(client.put(keys[0], value) for _ in range(count)))
             # All puts start in the next iteration of the loop, so none has ended when this resumes.
             await asyncio.sleep(0)

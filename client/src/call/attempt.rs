@@ -161,8 +161,10 @@ impl Calls {
             if let Some(answer) = self.router().timer().until(doubt_at, call.as_mut()).await {
                 retry.answered();
                 // A connection whose rights have changed takes no call, and stays while one waits.
-                if matches!(answer, Err(ClientError::Overloaded(_) | ClientError::RightsChanged)) {
-                    address.into_iter().for_each(|it| self.router().forget_connection(store, it));
+                if matches!(answer, Err(ClientError::Overloaded(_) | ClientError::RightsChanged))
+                    && let Some(address) = address
+                {
+                    self.router().forget_connection(store, address);
                 }
                 return answer;
             }
@@ -178,7 +180,9 @@ impl Calls {
             doubt_at = retry.deadline.min(now() + DOUBT_AFTER);
         }
         entry.is_not_leader(store);
-        address.into_iter().for_each(|it| self.router().doubt_connection(store, it));
+        if let Some(address) = address {
+            self.router().doubt_connection(store, address);
+        }
         self.router().note_failover(store, &ClientError::TimedOut(begun.elapsed()));
         let answer = match is_write {
             true => self.router().timer().until(retry.deadline, call).await,

@@ -5,12 +5,14 @@
 //! is used again if it answers first. After a repeated doubt, or a new connection that gets no
 //! answer either, calls wait for a while for the old one alone, and add no load.
 
+use super::pool::STEP_MAX;
 use futures_util::FutureExt as _;
-use futures_util::future::{LocalBoxFuture, Shared};
-use pinion_capnp::{Client as Connection, admin};
-use pinion_runtime::{Instant, now, sleep, spawn};
-use std::cell::RefCell;
+use futures_util::future::{Either, LocalBoxFuture, Shared, select};
+use pinion_capnp::{Client as Connection, ClientError, admin};
+use pinion_runtime::{DeadlineTimer, Instant, now, sleep, spawn};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -32,14 +34,38 @@ struct Doubt {
 #[derive(Clone)]
 pub(super) struct Revival {
     /// The connection once it has answered, or `None` if it has ended.
-    pub(super) answered: Shared<LocalBoxFuture<'static, Option<Connection>>>,
-    patient_until: Instant,
+    answered: Shared<LocalBoxFuture<'static, Option<Connection>>>,
+    patient_until: Rc<Cell<Instant>>,
 }
 
 impl Revival {
+    /// The old connection if that answers first, or else the `new` one.
+    pub(super) async fn or(
+        self,
+        mut new: Pin<&mut impl Future<Output = Result<Connection, ClientError>>>,
+        timer: &DeadlineTimer,
+    ) -> Result<Connection, ClientError> {
+        if self.is_patient() {
+            // Callers go on to other stores as soon as they would after a new connection's step.
+            let end = self.patient_until.get().min(now() + STEP_MAX);
+            if timer.until(end, self.answered.clone()).await.is_none() && self.is_patient() {
+                return Err(ClientError::Io(format!("no answer within {STEP_MAX:?}")));
+            }
+        }
+        match select(self.answered, new.as_mut()).await {
+            Either::Left((Some(old), _)) if !old.is_closed() => return Ok(old),
+            Either::Left(_) => {}
+            Either::Right((connected, _)) => {
+                self.patient_until.set(now() + PATIENCE);
+                return connected;
+            }
+        }
+        new.await
+    }
+
     /// Whether no new connection is made while the old one lasts.
-    pub(super) fn is_patient(&self) -> bool {
-        now() < self.patient_until && !matches!(self.answered.peek(), Some(None))
+    fn is_patient(&self) -> bool {
+        now() < self.patient_until.get() && self.answered.peek().is_none()
     }
 }
 
@@ -55,8 +81,8 @@ impl<Name: Ord + 'static> Doubts<Name> {
         // The store answers this after it has read the calls that were sent before.
         let probe = async move { connection.ask(&admin::Info).await.is_ok().then_some(connection) };
         let patience = if doubts.contains_key(&name) { PATIENCE } else { Duration::ZERO };
-        let revival =
-            Revival { answered: probe.boxed_local().shared(), patient_until: now() + patience };
+        let patient_until = Rc::new(Cell::new(now() + patience));
+        let revival = Revival { answered: probe.boxed_local().shared(), patient_until };
         doubts.insert(name, Doubt { at: now(), revival: Some(revival) });
         let all = Rc::downgrade(&self.0);
         spawn(async move {
@@ -69,13 +95,10 @@ impl<Name: Ord + 'static> Doubts<Name> {
         self.0.borrow().get(name)?.revival.clone()
     }
 
-    /// Notes the end of an attempt to get a connection, which has `begun` then.
-    pub(super) fn note_attempt(&self, name: &Name, begun: Instant, is_connected: bool) {
-        let mut doubts = self.0.borrow_mut();
-        let Some(Doubt { revival, .. }) = doubts.get_mut(name) else { return };
-        revival.take_if(|_| is_connected);
-        if let Some(revival) = revival.as_mut().filter(|it| it.patient_until <= begun) {
-            revival.patient_until = now() + PATIENCE;
+    /// Notes that there is a connection of this name again.
+    pub(super) fn settle(&self, name: &Name) {
+        if let Some(doubt) = self.0.borrow_mut().get_mut(name) {
+            doubt.revival = None;
         }
     }
 

@@ -6,7 +6,7 @@ use super::doubts::{Doubts, Revival};
 use super::in_store::OWN_CORE;
 use super::replacement::OtherStore;
 use futures_util::FutureExt as _;
-use futures_util::future::{Either, LocalBoxFuture, Shared, select};
+use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::client::scope::{Scope, TrafficClass};
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo, admin};
@@ -115,7 +115,6 @@ impl Pool {
             return Ok(connection);
         }
         let key = (expected.store, Scope::traffic_class(), address);
-        let begun = now();
         let connecting = {
             let mut slots = self.slots.borrow_mut();
             match slots.get(&key) {
@@ -135,7 +134,9 @@ impl Pool {
         if let Some(ConnectionSlot::Connecting(there)) = slots.get(&key)
             && there.peek().is_some()
         {
-            self.doubts.note_attempt(&key, begun, connected.is_ok());
+            if connected.is_ok() {
+                self.doubts.settle(&key);
+            }
             match &connected {
                 Ok(connection) => slots.insert(key, ConnectionSlot::Ready(connection.clone())),
                 Err(_) => slots.remove(&key),
@@ -217,27 +218,16 @@ pub(super) async fn dial(
     dialer.timer.until(begun + timeout, connecting).await.unwrap_or_else(late)
 }
 
-/// The old connection if that answers first, or else a new one.
+/// Connects, unless a doubted connection answers first.
 async fn reconnect(
     address: SocketAddr,
     expected: ExpectedStore,
     revival: Option<Revival>,
     dialer: Dialer,
 ) -> Result<Connection, ClientError> {
-    let mut new = pin!(connect_to(address, expected, &dialer));
-    let Some(revival) = revival else { return new.await };
-    let old = if revival.is_patient() {
-        // Callers go on to other stores as soon as they would after a new connection's first step.
-        let old = dialer.timer.until(now() + STEP_MAX, revival.answered).await;
-        old.ok_or_else(|| ClientError::Io(format!("no answer within {STEP_MAX:?}")))?
-    } else {
-        match select(revival.answered, new.as_mut()).await {
-            Either::Left((old, _)) => old,
-            Either::Right((connected, _)) => return connected,
-        }
-    };
-    match old.filter(|it| !it.is_closed()) {
-        Some(old) => Ok(old),
+    let new = pin!(connect_to(address, expected, &dialer));
+    match revival {
+        Some(revival) => revival.or(new, &dialer.timer).await,
         None => new.await,
     }
 }

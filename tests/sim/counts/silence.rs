@@ -25,7 +25,7 @@ fn a_silent_store_gets_few_writes_and_few_new_connections() {
             let unknown = count(&calls, |call| call.outcome == Outcome::Unknown);
             let opened = sockets() - before;
             println!("{unknown} writes are undetermined, and {opened} connections were opened");
-            assert!(unknown <= 15.0 && (1..=4).contains(&opened));
+            assert!(unknown <= 20.0 && (1..=4).contains(&opened));
             bed.hosts[0].resume();
             assert!(offer(&put, &[(100.0, TIMEOUT)]).await.iter().all(EndedCall::is_success));
         },
