@@ -98,7 +98,7 @@ test("gets pass a full window, and writes pass stuck ones in their order", async
   const { smallWrites } = context.dispatcher.queues;
   const get = (): Promise<Buffer | null> =>
     context.call(plans.get, { key: "a" }, context.deadline({}));
-  while (smallWrites.window.hasRoom) smallWrites.window.start(PATIENCE_MS);
+  while (smallWrites.window.hasRoom) smallWrites.window.start(performance.now(), PATIENCE_MS);
   const ticks = t.mock.method(smallWrites.window, "tick", () => 1);
   const writes = Array.from({ length: 100 }, (_, number) =>
     context.call(plans.put, { key: "a", value: `${number}` }, context.deadline({})),
