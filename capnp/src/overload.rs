@@ -257,6 +257,7 @@ impl Window {
         work: Work,
         timer: &DeadlineTimer,
     ) -> Option<Started> {
+        self.queues.borrow_mut().forget_deadlines_after(work.deadline);
         let ticket = self.queues.borrow_mut().push(queue, work);
         self.start_waiters();
         if !self.is_watched.replace(true) {

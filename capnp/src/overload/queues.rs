@@ -98,6 +98,11 @@ impl<T> WaitQueues<T> {
         self.newest_deadline
     }
 
+    /// Lowers that deadline. It may be of earlier waiters that had far more time, and have left.
+    pub(super) fn forget_deadlines_after(&mut self, deadline: Instant) {
+        self.newest_deadline = self.newest_deadline.min(deadline);
+    }
+
     /// About how many waiters would start before a new one of this queue.
     pub fn ahead_of(&self, name: u64) -> usize {
         let own = self.by_name.get(&name).map_or(0, VecDeque::len);
