@@ -31,10 +31,10 @@ use std::time::Duration;
 const SIZE_FIRST: u64 = 256;
 /// In a smaller window calls share no packets and syncs, so the core does less.
 const SIZE_MIN: u64 = 24;
-/// So a window for small writes lets them take so many halves of their target at that size.
+/// Small writes may take so many halves of their target if their window is no larger than that.
 const PATIENT_HALVES: u32 = 5;
-/// It takes no further write after a silence of the least latency and one part in so many of its
-/// target. The waiters then leave together, which costs an overloaded core far less.
+/// No further small write starts after a silence of the least latency and one part in so many of
+/// the target. The waiters then leave together, which costs an overloaded core far less.
 const SILENCE_PART: u32 = 4;
 /// A window for small writes begins with a call for so much of its target. Many clients send that
 /// many each before an answer tells them of an overload, and a late write has an unknown outcome.

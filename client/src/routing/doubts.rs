@@ -30,7 +30,7 @@ struct Doubt {
     revival: Option<Revival>,
 }
 
-/// The hope that an old connection answers.
+/// A probe of a doubted connection.
 #[derive(Clone)]
 pub(super) struct Revival {
     /// The connection once it has answered, or `None` if it has ended.

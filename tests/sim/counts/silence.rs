@@ -1,4 +1,4 @@
-//! What the Rust client sends to a store that does not answer.
+//! The Rust client sends little to a silent store, and replaces a dead connection.
 
 use super::bed::TestBed;
 use super::loads;
